@@ -1,6 +1,11 @@
 //! JSON as text. Unlike `serde_json::Value`, this keeps key order and the spelling of numbers.
 //!
-//! No function recurses or checks the syntax: each accepts any text.
+//! No function recurses or needs valid syntax: each accepts any text.
+
+use std::borrow::Cow;
+use std::fmt;
+
+use serde::de::{Deserializer, Visitor};
 
 /// Deeper lines are not indented further, which bounds the growth of a text.
 const INDENT_LEVELS: usize = 20;
@@ -13,19 +18,65 @@ pub fn check_depth(text: &str, max: usize) -> Result<(), String> {
     let hides = |key: &str| {
         key.len() > RAW_VALUE_KEY.len() && serde_json::from_str::<String>(key).is_ok_and(|key| key == RAW_VALUE_KEY)
     };
+    if tokens(text).zip(tokens(text).skip(1)).any(|(key, next)| next == ":" && hides(key)) {
+        return Err(format!("the key {RAW_VALUE_KEY} is reserved"));
+    }
+    check_brackets(text, max)
+}
+
+/// Like [`check_depth`], for a text that never becomes a `serde_json::Value`.
+pub fn check_brackets(text: &str, max: usize) -> Result<(), String> {
     let mut depth = 0usize;
-    let mut previous = "";
     for token in tokens(text) {
         match token {
-            ":" if hides(previous) => return Err(format!("the key {RAW_VALUE_KEY} is reserved")),
             "{" | "[" if depth == max => return Err(format!("the JSON is nested more than {max} levels deep")),
             "{" | "[" => depth += 1,
             "}" | "]" => depth = depth.saturating_sub(1),
             _ => {}
         }
-        previous = token;
     }
     Ok(())
+}
+
+/// The content of a JSON string.
+#[non_exhaustive]
+pub struct Unquoted<'a> {
+    pub text: Cow<'a, str>,
+    /// Whether U+FFFD has replaced an unpaired surrogate, which JSON allows and `str` does not.
+    pub is_lossy: bool,
+}
+
+/// `None` without quotes, or for an invalid escape. Only a string with escapes is copied.
+#[inline]
+pub fn unquote(token: &str) -> Option<Unquoted<'_>> {
+    let inner = token.strip_prefix('"')?.strip_suffix('"')?;
+    if !inner.as_bytes().contains(&b'\\') {
+        return Some(Unquoted { text: inner.into(), is_lossy: false });
+    }
+    serde_json::Deserializer::from_str(token).deserialize_bytes(Wtf8).ok()
+}
+
+/// As bytes, `serde_json` returns WTF-8: an unpaired surrogate is 0xED and two more bytes.
+struct Wtf8;
+
+impl Visitor<'_> for Wtf8 {
+    type Value = Unquoted<'static>;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a string")
+    }
+
+    fn visit_bytes<E>(self, bytes: &[u8]) -> Result<Self::Value, E> {
+        if let Ok(text) = std::str::from_utf8(bytes) {
+            return Ok(Unquoted { text: text.to_owned().into(), is_lossy: false });
+        }
+        let mut text = String::with_capacity(bytes.len());
+        for chunk in bytes.utf8_chunks() {
+            text.push_str(chunk.valid());
+            text.extend(chunk.invalid().starts_with(&[0xed]).then_some(char::REPLACEMENT_CHARACTER));
+        }
+        Ok(Unquoted { text: text.into(), is_lossy: true })
+    }
 }
 
 /// Removes the whitespace outside strings. Check the syntax first: `1 2` becomes `12`.
@@ -62,13 +113,7 @@ pub fn tokens(mut text: &str) -> impl Iterator<Item = &str> {
         text = text.trim_ascii_start();
         let bytes = text.as_bytes();
         let length = match *bytes.first()? {
-            b'"' => {
-                let mut end = 1;
-                while end < bytes.len() && bytes[end] != b'"' {
-                    end += if bytes[end] == b'\\' { 2 } else { 1 };
-                }
-                bytes.len().min(end + 1)
-            }
+            b'"' => string_length(bytes),
             first if delimits(first) => 1,
             _ => text.bytes().position(delimits).unwrap_or(text.len()),
         };
@@ -76,6 +121,18 @@ pub fn tokens(mut text: &str) -> impl Iterator<Item = &str> {
         text = rest;
         Some(token)
     })
+}
+
+/// With both quotes. A string that is not closed ends with the text.
+fn string_length(bytes: &[u8]) -> usize {
+    let mut at = 1;
+    while let Some(plain) = bytes.get(at..).and_then(|rest| memchr::memchr2(b'"', b'\\', rest)) {
+        if bytes[at + plain] == b'"' {
+            return at + plain + 1;
+        }
+        at += plain + 2;
+    }
+    bytes.len()
 }
 
 #[cfg(test)]

@@ -18,6 +18,6 @@ pub mod wire;
 
 pub use error::{Incompatibility, PayloadError, SchemaError};
 pub use interrupt::interruptible;
-pub use json_text::check_depth;
+pub use json_text::{Unquoted, check_depth, unquote};
 pub use protobuf::is_bundled_import;
 pub use schema::{Format, Policy, Reference, Schema, Strictness};

@@ -21,7 +21,6 @@ mod validate;
 
 use std::collections::BTreeMap;
 
-use serde::de::IgnoredAny;
 use serde_json::Value;
 use serde_json::value::RawValue;
 
@@ -84,14 +83,14 @@ impl JsonSchema {
     }
 
     pub fn validate(&self, payload: &[u8]) -> Result<(), PayloadError> {
-        validate::validate(&self.graph, &Payload::parse(text(payload)?).map_err(not_json)?, payload.len())
+        validate::validate(&self.graph, &Payload::parse(text(payload)?)?, payload.len())
     }
 
     /// Any JSON is readable, also if it does not match the schema.
     pub fn decode(&self, payload: &[u8]) -> Result<String, PayloadError> {
         let text = text(payload)?;
-        json_text::check_depth(text, PAYLOAD_DEPTH).map_err(PayloadError::new)?;
-        serde_json::from_str::<IgnoredAny>(text).map_err(not_json)?;
+        json_text::check_brackets(text, PAYLOAD_DEPTH).map_err(PayloadError::new)?;
+        payload::check_syntax(text)?;
         Ok(json_text::minify(text))
     }
 
@@ -136,9 +135,4 @@ fn text(payload: &[u8]) -> Result<&str, PayloadError> {
         return Err(PayloadError::new(format!("the JSON exceeds {DECODED_BYTES} bytes")));
     }
     std::str::from_utf8(payload).map_err(|_| PayloadError::new("the payload is not UTF-8"))
-}
-
-/// A syntax error has a position, and quotes no input.
-fn not_json(error: serde_json::Error) -> PayloadError {
-    PayloadError::new(format!("invalid JSON: {error}"))
 }

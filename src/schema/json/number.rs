@@ -16,6 +16,12 @@ impl From<&serde_json::Number> for Number {
     }
 }
 
+impl From<f64> for Number {
+    fn from(float: f64) -> Self {
+        Self { float, whole: float as i128 }
+    }
+}
+
 impl Number {
     pub fn integer(whole: i128) -> Self {
         Self { float: whole as f64, whole }

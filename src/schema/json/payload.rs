@@ -3,16 +3,17 @@
 //! A value is identified by the index of its token. Every occurrence of a repeated key is kept,
 //! because consumers differ in which one they use.
 //!
-//! `jsonschema`'s `JsonText` is similar, but it parses a number again on every access, and it
-//! passes invalid text to `serde_json::Value`, whose depth is not bounded (see `json_text`).
+//! `serde_json` checks only the syntax, because it cannot represent all valid values: neither an
+//! unpaired surrogate nor `1e400`. Those become *inexact* tokens. Two of them can be equal although
+//! their values differ.
 
 use std::borrow::Cow;
-use std::fmt;
 
-use serde::de::{DeserializeSeed, Deserializer, Error, MapAccess, SeqAccess, Visitor};
+use serde::de::IgnoredAny;
 
 use super::number::Number;
 use crate::PayloadError;
+use crate::json_text::{self, Unquoted};
 use crate::limits::{JSON_VALUES, PAYLOAD_DEPTH};
 
 /// `end` is the index after a container's contents. A member is a string followed by a value.
@@ -20,9 +21,64 @@ pub enum Token<'a> {
     Null,
     Boolean(bool),
     Number(serde_json::Number),
+    /// Inexact: an integer beyond 64 bits, or a number beyond the range of `f64`. May be infinite.
+    Rounded(f64),
     String(Cow<'a, str>),
-    Array { len: usize, end: usize },
-    Object { len: usize, end: usize },
+    /// Inexact: a string with U+FFFD for each unpaired surrogate.
+    Lossy(Box<str>),
+    Array {
+        len: usize,
+        end: usize,
+    },
+    Object {
+        len: usize,
+        end: usize,
+    },
+}
+
+impl<'a> Token<'a> {
+    fn scalar(text: &'a str) -> Option<Self> {
+        Some(match text.as_bytes().first()? {
+            b'n' => Self::Null,
+            b't' => Self::Boolean(true),
+            b'f' => Self::Boolean(false),
+            b'"' => match json_text::unquote(text)? {
+                Unquoted { text, is_lossy: true } => Self::Lossy(text.into()),
+                Unquoted { text, is_lossy: false } => Self::String(text),
+            },
+            _ => Self::number(text)?,
+        })
+    }
+
+    fn number(text: &str) -> Option<Self> {
+        if text.bytes().all(|byte| byte == b'-' || byte.is_ascii_digit()) {
+            let exact = text.parse::<i64>().map(Into::into).or_else(|_| text.parse::<u64>().map(Into::into));
+            return exact.map(Self::Number).or_else(|_| text.parse().map(Self::Rounded)).ok();
+        }
+        let float: f64 = text.parse().ok()?;
+        if float == 0.0 && text.trim_start_matches(['-', '0', '.']).starts_with(|c: char| c.is_ascii_digit()) {
+            return Some(Self::Rounded(0f64.next_up().copysign(float)));
+        }
+        Some(serde_json::Number::from_f64(float).map_or(Self::Rounded(float), Self::Number))
+    }
+
+    /// Empty unless this is a string.
+    pub fn text(&self) -> &str {
+        match self {
+            Self::String(text) => text,
+            Self::Lossy(text) => text,
+            _ => "",
+        }
+    }
+}
+
+/// An error has a position, and quotes no input.
+pub fn check_syntax(text: &str) -> Result<(), PayloadError> {
+    serde_json::from_str::<IgnoredAny>(text).map(|_| ()).map_err(invalid)
+}
+
+fn invalid(problem: impl std::fmt::Display) -> PayloadError {
+    PayloadError::new(format!("invalid JSON: {problem}"))
 }
 
 pub struct Payload<'a> {
@@ -30,12 +86,44 @@ pub struct Payload<'a> {
 }
 
 impl<'a> Payload<'a> {
-    pub fn parse(text: &'a str) -> serde_json::Result<Self> {
+    pub fn parse(text: &'a str) -> Result<Self, PayloadError> {
+        check_syntax(text)?;
         let mut tokens = Vec::with_capacity((text.len() / 6).min(4096));
-        let mut deserializer = serde_json::Deserializer::from_str(text);
-        Append { tokens: &mut tokens, depth: 0 }.deserialize(&mut deserializer)?;
-        deserializer.end()?;
+        // The token of each open container, and the `count` of the one around it.
+        let mut open = Vec::new();
+        // The keys and values in the innermost container.
+        let mut count = 0;
+        for piece in json_text::tokens(text) {
+            let end = tokens.len();
+            match piece {
+                "," | ":" => {}
+                "]" | "}" => {
+                    let (at, outer) = open.pop().ok_or_else(|| invalid("unbalanced brackets"))?;
+                    let len = std::mem::replace(&mut count, outer);
+                    tokens[at] =
+                        if piece == "]" { Token::Array { len, end } } else { Token::Object { len: len / 2, end } };
+                }
+                _ if end == JSON_VALUES => return Err(invalid(format!("more than {JSON_VALUES} keys and values"))),
+                "[" | "{" if open.len() == PAYLOAD_DEPTH => {
+                    return Err(invalid(format!("nested more than {PAYLOAD_DEPTH} levels deep")));
+                }
+                "[" | "{" => {
+                    open.push((end, count + 1));
+                    count = 0;
+                    tokens.push(Token::Null);
+                }
+                _ => {
+                    count += 1;
+                    tokens.push(Token::scalar(piece).ok_or_else(|| invalid("expected a value"))?);
+                }
+            }
+        }
         Ok(Self { tokens })
+    }
+
+    /// Whether a value has no inexact token.
+    pub fn is_exact(&self, at: usize) -> bool {
+        !self.tokens[at..self.end(at)].iter().any(|token| matches!(token, Token::Rounded(_) | Token::Lossy(_)))
     }
 
     fn end(&self, at: usize) -> usize {
@@ -55,7 +143,7 @@ impl<'a> Payload<'a> {
 
     /// The key of a value in an object.
     pub fn name(&self, child: usize) -> &str {
-        if let Token::String(name) = &self.tokens[child - 1] { name } else { "" }
+        self.tokens[child - 1].text()
     }
 
     /// Appends JSON that is the same for equal values.
@@ -64,10 +152,9 @@ impl<'a> Payload<'a> {
             Token::Null => out.push_str("null"),
             Token::Boolean(value) => out.push_str(if *value { "true" } else { "false" }),
             Token::Number(number) => out.push_str(&Number::from(number).to_string()),
-            Token::String(text) if text.bytes().any(|byte| matches!(byte, ..b' ' | b'"' | b'\\')) => {
-                out.push_str(&serde_json::Value::from(text.as_ref()).to_string());
-            }
-            Token::String(text) => out.extend(["\"", text, "\""]),
+            Token::Rounded(float) => out.push_str(&Number::from(*float).to_string()),
+            Token::String(text) => write_string(text, out),
+            Token::Lossy(text) => write_string(text, out),
             container => {
                 let object = matches!(container, Token::Object { .. });
                 let mut children: Vec<_> = self.children(at).collect();
@@ -100,96 +187,10 @@ impl<'a> Payload<'a> {
     }
 }
 
-/// Appends the tokens of one value.
-struct Append<'t, 'a> {
-    tokens: &'t mut Vec<Token<'a>>,
-    depth: usize,
-}
-
-impl<'a> Append<'_, 'a> {
-    fn push<E>(self, token: Token<'a>) -> Result<(), E> {
-        self.tokens.push(token);
-        Ok(())
-    }
-
-    /// Reserves the token of a container.
-    fn open<E: Error>(&mut self) -> Result<usize, E> {
-        if self.depth == PAYLOAD_DEPTH {
-            return Err(E::custom(format!("nested more than {PAYLOAD_DEPTH} levels deep")));
-        }
-        self.tokens.push(Token::Null);
-        Ok(self.tokens.len() - 1)
-    }
-
-    fn child(&mut self) -> Append<'_, 'a> {
-        Append { tokens: self.tokens, depth: self.depth + 1 }
-    }
-}
-
-impl<'a> DeserializeSeed<'a> for Append<'_, 'a> {
-    type Value = ();
-
-    fn deserialize<D: Deserializer<'a>>(self, deserializer: D) -> Result<(), D::Error> {
-        if self.tokens.len() == JSON_VALUES {
-            return Err(D::Error::custom(format!("more than {JSON_VALUES} keys and values")));
-        }
-        deserializer.deserialize_any(self)
-    }
-}
-
-impl<'a> Visitor<'a> for Append<'_, 'a> {
-    type Value = ();
-
-    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("JSON")
-    }
-
-    fn visit_unit<E>(self) -> Result<(), E> {
-        self.push(Token::Null)
-    }
-
-    fn visit_bool<E>(self, value: bool) -> Result<(), E> {
-        self.push(Token::Boolean(value))
-    }
-
-    fn visit_i64<E>(self, value: i64) -> Result<(), E> {
-        self.push(Token::Number(value.into()))
-    }
-
-    fn visit_u64<E>(self, value: u64) -> Result<(), E> {
-        self.push(Token::Number(value.into()))
-    }
-
-    fn visit_f64<E>(self, value: f64) -> Result<(), E> {
-        self.push(serde_json::Number::from_f64(value).map_or(Token::Null, Token::Number))
-    }
-
-    fn visit_borrowed_str<E>(self, value: &'a str) -> Result<(), E> {
-        self.push(Token::String(Cow::Borrowed(value)))
-    }
-
-    fn visit_str<E>(self, value: &str) -> Result<(), E> {
-        self.push(Token::String(Cow::Owned(value.to_owned())))
-    }
-
-    fn visit_seq<A: SeqAccess<'a>>(mut self, mut items: A) -> Result<(), A::Error> {
-        let at = self.open()?;
-        let mut len = 0;
-        while items.next_element_seed(self.child())?.is_some() {
-            len += 1;
-        }
-        self.tokens[at] = Token::Array { len, end: self.tokens.len() };
-        Ok(())
-    }
-
-    fn visit_map<A: MapAccess<'a>>(mut self, mut members: A) -> Result<(), A::Error> {
-        let at = self.open()?;
-        let mut len = 0;
-        while members.next_key_seed(self.child())?.is_some() {
-            members.next_value_seed(self.child())?;
-            len += 1;
-        }
-        self.tokens[at] = Token::Object { len, end: self.tokens.len() };
-        Ok(())
+fn write_string(text: &str, out: &mut String) {
+    if text.bytes().any(|byte| matches!(byte, ..b' ' | b'"' | b'\\')) {
+        out.push_str(&serde_json::Value::from(text).to_string());
+    } else {
+        out.extend(["\"", text, "\""]);
     }
 }

@@ -9,7 +9,7 @@
 use std::collections::{HashMap, HashSet};
 
 use super::graph::{Assertions, Count, Graph, Node, NodeId, ROOT, types};
-use super::number::Number;
+use super::number::{Bound, Number};
 use super::pattern::Pattern;
 use super::payload::{Payload, Token};
 use crate::{PayloadError, interrupt};
@@ -148,8 +148,9 @@ impl<'a> Validation<'a> {
             Token::Null => (types::NULL, 0),
             Token::Boolean(_) => (types::BOOLEAN, 0),
             Token::Number(n) if n.is_f64() && n.as_f64().is_some_and(|n| n.fract() != 0.0) => (types::FRACTION, 0),
-            Token::Number(_) => (types::INTEGER, 0),
-            Token::String(_) => (types::STRING, 0),
+            Token::Rounded(float) if float.abs() < 1.0 => (types::FRACTION, 0),
+            Token::Number(_) | Token::Rounded(_) => (types::INTEGER, 0),
+            Token::String(_) | Token::Lossy(_) => (types::STRING, 0),
             Token::Array { len, .. } => (types::ARRAY, *len),
             Token::Object { len, .. } => (types::OBJECT, *len),
         };
@@ -158,11 +159,14 @@ impl<'a> Validation<'a> {
         self.spend(children)?;
         if let Some(values) = &asserts.values {
             ensure(values.contains(self.canonical(at)?), at, if node.has_const { "const" } else { "enum" })?;
+            self.guessed |= !self.payload.is_exact(at);
         }
         match token {
             Token::Null | Token::Boolean(_) => {}
-            Token::Number(number) => self.number(asserts, number, at)?,
-            Token::String(text) => {
+            Token::Number(number) => self.number(asserts, || number.into(), at)?,
+            Token::Rounded(float) => self.number(asserts, || Number::from(*float), at)?,
+            Token::String(_) | Token::Lossy(_) => {
+                let text = token.text();
                 if asserts.length != Count::default() {
                     self.spend(text.len() / 64)?;
                     within(text.chars().count(), asserts.length, at, ["minLength", "maxLength"])?;
@@ -177,7 +181,10 @@ impl<'a> Validation<'a> {
                     let mut seen = HashSet::new();
                     for child in self.payload.children(at) {
                         self.spend(8)?;
-                        ensure(seen.insert(self.canonical(child)?.to_owned()), child, "uniqueItems")?;
+                        let value = self.canonical(child)?.to_owned();
+                        let is_exact = self.payload.is_exact(child);
+                        self.guessed |= !is_exact;
+                        ensure(!is_exact || seen.insert(value), child, "uniqueItems")?;
                     }
                 }
             }
@@ -189,17 +196,24 @@ impl<'a> Validation<'a> {
         Ok(children)
     }
 
-    fn number(&mut self, asserts: &Assertions, number: &serde_json::Number, at: usize) -> Checked<'a> {
+    fn number(&mut self, asserts: &Assertions, number: impl Fn() -> Number, at: usize) -> Checked<'a> {
+        let is_rounded = matches!(self.payload.tokens[at], Token::Rounded(_));
+        let mut allows = |bound: Bound, number: Number| {
+            let is_unknown = is_rounded && number == bound.limit;
+            self.guessed |= is_unknown;
+            is_unknown || bound.allows(number)
+        };
         if let Some(bound) = asserts.minimum {
-            ensure(bound.allows(number.into()), at, if bound.exclusive { "exclusiveMinimum" } else { "minimum" })?;
+            ensure(allows(bound, number()), at, if bound.exclusive { "exclusiveMinimum" } else { "minimum" })?;
         }
         if let Some(bound) = asserts.maximum {
             let keyword = if bound.exclusive { "exclusiveMaximum" } else { "maximum" };
-            ensure(bound.allows(Number::from(number).negated()), at, keyword)?;
+            ensure(allows(bound, number().negated()), at, keyword)?;
         }
         let Some(divisor) = asserts.multiple_of else { return Ok(()) };
         self.spend(32)?;
-        ensure(Number::from(number).is_multiple_of(divisor), at, "multipleOf")
+        self.guessed |= is_rounded;
+        ensure(is_rounded || number().is_multiple_of(divisor), at, "multipleOf")
     }
 
     fn required(&mut self, asserts: &'a Assertions, at: usize) -> Checked<'a> {

@@ -167,6 +167,32 @@ fn keywords_follow_the_draft_and_numbers_are_exact() {
 }
 
 #[test]
+fn any_json_is_validated_and_decoded() {
+    let large = "100000000000000000000000000002";
+    for (schema, valid, invalid) in [
+        (json!({"minLength": 4, "maxLength": 4}), r#""\ude00\ud83d\ud83d\ude00\ud83d""#, r#""a\ud83d\n""#),
+        (json!({"pattern": "^a.퀀$"}), r#""a\ud83d퀀""#, r#""b\ud83d퀀""#),
+        (json!({"additionalProperties": {"type": "null"}}), r#"{"\ud83d":null}"#, r#"{"\ud83d":"\ud83d"}"#),
+        (json!({"not": {"const": "\u{fffd}"}}), r#""\ud83d""#, r#""\ufffd""#),
+        (json!({"uniqueItems": true}), r#"["\ud83d","\ud83e","\ufffd",[1e400],[2e400]]"#, "[1e400,1,1]"),
+        (json!({"uniqueItems": true}), &format!("[{large}0,{large}1]"), "[0e400,-0.0]"),
+        (json!({"type": "integer", "multipleOf": 5}), "1E+400", "1e-400"),
+        (json!({"maximum": f64::MAX}), "-1e400", &"9".repeat(400)),
+        (json!({"exclusiveMinimum": 0}), "0.01e-99999999999999999999", "-1e-400"),
+        (json!({"exclusiveMinimum": 1e29, "multipleOf": 3}), large, &format!("-{large}")),
+        (json!({"type": "object"}), r#"{"$serde_json::private::RawValue":"["}"#, "1e400"),
+    ] {
+        assert_eq!(refusal(&schema, valid), "", "{schema}");
+        assert!(refusal(&schema, invalid).contains("violates"), "{schema}");
+        assert_eq!(parse(&schema).decode(valid.as_bytes()).unwrap(), valid);
+        assert_eq!(parse(&schema).encode(valid).unwrap(), valid.as_bytes());
+    }
+    for payload in [r#""\ud83""#, r#""\x""#, "\"\n\"", "1e", "01", "+1", "NaN", "-Infinity", "[1,]", "{1:2}", "[}"] {
+        assert!(refusal(&json!({}), payload).starts_with("invalid JSON"), "{payload}");
+    }
+}
+
+#[test]
 fn counted_unicode_classes_are_checked() {
     for (pattern, max) in [(r"^\p{L}{1,50}$", 50), ("^.{4,1000}$", 1000), (r"^[\p{L}\p{N} _-]{1,2000}$", 2000)] {
         let schema = parse(&json!({"pattern": pattern}));
