@@ -4,10 +4,10 @@ use super::expression::Expression;
 use crate::Problem;
 use regex::bytes::{Regex, RegexBuilder};
 use rookery_protocol::batch::RecordRef;
+use rookery_schema::unquote;
 use serde::de::{IgnoredAny, MapAccess, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
-use std::borrow::Cow;
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
 use std::fmt;
@@ -209,7 +209,7 @@ impl Comparison {
 
     fn holds_for(&self, json: &str, is_decoded: bool) -> Option<bool> {
         let is_string = json.starts_with('"');
-        let content = if is_string { serde_json::from_str::<Text>(json).ok()?.0 } else { json.into() };
+        let content = if is_string { unquote(json)?.text } else { json.into() };
         let order = || {
             if json.starts_with(|first: char| first == '-' || first.is_ascii_digit()) {
                 return compare_numbers(json, &self.text);
@@ -248,10 +248,6 @@ fn compare_numbers(left: &str, right: &str) -> Option<Ordering> {
     }
 }
 
-/// A JSON string, which is copied only if it has escapes.
-#[derive(Deserialize)]
-struct Text<'a>(#[serde(borrow)] Cow<'a, str>);
-
 /// Finds the fields or the array element that a path starts with, without building the others.
 struct Children<'a>(&'a str);
 
@@ -265,7 +261,8 @@ impl<'de> Visitor<'de> for Children<'_> {
 
     fn visit_map<A: MapAccess<'de>>(self, mut fields: A) -> Result<Self::Value, A::Error> {
         let mut found = BTreeMap::new();
-        while let Some(Text(name)) = fields.next_key::<Text<'de>>()? {
+        while let Some(key) = fields.next_key::<&RawValue>()? {
+            let name = unquote(key.get()).map(|name| name.text).unwrap_or_default();
             if self.0.strip_prefix(&*name).is_some_and(|rest| rest.is_empty() || rest.starts_with('.')) {
                 found.insert(name.len(), fields.next_value()?);
             } else {

@@ -282,6 +282,19 @@ fn text_matches_with_and_without_json_escapes() {
 }
 
 #[test]
+fn an_unpaired_surrogate_hides_no_field() {
+    let mut builder = RecordBatchBuilder::new();
+    builder.push(0, None, Some(br#"{"\ud83d":0,"note":"cut \ud83d","size":1e400}"#), &[]);
+    let batch = builder.build().unwrap();
+    let bytes = batch.plain_records(usize::MAX).unwrap();
+    let record = batch.walk(&bytes).next().unwrap().unwrap();
+    for (path, operator, text) in [("note", "CONTAINS", "cut"), ("size", "GREATER", "1")] {
+        let filter = json!({ "mode": "JSON", "path": path, "operator": operator, "text": text });
+        assert!(Matcher::new(serde_json::from_value(filter).unwrap()).unwrap().matches(record, true), "{path}");
+    }
+}
+
+#[test]
 fn comparisons_combine_and_take_quotes_or_bare_text() {
     let matching = r#"service.name = web
         service.port>=80 AND total <= 20 && id == 7
