@@ -20,4 +20,4 @@ pub use error::{Incompatibility, PayloadError, SchemaError};
 pub use interrupt::interruptible;
 pub use json_text::{Unquoted, check_depth, unquote};
 pub use protobuf::is_bundled_import;
-pub use schema::{Format, Policy, Reference, Schema, Strictness};
+pub use schema::{Format, Policy, Reference, Schema, Strictness, StringFormats};

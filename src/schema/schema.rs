@@ -63,6 +63,14 @@ pub enum Policy {
     Lenient,
 }
 
+/// Whether a validation checks JSON Schema's keyword `format`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum StringFormats {
+    Unchecked,
+    Checked,
+}
+
 /// A parsed schema with its references.
 ///
 /// A *payload* is a key or value without its schema id. `message` selects a Protobuf message by its
@@ -193,10 +201,14 @@ impl Schema {
     }
 
     pub fn validate(&self, message: &[u32], payload: &[u8]) -> Result<(), PayloadError> {
+        self.validate_with(message, payload, StringFormats::Unchecked)
+    }
+
+    pub fn validate_with(&self, message: &[u32], payload: &[u8], formats: StringFormats) -> Result<(), PayloadError> {
         match &self.0 {
             Parsed::Avro(schema) => schema.validate(payload),
             Parsed::Protobuf(schema) => schema.validate(message, payload),
-            Parsed::Json(schema) => schema.validate(payload),
+            Parsed::Json(schema) => schema.validate_with(payload, formats),
         }
     }
 

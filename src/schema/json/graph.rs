@@ -8,6 +8,7 @@ use std::ops::Index;
 use std::sync::Arc;
 
 use super::number::{Bound, Number};
+use super::optional::Optional;
 use super::pattern::Pattern;
 
 /// The subschemas on one path of in-place edges.
@@ -76,6 +77,7 @@ pub struct Assertions {
 #[derive(Default, PartialEq)]
 pub struct Node {
     pub asserts: Assertions,
+    pub optional: Optional,
     pub has_default: bool,
     pub has_const: bool,
     pub properties: BTreeMap<String, NodeId>,
@@ -182,6 +184,8 @@ pub struct Graph {
     nodes: Vec<Arc<Node>>,
     /// The last of each node's aliases.
     targets: Vec<NodeId>,
+    /// The first of each node's aliases that has optional keywords, or else the last.
+    payload_targets: Vec<NodeId>,
     pattern_bytes: usize,
     pub weight: usize,
 }
@@ -196,13 +200,15 @@ enum Reach {
 impl Graph {
     pub fn new(mut nodes: Vec<Arc<Node>>, pattern_bytes: usize) -> Result<Self, String> {
         nodes.shrink_to_fit();
-        let mut graph =
-            Self { targets: Vec::new(), weight: nodes.iter().map(|node| node.weight).sum(), nodes, pattern_bytes };
+        let weight = nodes.iter().map(|node| node.weight).sum();
+        let mut graph = Self { targets: Vec::new(), payload_targets: Vec::new(), weight, nodes, pattern_bytes };
         let mut reaches = vec![Reach::Unvisited; graph.nodes.len()];
         for id in 0..graph.nodes.len() {
             graph.reach(id, 0, &mut reaches)?;
         }
         graph.targets = (0..graph.nodes.len()).map(|id| graph.aliases(id).last().unwrap_or(id)).collect();
+        let optional = |id| graph.aliases(id).find(|alias| graph[*alias].optional != Optional::default());
+        graph.payload_targets = (0..graph.nodes.len()).map(|id| optional(id).unwrap_or(graph.target(id))).collect();
         Ok(graph)
     }
 
@@ -211,7 +217,13 @@ impl Graph {
         let mut root = Node::default();
         root.asserts.refused_types = types::ALL;
         root.weigh();
-        Self { weight: root.weight, nodes: vec![Arc::new(root)], targets: vec![ROOT], pattern_bytes: 0 }
+        Self {
+            weight: root.weight,
+            nodes: vec![Arc::new(root)],
+            targets: vec![ROOT],
+            payload_targets: vec![ROOT],
+            pattern_bytes: 0,
+        }
     }
 
     /// The longest chain and the fan-out of `id`.
@@ -245,9 +257,14 @@ impl Graph {
         self.targets[id]
     }
 
+    /// Like [`Self::target`], but it passes no optional keyword.
+    pub fn payload_target(&self, id: NodeId) -> NodeId {
+        self.payload_targets[id]
+    }
+
     pub fn memory_bytes(&self) -> usize {
         let share = |node: &Arc<Node>| (node.fixed_bytes() + 96 * (node.weight - 1)).div_ceil(Arc::strong_count(node));
-        self.nodes.iter().map(|node| 2 * size_of::<NodeId>() + share(node)).sum::<usize>() + self.pattern_bytes
+        self.nodes.iter().map(|node| 3 * size_of::<NodeId>() + share(node)).sum::<usize>() + self.pattern_bytes
     }
 }
 

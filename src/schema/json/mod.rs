@@ -4,13 +4,15 @@
 //! [`compatibility`] walk with limits on steps and depth. The validator of the `jsonschema` crate
 //! has no such limits, so only the tests use it, to compare results.
 //!
-//! `format`, the `content` keywords and keywords that the draft does not define are annotations.
+//! [`optional`] lists the keywords that are not checked. Unknown keywords are annotations.
 
 mod alphabet;
 mod compatibility;
+mod format;
 mod graph;
 mod meta;
 mod number;
+mod optional;
 mod parse;
 mod pattern;
 mod payload;
@@ -28,7 +30,7 @@ use self::graph::Graph;
 use self::payload::Payload;
 use crate::error::excerpt;
 use crate::limits::{DECODED_BYTES, PAYLOAD_DEPTH, SCHEMA_DEPTH};
-use crate::{Incompatibility, PayloadError, Policy, Reference, SchemaError, Strictness, json_text};
+use crate::{Incompatibility, PayloadError, Policy, Reference, SchemaError, Strictness, StringFormats, json_text};
 
 pub const TOKEN_BYTES: usize = size_of::<payload::Token<'_>>();
 
@@ -83,7 +85,11 @@ impl JsonSchema {
     }
 
     pub fn validate(&self, payload: &[u8]) -> Result<(), PayloadError> {
-        validate::validate(&self.graph, &Payload::parse(text(payload)?)?, payload.len())
+        self.validate_with(payload, StringFormats::Unchecked)
+    }
+
+    pub fn validate_with(&self, payload: &[u8], formats: StringFormats) -> Result<(), PayloadError> {
+        validate::validate(&self.graph, &Payload::parse(text(payload)?)?, payload.len(), formats)
     }
 
     /// Any JSON is readable, also if it does not match the schema.

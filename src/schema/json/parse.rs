@@ -1,6 +1,6 @@
 //! Builds the [`Graph`] of the subschemas that the root uses, without recursion.
 //!
-//! A keyword with an invalid value is an error in a new schema, and ignored in a stored one.
+//! A keyword with an invalid value is an error in a new schema, and unchecked in a stored one.
 
 use std::collections::{BTreeSet, HashMap, VecDeque};
 use std::sync::Arc;
@@ -103,8 +103,12 @@ impl<'a> Parser<'a> {
         let only_ref = draft <= Draft7 && schema["$ref"].is_string();
         for (keyword, value) in schema.as_object().into_iter().flatten() {
             if draft < introduced(keyword) || (only_ref && keyword != "$ref") {
+                if !self.resolver.declares_draft(self.current) {
+                    node.optional.skip(keyword, value);
+                }
                 continue;
             }
+            node.optional.read(keyword, value);
             let valid = match (keyword.as_str(), value) {
                 ("$ref" | "$recursiveRef" | "$dynamicRef", Value::String(reference)) => {
                     let target = self.resolver.resolve(self.current, keyword, reference)?;
@@ -116,9 +120,18 @@ impl<'a> Parser<'a> {
             if valid.is_none() && strictness == Strictness::New {
                 return Err(format!("{keyword} cannot be {}", excerpt(&value.to_string())));
             }
+            if valid.is_none() {
+                node.optional.skip(keyword, value);
+            }
         }
         // The compatibility check can analyse the older keywords, which here mean the same.
         if node.in_place().is_empty() && node.contains.is_none() {
+            if node.optional.may_evaluate {
+                node.optional.hides_properties |= node.additional.is_none();
+                if node.items.is_none() {
+                    node.optional.hidden_items = usize::MAX;
+                }
+            }
             node.additional = node.additional.or(node.unevaluated_properties.take());
             node.items = node.items.or(node.unevaluated_items.take());
         }

@@ -12,6 +12,7 @@ use crate::interrupt;
 
 /// The base URI of a schema without `$id`.
 const DEFAULT_BASE: &str = "registry:///";
+const DEFAULT_DRAFT: Draft = Draft::Draft7;
 const URI_BYTES: usize = 2048;
 const RESOURCES: usize = 10_000;
 
@@ -26,7 +27,8 @@ pub struct Place<'a> {
 struct Resource<'a> {
     value: &'a Value,
     base: Uri<String>,
-    draft: Draft,
+    /// `None` without a known `$schema`.
+    declared: Option<Draft>,
 }
 
 #[derive(Default)]
@@ -47,7 +49,7 @@ impl<'a> Resolver<'a> {
     pub fn new(root: &'a Value, references: &'a [(&'a str, Value)]) -> Result<Self, String> {
         let mut resolver = Self::default();
         let default = uri::from_str(DEFAULT_BASE).map_err(|error| error.to_string())?;
-        let place = resolver.add(root, default.clone(), Draft::Draft7)?;
+        let place = resolver.add(root, default.clone(), None)?;
         resolver.index(place)?;
         for (name, document) in references {
             let name = name.trim_end_matches('#');
@@ -55,22 +57,23 @@ impl<'a> Resolver<'a> {
             let base = base.unwrap_or_else(|| default.clone());
             resolver.by_uri.entry(base.as_str().to_owned()).or_insert(resolver.resources.len());
             resolver.by_name.insert(name.trim_start_matches("./"), resolver.resources.len());
-            let place = resolver.add(document, base, Draft::Draft7)?;
+            let place = resolver.add(document, base, None)?;
             resolver.index(place)?;
         }
         Ok(resolver)
     }
 
-    fn add(&mut self, value: &'a Value, base: Uri<String>, draft: Draft) -> Result<Place<'a>, String> {
+    fn add(&mut self, value: &'a Value, base: Uri<String>, inherited: Option<Draft>) -> Result<Place<'a>, String> {
         let resource = self.resources.len();
         if resource == RESOURCES {
             return Err(format!("more than {RESOURCES} subschemas have an $id"));
         }
-        let draft = declared_draft(value).unwrap_or(draft);
+        let declared = declared_draft(value).or(inherited);
+        let draft = declared.unwrap_or(DEFAULT_DRAFT);
         let base = join(&base, id(value, draft).0).unwrap_or(base);
         self.by_uri.entry(base.as_str().to_owned()).or_insert(resource);
         self.by_address.insert(value, resource);
-        self.resources.push(Resource { value, base, draft });
+        self.resources.push(Resource { value, base, declared });
         Ok(Place { value, resource })
     }
 
@@ -101,7 +104,7 @@ impl<'a> Resolver<'a> {
                 let child = if ignored || id(value, draft).0.is_empty() {
                     Place { value, resource }
                 } else {
-                    self.add(value, self.resources[resource].base.clone(), draft)?
+                    self.add(value, self.resources[resource].base.clone(), self.resources[resource].declared)?
                 };
                 self.index(child)?;
             }
@@ -114,7 +117,11 @@ impl<'a> Resolver<'a> {
     }
 
     pub fn draft(&self, place: Place<'a>) -> Draft {
-        self.resources[place.resource].draft
+        self.resources[place.resource].declared.unwrap_or(DEFAULT_DRAFT)
+    }
+
+    pub fn declares_draft(&self, place: Place<'a>) -> bool {
+        self.resources[place.resource].declared.is_some()
     }
 
     pub fn child(&self, parent: Place<'a>, value: &'a Value) -> Place<'a> {
@@ -157,7 +164,7 @@ impl<'a> Resolver<'a> {
         let built_in = meta::find(uri.as_str());
         let known = self.by_uri.get(uri.as_str()).copied().or_else(|| self.resource_of(built_in?));
         let (None, Some(document)) = (known, built_in) else { return Ok(known) };
-        let place = self.add(document, uri, Draft::Draft7)?;
+        let place = self.add(document, uri, None)?;
         self.built_in.push(place.resource);
         self.index(place)?;
         Ok(Some(place.resource))

@@ -3,16 +3,19 @@
 //! All work is counted in steps. A payload that exceeds the steps or the depth is refused. The
 //! results of expensive subschemas are cached, so recursive unions stay far below the limit.
 //!
-//! A failure is certain. A success may be a guess, if it depends on an unchecked pattern; `not`,
-//! `oneOf` and `if` never turn a guess into a failure.
+//! A failure is certain. A success may be a guess, if it depends on an unchecked pattern, an
+//! [`Optional`] keyword or an inexact token. `not`, `oneOf`, `if` and `maxContains` never turn a
+//! guess into a failure, and a child that may have been evaluated counts as evaluated.
 
 use std::collections::{HashMap, HashSet};
 
+use super::format::StringFormat;
 use super::graph::{Assertions, Count, Graph, Node, NodeId, ROOT, types};
 use super::number::{Bound, Number};
+use super::optional::Optional;
 use super::pattern::Pattern;
 use super::payload::{Payload, Token};
-use crate::{PayloadError, interrupt};
+use crate::{PayloadError, StringFormats, interrupt};
 
 /// Subschemas that are being applied at once. A debug build takes 3.5 KiB of stack for each.
 pub const DEPTH: usize = 320;
@@ -27,20 +30,28 @@ const CACHED_RESULTS: usize = 50_000;
 /// Up to this many required names, scanning an object for each is faster than hashing its keys.
 const SCANNED_NAMES: usize = 24;
 
-pub fn validate(graph: &Graph, payload: &Payload<'_>, bytes: usize) -> Result<(), PayloadError> {
+pub fn validate(
+    graph: &Graph,
+    payload: &Payload<'_>,
+    bytes: usize,
+    formats: StringFormats,
+) -> Result<(), PayloadError> {
     let steps = (8 * graph.weight + STEPS_PER_BYTE * (bytes + 100)).min(STEPS_PER_BYTE_MAX * (bytes + 5));
     let mut validation = Validation::new(graph, payload, steps.min(STEPS_MAX), 0);
+    validation.formats = Some(formats);
     let result = validation.apply(ROOT, 0, &mut []);
     if validation.steps == 0 {
         return Err(PayloadError::new("validation against this schema exceeds the limit on steps or depth"));
     }
-    result.map_err(|Failure { at, keyword, missing, allowed_types }| {
-        let error = match missing {
-            Some(name) => PayloadError::new(format!("is missing, which violates \"{keyword}\"")).within(name),
-            None if allowed_types != 0 => {
-                PayloadError::new(format!("the value violates \"{keyword}\": expected {}", type_names(allowed_types)))
+    result.map_err(|Failure { at, keyword, expected }| {
+        let violation = format!("the value violates \"{keyword}\"");
+        let error = match expected {
+            Some(Expected::Property(name)) => {
+                PayloadError::new(format!("is missing, which violates \"{keyword}\"")).within(name)
             }
-            None => PayloadError::new(format!("the value violates \"{keyword}\"")),
+            Some(Expected::Types(0)) | None => PayloadError::new(violation),
+            Some(Expected::Types(set)) => PayloadError::new(format!("{violation}: expected {}", type_names(set))),
+            Some(Expected::Format(format)) => PayloadError::new(format!("{violation}: expected {}", format.name)),
         };
         payload.locate(error, 0, at)
     })
@@ -55,15 +66,20 @@ fn type_names(set: u8) -> String {
 pub struct Failure<'a> {
     at: usize,
     pub keyword: &'static str,
-    missing: Option<&'a String>,
-    /// Only for `type`.
-    allowed_types: u8,
+    expected: Option<Expected<'a>>,
+}
+
+#[derive(Clone, Copy)]
+enum Expected<'a> {
+    Property(&'a String),
+    Types(u8),
+    Format(&'static StringFormat),
 }
 
 type Checked<'a, T = ()> = Result<T, Failure<'a>>;
 
 fn ensure<'a>(holds: bool, at: usize, keyword: &'static str) -> Checked<'a> {
-    if holds { Ok(()) } else { Err(Failure { at, keyword, missing: None, allowed_types: 0 }) }
+    if holds { Ok(()) } else { Err(Failure { at, keyword, expected: None }) }
 }
 
 fn within<'a>(count: usize, bounds: Count, at: usize, keywords: [&'static str; 2]) -> Checked<'a> {
@@ -78,14 +94,32 @@ pub struct Validation<'a> {
     /// What is left. At 0, results are meaningless.
     pub steps: usize,
     depth: usize,
+    /// `None` in a compatibility check, which ignores all optional keywords.
+    formats: Option<StringFormats>,
     guessed: bool,
-    cache: HashMap<(NodeId, usize), Checked<'a, bool>>,
+    /// Whether a caller distinguishes a guess from a certain success. It is part of a cache key.
+    needs_certainty: bool,
+    cache: HashMap<(NodeId, usize, bool), Checked<'a, bool>>,
     canonical: String,
 }
 
 impl<'a> Validation<'a> {
     pub fn new(graph: &'a Graph, payload: &'a Payload<'a>, steps: usize, depth: usize) -> Self {
-        Self { graph, payload, steps, depth, guessed: false, cache: HashMap::new(), canonical: String::new() }
+        Self {
+            graph,
+            payload,
+            steps,
+            depth,
+            formats: None,
+            guessed: false,
+            needs_certainty: false,
+            cache: HashMap::new(),
+            canonical: String::new(),
+        }
+    }
+
+    fn optional(&self, node: &Node) -> Optional {
+        if self.formats.is_some() { node.optional } else { Optional::default() }
     }
 
     fn spend(&mut self, steps: usize) -> Checked<'a> {
@@ -95,6 +129,14 @@ impl<'a> Validation<'a> {
 
     /// Applies a subschema that may fail. Returns whether the success is certain.
     pub fn attempt(&mut self, id: NodeId, at: usize, evaluated: &mut [bool]) -> Checked<'a, bool> {
+        let outer = std::mem::replace(&mut self.needs_certainty, true);
+        let result = self.alternative(id, at, evaluated);
+        self.needs_certainty = outer;
+        result
+    }
+
+    /// Like [`Self::attempt`], for a subschema whose success cannot cause a failure.
+    fn alternative(&mut self, id: NodeId, at: usize, evaluated: &mut [bool]) -> Checked<'a, bool> {
         self.spend(1 + evaluated.len() / 16)?;
         let mut marked = evaluated.to_vec();
         let outer = std::mem::take(&mut self.guessed);
@@ -108,14 +150,14 @@ impl<'a> Validation<'a> {
     }
 
     fn apply(&mut self, id: NodeId, at: usize, evaluated: &mut [bool]) -> Checked<'a> {
-        let id = self.graph.target(id);
+        let id = if self.formats.is_some() { self.graph.payload_target(id) } else { self.graph.target(id) };
         let node = &self.graph[id];
         let children = self.assertions(node, at)?;
         if children == 0 && !node.combines && node.contains.is_none() {
             return Ok(());
         }
         let cacheable = evaluated.is_empty();
-        if cacheable && let Some(known) = self.cache.get(&(id, at)) {
+        if cacheable && let Some(known) = self.cache.get(&(id, at, self.needs_certainty)) {
             return known.map(|guessed| self.guessed |= guessed);
         }
         let steps = self.steps;
@@ -127,7 +169,7 @@ impl<'a> Validation<'a> {
             if self.cache.len() == CACHED_RESULTS {
                 self.cache.clear();
             }
-            self.cache.insert((id, at), result.map(|()| self.guessed));
+            self.cache.insert((id, at, self.needs_certainty), result.map(|()| self.guessed));
         }
         self.guessed |= outer;
         result
@@ -154,8 +196,10 @@ impl<'a> Validation<'a> {
             Token::Array { len, .. } => (types::ARRAY, *len),
             Token::Object { len, .. } => (types::OBJECT, *len),
         };
+        let expected = Some(Expected::Types(types::ALL ^ asserts.refused_types));
         ensure(asserts.refused_types & kind == 0, at, if node.allows_nothing() { "false" } else { "type" })
-            .map_err(|failure| Failure { allowed_types: types::ALL ^ asserts.refused_types, ..failure })?;
+            .map_err(|failure| Failure { expected, ..failure })?;
+        self.guessed |= self.optional(node).unchecked_types & kind != 0;
         self.spend(children)?;
         if let Some(values) = &asserts.values {
             ensure(values.contains(self.canonical(at)?), at, if node.has_const { "const" } else { "enum" })?;
@@ -165,16 +209,7 @@ impl<'a> Validation<'a> {
             Token::Null | Token::Boolean(_) => {}
             Token::Number(number) => self.number(asserts, || number.into(), at)?,
             Token::Rounded(float) => self.number(asserts, || Number::from(*float), at)?,
-            Token::String(_) | Token::Lossy(_) => {
-                let text = token.text();
-                if asserts.length != Count::default() {
-                    self.spend(text.len() / 64)?;
-                    within(text.chars().count(), asserts.length, at, ["minLength", "maxLength"])?;
-                }
-                if let Some(pattern) = &asserts.pattern {
-                    ensure(self.matches(pattern, text)? != Some(false), at, "pattern")?;
-                }
-            }
+            Token::String(_) | Token::Lossy(_) => self.string(node, token.text(), at)?,
             Token::Array { .. } => {
                 within(children, asserts.items, at, ["minItems", "maxItems"])?;
                 if asserts.unique {
@@ -194,6 +229,24 @@ impl<'a> Validation<'a> {
             }
         }
         Ok(children)
+    }
+
+    fn string(&mut self, node: &Node, text: &str, at: usize) -> Checked<'a> {
+        if node.asserts.length != Count::default() {
+            self.spend(text.len() / 64)?;
+            within(text.chars().count(), node.asserts.length, at, ["minLength", "maxLength"])?;
+        }
+        if let Some(pattern) = &node.asserts.pattern {
+            ensure(self.matches(pattern, text)? != Some(false), at, "pattern")?;
+        }
+        let Some(format) = self.optional(node).format else { return Ok(()) };
+        if self.formats != Some(StringFormats::Checked) {
+            self.guessed = true;
+            return Ok(());
+        }
+        self.spend(4 + text.len() / 4)?;
+        let expected = Some(Expected::Format(format));
+        if (format.allows)(text) { Ok(()) } else { Err(Failure { at, keyword: "format", expected }) }
     }
 
     fn number(&mut self, asserts: &Assertions, number: impl Fn() -> Number, at: usize) -> Checked<'a> {
@@ -230,7 +283,7 @@ impl<'a> Validation<'a> {
                 None => self.has(at, name)?,
             };
             if !present {
-                return Err(Failure { at, keyword: "required", missing: Some(name), allowed_types: 0 });
+                return Err(Failure { at, keyword: "required", expected: Some(Expected::Property(name)) });
             }
         }
         Ok(())
@@ -266,6 +319,10 @@ impl<'a> Validation<'a> {
         };
         let mut own = rest.map(|_| vec![false; children]);
         let marks = own.as_deref_mut().unwrap_or(evaluated);
+        if self.optional(node).may_evaluate && !marks.is_empty() {
+            self.guessed = true;
+            marks.fill(true);
+        }
         match token {
             Token::Object { .. } => self.members(node, at, marks),
             Token::Array { .. } => self.items(node, at, marks),
@@ -285,13 +342,15 @@ impl<'a> Validation<'a> {
     }
 
     fn members(&mut self, node: &'a Node, at: usize, evaluated: &mut [bool]) -> Checked<'a> {
+        let optional = self.optional(node);
+        self.guessed |= optional.hides_properties && node.additional.is_some();
         for (index, child) in self.payload.children(at).enumerate() {
             let name = self.payload.name(child);
             self.spend(name.len() / 64)?;
             if let Some(names) = node.names {
                 ensure(self.apply(names, child - 1, &mut []).is_ok(), child, "propertyNames")?;
             }
-            let mut declared = false;
+            let mut declared = optional.hides_properties;
             if let Some(&id) = node.properties.get(name) {
                 declared = true;
                 self.descend(id, child, "properties")?;
@@ -314,9 +373,14 @@ impl<'a> Validation<'a> {
     }
 
     fn items(&mut self, node: &'a Node, at: usize, evaluated: &mut [bool]) -> Checked<'a> {
+        let optional = self.optional(node);
+        self.guessed |= optional.hidden_items > 0 && node.items.is_some();
+        let hidden = node.tuple.len()..optional.hidden_items;
         let mut found = Count { min: 0, max: 0 };
         for (index, child) in self.payload.children(at).enumerate() {
-            if let Some(id) = node.item(index) {
+            if let Some(id) = node.item(index)
+                && !hidden.contains(&index)
+            {
                 self.descend(id, child, "items")?;
             }
             let contained = node.contains.and_then(|id| self.attempt(id, child, &mut []).ok());
@@ -327,7 +391,8 @@ impl<'a> Validation<'a> {
             }
         }
         self.guessed |= found.min != found.max;
-        ensure(node.contains.is_none() || found.max >= node.asserts.contained.min, at, "contains")?;
+        let needs_none = node.contains.is_none() || optional.hides_min_contains;
+        ensure(needs_none || found.max >= node.asserts.contained.min, at, "contains")?;
         ensure(found.min <= node.asserts.contained.max, at, "maxContains")
     }
 
@@ -352,13 +417,18 @@ impl<'a> Validation<'a> {
         let branch = match self.attempt(condition, at, evaluated) {
             Ok(true) => node.then,
             Err(_) => node.otherwise,
-            Ok(false) => {
-                self.guessed = true;
-                evaluated.fill(true);
-                None
-            }
+            Ok(false) => return self.either_branch(node, at, evaluated),
         };
         branch.map_or(Ok(()), |id| self.apply(id, at, evaluated))
+    }
+
+    /// After a guess for `if`, a value fails only if it fails both `then` and `else`.
+    fn either_branch(&mut self, node: &Node, at: usize, evaluated: &mut [bool]) -> Checked<'a> {
+        self.guessed = true;
+        evaluated.fill(true);
+        let (Some(then), Some(otherwise)) = (node.then, node.otherwise) else { return Ok(()) };
+        let result = self.apply(then, at, &mut []);
+        if result.is_err() && self.apply(otherwise, at, &mut []).is_ok() { Ok(()) } else { result }
     }
 
     /// If only one branch allows the value's type, its failure is the most precise to report.
@@ -366,14 +436,16 @@ impl<'a> Validation<'a> {
         if branches.is_empty() {
             return Ok(());
         }
-        let general =
-            Failure { at, keyword: if exclusive { "oneOf" } else { "anyOf" }, missing: None, allowed_types: 0 };
+        let general = Failure { at, keyword: if exclusive { "oneOf" } else { "anyOf" }, expected: None };
         let mut reported = None;
         let mut matched = false;
         let mut guessed = false;
         for &id in branches {
-            match self.attempt(id, at, evaluated) {
-                Ok(true) if !exclusive && evaluated.is_empty() => return Ok(()),
+            let result = if exclusive { self.attempt(id, at, evaluated) } else { self.alternative(id, at, evaluated) };
+            match result {
+                Ok(certain) if !exclusive && evaluated.is_empty() && (certain || !self.needs_certainty) => {
+                    return Ok(());
+                }
                 Ok(true) if exclusive && matched => return Err(general),
                 Ok(true) => matched = true,
                 Ok(false) => guessed = true,

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use super::{DRAFT_2020, JsonSchema, parse_with};
 use crate::json::compatibility::includes;
 use crate::testing::{mutate, seeds};
-use crate::{Policy, Strictness};
+use crate::{Policy, Strictness, StringFormats};
 
 const NAMES: [&str; 4] = ["a", "b", "ab", "é\n"];
 const PATTERNS: [&str; 3] = ["^a", "b$", "^.$"];
@@ -149,4 +149,43 @@ fn damaged_input_causes_no_panic() {
             assert!(schema.encode(&schema.decode(&payload).unwrap()).is_ok(), "seed {seed}");
         }
     }
+}
+
+/// Gives some subschemas a format. Most of [`NAMES`] are host names, and none is an address.
+fn add_formats(rng: &mut StdRng, schema: &mut Value) {
+    let Some(keywords) = schema.as_object_mut() else { return };
+    for (keyword, value) in keywords.iter_mut() {
+        match (keyword.as_str(), value) {
+            ("const" | "enum", _) => {}
+            ("properties" | "patternProperties" | "dependencies" | "dependentSchemas", Value::Object(named)) => {
+                named.values_mut().for_each(|child| add_formats(rng, child));
+            }
+            (_, Value::Array(list)) => list.iter_mut().for_each(|child| add_formats(rng, child)),
+            (_, child) => add_formats(rng, child),
+        }
+    }
+    if rng.random_bool(0.3) {
+        keywords.insert("format".to_owned(), json!(pick(rng, &["hostname", "ipv4"])));
+    }
+}
+
+#[test]
+fn checked_formats_are_exact_and_unchecked_ones_allow_what_any_validator_does() {
+    let mut only_with_formats = 0;
+    for (seed, mut rng) in seeds(1500) {
+        let mut text = variant(seed, 0);
+        add_formats(&mut rng, &mut text);
+        let Ok(schema) = parse_with(&text, &[]) else { continue };
+        let references =
+            [true, false].map(|on| jsonschema::options().should_validate_formats(on).build(&text).unwrap());
+        for _ in 0..50 {
+            let instance = instance(&mut rng, 2);
+            let [with, without] = references.each_ref().map(|reference| reference.is_valid(&instance));
+            let allows = |formats| schema.validate_with(instance.to_string().as_bytes(), formats).is_ok();
+            assert_eq!(allows(StringFormats::Checked), with, "seed {seed}: {text} {instance}");
+            assert!(allows(StringFormats::Unchecked) || !(with || without), "seed {seed}: {text} {instance}");
+            only_with_formats += usize::from(with && !without);
+        }
+    }
+    assert!(only_with_formats > 50, "{only_with_formats}");
 }

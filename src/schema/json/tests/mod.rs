@@ -1,7 +1,9 @@
 //! Parsing, references, payloads and limits.
 
 mod compatibility;
+mod formats;
 mod fuzz;
+mod unchecked;
 
 use serde_json::{Map, Value, json};
 
