@@ -15,7 +15,7 @@ use crate::mirror::READ_ONLY;
 use crate::record::{
     Cause, ConfigResource, ConfigResourceType, DeadLetterOwner, FeatureLevel, InternalRecord, MetadataRecord,
 };
-use crate::schemas::VALIDATION_CONFIGS;
+use crate::schemas::{FORMAT_VALIDATION, VALIDATION_CONFIGS};
 use crate::tiering::REMOTE_STORAGE_ENABLE;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -176,6 +176,7 @@ pub(super) fn check_finalized(image: &MetadataImage, name: &str, value: &str) ->
         (config_def::SAVED_TAIL_RETENTION, FeatureLevel::METADATA_7),
         (config_def::SLOW_DISK_THRESHOLD, FeatureLevel::METADATA_7),
         (READ_ONLY, FeatureLevel::METADATA_7),
+        (FORMAT_VALIDATION, FeatureLevel::METADATA_8),
     ];
     let limits = config_def::state_limits::CONFIGS.iter().map(|def| (def.name, FeatureLevel::METADATA_7));
     let tiering = (value == "true").then_some((REMOTE_STORAGE_ENABLE, FeatureLevel::METADATA_7));

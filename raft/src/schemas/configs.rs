@@ -8,10 +8,18 @@ pub const VALUE_VALIDATION: &str = "confluent.value.schema.validation";
 pub const KEY_STRATEGY: &str = "confluent.key.subject.name.strategy";
 pub const VALUE_STRATEGY: &str = "confluent.value.subject.name.strategy";
 pub const CONTEXT_NAME: &str = "confluent.schema.validation.context.name";
+pub const FORMAT_VALIDATION: &str = "rookery.schema.validation.format";
 pub const PAYLOAD_VALIDATION: &str = "rookery.schema.validation.payload";
 
-pub const VALIDATION_CONFIGS: [&str; 6] =
-    [KEY_VALIDATION, VALUE_VALIDATION, KEY_STRATEGY, VALUE_STRATEGY, CONTEXT_NAME, PAYLOAD_VALIDATION];
+pub const VALIDATION_CONFIGS: [&str; 7] = [
+    KEY_VALIDATION,
+    VALUE_VALIDATION,
+    KEY_STRATEGY,
+    VALUE_STRATEGY,
+    CONTEXT_NAME,
+    FORMAT_VALIDATION,
+    PAYLOAD_VALIDATION,
+];
 
 /// The first is the default.
 pub(crate) const STRATEGIES: &[&str] = &[

@@ -144,7 +144,8 @@ impl RecordInspector for RecordCheck {
                 Some(Resolution::Parsed(_)) if timed_out => {}
                 Some(Resolution::Parsed(Ok(schema))) => {
                     let body = framed.body(schema.format());
-                    if let Err(error) = body.and_then(|body| schema.validate(&body.message, body.payload)) {
+                    let result = body.and_then(|body| schema.validate_with(&body.message, body.payload, rules.formats));
+                    if let Err(error) = result {
                         fail(refuses_payloads, &format_args!("it does not match schema {}: {error}", framed.id));
                     }
                 }
@@ -171,7 +172,11 @@ mod tests {
         batch.push(0, None, Some(b"text"), &[]);
         let values = BTreeMap::from([(SchemaId::Number(1), Resolution::Parsed(Err(String::new())))]);
         let mut check = RecordCheck {
-            rules: SchemaRules { strategies: [None, Some(Strategy::Topic)], mode: Mode::LogPayloads },
+            rules: SchemaRules {
+                strategies: [None, Some(Strategy::Topic)],
+                mode: Mode::LogPayloads,
+                formats: rookery_schema::StringFormats::Unchecked,
+            },
             resolutions: [BTreeMap::new(), values],
             deadline: CpuDeadline::after(Duration::ZERO),
             findings: Findings::default(),

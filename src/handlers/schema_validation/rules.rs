@@ -1,7 +1,10 @@
 //! What a topic's configs require of the schemas of its records.
 
 use rookery_raft::image::MetadataImage;
-use rookery_raft::schemas::{KEY_STRATEGY, KEY_VALIDATION, PAYLOAD_VALIDATION, VALUE_STRATEGY, VALUE_VALIDATION};
+use rookery_raft::schemas::{
+    FORMAT_VALIDATION, KEY_STRATEGY, KEY_VALIDATION, PAYLOAD_VALIDATION, VALUE_STRATEGY, VALUE_VALIDATION,
+};
+use rookery_schema::StringFormats;
 
 /// What the name of a subject is made of.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -27,6 +30,7 @@ pub struct SchemaRules {
     /// For the key and the value. `None` if that part is not validated.
     pub(super) strategies: [Option<Strategy>; 2],
     pub(super) mode: Mode,
+    pub(super) formats: StringFormats,
 }
 
 impl SchemaRules {
@@ -47,6 +51,8 @@ impl SchemaRules {
             (_, false) => return None,
         };
         let strategies = [keys.then(|| strategy(KEY_STRATEGY)), (values || !keys).then(|| strategy(VALUE_STRATEGY))];
-        Some(Self { strategies, mode })
+        let formats =
+            if config(FORMAT_VALIDATION) == "true" { StringFormats::Checked } else { StringFormats::Unchecked };
+        Some(Self { strategies, mode, formats })
     }
 }

@@ -13,6 +13,7 @@ use std::time::{Duration, Instant};
 
 const KEYS: &str = "confluent.key.schema.validation=true";
 const VALUES: &str = "confluent.value.schema.validation=true";
+const FORMATS: &str = "rookery.schema.validation.format=true";
 const LOG: &str = "rookery.schema.validation.payload=log";
 const ENFORCE: &str = "rookery.schema.validation.payload=enforce";
 
@@ -110,6 +111,28 @@ fn each_mode_refuses_only_its_records_and_names_the_field() {
     let metrics = cluster.metrics(0);
     let mut counters = metrics.lines().filter(|line| line.starts_with("rookery_schema_validation_failures_total"));
     assert!(counters.any(|line| line.contains("trial") && line.contains("logged") && line.ends_with(" 15")));
+}
+
+#[test]
+fn formats_are_checked_only_in_topics_that_enable_it() {
+    let cluster = Cluster::start(1);
+    let client = Client::plain(&cluster, 0);
+    let host = json!({ "type": "string", "oneOf": [{ "format": "ipv4" }, { "format": "ipv6" }] });
+    let schema = json!({ "properties": { "host": host, "day": { "format": "date" } } }).to_string();
+    let payloads = [r#"{"host":"192.0.2.1","note":"\ud83d"}"#, r#"{"day":"a"}"#, r#"{"host":"a"}"#, r#"{"host":1}"#];
+    let cases: [(&str, &[&str], &[i32]); 4] = [
+        ("alone", &[FORMATS], &[]),
+        ("trial", &[LOG, FORMATS], &[]),
+        ("unchecked", &[ENFORCE], &[3]),
+        ("checked", &[ENFORCE, FORMATS], &[1, 2, 3]),
+    ];
+    for (topic, configs, refused) in cases {
+        create(&client, topic, 1, configs);
+        let id = register(&client, &format!("{topic}-value"), "JSON", &schema);
+        let response = produce(&cluster, topic, batch(&payloads.map(|payload| framed(id, payload.as_bytes()))));
+        assert_refuses(&response, refused);
+        assert_eq!(response.error_message.unwrap_or_default().contains("expected date"), topic == "checked");
+    }
 }
 
 #[test]

@@ -7,9 +7,9 @@ use crate::controller::log_election::{ElectionCommand, LogReport, LogSummary};
 use crate::history::Stamp;
 use crate::ids::TopicId;
 use crate::mirror::{READ_ONLY, WriteMode};
-use crate::record::InternalRecord;
+use crate::record::{FeatureLevel, InternalRecord};
 use crate::schemas::SchemasCommand::{self, Adopt, Release, SkipIds};
-use crate::schemas::{PAYLOAD_VALIDATION, PINNED_CONFIGS, RegistryClaim, VALUE_VALIDATION};
+use crate::schemas::{FORMAT_VALIDATION, PAYLOAD_VALIDATION, PINNED_CONFIGS, RegistryClaim, VALUE_VALIDATION};
 
 const CREATE: SchemasCommand = SchemasCommand::Create { replication_factor: 3 };
 
@@ -146,6 +146,10 @@ fn validation_needs_a_finalized_upgrade_and_an_ordinary_topic() {
     assert!(set(&mut cluster, "t", VALUE_VALIDATION, "true").is_err());
     finalize(&mut cluster);
     set(&mut cluster, "t", VALUE_VALIDATION, "true").unwrap();
+    assert!(set(&mut cluster, "t", FORMAT_VALIDATION, "true").is_err());
+    let FeatureLevel { name, level, .. } = FeatureLevel::METADATA_8;
+    cluster.commit(vec![MetadataRecord::FeatureLevel { name: name.into(), level }]);
+    set(&mut cluster, "t", FORMAT_VALIDATION, "true").unwrap();
     for topic in [SCHEMAS_TOPIC, "__consumer_offsets"] {
         cluster.create_on(topic, &[1]);
         assert!(set(&mut cluster, topic, PAYLOAD_VALIDATION, "log").is_err());

@@ -9,7 +9,8 @@ use super::{
 };
 use crate::mirror::READ_ONLY;
 use crate::schemas::{
-    CONTEXT_NAME, KEY_STRATEGY, KEY_VALIDATION, PAYLOAD_VALIDATION, STRATEGIES, VALUE_STRATEGY, VALUE_VALIDATION,
+    CONTEXT_NAME, FORMAT_VALIDATION, KEY_STRATEGY, KEY_VALIDATION, PAYLOAD_VALIDATION, STRATEGIES, VALUE_STRATEGY,
+    VALUE_VALIDATION,
 };
 
 const CODECS: &[&str] = &["uncompressed", "zstd", "lz4", "snappy", "gzip", "producer"];
@@ -68,6 +69,7 @@ pub const TOPIC_CONFIGS: &[ConfigDef] = &[
     def("remote.storage.enable", "", Boolean, "false", Does("upload the topic to the bucket of `remote.storage.url`; unlike in Kafka, the topic may be compacted")),
     def("retention.bytes", "log.retention.bytes", Long(i64::MIN, LONG), "-1", Does("how many bytes are kept per partition; -1 for no limit")),
     def("retention.ms", "log.retention.ms", Long(-1, LONG), "604800000", Does("how long records are kept, in milliseconds; -1 for no limit")),
+    def(FORMAT_VALIDATION, "", Boolean, "false", Does("Rookery extension: when payloads are validated, also check JSON Schema's `format`, such as `date-time` or `uuid`")),
     def(PAYLOAD_VALIDATION, "", OneOf(&["off", "log", "enforce"]), "off", Does("Rookery extension: check keys and values whose schema ids are validated against their schemas. `log` reports a mismatch, and `enforce` rejects it. Without id validation it applies to values, and `log` rejects nothing")),
     def("segment.bytes", "log.segment.bytes", Int(1 << 20, INT), "1073741824", Nothing(SEGMENTS)),
     def("segment.index.bytes", "log.index.size.max.bytes", Int(4, INT), "10485760", Nothing(SEGMENTS)),
