@@ -52,10 +52,18 @@ impl Log for TestLog {
         self.fetches.fetch_add(1, Ordering::Relaxed);
         let batches = self.batches.iter().filter(|batch| offset >= self.start && batch.next_offset() > offset);
         let records: Bytes = batches.take(2).flat_map(|batch| batch.bytes().to_vec()).collect();
+        // A broker omits the transactions that have ended below the offset.
+        let has_ended = |aborted: &AbortedTransaction| {
+            self.batches.iter().map(RecordBatch::header).any(|header| {
+                header.is_control()
+                    && header.producer_id == aborted.producer_id
+                    && (aborted.first_offset..offset).contains(&header.base_offset)
+            })
+        };
         Box::pin(std::future::ready(Ok(PartitionData {
             log_start_offset: self.start,
             last_stable_offset: self.end(),
-            aborted_transactions: Some(self.aborted.clone()),
+            aborted_transactions: Some(self.aborted.iter().filter(|aborted| !has_ended(aborted)).cloned().collect()),
             records: Some(records.into()),
             ..Default::default()
         })))

@@ -2,16 +2,20 @@
 //!
 //! A checkpoint is a list of *anchors*. An anchor pairs a local offset with a source offset at or
 //! above which all returned records from that local offset on lie, and none of the earlier ones.
-//! The first anchor is the switch, the last one is the copied position, and those between are
-//! groups' offsets. A translation uses the nearest anchor below, so it never skips a record.
+//! The first anchor is the switch, and the last one is the copied position. Those between only
+//! shorten a `search`: they enclose the groups' offsets, and otherwise thin out with their age.
 //!
 //! The stored format is the metadata string of a committed offset on the source: the identity of
 //! the switch, then ` LOCAL:SOURCE` for each anchor, as hexadecimal distances from the one before.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 /// Below Kafka's default `offset.metadata.max.bytes`.
 const ENCODED_BYTES_MAX: usize = 4000;
+/// Anchors may be this many offsets apart, or their distance from the position over the divisor.
+const SPACING_MIN: i64 = 1000;
+const SPACING_DIVISOR: i64 = 4;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Checkpoint {
@@ -21,6 +25,22 @@ pub(super) struct Checkpoint {
 }
 
 #[derive(Debug, PartialEq, Eq)]
+pub(super) enum Lookup {
+    /// The source offset.
+    Known(i64),
+    Between(Span),
+}
+
+/// Where to search for the translation of a group's offset.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Span {
+    /// The local offsets from the group's to the next anchor.
+    pub unread: Range<i64>,
+    /// The source offsets from the previous anchor to the next.
+    pub source: Range<i64>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Translation {
     pub offset: i64,
     /// Otherwise the group may read records again.
@@ -80,27 +100,34 @@ impl Checkpoint {
         self.anchors.insert(to, source_end.max(source_start));
     }
 
-    /// Drops the anchors that no group needs, and further ones until the checkpoint can be stored.
-    pub fn prune(&mut self, group_offsets: &BTreeSet<i64>) {
+    /// Thins the anchors out, and drops further ones until the checkpoint can be stored. While the
+    /// groups' offsets are unknown, it does only the latter.
+    pub fn prune(&mut self, group_offsets: Option<&BTreeSet<i64>>) {
         let offsets: Vec<i64> = self.anchors.keys().copied().collect();
+        let mut previous = offsets[0];
         for pair in offsets.windows(2).skip(1) {
-            if group_offsets.range(pair[0]..pair[1]).next().is_none() {
+            let spacing = ((self.position() - pair[1]) / SPACING_DIVISOR).max(SPACING_MIN);
+            let is_unused = group_offsets.is_some_and(|groups| groups.range(previous + 1..pair[1]).next().is_none());
+            if is_unused && pair[1] - previous <= spacing {
                 self.anchors.remove(&pair[0]);
+            } else {
+                previous = pair[0];
             }
         }
         while self.encode().len() > ENCODED_BYTES_MAX {
             let offsets: Vec<i64> = self.anchors.keys().copied().collect();
-            let Some(closest) = offsets.windows(3).min_by_key(|three| three[1] - three[0]) else { break };
+            let Some(closest) = offsets.windows(3).min_by_key(|three| three[2] - three[0]) else { break };
             self.anchors.remove(&closest[1]);
         }
     }
 
-    pub fn translate(&self, offset: i64) -> Translation {
-        match self.anchors.range(..=offset).next_back() {
-            Some((&local, &source)) => {
-                Translation { offset: source, is_exact: local == offset || local == self.position() }
+    pub fn look_up(&self, offset: i64) -> Lookup {
+        match (self.anchors.range(..=offset).next_back(), self.anchors.range(offset..).next()) {
+            (Some((_, &start)), Some((&next, &end))) if start < end => {
+                Lookup::Between(Span { unread: offset..next, source: start..end })
             }
-            None => Translation { offset: self.anchors.values().copied().fold(offset, i64::min), is_exact: true },
+            (Some((_, &source)), _) => Lookup::Known(source),
+            (None, _) => Lookup::Known(self.anchors.values().copied().fold(offset, i64::min)),
         }
     }
 }
@@ -116,19 +143,19 @@ mod tests {
         checkpoint.advance(105, 104, &groups);
         checkpoint.advance(110, 108, &groups);
         checkpoint.advance(120, 117, &groups);
-        checkpoint.prune(&groups);
+        checkpoint.prune(Some(&groups));
         assert_eq!(checkpoint.encode(), "id 64:64 a:8 1:0 9:9");
         let restored = Checkpoint::decode("id", &checkpoint.encode()).unwrap().unwrap();
         for (local, offset) in [(40, 40), (100, 100), (110, 108), (111, 108), (120, 117)] {
-            assert_eq!(restored.translate(local), Translation { offset, is_exact: true });
+            assert_eq!(restored.look_up(local), Lookup::Known(offset));
         }
-        assert_eq!(restored.translate(107), Translation { offset: 100, is_exact: false });
+        assert_eq!(restored.look_up(107), Lookup::Between(Span { unread: 107..110, source: 100..108 }));
     }
 
     #[test]
     fn offsets_beyond_a_shorter_source_move_to_its_end() {
         let checkpoint = Checkpoint::new("id".into(), 100, 90);
-        assert_eq!([80, 95, 100].map(|offset| checkpoint.translate(offset).offset), [80, 90, 90]);
+        assert_eq!([80, 95, 100].map(|offset| checkpoint.look_up(offset)), [80, 90, 90].map(Lookup::Known));
     }
 
     #[test]
@@ -140,15 +167,44 @@ mod tests {
     }
 
     #[test]
-    fn too_many_group_offsets_cost_exactness_but_not_the_position() {
+    fn too_many_group_offsets_cost_anchors_but_not_the_position() {
         let groups: BTreeSet<i64> = (1..=600).map(|group| group * 1000).collect();
         let mut checkpoint = Checkpoint::new("id".into(), 0, 0);
         for &offset in &groups {
             checkpoint.advance(offset, offset, &groups);
         }
-        checkpoint.prune(&groups);
+        checkpoint.prune(Some(&groups));
         assert!(checkpoint.encode().len() <= ENCODED_BYTES_MAX);
         assert_eq!(checkpoint.position(), 600_000);
-        assert!(groups.iter().all(|&offset| checkpoint.translate(offset).offset <= offset));
+        assert!(groups.iter().all(|&offset| searched(&checkpoint, offset) <= 2000));
+    }
+
+    /// The most offsets that a search reads, if both logs have the same offsets.
+    fn searched(checkpoint: &Checkpoint, offset: i64) -> i64 {
+        let source = match checkpoint.look_up(offset) {
+            Lookup::Known(source) => source..source,
+            Lookup::Between(span) => span.source,
+        };
+        assert!((source.start..=source.end).contains(&offset));
+        source.end - source.start
+    }
+
+    #[test]
+    fn after_a_month_the_checkpoint_is_small_and_searches_are_short() {
+        const STEP: i64 = 3_000_000;
+        let idle = 100 * STEP + 17;
+        let mut checkpoint = Checkpoint::new("id".into(), 0, 0);
+        // A step is five minutes of 10,000 records a second.
+        for step in 1..=30 * 288 {
+            let groups = BTreeSet::from([idle.min((step - 1) * STEP - 1), (step - 2) * STEP - 5]);
+            checkpoint.advance(step * STEP, step * STEP, &groups);
+            checkpoint.prune(Some(&groups).filter(|_| step % 100 != 0));
+            checkpoint = Checkpoint::decode("id", &checkpoint.encode()).unwrap().unwrap();
+        }
+        assert!(checkpoint.encode().len() < 1200, "{}", checkpoint.encode());
+        assert_eq!(searched(&checkpoint, idle), STEP);
+        for rewind in (1..checkpoint.position()).step_by(STEP as usize) {
+            assert!(searched(&checkpoint, checkpoint.position() - rewind) <= STEP.max(rewind / 4), "{rewind}");
+        }
     }
 }

@@ -19,6 +19,7 @@ const TRANSACTION_BYTES_MAX: usize = 16 << 20;
 const CHUNK_BYTES_MIN: usize = 1 << 20;
 /// After this time, partitions get no further turn until the next round.
 const TURNS_TIMEOUT: Duration = Duration::from_secs(2);
+static NO_OFFSETS: BTreeSet<i64> = BTreeSet::new();
 
 /// One partition's work in a round.
 pub(super) struct PartitionCopy {
@@ -27,8 +28,15 @@ pub(super) struct PartitionCopy {
     pub checkpoint: Checkpoint,
     /// At least the checkpoint's position.
     pub limit: i64,
-    pub group_offsets: BTreeSet<i64>,
+    /// `None` if the groups could not be read.
+    pub group_offsets: Option<BTreeSet<i64>>,
     pub message_bytes: usize,
+}
+
+impl PartitionCopy {
+    fn advance(&mut self, to: i64, source_end: i64) {
+        self.checkpoint.advance(to, source_end, self.group_offsets.as_ref().unwrap_or(&NO_OFFSETS));
+    }
 }
 
 /// Gives each partition at least one turn. Returns the producer unless a transaction has failed.
@@ -81,7 +89,7 @@ async fn read(
         let Some(copy) = queue.pop_front() else { break };
         let limits = ChunkLimits {
             range: copy.checkpoint.position()..copy.limit,
-            group_offsets: &copy.group_offsets,
+            group_offsets: copy.group_offsets.as_ref().unwrap_or(&NO_OFFSETS),
             message_bytes: copy.message_bytes,
             bytes: share.min(budget),
         };
@@ -105,10 +113,23 @@ async fn transact(
     let written: Vec<TopicPartition> = next_batches(parts).into_iter().map(|(partition, _)| partition).collect();
     producer.begin(&written).await?;
     while parts.iter().any(|(_, chunk)| !chunk.batches.is_empty()) {
-        let offsets = producer.produce(next_batches(parts)).await?;
+        let produced = producer.produce(next_batches(parts)).await?;
         for (copy, chunk) in parts.iter_mut() {
             let Some(outgoing) = chunk.batches.pop_front() else { continue };
-            let base_offset = offsets.get(&copy.partition).filter(|base| **base >= copy.checkpoint.source_position());
+            if let Some(error) = produced.refused.get(&copy.partition) {
+                let position = copy.checkpoint.position();
+                topics.entry(copy.topic).or_default().fail(format!(
+                    "the source refuses a record of {} at offsets {position} to {}: {error}",
+                    copy.partition,
+                    outgoing.local_end - 1
+                ));
+                chunk.batches.clear();
+                chunk.end = position;
+                copy.limit = position;
+                continue;
+            }
+            let base_offset =
+                produced.offsets.get(&copy.partition).filter(|base| **base >= copy.checkpoint.source_position());
             let Some(base_offset) = base_offset else {
                 let message = format!("{} was truncated on the source, and has lost returned records", copy.partition);
                 // The error passes once aborted attempts have filled the lost offsets.
@@ -116,13 +137,13 @@ async fn transact(
                 return Err(MirrorError::Invalid(message));
             };
             let source_end = base_offset.saturating_add(outgoing.batch.header().records_count.into());
-            copy.checkpoint.advance(outgoing.local_end, source_end, &copy.group_offsets);
+            copy.advance(outgoing.local_end, source_end);
         }
     }
     let mut checkpoints = BTreeMap::new();
     for (copy, chunk) in parts {
-        copy.checkpoint.advance(chunk.end, copy.checkpoint.source_position(), &copy.group_offsets);
-        copy.checkpoint.prune(&copy.group_offsets);
+        copy.advance(chunk.end, copy.checkpoint.source_position());
+        copy.checkpoint.prune(copy.group_offsets.as_ref());
         checkpoints.insert(copy.partition.clone(), copy.checkpoint.clone());
     }
     producer.commit(&checkpoints).await

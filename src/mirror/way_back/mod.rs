@@ -2,33 +2,36 @@
 //!
 //! The coordinator works in rounds. A round prepares the source's topics (`setup`), decides how far
 //! each partition may go (`topic`), and copies that much (`copy`, `chunk`, `producer`). Once a
-//! finishing topic is quiet and copied, it commits the groups' offsets (`offsets`) and `Returned`.
+//! finishing topic is quiet and copied, it translates the groups' offsets (`translation`,
+//! `search`), and commits them (`offsets`) and `Returned`.
 //!
 //! # Invariants
 //!
 //! 1. Records and their `checkpoint` commit in one transaction on the source, and a producer reads
 //!    the checkpoints after it has fenced its predecessor. So a `read_committed` consumer sees each
 //!    record once, whatever crashes.
-//! 2. The copy passes a group's offset only when the topic is quiet, and the checkpoint then keeps
-//!    that offset's translation. A group that is created or rewound later may have none.
-//! 3. A translated offset never lies above a returned record that its group has not consumed.
+//! 2. The copy never waits for a group. A translation needs only the checkpoint and the two logs.
+//! 3. A translated offset never lies above a returned record that its group would still read here.
+//!    It lies above all that the group has consumed, or the topic gets a remark.
 //! 4. Group offsets are committed after the topic's records, and the commit is safe to repeat.
 //! 5. A return whose checkpoints were deleted or have expired starts again only with a remark, and
 //!    after a promotion only on an operator's request.
+//! 6. A refused batch ends its partition's part of a transaction, and fails only its topic.
 
 mod checkpoint;
 mod chunk;
 mod copy;
 mod offsets;
 mod producer;
+mod search;
 mod setup;
 mod topic;
+mod translation;
 
 use crate::coordinator::{LocalTopic, MirrorRun, Origin, TopicNote, notice};
 use crate::error::MirrorError;
 use crate::reader::Readers;
 use crate::selection::OWN_GROUP_PREFIX;
-use checkpoint::Checkpoint;
 use offsets::LocalGroups;
 use producer::Producer;
 use rookery_protocol::codec::SmolStr;
@@ -36,21 +39,27 @@ use rookery_protocol::error::ErrorCode;
 use rookery_raft::ids::{TopicId, TopicPartition};
 use rookery_raft::mirror::{TopicChange, TopicState};
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
 use topic::{LocalState, TopicReturn, Work};
+use translation::Translations;
 
 const ROUND_INTERVAL: Duration = Duration::from_millis(500);
+const SEARCH_RETRY_TIMEOUT: Duration = Duration::from_secs(10);
 
 struct WayBack {
     readers: Readers,
+    /// With slots of their own, so that a long search does not hold up the copy.
+    search_readers: Arc<Readers>,
     producer: Option<Producer>,
     topics: BTreeMap<TopicId, TopicReturn>,
 }
 
 pub async fn run(run: MirrorRun) {
     let readers = Readers::new(run.clone(), Duration::ZERO);
-    let mut way_back = WayBack { readers, producer: None, topics: BTreeMap::new() };
+    let search_readers = Arc::new(Readers::new(run.clone(), SEARCH_RETRY_TIMEOUT));
+    let mut way_back = WayBack { readers, search_readers, producer: None, topics: BTreeMap::new() };
     loop {
         let next_round = Instant::now() + ROUND_INTERVAL;
         let error = way_back.round(&run).await.err();
@@ -78,12 +87,12 @@ impl WayBack {
         };
         let producer = self.producer.insert(producer);
         let progress = run.ctx.progress(&run.name).await;
-        let groups = LocalGroups::read(run).await?;
+        let groups = LocalGroups::read(run).await;
         let local = LocalState { image: run.ctx.image(), progress, groups };
         // The topics without a failure share the first queue. The others follow, oldest first.
         let mut queues: BTreeMap<Option<(Instant, TopicId)>, VecDeque<_>> = BTreeMap::new();
         let mut finished = Vec::new();
-        let mut checkpoints = BTreeMap::new();
+        let mut translations = Translations::new();
         let mut needs_reload = false;
         for topic in topics {
             let state = self.topics.entry(topic.id).or_default();
@@ -96,15 +105,25 @@ impl WayBack {
                 Ok(Work::Copy(copies)) => {
                     queues.entry(state.retry_at.map(|at| (at, topic.id))).or_default().extend(copies);
                 }
-                Ok(Work::Finish(of_topic)) => {
-                    checkpoints.extend(of_topic);
-                    finished.push(topic);
+                Ok(Work::Finish(checkpoints)) => {
+                    let Ok(groups) = &local.groups else { continue };
+                    match state.translator.poll(&self.search_readers, producer.id, &checkpoints, groups).await {
+                        Ok(Some(of_topic)) => {
+                            translations.extend(of_topic);
+                            finished.push(topic);
+                        }
+                        Ok(None) => state.note.waiting_for = Some("the translation of group offsets".to_owned()),
+                        Err(error) => state.fail(error),
+                    }
                 }
                 Err(error) => state.fail(error),
             }
         }
-        let result = self.finish(run, &finished, &local.groups, &checkpoints).await;
-        self.report(run, None);
+        let result = match &local.groups {
+            Ok(groups) => self.finish(run, &finished, groups, &translations).await,
+            Err(error) => Err(format!("the return cannot finish: {error}")),
+        };
+        self.report(run, result.as_ref().err().map(String::as_str));
         for (retry, queue) in queues {
             let Some(producer) = self.producer.take() else { break };
             self.producer = copy::copy(&self.readers, producer, queue, &mut self.topics).await;
@@ -146,12 +165,12 @@ impl WayBack {
         run: &MirrorRun,
         topics: &[LocalTopic],
         groups: &LocalGroups,
-        checkpoints: &BTreeMap<TopicPartition, Checkpoint>,
+        translations: &Translations,
     ) -> Result<(), String> {
         if topics.is_empty() || run.mirror().is_none() {
             return Ok(());
         }
-        let mut outcome = groups.commit(&run.source, checkpoints).await;
+        let mut outcome = groups.commit(&run.source, translations).await;
         let mut changes = Vec::new();
         for topic in topics {
             let state = self.topics.entry(topic.id).or_default();

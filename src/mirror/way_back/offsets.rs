@@ -1,11 +1,12 @@
-//! The local groups' offsets: how far they let a return go, and their commit on the source.
+//! The local groups' offsets, and their commit on the source.
 
-use super::checkpoint::Checkpoint;
+use super::translation::Translations;
 use super::{by_topic, group_coordinator};
 use crate::coordinator::{LocalTopic, MirrorRun};
 use crate::error::{MirrorError, printable};
 use crate::groups::{self, Group, Groups, ReadMode};
-use crate::remote::Remote;
+use crate::reader;
+use crate::remote::{OffsetKind, Remote};
 use futures_util::future::join_all;
 use rookery_client::groups::NAMED_TOPICS_VERSION_MAX;
 use rookery_client::{check, share_groups};
@@ -15,8 +16,10 @@ use rookery_protocol::messages::offset_commit::{OffsetCommitRequestPartition, Of
 use rookery_protocol::messages::{AlterShareGroupOffsetsRequest, OffsetCommitRequest};
 use rookery_raft::ids::{TopicName, TopicPartition};
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 const CONCURRENT_COMMITS: usize = 16;
+const RETRY_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(super) struct LocalGroups {
     /// With members, and without the offsets that an open transaction may change.
@@ -26,7 +29,7 @@ pub(super) struct LocalGroups {
 }
 
 impl LocalGroups {
-    /// Fails if a group may be missing, because a return must not pass its offsets unknowingly.
+    /// Fails if a group may be missing, because a return must not finish without its offsets.
     pub async fn read(run: &MirrorRun) -> Result<Self, String> {
         let expected = BTreeMap::new();
         let promoted = BTreeMap::new();
@@ -57,37 +60,36 @@ impl LocalGroups {
         self.offsets.get(partition).into_iter().flat_map(BTreeMap::values).copied().collect()
     }
 
-    /// The offset that the copy must not pass yet, and its group. A group below `position` holds
-    /// the copy there, since it could stop inside the copied range. It needs no members for that.
-    pub fn limit<'a>(
-        &'a self,
-        partition: &TopicPartition,
-        position: i64,
-        active: &[&'a str],
-    ) -> Option<(i64, &'a str)> {
-        let offsets = self.offsets.get(partition);
-        if let Some(id) = active.iter().copied().find(|id| offsets.is_none_or(|offsets| !offsets.contains_key(*id))) {
-            return Some((position, id));
-        }
-        offsets?.iter().map(|(id, offset)| (position.max(*offset), id.as_str())).min()
-    }
-
-    /// Commits the translated offsets of the partitions that have a checkpoint.
-    pub async fn commit(&self, source: &Remote, checkpoints: &BTreeMap<TopicPartition, Checkpoint>) -> CommitOutcome {
+    /// Commits the offsets of the partitions in `translations`, which covers [`Self::offsets`].
+    pub async fn commit(&self, source: &Remote, translations: &Translations) -> CommitOutcome {
+        let partitions: Vec<TopicPartition> = translations.keys().cloned().collect();
+        let starts = reader::offsets(source, &partitions, OffsetKind::Start, RETRY_TIMEOUT).await;
         let mut outcome = CommitOutcome::default();
         let mut commits = Vec::new();
         for (id, group) in &self.stable.groups {
             let mut offsets = Vec::new();
             for (partition, committed) in &group.offsets {
-                let Some(checkpoint) = checkpoints.get(partition) else { continue };
-                let translation = checkpoint.translate(committed.offset);
-                if !translation.is_exact {
+                let translation = translations.get(partition).and_then(|known| known.get(&committed.offset));
+                let Some(translation) = translation else { continue };
+                let start = match starts.of(partition) {
+                    Ok(start) => start,
+                    Err(error) => {
+                        outcome.errors.insert(partition.topic.clone(), error);
+                        continue;
+                    }
+                };
+                // Below the log start, `auto.offset.reset` could move the group to the end.
+                let is_deleted = (0..start).contains(&translation.offset);
+                if is_deleted {
+                    let remark = format!("group {} starts at the oldest record that the source has", printable(id));
+                    outcome.remarks.insert((partition.topic.clone(), remark));
+                } else if !translation.is_exact {
                     let remark = format!("group {} may read some records again on the source", printable(id));
                     outcome.remarks.insert((partition.topic.clone(), remark));
                 }
                 let offset = OffsetCommitRequestPartition {
                     partition_index: partition.partition,
-                    committed_offset: translation.offset,
+                    committed_offset: if is_deleted { start } else { translation.offset },
                     committed_metadata: Some(SmolStr::new(&committed.metadata)),
                     ..Default::default()
                 };
@@ -174,20 +176,5 @@ impl Commit {
             check(result.error_code, None)?;
         }
         Ok(true)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_slowest_group_holds_the_copy_even_without_members() {
-        let partition = TopicPartition { topic: "orders".into(), partition: 0 };
-        let offsets = BTreeMap::from([("old".to_owned(), 5), ("slow".to_owned(), 20), ("fast".to_owned(), 30)]);
-        let groups = LocalGroups { stable: Groups::default(), offsets: BTreeMap::from([(partition.clone(), offsets)]) };
-        assert_eq!(groups.limit(&partition, 0, &["fast"]), Some((5, "old")));
-        assert_eq!(groups.limit(&partition, 10, &[]), Some((10, "old")));
-        assert_eq!(groups.limit(&partition, 10, &["new"]), Some((10, "new")));
     }
 }

@@ -1,7 +1,8 @@
 //! The transactional producer of a return, in the classic protocol (KIP-98).
 //!
 //! After any error the caller must drop the producer and start another. The new epoch fences
-//! delayed requests and ends the open transaction, and only then is the progress read.
+//! delayed requests and ends the open transaction, and only then is the progress read. A refused
+//! batch is no such error: the transaction continues without it.
 
 use super::checkpoint::Checkpoint;
 use super::{by_topic, group_coordinator};
@@ -36,6 +37,22 @@ const PRODUCE_TIMEOUT_MS: i32 = 10_000;
 const RETRY_TIMEOUT: Duration = Duration::from_secs(5);
 const COORDINATOR_BACKOFF: Duration = Duration::from_millis(20);
 const PRODUCE_BACKOFF: Duration = Duration::from_millis(200);
+/// A broker returns these before it appends the batch.
+const REFUSALS: [ErrorCode; 5] = [
+    ErrorCode::MessageTooLarge,
+    ErrorCode::RecordListTooLarge,
+    ErrorCode::InvalidRecord,
+    ErrorCode::InvalidTimestamp,
+    ErrorCode::UnsupportedCompressionType,
+];
+
+#[derive(Default)]
+pub(super) struct Produced {
+    /// The base offsets of the appended batches.
+    pub offsets: BTreeMap<TopicPartition, i64>,
+    /// The batches that are certainly not in the log.
+    pub refused: BTreeMap<TopicPartition, MirrorError>,
+}
 
 pub(super) struct Producer {
     source: Remote,
@@ -43,7 +60,7 @@ pub(super) struct Producer {
     name: SmolStr,
     transaction_coordinator: i32,
     group_coordinator: i32,
-    id: i64,
+    pub id: i64,
     epoch: i16,
     sequences: BTreeMap<TopicPartition, i32>,
     /// The committed checkpoints, encoded.
@@ -146,47 +163,51 @@ impl Producer {
         added.await.map(drop)
     }
 
-    /// Appends one batch to each partition, and returns the base offsets.
-    pub async fn produce(
-        &mut self,
-        batches: Vec<(TopicPartition, RecordBatch)>,
-    ) -> Result<BTreeMap<TopicPartition, i64>, MirrorError> {
+    /// Appends one batch to each partition.
+    pub async fn produce(&mut self, batches: Vec<(TopicPartition, RecordBatch)>) -> Result<Produced, MirrorError> {
         let mut pending = BTreeMap::new();
-        for (partition, batch) in batches {
-            let bytes = self.stamp(&partition, &batch)?;
-            pending.insert(partition, bytes);
+        for (partition, batch) in &batches {
+            pending.insert(partition.clone(), self.stamp(partition, batch)?);
         }
         let deadline = Instant::now() + RETRY_TIMEOUT;
-        let mut offsets = BTreeMap::new();
-        loop {
-            match self.produce_once(&mut pending, &mut offsets).await {
-                Err(error) if error.is_retriable() && Instant::now() < deadline => sleep(PRODUCE_BACKOFF).await,
-                result => return result.map(|()| offsets),
+        let mut produced = Produced::default();
+        let mut is_retry = false;
+        while let Err(error) = self.produce_once(&mut pending, &mut produced, is_retry).await {
+            if !error.is_retriable() || Instant::now() >= deadline {
+                return Err(error);
             }
+            is_retry = true;
+            sleep(PRODUCE_BACKOFF).await;
             let topics: BTreeSet<String> = pending.keys().map(|partition| partition.topic.to_string()).collect();
             self.source.metadata(Some(&Vec::from_iter(topics))).await?;
         }
+        for (partition, batch) in batches.into_iter().filter(|(partition, _)| produced.offsets.contains_key(partition))
+        {
+            let sequence = self.sequences.entry(partition).or_default();
+            *sequence = sequence.wrapping_add(batch.header().records_count) & i32::MAX;
+        }
+        Ok(produced)
     }
 
-    fn stamp(&mut self, partition: &TopicPartition, batch: &RecordBatch) -> Result<Bytes, MirrorError> {
-        let sequence = self.sequences.entry(partition.clone()).or_default();
+    fn stamp(&self, partition: &TopicPartition, batch: &RecordBatch) -> Result<Bytes, MirrorError> {
         let mut header = RecordBatchHeader {
             producer_id: self.id,
             producer_epoch: self.epoch,
-            base_sequence: *sequence,
+            base_sequence: self.sequences.get(partition).copied().unwrap_or(0),
             ..*batch.header()
         };
-        *sequence = sequence.wrapping_add(header.records_count) & i32::MAX;
         let mut bytes = BytesMut::from(&batch.bytes()[..]);
         header.seal(&mut bytes).map_err(|error| MirrorError::Invalid(error.to_string()))?;
         Ok(bytes.freeze())
     }
 
-    /// Moves each acknowledged partition from `pending` to `offsets`.
+    /// Moves each acknowledged or refused partition from `pending` to `produced`. A refused retry
+    /// is an error, because an earlier attempt may be in the log.
     async fn produce_once(
         &self,
         pending: &mut BTreeMap<TopicPartition, Bytes>,
-        offsets: &mut BTreeMap<TopicPartition, i64>,
+        produced: &mut Produced,
+        is_retry: bool,
     ) -> Result<(), MirrorError> {
         let mut by_leader: BTreeMap<i32, Vec<(&TopicPartition, PartitionProduceData)>> = BTreeMap::new();
         for (partition, bytes) in pending.iter() {
@@ -209,9 +230,14 @@ impl Producer {
                 for result in topic.partition_responses {
                     let partition = TopicPartition { topic: topic.name.as_str().into(), partition: result.index };
                     if let Err(error) = check(result.error_code, result.error_message.as_ref()) {
-                        failure = error.into();
+                        let is_refusal = error.kafka().is_some_and(|code| REFUSALS.contains(&code));
+                        if is_refusal && !is_retry && pending.remove(&partition).is_some() {
+                            produced.refused.insert(partition, error.into());
+                        } else {
+                            failure = error.into();
+                        }
                     } else if result.base_offset >= 0 && pending.remove(&partition).is_some() {
-                        offsets.insert(partition, result.base_offset);
+                        produced.offsets.insert(partition, result.base_offset);
                     }
                 }
             }

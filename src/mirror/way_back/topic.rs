@@ -5,6 +5,7 @@ use super::chunk::Chunk;
 use super::copy::PartitionCopy;
 use super::offsets::LocalGroups;
 use super::setup::Destination;
+use super::translation::Translator;
 use crate::comparison::Side;
 use crate::context::MirrorContext;
 use crate::coordinator::{LocalTopic, TopicNote};
@@ -33,7 +34,8 @@ const REMARKS_MAX: usize = 10;
 pub(super) struct LocalState {
     pub image: Arc<MetadataImage>,
     pub progress: BTreeMap<TopicIdPartition, PartitionProgress>,
-    pub groups: LocalGroups,
+    /// Only the end of a return needs them.
+    pub groups: Result<LocalGroups, String>,
 }
 
 #[derive(Default)]
@@ -45,6 +47,7 @@ pub(super) struct TopicReturn {
     pub note: TopicNote,
     /// What did not return exactly.
     pub remarks: BTreeSet<String>,
+    pub translator: Translator,
     committed_at: BTreeMap<i32, Instant>,
     meter: LagMeter,
     /// Whether the source may be behind by more than `delete.retention.ms`.
@@ -141,9 +144,8 @@ impl TopicReturn {
         stored: &BTreeMap<TopicPartition, String>,
     ) -> Result<Work, String> {
         let Some(destination) = self.destination.clone() else { return Ok(Work::Copy(Vec::new())) };
-        let active = local.groups.active(topic);
         let is_finishing = matches!(topic.mirrored.state, TopicState::Returning { is_finishing: true, .. });
-        let mut waiting_for = if is_finishing { finish_obstacle(topic, local, &active) } else { None };
+        let mut waiting_for = if is_finishing { finish_obstacle(topic, local) } else { None };
         let is_quiet = is_finishing && waiting_for.is_none();
         let mut copies = Vec::new();
         let mut checkpoints = BTreeMap::new();
@@ -156,7 +158,8 @@ impl TopicReturn {
             };
             let (identity, switch_offset) = switch_of(&local.image, id);
             let restored = Checkpoint::decode(&identity, stored.get(&partition).map_or("", String::as_str))?;
-            if restored.is_none() && source_end != switch_offset {
+            let is_first = restored.is_none();
+            if is_first && source_end != switch_offset {
                 let remark = "the source's log did not end at the switch offset, so the clusters' records differ \
                               there; any records of an earlier return are there twice";
                 self.remark(&topic.name, remark.to_owned());
@@ -166,20 +169,15 @@ impl TopicReturn {
             if !(switch_offset..=leader.log_end).contains(&position) {
                 return Err(format!("{partition} was returned up to offset {position}, which is outside its log"));
             }
-            let mut limit = leader.last_stable_offset.max(position);
-            let held = local.groups.limit(&partition, position, &active);
-            if let Some((offset, group)) = held.filter(|(offset, _)| !is_quiet && *offset < limit) {
-                limit = offset;
-                waiting_for.get_or_insert_with(|| {
-                    format!("group {} to consume {partition}; delete or exclude it if it is unused", printable(group))
-                });
-            }
+            // The first checkpoint commits alone. Aborted records before it would move the source's
+            // end, and look like those of another producer.
+            let limit = if is_first { position } else { leader.last_stable_offset.max(position) };
             copied = copied.saturating_add(position - switch_offset);
             total = total.saturating_add(leader.high_watermark.max(position) - switch_offset);
             checkpoints.insert(partition.clone(), checkpoint.clone());
-            if position < limit || self.committed_at.get(&id.partition).is_none_or(|at| at.elapsed() > REFRESH_INTERVAL)
-            {
-                let group_offsets = local.groups.offsets(&partition);
+            let is_stale = self.committed_at.get(&id.partition).is_none_or(|at| at.elapsed() > REFRESH_INTERVAL);
+            if position < limit || is_first || is_stale {
+                let group_offsets = local.groups.as_ref().ok().map(|groups| groups.offsets(&partition));
                 let message_bytes = destination.message_bytes;
                 copies.push(PartitionCopy {
                     topic: topic.id,
@@ -211,7 +209,7 @@ fn switch_of(image: &MetadataImage, id: TopicIdPartition) -> (String, i64) {
     (format!("{}/{epoch}/{offset}", id.topic_id), offset)
 }
 
-fn finish_obstacle(topic: &LocalTopic, local: &LocalState, active: &[&str]) -> Option<String> {
+fn finish_obstacle(topic: &LocalTopic, local: &LocalState) -> Option<String> {
     for (id, partition) in topic.partitions() {
         let epoch = local.image.partition(id).map(|state| state.leader_epoch);
         let leader = local.progress.get(&id).filter(|leader| leader.is_read_only && Some(leader.leader_epoch) == epoch);
@@ -223,7 +221,8 @@ fn finish_obstacle(topic: &LocalTopic, local: &LocalState, active: &[&str]) -> O
             return Some(format!("the last records of {partition} to be replicated"));
         }
     }
-    active.first().map(|group| format!("the members of group {} to leave this cluster", printable(group)))
+    let Ok(groups) = &local.groups else { return Some("the offsets of this cluster's groups".to_owned()) };
+    groups.active(topic).first().map(|group| format!("the members of group {} to leave this cluster", printable(group)))
 }
 
 #[derive(Default)]

@@ -4,11 +4,13 @@
 //! |---|---|
 //! | `pair` | advances both worlds, connects them, and crashes nodes in each state of the topic |
 //! | `applications` | an idempotent producer, a transactional one, and a group's consumer |
+//! | `way_back` | lets a return pass the idle group, and rewinds the group |
 //! | `checks` | compares replicas, visible records and group offsets |
 
 mod applications;
 mod checks;
 mod pair;
+mod way_back;
 
 use super::tests::{assert_deterministic, these_see};
 use super::workload::TOPIC;
@@ -44,6 +46,7 @@ fn promotion_and_return(world: &mut World) -> Result<Seen, Violation> {
         pair.act(MirrorAction::Return { finish: false })?;
         pair.make_progress()?;
         pair.stop_consumer()?;
+        pair.rewind_behind_return()?;
         pair.act(MirrorAction::Return { finish: true })?;
         pair.until_state("returned")?;
         pair.move_clients(Cutover::Return)

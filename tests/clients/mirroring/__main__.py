@@ -4,9 +4,9 @@ import os
 
 from checks import check
 
-from . import records, streams, unclean
+from . import records, streams, unclean, way_back
 
-SCENARIOS = {"records": records.run, "unclean": unclean.run, "streams": streams.run}
+SCENARIOS = {"records": records.run, "unclean": unclean.run, "streams": streams.run, "way-back": way_back.run}
 
 for name in os.environ.get("SCENARIOS", "").split() or SCENARIOS:
     check(f"mirror-{name}", SCENARIOS[name])

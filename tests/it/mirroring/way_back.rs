@@ -65,8 +65,6 @@ fn a_return_produces_each_committed_record_once_and_translates_offsets() {
     create_topic(&new, "local");
     assert_contains(&run(&new, "mirror reverse old"), &["topic local is not part", "`rookery mirror pause old`"]);
     new.until("the records return", || (old.consume("orders") == expected(6)).then_some(()));
-    // The group holds the return back. One that is created behind it would read records again.
-    run(&new, "group reset billing orders --to 12");
 
     new.kill(0);
     start(&mut new, &old);
@@ -75,9 +73,97 @@ fn a_return_produces_each_committed_record_once_and_translates_offsets() {
     run(&new, "group reset billing orders --to 13");
     run(&new, "mirror reverse old --finish");
     assert_eq!(old.consume("orders"), expected(9));
-    let offset = committed(&old, "billing").unwrap();
-    assert_contains(&run(&old, &format!("consume orders --partition 0 --offset {offset} -n 1")), &["record-000007"]);
+    assert_resumes_at(&old, "billing", 7);
     assert_eq!([&old, &new].map(|cluster| cluster.produce_once(0, "orders", 0)), ["NONE", "POLICY_VIOLATION"]);
+}
+
+/// Checks the number of the record that a group reads next.
+#[track_caller]
+fn assert_resumes_at(cluster: &Cluster, group: &str, record: usize) {
+    let offset = committed(cluster, group).unwrap();
+    let next = run(cluster, &format!("consume orders --partition 0 --offset {offset} -n 1"));
+    assert_contains(&next, &[&format!("record-{record:06}")]);
+}
+
+fn await_records(cluster: &Cluster, topic: &str, count: usize) {
+    cluster.until(&format!("{count} records in {topic}"), || (cluster.consume(topic).len() == count).then_some(()));
+}
+
+#[test]
+fn records_return_past_an_idle_group() {
+    let [old, new] = pair(&["orders"]);
+    run(&old, "group reset abandoned orders --to 1");
+    mirror(&old, &new);
+    run(&new, "mirror promote old");
+    run(&new, "mirror reverse old");
+    new.produce("orders", 3..9);
+    await_records(&old, "orders", 9);
+    run(&new, "mirror reverse old --finish");
+    assert_resumes_at(&old, "abandoned", 1);
+}
+
+#[test]
+fn rewound_and_new_groups_resume_at_their_records_after_a_crash() {
+    let [old, mut new] = pair(&["orders"]);
+    mirror(&old, &new);
+    run(&new, "mirror promote old");
+    run(&new, "mirror reverse old");
+    for records in [3..700, 700..1400, 1400..1410] {
+        new.produce("orders", records.clone());
+        run(&new, &format!("group reset billing orders --to {}", records.end));
+        await_records(&old, "orders", records.end);
+    }
+    new.kill(0);
+    start(&mut new, &old);
+    let groups = [("billing", 1390), ("audit", 1000), ("replay", 4)];
+    for (group, offset) in groups {
+        run(&new, &format!("group reset {group} orders --to {offset}"));
+    }
+    let printed = run(&new, "mirror reverse old --finish");
+    for (group, offset) in groups {
+        assert_resumes_at(&old, group, offset);
+    }
+    assert!(!printed.contains("records again"), "{printed}");
+}
+
+#[test]
+fn a_group_below_the_log_start_of_the_source_resumes_there() {
+    let [old, new] = pair(&["orders"]);
+    mirror(&old, &new);
+    run(&new, "mirror promote old");
+    new.produce("orders", 3..9);
+    run(&new, "mirror reverse old");
+    await_records(&old, "orders", 9);
+    assert_eq!(delete_records(&old, "orders", 6), 0);
+    run(&new, "group reset billing orders --to 1");
+    let printed = run(&new, "mirror reverse old --finish");
+    assert_eq!(committed(&old, "billing"), Some(6));
+    assert_contains(&printed, &["group billing starts at the oldest record"]);
+}
+
+#[test]
+fn a_refused_record_stops_only_its_topic() {
+    let [old, new] = pair(&["large", "orders"]);
+    mirror(&old, &new);
+    run(&new, "mirror promote old");
+    run(&old, "config set topic large max.message.bytes=500");
+    new.produce("large", 3..4);
+    let incompressible: String = (0..2000).map(|n| (n * n).to_string()).collect();
+    new.rookery(&["produce", "large"], &format!("{incompressible}\n"));
+    new.produce("large", 4..5);
+    new.produce("orders", 3..6);
+    run(&new, "mirror reverse old");
+    await_topic(&new, "large", |topic| topic["error"].as_str().is_some_and(|error| error.contains("TOO_LARGE")));
+    let printed = run(&new, "mirror reverse old orders --finish");
+    assert!(!printed.contains("records differ"), "{printed}");
+    assert_eq!(old.consume("orders"), expected(6));
+    await_text(&new, "mirror status old", "large-0 at offsets 4 to 4");
+    await_records(&old, "large", 4);
+
+    run(&old, "config set topic large max.message.bytes=100000");
+    let printed = run(&new, "mirror reverse old --finish");
+    assert!(!printed.contains("records differ"), "{printed}");
+    assert_eq!(old.consume("large"), new.consume("large"));
 }
 
 #[test]

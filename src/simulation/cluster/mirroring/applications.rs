@@ -159,23 +159,29 @@ async fn consume(client: &Client, journal: &RefCell<Journal>) -> Result<(), Stop
         let mut records = fetch(client, index as i32, offsets[index].offset.max(0)).await?;
         records.truncate(client.random(1..12) as usize);
         let Some(last) = records.last() else { continue };
-        let partitions = vec![OffsetCommitRequestPartition {
-            partition_index: index as i32,
-            committed_offset: last.offset + 1,
-            committed_leader_epoch: last.leader_epoch,
-            ..Default::default()
-        }];
-        let request = OffsetCommitRequest {
-            group_id: CONSUMER.into(),
-            generation_id_or_member_epoch: -1,
-            topics: vec![OffsetCommitRequestTopic { name: TOPIC.into(), partitions, ..Default::default() }],
-            ..Default::default()
-        };
-        client.call(&to_group(CONSUMER, 8, request), |response| response.topics[0].partitions[0].error_code).await?;
+        commit(client, index as i32, CommittedOffset { offset: last.offset + 1, leader_epoch: last.leader_epoch })
+            .await?;
         offsets[index].offset = last.offset + 1;
         journal.borrow_mut().consumed[index].extend(records.iter().filter_map(visible_value));
         journal.borrow_mut().successes[2] += 1;
     }
+    Ok(())
+}
+
+pub(super) async fn commit(client: &Client, partition: i32, committed: CommittedOffset) -> Result<(), Stop> {
+    let partitions = vec![OffsetCommitRequestPartition {
+        partition_index: partition,
+        committed_offset: committed.offset,
+        committed_leader_epoch: committed.leader_epoch,
+        ..Default::default()
+    }];
+    let request = OffsetCommitRequest {
+        group_id: CONSUMER.into(),
+        generation_id_or_member_epoch: -1,
+        topics: vec![OffsetCommitRequestTopic { name: TOPIC.into(), partitions, ..Default::default() }],
+        ..Default::default()
+    };
+    client.call(&to_group(CONSUMER, 8, request), |response| response.topics[0].partitions[0].error_code).await?;
     Ok(())
 }
 
