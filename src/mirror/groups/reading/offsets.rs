@@ -10,7 +10,9 @@ use rookery_coordinator::group::mirrored::CopiedOffset;
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::describe_share_group_offsets::DescribeShareGroupOffsetsRequestGroup;
-use rookery_protocol::messages::offset_fetch::{OffsetFetchRequestGroup, OffsetFetchRequestTopic};
+use rookery_protocol::messages::offset_fetch::{
+    OffsetFetchRequestGroup, OffsetFetchRequestTopic, OffsetFetchRequestTopics,
+};
 use rookery_protocol::messages::{DescribeShareGroupOffsetsRequest, OffsetFetchRequest, OffsetFetchResponse};
 use rookery_raft::ids::{TopicName, TopicPartition};
 use std::collections::BTreeMap;
@@ -20,7 +22,7 @@ use std::sync::Arc;
 const STABLE_VERSION: i16 = 7;
 /// The first version with several groups (Kafka 3.0).
 const BATCHED_VERSION: i16 = 8;
-const CONCURRENT_SINGLE_FETCHES: usize = 4;
+const CONCURRENT_FETCHES: usize = 4;
 /// With more pairs of a group and a partition on one broker, a group that has offsets is checked
 /// for first offsets only in its own topics.
 const NAMED_PAIRS_MAX: usize = 50_000;
@@ -56,18 +58,10 @@ macro_rules! fetched {
 
 impl BrokerRead<'_> {
     pub(super) async fn read_offsets(&mut self, ids: &[SmolStr], mode: ReadMode) -> Result<(), MirrorError> {
-        let budget = self.budget;
         let version = self.version::<OffsetFetchRequest>().await.unwrap_or(0).min(NAMED_TOPICS_VERSION_MAX);
-        let at_once = if version >= BATCHED_VERSION { GROUPS_PER_REQUEST } else { CONCURRENT_SINGLE_FETCHES };
+        let at_once = if version >= BATCHED_VERSION { GROUPS_PER_REQUEST } else { CONCURRENT_FETCHES };
         for ids in ids.chunks(at_once) {
-            let requests = requests(ids, version, mode);
-            let sent: Vec<_> = requests.iter().map(|one| self.remote.node_up_to(self.broker, one, version)).collect();
-            let responses = join_all(sent).await;
-            let mut results = BTreeMap::new();
-            for (request, response) in requests.iter().zip(responses) {
-                results.extend(results_of(request, &response?));
-            }
-            self.apply(ids, results, |_, group, fetched| group.add(fetched, budget));
+            self.fetch(&requests(ids, version, mode), version).await?;
         }
         Ok(())
     }
@@ -75,15 +69,37 @@ impl BrokerRead<'_> {
     /// A request for all offsets omits a partition whose first offset is in an open transaction.
     /// Only a request that names the partition gets UNSTABLE_OFFSET_COMMIT.
     pub(super) async fn read_first_offsets(&mut self, topics: &BTreeMap<TopicName, usize>) -> Result<(), MirrorError> {
-        if topics.is_empty() || self.version::<OffsetFetchRequest>().await < Some(STABLE_VERSION) {
+        if topics.is_empty() {
+            return Ok(());
+        }
+        let version = self.version::<OffsetFetchRequest>().await.unwrap_or(0).min(NAMED_TOPICS_VERSION_MAX);
+        if version < STABLE_VERSION {
             return Ok(());
         }
         let checks_all = self.groups.len() * topics.values().sum::<usize>() <= NAMED_PAIRS_MAX;
-        for (id, group) in self.groups.iter_mut().filter(|(_, group)| !group.is_share && group.error.is_none()) {
-            for partitions in group.without_offsets(topics, checks_all).chunks(NAMED_PARTITIONS_PER_REQUEST) {
-                let response = self.remote.node_up_to(self.broker, &naming(id, partitions), STABLE_VERSION).await?;
-                group.add(fetched!(response), self.budget)?;
+        let mut queue = NamingRequests::new(version);
+        for id in self.ids(|group| !group.is_share) {
+            let Some(group) = self.groups.get(id.as_str()) else { continue };
+            queue.add(&id, &group.without_offsets(topics, checks_all));
+            // The last request may still take further groups.
+            while queue.requests.len() > CONCURRENT_FETCHES {
+                let full: Vec<_> = queue.requests.drain(..CONCURRENT_FETCHES).collect();
+                self.fetch(&full, version).await?;
             }
+        }
+        self.fetch(&queue.requests, version).await
+    }
+
+    /// Sends the requests at once, and adds their results. A group keeps its first error.
+    async fn fetch(&mut self, requests: &[OffsetFetchRequest], version: i16) -> Result<(), MirrorError> {
+        let budget = self.budget;
+        let sent: Vec<_> = requests.iter().map(|one| self.remote.node_up_to(self.broker, one, version)).collect();
+        for (request, response) in requests.iter().zip(join_all(sent).await) {
+            let mut ids: Vec<_> = request.groups.iter().map(|group| group.group_id.clone()).collect();
+            ids.extend(request.groups.is_empty().then(|| request.group_id.clone()));
+            ids.retain(|id| self.groups.get(id.as_str()).is_some_and(|group| group.error.is_none()));
+            let results = results_of(request, &response?).into_iter().collect();
+            self.apply(&ids, results, |_, group, fetched| group.add(fetched, budget));
         }
         Ok(())
     }
@@ -126,13 +142,50 @@ fn requests(ids: &[SmolStr], version: i16, mode: ReadMode) -> Vec<OffsetFetchReq
     vec![OffsetFetchRequest { groups: groups.collect(), require_stable, ..Default::default() }]
 }
 
-fn naming(group: &str, partitions: &[TopicPartition]) -> OffsetFetchRequest {
-    let topics = partitions.chunk_by(|a, b| a.topic == b.topic).map(|same| OffsetFetchRequestTopic {
-        name: SmolStr::new(&*same[0].topic),
-        partition_indexes: same.iter().map(|named| named.partition).collect(),
-    });
-    let topics = Some(topics.collect());
-    OffsetFetchRequest { group_id: group.into(), topics, require_stable: true, ..Default::default() }
+/// Requests for the stable offsets of named partitions, with as many groups in each as fit.
+struct NamingRequests {
+    version: i16,
+    requests: Vec<OffsetFetchRequest>,
+    /// The partitions that the last request can still take.
+    capacity: usize,
+}
+
+impl NamingRequests {
+    fn new(version: i16) -> Self {
+        Self { version, requests: Vec::new(), capacity: 0 }
+    }
+
+    /// No request names a group twice, because each chunk but the last fills one.
+    fn add(&mut self, id: &SmolStr, partitions: &[TopicPartition]) {
+        for chunk in partitions.chunks(NAMED_PARTITIONS_PER_REQUEST) {
+            let topics = chunk.chunk_by(|a, b| a.topic == b.topic).map(|same| OffsetFetchRequestTopic {
+                name: SmolStr::new(&*same[0].topic),
+                partition_indexes: same.iter().map(|named| named.partition).collect(),
+            });
+            let group_id = id.clone();
+            let empty = OffsetFetchRequest { require_stable: true, ..Default::default() };
+            if self.version < BATCHED_VERSION {
+                self.requests.push(OffsetFetchRequest { group_id, topics: Some(topics.collect()), ..empty });
+                continue;
+            }
+            let topics = topics.map(|OffsetFetchRequestTopic { name, partition_indexes }| OffsetFetchRequestTopics {
+                name,
+                partition_indexes,
+                ..Default::default()
+            });
+            let group = OffsetFetchRequestGroup { group_id, topics: Some(topics.collect()), ..Default::default() };
+            match self.requests.last_mut() {
+                Some(last) if chunk.len() <= self.capacity && last.groups.len() < GROUPS_PER_REQUEST => {
+                    last.groups.push(group);
+                }
+                _ => {
+                    self.requests.push(OffsetFetchRequest { groups: vec![group], ..empty });
+                    self.capacity = NAMED_PARTITIONS_PER_REQUEST;
+                }
+            }
+            self.capacity -= chunk.len();
+        }
+    }
 }
 
 fn results_of(request: &OffsetFetchRequest, response: &OffsetFetchResponse) -> Vec<(SmolStr, Fetched)> {
@@ -199,6 +252,21 @@ mod tests {
             assert_eq!((sent.len(), sent[0].require_stable), (count, is_stable));
             sent[0].encode(version, &mut Encoder::new()).unwrap();
             assert!(!requests(&ids, version, ReadMode::Committed)[0].require_stable);
+        }
+    }
+
+    #[test]
+    fn first_offsets_are_requested_for_many_groups_at_once_if_the_source_can() {
+        for (version, groups, size, count) in [(7, 500, 1, 500), (8, 500, 1, 3), (9, 500, 100, 7), (9, 2, 8001, 4)] {
+            let partitions: Vec<_> =
+                (0..size).map(|partition| TopicPartition { topic: "t".into(), partition }).collect();
+            let mut queue = NamingRequests::new(version);
+            (0..groups).for_each(|group| queue.add(&format!("g{group}").into(), &partitions));
+            assert_eq!(queue.requests.len(), count);
+            for request in queue.requests {
+                assert!(request.require_stable);
+                request.encode(version, &mut Encoder::new()).unwrap();
+            }
         }
     }
 
