@@ -128,6 +128,8 @@ mod switch {
         OperatorDoesNotOverride,
         /// The stop check counts on other brokers that are in maintenance.
         StopCheckIgnoresMaintenance,
+        /// A mirrored topic switches or is cancelled without the others of its promotion.
+        SplitPromotion,
         /// A broker in maintenance is elected like any other.
         MaintenanceKeepsLeaders,
         /// A replica on a slow disk stays outside an ISR that is below min ISR.

@@ -126,7 +126,8 @@ pub enum TopicChange {
         source_topic_id: Option<Uuid>,
         positions: Vec<ResyncPosition>,
     },
-    /// The source is quiet, and all records and group offsets are here.
+    /// The source is quiet, and all records and group offsets are here. The switches of a
+    /// command succeed or fail together, after its other changes.
     Switch,
     Returned,
 }

@@ -1,11 +1,13 @@
 //! [`MirrorsImage`], the mirrors at one metadata offset, and the write mode that follows from it.
 
 use super::{
-    CopiedEntry, Mirror, MirrorAction, MirrorHistory, MirrorRecord, MirroredTopic, READ_ONLY, TopicState, WriteMode,
+    CopiedEntry, Mirror, MirrorAction, MirrorHistory, MirrorPhase, MirrorRecord, MirroredTopic, READ_ONLY, TopicState,
+    WriteMode,
 };
 use crate::ids::{MetadataOffset, TopicId, TopicIdPartition};
 use crate::image::MetadataImage;
 use rpds::{RedBlackTreeMapSync, RedBlackTreeSetSync};
+use std::collections::{BTreeMap, BTreeSet};
 
 /// A clone shares the entries.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -36,6 +38,21 @@ impl MirrorsImage {
     pub fn topics_of<'a>(&'a self, name: &str) -> impl Iterator<Item = (TopicId, &'a MirroredTopic)> + use<'a> {
         let name = name.to_owned();
         self.topics.iter().filter(move |(_, topic)| topic.mirror == name).map(|(id, topic)| (*id, topic))
+    }
+
+    /// The topics of each of a mirror's promotions.
+    pub fn promotions(&self, name: &str) -> Vec<BTreeSet<TopicId>> {
+        let is_whole = self.get(name).is_some_and(|mirror| matches!(mirror.phase, MirrorPhase::Promoting { .. }));
+        let mut by_revision = BTreeMap::<Option<i64>, BTreeSet<TopicId>>::new();
+        for (id, topic) in self.topics_of(name).filter(|(_, topic)| topic.state.is_promoting()) {
+            by_revision.entry((!is_whole).then_some(topic.revision)).or_default().insert(id);
+        }
+        by_revision.into_values().collect()
+    }
+
+    /// All topics of the promotions that have one of `ids`.
+    pub fn promoted_with(&self, name: &str, ids: &BTreeSet<TopicId>) -> BTreeSet<TopicId> {
+        self.promotions(name).into_iter().filter(|topics| !topics.is_disjoint(ids)).flatten().collect()
     }
 
     /// `None` if the partition was never mirrored.
@@ -136,10 +153,9 @@ impl MetadataImage {
     #[doc(hidden)]
     pub fn write_mode(&self, id: TopicIdPartition) -> WriteMode {
         match self.mirrors().topic(id.topic_id).map(|topic| &topic.state) {
-            Some(state) if state.is_mirrored() => WriteMode::Mirrored {
-                is_fetching: state.is_fetching(),
-                is_promoting: matches!(state, TopicState::Promoting { .. }),
-            },
+            Some(state) if state.is_mirrored() => {
+                WriteMode::Mirrored { is_fetching: state.is_fetching(), is_promoting: state.is_promoting() }
+            }
             Some(TopicState::Switching(_)) if self.mirrors().history(id).is_some_and(MirrorHistory::is_open) => {
                 WriteMode::Switching
             }

@@ -25,6 +25,16 @@ pub(crate) const SOURCE_EPOCHS_KEPT: usize = 16;
 /// The source epochs in one report. They lie ahead of the log end, and must not displace its epoch.
 pub const REPORTED_EPOCHS_MAX: usize = SOURCE_EPOCHS_KEPT / 2;
 
+/// The switch of these topics fits into one command, and into one log entry.
+pub(crate) const PROMOTED_TOPICS_MAX: usize = 25_000;
+
+pub fn check_promotion_size(topics: usize) -> Result<(), String> {
+    if topics > PROMOTED_TOPICS_MAX {
+        return Err(format!("a promotion can have at most {PROMOTED_TOPICS_MAX} topics: name fewer at a time"));
+    }
+    Ok(())
+}
+
 /// Checks a mirror's name and the size of its settings. Does not parse addresses or patterns.
 pub fn check_mirror(name: &str, spec: &MirrorSpec) -> Result<(), String> {
     let is_legal = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-');

@@ -22,6 +22,11 @@
 //!
 //! A quorum recovery pauses each mirror, stops its mirrored topics and cancels its returns.
 //!
+//! # Promotions
+//!
+//! A *promotion* is the promoting topics that one `promote` has named, which share a revision.
+//! Promotions that overlap merge. While the phase is `Promoting`, all promoting topics are one.
+//!
 //! # Invariants
 //!
 //! 1. A leader epoch holds either mirrored batches or local ones, never both. A range of
@@ -34,6 +39,9 @@
 //!    changes a topic's state only with the topic's current revision.
 //! 5. Only a resync or an adoption removes records from the end of a log.
 //! 6. Nothing here is a secret: credentials are in each node's files.
+//! 7. A promotion begins in one entry, and switches in one entry. If one of its topics is resumed,
+//!    paused or stopped, the others return to `Mirroring` in the same entry. Only an operator's
+//!    failover or deletion of a topic takes it out of a promotion that continues.
 
 mod command;
 mod image;
@@ -44,7 +52,7 @@ mod transitions;
 
 pub use command::*;
 pub use image::MirrorsImage;
-pub use limits::{PARTITIONS_MAX, REPORTED_EPOCHS_MAX, check_mirror};
+pub use limits::{PARTITIONS_MAX, REPORTED_EPOCHS_MAX, check_mirror, check_promotion_size};
 pub use record::MirrorRecord;
 pub use state::*;
 

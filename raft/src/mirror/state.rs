@@ -54,7 +54,7 @@ pub struct MirroredTopic {
     /// `None` if the source has no topic ids.
     pub source_topic_id: Option<Uuid>,
     pub state: TopicState,
-    /// Grows with each change of `state`.
+    /// Grows with each change of `state`. The topics of a promotion share it.
     pub revision: i64,
     /// The fence that this mirror may have put on the source's topic. Recorded before it is set.
     pub fence: Option<SourceFence>,

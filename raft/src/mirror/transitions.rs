@@ -52,6 +52,10 @@ impl TopicState {
         matches!(self, Self::Mirroring | Self::Promoting { .. })
     }
 
+    pub fn is_promoting(&self) -> bool {
+        matches!(self, Self::Promoting { .. })
+    }
+
     /// Whether the switch has not begun.
     pub fn is_mirrored(&self) -> bool {
         self.is_fetching() || matches!(self, Self::Paused | Self::Stopped { .. } | Self::Resyncing)
@@ -86,7 +90,7 @@ impl MirroredTopic {
 
     /// Applies an operator's action. A repeated action changes nothing, and never takes back
     /// `fence` or `finish`. The error explains why the current state refuses the action.
-    pub(crate) fn act(&mut self, action: MirrorAction) -> Result<(), &'static str> {
+    pub fn act(&mut self, action: MirrorAction) -> Result<(), &'static str> {
         use MirrorAction::{Failover, Pause, Promote, Resume, Resync, Return};
         use TopicState::{Mirroring, Paused, Promoting, Resyncing, Returned, Returning, Stopped, Switched, Switching};
         self.state = match (action, &self.state) {
@@ -99,6 +103,10 @@ impl MirroredTopic {
             (Pause, Mirroring | Promoting { .. }) => Paused,
             (Pause, Resyncing) => self.interrupted("the comparison with the source was paused"),
             (Pause, Returning { kind, .. }) => Switched(*kind),
+            (Promote { .. }, Stopped { cause: StopCause::TopicDeleted, .. }) => {
+                return Err("the source has deleted it; keep this copy with `rookery mirror failover NAME TOPIC`, or \
+                            remove it with `rookery topic delete`");
+            }
             (Resume | Promote { .. }, Stopped { .. }) if self.needs_resync => {
                 return Err("run `rookery mirror resync` to continue, or `rookery mirror failover` to use it as it is");
             }

@@ -1,7 +1,7 @@
-//! The commands of a mirror's coordinator. Each change succeeds or fails on its own.
+//! The commands of a mirror's coordinator. Each change but a switch succeeds or fails on its own.
 
 use super::edit::TopicEdit;
-use super::{check_topic, existing, first_history, invalid, next_number, push, store};
+use super::{check_topic, existing, first_history, invalid, next_number, promotion, push, store};
 use crate::controller::cluster_control::ClusterControl;
 use crate::controller::config_control::ConfigControl;
 use crate::controller::topic_control::TopicControl;
@@ -12,7 +12,7 @@ use crate::image::{MetadataImage, TopicImage};
 use crate::mirror::limits::{COPIED_ENTRIES_MAX, COPIED_KEY_BYTES_MAX, SETTINGS_BYTES_MAX};
 use crate::mirror::{
     CoordinatorChange, CopiedEntry, Mirror, MirrorPhase, MirrorRecord, MirroredTopic, READ_ONLY, Refusals,
-    ResyncPosition, SwitchKind, TopicChange, TopicState,
+    ResyncPosition, TopicChange, TopicState,
 };
 use crate::record::{InternalRecord, MirrorCause};
 use std::collections::BTreeMap;
@@ -53,10 +53,21 @@ pub(super) fn apply(
     }
     let mut control = CoordinatorControl { budget: topics.config.partitions_per_request_max, topics, name };
     let mut refusals = Refusals::new();
+    let mut switches = BTreeMap::new();
+    let mut switch_indices = Vec::new();
     for (index, change) in changes.into_iter().enumerate() {
-        if let Err(error) = control.apply(batch, change) {
+        if let CoordinatorChange::Topic { id, revision, change: TopicChange::Switch } = change {
+            switches.insert(id, revision);
+            switch_indices.push(index);
+        } else if let Err(error) = control.apply(batch, change) {
             refusals.push((index, cut(&error.to_string())));
         }
+    }
+    if !switches.is_empty()
+        && let Err(error) = promotion::switch(control.topics.cluster, batch, name, &switches)
+    {
+        let cause = cut(&error.to_string());
+        refusals.extend(switch_indices.into_iter().map(|index| (index, cause.clone())));
     }
     Ok(refusals)
 }
@@ -86,11 +97,7 @@ impl CoordinatorControl<'_, '_> {
                 self.create_topic(batch, &topic, MirroredTopic::new(self.name, source_topic_id, state))
             }
             CoordinatorChange::Topic { id, revision, change } => {
-                let edit = TopicEdit::of(&image, id)?;
-                if edit.mirrored.mirror != self.name {
-                    return Err(edit.refusal("it belongs to another mirror"));
-                }
-                edit.check_revision(revision)?;
+                let edit = TopicEdit::coordinated(&image, self.name, id, revision)?;
                 self.change_topic(batch, edit, change)
             }
             CoordinatorChange::Copied { entry, exists } => self.set_copied(batch, entry, exists),
@@ -160,9 +167,6 @@ impl CoordinatorControl<'_, '_> {
             (TopicChange::Stop { cause, message }, state) if state.is_mirrored() => edit.mirrored.stop(cause, &message),
             (TopicChange::Resynced { source_topic_id, positions }, TopicState::Resyncing) => {
                 finish_resync(&mut edit, source_topic_id, &positions)?;
-            }
-            (TopicChange::Switch, TopicState::Promoting { .. }) => {
-                edit.mirrored.state = TopicState::Switching(SwitchKind::Promotion);
             }
             (TopicChange::Returned, TopicState::Returning { is_finishing: true, .. }) => {
                 edit.mirrored.state = TopicState::Returned;

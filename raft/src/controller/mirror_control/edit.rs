@@ -1,5 +1,6 @@
 //! [`TopicEdit`] collects the changes of one mirrored topic, and turns them into one decision.
 
+use super::promotion::JointEdit;
 use super::{invalid, next_number};
 use crate::controller::cluster_control::ClusterControl;
 use crate::controller::partition_change_builder::TopicRules;
@@ -37,6 +38,26 @@ impl<'i> TopicEdit<'i> {
         let topic = image.topics.by_id(id).ok_or(ControllerError::UnknownTopicId)?;
         let mirrored = image.mirrors().topic(id).ok_or_else(|| invalid("the topic belongs to no mirror"))?;
         Ok(Self::new(image, topic, mirrored.clone()))
+    }
+
+    /// Like [`Self::of`], for a change that the coordinator of `mirror` has based on `revision`.
+    pub(super) fn coordinated(
+        image: &'i MetadataImage,
+        mirror: &str,
+        id: TopicId,
+        revision: i64,
+    ) -> Result<Self, ControllerError> {
+        let edit = Self::of(image, id)?;
+        if edit.mirrored.mirror != mirror {
+            return Err(edit.refusal("it belongs to another mirror"));
+        }
+        edit.check_revision(revision)?;
+        Ok(edit)
+    }
+
+    pub(super) fn cancels_promotion(&self) -> bool {
+        let was_promoting = self.image.mirrors().topic(self.topic.id).is_some_and(|old| old.state.is_promoting());
+        was_promoting && self.mirrored.state.is_mirrored() && !self.mirrored.state.is_promoting()
     }
 
     pub(super) fn refusal(&self, why: &str) -> ControllerError {
@@ -107,7 +128,7 @@ impl<'i> TopicEdit<'i> {
         }
         let old = image.mirrors().topic(topic.id);
         if old.is_none_or(|old| old.state != mirrored.state) {
-            mirrored.revision = next_number(image, old.map_or(0, |old| old.revision));
+            mirrored.revision = next_number(image, old.map_or(0, |old| old.revision)).max(mirrored.revision);
         }
         if old != Some(&mirrored) {
             internal.push(MirrorRecord::Topic { id: topic.id, topic: mirrored }.into());
@@ -121,6 +142,10 @@ impl<'i> TopicEdit<'i> {
         batch: &mut Batch,
         cause: MirrorCause,
     ) -> Result<(), ControllerError> {
+        if self.cancels_promotion() {
+            let name = self.mirrored.mirror.clone();
+            return JointEdit::new(self.image, &name, vec![self])?.push(cluster, batch, cause);
+        }
         let (records, internal) = self.into_records(cluster);
         batch.push_mixed(cause.into(), records, internal)
     }

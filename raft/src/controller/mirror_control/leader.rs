@@ -10,13 +10,14 @@ use crate::record::MirrorCause;
 use std::collections::BTreeMap;
 
 pub(super) fn apply(cluster: &ClusterControl, batch: &mut Batch, broker: NodeId, reports: &[LeaderReport]) -> Refusals {
-    let image = batch.image().clone();
     let mut by_topic: BTreeMap<TopicId, Vec<usize>> = BTreeMap::new();
     for (index, report) in reports.iter().enumerate() {
         by_topic.entry(report.partition.topic_id).or_default().push(index);
     }
     let mut refusals = BTreeMap::new();
     for (id, indices) in by_topic {
+        // An earlier topic may have cancelled the promotion of this one.
+        let image = batch.image().clone();
         let pushed = TopicEdit::of(&image, id).and_then(|mut edit| {
             for &index in &indices {
                 if let Err(error) = apply_report(&mut edit, broker, &reports[index]) {

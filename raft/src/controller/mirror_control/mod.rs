@@ -2,12 +2,14 @@
 //!
 //! All changes of one topic are one decision (`edit`), so they share a log entry. A command about
 //! many topics may span entries. If the controller fails between two, each topic is either changed
-//! or untouched, and repeating the command completes it. Only `Create` is a single decision.
+//! or untouched, and repeating the command completes it. `Create` is a single decision, and so is
+//! each change of a promotion (`promotion`).
 
 mod coordinator;
 mod edit;
 mod leader;
 mod operator;
+mod promotion;
 
 use super::{Batch, Controller, ControllerError};
 use crate::ids::{LeaderEpoch, TopicIdPartition};

@@ -1,6 +1,7 @@
 //! An operator's commands. Each is validated completely before it adds a record.
 
 use super::edit::TopicEdit;
+use super::promotion::JointEdit;
 use super::{check_topic, existing, invalid, next_number, push, store};
 use crate::controller::cluster_control::ClusterControl;
 use crate::controller::{Batch, ControllerError};
@@ -146,7 +147,7 @@ pub(super) fn delete(batch: &mut Batch, name: String) -> Result<(), ControllerEr
         ),
     };
     if image.mirrors().topics_of(&name).any(|(_, topic)| topic.state.is_mirrored() && topic.fence.is_some()) {
-        advice += ". A promotion still blocks writes to the source; deleting the topics now leaves it blocked";
+        advice += ". A promotion may still block writes to the source; deleting the topics now leaves it blocked";
     }
     Err(TopicEdit::of(&image, id)?.refusal(&advice))
 }
@@ -166,9 +167,15 @@ pub(super) fn act(
     if ids.is_empty() && matches!(action, MirrorAction::Return { .. }) {
         return Err(invalid(format!("mirror {name} has no promoted or failed-over topic")));
     }
+    let has_switched = ids.is_empty() && image.mirrors().topics_of(name).next().is_some();
+    let is_ending = matches!(mirror.phase, MirrorPhase::Promoting { .. } | MirrorPhase::Closed);
+    if action == MirrorAction::Resume && has_switched && is_ending {
+        let reverse = shell::command("rookery mirror reverse {}", &[&name]);
+        return Err(invalid(format!("all topics of mirror {name} have already switched: `{reverse}` goes back")));
+    }
     let mut edits = Vec::new();
     let mut skipped = None;
-    for id in ids {
+    for &id in &ids {
         let mut edit = TopicEdit::of(&image, id)?;
         let before = edit.mirrored.state.clone();
         match edit.mirrored.act(action) {
@@ -182,7 +189,14 @@ pub(super) fn act(
     if let Some(refusal) = skipped.filter(|_| edits.is_empty() && phase == mirror.phase) {
         return Err(refusal);
     }
-    for mut edit in edits {
+    let begins = matches!(action, MirrorAction::Promote { .. });
+    let (joint, single): (Vec<_>, Vec<_>) = edits.into_iter().partition(|edit| begins || edit.cancels_promotion());
+    let mut joint = JointEdit::new(&image, name, joint)?;
+    joint.mirror.phase = phase;
+    if begins {
+        joint.begin(&ids)?;
+    }
+    for mut edit in single {
         if action == MirrorAction::Failover {
             // The offsets of an unfinished adoption belong to the earlier switch.
             let topic = edit.topic;
@@ -191,7 +205,7 @@ pub(super) fn act(
         edit.push(cluster, batch, MirrorCause::Operator)?;
     }
     // Last, so that a new phase proves that all topics have changed.
-    store(batch, MirrorCause::Operator, name, Mirror { phase, ..mirror.clone() })
+    joint.push(cluster, batch, MirrorCause::Operator)
 }
 
 /// The topics that an action on the whole mirror applies to.

@@ -2,10 +2,12 @@
 
 mod formats;
 mod model;
+mod promotions;
 
 use super::stamps::{finalize, submit};
 use super::*;
 use crate::controller::recovery_control::RecoveryCommand;
+use crate::ids::TopicId;
 use crate::mirror::MirrorAction::{Failover, Pause, Promote, Resume, Resync, Return};
 use crate::mirror::*;
 
@@ -89,6 +91,15 @@ impl Cluster {
 
     fn topic_change(&self, id: TopicIdPartition, change: TopicChange) -> MirrorCommand {
         self.coordinated(CoordinatorChange::Topic { id: id.topic_id, revision: self.revision(id), change })
+    }
+
+    fn switch(&self, ids: impl IntoIterator<Item = TopicId>) -> MirrorCommand {
+        let changes = ids.into_iter().map(|id| {
+            let revision = self.revision(TopicIdPartition { topic_id: id, partition: 0 });
+            CoordinatorChange::Topic { id, revision, change: TopicChange::Switch }
+        });
+        let coordinator_epoch = self.coordinator_epoch();
+        MirrorCommand::Coordinator { mirror: "m".into(), coordinator_epoch, changes: changes.collect() }
     }
 
     fn leader_report(&self, id: TopicIdPartition, event: LeaderEvent) -> MirrorCommand {

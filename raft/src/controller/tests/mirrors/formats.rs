@@ -1,9 +1,10 @@
 //! The stored bytes of mirrors, and their size.
 
 use super::*;
-use crate::ids::TopicId;
-use crate::limits::DECISION_BYTES_MAX;
-use crate::mirror::limits::{EPOCH_RANGES_MAX, SOURCE_EPOCHS_KEPT, TRUNCATIONS_MAX};
+use crate::limits::{COMMAND_BYTES_MAX, DECISION_BYTES_MAX};
+use crate::mirror::limits::{
+    EPOCH_RANGES_MAX, NAME_BYTES_MAX, PROMOTED_TOPICS_MAX, SOURCE_EPOCHS_KEPT, TRUNCATIONS_MAX,
+};
 use crate::record::{InternalRecord, LogRecord, MirrorCause, decode_entry, encode_entry};
 
 const ID: TopicIdPartition =
@@ -114,4 +115,19 @@ fn the_largest_change_of_a_topic_fits_into_an_entry() {
     };
     let record = InternalRecord::from(MirrorRecord::History { id: ID, history });
     assert!((encode_entry(&[], &[(0, &record)]).len() + PARTITION_CHANGE_BYTES) * PARTITIONS_MAX < DECISION_BYTES_MAX);
+}
+
+#[test]
+fn the_largest_promotion_fits_into_a_command_and_an_entry() {
+    let id = ID.topic_id;
+    let change = CoordinatorChange::Topic { id, revision: i64::MAX, change: TopicChange::Switch };
+    assert!(rmp_serde::to_vec_named(&change).unwrap().len() * PROMOTED_TOPICS_MAX < COMMAND_BYTES_MAX);
+    let topic = MirroredTopic {
+        revision: i64::MAX,
+        fence: Some(SourceFence::ReadOnly),
+        caught_up_ms: Some(i64::MAX),
+        ..MirroredTopic::new(&"m".repeat(NAME_BYTES_MAX), Some(id.0), TopicState::Switching(SwitchKind::Promotion))
+    };
+    let record = InternalRecord::from(MirrorRecord::Topic { id, topic });
+    assert!(encode_entry(&[], &[(0, &record)]).len() * PROMOTED_TOPICS_MAX < DECISION_BYTES_MAX);
 }

@@ -1,6 +1,7 @@
 //! Random commands, some delayed, while brokers fail and controllers lose the end of a batch.
 
 use super::*;
+use crate::planted::Mutation;
 use crate::record::decode_entry;
 use std::collections::BTreeSet;
 
@@ -29,9 +30,11 @@ fn random_command(cluster: &Cluster, random: &mut StdRng) -> MirrorCommand {
         1 => pick(random, &[deletion(), cluster.coordinated(CoordinatorChange::Close), cluster.coordinated(copied)]),
         2..4 => cluster.claim(random.random_range(1..=3)),
         4 => action(&[], pick(random, &actions)),
-        5..9 => action(&[name], pick(random, &actions)),
+        5 => action(&[name, pick(random, &TOPICS)], pick(random, &actions)),
+        6..9 => action(&[name], pick(random, &actions)),
         9..11 => cluster.topic_change(id, pick(random, &changes)),
-        11..13 => cluster.topic_change(id, TopicChange::Switch),
+        11 => cluster.switch(cluster.image.mirrors().promoted_with("m", &[topic.id].into())),
+        12 => cluster.topic_change(id, TopicChange::Switch),
         13..16 => cluster.topic_change(id, resynced(count, flag.then_some(offset))),
         _ => cluster.leader_report(id, sealed(offset, flag.into())),
     }
@@ -49,6 +52,23 @@ fn entries(cluster: &mut Cluster, command: &MirrorCommand) -> Vec<bytes::Bytes> 
 
 fn is_mirrored(mode: WriteMode) -> bool {
     matches!(mode, WriteMode::Mirrored { .. } | WriteMode::Switching)
+}
+
+fn check_promotions(before: &MetadataImage, after: &MetadataImage, command: &MirrorCommand) {
+    let state = |id: &TopicId| &after.mirrors().topic(*id).unwrap().state;
+    let mut sets = before.mirrors().promotions("m");
+    if let MirrorCommand::Act { topics, action: Promote { .. }, .. } = command {
+        let is_named = |id| topics.is_empty() || topics.iter().any(|name| before.topics.id_of(name) == Some(id));
+        let named = before.mirrors().topics_of("m").filter(|(id, topic)| is_named(*id) && topic.state.is_mirrored());
+        sets.push(named.map(|(id, _)| id).collect());
+    }
+    let promotions = after.mirrors().promotions("m");
+    for set in sets {
+        let remaining = set.iter().filter(|id| *state(id) != TopicState::Switching(SwitchKind::Failover));
+        let fates: BTreeSet<_> =
+            remaining.map(|id| (state(id).is_mirrored(), promotions.iter().position(|it| it.contains(id)))).collect();
+        assert!(fates.len() <= 1, "invariant 7: {command:?}");
+    }
 }
 
 #[derive(Default)]
@@ -75,6 +95,7 @@ impl Model {
 
     fn check_entry(&mut self, delta: &MetadataDelta, after: &MetadataImage, command: &MirrorCommand) {
         let before = delta.base();
+        check_promotions(before, after, command);
         let mut is_resynced = false;
         if let MirrorCommand::Coordinator { coordinator_epoch, changes, .. } = command {
             assert_eq!(before.mirrors().get("m").unwrap().coordinator_epoch, *coordinator_epoch, "invariant 4");
@@ -149,4 +170,11 @@ fn random_histories_keep_the_invariants_after_every_entry() {
         cluster.send(MirrorCommand::Leader { broker: NodeId(1), reports: Vec::new() }).unwrap();
     }
     assert_eq!(states.len(), 11, "{states:?}");
+}
+
+#[test]
+#[should_panic(expected = "invariant 7")]
+fn random_histories_catch_a_split_promotion() {
+    let _planted = Mutation::SplitPromotion.plant();
+    random_histories_keep_the_invariants_after_every_entry();
 }

@@ -1,0 +1,111 @@
+//! Keeps the topics of a promotion together: it begins, switches or is cancelled in one decision.
+
+use super::edit::TopicEdit;
+use super::{existing, invalid, next_number};
+use crate::controller::cluster_control::ClusterControl;
+use crate::controller::{Batch, ControllerError};
+use crate::ids::TopicId;
+use crate::image::MetadataImage;
+use crate::mirror::{Mirror, MirrorPhase, MirrorRecord, SwitchKind, TopicState, check_promotion_size};
+use crate::planted::planted;
+use crate::record::MirrorCause;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Changes of a mirror's topics and its phase that share a log entry.
+pub(super) struct JointEdit<'i> {
+    image: &'i MetadataImage,
+    name: &'i str,
+    pub(super) mirror: Mirror,
+    edits: BTreeMap<TopicId, TopicEdit<'i>>,
+}
+
+impl<'i> JointEdit<'i> {
+    pub(super) fn new(
+        image: &'i MetadataImage,
+        name: &'i str,
+        edits: Vec<TopicEdit<'i>>,
+    ) -> Result<Self, ControllerError> {
+        let edits = edits.into_iter().map(|edit| (edit.topic.id, edit)).collect();
+        Ok(Self { image, name, mirror: existing(image, name)?.clone(), edits })
+    }
+
+    /// The topics without an edit that share a promotion with one of `ids`.
+    fn companions(&self, ids: &BTreeSet<TopicId>) -> Result<Vec<TopicEdit<'i>>, ControllerError> {
+        let all = self.image.mirrors().promoted_with(self.name, ids);
+        all.into_iter().filter(|id| !self.edits.contains_key(id)).map(|id| TopicEdit::of(self.image, id)).collect()
+    }
+
+    /// Makes one promotion of the edited topics and of the promotions that have a `named` topic.
+    pub(super) fn begin(&mut self, named: &BTreeSet<TopicId>) -> Result<(), ControllerError> {
+        let mirrors = self.image.mirrors();
+        let joined = mirrors.promotions(self.name).into_iter().filter(|topics| !topics.is_disjoint(named));
+        if self.edits.is_empty() && joined.count() <= 1 {
+            return Ok(());
+        }
+        let companions = self.companions(named)?;
+        self.edits.extend(companions.into_iter().map(|edit| (edit.topic.id, edit)));
+        check_promotion_size(self.edits.len()).map_err(invalid)?;
+        // The metadata offset alone would be equal for two commands in one batch.
+        let highest = mirrors.topics_of(self.name).map(|(_, topic)| topic.revision).max();
+        let revision = next_number(self.image, highest.unwrap_or(0));
+        self.edits.values_mut().for_each(|edit| edit.mirrored.revision = revision);
+        Ok(())
+    }
+
+    /// Also cancels the promotions that an edit leaves without a switch.
+    pub(super) fn push(
+        mut self,
+        cluster: &ClusterControl,
+        batch: &mut Batch,
+        cause: MirrorCause,
+    ) -> Result<(), ControllerError> {
+        let leaving: BTreeSet<_> =
+            self.edits.values().filter(|edit| edit.cancels_promotion()).map(|edit| edit.topic.id).collect();
+        if !leaving.is_empty() && !planted!(Mutation::SplitPromotion) {
+            for mut edit in self.companions(&leaving)? {
+                edit.mirrored.state = TopicState::Mirroring;
+                self.edits.insert(edit.topic.id, edit);
+            }
+            if matches!(self.mirror.phase, MirrorPhase::Promoting { .. }) {
+                self.mirror.phase = MirrorPhase::Active;
+            }
+        }
+        let mut records = Vec::new();
+        let mut internal = Vec::new();
+        for edit in self.edits.into_values() {
+            let (partition_changes, states) = edit.into_records(cluster);
+            records.extend(partition_changes);
+            internal.extend(states);
+        }
+        if self.image.mirrors().get(self.name) != Some(&self.mirror) {
+            internal.push(MirrorRecord::Mirror { name: self.name.to_owned(), mirror: self.mirror }.into());
+        }
+        batch.push_mixed(cause.into(), records, internal)
+    }
+}
+
+/// Switches all of the topics or none. They must make up whole promotions.
+pub(super) fn switch(
+    cluster: &ClusterControl,
+    batch: &mut Batch,
+    name: &str,
+    revisions: &BTreeMap<TopicId, i64>,
+) -> Result<(), ControllerError> {
+    let image = batch.image().clone();
+    let mut edits = Vec::new();
+    for (&id, &revision) in revisions {
+        let mut edit = TopicEdit::coordinated(&image, name, id, revision)?;
+        if !edit.mirrored.state.is_promoting() {
+            return Err(edit.refusal("the change does not apply"));
+        }
+        edit.mirrored.state = TopicState::Switching(SwitchKind::Promotion);
+        edits.push(edit);
+    }
+    let joint = JointEdit::new(&image, name, edits)?;
+    if let Some(omitted) = joint.companions(&revisions.keys().copied().collect())?.first()
+        && !planted!(Mutation::SplitPromotion)
+    {
+        return Err(omitted.refusal("the other topics of its promotion cannot switch without it"));
+    }
+    joint.push(cluster, batch, MirrorCause::Coordinator)
+}
