@@ -376,6 +376,13 @@ export interface paths {
       responses: { 204: { content?: never } };
     };
   };
+  "/admin/v1/mirrors/{mirror}/promote/preview": {
+    post: {
+      parameters: { path: { mirror: string }; query?: never };
+      requestBody: { content: { "application/json": Schemas["MirrorActionRequest"] } };
+      responses: { 200: { content: { "application/json": Schemas["MirrorPromotionPreview"] } } };
+    };
+  };
   "/admin/v1/mirrors/{mirror}/resume": {
     post: {
       parameters: { path: { mirror: string }; query?: never };
@@ -2573,6 +2580,7 @@ interface Schemas {
     source_cluster_id: string;
     topics: Array<Schemas["PlannedMirrorTopic"]>;
   };
+  MirrorPromotionPreview: { findings: Array<Schemas["MirrorFinding"]>; topics: Array<string> };
   MirrorSettings: {
     acls?: boolean;
     exclude_groups?: Array<string>;

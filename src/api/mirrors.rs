@@ -233,6 +233,22 @@ pub struct MirrorActionRequest {
     pub finish: bool,
 }
 
+/// The result of a promotion's dry run.
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
+#[non_exhaustive]
+pub struct MirrorPromotionPreview {
+    /// The topics that would switch together.
+    pub topics: Vec<String>,
+    /// Each error is an obstacle.
+    pub findings: Vec<MirrorFinding>,
+}
+
+impl MirrorPromotionPreview {
+    pub fn new(topics: Vec<String>, findings: Vec<MirrorFinding>) -> Self {
+        Self { topics, findings }
+    }
+}
+
 /// A comparison of both clusters.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
 pub struct MirrorVerification {

@@ -155,6 +155,11 @@ async fn check_topics(
     planned.into_values().collect()
 }
 
+/// Whether a broker has reported authorized operations (KIP-430) without this one.
+pub fn lacks_operation(operations: i32, operation: AclOperation) -> bool {
+    operations != OPERATIONS_UNKNOWN && operations & (1 << (operation as i32)) == 0
+}
+
 async fn check_read_permission(source: &Remote, names: &[String]) -> Vec<MirrorFinding> {
     let request = MetadataRequest { include_topic_authorized_operations: true, ..metadata_request(names) };
     let topics = match source.any(&request).await {
@@ -163,9 +168,7 @@ async fn check_read_permission(source: &Remote, names: &[String]) -> Vec<MirrorF
     };
     let mut findings = Vec::new();
     for (name, topic) in &topics {
-        let operations = topic.topic_authorized_operations;
-        let lacks =
-            |operation: AclOperation| operations != OPERATIONS_UNKNOWN && operations & (1 << (operation as i32)) == 0;
+        let lacks = |operation| lacks_operation(topic.topic_authorized_operations, operation);
         if lacks(AclOperation::Read) {
             findings.push(problem("topic", name, format!("cannot be fetched; {}", read_remedy(name))));
         }

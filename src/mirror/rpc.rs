@@ -6,7 +6,7 @@ use crate::error::MirrorError;
 use crate::fetcher::{Fetchers, PartitionProgress};
 use crate::groups::StoreOffsets;
 use crate::verify::Verifications;
-use rookery_api::MirrorVerification;
+use rookery_api::{MirrorPromotionPreview, MirrorVerification};
 use rookery_broker::Broker;
 use rookery_coordinator::ReplicaLog;
 use rookery_coordinator::group::GroupCoordinator;
@@ -48,6 +48,7 @@ pub fn services(context: &Arc<MirrorContext>) -> PeerServices {
         .and(service::<ReadReport>(context))
         .and(service::<StartVerification>(context))
         .and(service::<ReadVerification>(context))
+        .and(service::<PreviewPromotion>(context))
         .and(service::<StoreOffsets>(context))
 }
 
@@ -73,7 +74,7 @@ impl Call for ReadProgress {
     }
 }
 
-/// To the mirror's coordinator, like the next two.
+/// To the mirror's coordinator, like the next three.
 #[derive(Serialize, Deserialize)]
 pub struct ReadReport {
     pub mirror: String,
@@ -126,6 +127,28 @@ impl Call for ReadVerification {
     async fn serve(self, on: Arc<MirrorBroker>) -> Result<Self::Response, MirrorError> {
         let message = "no verification has started since the mirror's coordinator last changed";
         on.verifications.get(&self.mirror).ok_or_else(|| MirrorError::NotFound(message.to_owned()))
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+pub struct PreviewPromotion {
+    pub mirror: String,
+    pub topics: Vec<String>,
+    pub fence: bool,
+}
+
+impl Call for PreviewPromotion {
+    const KIND: u16 = kind::MIRROR_PREVIEW_PROMOTION;
+    /// Outlasts a few requests that the source leaves without a response.
+    const TIMEOUT: Duration = Duration::from_secs(120);
+    const IS_REPEATABLE: bool = true;
+    type Response = MirrorPromotionPreview;
+
+    async fn serve(self, on: Arc<MirrorBroker>) -> Result<Self::Response, MirrorError> {
+        let preview = on.coordinators.preview(self);
+        // A slow source must not keep the store of a stopping broker open.
+        drop(on);
+        preview.await
     }
 }
 

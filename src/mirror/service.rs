@@ -5,12 +5,12 @@ use crate::coordinator::{Coordinators, problem};
 use crate::error::{MirrorError, printable};
 use crate::fetcher::Fetchers;
 use crate::monitor::{MirrorSample, Monitor};
-use crate::rpc::{self, MirrorBroker, ReadVerification, StartVerification};
+use crate::rpc::{self, MirrorBroker, PreviewPromotion, ReadVerification, StartVerification};
 use crate::selection::Selection;
 use crate::verify::Verifications;
 use crate::{plan, status};
 use futures_util::future::{BoxFuture, join_all, join3};
-use rookery_api::{CreateMirror, MirrorPlan, MirrorSettings, MirrorStatus, MirrorVerification};
+use rookery_api::{CreateMirror, MirrorPlan, MirrorPromotionPreview, MirrorSettings, MirrorStatus, MirrorVerification};
 use rookery_broker::Broker;
 use rookery_client::{Dialer, check};
 use rookery_coordinator::ReplicaLog;
@@ -137,6 +137,16 @@ impl MirrorService {
     pub async fn act(&self, name: &str, topics: Vec<String>, action: MirrorAction) -> Result<(), MirrorError> {
         self.context.mirror(name)?;
         self.context.command(MirrorCommand::Act { mirror: name.to_owned(), topics, action }).await.map(drop)
+    }
+
+    /// Lists the obstacles of a promotion without beginning it.
+    pub async fn preview_promotion(
+        &self,
+        name: &str,
+        topics: Vec<String>,
+        fence: bool,
+    ) -> Result<MirrorPromotionPreview, MirrorError> {
+        self.context.call_coordinator(name, PreviewPromotion { mirror: name.to_owned(), topics, fence }).await
     }
 
     /// Without partitions.

@@ -3,7 +3,7 @@
 //! It never contacts the source. What a broker does not report in time is null.
 
 use crate::context::MirrorContext;
-use crate::coordinator::{CoordinatorReport, notice, problem};
+use crate::coordinator::{CoordinatorReport, notice, problem, writable};
 use crate::error::MirrorError;
 use crate::fetcher::PartitionProgress;
 use crate::lag::LagSum;
@@ -53,14 +53,18 @@ impl MirrorView {
             let status = MirrorTopicStatus { name: name.clone(), state: "stopped".into(), error, ..Default::default() };
             topics.insert(name.as_str(), status);
         }
+        let mut switched = Vec::new();
         for (id, mirrored) in image.mirrors().topics_of(name) {
             let Some(topic) = image.topics.by_id(id) else { continue };
+            switched.extend(matches!(mirrored.state, TopicState::Switched(_)).then(|| topic.name.to_string()));
             let lag = self.topic_lag(topic, &mirrored.state);
             total = total.into_iter().chain(lag).reduce(LagSum::and);
             topics.insert(&topic.name, self.topic(topic, mirrored, lag.unwrap_or_default(), with_partitions));
         }
         let source_error =
             report.source_error.iter().map(|error| problem("source", mirror.spec.source.join(","), error));
+        switched.sort();
+        let unwritable = writable::notices(image, &switched);
         let mut groups = report.groups.clone();
         groups.read_ms = groups.read_ms.max(mirror.groups_read_ms);
         MirrorStatus {
@@ -72,7 +76,7 @@ impl MirrorView {
             lag: total.unwrap_or_default().lag(),
             topics: topics.into_values().collect(),
             groups,
-            findings: source_error.chain(report.findings.iter().cloned()).collect(),
+            findings: source_error.chain(report.findings.iter().cloned()).chain(unwritable).collect(),
         }
     }
 

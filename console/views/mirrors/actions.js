@@ -46,7 +46,7 @@ function promote(mirror) {
     title: `Promote ${mirror.name}`,
     body: () => [
       html`<p>This copies the last records and group offsets of ${format.plural(unswitched(mirror).length, "topic")}.
-        Each topic then becomes writable here, and no longer follows the source.</p>`,
+        They then become writable here together, and no longer follow the source.</p>`,
       notice("warn", "Stop the source's producers and consumers first. Records that it accepts later are not copied."),
       checkbox({
         label: "Deny writes to a Kafka source with an ACL",

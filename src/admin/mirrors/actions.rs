@@ -7,7 +7,7 @@ use crate::{Api, Caller, Problem};
 use axum::extract::{FromRequest, Request};
 use axum::http::StatusCode;
 use axum::{Json, RequestExt};
-use rookery_api::{MirrorActionRequest, MirrorVerification};
+use rookery_api::{MirrorActionRequest, MirrorPromotionPreview, MirrorVerification};
 use rookery_raft::mirror::MirrorAction;
 use utoipa_axum::router::OpenApiRouter;
 
@@ -17,6 +17,7 @@ pub(super) fn routes() -> OpenApiRouter<Api> {
         .routes(routes!(resume_mirror))
         .routes(routes!(resync_mirror))
         .routes(routes!(promote_mirror))
+        .routes(routes!(preview_mirror_promotion))
         .routes(routes!(fail_over_mirror))
         .routes(routes!(reverse_mirror))
         .routes(routes!(mirror_verification, verify_mirror))
@@ -37,7 +38,7 @@ impl FromRequest<Api> for ActionTarget {
         let action = request.uri().path().rsplit('/').next().unwrap_or_default().to_owned();
         let JsonBody(body) = JsonBody::<MirrorActionRequest>::from_request(request, api).await?;
         // A caller must not believe that a failover has fenced the source.
-        if body.fence && action != "promote" {
+        if body.fence && !matches!(action.as_str(), "promote" | "preview") {
             return Err(Problem::bad_request("fence: only `promote` takes it"));
         }
         if body.finish && action != "reverse" {
@@ -97,6 +98,20 @@ async fn resync_mirror(caller: Caller, target: ActionTarget) -> Result<StatusCod
 async fn promote_mirror(caller: Caller, target: ActionTarget) -> Result<StatusCode, Problem> {
     let action = MirrorAction::Promote { fence: target.body.fence };
     target.act(&caller, action).await
+}
+
+/// List the obstacles of a promotion without beginning it
+#[utoipa::path(
+    post,
+    path = "/admin/v1/mirrors/{mirror}/promote/preview",
+    request_body = MirrorActionRequest,
+    responses((status = 200, body = MirrorPromotionPreview))
+)]
+async fn preview_mirror_promotion(
+    caller: Caller,
+    target: ActionTarget,
+) -> Result<Json<MirrorPromotionPreview>, Problem> {
+    Ok(Json(caller.mirrors()?.preview_promotion(&target.mirror, target.body.topics, target.body.fence).await?))
 }
 
 /// Make topics writable without the source; records may be missing

@@ -8,10 +8,12 @@
 //! | `status` | `list`, and the text of a status |
 //! | `waiting` | waits for a copy, a switch or a return |
 //! | `verify` | `verify` |
+//! | `promotion` | `promote`, its dry run, and `resume` |
 //! | `losses` | `failover` and `resync`, which can lose records |
 //! | `reverse` | both ways back |
 
 mod losses;
+mod promotion;
 mod reverse;
 mod settings;
 mod status;
@@ -20,7 +22,7 @@ mod waiting;
 
 use crate::confirm::Confirm;
 use crate::http::{CHANGE_MAX, HttpAddress, Typed, segment};
-use crate::output::{OutputArgument, counted, say};
+use crate::output::{OutputArgument, say};
 use crate::tries::NotThere;
 use anyhow::Result;
 use clap::{Args, Subcommand};
@@ -42,6 +44,7 @@ Run these against the cluster that receives the copy. Its setting mirror.sources
   rookery mirror create old --source kafka1:9092 --acls
   rookery mirror status old --wait                            wait until the copy has caught up
   rookery mirror verify old                                   compare both clusters
+  rookery mirror promote old --dry-run                        list what a promotion would wait for
   rookery mirror promote old                                  make the topics writable, without loss
   rookery mirror failover old                                 make them writable if the source is lost
   rookery mirror reverse old                                  copy new records back")]
@@ -105,7 +108,7 @@ enum MirrorCommand {
         #[command(flatten)]
         confirm: Confirm,
     },
-    /// Make topics writable once the source is quiet and everything is copied
+    /// Make topics writable, all or none, once the source is quiet and everything is copied
     Promote {
         #[command(flatten)]
         scope: MirrorScope,
@@ -115,6 +118,9 @@ enum MirrorCommand {
         /// Return once the promotion has begun
         #[arg(long)]
         no_wait: bool,
+        /// Only list the obstacles; exits with 1 if there are any
+        #[arg(long, conflicts_with = "no_wait")]
+        dry_run: bool,
     },
     /// Make topics writable without the source, and print what may be missing
     Failover {
@@ -226,22 +232,10 @@ pub fn run(arguments: &MirrorArguments) -> Result<()> {
             scope.post(http, "pause")?;
             scope.report(http, output, "paused")
         }
-        MirrorCommand::Resume(scope) => {
-            scope.post(http, "resume")?;
-            scope.report(http, output, "resumed")
-        }
+        MirrorCommand::Resume(scope) => promotion::resume(http, scope, output),
         MirrorCommand::Resync { scope, confirm } => losses::resync(http, scope, *confirm, output),
-        MirrorCommand::Promote { scope, fence, no_wait } => {
-            scope.post_with(http, "promote", MirrorActionRequest { fence: *fence, ..Default::default() })?;
-            say(format_args!("the promotion continues without this command; {} cancels it", scope.command("resume")));
-            if *no_wait {
-                return scope.report(http, output, "not waiting");
-            }
-            let status = waiting::until(http, scope, Goal::Switched, false)?;
-            status.findings.iter().filter(|finding| finding.is_error).for_each(say);
-            let topics = counted(status.topics.iter().filter(|topic| topic.has_switched()).count(), "topic");
-            output.show(&status, || format!("Promoted {topics}. Start the clients on this cluster."))
-        }
+        MirrorCommand::Promote { scope, fence, dry_run: true, .. } => promotion::preview(http, scope, *fence, output),
+        MirrorCommand::Promote { scope, fence, no_wait, .. } => promotion::run(http, scope, *fence, *no_wait, output),
         MirrorCommand::Failover { scope, confirm } => losses::fail_over(http, scope, *confirm, output),
         MirrorCommand::Reverse(arguments) => reverse::run(http, arguments, output),
         MirrorCommand::Delete { name, confirm } => {

@@ -90,8 +90,13 @@ fn obstacle(scope: &MirrorScope, mirror: &MirrorStatus, goal: Goal, waited: Dura
         scope.check_topics(mirror)?;
     }
     let mut pending = Vec::new();
-    for topic in mirror.topics.iter().filter(|topic| topic.is_created() || !is_closed) {
-        if !has_reached(topic, goal, waited)? {
+    let mut topics: Vec<_> = mirror.topics.iter().filter(|topic| topic.is_created() || !is_closed).collect();
+    // A topic that stops cancels the promotion of the others, so it has the cause.
+    topics.sort_by_key(|topic| topic.state != "stopped");
+    for topic in topics {
+        // A failure would hide that the promotion still waits, and may fence the source later.
+        let is_awaited = goal == Goal::Switched && mirror.phase == "promoting" && !topic.is_created();
+        if is_awaited || !has_reached(topic, goal, waited)? {
             pending.push(topic);
         }
     }
@@ -164,6 +169,18 @@ mod tests {
         let mirror = MirrorStatus { name: "m".into(), phase: "promoting".into(), findings, ..Default::default() };
         let cause = obstacle(&MirrorScope::whole("m"), &mirror, Goal::Switched, Duration::ZERO).unwrap().unwrap();
         assert!(cause.ends_with("waits for the ACLs"), "{cause}");
+    }
+
+    #[test]
+    fn a_promotion_fails_with_its_stopped_topic_but_waits_for_an_uncreated_one() {
+        let wait = |phase: &str, states: [(&str, i32); 2]| {
+            let topics = states
+                .map(|(state, partition_count)| MirrorTopicStatus { partition_count, ..topic(state, None, None) });
+            let mirror = MirrorStatus { phase: phase.into(), topics: topics.into(), ..Default::default() };
+            obstacle(&MirrorScope::whole("m"), &mirror, Goal::Switched, Duration::ZERO)
+        };
+        assert!(wait("active", [("mirroring", 1), ("stopped", 1)]).unwrap_err().to_string().contains("has stopped"));
+        assert!(wait("promoting", [("promoting", 1), ("stopped", 0)]).unwrap().is_some());
     }
 
     #[test]

@@ -7,6 +7,8 @@
 //! | `task` | the loops of one mirror, and the end of a whole-mirror promotion |
 //! | `catch_up` | `caught_up_ms` |
 //! | `promotion`, `readiness`, `fence` | a promotion's steps; its conditions; the source's fence |
+//! | `obstacles`, `preview` | the checks before a fence; the dry run, which lists their results |
+//! | `writable` | holds a promotion while producers could not write here |
 //! | `schemas` | holds a promotion while `_schemas` is not copied |
 //! | `after_switch` | writes on the source after a promotion or failover |
 //!
@@ -17,18 +19,26 @@
 mod after_switch;
 mod catch_up;
 pub mod fence;
+mod obstacles;
+mod preview;
 mod promotion;
 mod readiness;
 mod report;
 mod run;
 mod schemas;
 mod task;
+pub mod writable;
 
+pub use obstacles::Obstacles;
 pub use report::{CoordinatorReport, Origin, TopicNote, bounded, listed, notice, problem};
 pub use run::{LocalTopic, MirrorRun, names_of, partitions_of};
 
 use crate::context::MirrorContext;
+use crate::error::MirrorError;
+use crate::rpc::{PreviewPromotion, no_coordinator};
+use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
+use rookery_api::MirrorPromotionPreview;
 use rookery_raft::ids::NodeId;
 use rookery_raft::mirror::{Mirror, MirrorCommand, MirrorPhase, MirrorSpec};
 use std::collections::BTreeMap;
@@ -78,6 +88,17 @@ impl Coordinators {
 
     pub fn run_of(&self, mirror: &str) -> Option<MirrorRun> {
         self.running.lock().get(mirror).map(|running| running.task.run.clone())
+    }
+
+    pub fn preview(
+        &self,
+        request: PreviewPromotion,
+    ) -> BoxFuture<'static, Result<MirrorPromotionPreview, MirrorError>> {
+        let task = self.running.lock().get(&request.mirror).map(|running| running.task.clone());
+        Box::pin(async move {
+            let task = task.ok_or_else(no_coordinator)?;
+            preview::run(&task, &request.topics, request.fence).await
+        })
     }
 
     /// `None` while this broker has no task for the mirror, unless its settings are the cause.

@@ -1,125 +1,165 @@
-//! Moves topics from `Promoting` to `Switching` without losing an acknowledged record.
+//! Moves all topics of a promotion from `Promoting` to `Switching` at once, without losing an
+//! acknowledged record.
 //!
-//! Each round takes all promoting topics through these steps. A topic that fails one leaves the
-//! round, and its status names what it waits for.
+//! Each round takes each promotion through these steps. If any topic fails one, the round ends for
+//! the whole promotion, and that topic's status names what it waits for.
 //!
-//! 1. The source has the same topic with the same partitions, and the copy has nearly caught up.
-//!    So has that of `_schemas`.
-//! 2. Every source leader confirms the fence, if there is one.
-//! 3. The source's log ends have not changed for the quiet period, and the copy is complete.
-//! 4. Configs, ACLs, quotas and group offsets are copied a last time.
-//! 5. The log ends and the topic's identity are still the same.
-//! 6. The topic switches, together with those that share groups with it.
+//! 1. The source has the same topics with the same partitions.
+//! 2. There is no obstacle (`obstacles`). This is checked once, and again before a later fence.
+//! 3. Every source leader confirms the fence, if there is one.
+//! 4. The source's log ends have not changed for the quiet period, and the copy is complete.
+//! 5. Configs, ACLs, quotas and group offsets are copied a last time.
+//! 6. The log ends and the topics' identities are still the same, and the topics will be writable.
+//! 7. One command switches all topics.
 //!
-//! A round depends on earlier ones only for the quiet period, which starts again after a crash.
+//! An [`Attempt`] holds what a round needs from earlier ones. It starts again after a crash, and
+//! when the promotion's topics change.
 
-use super::fence::Fencer;
-use super::readiness::{Quiet, SourceEnd, complete, held_back, nearly_caught_up};
-use super::run::Progress;
+use super::fence::{self, Fencer, Step};
+use super::obstacles::{self, Obstacles, OlderTransactions, offset_of, offsets_of};
+use super::readiness::{Quiet, SourceEnd, complete};
 use super::task::MirrorTask;
-use super::{LocalTopic, MirrorRun, TopicNote, names_of, partitions_of, schemas};
-use crate::error::MirrorError;
+use super::{LocalTopic, MirrorRun, Origin, listed, names_of, partitions_of, problem};
 use crate::remote::OffsetKind;
-use crate::sync::configs::Omissions;
-use crate::sync::listing::{Listing, Presence};
-use crate::sync::topics;
-use futures_util::future::{join, join3};
-use rookery_raft::ids::{TopicId, TopicPartition};
-use rookery_raft::mirror::{CoordinatorChange, TopicChange};
+use futures_util::future::join4;
+use rookery_api::MirrorFinding;
+use rookery_raft::ids::TopicId;
+use rookery_raft::mirror::{MirrorPhase, SourceFence, TopicChange};
 use std::collections::BTreeMap;
+use std::time::Duration;
 use tokio::time::Instant;
 
+/// For how long a check without obstacles permits setting fences.
+const CLEARANCE: Duration = Duration::from_secs(5);
+const CHECK_PAUSE_MAX: Duration = Duration::from_secs(1);
+/// A promotion that keeps the source fenced for longer needs an operator.
+const FENCED_PATIENCE: Duration = Duration::from_secs(30);
+
 #[derive(Default)]
-pub(super) struct Promotion {
-    fencer: Fencer,
+pub(super) struct Promotions {
+    /// By the topics and their revisions.
+    attempts: BTreeMap<Vec<(TopicId, i64)>, Attempt>,
+}
+
+struct Attempt {
+    began: Instant,
+    not_before: Instant,
+    cleared_at: Option<Instant>,
+    fenced_at: Option<Instant>,
+    transactions: OlderTransactions,
     quiet: BTreeMap<TopicId, Quiet>,
 }
 
-struct Round<'a> {
-    run: &'a MirrorRun,
-    ready: Vec<LocalTopic>,
-    /// The names of the topics that have left the round.
-    blocked: Vec<String>,
+impl Promotions {
+    pub async fn round(&mut self, task: &MirrorTask, fencer: &mut Fencer) {
+        let mut previous = std::mem::take(&mut self.attempts);
+        let mut findings = Vec::new();
+        for topics in task.run.promotions() {
+            let key: Vec<_> = topics.iter().map(|topic| (topic.id, topic.mirrored.revision)).collect();
+            let mut attempt = previous.remove(&key).unwrap_or_else(Attempt::new);
+            if Instant::now() >= attempt.not_before
+                && let Err(obstacles) = attempt.advance(task, fencer, &topics).await
+            {
+                obstacles.show(&task.run, &topics);
+            }
+            findings.extend(attempt.overdue(&topics));
+            self.attempts.insert(key, attempt);
+        }
+        task.run.observations.lock().set_findings(Origin::Promotions, findings);
+    }
 }
 
-impl Promotion {
-    pub async fn round(&mut self, task: &MirrorTask) {
-        let mut round = Round { run: &task.run, ready: task.run.promoting(), blocked: Vec::new() };
-        if round.ready.is_empty() {
-            *self = Self::default();
-        } else if let Err(waiting_for) = self.advance(task, &mut round).await {
-            round.require(|_| Err(waiting_for.clone()));
+impl Attempt {
+    fn new() -> Self {
+        Self {
+            began: Instant::now(),
+            not_before: Instant::now(),
+            cleared_at: None,
+            fenced_at: None,
+            transactions: OlderTransactions::default(),
+            quiet: BTreeMap::new(),
         }
     }
 
-    /// An error applies to all topics that are still in the round.
-    async fn advance(&mut self, task: &MirrorTask, round: &mut Round<'_>) -> Result<(), String> {
+    fn overdue(&self, topics: &[LocalTopic]) -> Option<MirrorFinding> {
+        self.fenced_at.filter(|at| at.elapsed() >= FENCED_PATIENCE)?;
+        let message = "neither cluster accepts writes while the promotion waits; remove the cause in the status, or \
+                       cancel it with `resume`";
+        Some(problem("topic", listed(&names_of(topics)), message))
+    }
+
+    async fn advance(
+        &mut self,
+        task: &MirrorTask,
+        fencer: &mut Fencer,
+        topics: &[LocalTopic],
+    ) -> Result<(), Obstacles> {
         let run = &task.run;
         let previous = std::mem::take(&mut self.quiet);
-        let (listing, progress) = join(round.require_same_topics(), run.ctx.progress(&run.name)).await;
-        let listing = listing?;
-        round.require(|topic| {
-            let mut partitions = topic.partitions().into_iter();
-            partitions.try_for_each(|(id, _)| nearly_caught_up(id.partition, topic.progress(id, &progress)))
-        });
-        schemas::check_copy(run, &progress)?;
-        // Without these checks, the source would be fenced for a promotion that cannot end.
-        round.require(|topic| task.groups.conflict(topic.id).map_or(Ok(()), Err));
-        round.keep_groups_together(task);
-        let acl_obstacle = run.observations.lock().acl_obstacle.clone();
-        acl_obstacle.map_or(Ok(()), |error| Err(for_acls(error)))?;
-        self.require_quiet(round, &listing, &progress, previous).await;
-        round.keep_groups_together(task);
-        if round.ready.is_empty() {
-            return Ok(());
+        let listing = obstacles::same_topics(run, topics).await?;
+        let steps = fence::steps(&run.source, &listing, topics).await;
+        if steps.values().any(|step| matches!(step, Ok(Step::Proceed(Some(_))))) {
+            self.fenced_at.get_or_insert_with(Instant::now);
         }
+        let lacks_fence = steps.values().any(|step| matches!(step, Ok(Step::Set(_))));
+        if self.cleared_at.is_none_or(|at| lacks_fence && at.elapsed() >= CLEARANCE) {
+            let cleared = self.clear(task, topics, &steps).await;
+            if cleared.is_err() {
+                self.not_before = Instant::now() + (self.began.elapsed() / 10).min(CHECK_PAUSE_MAX);
+            }
+            cleared?;
+            self.cleared_at = Some(Instant::now());
+        }
+        let fences = fencer.advance(run, topics, &steps).await?;
+        self.require_quiet(run, topics, &fences, previous).await?;
 
-        let mut omissions = Omissions::default();
-        let (errors, acls) =
-            join(topics::update(run, &listing, &round.ready, &mut omissions), task.sync_security()).await;
-        let errors = errors.map_err(|error| format!("the topic's configs ({error}); check both clusters' brokers"))?;
-        acls.map_err(for_acls)?;
-        round.require(|topic| errors.get(&topic.id).map_or(Ok(()), |error| Err(format!("its configs: {error}"))));
-        let ids: Vec<TopicId> = round.ready.iter().map(|topic| topic.id).collect();
+        obstacles::in_metadata(task, &listing, topics).await.into_result()?;
+        let ids: Vec<TopicId> = topics.iter().map(|topic| topic.id).collect();
         let mut finished = task.groups.finish(&ids).await;
-        round.require(|topic| finished.remove(&topic.id).expect("`finish` has a result for each topic"));
-        if round.ready.is_empty() {
-            return Ok(());
-        }
+        Obstacles::of(topics, |topic| finished.remove(&topic.id).expect("`finish` has a result for each topic"))
+            .into_result()?;
 
-        let log_ends = run.source.offsets(&partitions_of(&round.ready), OffsetKind::LogEnd).await;
-        round.require(|topic| {
+        let log_ends = run.source.offsets(&partitions_of(topics), OffsetKind::LogEnd).await;
+        Obstacles::of(topics, |topic| {
             let quiet = self.quiet.get(&topic.id).expect("the topic has passed its quiet period");
             if offsets_of(topic, &log_ends)? == quiet.log_ends { Ok(()) } else { Err(quiet.waiting_for()) }
-        });
-        round.require_same_topics().await?;
-        round.keep_groups_together(task);
-        let switches = round.ready.iter().map(|topic| topic.change(TopicChange::Switch)).collect();
-        round.commit(switches).await
+        })
+        .into_result()?;
+        obstacles::same_topics(run, topics).await?;
+        obstacles::in_this_cluster(run, topics).await.into_result()?;
+        switch(run, topics).await?;
+        self.fenced_at = None;
+        Ok(())
+    }
+
+    async fn clear(&mut self, task: &MirrorTask, topics: &[LocalTopic], steps: &fence::Steps) -> Result<(), Obstacles> {
+        let is_whole = task.run.mirror().is_some_and(|mirror| matches!(mirror.phase, MirrorPhase::Promoting { .. }));
+        // While another obstacle lasts, a newer transaction may begin to hang.
+        let transactions = std::mem::take(&mut self.transactions);
+        obstacles::find(task, topics, steps, is_whole).await.into_result()?;
+        self.transactions = transactions;
+        self.transactions.check(&task.run, topics).await.into_result()
     }
 
     async fn require_quiet(
         &mut self,
-        round: &mut Round<'_>,
-        listing: &Listing,
-        progress: &Progress,
+        run: &MirrorRun,
+        topics: &[LocalTopic],
+        fences: &BTreeMap<TopicId, SourceFence>,
         mut previous: BTreeMap<TopicId, Quiet>,
-    ) {
-        let run = round.run;
-        let fences = self.fencer.advance(run, listing, &round.ready).await;
-        let fence_of = |id: TopicId| fences.get(&id).cloned().expect("the fencer has a state for each topic");
-        round.require(|topic| fence_of(topic.id).map(|_| ()));
-        let partitions = partitions_of(&round.ready);
-        let (log_ends, high_watermarks, last_stables) = join3(
+    ) -> Result<(), Obstacles> {
+        let partitions = partitions_of(topics);
+        let (log_ends, high_watermarks, last_stables, progress) = join4(
             run.source.offsets(&partitions, OffsetKind::LogEnd),
             run.source.offsets(&partitions, OffsetKind::HighWatermark),
             run.source.offsets(&partitions, OffsetKind::LastStable),
+            run.ctx.progress(&run.name),
         )
         .await;
         let now = Instant::now();
-        round.require(|topic| {
-            let quiet =
-                Quiet::observe(previous.remove(&topic.id), offsets_of(topic, &log_ends)?, fence_of(topic.id)?, now);
+        Obstacles::of(topics, |topic| {
+            let fence = fences.get(&topic.id).copied();
+            let quiet = Quiet::observe(previous.remove(&topic.id), offsets_of(topic, &log_ends)?, fence, now);
             self.quiet.entry(topic.id).or_insert(quiet).check(now)?;
             topic.partitions().iter().try_for_each(|(id, named)| {
                 let source = SourceEnd {
@@ -127,77 +167,18 @@ impl Promotion {
                     high_watermark: offset_of(named, &high_watermarks)?,
                     last_stable: offset_of(named, &last_stables)?,
                 };
-                complete(id.partition, source, topic.progress(*id, progress))
+                complete(id.partition, source, topic.progress(*id, &progress))
             })
-        });
+        })
+        .into_result()
     }
 }
 
-impl Round<'_> {
-    fn require(&mut self, mut check: impl FnMut(&LocalTopic) -> Result<(), String>) {
-        self.ready.retain(|topic| {
-            let Err(waiting_for) = check(topic) else { return true };
-            let note = TopicNote { waiting_for: Some(waiting_for), ..Default::default() };
-            // With the round's revision, so that a cancelled promotion leaves no note.
-            self.run.observations.lock().notes.insert(topic.id, (topic.mirrored.revision, note));
-            self.blocked.push(topic.name.clone());
-            false
-        });
-    }
-
-    async fn require_same_topics(&mut self) -> Result<Listing, String> {
-        let listing = Listing::read(&self.run.source, Some(&names_of(&self.ready))).await;
-        let listing = listing.map_err(|error| format!("the source ({error}); if it is lost, use `failover`"))?;
-        self.require(|topic| match listing.presence(topic) {
-            Presence::Same => Ok(()),
-            Presence::Grown(_) => Err("the source's new partitions, which the next poll creates here".to_owned()),
-            other => Err(format!("the source's topic ({other}); if it is lost, use `failover`")),
-        });
-        Ok(listing)
-    }
-
-    fn keep_groups_together(&mut self, task: &MirrorTask) {
-        if self.blocked.is_empty() || self.ready.is_empty() {
-            return;
-        }
-        let sets = task.groups.topic_sets();
-        let ready = names_of(&self.ready);
-        let blocked = self.blocked.clone();
-        let blocked: Vec<&str> = blocked.iter().map(String::as_str).collect();
-        let held = held_back(&sets, ready.iter().map(String::as_str).collect(), &blocked);
-        self.require(|topic| match held.get(topic.name.as_str()) {
-            Some(other) => Err(format!("topic {other}, which its groups also read; see that topic's status")),
-            None => Ok(()),
-        });
-    }
-
-    /// A topic with a refused change leaves the round.
-    async fn commit(&mut self, changes: Vec<CoordinatorChange>) -> Result<(), String> {
-        let for_controller = |cause: String| format!("the controller ({cause}); check this cluster's health");
-        let refusals = self.run.change(changes.clone()).await.map_err(|error| for_controller(error.to_string()))?;
-        let mut refused = BTreeMap::new();
-        for (index, cause) in refusals {
-            if let Some(CoordinatorChange::Topic { id, .. }) = changes.get(index) {
-                refused.insert(*id, for_controller(cause));
-            }
-        }
-        self.require(|topic| refused.remove(&topic.id).map_or(Ok(()), Err));
-        Ok(())
-    }
-}
-
-type Offsets = BTreeMap<TopicPartition, Result<i64, MirrorError>>;
-
-fn offset_of(partition: &TopicPartition, offsets: &Offsets) -> Result<i64, String> {
-    offsets.get(partition).cloned().expect("each requested partition has a result").map_err(|error| {
-        format!("the source's end of partition {} ({error}); repair the source, or use `failover`", partition.partition)
-    })
-}
-
-fn offsets_of(topic: &LocalTopic, offsets: &Offsets) -> Result<Vec<i64>, String> {
-    topic.partitions().iter().map(|(_, partition)| offset_of(partition, offsets)).collect()
-}
-
-fn for_acls(error: MirrorError) -> String {
-    format!("the ACLs ({error}); fix that, or stop copying ACLs with `rookery mirror alter NAME --acls=false`")
+async fn switch(run: &MirrorRun, topics: &[LocalTopic]) -> Result<(), Obstacles> {
+    let failure = match run.command(topics.iter().map(|topic| topic.change(TopicChange::Switch)).collect()).await {
+        Ok(mut refusals) => refusals.pop().map(|(_, cause)| cause),
+        Err(error) => Some(error.to_string()),
+    };
+    Obstacles::shared(failure.map(|cause| format!("the controller ({cause}); check this cluster's health")))
+        .into_result()
 }

@@ -2,13 +2,12 @@
 
 use crate::fetcher::PartitionProgress;
 use rookery_raft::mirror::SourceFence;
-use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::Instant;
 
 /// Bounds the time for which a fence stops producers before the copy is complete.
 const LAG_SECONDS_MAX: f64 = 5.0;
-const QUIET_UNFENCED: Duration = Duration::from_secs(1);
+pub(super) const QUIET_UNFENCED: Duration = Duration::from_secs(1);
 /// For requests that were authorized before the ACL, and for super users.
 const QUIET_AFTER_ACL: Duration = Duration::from_millis(500);
 const QUIET_READ_ONLY: Duration = Duration::from_millis(100);
@@ -44,12 +43,7 @@ impl Quiet {
     }
 
     pub fn waiting_for(&self) -> String {
-        let remedy = match self.fence {
-            None => "stop its producers, or promote with --fence",
-            Some(SourceFence::DenyAcl) => "stop any producer that is a super user, which the fence does not affect",
-            Some(SourceFence::ReadOnly) => "it is read-only, so no action is needed",
-        };
-        format!("writes to the source's topic to end; {remedy}")
+        still_written(self.fence)
     }
 }
 
@@ -66,11 +60,7 @@ pub(super) fn complete(partition: i32, source: SourceEnd, local: Option<&Partiti
     if source.high_watermark != source.log_end {
         Err(format!("the source to replicate partition {partition}; check its in-sync replicas"))
     } else if source.last_stable != source.log_end {
-        let offset = source.last_stable;
-        Err(format!(
-            "the source's open transaction at offset {offset} of partition {partition}; let it end or time out, or \
-             abort it there"
-        ))
+        Err(open_transaction(partition, source.last_stable))
     } else if local.log_end < source.log_end {
         Err(behind(partition, local))
     } else if local.log_end > source.log_end {
@@ -99,29 +89,20 @@ fn behind(partition: i32, local: &PartitionProgress) -> String {
     format!("partition {partition} to catch up; {remedy}")
 }
 
-/// The `ready` topics that share a group with a `blocked` one, directly or through other ready
-/// topics, each with that blocked topic. A group's consumers can move only all at once.
-pub(super) fn held_back<'a>(
-    sets: &'a [BTreeSet<String>],
-    mut ready: BTreeSet<&'a str>,
-    blocked: &[&'a str],
-) -> BTreeMap<&'a str, &'a str> {
-    let mut sets_of: BTreeMap<&str, Vec<usize>> = BTreeMap::new();
-    for (index, set) in sets.iter().enumerate() {
-        set.iter().for_each(|topic| sets_of.entry(topic.as_str()).or_default().push(index));
-    }
-    let mut visited = BTreeSet::new();
-    let mut held = BTreeMap::new();
-    let mut pending: Vec<(&str, &str)> = blocked.iter().map(|topic| (*topic, *topic)).collect();
-    while let Some((topic, cause)) = pending.pop() {
-        for index in sets_of.remove(topic).unwrap_or_default().into_iter().filter(|index| visited.insert(*index)) {
-            for other in sets[index].iter().filter(|other| ready.remove(other.as_str())) {
-                held.insert(other.as_str(), cause);
-                pending.push((other.as_str(), cause));
-            }
-        }
-    }
-    held
+pub(super) fn still_written(fence: Option<SourceFence>) -> String {
+    let remedy = match fence {
+        None => "stop its producers, or promote with --fence",
+        Some(SourceFence::DenyAcl) => "stop any producer that is a super user, which the fence does not affect",
+        Some(SourceFence::ReadOnly) => "it is read-only, so no action is needed",
+    };
+    format!("writes to the source's topic to end; {remedy}")
+}
+
+pub(super) fn open_transaction(partition: i32, offset: i64) -> String {
+    format!(
+        "the source's open transaction at offset {offset} of partition {partition}; let it end or time out, or abort \
+         it there"
+    )
 }
 
 #[cfg(test)]
@@ -186,12 +167,5 @@ mod tests {
             let first = Quiet::observe(None, vec![9], None, start);
             assert_eq!(Quiet::observe(Some(first), vec![end], fence, later).check(later).is_ok(), is_over);
         }
-    }
-
-    #[test]
-    fn a_blocked_topic_holds_back_only_those_that_share_groups_with_it() {
-        let sets = [["b", "c"], ["a", "b"], ["c", "not-promoted"], ["not-promoted", "d"]];
-        let sets = sets.map(|set| BTreeSet::from(set.map(str::to_owned)));
-        assert_eq!(held_back(&sets, ["b", "c", "d"].into(), &["a"]), BTreeMap::from([("b", "a"), ("c", "a")]));
     }
 }

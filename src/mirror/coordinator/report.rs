@@ -1,6 +1,6 @@
 //! What a coordinator knows beyond the metadata. The serde names are sent between nodes.
 
-use crate::error::{MirrorError, printable};
+use crate::error::printable;
 use rookery_api::{MirrorFinding, MirrorGroupsStatus, MirrorLag};
 use rookery_raft::ids::TopicId;
 use rookery_raft::image::MetadataImage;
@@ -43,6 +43,7 @@ pub enum Origin {
     Quotas,
     CatchUp,
     Fences,
+    Promotions,
     Closing,
     AfterSwitch,
     AfterClose,
@@ -57,8 +58,6 @@ pub struct Observations {
     pub findings: BTreeMap<Origin, Vec<MirrorFinding>>,
     /// Whether the last poll has shown that `_schemas` does not remain to be created.
     pub are_schemas_settled: bool,
-    /// Why the ACLs cannot be copied without an operator.
-    pub acl_obstacle: Option<MirrorError>,
     pub acls_failing_since: Option<Instant>,
     /// Each with the topic's revision.
     pub notes: BTreeMap<TopicId, (i64, TopicNote)>,

@@ -8,7 +8,7 @@ use crate::remote::Remote;
 use crate::selection::Selection;
 use parking_lot::Mutex;
 use rookery_raft::ids::{TopicId, TopicIdPartition, TopicPartition};
-use rookery_raft::image::TopicImage;
+use rookery_raft::image::{MetadataImage, TopicImage};
 use rookery_raft::mirror::{CoordinatorChange, Mirror, MirrorCommand, MirroredTopic, Refusals};
 use rookery_raft::mirror::{MirrorPhase, TopicChange, TopicState};
 use std::collections::BTreeMap;
@@ -63,6 +63,19 @@ impl LocalTopic {
     }
 }
 
+/// Sorted by name.
+fn local_topics(image: &MetadataImage, ids: impl IntoIterator<Item = TopicId>) -> Vec<LocalTopic> {
+    let mut topics = Vec::new();
+    for id in ids {
+        if let Some((topic, mirrored)) = image.topics.by_id(id).zip(image.mirrors().topic(id)) {
+            let name = topic.name.to_string();
+            topics.push(LocalTopic { id, name, image: topic.clone(), mirrored: mirrored.clone() });
+        }
+    }
+    topics.sort_by(|a, b| a.name.cmp(&b.name));
+    topics
+}
+
 pub fn names_of(topics: &[LocalTopic]) -> Vec<String> {
     topics.iter().map(|topic| topic.name.clone()).collect()
 }
@@ -93,15 +106,8 @@ impl MirrorRun {
     /// The mirror's topics in the wanted states, sorted by name.
     pub fn topics(&self, is_wanted: impl Fn(&TopicState) -> bool) -> Vec<LocalTopic> {
         let image = self.ctx.image();
-        let mut topics = Vec::new();
-        for (id, mirrored) in image.mirrors().topics_of(&self.name) {
-            if let Some(topic) = image.topics.by_id(id).filter(|_| is_wanted(&mirrored.state)) {
-                let name = topic.name.to_string();
-                topics.push(LocalTopic { id, name, image: topic.clone(), mirrored: mirrored.clone() });
-            }
-        }
-        topics.sort_by(|a, b| a.name.cmp(&b.name));
-        topics
+        let wanted = image.mirrors().topics_of(&self.name).filter(|(_, topic)| is_wanted(&topic.state));
+        local_topics(&image, wanted.map(|(id, _)| id))
     }
 
     /// False once every topic has switched.
@@ -114,8 +120,10 @@ impl MirrorRun {
         states.iter().any(|state| state.is_mirrored())
     }
 
-    pub fn promoting(&self) -> Vec<LocalTopic> {
-        self.topics(|state| matches!(state, TopicState::Promoting { .. }))
+    /// The topics of each promotion.
+    pub fn promotions(&self) -> Vec<Vec<LocalTopic>> {
+        let image = self.ctx.image();
+        image.mirrors().promotions(&self.name).into_iter().map(|ids| local_topics(&image, ids)).collect()
     }
 
     /// Commits the changes in order, and waits for the local image to show them.

@@ -5,8 +5,9 @@
 
 use super::after_switch::SourceWatch;
 use super::catch_up::CatchUp;
-use super::promotion::Promotion;
-use super::{CoordinatorReport, MirrorRun, Origin, fence, listed, notice, problem};
+use super::fence::Fencer;
+use super::promotion::Promotions;
+use super::{CoordinatorReport, MirrorRun, Origin, listed, notice, problem};
 use crate::error::MirrorError;
 use crate::groups::GroupSync;
 use crate::sync::topics::TopicSync;
@@ -176,18 +177,19 @@ impl MirrorTask {
 
     /// Sets and lifts fences in one loop, so that those requests never overlap.
     async fn promote(&self, mut wakeups: Wakeups) {
-        let mut promotion = Promotion::default();
+        let mut promotions = Promotions::default();
+        let mut fencer = Fencer::default();
         let mut changed_at = Instant::now();
         let mut next_lift = changed_at;
         loop {
             if Instant::now() >= next_lift {
-                let findings = fence::lift_cancelled(&self.run).await;
+                let findings = fencer.lift_cancelled(&self.run).await;
                 self.run.observations.lock().set_findings(Origin::Fences, findings);
                 next_lift = Instant::now() + POLL_INTERVAL;
             }
-            promotion.round(self).await;
+            promotions.round(self, &mut fencer).await;
             let pause = (changed_at.elapsed() / 20).clamp(ROUND_PAUSE_MIN, ROUND_PAUSE_MAX);
-            let pause = if self.run.promoting().is_empty() { POLL_INTERVAL } else { pause };
+            let pause = if self.run.promotions().is_empty() { POLL_INTERVAL } else { pause };
             if wakeups.wait(pause).await {
                 changed_at = Instant::now();
                 next_lift = changed_at;

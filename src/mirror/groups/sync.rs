@@ -1,17 +1,18 @@
 //! [`GroupSync`]: copies the groups of one mirror periodically, and a last time for a promotion.
 //!
-//! Both may run at once. They share only the writer, so a promotion never waits for a periodic read
-//! of offsets. Every "waits for" text completes the phrase "waiting for".
+//! Both may run at once. They share only the writer, so the final copy never waits for a periodic
+//! read of offsets. Every "waits for" text completes the phrase "waiting for".
 
 use super::configs;
-use super::reading::{Group, Groups, ReadMode};
+use super::reading::{Group, Groups, ReadMode, read_groups};
 use super::snapshot::Snapshot;
 use super::store::{OffsetWriter, Outcome, explain};
-use crate::coordinator::{MirrorRun, notice, problem};
+use crate::coordinator::{LocalTopic, MirrorRun, Obstacles, notice, problem};
 use crate::error::{MirrorError, printable};
+use futures_util::future::join;
 use parking_lot::Mutex;
 use rookery_api::{MirrorFinding, MirrorGroupsStatus};
-use rookery_raft::ids::{TopicId, TopicName};
+use rookery_raft::ids::TopicId;
 use rookery_raft::mirror::{CoordinatorChange, MirrorPhase};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -24,7 +25,9 @@ const CONFIG_INTERVAL: Duration = Duration::from_secs(5);
 const CONFLICT_AGE_MAX: Duration = Duration::from_secs(10);
 const RECORD_INTERVAL_MS: u64 = 60_000;
 /// A copy that waits for longer is an error in the status.
-const WAIT_MAX: Duration = Duration::from_secs(60);
+const STALL_AFTER: Duration = Duration::from_secs(60);
+/// The pairs of a topic and a busy group that one check lists.
+const WAITS_MAX: usize = 10_000;
 const FINDINGS_MAX: usize = 100;
 
 pub struct GroupSync {
@@ -34,6 +37,8 @@ pub struct GroupSync {
     writer: AsyncMutex<OffsetWriter>,
     /// Held while configs are copied, for the same reason.
     config_turn: AsyncMutex<()>,
+    /// Held during a step of the periodic copy, and taken before the other two.
+    poll_turn: AsyncMutex<()>,
 }
 
 #[derive(Default)]
@@ -48,7 +53,6 @@ struct SyncState {
     finished: BTreeMap<TopicId, Instant>,
     /// Groups with copies that the last snapshots lacked; see [`Outcome::omitted`].
     expected: BTreeMap<String, bool>,
-    topic_sets: BTreeSet<BTreeSet<TopicName>>,
     status: MirrorGroupsStatus,
     read_findings: Vec<MirrorFinding>,
     config_findings: Vec<MirrorFinding>,
@@ -60,7 +64,13 @@ impl GroupSync {
     pub fn new(run: MirrorRun) -> Self {
         let mut state = SyncState::default();
         state.status.read_ms = run.mirror().and_then(|mirror| mirror.groups_read_ms);
-        Self { run, state: Mutex::new(state), writer: AsyncMutex::default(), config_turn: AsyncMutex::default() }
+        Self {
+            run,
+            state: Mutex::new(state),
+            writer: AsyncMutex::default(),
+            config_turn: AsyncMutex::default(),
+            poll_turn: AsyncMutex::default(),
+        }
     }
 
     pub fn status(&self) -> MirrorGroupsStatus {
@@ -78,22 +88,43 @@ impl GroupSync {
         all.into_iter().take(FINDINGS_MAX).cloned().collect()
     }
 
-    /// What the topic's promotion would wait for, as the last copy of offsets found.
-    pub fn conflict(&self, topic: TopicId) -> Option<String> {
+    /// What [`Self::finish`] would wait for, even if all records were here.
+    pub async fn obstacles(&self, topics: &[LocalTopic]) -> Obstacles {
+        let MirrorRun { ctx, source, selection, .. } = &self.run;
+        let sizes = topics.iter().map(|topic| (topic.image.name.clone(), topic.image.partitions.len())).collect();
+        let expected = self.state.lock().expected.clone();
+        let reading = read_groups(&ctx.group_memory, source, selection, ReadMode::Final, &expected, &sizes);
+        let (groups, conflicts) = join(reading, self.conflicts(topics)).await;
+        let groups = match groups {
+            Ok(groups) => groups,
+            Err(error) => return conflicts.and(Obstacles::shared([format!("the source's groups: {error}")])),
+        };
+        let mut found = conflicts.and(Obstacles::shared(groups.gaps()));
+        for (topic, cause) in groups.waits().filter(|(topic, _)| sizes.contains_key(topic)).take(WAITS_MAX) {
+            found.add(&topic, cause);
+        }
+        found
+    }
+
+    /// Only storing offsets reveals a conflict, so this advances the periodic copy.
+    async fn conflicts(&self, topics: &[LocalTopic]) -> Obstacles {
+        self.poll().await;
+        let mut found = Obstacles::default();
         let state = self.state.lock();
         // Another topic can hold the periodic copy up while an operator resolves the conflict.
-        let is_recent = state.next_read?.elapsed() < CONFLICT_AGE_MAX;
-        let finding = state.conflicts.get(&topic)?.first().filter(|_| is_recent)?;
-        Some(format!("group {}; {}", finding.subject, finding.message))
+        if state.next_read.is_some_and(|at| at.elapsed() < CONFLICT_AGE_MAX) {
+            for topic in topics {
+                for finding in state.conflicts.get(&topic.id).into_iter().flatten() {
+                    found.add(&topic.name, format!("group {}; {}", finding.subject, finding.message));
+                }
+            }
+        }
+        found
     }
 
-    /// The topics for which each group has offsets, as last read.
-    pub fn topic_sets(&self) -> Vec<BTreeSet<String>> {
-        self.state.lock().topic_sets.iter().map(|set| set.iter().map(ToString::to_string).collect()).collect()
-    }
-
-    /// One step of the periodic copy, for one caller. Contacts the source only while topics fetch.
+    /// One step of the periodic copy. Contacts the source only while topics fetch.
     pub async fn poll(&self) {
+        let _turn = self.poll_turn.lock().await;
         if self.run.topics(|state| state.is_fetching()).is_empty() {
             let mut state = self.state.lock();
             state.pending = None;
@@ -198,7 +229,6 @@ impl GroupSync {
         if snapshot.groups.incomplete.is_none() {
             let count = sets.iter().filter(|set| set.iter().any(|name| snapshot.topics.contains_key(name))).count();
             state.status.count = if mode == ReadMode::Final { count.max(state.status.count) } else { count };
-            state.topic_sets = sets.into_iter().collect();
         }
         Ok(snapshot)
     }
@@ -256,7 +286,7 @@ impl SyncState {
     fn stall(&self) -> Option<MirrorFinding> {
         let cause = self.status.waiting_for.as_ref()?;
         let message = format!("the copy of offsets has waited for over a minute, now for {cause}");
-        (self.waiting_since?.elapsed() > WAIT_MAX).then(|| problem("group", "*", message))
+        (self.waiting_since?.elapsed() > STALL_AFTER).then(|| problem("group", "*", message))
     }
 
     /// Removes the topics from a periodic snapshot whose final offsets may be newer.

@@ -101,7 +101,6 @@ pub async fn copy_and_report(run: &MirrorRun) -> Result<Option<AclChanges>, Mirr
         findings.push(MirrorFinding { is_error: is_lasting && needs_source, ..notice("acl", "*", message) });
     }
     observations.set_findings(Origin::Acls, findings);
-    observations.acl_obstacle = error.filter(|error| !error.is_retriable());
     result
 }
 
@@ -256,7 +255,7 @@ fn decide(source: &Acls, local: &Acls, owned: &Acls, authorizer: Option<&Authori
         }
     }
     for acl in source.iter().filter(|acl| is_deny(acl) && **acl == deny_writes(&acl.resource_name)) {
-        let message = "also denies writes here after a promotion, until an operator deletes it";
+        let message = "also denies writes here, so a promotion of the topic waits until it is deleted";
         changes.findings.push(notice("acl", describe(acl), message));
     }
     changes.add.sort_by_key(|acl| !is_deny(acl));

@@ -1,14 +1,12 @@
 //! A source that fails or changes: the cause is reported, and the copy keeps its data.
 
+use super::proxy::proxied_pair;
 use super::*;
 use crate::harness::expected;
-use rookery_protocol::messages::header::{RequestHeader, read_response, response_frame};
-use rookery_protocol::messages::{ApiKey, FetchResponse};
-use std::io::{self, Read, Write};
-use std::net::{TcpListener, TcpStream};
+use std::io;
+use std::net::TcpListener;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::thread;
 
 fn await_health(cluster: &Cluster, status: &str) {
     cluster.until(&format!("the mirrors are {status}"), || {
@@ -146,52 +144,6 @@ fn a_local_topic_with_the_same_name_is_left_alone() {
 }
 
 const FRAGILE: &str = "fragile";
-
-type EditFetch = Arc<dyn Fn(&mut FetchResponse) + Send + Sync>;
-
-/// A source, a target, and the address of the proxy between them, which edits each fetch response.
-fn proxied_pair(edit: EditFetch) -> (Cluster, Cluster, String) {
-    let [mut source, mut target] = planned_pair();
-    let port = source.nodes[0].kafka;
-    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let proxy = listener.local_addr().unwrap().to_string();
-    thread::spawn(move || {
-        for client in listener.incoming().flatten() {
-            let Ok(server) = TcpStream::connect(("127.0.0.1", port)) else { continue };
-            let edit = edit.clone();
-            thread::spawn(move || forward(client, server, &edit));
-        }
-    });
-    launch(&mut source, 0, &target.bootstrap(), &[&format!("--set=advertised.listeners=PLAINTEXT://{proxy}")]);
-    launch(&mut target, 0, &proxy, &[]);
-    source.wait_ready(0);
-    target.wait_ready(0);
-    (source, target, proxy)
-}
-
-/// Includes the length.
-fn read_frame(stream: &mut TcpStream) -> io::Result<bytes::Bytes> {
-    let mut length = [0; 4];
-    stream.read_exact(&mut length)?;
-    let mut body = vec![0; u32::from_be_bytes(length) as usize];
-    stream.read_exact(&mut body)?;
-    Ok([&length[..], &body[..]].concat().into())
-}
-
-fn forward(mut client: TcpStream, mut server: TcpStream, edit: &EditFetch) -> io::Result<()> {
-    loop {
-        let request = read_frame(&mut client)?;
-        server.write_all(&request)?;
-        let mut frame = read_frame(&mut server)?;
-        let header = RequestHeader::peek(&request[4..]).unwrap();
-        if header.api_key == ApiKey::Fetch as i16 {
-            let (_, mut response) = read_response::<FetchRequest>(frame.slice(4..), header.api_version).unwrap();
-            edit(&mut response);
-            frame = response_frame(&response.into(), header.api_version, header.correlation_id).unwrap().into_bytes();
-        }
-        client.write_all(&frame)?;
-    }
-}
 
 /// Kafka does that while another partition of the request waits for its remote tier.
 #[test]

@@ -68,9 +68,9 @@ fn a_promotion_waits_for_an_open_transaction_and_can_be_cancelled_or_outlast_a_r
     producer.produce("orders", "slow");
     mirror(&source, &target);
     assert_contains(&run(&target, "mirror promote old --no-wait"), &["`rookery mirror resume old`"]);
-    await_text(&source, "config get topic orders", "read.only");
+    await_obstacle(&target, "orders", "open transaction");
+    assert_eq!(source.produce_once(0, "orders", 0), "NONE", "the transaction may hang, so there is no fence yet");
     run(&target, "mirror resume old");
-    source.until("the source is writable again", || (source.produce_once(0, "orders", 0) == "NONE").then_some(()));
 
     let mut promotion = Command::new("timeout")
         .arg(PATIENCE.as_secs().to_string())

@@ -1,11 +1,13 @@
 //! Mirrors between two clusters of real nodes. Each node may contact only the other cluster.
 
+mod all_or_nothing;
 mod bad_sources;
 mod consumers_first;
 mod copying;
 mod cutover;
 mod migration_page;
 mod permissions;
+mod proxy;
 mod secured;
 mod way_back;
 
@@ -108,6 +110,14 @@ fn await_topic(cluster: &Cluster, name: &str, condition: impl Fn(&Value) -> bool
         }
         condition(topic).then(|| topic.clone())
     })
+}
+
+/// Waits until a promotion waits for `part`. Fails as soon as the topic switches instead.
+fn await_obstacle(cluster: &Cluster, name: &str, part: &str) {
+    await_topic(cluster, name, |topic| {
+        assert_eq!(topic["state"], "promoting", "{name} does not wait for {part}");
+        topic["waiting_for"].as_str().is_some_and(|text| text.contains(part))
+    });
 }
 
 fn await_end(cluster: &Cluster, topic: &str, offset: i64) {

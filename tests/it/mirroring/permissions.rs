@@ -238,3 +238,31 @@ fn a_deletion_that_a_mirror_would_undo_is_refused_and_a_local_deny_lasts() {
     run(&target, "acl delete --principal leaver --yes");
     assert!(!has_acl(&target, "leaver"));
 }
+
+#[test]
+fn a_copied_write_freeze_holds_the_promotion() {
+    let [source, target] = pair_with(ENFORCING, ENFORCING);
+    run(&source, "acl allow shop write --topic orders");
+    run(&source, "acl deny * all --topic *");
+    mirror_with_acls(&source, &target);
+    await_end(&target, "orders", 3);
+    run(&target, "mirror promote old --no-wait");
+    await_obstacle(&target, "orders", "DENY User:* ALL");
+    run(&source, "acl deny shop write --topic orders");
+    run(&source, "acl delete --principal * --yes");
+    await_obstacle(&target, "orders", "DENY User:shop WRITE");
+    assert_eq!(source.produce_once(0, "orders", 0), "NONE");
+    run(&source, "acl delete --principal shop --yes");
+    assert_contains(&run(&target, "mirror promote old"), &["only super users may write"]);
+}
+
+#[test]
+fn no_topic_is_fenced_unless_all_can_be() {
+    let [source, target] = pair_with(&[AUTHORIZER, ALLOW_EVERYONE], &[]);
+    create_topic(&source, "payroll");
+    run(&source, "acl allow ANONYMOUS read,describe-configs --topic payroll");
+    mirror(&source, &target);
+    run(&target, "mirror promote old --no-wait");
+    await_obstacle(&target, "payroll", "AlterConfigs");
+    assert_eq!(source.produce_once(0, "orders", 0), "NONE");
+}

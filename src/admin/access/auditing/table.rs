@@ -100,6 +100,7 @@ fn admin(method: &str, route: &str) -> Option<Recording> {
             "groups",
             "exclude_groups",
         ]),
+        ("POST", "mirrors/{mirror}/promote/preview") => NoChange,
         ("DELETE", "mirrors/{mirror}") => change(&["mirror"]),
         ("POST", "mirrors/{mirror}/pause" | "mirrors/{mirror}/resume" | "mirrors/{mirror}/resync")
         | ("POST", "mirrors/{mirror}/promote" | "mirrors/{mirror}/failover" | "mirrors/{mirror}/reverse")

@@ -94,27 +94,37 @@ impl Groups {
     /// The topics whose offsets may still change, with what each waits for.
     pub fn busy_topics(&self) -> BTreeMap<TopicName, String> {
         let mut busy = BTreeMap::new();
-        for (id, group) in &self.groups {
-            let committed = group.offsets.keys().map(|key| &*key.topic).filter(|topic| group.uses(topic));
-            for topic in group.subscriptions.iter().map(String::as_str).chain(committed) {
-                let members = || format!("the members of group {} to leave the source", printable(id));
-                busy.entry(TopicName::from(topic)).or_insert_with(members);
-            }
-            for (topic, error) in &group.topic_errors {
-                busy.entry(topic.clone()).or_insert_with(|| format!("the offsets of group {}: {error}", printable(id)));
-            }
+        for (topic, cause) in self.waits() {
+            busy.entry(topic).or_insert(cause);
         }
         busy
     }
 
-    /// Why a whole group may be missing.
-    pub fn gap(&self) -> Option<String> {
-        if let Some(error) = &self.incomplete {
-            return Some(format!("a complete list of groups: {error}"));
-        }
-        let (id, error) = self.groups.iter().find_map(|(id, group)| Some((id, group.error.as_ref()?)))?;
-        Some(format!("the offsets of group {}: {error}", printable(id)))
+    /// Like [`Self::busy_topics`], with an item for each group of a topic.
+    pub fn waits(&self) -> impl Iterator<Item = (TopicName, String)> {
+        self.groups.iter().flat_map(|(id, group)| {
+            let committed = group.offsets.keys().map(|key| &*key.topic).filter(|topic| group.uses(topic));
+            let used: BTreeSet<&str> = group.subscriptions.iter().map(String::as_str).chain(committed).collect();
+            let members = move || format!("the members of group {} to leave the source", printable(id));
+            let errors = group.topic_errors.iter().map(move |(topic, error)| (topic.clone(), unread(id, error)));
+            used.into_iter().map(move |topic| (TopicName::from(topic), members())).chain(errors)
+        })
     }
+
+    /// The first of [`Self::gaps`].
+    pub fn gap(&self) -> Option<String> {
+        self.gaps().next()
+    }
+
+    /// Why whole groups may be missing.
+    pub fn gaps(&self) -> impl Iterator<Item = String> {
+        let listing = self.incomplete.iter().map(|error| format!("a complete list of groups: {error}"));
+        listing.chain(self.groups.iter().filter_map(|(id, group)| Some(unread(id, group.error.as_ref()?))))
+    }
+}
+
+fn unread(group: &str, error: &MirrorError) -> String {
+    format!("the offsets of group {}: {error}", printable(group))
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]

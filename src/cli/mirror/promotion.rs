@@ -1,0 +1,51 @@
+//! `rookery mirror promote`, its dry run, and `resume`, which cancels it.
+
+use super::settings::PLAN_TIMEOUT;
+use super::waiting::{self, Goal};
+use super::{MirrorScope, status};
+use crate::http::{HttpAddress, Typed};
+use crate::output::{OutputArgument, counted, say};
+use anyhow::{Result, ensure};
+use rookery_api::{MirrorActionRequest, MirrorPromotionPreview};
+
+pub(super) fn run(
+    http: &HttpAddress,
+    scope: &MirrorScope,
+    fence: bool,
+    no_wait: bool,
+    output: OutputArgument,
+) -> Result<()> {
+    scope.post_with(http, "promote", MirrorActionRequest { fence, ..Default::default() })?;
+    say(format_args!("the promotion continues without this command; {} cancels it", scope.command("resume")));
+    if no_wait {
+        return scope.report(http, output, "not waiting");
+    }
+    let status = waiting::until(http, scope, Goal::Switched, false)?;
+    status.findings.iter().filter(|finding| finding.is_error || finding.kind == "acl").for_each(say);
+    let topics = counted(status.topics.iter().filter(|topic| topic.has_switched()).count(), "topic");
+    output.show(&status, || format!("Promoted {topics}. Start the clients on this cluster."))
+}
+
+pub(super) fn preview(http: &HttpAddress, scope: &MirrorScope, fence: bool, output: OutputArgument) -> Result<()> {
+    let request = MirrorActionRequest { topics: scope.topics.clone(), fence, ..Default::default() };
+    let path = format!("{}/promote/preview", scope.path());
+    let preview = Typed::<MirrorPromotionPreview>::parse(http.post(&path, &request, PLAN_TIMEOUT)?)?;
+    let errors = preview.findings.iter().filter(|finding| finding.is_error).count();
+    let obstacles = counted(errors, "obstacle");
+    let topics = counted(preview.topics.len(), "topic");
+    let shown =
+        output.show(&preview, || format!("To promote: {topics}, {obstacles}\n{}", status::findings(&preview.findings)));
+    // Checked first, because a closed standard output would exit with 0.
+    ensure!(errors == 0, "the dry run found {obstacles}");
+    shown
+}
+
+pub(super) fn resume(http: &HttpAddress, scope: &MirrorScope, output: OutputArgument) -> Result<()> {
+    scope.post(http, "resume")?;
+    let status = scope.status(http, false)?;
+    let done = match status.topics.iter().filter(|topic| topic.has_switched() || topic.state == "switching").count() {
+        0 => "resumed".to_owned(),
+        count => format!("resumed, except for {} that had already switched", counted(count, "topic")),
+    };
+    scope.report(http, output, &done)
+}

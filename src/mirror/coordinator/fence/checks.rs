@@ -1,0 +1,218 @@
+//! Reads which fences the source has, and whether the missing ones can be set. Changes nothing.
+
+use super::{NOT_APPLIED, TOPICS_PER_REQUEST, deny_writes, explain, read_only_request};
+use crate::coordinator::{LocalTopic, Obstacles, names_of};
+use crate::error::MirrorError;
+use crate::plan::lacks_operation;
+use crate::remote::Remote;
+use crate::sync::acls::{Acls, read as read_acls};
+use crate::sync::listing::Listing;
+use futures_util::future::{join, join_all};
+use rookery_api::AclBinding;
+use rookery_client::acls::{self, Filter};
+use rookery_client::{ClientError, check, configs};
+use rookery_protocol::error::ErrorCode;
+use rookery_protocol::messages::{DescribeClusterRequest, DescribeConfigsRequest, IncrementalAlterConfigsRequest};
+use rookery_raft::ids::TopicId;
+use rookery_raft::mirror::{READ_ONLY, SourceFence, TopicState};
+use rookery_raft::record::{AclOperation, ConfigResource};
+use std::collections::{BTreeMap, BTreeSet};
+
+const WITHOUT_ACL: &str = "an ACL for the source's topic, since a fence as its only ACL would also deny reads; allow \
+                           its clients and the mirror's user there, or `resume` and promote without --fence";
+
+/// What one leader reports about one topic.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum LeaderView {
+    /// Not Rookery, and no ACL was requested.
+    Unfenceable,
+    Open(SourceFence),
+    Fenced(SourceFence),
+}
+
+#[derive(Debug, PartialEq, Eq)]
+pub enum Step {
+    Proceed(Option<SourceFence>),
+    Wait,
+    Set(SourceFence),
+}
+
+pub type Steps = BTreeMap<TopicId, Result<Step, MirrorError>>;
+
+/// The next step for the fence of each promoting topic.
+pub async fn steps(source: &Remote, listing: &Listing, topics: &[LocalTopic]) -> Steps {
+    let uses_acl = |topic: &LocalTopic| topic.mirrored.state == TopicState::Promoting { fence: true };
+    let views = read_views(source, listing, topics, uses_acl).await.into_iter();
+    views.map(|(id, views)| (id, views.into_iter().collect::<Result<Vec<_>, _>>().map(|views| step(&views)))).collect()
+}
+
+/// The topics whose recorded fence any leader reports. The polls report an unreachable source.
+pub(super) async fn fenced(source: &Remote, mut topics: Vec<LocalTopic>) -> Vec<LocalTopic> {
+    if topics.is_empty() {
+        return topics;
+    }
+    let Ok(listing) = Listing::read(source, Some(&names_of(&topics))).await else { return Vec::new() };
+    let views = read_views(source, &listing, &topics, |topic| topic.mirrored.fence == Some(SourceFence::DenyAcl)).await;
+    topics.retain(|topic| views.get(&topic.id).into_iter().flatten().any(|it| matches!(it, Ok(LeaderView::Fenced(_)))));
+    topics
+}
+
+/// Why the source would not accept the missing fences.
+pub async fn obstacles(source: &Remote, topics: &[LocalTopic], steps: &Steps) -> Obstacles {
+    let mut by_config = Vec::new();
+    let mut by_acl = Vec::new();
+    let mut found = Obstacles::default();
+    for topic in topics {
+        match steps.get(&topic.id) {
+            Some(Ok(Step::Proceed(_))) => {}
+            Some(Ok(Step::Set(SourceFence::ReadOnly))) => by_config.push(topic.name.clone()),
+            Some(Ok(Step::Set(SourceFence::DenyAcl))) => by_acl.push(topic.clone()),
+            Some(Ok(Step::Wait)) | None => found.add(&topic.name, NOT_APPLIED.to_owned()),
+            Some(Err(error)) => found.add(&topic.name, explain(error)),
+        }
+    }
+    for names in by_config.chunks(TOPICS_PER_REQUEST) {
+        let request = IncrementalAlterConfigsRequest { validate_only: true, ..read_only_request(names, true) };
+        let results = match source.any(&request).await {
+            Ok(response) => response.responses,
+            Err(error) => return found.and(Obstacles::shared([explain(&error)])),
+        };
+        for result in results.iter().take(names.len()) {
+            if let Err(error) = check(result.error_code, result.error_message.as_ref()) {
+                found.add(&result.resource_name, explain(&error.into()));
+            }
+        }
+    }
+    if by_acl.is_empty() { found } else { found.and(acl_obstacles(source, &by_acl).await) }
+}
+
+/// CreateAcls has no dry run, and Kafka before 2.8 no DescribeCluster. There a missing permission
+/// shows only when the fences are set, and refuses all of them.
+async fn acl_obstacles(source: &Remote, topics: &[LocalTopic]) -> Obstacles {
+    let request = DescribeClusterRequest { include_cluster_authorized_operations: true, ..Default::default() };
+    let (cluster, existing) = join(source.any(&request), read_acls(source)).await;
+    let is_denied = cluster.is_ok_and(|it| lacks_operation(it.cluster_authorized_operations, AclOperation::Alter));
+    let denial = Obstacles::shared(is_denied.then(|| explain(&ErrorCode::ClusterAuthorizationFailed.into())));
+    denial.and(match existing.and_then(|existing| existing.ok_or_else(|| ErrorCode::SecurityDisabled.into())) {
+        Ok(existing) => {
+            Obstacles::of(
+                topics,
+                |topic| {
+                    if has_acl(&existing, &topic.name) { Ok(()) } else { Err(WITHOUT_ACL.to_owned()) }
+                },
+            )
+        }
+        Err(error) => Obstacles::shared([explain(&error)]),
+    })
+}
+
+fn has_acl(existing: &Acls, topic: &str) -> bool {
+    existing.iter().filter(|acl| acl.resource_type == "TOPIC").any(|acl| match acl.pattern_type.as_str() {
+        "PREFIXED" => topic.starts_with(&acl.resource_name),
+        _ => acl.resource_name == topic || acl.resource_name == "*",
+    })
+}
+
+fn step(views: &[LeaderView]) -> Step {
+    let Some(&first) = views.first() else { return Step::Wait };
+    let is_unanimous = views.iter().all(|view| *view == first);
+    match first {
+        _ if !is_unanimous => Step::Wait,
+        LeaderView::Unfenceable => Step::Proceed(None),
+        LeaderView::Fenced(fence) => Step::Proceed(Some(fence)),
+        LeaderView::Open(fence) => Step::Set(fence),
+    }
+}
+
+async fn read_views(
+    source: &Remote,
+    listing: &Listing,
+    topics: &[LocalTopic],
+    uses_acl: fn(&LocalTopic) -> bool,
+) -> BTreeMap<TopicId, Vec<Result<LeaderView, MirrorError>>> {
+    let mut by_leader: BTreeMap<i32, Vec<LocalTopic>> = BTreeMap::new();
+    let mut views: BTreeMap<TopicId, Vec<Result<LeaderView, MirrorError>>> = BTreeMap::new();
+    for topic in topics {
+        let Some(listed) = listing.topics.get(&topic.name) else { continue };
+        for leader in BTreeSet::from_iter(listed.partitions.iter().map(|partition| partition.leader_id)) {
+            if listing.brokers.contains(&leader) {
+                by_leader.entry(leader).or_default().push(topic.clone());
+            } else {
+                views.entry(topic.id).or_default().push(Err(ErrorCode::LeaderNotAvailable.into()));
+            }
+        }
+    }
+    let requests: Vec<_> = by_leader.iter().map(|(leader, led)| views_of(source, *leader, led, uses_acl)).collect();
+    for (id, view) in join_all(requests).await.into_iter().flatten() {
+        views.entry(id).or_default().push(view);
+    }
+    views
+}
+
+async fn views_of(
+    source: &Remote,
+    leader: i32,
+    topics: &[LocalTopic],
+    uses_acl: fn(&LocalTopic) -> bool,
+) -> Vec<(TopicId, Result<LeaderView, MirrorError>)> {
+    let mut request = DescribeConfigsRequest::default();
+    for name in names_of(topics) {
+        request.resources.extend(configs::describe(&ConfigResource::topic(name), Some(READ_ONLY)).resources);
+    }
+    let response = match source.node(leader, &request).await {
+        Ok(response) => response,
+        Err(error) => return topics.iter().map(|topic| (topic.id, Err(error.clone()))).collect(),
+    };
+    let has_read_only =
+        response.results.iter().flat_map(|result| &result.configs).any(|config| config.name == READ_ONLY);
+    let needs_acl =
+        |topic: &LocalTopic| uses_acl(topic) && (!has_read_only || topic.mirrored.fence == Some(SourceFence::DenyAcl));
+    let denied = if topics.iter().any(needs_acl) { denied_on(source, leader).await } else { Ok(BTreeSet::new()) };
+    let results: BTreeMap<_, _> =
+        response.results.iter().map(|result| (result.resource_name.as_str(), result)).collect();
+    let view = |topic: &LocalTopic| -> Result<LeaderView, MirrorError> {
+        let result = results.get(topic.name.as_str()).ok_or_else(|| ClientError::nothing_said_of("the configs"))?;
+        check(result.error_code, result.error_message.as_ref())?;
+        let (fence, is_set) = if needs_acl(topic) {
+            (SourceFence::DenyAcl, denied.as_ref().map_err(MirrorError::clone)?.contains(&deny_writes(&topic.name)))
+        } else if let Some(config) = result.configs.iter().find(|config| config.name == READ_ONLY) {
+            (SourceFence::ReadOnly, config.value.as_deref() == Some("true"))
+        } else {
+            return Ok(LeaderView::Unfenceable);
+        };
+        Ok(if is_set { LeaderView::Fenced(fence) } else { LeaderView::Open(fence) })
+    };
+    topics.iter().map(|topic| (topic.id, view(topic))).collect()
+}
+
+async fn denied_on(source: &Remote, leader: i32) -> Result<BTreeSet<AclBinding>, MirrorError> {
+    let request = acls::describe(Filter { resource_name: None, ..Filter::exact(&deny_writes("")) })?;
+    Ok(acls::described(&source.node(leader, &request).await?)?.into_iter().collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::LeaderView::*;
+    use super::*;
+    use SourceFence::{DenyAcl, ReadOnly};
+
+    #[test]
+    fn a_fence_is_set_only_if_no_leader_has_one_and_counts_only_if_all_have_it() {
+        assert_eq!(step(&[Open(DenyAcl), Open(DenyAcl)]), Step::Set(DenyAcl));
+        assert_eq!(step(&[Open(ReadOnly), Fenced(ReadOnly)]), Step::Wait);
+        assert_eq!(step(&[Fenced(ReadOnly), Unfenceable]), Step::Wait);
+        assert_eq!(step(&[Fenced(ReadOnly), Fenced(ReadOnly)]), Step::Proceed(Some(ReadOnly)));
+        assert_eq!(step(&[Unfenceable]), Step::Proceed(None));
+        assert_eq!(step(&[]), Step::Wait);
+    }
+
+    #[test]
+    fn literal_wildcard_and_prefixed_acls_count_for_a_topic() {
+        for (pattern, name, counts) in
+            [("LITERAL", "orders", true), ("LITERAL", "*", true), ("PREFIXED", "or", true), ("LITERAL", "or", false)]
+        {
+            let acl = AclBinding { pattern_type: pattern.into(), ..deny_writes(name) };
+            assert_eq!(has_acl(&[acl].into(), "orders"), counts, "{pattern} {name}");
+        }
+    }
+}

@@ -1,0 +1,79 @@
+//! `promote --dry-run`: runs the checks of a promotion, and lists all that fail.
+
+use super::fence::{self, Step};
+use super::obstacles::{self, Obstacles, OlderTransactions, offsets_of};
+use super::readiness::{QUIET_UNFENCED, still_written};
+use super::task::MirrorTask;
+use super::{LocalTopic, bounded, names_of, partitions_of, problem, writable};
+use crate::error::{MirrorError, printable};
+use crate::remote::OffsetKind;
+use rookery_api::MirrorPromotionPreview;
+use rookery_raft::mirror::{MirrorAction, MirrorPhase, TopicState, check_promotion_size};
+use std::collections::{BTreeMap, BTreeSet};
+use tokio::time::sleep;
+
+/// No `names` means the whole mirror.
+pub(super) async fn run(
+    task: &MirrorTask,
+    names: &[String],
+    fence: bool,
+) -> Result<MirrorPromotionPreview, MirrorError> {
+    let run = &task.run;
+    let mut topics = run.topics(|state| !names.is_empty() || state.is_mirrored());
+    let ids: BTreeMap<_, _> = topics.iter().map(|topic| (&topic.name, topic.id)).collect();
+    let unknown = |name| MirrorError::NotFound(format!("mirror {} has no topic {}", run.name, printable(name)));
+    let named = names.iter().map(|name| ids.get(name).copied().ok_or_else(|| unknown(name)));
+    let named = named.collect::<Result<BTreeSet<_>, _>>()?;
+    let joined = run.ctx.image().mirrors().promoted_with(&run.name, &named);
+    topics.retain(|topic| names.is_empty() || named.contains(&topic.id) || joined.contains(&topic.id));
+
+    let mut findings = Vec::new();
+    let mut switching = Vec::new();
+    let mut checked = Vec::new();
+    for mut topic in topics {
+        let state = topic.mirrored.state.clone();
+        switching.extend(state.is_mirrored().then(|| topic.name.clone()));
+        let refusal = |why| problem("topic", &topic.name, format!("is {}: {why}", state.name()));
+        match topic.mirrored.act(MirrorAction::Promote { fence }) {
+            Err(why) => findings.push(refusal(why)),
+            Ok(()) if state == TopicState::Paused => findings.push(refusal("it can be checked only after `resume`")),
+            Ok(()) if state.is_fetching() => checked.push(topic),
+            Ok(()) => {}
+        }
+    }
+    findings.extend(check_promotion_size(switching.len()).err().map(|why| problem("source", &run.name, why)));
+    let is_whole = match run.ctx.mirror(&run.name)?.phase {
+        MirrorPhase::Active | MirrorPhase::Paused => names.is_empty(),
+        MirrorPhase::Promoting { .. } => true,
+        MirrorPhase::Closed => false,
+    };
+    if is_whole || !checked.is_empty() {
+        findings.extend(check(task, &checked, is_whole).await.findings(&run.name));
+    }
+    findings.extend(writable::notices(&run.ctx.image(), &switching));
+    Ok(MirrorPromotionPreview::new(switching, bounded(findings)))
+}
+
+/// Watches the source for one quiet period, to find its producers and lasting transactions.
+async fn check(task: &MirrorTask, topics: &[LocalTopic], is_whole: bool) -> Obstacles {
+    let run = &task.run;
+    let listing = match obstacles::list(run, Some(&names_of(topics))).await {
+        Ok(listing) => listing,
+        Err(unreachable) => return unreachable,
+    };
+    let steps = fence::steps(&run.source, &listing, topics).await;
+    let partitions = partitions_of(topics);
+    let mut transactions = OlderTransactions::default();
+    transactions.check(run, topics).await;
+    let before = run.source.offsets(&partitions, OffsetKind::LogEnd).await;
+    sleep(QUIET_UNFENCED).await;
+    let after = run.source.offsets(&partitions, OffsetKind::LogEnd).await;
+    let written = Obstacles::of(topics, |topic| match steps.get(&topic.id) {
+        Some(Ok(Step::Proceed(fence))) if offsets_of(topic, &before)? != offsets_of(topic, &after)? => {
+            Err(still_written(*fence))
+        }
+        _ => Ok(()),
+    });
+    let others = obstacles::find(task, topics, &steps, is_whole).await;
+    obstacles::presence(&listing, topics).and(written).and(others).and(transactions.check(run, topics).await)
+}
