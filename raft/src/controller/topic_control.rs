@@ -291,6 +291,12 @@ impl TopicControl<'_> {
                 TopicRef::Id(id) => image.topics.by_id(*id).ok_or(ControllerError::UnknownTopicId)?,
             };
             check_unclaimed(&image, &found.name, "delete it")?;
+            // The topic holds the only record of its fence on the source.
+            if image.mirrors().topic(found.id).is_some_and(|topic| topic.state.is_promoting()) {
+                let cause =
+                    format!("Topic {} is being promoted: cancel that with `rookery mirror resume`.", found.name);
+                return Err(ControllerError::PolicyViolation(cause));
+            }
             batch.push(Cause::TopicDeletionRequested, vec![MetadataRecord::RemoveTopic { topic_id: found.id }])?;
             tracing::info!(topic = %found.name, id = %found.id, "topic deleted");
             Ok(TopicDeleted { name: found.name.clone(), id: found.id })

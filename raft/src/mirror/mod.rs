@@ -41,7 +41,7 @@
 //! 6. Nothing here is a secret: credentials are in each node's files.
 //! 7. A promotion begins in one entry, and switches in one entry. If one of its topics is resumed,
 //!    paused or stopped, the others return to `Mirroring` in the same entry. Only an operator's
-//!    failover or deletion of a topic takes it out of a promotion that continues.
+//!    failover of a topic takes it out of a promotion that continues. It cannot be deleted.
 
 mod command;
 mod image;

@@ -59,3 +59,13 @@ fn a_whole_promotion_gains_new_topics_outlasts_a_failover_of_one_and_is_final_on
     cluster.send(cluster.switch([u, v, new].map(|id| id.topic_id))).unwrap();
     assert!(cluster.send(action(&[], Resume)).unwrap_err().contains("already switched"));
 }
+
+#[test]
+fn a_topic_cannot_be_deleted_until_its_promotion_is_cancelled() {
+    let (mut cluster, _) = three_topics();
+    for (step, remains) in [(PROMOTE, true), (Resume, false)] {
+        cluster.send(action(&[], step)).unwrap();
+        cluster.ask(ControllerRequest::DeleteTopics { topics: vec![TopicRef::Name("v".into())] }).unwrap();
+        assert_eq!(cluster.image.topics.by_name("v").is_some(), remains);
+    }
+}
