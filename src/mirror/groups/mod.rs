@@ -5,6 +5,7 @@
 //! | `reading` | reads the groups of a cluster |
 //! | `snapshot` | the offsets of one read, and the watermarks that they wait for |
 //! | `store` | sends a snapshot to the local group coordinators |
+//! | `moved` | separates the groups that have moved here from conflicts |
 //! | `sync` | [`GroupSync`]: the periodic copy, and the final one of a promotion |
 //! | `configs` | group configs, such as the settings of a queue |
 //! | `compare` | the dry run and `verify` |
@@ -19,11 +20,12 @@
 //!    listing proves nothing, because it omits groups that move or that the mirror may not see.
 //! 4. A snapshot that began before a topic's final offsets were stored never replaces them.
 //! 5. A promotion needs a complete listing, stable offsets of every group, and no conflict.
-//! 6. A group has *moved* if it is empty on the source, and has members and offsets here. It keeps
-//!    those offsets, and is no conflict. Local offsets alone may be left from a trial.
+//! 6. A group has *moved* if it is empty on the source, and members here continue from its copied
+//!    offsets. It is no conflict. Local offsets without members may be left from a trial.
 
 mod compare;
 mod configs;
+mod moved;
 mod reading;
 mod snapshot;
 mod store;

@@ -3,6 +3,7 @@
 //! It sends all offsets, and the coordinators write those that differ. So nothing here can get out
 //! of step with a failover, or with an operator who deletes local offsets.
 
+use super::moved::NEVER_COPIED;
 use super::snapshot::Snapshot;
 use crate::coordinator::MirrorRun;
 use crate::error::MirrorError;
@@ -17,7 +18,7 @@ use rookery_protocol::topics::GROUP_METADATA_TOPIC;
 use rookery_raft::ids::{NodeId, TopicId};
 use rookery_raft::image::TopicImage;
 use rookery_raft::shell;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -36,9 +37,8 @@ pub struct Outcome {
     /// What some groups still wait for.
     pub failure: Option<String>,
     pub conflicts: Vec<(GroupId, TopicId, Conflict)>,
-    /// The groups that read a topic here instead of on the source.
-    pub moved: BTreeSet<GroupId>,
-    /// The selected groups that have copies but were not sent, and whether each is a share group.
+    /// The selected groups that have copies but were not sent, or were sent as deleted, and whether
+    /// each is a share group.
     pub omitted: BTreeMap<String, bool>,
 }
 
@@ -84,9 +84,6 @@ impl OffsetWriter {
             outcome.fail("it has changed");
         }
         outcome.omitted.retain(|id, _| run.selection.group(id));
-        let has_left = |id: &str| snapshot.groups.groups.get(id).is_some_and(|group| group.is_empty);
-        let moved = outcome.conflicts.extract_if(.., |(id, _, why)| *why == Conflict::Members && has_left(id));
-        outcome.moved = moved.map(|(id, ..)| id).collect();
         outcome
     }
 
@@ -155,6 +152,7 @@ pub fn explain(conflict: &Conflict, mirror: &str, topic: &str) -> String {
              offsets on the source. Otherwise delete the local offsets"
         }
         Conflict::GroupType => "it has another type on this cluster. Delete the local group",
+        Conflict::Refused(cause) if cause == NEVER_COPIED => cause,
         Conflict::Refused(cause) => &format!("{}. Fix that", cause.trim_end_matches('.')),
     };
     let exclude = shell::command("rookery mirror alter {} --exclude-groups REGEX", &[&mirror]);

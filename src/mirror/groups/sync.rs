@@ -4,6 +4,7 @@
 //! read of offsets. Every "waits for" text completes the phrase "waiting for".
 
 use super::configs;
+use super::moved::MovedGroups;
 use super::reading::{Group, Groups, ReadMode, read_groups};
 use super::snapshot::Snapshot;
 use super::store::{OffsetWriter, Outcome, explain};
@@ -33,6 +34,7 @@ const FINDINGS_MAX: usize = 100;
 pub struct GroupSync {
     run: MirrorRun,
     state: Mutex<SyncState>,
+    moved: Mutex<MovedGroups>,
     /// Held during a write, which orders the snapshots.
     writer: AsyncMutex<OffsetWriter>,
     /// Held while configs are copied, for the same reason.
@@ -65,6 +67,7 @@ impl GroupSync {
         let mut state = SyncState::default();
         state.status.read_ms = run.mirror().and_then(|mirror| mirror.groups_read_ms);
         Self {
+            moved: Mutex::new(MovedGroups::new(&run)),
             run,
             state: Mutex::new(state),
             writer: AsyncMutex::default(),
@@ -236,7 +239,8 @@ impl GroupSync {
     async fn store(&self, snapshot: &mut Snapshot, mode: ReadMode) -> Outcome {
         let mut writer = self.writer.lock().await;
         self.state.lock().order(snapshot, mode);
-        let outcome = writer.store(&self.run, snapshot).await;
+        let mut outcome = writer.store(&self.run, snapshot).await;
+        let moved = self.moved.lock().extract(snapshot, &mut outcome);
 
         let names: BTreeMap<TopicId, &str> = snapshot.topics.values().map(|t| (t.id, t.name.as_str())).collect();
         let mut conflicts = BTreeMap::<TopicId, Vec<MirrorFinding>>::new();
@@ -246,10 +250,11 @@ impl GroupSync {
         }
         let mut state = self.state.lock();
         if outcome.failure.is_none() {
-            let moved = outcome.moved.iter().take(FINDINGS_MAX);
+            let moved = moved.iter().take(FINDINGS_MAX);
             state.moved = moved.map(|id| notice("group", id, "it has moved here, and keeps its own offsets")).collect();
             state.conflicts.retain(|id, _| !names.contains_key(id));
-            state.expected.retain(|id, _| !snapshot.groups.groups.contains_key(id));
+            // A final snapshot does not show which groups have copies for the other topics.
+            state.expected.retain(|id, _| mode == ReadMode::Final || !snapshot.groups.groups.contains_key(id));
         }
         state.conflicts.extend(conflicts);
         state.expected.extend(outcome.omitted.clone());

@@ -19,17 +19,24 @@ fn heartbeat(cluster: &Cluster, member_epoch: i32) {
     send(cluster, 1, &request, |response| response.error_code);
 }
 
+/// `status --wait` alone does not wait long for the offsets.
+fn mirror_with_offsets(source: &Cluster, target: &Cluster) {
+    mirror(source, target);
+    target.until("the offsets are copied", || target.get(0, "/admin/v1/mirrors/old")?["groups"]["read_ms"].as_i64());
+}
+
 /// The members send no further heartbeats.
+const LONG_SESSIONS: [&str; 4] = [
+    "--set=group.consumer.session.timeout.ms=600000",
+    "--set=group.consumer.max.session.timeout.ms=600000",
+    "--set=group.share.session.timeout.ms=600000",
+    "--set=group.share.max.session.timeout.ms=600000",
+];
+
 fn pair_with_long_sessions() -> [Cluster; 2] {
-    let settings = [
-        "--set=group.consumer.session.timeout.ms=600000",
-        "--set=group.consumer.max.session.timeout.ms=600000",
-        "--set=group.share.session.timeout.ms=600000",
-        "--set=group.share.max.session.timeout.ms=600000",
-    ];
     let [mut source, mut target] = planned_pair();
-    launch(&mut source, 0, &target.bootstrap(), &settings);
-    launch(&mut target, 0, &source.bootstrap(), &settings);
+    launch(&mut source, 0, &target.bootstrap(), &LONG_SESSIONS);
+    launch(&mut target, 0, &source.bootstrap(), &LONG_SESSIONS);
     source.wait_ready(0);
     target.wait_ready(0);
     create_topic(&source, "orders");
@@ -38,10 +45,10 @@ fn pair_with_long_sessions() -> [Cluster; 2] {
 
 #[test]
 fn a_group_that_has_moved_keeps_its_offsets_and_takes_them_back() {
-    let [source, target] = pair_with_long_sessions();
+    let [source, mut target] = pair_with_long_sessions();
     run(&source, "group reset billing orders --to 1");
     heartbeat(&source, 0);
-    mirror(&source, &target);
+    mirror_with_offsets(&source, &target);
     run(&target, "group reset billing orders --to 2");
     heartbeat(&target, 0);
     await_text(&target, "mirror status old", "members on both clusters");
@@ -49,6 +56,10 @@ fn a_group_that_has_moved_keeps_its_offsets_and_takes_them_back() {
     heartbeat(&source, -1);
     await_text(&target, "mirror status old", "it has moved here");
     run(&target, "mirror verify old");
+    await_topic(&target, "orders", |topic| topic["caught_up_ms"].is_i64());
+    target.kill(0);
+    launch(&mut target, 0, &source.bootstrap(), &LONG_SESSIONS);
+    target.wait_ready(0);
     run(&target, "mirror promote old");
     assert_eq!(committed(&target, "billing"), Some(2));
     heartbeat(&target, -1);
@@ -64,7 +75,7 @@ fn a_queue_that_has_moved_continues_through_the_promotion() {
     worker.take(1);
     worker.close(&[(0, ACCEPT)]);
     assert_eq!(worker.heartbeat(&source, -1), ErrorCode::None);
-    mirror(&source, &target);
+    mirror_with_offsets(&source, &target);
     let mut worker = ShareConsumer::join(&target, "workers", "member", "orders");
     assert_eq!(worker.take(1), [(1, 1)]);
     worker.acknowledge(&[(1, ACCEPT)]);
@@ -76,7 +87,7 @@ fn a_queue_that_has_moved_continues_through_the_promotion() {
 fn a_group_without_members_has_moved_once_the_source_has_deleted_it() {
     let [source, target] = pair(&["orders"]);
     run(&source, "group reset billing orders --to 1");
-    mirror(&source, &target);
+    mirror_with_offsets(&source, &target);
     run(&target, "group reset billing orders --to 2");
     await_text(&target, "mirror status old", "delete its offsets on the source");
     run(&source, "group delete billing --yes");
@@ -85,4 +96,21 @@ fn a_group_without_members_has_moved_once_the_source_has_deleted_it() {
     run(&target, "mirror promote old");
     run(&target, "mirror reverse old --finish");
     assert_eq!(committed(&source, "billing"), Some(2));
+}
+
+#[test]
+fn a_group_that_began_here_before_its_offsets_were_copied_has_not_moved() {
+    let [source, target] = pair_with_long_sessions();
+    mirror_with_offsets(&source, &target);
+    run(&target, "group reset billing orders --to 3");
+    heartbeat(&target, 0);
+    run(&source, "group reset billing orders --to 1");
+    await_text(&target, "mirror status old", "billing");
+    assert_contains(&run(&target, "mirror status old"), &["may have skipped records"]);
+    await_text(&target, "mirror promote old --dry-run", "may have skipped records");
+
+    heartbeat(&target, -1);
+    run(&target, "group delete billing --yes");
+    run(&target, "mirror promote old");
+    assert_eq!(committed(&target, "billing"), Some(1));
 }

@@ -91,7 +91,8 @@ impl GroupShard {
     }
 
     fn omitted_groups(&self, scope: &MirrorScope, offsets: &ShardOffsets) -> Vec<(GroupId, bool)> {
-        let sent: BTreeSet<&GroupId> = offsets.groups.iter().map(|group| &group.id).collect();
+        let present = offsets.groups.iter().filter(|group| !(group.is_complete && group.offsets.is_empty()));
+        let sent: BTreeSet<&GroupId> = present.map(|group| &group.id).collect();
         let all = std::iter::successors(self.groups.id_after(None), |id| self.groups.id_after(Some(&**id)));
         let omitted = all.filter(|id| !sent.contains(id) && self.copies(scope, id).next().is_some());
         omitted.map(|id| (id.clone(), self.has_share_type(&id))).collect()

@@ -253,7 +253,9 @@ fn a_group_that_has_moved_keeps_the_copied_offset_of_an_idle_partition_when_the_
         mirrored.copy(id, Some(10));
         mirrored.fixture.grow("busy", 1);
         mirrored.consume_from(id, "busy", 20);
-        mirrored.copy(id, None);
+        let request = mirrored.request(id, None);
+        let ShardResult::Stored { omitted, .. } = mirrored.send(&request) else { panic!() };
+        assert_eq!(omitted, [(crate::group::GroupId::from(id), id == QUEUE)], "each read must include it");
         let idle = mirrored.partition;
         let scope = mirrored.scope();
         let copies = mirrored.fixture.bench.call(move |shard, _, _| Vec::from_iter(shard.copies(&scope, &id.into())));
