@@ -200,6 +200,7 @@ mod state_limits;
 mod storage_kill;
 #[cfg(feature = "rocksdb")]
 mod suggested_commands;
+#[cfg(feature = "rocksdb")]
 mod terminal;
 #[cfg(feature = "rocksdb")]
 mod tiering;
