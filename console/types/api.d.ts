@@ -733,6 +733,13 @@ export interface paths {
       responses: { 200: { content: { "application/json": Schemas["UpgradeStatus"] } } };
     };
   };
+  "/admin/v1/user-imports": {
+    post: {
+      parameters: { path?: never; query?: never };
+      requestBody: { content: { "application/json": Schemas["ImportUsers"] } };
+      responses: { 200: { content: { "application/json": Schemas["ImportedUsers"] } } };
+    };
+  };
   "/admin/v1/users": {
     get: {
       parameters: { path?: never; query?: { after?: string; limit?: number } };
@@ -2209,7 +2216,10 @@ interface Schemas {
     unusable: Array<Schemas["UnusableVersion"]>;
   };
   ImportSchemas: { schemas: Array<Schemas["SchemaBody"]>; settings?: Array<Schemas["ScopeSettings"]> };
+  ImportUsers: { dry_run?: boolean; users: Array<Schemas["UserCredentials"]> };
   ImportedSchemas: { imported: number; unchanged: number };
+  ImportedUser: { message?: string | null; name: string; outcome: string };
+  ImportedUsers: { users: Array<Schemas["ImportedUser"]> };
   JsonOperator: "EQUALS" | "NOT_EQUALS" | "CONTAINS" | "GREATER" | "GREATER_OR_EQUAL" | "LESS" | "LESS_OR_EQUAL";
   KeptTopic: { reason: string; topic_name: string };
   LeadersToElect: {
@@ -2579,6 +2589,7 @@ interface Schemas {
     quotas: number;
     source_cluster_id: string;
     topics: Array<Schemas["PlannedMirrorTopic"]>;
+    users: number;
   };
   MirrorPromotionPreview: { findings: Array<Schemas["MirrorFinding"]>; topics: Array<string> };
   MirrorSettings: {
@@ -2591,6 +2602,7 @@ interface Schemas {
     source?: Array<string>;
     throttle?: Int64 | null;
     topics?: Array<string>;
+    users?: boolean;
   };
   MirrorStatus: {
     coordinator?: number | null;
@@ -2620,6 +2632,7 @@ interface Schemas {
     compared_records: Int64;
     finding?: Schemas["MirrorFinding"] | null;
     id: string;
+    notes: Array<Schemas["MirrorFinding"]>;
     partitions: number;
     state: string;
     uncopied_records: Int64;
@@ -3050,6 +3063,7 @@ interface Schemas {
     partitions?: Array<Schemas["RestoredPartition"]>;
     point?: Schemas["RestorePointInfo"];
   };
+  SaltedKeys: { iterations: number; salt: string; server_key: string; stored_key: string };
   SchemaBody: {
     deleted?: boolean;
     guid?: string | null;
@@ -3344,6 +3358,12 @@ interface Schemas {
     unreachable_voters: Array<number>;
   };
   User: { mechanisms: Record<string, number>; name: string };
+  UserCredentials: {
+    is_pair?: boolean;
+    name: string;
+    scram_sha_256?: Schemas["SaltedKeys"] | null;
+    scram_sha_512?: Schemas["SaltedKeys"] | null;
+  };
   UserPage: { next?: string | null; users: Array<Schemas["User"]> };
   V2Offset: {
     error?: string | null;

@@ -31,6 +31,7 @@ mod storage;
 mod tiering;
 mod transactions;
 mod upgrade;
+mod users;
 mod v3;
 
 pub use audit::*;
@@ -52,6 +53,7 @@ pub use storage::*;
 pub use tiering::*;
 pub use transactions::*;
 pub use upgrade::*;
+pub use users::*;
 pub use v3::*;
 
 /// The name that a unit variant has in JSON; empty for a value that is not a JSON string.

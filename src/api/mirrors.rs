@@ -23,11 +23,14 @@ pub struct MirrorSettings {
     pub throttle: Option<u64>,
     /// Apply each topic's retention here, instead of following the source's log start.
     pub local_retention: bool,
+    /// Copy the SCRAM users of a Rookery source. Omitted if false.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub users: bool,
 }
 
 /// Unlike a request, a response may have the settings of a newer node.
 fn known_settings<'de, D: Deserializer<'de>>(deserializer: D) -> Result<MirrorSettings, D::Error> {
-    let known = json!(MirrorSettings::default());
+    let known = json!(MirrorSettings { users: true, ..Default::default() });
     let mut fields: Map<String, Value> = untrusted_json::fields(deserializer)?;
     fields.retain(|name, _| known.get(name).is_some());
     serde_json::from_value(Value::Object(fields)).map_err(serde::de::Error::custom)
@@ -55,6 +58,10 @@ pub struct MirrorPlan {
     pub groups: Vec<String>,
     pub acls: usize,
     pub quotas: usize,
+    /// The users that it would create.
+    #[serde(default)]
+    #[schema(required = true)]
+    pub users: usize,
     /// Everything that does not carry over.
     pub findings: Vec<MirrorFinding>,
 }
@@ -264,6 +271,10 @@ pub struct MirrorVerification {
     pub uncopied_records: i64,
     /// The first difference, or the cause of the failure.
     pub finding: Option<MirrorFinding>,
+    /// Differences that the mirror is not meant to remove, such as users that it does not copy.
+    #[serde(default)]
+    #[schema(required = true)]
+    pub notes: Vec<MirrorFinding>,
 }
 
 #[cfg(test)]

@@ -186,6 +186,12 @@ impl Broker {
         self.channel.ask(request, timeout).await
     }
 
+    /// See [`ControllerChannel::catch_up`].
+    #[doc(hidden)]
+    pub async fn catch_up(&self, timeout: Duration) -> bool {
+        self.channel.catch_up(timeout).await
+    }
+
     /// Sends a command to the active controller: see [`ControllerChannel::command`].
     pub async fn command(
         &self,

@@ -101,7 +101,8 @@ impl Connection<Stream> {
     }
 
     /// Sends a request for the HTTP API. After an error the connection must be dropped.
-    pub(super) async fn tunnel(&mut self, request: &TunnelRequest) -> Result<TunnelResponse, ClientError> {
+    #[doc(hidden)]
+    pub async fn tunnel(&mut self, request: &TunnelRequest) -> Result<TunnelResponse, ClientError> {
         let (_, id) = self.next_request();
         let frame = self.round_trip(request.encode(id)).await?;
         TunnelResponse::decode(frame, id).ok_or_else(|| request_failed(&self.address, &"invalid response"))

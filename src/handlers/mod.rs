@@ -159,6 +159,7 @@ mod tunnel;
 mod txn_offset_commit;
 mod unregister_broker;
 mod update_features;
+mod user_export;
 mod write_txn_markers;
 
 use rookery_broker::Broker;

@@ -1,6 +1,6 @@
 //! Admits a request for the HTTP API that arrives on a Kafka listener (`security/tunnel.rs`).
 
-use super::Handlers;
+use super::{Handlers, user_export};
 use crate::net::{ConnectionInfo, Handled, LoginKind, Reply, Session};
 use bytes::Bytes;
 use rookery_base::memory::Held;
@@ -32,7 +32,11 @@ pub fn handle(
         },
         None => handlers.security.as_ref().is_some_and(|security| security.http.is_super_user(&session.principal)),
     };
+    let is_export = request.target == rookery_mirror::user_export::TARGET;
     if !is_admin || !matches!(session.login, LoginKind::Sasl | LoginKind::Certificate) {
+        if is_export {
+            user_export::audit_denial(handlers, connection, session);
+        }
         let detail =
             "on a Kafka listener, the admin API needs a super user or an enforced ACL for Alter on the cluster";
         return reply(TunnelResponse::error(403, detail));
@@ -40,6 +44,13 @@ pub fn handle(
     let Some(routes) = handlers.security.as_ref().and_then(|security| security.http.tunnel.routes()) else {
         return reply(TunnelResponse::error(503, "the admin API is off here: see http.over.kafka.enable"));
     };
+    if is_export {
+        let response = user_export::handle(handlers, connection, session, request.body);
+        return Handled::Later(Box::pin(async move {
+            let _held = held;
+            reply(response.await)
+        }));
+    }
     let principal = session.principal.clone();
     let listener = connection.listener.clone();
     Handled::Later(Box::pin(async move {

@@ -16,6 +16,7 @@ use rookery_raft::ids::{NodeId, TopicIdPartition};
 use rookery_raft::image::MetadataImage;
 use rookery_raft::mirror::{Mirror, MirrorCommand, MirrorSpec, Refusals};
 use rookery_replica::{Clock, Unpackers};
+use rookery_security::audit::Audit;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
@@ -32,6 +33,7 @@ pub struct MirrorParts {
     pub envelopes: Arc<EnvelopeService>,
     pub clock: Arc<dyn Clock>,
     pub unpackers: Unpackers,
+    pub audit: Audit,
 }
 
 pub struct MirrorContext {
@@ -44,6 +46,7 @@ pub struct MirrorContext {
     /// For group offsets and configs. Separate, so that a `verify` cannot delay a promotion.
     pub group_memory: Pool,
     pub unpackers: Unpackers,
+    pub audit: Audit,
     pub sources: Sources,
     pub pool: PeerPool,
     /// Weak, because the peer listener outlives the broker role and must not keep its store open.
@@ -55,7 +58,7 @@ pub struct MirrorContext {
 
 impl MirrorContext {
     pub fn new(parts: MirrorParts) -> Arc<Self> {
-        let MirrorParts { config, metadata, pool, envelopes, clock, unpackers } = parts;
+        let MirrorParts { config, metadata, pool, envelopes, clock, unpackers, audit } = parts;
         let node = config.node_id;
         let bytes = config.limits.memory.mirrors();
         let fetches = Pool::new("mirror_fetches", bytes / 2);
@@ -72,6 +75,7 @@ impl MirrorContext {
             config,
             clock,
             unpackers,
+            audit,
             metadata,
         })
     }

@@ -10,10 +10,11 @@
 //! | `context`, `rpc` | any node | the node's handles; calls between nodes |
 //! | `sources`, `remote` | any node | allowed addresses and credentials; clients of both clusters |
 //! | `fetcher` | leaders | copies batches |
-//! | `coordinator`, `sync` | coordinator | topics, configs, ACLs, quotas and promotion |
+//! | `coordinator`, `sync` | coordinator | topics, configs, users, ACLs, quotas and promotion |
 //! | `groups` | coordinator | group offsets |
 //! | `verify`, `resync`, `comparison`, `reader` | coordinator | compares the logs |
 //! | `way_back` | coordinator | produces new records back to Kafka |
+//! | `user_export` | a source's brokers | the pages of users that a mirror requests |
 //! | `monitor` | coordinator | metrics |
 //!
 //! A source is untrusted input, and its credentials never reach metadata, logs or errors. The crate
@@ -37,6 +38,7 @@ mod service;
 mod sources;
 mod status;
 mod sync;
+pub mod user_export;
 mod verify;
 mod way_back;
 

@@ -11,7 +11,7 @@ use crate::selection::{Selection, unmatched};
 use crate::sync::configs::{self, Omissions, TOPICS_PER_READ};
 use crate::sync::hidden_schemas::HiddenSchemas;
 use crate::sync::listing::{Listing, Presence, metadata_request, partition_count, topic_id};
-use crate::sync::{acls, quotas, topics};
+use crate::sync::{self, acls, quotas, topics};
 use futures_util::future::{join, join_all, join4};
 use rookery_api::{MirrorFinding, MirrorPlan, PlannedMirrorTopic};
 use rookery_client::{IsolationLevel, users};
@@ -70,7 +70,8 @@ pub async fn plan(ctx: &MirrorContext, spec: &MirrorSpec, adopted: &[String]) ->
         findings.push(notice("group", pattern, "this pattern matches no group that the mirror's user may describe"));
     }
     let findings = bounded(findings);
-    Ok(MirrorPlan { source_cluster_id, topics, groups, acls: security.acls, quotas: security.quotas, findings })
+    let MirrorPlan { acls, quotas, users, .. } = security;
+    Ok(MirrorPlan { source_cluster_id, topics, groups, acls, quotas, users, findings })
 }
 
 /// Also finds the advertised addresses that `mirror.sources` forbids, without contacting them.
@@ -208,7 +209,7 @@ async fn check_formats(source: &Remote, oldest: Vec<(TopicPartition, i64)>) -> V
     findings
 }
 
-/// Fills in the ACLs, the quotas and the findings about them and about users.
+/// Fills in the ACLs, the quotas, the users and the findings about them.
 async fn check_security(ctx: &MirrorContext, source: &Remote, spec: &MirrorSpec) -> MirrorPlan {
     let image = ctx.image();
     let mut plan = MirrorPlan::default();
@@ -237,7 +238,12 @@ async fn check_security(ctx: &MirrorContext, source: &Remote, spec: &MirrorSpec)
         Ok(None) => plan.findings.push(quotas::no_source_api()),
         Err(error) => plan.findings.push(failed_check("quota", "quotas", &error, spec.quotas)),
     }
-    plan.findings.extend(check_users(source, &image, principals).await);
+    if spec.users {
+        let (count, findings) = sync::users::plan(ctx, source).await;
+        plan.users = count;
+        plan.findings.extend(findings);
+    }
+    plan.findings.extend(check_users(source, &image, principals, spec.users).await);
     plan
 }
 
@@ -257,7 +263,12 @@ fn check_acls(image: &MetadataImage, source: acls::Acls, is_requested: bool) -> 
     findings
 }
 
-async fn check_users(source: &Remote, image: &MetadataImage, mut names: BTreeSet<String>) -> Vec<MirrorFinding> {
+async fn check_users(
+    source: &Remote,
+    image: &MetadataImage,
+    mut names: BTreeSet<String>,
+    are_copied: bool,
+) -> Vec<MirrorFinding> {
     let mut findings = Vec::new();
     // A source without delegation tokens refuses the request.
     if let Ok(response) = source.any(&DescribeDelegationTokenRequest { owners: None }).await {
@@ -274,9 +285,10 @@ async fn check_users(source: &Remote, image: &MetadataImage, mut names: BTreeSet
     for known in image.scram.iter().map(|credential| credential.user.as_str()).chain(["*", "ANONYMOUS"]) {
         names.remove(known);
     }
+    names.retain(|name| !(are_copied && scram.contains_key(name)));
     for name in names {
         let message = if scram.contains_key(&name) {
-            "has no credentials here, and SCRAM passwords cannot be copied; create it with `rookery user`"
+            sync::users::MISSING
         } else {
             "has ACLs but no SCRAM credentials here; create it with `rookery user` unless it logs in another way"
         };

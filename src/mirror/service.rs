@@ -181,6 +181,7 @@ fn spec_of(name: &str, settings: MirrorSettings) -> Result<MirrorSpec, MirrorErr
         quotas: settings.quotas,
         throttle: settings.throttle,
         local_retention: settings.local_retention,
+        users: settings.users,
     };
     check_mirror(name, &spec).map_err(MirrorError::Invalid)?;
     Selection::new(&spec)?;

@@ -166,7 +166,16 @@ fn ids(topic: &TopicImage) -> impl Iterator<Item = TopicIdPartition> {
 }
 
 fn settings_of(spec: MirrorSpec) -> MirrorSettings {
-    let MirrorSpec { source, topics, exclude_topics, groups, exclude_groups, acls, quotas, throttle, local_retention } =
-        spec;
-    MirrorSettings { source, topics, exclude_topics, groups, exclude_groups, acls, quotas, throttle, local_retention }
+    MirrorSettings {
+        source: spec.source,
+        topics: spec.topics,
+        exclude_topics: spec.exclude_topics,
+        groups: spec.groups,
+        exclude_groups: spec.exclude_groups,
+        acls: spec.acls,
+        quotas: spec.quotas,
+        throttle: spec.throttle,
+        local_retention: spec.local_retention,
+        users: spec.users,
+    }
 }

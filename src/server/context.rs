@@ -113,6 +113,7 @@ impl NodeContext {
                 envelopes: envelopes.clone(),
                 clock: Arc::new(clock),
                 unpackers: unpackers.clone(),
+                audit: security.audit.clone(),
             }),
             group_summaries: GroupSummaries::new(config.node_id),
             share_router: ShareRouter::new(

@@ -116,6 +116,8 @@ impl ControllerCommand {
         let level = match self {
             // A stamp proves that the level was finalized, even if the image was rolled back.
             Self::Stamped(_) => return Ok(()),
+            Self::Mirror(command) if command.copies_users() => FeatureLevel::METADATA_8,
+            Self::Security(SecurityCommand::ImportUsers(_)) => FeatureLevel::METADATA_8,
             Self::DedicatedController(_) | Self::Recovery(_) | Self::Election(_) => FeatureLevel::METADATA_7,
             Self::Policy { .. } | Self::Configs { .. } | Self::SlowDisk { .. } => FeatureLevel::METADATA_7,
             Self::AssignDirectories { .. } | Self::Mirror(_) | Self::Schemas(_) => FeatureLevel::METADATA_7,

@@ -452,11 +452,13 @@ impl MetadataDelta {
             MetadataRecord::UserScramCredential(credential) => {
                 let key = (credential.user.clone(), credential.mechanism);
                 self.scram.credentials.insert_mut(key, Arc::new(credential.clone()));
+                self.topics.mirrors.disown_user(&credential.user);
             }
             MetadataRecord::RemoveUserScramCredential { user, mechanism } => {
                 if !self.scram.credentials.remove_mut(&(user.clone(), *mechanism)) {
                     return Err(Impossible::UnknownRule);
                 }
+                self.topics.mirrors.disown_user(user);
             }
             _ => unreachable!("take() sends only quotas, rules and credentials here"),
         }

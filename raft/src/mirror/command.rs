@@ -1,6 +1,7 @@
 //! The requests that change mirrors. Each one is safe to repeat.
 
 use super::{CopiedEntry, MirrorSpec, SourceEpoch, SourceFence, StopCause};
+use crate::controller::security_control::ScramUser;
 use crate::ids::{BrokerEpoch, LeaderEpoch, NodeId, TopicId, TopicIdPartition};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -49,6 +50,10 @@ pub enum MirrorCommand {
 }
 
 impl MirrorCommand {
+    pub(crate) fn copies_users(&self) -> bool {
+        matches!(self, Self::Create { spec, .. } | Self::Alter { spec, .. } if spec.users)
+    }
+
     /// The only node that may send the command, if it is about that node.
     pub(crate) fn speaker(&self) -> Option<NodeId> {
         match self {
@@ -104,6 +109,8 @@ pub enum CoordinatorChange {
     },
     /// Ends the promotion of the whole mirror.
     Close,
+    /// Creates a user, or replaces or deletes one that is marked with [`CopiedEntry::User`].
+    User(ScramUser),
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]

@@ -68,6 +68,25 @@ impl MirrorsImage {
         self.copied.get(name)
     }
 
+    /// Whether the mirror has created the user, and nothing else has changed its credentials since.
+    pub fn owns_user(&self, name: &str, user: &str) -> bool {
+        self.copied_set(name).is_some_and(|entries| entries.contains(&CopiedEntry::User(user.to_owned())))
+    }
+
+    /// The mirror that would create the user again after a deletion, at once or when it resumes.
+    pub(crate) fn restorer_of(&self, user: &str) -> Option<&str> {
+        let following = self.iter().filter(|(_, mirror)| mirror.spec.users && mirror.phase != MirrorPhase::Closed);
+        following.map(|(name, _)| name).find(|name| self.owns_user(name, user))
+    }
+
+    /// Makes the user a local one.
+    pub(crate) fn disown_user(&mut self, user: &str) {
+        let owner = self.copied.keys().find(|name| self.owns_user(name, user)).cloned();
+        if let Some(name) = owner {
+            self.apply(MirrorRecord::Copied { name, entry: CopiedEntry::User(user.to_owned()), exists: false });
+        }
+    }
+
     pub(crate) fn apply(&mut self, record: MirrorRecord) {
         match record {
             MirrorRecord::Mirror { name, mirror } => self.mirrors.insert_mut(name, mirror),

@@ -13,6 +13,8 @@ pub(crate) const MESSAGE_BYTES_MAX: usize = 1024;
 pub(crate) const ITEMS_MAX: usize = 100_000;
 /// For each mirror.
 pub(crate) const COPIED_ENTRIES_MAX: usize = 100_000;
+/// The users of a source. They are copied entries, and must leave capacity for the ACLs.
+pub const USERS_MAX: usize = COPIED_ENTRIES_MAX / 2;
 pub(crate) const COPIED_KEY_BYTES_MAX: usize = 4096;
 
 /// The partitions of one mirrored topic.

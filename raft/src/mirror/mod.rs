@@ -38,10 +38,12 @@
 //! 4. A broker's command takes effect only with the current coordinator epoch or leader epoch, and
 //!    changes a topic's state only with the topic's current revision.
 //! 5. Only a resync or an adoption removes records from the end of a log.
-//! 6. Nothing here is a secret: credentials are in each node's files.
+//! 6. No record here has a secret: a mirror's login is in each node's files.
 //! 7. A promotion begins in one entry, and switches in one entry. If one of its topics is resumed,
 //!    paused or stopped, the others return to `Mirroring` in the same entry. Only an operator's
 //!    failover of a topic takes it out of a promotion that continues. It cannot be deleted.
+//! 9. A mirror changes or deletes a user only if it has written that user's last credential record.
+//!    The mark follows those records in their entry, and any later one removes it.
 
 mod command;
 mod image;
@@ -52,7 +54,7 @@ mod transitions;
 
 pub use command::*;
 pub use image::MirrorsImage;
-pub use limits::{PARTITIONS_MAX, REPORTED_EPOCHS_MAX, check_mirror, check_promotion_size};
+pub use limits::{PARTITIONS_MAX, REPORTED_EPOCHS_MAX, USERS_MAX, check_mirror, check_promotion_size};
 pub use record::MirrorRecord;
 pub use state::*;
 

@@ -4,7 +4,7 @@
 
 use super::{CopiedEntry, Mirror, MirrorHistory, MirroredTopic};
 use crate::ids::{TopicId, TopicIdPartition};
-use crate::record::{Decoder, Encoder, RecordError};
+use crate::record::{Decoder, Encoder, FeatureLevel, RecordError};
 use serde::{Deserialize, Serialize};
 
 /// Sets or removes one value of the [`super::MirrorsImage`].
@@ -39,6 +39,15 @@ pub enum MirrorRecord {
 }
 
 impl MirrorRecord {
+    /// The level that must be finalized before the record is written.
+    pub(crate) fn level(&self) -> FeatureLevel {
+        match self {
+            Self::Mirror { mirror, .. } if mirror.spec.users => FeatureLevel::METADATA_8,
+            Self::Copied { entry: CopiedEntry::User(_), .. } => FeatureLevel::METADATA_8,
+            _ => FeatureLevel::METADATA_7,
+        }
+    }
+
     pub(crate) fn encode(&self, out: &mut Encoder) {
         out.bytes(&rmp_serde::to_vec(self).expect("plain data can always be serialized"));
     }

@@ -20,6 +20,9 @@ pub struct MirrorSpec {
     pub throttle: Option<u64>,
     /// Applies the topic's retention here, instead of following the source's log start.
     pub local_retention: bool,
+    /// Needs `metadata.version` 8. Left out if false, so that older nodes can read the record.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub users: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -44,7 +47,7 @@ pub enum MirrorPhase {
     Promoting {
         fence: bool,
     },
-    /// Promoted or failed over. Topics, ACLs and quotas are no longer copied.
+    /// Promoted or failed over. Topics, users, ACLs and quotas are no longer copied.
     Closed,
 }
 
@@ -183,4 +186,6 @@ pub enum CopiedEntry {
     Acl(String),
     Quota(String),
     GroupConfig(String),
+    /// A user name (`metadata.version` 8). Each record of one of its credentials removes the mark.
+    User(String),
 }

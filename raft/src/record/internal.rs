@@ -69,11 +69,11 @@ impl InternalRecord {
     /// The level that must be finalized before the record is written.
     pub(crate) fn level(&self) -> FeatureLevel {
         match self {
+            Self::Mirror(record) => record.level(),
             Self::TermStarted(_)
             | Self::RecoveryFinished
             | Self::SessionsEnded { .. }
             | Self::SlowDisk { .. }
-            | Self::Mirror(_)
             | Self::Tiering(_)
             | Self::SchemaRegistry { .. }
             | Self::StampSynced { .. }

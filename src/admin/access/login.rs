@@ -81,6 +81,11 @@ impl Identity {
         Actor { principal: self.principal.as_str(), address: self.remote.address, listener: &self.listener }
     }
 
+    /// The listener of a request that came over a Kafka connection.
+    pub fn kafka_listener(&self) -> Option<&str> {
+        (self.method == LoginMethod::Kafka).then_some(&*self.listener)
+    }
+
     pub fn origin(&self) -> Origin {
         Origin { principal: self.principal.clone(), address: self.remote.address, listener: self.listener.clone() }
     }

@@ -120,6 +120,7 @@ fn admin(method: &str, route: &str) -> Option<Rule> {
         ("POST", "transactions/{transactional_id}/abort") => AsCaller(&[Transaction(Write)]),
         ("GET", "users" | "acls/check" | "acls/effective") => AsCaller(&[Cluster(Describe)]),
         ("PUT" | "DELETE", "users/{user}") | ("DELETE", "users/{user}/sessions") => AsCaller(&[Cluster(Alter)]),
+        ("POST", "user-imports") => AsCaller(&[Cluster(Alter)]),
         ("GET", "topics") => FILTERED,
         ("GET", "topics/{topic_name}") => AsCaller(&[Topic(Describe)]),
         ("GET", "quotas") => AsCaller(&[Cluster(DescribeConfigs)]),

@@ -52,11 +52,12 @@ pub async fn check(caller: &Caller) -> Option<HealthCheck> {
     mirrors.ok().filter(|mirrors| !mirrors.is_empty()).map(|mirrors| assess(&mirrors))
 }
 
-/// Includes a notice that schemas may be missing, which the lag does not show.
+/// Includes the notices that schemas or users may be missing, which the lag does not show.
 fn healthy_summary(mirror: &MirrorStatus) -> String {
-    let notice = mirror.findings.iter().find(|finding| finding.kind == "topic" && finding.subject == SCHEMAS_TOPIC);
-    let notice = notice.map(|finding| format!(" ({finding})")).unwrap_or_default();
-    format!("{}: {}{notice}", mirror.name, mirror.summary())
+    let schemas = mirror.findings.iter().find(|finding| finding.kind == "topic" && finding.subject == SCHEMAS_TOPIC);
+    let users = mirror.findings.iter().find(|finding| finding.kind == "user" && !mirror.settings.users);
+    let notices: String = schemas.into_iter().chain(users).map(|finding| format!(" ({finding})")).collect();
+    format!("{}: {}{notices}", mirror.name, mirror.summary())
 }
 
 fn assess(mirrors: &[MirrorStatus]) -> HealthCheck {

@@ -3,6 +3,7 @@
 //! | below `/admin/v1` | file |
 //! |---|---|
 //! | `users` | `users` |
+//! | `user-imports` | `user_import` |
 //! | `quotas` | `quotas` |
 //! | `acls/check` | `acl_check` |
 //! | `acls/effective` | `effective` |
@@ -12,6 +13,7 @@ mod acl_check;
 mod effective;
 mod quotas;
 pub mod status;
+mod user_import;
 mod users;
 
 use super::Api;
@@ -22,6 +24,7 @@ pub(super) fn routes() -> OpenApiRouter<Api> {
     OpenApiRouter::default()
         .routes(routes!(users: list_users))
         .routes(routes!(users: set_user, delete_user))
+        .routes(routes!(user_import: import_users))
         .routes(routes!(quotas: list_quotas, alter_quotas))
         .routes(routes!(acl_check: check_access))
         .routes(routes!(effective: effective_access))

@@ -55,7 +55,7 @@ fn risks(scope: &MirrorScope, mirror: &MirrorStatus) -> Vec<String> {
             risks.push(format!("topic {name} is compacted and its first copy is incomplete: any key may be missing"));
         }
     }
-    let errors = mirror.findings.iter().filter(|finding| finding.is_error);
+    let errors = mirror.findings.iter().filter(|finding| finding.is_error || finding.kind == "user");
     let errors = errors.filter(|finding| finding.kind != "topic" || scope.includes(&finding.subject));
     risks.extend(errors.map(ToString::to_string));
     let repeats = mirror.groups.read_ms.map_or("", |_| "; consumers repeat what they have read since");

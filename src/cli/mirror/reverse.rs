@@ -168,8 +168,8 @@ fn reversed_settings(
         return Ok(MirrorSettings { source, ..mirror.settings.clone() });
     }
     let topics = arguments.scope.topics.iter().map(|topic| topic.replace('.', r"\.")).collect();
-    // ACLs and quotas still flow in the first direction.
-    Ok(MirrorSettings { source, topics, acls: false, quotas: false, ..mirror.settings.clone() })
+    // Users, ACLs and quotas still flow in the first direction.
+    Ok(MirrorSettings { source, topics, users: false, acls: false, quotas: false, ..mirror.settings.clone() })
 }
 
 fn cluster_id(http: &HttpAddress) -> Result<String> {

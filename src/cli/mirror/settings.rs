@@ -29,6 +29,9 @@ pub(super) struct SettingFlags {
     /// Leave out these groups (repeatable); '' for none
     #[arg(long, value_name = "REGEX")]
     exclude_groups: Vec<String>,
+    /// Copy the SCRAM users of a Rookery source, over TLS
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    users: Option<bool>,
     /// Copy ACLs
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     acls: Option<bool>,
@@ -55,6 +58,7 @@ impl SettingFlags {
             ("exclude_topics", patterns(&self.exclude_topics)),
             ("groups", patterns(&self.groups)),
             ("exclude_groups", patterns(&self.exclude_groups)),
+            ("users", self.users.map(Value::Bool)),
             ("acls", self.acls.map(Value::Bool)),
             ("quotas", self.quotas.map(Value::Bool)),
             ("throttle", self.throttle.as_ref().map(|rate| json!(rate.0))),
@@ -116,7 +120,8 @@ fn describe(plan: &MirrorPlan) -> String {
     let counts =
         [(plan.topics.len(), "topic"), (plan.groups.len(), "group"), (plan.acls, "ACL"), (plan.quotas, "quota")];
     let counts = counts.map(|(count, noun)| counted(count, noun)).join(", ");
-    let head = status::lines([format!("To copy from cluster {}: {counts}", plan.source_cluster_id)]);
+    let users = if plan.users > 0 { format!(", {}", counted(plan.users, "user")) } else { String::new() };
+    let head = status::lines([format!("To copy from cluster {}: {counts}{users}", plan.source_cluster_id)]);
     format!("{head}{topics}\n{}", status::findings(&plan.findings))
 }
 

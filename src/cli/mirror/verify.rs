@@ -1,7 +1,7 @@
 //! `rookery mirror verify`. A run exists only in the memory of the mirror's coordinator.
 
-use super::MirrorScope;
 use super::waiting::Poller;
+use super::{MirrorScope, status};
 use crate::exit::Failure;
 use crate::http::{CHANGE_MAX, HttpAddress, Typed};
 use crate::output::{OutputArgument, counted, or_dash, say};
@@ -58,5 +58,6 @@ fn describe(result: &MirrorVerification) -> String {
         0 => String::new(),
         count => format!(" Not copied yet, and not compared: {}.", counted(count, "record")),
     };
-    format!("Verified {records} in {partitions}, and {groups}: no difference.{rest}")
+    let notes = status::findings(&result.notes);
+    format!("Verified {records} in {partitions}, and {groups}: no difference.{rest}\n{notes}")
 }

@@ -1,6 +1,8 @@
 //! `rookery user`: manages SCRAM users over the Kafka protocol. No flag takes a password, and only
 //! its salted hash leaves the process.
 
+mod import;
+mod kafka_dump;
 mod password;
 mod recovery;
 
@@ -31,6 +33,7 @@ A user can log in with SCRAM-SHA-256, SCRAM-SHA-512, PLAIN and HTTP Basic. `rook
   rookery user create alice                        prompt for the password, or read standard input
   rookery user create billing --generate           print a random password
   rookery user set-password alice --password-file alice.password
+  rookery user import metadata.txt --dry-run       the output of kafka-dump-log --cluster-metadata-decoder
   rookery user recover admin --secret-file cluster.secret --peer node1:9192")]
 pub struct UserArguments {
     #[command(subcommand)]
@@ -63,6 +66,8 @@ enum UserCommand {
         #[command(flatten)]
         confirm: Confirm,
     },
+    /// Create Kafka's SCRAM users with their passwords, from a dump of its metadata
+    Import(import::ImportArguments),
     /// Create or reset an administrator with the cluster secret instead of a login
     Recover(recovery::RecoverArguments),
 }
@@ -98,6 +103,7 @@ pub async fn run(UserArguments { command, output, cluster }: UserArguments) -> R
     let mut client = cluster.clone().client();
     let new = match command {
         UserCommand::Recover(arguments) => return recovery::run(arguments, output).await,
+        UserCommand::Import(arguments) => return import::run(&HttpAddress::through(cluster), &arguments, output),
         UserCommand::List => return show(&all(&mut client).await?, output),
         UserCommand::Delete { name, confirm } => {
             existing(&mut client, &name).await?;

@@ -118,14 +118,18 @@ fn left_out(run: &MirrorRun, listing: &Listing, topics: &[LocalTopic]) -> Obstac
     }))
 }
 
-/// Copies configs, ACLs and quotas.
+/// Copies configs, users, ACLs and quotas.
 pub(super) async fn in_metadata(task: &MirrorTask, listing: &Listing, topics: &[LocalTopic]) -> Obstacles {
     let mut omissions = Omissions::default();
-    let (errors, acls) = join(topics::update(&task.run, listing, topics, &mut omissions), task.sync_security()).await;
+    let security = join(task.sync_security(), task.users.sync());
+    let (errors, (acls, users)) = join(topics::update(&task.run, listing, topics, &mut omissions), security).await;
+    let users = Obstacles::shared(users.err().map(|error| {
+        format!("the users ({error}); fix that, or stop copying users with `rookery mirror alter NAME --users=false`")
+    }));
     let acls = Obstacles::shared(acls.err().map(|error| {
         format!("the ACLs ({error}); fix that, or stop copying ACLs with `rookery mirror alter NAME --acls=false`")
     }));
-    acls.and(match errors {
+    acls.and(users).and(match errors {
         Ok(errors) => Obstacles::of(topics, |topic| {
             errors.get(&topic.id).map_or(Ok(()), |error| Err(format!("its configs: {error}")))
         }),

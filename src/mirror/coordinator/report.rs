@@ -41,6 +41,8 @@ pub enum Origin {
     Topics,
     Acls,
     Quotas,
+    Users,
+    MissingUsers,
     CatchUp,
     Fences,
     Promotions,

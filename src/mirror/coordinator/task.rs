@@ -11,6 +11,7 @@ use super::{CoordinatorReport, MirrorRun, Origin, listed, notice, problem};
 use crate::error::MirrorError;
 use crate::groups::GroupSync;
 use crate::sync::topics::TopicSync;
+use crate::sync::users::UserSync;
 use crate::sync::{acls, quotas};
 use crate::{resync, way_back};
 use futures_util::FutureExt;
@@ -34,6 +35,7 @@ const ROUND_PAUSE_MAX: Duration = Duration::from_millis(250);
 pub(super) struct MirrorTask {
     pub run: MirrorRun,
     pub groups: GroupSync,
+    pub users: UserSync,
     pub catch_up: CatchUp,
     /// Held while quotas are copied, so that an older read never replaces a newer one.
     quota_turn: AsyncMutex<()>,
@@ -51,7 +53,8 @@ impl Wakeups {
 impl MirrorTask {
     pub fn new(run: MirrorRun) -> Self {
         let groups = GroupSync::new(run.clone());
-        Self { run, groups, catch_up: CatchUp::default(), quota_turn: AsyncMutex::default() }
+        let users = UserSync::new(run.clone());
+        Self { run, groups, users, catch_up: CatchUp::default(), quota_turn: AsyncMutex::default() }
     }
 
     pub fn report(&self) -> CoordinatorReport {
@@ -71,6 +74,7 @@ impl MirrorTask {
             self.publish_changes(&changes).boxed(),
             self.poll_topics(Wakeups(changes.subscribe())).boxed(),
             self.poll_security(Wakeups(changes.subscribe())).boxed(),
+            self.poll_users(Wakeups(changes.subscribe())).boxed(),
             self.poll_groups(Wakeups(changes.subscribe())).boxed(),
             self.poll_progress(Wakeups(changes.subscribe())).boxed(),
             self.promote(Wakeups(changes.subscribe())).boxed(),
@@ -137,7 +141,9 @@ impl MirrorTask {
                            status, or leave them out with `rookery mirror alter NAME --exclude-topics REGEX`";
             return Err(problem("topic", listed(&uncreated), message));
         }
-        self.sync_security().await.map_err(|error| waiting(format!("the ACLs: {error}")))?;
+        let (acls, users) = join(self.sync_security(), self.users.sync()).await;
+        acls.map_err(|error| waiting(format!("the ACLs: {error}")))?;
+        users.map_err(|error| waiting(format!("the users: {error}")))?;
         let closed = self.run.change_all(vec![CoordinatorChange::Close]).await;
         closed.map_err(|error| waiting(format!("the controller: {error}")))
     }
@@ -147,6 +153,14 @@ impl MirrorTask {
             if let Err(error) = self.sync_security().await {
                 tracing::debug!(mirror = self.run.name, %error, "cannot copy ACLs");
             }
+            wakeups.wait(POLL_INTERVAL).await;
+        }
+    }
+
+    async fn poll_users(&self, mut wakeups: Wakeups) {
+        let mut next_listing = None;
+        loop {
+            self.users.poll(&mut next_listing).await;
             wakeups.wait(POLL_INTERVAL).await;
         }
     }

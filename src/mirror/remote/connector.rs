@@ -4,6 +4,7 @@
 //!
 //! 1. It contacts only addresses that `mirror.sources` allows, whatever the source advertises.
 //! 2. It returns a connection only after the broker has reported the expected cluster id.
+//! 3. A connection for users' credentials has TLS.
 
 use super::source::{BROKERS_MAX, metadata_request};
 use super::{CLIENT_ID, REQUEST_TIMEOUT};
@@ -58,6 +59,19 @@ impl SourceConnector {
         Ok(connection)
     }
 
+    /// Its failures do not delay other connections.
+    pub(super) async fn connect_encrypted(&self, address: &str) -> Result<Connection<Stream>, ClientError> {
+        self.sources.check_allowed(address)?;
+        let security = self.security().await?;
+        if security.tls.is_none() {
+            return Err(ClientError::Unsayable(format!(
+                "users are copied only over TLS: set security.protocol to SASL_SSL or SSL in {CONFIG_FILE}"
+            )));
+        }
+        let opened = timeout(REQUEST_TIMEOUT, self.open_with(address, CLIENT_ID, &security)).await;
+        opened.unwrap_or_else(|_| Err(ClientError::Unreachable(format!("{address} does not respond"))))
+    }
+
     /// The end of the address's last backoff; `None` if it works, or was never tried.
     pub(super) fn backoff_end(&self, address: &str) -> Option<Instant> {
         self.failures.lock().get(address).map(|backoff| backoff.until)
@@ -92,9 +106,17 @@ impl SourceConnector {
     }
 
     async fn open(&self, address: &str, client_id: &'static str) -> Result<Connection<Stream>, ClientError> {
-        let security = self.security().await?;
+        self.open_with(address, client_id, &self.security().await?).await
+    }
+
+    async fn open_with(
+        &self,
+        address: &str,
+        client_id: &'static str,
+        security: &ClientSecurity,
+    ) -> Result<Connection<Stream>, ClientError> {
         let memory = Some(FrameMemory::WhileRead(self.sources.responses.clone()));
-        let opened = Connection::connect_with(address, client_id, &security, self.sources.dialer.get(), memory).await;
+        let opened = Connection::connect_with(address, client_id, security, self.sources.dialer.get(), memory).await;
         let mut connection = opened.map_err(|error| match error {
             ClientError::Unsayable(why) => ClientError::Unsayable(why.replace("--command-config", CONFIG_FILE)),
             other => other,

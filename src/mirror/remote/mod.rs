@@ -5,6 +5,7 @@
 //! | this one | single requests, metadata and leaders |
 //! | `requests` | batched requests, with a result for each item |
 //! | `source`, `connector` | the source's brokers; checked connections to them |
+//! | `users` | the pages of a Rookery source's users |
 //! | `local` | this cluster, through envelopes |
 //!
 //! Every request has a timeout, and the caller retries. No request creates a topic.
@@ -15,9 +16,11 @@ mod requests;
 mod source;
 #[cfg(test)]
 mod tests;
+mod users;
 
 pub use connector::SourceConnector;
 pub use requests::OffsetKind;
+pub use users::UserReader;
 
 use crate::error::MirrorError;
 use local::LocalCluster;

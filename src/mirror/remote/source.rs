@@ -90,7 +90,7 @@ impl SourceCluster {
     }
 
     /// The allowed addresses, with the most recent failure last.
-    fn candidates(&self) -> Vec<String> {
+    pub fn candidates(&self) -> Vec<String> {
         let SourceConnector { bootstrap, sources, .. } = &*self.connector;
         let is_further = |address: &&String| !bootstrap.contains(address) && sources.check_allowed(address).is_ok();
         let mut addresses = bootstrap.clone();

@@ -7,6 +7,7 @@
 //! | `hidden_schemas` | reports that the source hides `_schemas` |
 //! | `configs` | decides which topic configs carry over |
 //! | `acls`, `quotas` | copy entries, and change or remove only those that the mirror created |
+//! | `users` | copies SCRAM users, or reports those that this cluster lacks |
 //! | `acl_marks` | records which local ACLs the source has, so that their deletion is refused |
 //! | `protection` | holds a topic until its ACLs are here |
 //!
@@ -21,6 +22,7 @@ pub mod listing;
 pub mod protection;
 pub mod quotas;
 pub mod topics;
+pub mod users;
 
 use crate::coordinator::{MirrorRun, names_of, problem};
 use crate::error::MirrorError;
@@ -29,7 +31,7 @@ use rookery_api::MirrorFinding;
 use rookery_raft::mirror::{MirrorPhase, MirrorSpec};
 use std::collections::BTreeSet;
 
-/// The spec, while the mirror copies new topics, ACLs and quotas.
+/// The spec, while the mirror copies new topics, users, ACLs and quotas.
 fn followed_spec(run: &MirrorRun) -> Option<MirrorSpec> {
     let mirror = run.mirror()?;
     matches!(mirror.phase, MirrorPhase::Active | MirrorPhase::Promoting { .. }).then_some(mirror.spec)

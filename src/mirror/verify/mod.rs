@@ -2,7 +2,7 @@
 //!
 //! 1. What lasts: a name clash, a stopped topic, or a missing, recreated or shorter source.
 //! 2. The records that both clusters had at the start, up to the switch offset if there is one.
-//! 3. New topics and partitions, configs, ACLs, quotas and group offsets. These are copied at
+//! 3. New topics and partitions, configs, users, ACLs, quotas and offsets. These are copied at
 //!    intervals, so a difference counts only if it persists.
 //!
 //! A verification changes nothing. It lives in memory, and ends when the coordinator moves.
@@ -137,6 +137,10 @@ impl Verification {
 
     async fn metadata_differences(&self, names: &[String]) -> Result<Vec<MirrorFinding>, MirrorError> {
         let mut findings = sync::differences(&self.run, names).await?;
+        let of_users = sync::users::differences(&self.run).await?;
+        let (errors, notes): (Vec<_>, Vec<_>) = of_users.into_iter().partition(|finding| finding.is_error);
+        findings.extend(errors);
+        self.status.lock().notes = notes;
         if self.topics.is_empty() && self.run.mirror().is_some_and(|mirror| mirror.phase != MirrorPhase::Closed) {
             let selected = Listing::read(&self.run.source, None).await?.selected(&self.run.selection);
             let mirrored = BTreeSet::from_iter(names_of(&self.selected_topics()));

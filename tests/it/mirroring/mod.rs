@@ -9,6 +9,7 @@ mod migration_page;
 mod permissions;
 mod proxy;
 mod secured;
+mod users;
 mod way_back;
 
 use crate::harness::{Cluster, Role, ask};

@@ -7,7 +7,7 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-const PASSWORD: &str = "password-of-the-mirror";
+pub(super) const PASSWORD: &str = "password-of-the-mirror";
 
 /// Ties a client config to `source`, and returns the setting that makes a node use it.
 fn login_setting(source: &Cluster, config: &Path) -> String {
@@ -18,7 +18,7 @@ fn login_setting(source: &Cluster, config: &Path) -> String {
 
 /// Starts a secured source with the topic `orders`, and a target that logs in to it as `copier`.
 /// That user does not exist yet.
-fn start_with_login(source: &mut Cluster, target: &mut Cluster, more: &[&str]) {
+pub(super) fn start_with_login(source: &mut Cluster, target: &mut Cluster, more: &[&str]) {
     source.secure();
     let setting = login_setting(source, &source.client_config("copier", PASSWORD));
     launch(target, 0, &source.bootstrap(), &[&[setting.as_str()], more].concat());

@@ -1,7 +1,7 @@
 //! The commands of a mirror's coordinator. Each change but a switch succeeds or fails on its own.
 
 use super::edit::TopicEdit;
-use super::{check_topic, existing, first_history, invalid, next_number, promotion, push, store};
+use super::{check_topic, existing, first_history, invalid, next_number, promotion, push, store, users};
 use crate::controller::cluster_control::ClusterControl;
 use crate::controller::config_control::ConfigControl;
 use crate::controller::topic_control::TopicControl;
@@ -101,6 +101,7 @@ impl CoordinatorControl<'_, '_> {
                 self.change_topic(batch, edit, change)
             }
             CoordinatorChange::Copied { entry, exists } => self.set_copied(batch, entry, exists),
+            CoordinatorChange::User(user) => users::copy(batch, self.name, &user),
             CoordinatorChange::GroupsRead { at_ms } if mirror.groups_read_ms == Some(at_ms) => Ok(()),
             CoordinatorChange::GroupsRead { at_ms } => {
                 push(batch, CAUSE, MirrorRecord::GroupsRead { name: self.name.to_owned(), at_ms })
@@ -181,11 +182,13 @@ impl CoordinatorControl<'_, '_> {
         if entries.is_some_and(|entries| entries.contains(&entry)) == exists {
             return Ok(());
         }
-        let (CopiedEntry::Acl(key) | CopiedEntry::Quota(key) | CopiedEntry::GroupConfig(key)) = &entry;
+        let (CopiedEntry::Acl(key) | CopiedEntry::Quota(key) | CopiedEntry::GroupConfig(key)) = &entry else {
+            return Err(invalid("a user is marked only together with its credentials"));
+        };
         let is_full = entries.is_some_and(|entries| entries.size() >= COPIED_ENTRIES_MAX);
         if exists && (is_full || key.len() > COPIED_KEY_BYTES_MAX) {
             return Err(invalid(format!(
-                "a mirror copies at most {COPIED_ENTRIES_MAX} ACLs, quotas and group configs, of at most \
+                "a mirror copies at most {COPIED_ENTRIES_MAX} users, ACLs, quotas and group configs, of at most \
                  {COPIED_KEY_BYTES_MAX} bytes each"
             )));
         }

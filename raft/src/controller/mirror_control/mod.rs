@@ -10,6 +10,7 @@ mod edit;
 mod leader;
 mod operator;
 mod promotion;
+mod users;
 
 use super::{Batch, Controller, ControllerError};
 use crate::ids::{LeaderEpoch, TopicIdPartition};

@@ -33,6 +33,17 @@ pub enum SecurityError {
     /// UNACCEPTABLE_CREDENTIAL.
     #[error("{0}")]
     UnacceptableCredential(String),
+    /// DUPLICATE_RESOURCE.
+    #[doc(hidden)]
+    #[error("the user exists, with other credentials")]
+    UserExists,
+    /// POLICY_VIOLATION, with the name of the mirror.
+    #[doc(hidden)]
+    #[error(
+        "mirror {0} would copy this user again: delete it on the source, or lock it out here with `rookery acl deny` \
+         or `rookery user set-password`"
+    )]
+    MirroredUser(String),
 }
 
 impl SecurityError {
@@ -40,13 +51,13 @@ impl SecurityError {
     pub fn code(&self) -> i16 {
         match self {
             Self::InvalidRequest(_) => 42,
-            Self::LimitReached(_) => 44,
+            Self::LimitReached(_) | Self::MirroredUser(_) => 44,
             Self::TokenNotFound => 62,
             Self::TokenOwnerMismatch => 63,
             Self::TokenExpired => 66,
             Self::InvalidPrincipalType => 67,
             Self::CredentialNotFound => 91,
-            Self::DuplicateResource => 92,
+            Self::DuplicateResource | Self::UserExists => 92,
             Self::UnacceptableCredential(_) => 93,
         }
     }

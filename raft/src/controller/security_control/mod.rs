@@ -17,6 +17,7 @@ mod first_admin;
 mod quotas;
 mod scram;
 mod tokens;
+mod users;
 
 pub use acls::CLUSTER_RESOURCE_NAME;
 pub use audit_anchors::AuditAnchor;
@@ -25,6 +26,8 @@ pub use first_admin::first_admin;
 pub use quotas::{ENTITY_CLIENT_ID, ENTITY_IP, ENTITY_USER, QuotaChange, QuotaKind};
 pub use scram::{SCRAM_ITERATIONS, ScramChange, has_scram_pair};
 pub use tokens::{DelegationToken, NewToken};
+pub use users::ScramUser;
+pub(super) use users::replace_user;
 
 use super::{Batch, Controller, ControllerError};
 use crate::ids::NodeId;
@@ -100,6 +103,9 @@ pub enum SecurityCommand {
         /// Whether to remove the user's delegation tokens too.
         with_tokens: bool,
     },
+    /// Creates the users that do not exist (`metadata.version` 8). Returns `Results`.
+    #[doc(hidden)]
+    ImportUsers(Vec<ScramUser>),
 }
 
 /// The result of a [`SecurityCommand`].
@@ -150,6 +156,7 @@ impl Controller {
             Command::CreateAcls(acls) => Response::Results(control.create_acls(&bounded(acls)?, &mut self.random)),
             Command::DeleteAcls(filters) => Response::DeletedAcls(control.delete_acls(&bounded(filters)?)),
             Command::AlterScram(changes) => Response::Results(control.alter_scram(&bounded(changes)?)),
+            Command::ImportUsers(users) => Response::Results(control.import_users(&bounded(users)?)),
             Command::AlterQuotas { changes, validate_only } => {
                 let results = control.alter_quotas(&bounded(changes)?);
                 if validate_only {

@@ -25,7 +25,7 @@ use std::ops::RangeInclusive;
 /// The PBKDF2 iteration counts that Kafka accepts.
 pub const SCRAM_ITERATIONS: RangeInclusive<i32> = 4096..=16_384;
 const SALT_BYTES_MAX: usize = 1024;
-const CREDENTIALS_MAX: usize = 200_000;
+pub(super) const CREDENTIALS_MAX: usize = 200_000;
 const RELEASED_SALT_BYTES: usize = 25;
 
 /// A change to one credential.
@@ -62,13 +62,15 @@ impl SecurityControl<'_> {
             match change {
                 _ if repeated.contains(change.user()) => Err(SecurityError::DuplicateResource),
                 ScramChange::Upsert(credential) => self.upsert_credential(credential),
-                ScramChange::Delete { user, mechanism } => self.delete_credential(user, *mechanism),
+                ScramChange::Delete { user, mechanism } => match self.image.mirrors().restorer_of(user) {
+                    Some(mirror) => Err(SecurityError::MirroredUser(mirror.to_owned())),
+                    None => self.delete_credential(user, *mechanism),
+                },
             }
         };
-        let results = changes.iter().map(alter).collect();
-        let deleted_users =
-            changes.iter().filter(|change| !repeated.contains(change.user()) && self.deletes_user(change));
-        let deleted_users: BTreeSet<&str> = deleted_users.map(ScramChange::user).collect();
+        let results: Vec<_> = changes.iter().map(alter).collect();
+        let deletions = changes.iter().zip(&results).filter(|(change, done)| done.is_ok() && self.deletes_user(change));
+        let deleted_users: BTreeSet<&str> = deletions.map(|(change, _)| change.user()).collect();
         self.remove_tokens_of(&deleted_users);
         results
     }
@@ -119,7 +121,7 @@ pub fn has_scram_pair(image: &MetadataImage, user: &str) -> bool {
 }
 
 /// The value of a marker, if release 2dd6ccb2 could have set these credentials as a pair.
-fn ambiguous_salts(first: &UserScramCredential, second: &UserScramCredential) -> Option<String> {
+pub(super) fn ambiguous_salts(first: &UserScramCredential, second: &UserScramCredential) -> Option<String> {
     let mut salts = [first.salt.as_slice(), second.salt.as_slice()];
     salts.sort_unstable();
     let has_released_form = salts.iter().all(|salt| {
@@ -128,7 +130,7 @@ fn ambiguous_salts(first: &UserScramCredential, second: &UserScramCredential) ->
     (has_released_form && first.salt != second.salt).then(|| String::from_utf8_lossy(&salts.concat()).into_owned())
 }
 
-fn marker_key(user: &str) -> String {
+pub(super) fn marker_key(user: &str) -> String {
     format!("separate-credentials:{user}")
 }
 
@@ -147,7 +149,7 @@ pub(super) fn check_user(user: &str) -> Result<(), SecurityError> {
     Ok(())
 }
 
-fn check_parameters(credential: &UserScramCredential) -> Result<(), String> {
+pub(super) fn check_parameters(credential: &UserScramCredential) -> Result<(), String> {
     if !SCRAM_ITERATIONS.contains(&credential.iterations) {
         return Err(format!("iterations must be from {} to {}", SCRAM_ITERATIONS.start(), SCRAM_ITERATIONS.end()));
     }

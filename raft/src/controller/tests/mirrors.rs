@@ -3,6 +3,7 @@
 mod formats;
 mod model;
 mod promotions;
+mod users;
 
 use super::stamps::{finalize, submit};
 use super::*;

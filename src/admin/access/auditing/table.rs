@@ -81,7 +81,7 @@ fn admin(method: &str, route: &str) -> Option<Recording> {
             change(&["broker"])
         }
         ("POST", "schemas/adopt" | "schemas/release" | "schemas/skip-ids") => change(&[]),
-        ("POST", "schemas/import") => InHandler,
+        ("POST", "schemas/import" | "user-imports") => InHandler,
         ("POST", "schemas/import/preview") => NoChange,
         ("POST", "tiering/points" | "tiering/take-over" | "tiering/release") => change(&[]),
         ("POST", "tiering/topic-restores") => change(&["topic", "new_name", "at_ms", "dry_run"]),
@@ -91,6 +91,7 @@ fn admin(method: &str, route: &str) -> Option<Recording> {
         ("PUT", "mirrors/{mirror}") => change(&[
             "mirror",
             "source",
+            "users",
             "acls",
             "quotas",
             "throttle",

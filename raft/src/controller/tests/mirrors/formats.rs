@@ -72,6 +72,18 @@ fn records_keep_their_bytes() {
 }
 
 #[test]
+fn the_setting_and_the_mark_of_users_keep_their_bytes() {
+    let spec = MirrorSpec { users: true, ..Default::default() };
+    let bytes = b"\x9a\x90\x90\x90\x90\x90\xc2\xc2\xc0\xc2\xc3";
+    assert_value(&spec, bytes);
+    assert_eq!(rmp_serde::from_slice::<MirrorSpec>(bytes).unwrap(), spec);
+    assert_record(
+        MirrorRecord::Copied { name: "m".into(), entry: CopiedEntry::User("u".into()), exists: true },
+        b"\x81\xa6Copied\x93\xa1m\x81\xa4User\xa1u\xc3",
+    );
+}
+
+#[test]
 fn variants_keep_their_names() {
     use StopCause::{InvalidBatch, RecordsLost, TombstonesMissed, TopicDeleted, TopicRecreated};
     use TopicState::{Mirroring, Paused, Promoting, Resyncing, Returned, Returning, Switched, Switching};

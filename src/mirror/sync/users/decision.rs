@@ -1,0 +1,120 @@
+//! Compares one page of the source's users with this cluster.
+
+use crate::coordinator::notice;
+use crate::sync::acl_marks::AclMark;
+use crate::user_export::UserPage;
+use rookery_api::MirrorFinding;
+use rookery_client::acls::binding;
+use rookery_raft::controller::security_control::ScramUser;
+use rookery_raft::image::MetadataImage;
+use rookery_raft::mirror::CopiedEntry;
+use rookery_raft::record::{AclOperation, AclPermission, ResourceType};
+use std::collections::{BTreeMap, BTreeSet};
+
+const NAMES_MAX: usize = 5;
+const KEPT: &str = "is a local user, and keeps its own password instead of the source's";
+const PRIVILEGED: &str = "is not copied, because this name is a super user here or has a local ACL for Alter on the \
+                          cluster; create it with `rookery user create`";
+const LAST_OPERATOR: &str = "is deleted on the source, but stays: no other user with a password may alter this \
+                             cluster; create one, or keep this one with `rookery user set-password`";
+
+/// The user names that may alter this cluster, whether they have a password or not.
+#[derive(Default, PartialEq)]
+pub struct Operators {
+    all: BTreeSet<String>,
+    /// Those whose right is not known to come from the source.
+    local: BTreeSet<String>,
+}
+
+impl Operators {
+    /// `super_users` is this node's setting, which counts without an authorizer too.
+    pub fn of(image: &MetadataImage, mirror: &str, super_users: &str) -> Self {
+        let mut operators = Self::default();
+        let published = image.cluster.authorizers().flat_map(|(_, settings)| &settings.super_users);
+        for principal in published.map(String::as_str).chain(super_users.split(';')) {
+            operators.add(principal.trim(), true);
+        }
+        let from_source = [AclMark::Owned, AclMark::Shared].map(|mark| mark.read(image, mirror));
+        for acl in image.acls.iter().filter(|acl| acl.resource_type == ResourceType::Cluster) {
+            if acl.permission == AclPermission::Allow
+                && matches!(acl.operation, AclOperation::All | AclOperation::Alter)
+            {
+                operators.add(&acl.principal, !from_source.iter().any(|acls| acls.contains(&binding(acl))));
+            }
+        }
+        operators
+    }
+
+    fn add(&mut self, principal: &str, is_local: bool) {
+        let Some(name) = principal.strip_prefix("User:") else { return };
+        self.all.insert(name.to_owned());
+        self.local.extend(is_local.then(|| name.to_owned()));
+    }
+}
+
+/// Findings by their severity and message, each with its first names and its number of users.
+#[derive(Default)]
+pub struct Tally(BTreeMap<(bool, String), (Vec<String>, usize)>);
+
+impl Tally {
+    pub fn add(&mut self, is_error: bool, message: &str, name: &str) {
+        let (names, count) = self.0.entry((is_error, message.to_owned())).or_default();
+        names.extend((*count < NAMES_MAX).then(|| name.to_owned()));
+        *count += 1;
+    }
+
+    pub fn into_findings(self) -> Vec<MirrorFinding> {
+        let findings = self.0.into_iter().map(|((is_error, message), (names, count))| {
+            let others = if count > names.len() { format!(" and {} more", count - names.len()) } else { String::new() };
+            MirrorFinding { is_error, ..notice("user", names.join(", ") + &others, message) }
+        });
+        findings.collect()
+    }
+}
+
+pub struct Comparison<'a> {
+    pub image: &'a MetadataImage,
+    pub mirror: &'a str,
+    pub operators: &'a Operators,
+}
+
+impl Comparison<'_> {
+    /// The users to store or delete. `after` is the name above which the page begins.
+    pub fn changes(&self, page: &UserPage, after: Option<&str>, tally: &mut Tally) -> Vec<ScramUser> {
+        let mut changes = Vec::new();
+        for user in &page.users {
+            let stored = ScramUser::stored(self.image, &user.name);
+            match user.decode() {
+                Err(why) => tally.add(true, &format!("is not copied: {why}"), &user.name),
+                Ok(user) if user.credentials == stored.credentials => {}
+                Ok(user) if self.image.mirrors().owns_user(self.mirror, &user.name) => changes.push(user),
+                Ok(user) if stored.exists() => tally.add(false, KEPT, &user.name),
+                Ok(user) if self.operators.local.contains(&user.name) => tally.add(true, PRIVILEGED, &user.name),
+                Ok(user) => changes.push(user),
+            }
+        }
+        let has_password = |name: &&str| ScramUser::stored(self.image, name).exists();
+        let mut operators: BTreeSet<&str> =
+            self.operators.all.iter().map(String::as_str).filter(has_password).collect();
+        for name in self.deleted(page, after) {
+            if operators.len() == 1 && operators.contains(name) {
+                tally.add(true, LAST_OPERATOR, name);
+            } else {
+                operators.remove(name);
+                changes.push(ScramUser::absent(name));
+            }
+        }
+        changes
+    }
+
+    /// The evidence: a page lists every user in its range of names, from current metadata.
+    fn deleted(&self, page: &UserPage, after: Option<&str>) -> Vec<&str> {
+        let last = page.users.last().map(|user| user.name.as_str());
+        let owned = self.image.mirrors().copied(self.mirror).filter_map(|entry| match entry {
+            CopiedEntry::User(name) => Some(name.as_str()),
+            _ => None,
+        });
+        let covered = owned.filter(|name| Some(*name) > after && (page.is_last || Some(*name) <= last));
+        covered.filter(|name| page.users.binary_search_by(|user| user.name.as_str().cmp(name)).is_err()).collect()
+    }
+}

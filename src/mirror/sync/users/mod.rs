@@ -1,0 +1,258 @@
+//! Copies the SCRAM users of a Rookery source, one page at a time. Without `--users`, it reports
+//! the source's users that this cluster lacks.
+//!
+//! The controller stores a user only if it is new or still belongs to the mirror, so a local change
+//! wins every race. A credential stays in memory only for its page.
+
+mod decision;
+
+use super::followed_spec;
+use crate::context::MirrorContext;
+use crate::coordinator::{MirrorRun, Origin, listed, notice, problem};
+use crate::error::MirrorError;
+use crate::remote::{Remote, UserReader};
+use crate::user_export::{Export, ExportRequest, UserPage};
+use decision::{Comparison, Operators, Tally};
+use rookery_api::MirrorFinding;
+use rookery_base::principal::Principal;
+use rookery_client::users;
+use rookery_protocol::error::ErrorCode;
+use rookery_raft::controller::security_control::ScramUser;
+use rookery_raft::image::{MetadataImage, ScramImage};
+use rookery_raft::mirror::{CoordinatorChange, MirrorPhase, USERS_MAX};
+use rookery_security::audit::{Actor, AuditOutcome};
+use std::net::Ipv4Addr;
+use std::time::Duration;
+use tokio::sync::Mutex as AsyncMutex;
+use tokio::time::Instant;
+
+/// After this time, a retriable failure of the copy needs an operator too.
+const RETRY_PATIENCE: Duration = Duration::from_secs(30);
+const LISTING_INTERVAL: Duration = Duration::from_secs(30);
+/// The source audits each denial.
+const DENIED_LISTING_INTERVAL: Duration = Duration::from_secs(3600);
+pub const MISSING: &str = "has a password on the source but none here, and could not log in after a switch; copy it \
+                           from Rookery with --users, or from Kafka with `rookery user import`";
+
+pub struct UserSync {
+    run: MirrorRun,
+    /// Held during a copy, so that an older read never replaces a newer one.
+    copier: AsyncMutex<Option<Copier>>,
+}
+
+struct Copier {
+    reader: UserReader,
+    settled: Option<Settled>,
+    /// Of the last complete copy.
+    findings: Vec<MirrorFinding>,
+    failing_since: Option<Instant>,
+}
+
+/// The inputs of the last complete copy. While they stay the same, another has no effect.
+struct Settled {
+    digest: String,
+    local: ScramImage,
+    operators: Operators,
+}
+
+/// When to list the source's users again, unless this cluster's change earlier.
+pub struct NextListing(Instant, ScramImage);
+
+impl UserSync {
+    pub fn new(run: MirrorRun) -> Self {
+        Self { run, copier: AsyncMutex::default() }
+    }
+
+    pub async fn poll(&self, next: &mut Option<NextListing>) {
+        if let Err(error) = self.sync().await {
+            tracing::debug!(mirror = self.run.name, %error, "cannot copy users");
+        }
+        let local = self.run.ctx.image().scram.clone();
+        let findings = if followed_spec(&self.run).is_none_or(|spec| spec.users) {
+            *next = None;
+            Vec::new()
+        } else if next.as_ref().is_some_and(|NextListing(at, known)| Instant::now() < *at && known.is_same(&local)) {
+            return;
+        } else {
+            let result = missing(&self.run).await;
+            let denial = result.as_ref().err().filter(|it| it.kafka() == Some(ErrorCode::ClusterAuthorizationFailed));
+            let interval = if denial.is_some() { DENIED_LISTING_INTERVAL } else { LISTING_INTERVAL };
+            *next = Some(NextListing(Instant::now() + interval, local));
+            match denial {
+                Some(error) => vec![unchecked(error)],
+                // A failover needs the last result, also if the source is down.
+                None if result.is_err() => return,
+                None => result.unwrap_or_default(),
+            }
+        };
+        self.run.observations.lock().set_findings(Origin::MissingUsers, findings);
+    }
+
+    /// Copies the users if the mirror follows them, and stores the findings.
+    pub async fn sync(&self) -> Result<(), MirrorError> {
+        let run = &self.run;
+        let mut copier = self.copier.lock().await;
+        if !followed_spec(run).is_some_and(|spec| spec.users) {
+            *copier = None;
+            run.observations.lock().set_findings(Origin::Users, Vec::new());
+            return Ok(());
+        }
+        let copier = copier.get_or_insert_with(|| Copier {
+            reader: UserReader::new(run.source.clone()),
+            settled: None,
+            findings: Vec::new(),
+            failing_since: None,
+        });
+        let began = Instant::now();
+        let result = copier.copy(run).await;
+        let mut findings = copier.findings.clone();
+        let failing_since = copier.failing_since.take().unwrap_or(began);
+        if let Err(error) = &result {
+            copier.failing_since = Some(failing_since);
+            let is_lasting = !error.is_retriable() || failing_since.elapsed() >= RETRY_PATIENCE;
+            findings.push(MirrorFinding { is_error: is_lasting && run.needs_source(), ..failure(error) });
+        }
+        run.observations.lock().set_findings(Origin::Users, findings);
+        result
+    }
+}
+
+impl Copier {
+    async fn copy(&mut self, run: &MirrorRun) -> Result<(), MirrorError> {
+        let image = run.ctx.image();
+        let operators = operators(&run.ctx, &image, &run.name);
+        let settled = self.settled.as_ref().filter(|it| it.local.is_same(&image.scram) && it.operators == operators);
+        let mut pages = Pages::new(settled.map(|settled| settled.digest.clone()));
+        let mut tally = Tally::default();
+        while let Some(changes) = pages.next(&mut self.reader, &run.ctx, &run.name, &mut tally).await? {
+            self.settled = None;
+            store(run, changes).await?;
+        }
+        if let Some(digest) = pages.digest {
+            self.settled = Some(Settled { digest, local: image.scram.clone(), operators });
+            self.findings = tally.into_findings();
+        }
+        Ok(())
+    }
+}
+
+/// One pass over the source's users.
+#[derive(Default)]
+struct Pages {
+    request: ExportRequest,
+    users: usize,
+    is_done: bool,
+    /// `None` if the source's users are unchanged.
+    digest: Option<String>,
+}
+
+impl Pages {
+    fn new(known_digest: Option<String>) -> Self {
+        Self { request: ExportRequest { after: None, known_digest }, ..Self::default() }
+    }
+
+    /// The changes that follow from the next page.
+    async fn next(
+        &mut self,
+        reader: &mut UserReader,
+        ctx: &MirrorContext,
+        mirror: &str,
+        tally: &mut Tally,
+    ) -> Result<Option<Vec<ScramUser>>, MirrorError> {
+        if self.is_done {
+            return Ok(None);
+        }
+        let Export::Page(page) = reader.read(&self.request).await? else { return Ok(None) };
+        self.users += page.users.len();
+        if self.users > USERS_MAX {
+            return Err(MirrorError::Invalid(format!("the source has more than {USERS_MAX} users")));
+        }
+        let image = ctx.image();
+        let comparison = Comparison { image: &image, mirror, operators: &operators(ctx, &image, mirror) };
+        let changes = comparison.changes(&page, self.request.after.as_deref(), tally);
+        let UserPage { mut users, is_last, digest } = page;
+        self.request = ExportRequest { after: users.pop().map(|user| user.name), known_digest: None };
+        self.is_done = is_last;
+        self.digest.get_or_insert(digest.unwrap_or_default());
+        Ok(Some(changes))
+    }
+}
+
+fn operators(ctx: &MirrorContext, image: &MetadataImage, mirror: &str) -> Operators {
+    Operators::of(image, mirror, ctx.config.settings.text("super.users"))
+}
+
+/// Commits and audits the changes. Fails if one is refused.
+async fn store(run: &MirrorRun, changes: Vec<ScramUser>) -> Result<(), MirrorError> {
+    if changes.is_empty() {
+        return Ok(());
+    }
+    let principal = Principal::node();
+    let actor = Actor { principal: principal.as_str(), address: Ipv4Addr::LOCALHOST.into(), listener: "MIRROR" };
+    let detail = |user: &ScramUser| format!("{} mirror={}", if user.exists() { "set" } else { "delete" }, run.name);
+    for chunk in changes.chunks(crate::user_export::PAGE_USERS_MAX) {
+        let items: Vec<_> = chunk.iter().map(|user| (format!("User:{}", user.name), detail(user))).collect();
+        let entries = run.ctx.audit.begin_changes(actor, "CopyUsers", items.iter().map(|(a, b)| (&**a, &**b)));
+        let mut entries = entries.map_err(|error| MirrorError::Unavailable(error.to_string()))?;
+        let refusals = run.change(chunk.iter().cloned().map(CoordinatorChange::User).collect()).await?;
+        (0..chunk.len()).for_each(|index| entries.set_outcome(index, AuditOutcome::Success, ""));
+        refusals.iter().for_each(|(index, cause)| entries.set_outcome(*index, AuditOutcome::Failure, cause));
+        if let Some((_, cause)) = refusals.into_iter().next() {
+            return Err(MirrorError::Unavailable(cause));
+        }
+    }
+    Ok(())
+}
+
+/// The number of users that a mirror would create, and those that it would not copy.
+pub async fn plan(ctx: &MirrorContext, source: &Remote) -> (usize, Vec<MirrorFinding>) {
+    let mut reader = UserReader::new(source.clone());
+    let mut pages = Pages::default();
+    let mut tally = Tally::default();
+    let mut count = 0;
+    loop {
+        // No mirror has the empty name, so every user here counts as local.
+        match pages.next(&mut reader, ctx, "", &mut tally).await {
+            Ok(Some(changes)) => count += changes.len(),
+            Ok(None) => return (count, tally.into_findings()),
+            Err(error) => return (0, vec![failure(&error)]),
+        }
+    }
+}
+
+/// An error is a difference that the mirror should have removed. The other findings are notes.
+pub async fn differences(run: &MirrorRun) -> Result<Vec<MirrorFinding>, MirrorError> {
+    let Some(mirror) = run.mirror().filter(|mirror| mirror.phase != MirrorPhase::Closed) else { return Ok(Vec::new()) };
+    if !mirror.spec.users {
+        return Ok(missing(run).await.unwrap_or_else(|error| vec![unchecked(&error)]));
+    }
+    let mut reader = UserReader::new(run.source.clone());
+    let mut pages = Pages::default();
+    let mut tally = Tally::default();
+    let mut findings = Vec::new();
+    while let Some(changes) = pages.next(&mut reader, &run.ctx, &run.name, &mut tally).await? {
+        // A verification shows only the first difference that lasts.
+        findings.extend(changes.first().map(|user| match user.exists() {
+            true => problem("user", &user.name, "the source's password is not copied yet"),
+            false => problem("user", &user.name, "the source no longer has this user"),
+        }));
+    }
+    findings.extend(tally.into_findings());
+    Ok(findings)
+}
+
+/// Needs only the names, which Kafka lists too.
+async fn missing(run: &MirrorRun) -> Result<Vec<MirrorFinding>, MirrorError> {
+    let names = users::described(run.source.any(&users::describe_all()).await?)?.into_keys();
+    let image = run.ctx.image();
+    let names: Vec<String> = names.filter(|name| !ScramUser::stored(&image, name).exists()).collect();
+    Ok(Vec::from_iter((!names.is_empty()).then(|| notice("user", listed(&names), MISSING))))
+}
+
+fn unchecked(error: &MirrorError) -> MirrorFinding {
+    notice("user", "*", format!("cannot check whether this cluster has the source's users: {error}"))
+}
+
+fn failure(error: &MirrorError) -> MirrorFinding {
+    problem("user", "*", format!("cannot copy the users: {error}"))
+}
