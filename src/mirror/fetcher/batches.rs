@@ -42,6 +42,19 @@ pub fn appendable_prefix(mut records: &[u8], high_watermark: i64, epochs: &[Sour
     prefix
 }
 
+/// Whether whole batches have a record for every offset from `offset` on. Then no cleaner has
+/// removed a tombstone or a marker among them.
+pub fn has_no_gap(mut batches: &[u8], mut offset: i64) -> bool {
+    while let Ok(header) = whole_batch(batches)
+        && header.base_offset == offset
+        && header.records_count > header.last_offset_delta
+    {
+        offset = header.next_offset();
+        batches = &batches[header.size()..];
+    }
+    batches.is_empty()
+}
+
 /// The header of the first batch, if `records` has all of its bytes.
 pub fn whole_batch(records: &[u8]) -> Result<RecordBatchHeader, BatchError> {
     let header = RecordBatchHeader::parse(records)?;

@@ -126,7 +126,7 @@ impl Copier {
         let mut outcome = Outcome::default();
         let was_validated = self.cursor.source_end().is_some();
         let mut step = self.cursor.fetched(&fetched, rules, now)?;
-        if rules.is_compacted && step != Step::Nothing {
+        if rules.is_compacted && step.passes_gap(&fetched, self.cursor.log_end()) {
             self.check_tombstones(image, now)?;
         }
         self.source_start = data.log_start_offset.clamp(0, data.high_watermark.max(0));

@@ -10,7 +10,7 @@
 //! Only a successful fetch in `Copying` changes the log. It names the topic by id where it can,
 //! which the requests behind [`SourceLog`] cannot.
 
-use super::batches::{Prefix, appendable_prefix, epoch_at, have_same_origin, is_filler, whole_batch};
+use super::batches::{Prefix, appendable_prefix, epoch_at, has_no_gap, have_same_origin, is_filler, whole_batch};
 use bytes::Bytes;
 use rookery_protocol::batch::{BatchError, RecordBatch, RecordBatchHeader};
 use rookery_raft::mirror::{SourceEpoch, StopCause};
@@ -79,6 +79,17 @@ pub enum Step {
     /// The source has compacted away the records from the local log end to this offset. The log
     /// end must move there, or a promoted partition would reuse offsets that consumers have passed.
     Fill(i64),
+}
+
+impl Step {
+    /// Whether the log would pass an offset whose record the source has removed.
+    pub fn passes_gap(&self, fetched: &Fetched, log_end: i64) -> bool {
+        match self {
+            Self::Nothing => false,
+            Self::Append(prefix) => !has_no_gap(&fetched.records[..prefix.bytes], log_end),
+            Self::Skip(_) | Self::Fill(_) => true,
+        }
+    }
 }
 
 #[derive(Debug, PartialEq)]

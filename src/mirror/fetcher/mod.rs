@@ -22,8 +22,8 @@
 //!    again, so a stalled partition holds no memory.
 //! 4. Each append names the leader epoch and the log end, so a task that is being replaced cannot
 //!    duplicate records.
-//! 5. A compacted log that has been behind for `delete.retention.ms` stops instead of growing, so
-//!    a later leader or coordinator cannot take it for complete.
+//! 5. A compacted log that has been behind for `delete.retention.ms` stops instead of passing a
+//!    gap, so a later leader or coordinator cannot take it for complete.
 
 mod batches;
 mod copier;

@@ -185,3 +185,18 @@ fn only_a_confirmed_gap_in_a_compacted_topic_is_filled() {
     let filler = gap_batch(10..50, LeaderEpoch(0)).unwrap();
     assert_eq!(LocalLog { end: 50, last_batch: Some(*filler.header()) }.source_epoch(&EPOCHS), None);
 }
+
+#[test]
+fn only_a_missing_offset_may_have_been_a_tombstone() {
+    let passes_gap = |batches: &[RecordBatch]| {
+        let fetched = response(batches, 50);
+        copying().fetched(&fetched, rules(), NOW).unwrap().passes_gap(&fetched, 10)
+    };
+    let at = |offset| batch(offset, 5, b"a");
+    assert!(!passes_gap(&[]));
+    assert!(!passes_gap(&[at(10), at(12)]));
+    assert!(passes_gap(&[at(11)]));
+    assert!(passes_gap(&[at(10), at(13)]));
+    assert!(passes_gap(&[at(10), gap_batch(12..14, LeaderEpoch(5)).unwrap()]));
+    assert!(Step::Fill(50).passes_gap(&response(&[], 50), 10));
+}
