@@ -1,15 +1,19 @@
 """A mirror and MirrorMaker 2 copy the same topics from one Rookery node to a cluster of three."""
 
 import contextlib
+import json
 import os
 import signal
 import statistics
 import subprocess
+import sys
 import time
 from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from clusters import Rookery
+import distance
+from clusters import LoadError, Rookery
 from exactly_once import Figure, create, run
 from loads import Loads
 from processes import cpu_seconds
@@ -22,8 +26,9 @@ SPEEDUP = "mirror: first copy against MirrorMaker 2"
 CPU = "mirror: receiving CPU against MirrorMaker 2"
 LAG = "lag at 10 MB/s, p99"
 PROMOTION = "mirror: promotion of 1,000 partitions"
+DISTANT_PROMOTION = "mirror: promotion of 1,000 partitions and 500 groups, 30 ms between the clusters"
 LATENCY = "mirror: another topic's p99 during a throttled copy, against before and after"
-LIMITS = {CPU: 0.25, f"mirror: {LAG}": 100, PROMOTION: 2, LATENCY: 1.5}
+LIMITS = {CPU: 0.25, f"mirror: {LAG}": 100, PROMOTION: 2, DISTANT_PROMOTION: 2, LATENCY: 1.5}
 MIRROR_MAKER = """
 clusters=old,new
 old->new.enabled=true
@@ -53,9 +58,9 @@ class Suite:
         self.source, self.target, self.seconds = source, target, seconds
         self.records = int(megabytes * 1e6 / 1024)
 
-    def mirror(self, *args: str) -> None:
+    def mirror(self, *args: str) -> bytes:
         command = [self.target.rookery, "mirror", *args, "--http", f"127.0.0.1:{Rookery.http_port}"]
-        subprocess.run(command, check=True, capture_output=True, timeout=TIMEOUT_SECONDS)
+        return subprocess.run(command, check=True, capture_output=True, timeout=TIMEOUT_SECONDS).stdout
 
     def create_mirror(self, name: str, *args: str) -> None:
         self.mirror("create", name, "--source", self.source.cluster.bootstrap, *args)
@@ -153,26 +158,59 @@ class Suite:
         self.mirror("promote", "wide")
         yield PROMOTION, time.monotonic() - start, "s"
 
+    def distant_promotion(self, link: distance.Link) -> Iterator[Figure]:
+        """Each group has offsets for one of 50 topics."""
+        topics = [self.topic(20) for _ in range(50)]
+        for topic in topics:
+            self.fill(topic, 2000)
+
+        def commit(group: int) -> None:
+            self.source.command("group", "reset", f"readers-{group}", topics[group % len(topics)], "--to", "latest")
+
+        with ThreadPoolExecutor(4) as pool:
+            list(pool.map(commit, range(500)))
+        link.carry([int(self.source.cluster.bootstrap.rpartition(":")[2])])
+        self.create_mirror("far", "--topics", "|".join(topics))
+        groups = json.loads(self.mirror("status", "far", "--wait", "--output", "json"))["groups"]
+        if groups["count"] != 500 or not groups["read_ms"]:
+            raise LoadError(f"the mirror has not copied all groups: {groups}")
+        if not link.forwarded_mb():
+            raise LoadError("the mirror has bypassed the link")
+        self.target.cluster.until_disks_rest()
+        start = time.monotonic()
+        self.mirror("promote", "far")
+        yield DISTANT_PROMOTION, time.monotonic() - start, "s"
+        yield "mirror: measured round trip between the clusters", link.measured_round_trip_ms(), "ms"
+
+
+@contextlib.contextmanager
+def started(binary: str, cluster: Rookery, megabytes: float, seconds: int) -> Iterator[Suite]:
+    source = Source(os.path.join(os.path.dirname(cluster.folder), "source"), {})
+    try:
+        source.start()
+        cluster.start(CONFIG=f"mirror.sources={source.bootstrap}")
+        yield Suite(Loads(binary, source, "source", []), Loads(binary, cluster, "target", []), megabytes, seconds)
+    finally:
+        cluster.clean()
+        source.clean()
+
+
+def distant_promotion(binary: str, cluster: Rookery, megabytes: float, seconds: int) -> Iterator[Figure]:
+    if missing := distance.missing_requirement():
+        print(f"bench: the distant promotion is skipped, because it needs {missing}", file=sys.stderr)
+        return
+    with distance.linked(30) as link, started(binary, cluster, megabytes, seconds) as clusters:
+        yield from clusters.distant_promotion(link)
+
 
 def suite(binary: str, cluster: Rookery, megabytes: float, seconds: int) -> Iterator[Figure]:
-    @contextlib.contextmanager
-    def fresh() -> Iterator[Suite]:
-        source = Source(os.path.join(os.path.dirname(cluster.folder), "source"), {})
-        try:
-            source.start()
-            cluster.start(CONFIG=f"mirror.sources={source.bootstrap}")
-            yield Suite(Loads(binary, source, "source", []), Loads(binary, cluster, "target", []), megabytes, seconds)
-        finally:
-            cluster.clean()
-            source.clean()
-
     # These come first, because a disk can be slow after the large copies are deleted.
     for part in Suite.throttled, Suite.promotion:
-        with fresh() as clusters:
+        with started(binary, cluster, megabytes, seconds) as clusters:
             yield from part(clusters)
     found = []
     for name, measure in ("mirror", Suite.with_mirror), ("MirrorMaker 2", Suite.with_mirror_maker):
-        with fresh() as clusters:
+        with started(binary, cluster, megabytes, seconds) as clusters:
             rate, cost, lag = measure(clusters)
         found.append((rate, cost))
         yield f"{name}: first copy", rate, "MB/s"

@@ -104,6 +104,15 @@ impl Connections {
         Ok(response)
     }
 
+    /// The highest version of `R` that both sides support, as a connection has negotiated it.
+    #[doc(hidden)]
+    pub async fn version<R: Request>(&self, address: &str) -> Result<Option<i16>, ClientError> {
+        let mut call = self.begin(address).await?;
+        let version = call.link.next_request().0.version::<R>(i16::MAX).ok();
+        call.link.release();
+        Ok(version)
+    }
+
     /// Boxed, like [`Call::round_trip`], so that each type of request compiles only its codec.
     fn begin<'a>(&'a self, address: &'a str) -> BoxFuture<'a, Result<Call<'a>, ClientError>> {
         Box::pin(async move {

@@ -163,7 +163,7 @@ impl OlderTransactions {
         let partitions = partitions_of(topics);
         // In this order, a partition without transactions passes at once, however busy it is.
         let ends = run.source.offsets(&partitions, OffsetKind::HighWatermark).await;
-        let last_stables = run.source.offsets(&partitions, OffsetKind::LastStable).await;
+        let last_stables = run.source.offsets_at_known_leaders(&partitions, OffsetKind::LastStable).await;
         for (named, end) in &ends {
             if let Ok(end) = *end {
                 self.first_ends.entry(named.clone()).or_insert(end);

@@ -21,7 +21,7 @@ use super::readiness::{Quiet, SourceEnd, complete};
 use super::task::MirrorTask;
 use super::{LocalTopic, MirrorRun, Origin, listed, names_of, partitions_of, problem};
 use crate::remote::OffsetKind;
-use futures_util::future::join4;
+use futures_util::future::{join, join4};
 use rookery_api::MirrorFinding;
 use rookery_raft::ids::TopicId;
 use rookery_raft::mirror::{MirrorPhase, SourceFence, TopicChange};
@@ -95,7 +95,7 @@ impl Attempt {
         topics: &[LocalTopic],
     ) -> Result<(), Obstacles> {
         let run = &task.run;
-        let previous = std::mem::take(&mut self.quiet);
+        let mut previous = std::mem::take(&mut self.quiet);
         let listing = obstacles::same_topics(run, topics).await?;
         let steps = fence::steps(&run.source, &listing, topics).await;
         if steps.values().any(|step| matches!(step, Ok(Step::Proceed(Some(_))))) {
@@ -103,7 +103,8 @@ impl Attempt {
         }
         let lacks_fence = steps.values().any(|step| matches!(step, Ok(Step::Set(_))));
         if self.cleared_at.is_none_or(|at| lacks_fence && at.elapsed() >= CLEARANCE) {
-            let cleared = self.clear(task, topics, &steps).await;
+            let (cleared, quiet) = join(self.clear(task, topics, &steps), begin_quiet(run, topics, &steps)).await;
+            previous = quiet;
             if cleared.is_err() {
                 self.not_before = Instant::now() + (self.began.elapsed() / 10).min(CHECK_PAUSE_MAX);
             }
@@ -134,11 +135,11 @@ impl Attempt {
 
     async fn clear(&mut self, task: &MirrorTask, topics: &[LocalTopic], steps: &fence::Steps) -> Result<(), Obstacles> {
         let is_whole = task.run.mirror().is_some_and(|mirror| matches!(mirror.phase, MirrorPhase::Promoting { .. }));
+        let (found, open) =
+            join(obstacles::find(task, topics, steps, is_whole), self.transactions.check(&task.run, topics)).await;
         // While another obstacle lasts, a newer transaction may begin to hang.
-        let transactions = std::mem::take(&mut self.transactions);
-        obstacles::find(task, topics, steps, is_whole).await.into_result()?;
-        self.transactions = transactions;
-        self.transactions.check(&task.run, topics).await.into_result()
+        found.into_result().inspect_err(|_| self.transactions = OlderTransactions::default())?;
+        open.into_result()
     }
 
     async fn require_quiet(
@@ -150,9 +151,9 @@ impl Attempt {
     ) -> Result<(), Obstacles> {
         let partitions = partitions_of(topics);
         let (log_ends, high_watermarks, last_stables, progress) = join4(
-            run.source.offsets(&partitions, OffsetKind::LogEnd),
-            run.source.offsets(&partitions, OffsetKind::HighWatermark),
-            run.source.offsets(&partitions, OffsetKind::LastStable),
+            run.source.offsets_at_known_leaders(&partitions, OffsetKind::LogEnd),
+            run.source.offsets_at_known_leaders(&partitions, OffsetKind::HighWatermark),
+            run.source.offsets_at_known_leaders(&partitions, OffsetKind::LastStable),
             run.ctx.progress(&run.name),
         )
         .await;
@@ -172,6 +173,17 @@ impl Attempt {
         })
         .into_result()
     }
+}
+
+/// A promotion without fences need not wait for the check of obstacles to begin its quiet period.
+async fn begin_quiet(run: &MirrorRun, topics: &[LocalTopic], steps: &fence::Steps) -> BTreeMap<TopicId, Quiet> {
+    if !steps.values().all(|step| matches!(step, Ok(Step::Proceed(None)))) {
+        return BTreeMap::new();
+    }
+    let log_ends = run.source.offsets_at_known_leaders(&partitions_of(topics), OffsetKind::LogEnd).await;
+    let now = Instant::now();
+    let begin = |topic| Some(Quiet::observe(None, offsets_of(topic, &log_ends).ok()?, None, now));
+    topics.iter().filter_map(|topic| Some((topic.id, begin(topic)?))).collect()
 }
 
 async fn switch(run: &MirrorRun, topics: &[LocalTopic]) -> Result<(), Obstacles> {

@@ -116,6 +116,14 @@ impl Remote {
         Ok(offered.map(|api| api.max_version.min(*R::VERSIONS.end())))
     }
 
+    /// Like [`Self::version`], without a round trip if a connection to the broker is open.
+    pub async fn known_version<R: Request>(&self, id: i32) -> Result<Option<i16>, MirrorError> {
+        match &self.0 {
+            Target::Source(source) => Ok(source.version::<R>(id).await?),
+            Target::Local(_) => self.version::<R>(Some(id)).await,
+        }
+    }
+
     /// A connection of the caller's own to a source broker. Its requests have no timeout.
     ///
     /// Each response waits for memory in `Sources::fetches`, and holds it until its last `Bytes` is

@@ -45,6 +45,15 @@ impl Remote {
         {
             return complete(partitions, Err(error));
         }
+        self.offsets_at_known_leaders(partitions, kind).await
+    }
+
+    /// Like [`Self::offsets`], for a caller that has just read these topics' metadata by name.
+    pub async fn offsets_at_known_leaders(
+        &self,
+        partitions: &[TopicPartition],
+        kind: OffsetKind,
+    ) -> Results<TopicPartition, i64> {
         let mut results = Results::new();
         let mut by_leader: BTreeMap<i32, LedPartitions> = BTreeMap::new();
         for partition in partitions {

@@ -56,6 +56,10 @@ impl SourceCluster {
         response
     }
 
+    pub async fn version<R: Request>(&self, id: i32) -> Result<Option<i16>, ClientError> {
+        self.connections.version::<R>(&self.address_of(id).await?).await
+    }
+
     /// Tries the addresses in turn. A change that may have arrived is not sent again.
     pub async fn any<R: Request>(&self, request: &R) -> Result<R::Response, ClientError> {
         let began = Instant::now();

@@ -269,6 +269,6 @@ impl BrokerRead<'_> {
 
     /// The highest common version. If that is unknown, the request itself reports the cause.
     async fn version<R: Request>(&self) -> Option<i16> {
-        self.remote.version::<R>(Some(self.broker)).await.unwrap_or(Some(i16::MAX))
+        self.remote.known_version::<R>(self.broker).await.unwrap_or(Some(i16::MAX))
     }
 }

@@ -59,8 +59,8 @@ macro_rules! fetched {
 impl BrokerRead<'_> {
     pub(super) async fn read_offsets(&mut self, ids: &[SmolStr], mode: ReadMode) -> Result<(), MirrorError> {
         let version = self.version::<OffsetFetchRequest>().await.unwrap_or(0).min(NAMED_TOPICS_VERSION_MAX);
-        let at_once = if version >= BATCHED_VERSION { GROUPS_PER_REQUEST } else { CONCURRENT_FETCHES };
-        for ids in ids.chunks(at_once) {
+        let per_request = if version >= BATCHED_VERSION { GROUPS_PER_REQUEST } else { 1 };
+        for ids in ids.chunks(per_request * CONCURRENT_FETCHES) {
             self.fetch(&requests(ids, version, mode), version).await?;
         }
         Ok(())
@@ -133,13 +133,13 @@ impl BrokerRead<'_> {
 
 fn requests(ids: &[SmolStr], version: i16, mode: ReadMode) -> Vec<OffsetFetchRequest> {
     let require_stable = mode == ReadMode::Final && version >= STABLE_VERSION;
-    let ids = ids.iter().cloned();
     if version < BATCHED_VERSION {
         let single = |group_id| OffsetFetchRequest { group_id, topics: None, require_stable, ..Default::default() };
-        return ids.map(single).collect();
+        return ids.iter().cloned().map(single).collect();
     }
-    let groups = ids.map(|group_id| OffsetFetchRequestGroup { group_id, topics: None, ..Default::default() });
-    vec![OffsetFetchRequest { groups: groups.collect(), require_stable, ..Default::default() }]
+    let whole = |id: &SmolStr| OffsetFetchRequestGroup { group_id: id.clone(), topics: None, ..Default::default() };
+    let batches = ids.chunks(GROUPS_PER_REQUEST).map(|ids| ids.iter().map(whole).collect());
+    batches.map(|groups| OffsetFetchRequest { groups, require_stable, ..Default::default() }).collect()
 }
 
 /// Requests for the stable offsets of named partitions, with as many groups in each as fit.
