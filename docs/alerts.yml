@@ -290,6 +290,21 @@ groups:
         annotations:
           summary: "Mirror {{ $labels.mirror }} is {{ $value }} records behind and is not catching up"
           what_to_do: "Check its throttle, the source's quotas and the network; `rookery mirror status NAME` shows each topic"
+      # Offsets that were never copied have no age. They are due once the records have caught up.
+      - alert: RookeryMirrorOffsetsOld
+        expr: >-
+          max by (job, mirror) (rookery_mirror_group_offsets_age_seconds) > 300
+          or
+          max by (job, mirror) (rookery_mirror_topics{state="mirroring"}) > 0
+          and
+          max by (job, mirror) (rookery_mirror_lag_seconds) <= 60
+          unless
+          max by (job, mirror) (rookery_mirror_group_offsets_age_seconds)
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "The group offsets of mirror {{ $labels.mirror }} are old, so a failover would repeat records"
+          what_to_do: "`rookery why mirror NAME` names what holds them back, such as an open transaction on the source"
       - alert: RookeryMirrorSourceWritten
         expr: max by (job, mirror) (rookery_mirror_source_records_after_promotion) > 0
         labels: { severity: critical }

@@ -176,6 +176,14 @@ threshold("MirrorFailing", MIRROR, "mirror_errors{mirror=m}", good=BLIP)
 threshold("MirrorLagging", MIRROR, "mirror_lag_records{mirror=m}", "900+9x40", "900-9x40")
 steady = ["mirror_lag_records{mirror=m} 900x40"]
 threshold("MirrorLagging", MIRROR, "mirror_lag_seconds{mirror=m}", "61x40", "60x40", steady)
+AGE = "mirror_group_offsets_age_seconds{mirror=m}"
+copying = "mirror_topics{mirror=m,state=mirroring} 1x40"
+caught_up = "mirror_lag_seconds{mirror=m} 0x40"
+threshold("MirrorOffsetsOld", MIRROR, AGE, "0+60x40", "300x40", [copying, caught_up])
+fires("MirrorOffsetsOld", MIRROR, copying, caught_up)
+quiet("MirrorOffsetsOld", copying, caught_up, f"{AGE} _ _ 1x38")
+quiet("MirrorOffsetsOld", copying, "mirror_lag_seconds{mirror=m} 900x40")
+quiet("MirrorOffsetsOld", "mirror_topics{mirror=m,state=returning} 1x40", caught_up)
 threshold("MirrorSourceWritten", MIRROR, "mirror_source_records_after_promotion{mirror=m}")
 
 threshold("BucketFailed", NODE, "tiering_bucket_failed", good=BLIP)

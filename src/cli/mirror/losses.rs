@@ -60,7 +60,8 @@ fn risks(scope: &MirrorScope, mirror: &MirrorStatus) -> Vec<String> {
     risks.extend(errors.map(ToString::to_string));
     let repeats = mirror.groups.read_ms.map_or("", |_| "; consumers repeat what they have read since");
     risks.push(format!("{}{repeats}", status::offsets_age(mirror)));
-    risks.push("a group without copied offsets follows its auto.offset.reset, and may skip records".to_owned());
+    risks.push("a group whose first offsets were held back begins at the log start".to_owned());
+    risks.push("a group that has no offsets here follows its auto.offset.reset, and may skip records".to_owned());
     risks.push("records and topics that the source received after the last contact are missing".to_owned());
     risks.push("open transactions are aborted in each partition, even if they have committed in another".to_owned());
     risks

@@ -22,6 +22,16 @@
 //! 5. A promotion needs a complete listing, stable offsets of every group, and no conflict.
 //! 6. A group has *moved* if it is empty on the source, and members here continue from its copied
 //!    offsets. It is no conflict. Local offsets without members may be left from a trial.
+//! 7. While a snapshot waits, newer reads are *held*: they only set a missing, adopted or lower
+//!    offset to the local log start. That skips no record, so it is the one exception to the
+//!    first invariant. It does not count as a copy, for the offsets' age or for a move.
+//!
+//! # Why one open transaction holds back all groups
+//!
+//! A failover aborts each transaction whose marker is not here. Any of them may have the output of
+//! any group, because the source records that link only while offsets are pending in it. A
+//! transaction that looks open may have committed, with only the offsets' marker written so far,
+//! and a group may commit outside its transaction. So only offsets from before it began are safe.
 
 mod compare;
 mod configs;

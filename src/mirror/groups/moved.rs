@@ -1,7 +1,8 @@
 //! Decides which of the groups with local members have moved here.
 //!
-//! A group that starts here before its offsets are copied follows `auto.offset.reset`. After its
-//! first commit it looks like one that has moved, although it may have skipped records.
+//! A group that starts here before its offsets are copied follows `auto.offset.reset`, or begins at
+//! the log start if they are held. After its first commit it looks like one that has moved,
+//! although it may have skipped or repeated records.
 //!
 //! Invariant: **a group has moved only if its offsets were once stored without a conflict.** This
 //! is known only in memory, so a new coordinator assumes it for the groups of its first complete
@@ -15,8 +16,9 @@ use rookery_coordinator::group::mirrored::Conflict;
 use rookery_raft::ids::TopicId;
 use std::collections::{BTreeMap, BTreeSet};
 
-pub const NEVER_COPIED: &str = "it began on this cluster without them, and may have skipped records. Stop it and \
-                                delete the local offsets, or accept that and delete its offsets on the source";
+pub const NEVER_COPIED: &str = "it began on this cluster without them, and may have skipped records or read them \
+                                again. Stop it and delete the local offsets, or accept that and delete its offsets on \
+                                the source";
 
 pub struct MovedGroups {
     /// The topics for which each group has had the source's offsets.
@@ -61,7 +63,7 @@ impl MovedGroups {
             for topic in group.offsets.keys().map(|key| key.topic_id) {
                 match refused.get(&(&group.id, topic)) {
                     Some(Conflict::Refused(_)) => _ = topics.remove(&topic),
-                    Some(_) if !self.inherited.contains(&topic) => {}
+                    conflict if (conflict.is_some() || snapshot.is_held()) && !self.inherited.contains(&topic) => {}
                     _ => _ = topics.insert(topic),
                 }
             }

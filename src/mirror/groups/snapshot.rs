@@ -27,6 +27,10 @@ pub struct Snapshot {
     awaited: BTreeMap<TopicPartition, Result<i64, MirrorError>>,
     /// The other watermarks. No higher offset is stored.
     limits: BTreeMap<TopicPartition, i64>,
+    /// The local log starts, while the offsets are sent as held ones.
+    pub log_starts: Option<BTreeMap<TopicIdPartition, i64>>,
+    /// A newer read has been sent as held. This one may lack its offsets, and must not delete them.
+    pub is_superseded: bool,
 }
 
 impl Snapshot {
@@ -43,7 +47,16 @@ impl Snapshot {
         let sizes = topics.iter().map(|topic| (topic.image.name.clone(), topic.image.partitions.len())).collect();
         let groups = read_groups(&run.ctx.group_memory, &run.source, &run.selection, mode, expected, &sizes).await?;
         let topics = topics.into_iter().map(|topic| (topic.image.name.clone(), topic)).collect();
-        let mut snapshot = Self { began, read_ms, groups, topics, awaited: BTreeMap::new(), limits: BTreeMap::new() };
+        let mut snapshot = Self {
+            began,
+            read_ms,
+            groups,
+            topics,
+            awaited: BTreeMap::new(),
+            limits: BTreeMap::new(),
+            log_starts: None,
+            is_superseded: false,
+        };
         if !snapshot.groups.groups.is_empty() {
             let partitions = snapshot.source_partitions(run, &image, mode).await?;
             snapshot.awaited = run.source.offsets(&partitions, OffsetKind::HighWatermark).await;
@@ -112,9 +125,13 @@ impl Snapshot {
                 self.limits.insert(named.clone(), offset);
                 return false;
             }
-            waits.entry(named.topic.clone()).or_insert_with(|| match watermark {
-                Ok(offset) => format!("the last stable offset of {named} to reach {offset}"),
-                Err(error) => format!("the source's high watermark of {named}: {error}"),
+            waits.entry(named.topic.clone()).or_insert_with(|| match (watermark, local) {
+                (Ok(offset), Some(local)) if local.is_validated && local.high_watermark >= *offset => format!(
+                    "the open transaction at offset {} of {named}; let it end, or abort it on the source",
+                    local.last_stable_offset
+                ),
+                (Ok(offset), _) => format!("the copy of {named} to reach offset {offset}"),
+                (Err(error), _) => format!("the source's high watermark of {named}: {error}"),
             });
             true
         });
@@ -133,19 +150,25 @@ impl Snapshot {
         }
     }
 
+    pub fn is_held(&self) -> bool {
+        self.log_starts.is_some()
+    }
+
     /// The groups that were read, with their offsets for the snapshot's topics.
     pub fn copies(&self) -> Vec<CopiedGroup> {
         let mut copies = Vec::new();
         for (id, group) in self.groups.groups.iter().filter(|(_, group)| group.error.is_none() && !group.is_unsupported)
         {
-            let mut is_complete =
-                self.groups.incomplete.is_none() && !group.topic_errors.keys().any(|t| self.topics.contains_key(t));
+            let mut is_complete = !self.is_superseded
+                && self.groups.incomplete.is_none()
+                && !group.topic_errors.keys().any(|topic| self.topics.contains_key(topic));
             let mut offsets = BTreeMap::new();
             for (named, copied) in &group.offsets {
                 let Some(topic) = self.topics.get(&named.topic) else { continue };
-                if let Some(limit) = self.limits.get(named) {
+                let is_held = self.is_held() && topic.image.partition(named.partition).is_some();
+                if let Some(limit) = self.limits.get(named).copied().or(is_held.then_some(i64::MAX)) {
                     let key = TopicIdPartition { topic_id: topic.id, partition: named.partition };
-                    offsets.insert(key, CopiedOffset { offset: copied.offset.min(*limit), ..copied.clone() });
+                    offsets.insert(key, CopiedOffset { offset: copied.offset.min(limit), ..copied.clone() });
                 } else {
                     is_complete = false;
                 }

@@ -101,7 +101,8 @@ impl OffsetWriter {
             groups.entry(partition_of(&group.id, topic.partitions.len() as i32)).or_default().push(group);
         }
         let topics = snapshot.topics.values().map(|topic| (topic.id, topic.mirrored.revision)).collect();
-        let scope = MirrorScope { mirror: run.name.clone(), coordinator_epoch: run.epoch, topics };
+        let log_starts = snapshot.log_starts.clone().unwrap_or_default();
+        let scope = MirrorScope { mirror: run.name.clone(), coordinator_epoch: run.epoch, topics, log_starts };
         let mut requests = BTreeMap::new();
         for &shard in shards {
             let leader = topic.partition(shard).filter(|partition| partition.has_leader());
@@ -110,7 +111,10 @@ impl OffsetWriter {
                 .entry(leader.map_or(run.ctx.node, |partition| partition.leader))
                 .or_insert_with(|| StoreOffsets { scope: scope.clone(), shards: BTreeMap::new() });
             let ticket = self.tickets.get(&shard).copied();
-            request.shards.insert(shard, ShardOffsets { ticket, groups: groups.remove(&shard).unwrap_or_default() });
+            let mut offsets = ShardOffsets { ticket, groups: Vec::new(), held: Vec::new() };
+            let list = if snapshot.is_held() { &mut offsets.held } else { &mut offsets.groups };
+            *list = groups.remove(&shard).unwrap_or_default();
+            request.shards.insert(shard, offsets);
         }
         requests
     }

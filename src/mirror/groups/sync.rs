@@ -12,9 +12,10 @@ use crate::coordinator::{LocalTopic, MirrorRun, Obstacles, notice, problem};
 use crate::error::{MirrorError, printable};
 use futures_util::future::join;
 use parking_lot::Mutex;
-use rookery_api::{MirrorFinding, MirrorGroupsStatus};
+use rookery_api::{MirrorFinding, MirrorGroupsStatus, rounded_duration};
 use rookery_raft::ids::TopicId;
 use rookery_raft::mirror::{CoordinatorChange, MirrorPhase};
+use rookery_raft::record::FeatureLevel;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::sync::Mutex as AsyncMutex;
@@ -25,6 +26,11 @@ const PAUSE_PER_ENTRY: Duration = Duration::from_micros(20);
 const CONFIG_INTERVAL: Duration = Duration::from_secs(5);
 const CONFLICT_AGE_MAX: Duration = Duration::from_secs(10);
 const RECORD_INTERVAL_MS: u64 = 60_000;
+/// After a longer wait, groups without offsets get the log start. Under load every snapshot waits a
+/// little, and a new group should then get its real offsets first.
+const HOLD_AFTER: Duration = Duration::from_secs(5);
+const HELD: &str =
+    "newer offsets are held back, and a group that had none here has the log start; move no consumer yet";
 /// A copy that waits for longer is an error in the status.
 const STALL_AFTER: Duration = Duration::from_secs(60);
 /// The pairs of a topic and a busy group that one check lists.
@@ -49,6 +55,10 @@ struct SyncState {
     pending: Option<Snapshot>,
     next_read: Option<Instant>,
     next_configs: Option<Instant>,
+    /// When the periodic copy last began a store that succeeded.
+    stored_at: Option<Instant>,
+    /// Whether that store had held offsets.
+    is_held: bool,
     /// Since when the periodic copy has waited, except for the first copy of the records.
     waiting_since: Option<Instant>,
     /// When each topic's final offsets were last sent.
@@ -85,8 +95,9 @@ impl GroupSync {
         let mut state = self.state.lock();
         state.conflicts.retain(|id, _| image.mirrors().topic(*id).is_some_and(|topic| topic.state.is_mirrored()));
         let all = state.conflicts.values().flatten().chain(&state.read_findings).chain(&state.config_findings);
-        let stall = state.stall();
-        let mut all: Vec<_> = stall.iter().chain(all).chain(&state.moved).collect();
+        let stall = state.stall(self.run.ctx.clock.wall_ms());
+        let held = state.is_held.then(|| notice("group", "*", HELD));
+        let mut all: Vec<_> = stall.iter().chain(&held).chain(all).chain(&state.moved).collect();
         all.sort_by_key(|finding| !finding.is_error);
         all.into_iter().take(FINDINGS_MAX).cloned().collect()
     }
@@ -111,10 +122,16 @@ impl GroupSync {
 
     /// Only storing offsets reveals a conflict, so this advances the periodic copy.
     async fn conflicts(&self, topics: &[LocalTopic]) -> Obstacles {
-        self.poll().await;
+        let began = Instant::now();
+        let turn = self.poll_turn.lock().await;
+        // The step that had the turn may have stored them meanwhile.
+        if self.state.lock().stored_at.is_none_or(|at| at <= began) {
+            self.step().await;
+        }
+        drop(turn);
         let mut found = Obstacles::default();
         let state = self.state.lock();
-        // Another topic can hold the periodic copy up while an operator resolves the conflict.
+        // The periodic copy may be failing while an operator resolves the conflict.
         if state.next_read.is_some_and(|at| at.elapsed() < CONFLICT_AGE_MAX) {
             for topic in topics {
                 for finding in state.conflicts.get(&topic.id).into_iter().flatten() {
@@ -128,11 +145,16 @@ impl GroupSync {
     /// One step of the periodic copy. Contacts the source only while topics fetch.
     pub async fn poll(&self) {
         let _turn = self.poll_turn.lock().await;
+        self.step().await;
+    }
+
+    async fn step(&self) {
         if self.run.topics(|state| state.is_fetching()).is_empty() {
             let mut state = self.state.lock();
             state.pending = None;
             state.status.waiting_for = None;
             state.waiting_since = None;
+            state.is_held = false;
             state.read_findings.clear();
             state.config_findings.clear();
             state.moved.clear();
@@ -162,8 +184,11 @@ impl GroupSync {
         }
         if let Some((_, waiting_for)) = snapshot.check(&self.run).await.pop_first() {
             snapshot.refresh(&self.run).await;
+            let is_supported = self.run.ctx.image().features.is_finalized(FeatureLevel::METADATA_8);
+            let is_due = is_supported && snapshot.began.elapsed() >= HOLD_AFTER;
+            let failure = if is_due { self.store_held(&mut snapshot).await.err() } else { None };
             self.state.lock().pending = Some(snapshot);
-            return Err(waiting_for);
+            return Err(failure.map(|cause| format!("{cause}, and for ")).unwrap_or_default() + &waiting_for);
         }
         let outcome = self.store(&mut snapshot, ReadMode::Committed).await;
         self.state.lock().next_read = Some(snapshot.began + PAUSE_PER_ENTRY * snapshot.size() as u32);
@@ -173,6 +198,25 @@ impl GroupSync {
         if !snapshot.topics.is_empty() {
             self.record_read(snapshot.read_ms).await;
         }
+        // The log start may have passed these offsets while they waited.
+        if snapshot.is_superseded { self.store_held(&mut snapshot).await } else { Ok(()) }
+    }
+
+    /// Gives each group an offset within the log, so that `auto.offset.reset` cannot move it to the
+    /// end after a failover. Without the source, `pending` still lets it follow the log start.
+    async fn store_held(&self, pending: &mut Snapshot) -> Result<(), String> {
+        let began = Instant::now();
+        let mut newer = self.take_snapshot(None).await.ok();
+        pending.is_superseded |= newer.is_some();
+        let snapshot = newer.as_mut().unwrap_or(pending);
+        let progress = self.run.ctx.progress(&self.run.name).await;
+        // A log that has restarted empty has a lower high watermark until that is replicated.
+        let log_starts = progress.into_iter().map(|(id, local)| (id, local.log_start.min(local.high_watermark)));
+        snapshot.log_starts = Some(log_starts.collect());
+        let outcome = self.store(snapshot, ReadMode::Committed).await;
+        snapshot.log_starts = None;
+        outcome.failure.map_or(Ok(()), Err)?;
+        self.state.lock().next_read = Some(began + PAUSE_PER_ENTRY * snapshot.size() as u32);
         Ok(())
     }
 
@@ -238,6 +282,7 @@ impl GroupSync {
 
     async fn store(&self, snapshot: &mut Snapshot, mode: ReadMode) -> Outcome {
         let mut writer = self.writer.lock().await;
+        let began = Instant::now();
         self.state.lock().order(snapshot, mode);
         let mut outcome = writer.store(&self.run, snapshot).await;
         let moved = self.moved.lock().extract(snapshot, &mut outcome);
@@ -250,6 +295,10 @@ impl GroupSync {
         }
         let mut state = self.state.lock();
         if outcome.failure.is_none() {
+            if mode == ReadMode::Committed {
+                state.stored_at = Some(began);
+                state.is_held = snapshot.is_held();
+            }
             let moved = moved.iter().take(FINDINGS_MAX);
             state.moved = moved.map(|id| notice("group", id, "it has moved here, and keeps its own offsets")).collect();
             state.conflicts.retain(|id, _| !names.contains_key(id));
@@ -288,9 +337,11 @@ impl GroupSync {
 }
 
 impl SyncState {
-    fn stall(&self) -> Option<MirrorFinding> {
+    fn stall(&self, now_ms: i64) -> Option<MirrorFinding> {
         let cause = self.status.waiting_for.as_ref()?;
-        let message = format!("the copy of offsets has waited for over a minute, now for {cause}");
+        let age = self.status.read_ms.map(|at| rounded_duration(now_ms.saturating_sub(at).max(0) as f64 / 1000.0));
+        let age = age.map_or_else(|| "have never been copied".to_owned(), |age| format!("are {age} old"));
+        let message = format!("the offsets {age}, and their copy has waited for over a minute, now for {cause}");
         (self.waiting_since?.elapsed() > STALL_AFTER).then(|| problem("group", "*", message))
     }
 
@@ -300,8 +351,10 @@ impl SyncState {
             let now = Instant::now();
             self.finished.extend(snapshot.topics.values().map(|topic| (topic.id, now)));
         } else {
-            self.finished.retain(|_, at| *at >= snapshot.began);
-            snapshot.topics.retain(|_, topic| !self.finished.contains_key(&topic.id));
+            let began = snapshot.began;
+            snapshot.topics.retain(|_, topic| self.finished.get(&topic.id).is_none_or(|at| *at < began));
+            // An older snapshot still waits behind a held one.
+            self.finished.retain(|_, at| *at >= began || snapshot.is_held());
         }
     }
 }

@@ -30,7 +30,11 @@ pub(super) async fn compare(verification: &Verification) -> Result<(), Unverifie
         return Err(cause.to_owned().into());
     }
     verification.status.lock().partitions = partitions.len();
-    let mut ranges = ranges(verification, partitions).await?.into_iter();
+    let ranges = ranges(verification, partitions).await?;
+    if ranges.iter().all(|range| range.start >= range.end) && verification.status.lock().uncopied_records > 0 {
+        return Err("nothing was compared, because none of the source's records is here".to_owned().into());
+    }
+    let mut ranges = ranges.into_iter();
     let readers = Readers::new(run.clone(), RETRY_TIMEOUT);
     let mut running = FuturesOrdered::new();
     loop {

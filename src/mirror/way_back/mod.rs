@@ -170,7 +170,7 @@ impl WayBack {
         if topics.is_empty() || run.mirror().is_none() {
             return Ok(());
         }
-        let mut outcome = groups.commit(&run.source, translations).await;
+        let mut outcome = groups.commit(run, topics, translations).await;
         let mut changes = Vec::new();
         for topic in topics {
             let state = self.topics.entry(topic.id).or_default();

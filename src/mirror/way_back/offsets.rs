@@ -2,7 +2,7 @@
 
 use super::translation::Translations;
 use super::{by_topic, group_coordinator};
-use crate::coordinator::{LocalTopic, MirrorRun};
+use crate::coordinator::{LocalTopic, MirrorRun, partitions_of};
 use crate::error::{MirrorError, printable};
 use crate::groups::{self, Group, Groups, ReadMode};
 use crate::reader;
@@ -15,11 +15,15 @@ use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::offset_commit::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
 use rookery_protocol::messages::{AlterShareGroupOffsetsRequest, OffsetCommitRequest};
 use rookery_raft::ids::{TopicName, TopicPartition};
+use rookery_raft::mirror::{SwitchKind, TopicState};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 const CONCURRENT_COMMITS: usize = 16;
 const RETRY_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// By group and partition.
+type SourceOffsets = BTreeMap<(String, TopicPartition), i64>;
 
 pub(super) struct LocalGroups {
     /// With members, and without the offsets that an open transaction may change.
@@ -60,17 +64,67 @@ impl LocalGroups {
         self.offsets.get(partition).into_iter().flat_map(BTreeMap::values).copied().collect()
     }
 
+    /// The source's offsets of the groups that are at the log start of a failed-over topic. They
+    /// may never have run here, and have that offset only because their real one was held back.
+    async fn unmoved(&self, run: &MirrorRun, topics: &[LocalTopic]) -> Result<SourceOffsets, String> {
+        let mut topics = topics.to_vec();
+        topics.retain(|topic| matches!(topic.mirrored.state, TopicState::Returning { kind: SwitchKind::Failover, .. }));
+        let mut at_start = BTreeMap::<&String, Vec<TopicPartition>>::new();
+        for (partition, start) in run.local.offsets(&partitions_of(&topics), OffsetKind::Start).await {
+            let start = start.map_err(|error| format!("cannot read the log start of {partition}: {error}"))?;
+            for (id, _) in self.offsets.get(&partition).into_iter().flatten().filter(|(_, offset)| **offset <= start) {
+                at_start.entry(id).or_default().push(partition.clone());
+            }
+        }
+        let mut found = SourceOffsets::new();
+        if at_start.is_empty() {
+            return Ok(found);
+        }
+        let is_share = |id: &String| self.stable.groups.get(id).is_some_and(|group| group.is_share);
+        let expected = at_start.keys().map(|id| ((*id).clone(), is_share(id))).collect();
+        let memory = &run.ctx.group_memory;
+        let source =
+            groups::read_groups(memory, &run.source, &run.selection, ReadMode::Committed, &expected, &BTreeMap::new())
+                .await
+                .map_err(|error| format!("cannot read the source's groups: {error}"))?;
+        for (id, partitions) in at_start {
+            let unread = || format!("cannot read the offsets of group {} on the source", printable(id));
+            let group = source.groups.get(id).filter(|group| group.error.is_none()).ok_or_else(unread)?;
+            for partition in partitions {
+                if group.topic_errors.contains_key(&partition.topic) {
+                    return Err(unread());
+                }
+                found.extend(group.offsets.get(&partition).map(|own| ((id.clone(), partition.clone()), own.offset)));
+            }
+        }
+        Ok(found)
+    }
+
     /// Commits the offsets of the partitions in `translations`, which covers [`Self::offsets`].
-    pub async fn commit(&self, source: &Remote, translations: &Translations) -> CommitOutcome {
+    pub async fn commit(&self, run: &MirrorRun, topics: &[LocalTopic], translations: &Translations) -> CommitOutcome {
+        let source = &run.source;
+        let mut outcome = CommitOutcome::default();
+        let unmoved = match self.unmoved(run, topics).await {
+            Ok(unmoved) => unmoved,
+            Err(error) => {
+                outcome.errors.extend(topics.iter().map(|topic| (topic.image.name.clone(), error.clone())));
+                return outcome;
+            }
+        };
         let partitions: Vec<TopicPartition> = translations.keys().cloned().collect();
         let starts = reader::offsets(source, &partitions, OffsetKind::Start, RETRY_TIMEOUT).await;
-        let mut outcome = CommitOutcome::default();
         let mut commits = Vec::new();
         for (id, group) in &self.stable.groups {
             let mut offsets = Vec::new();
             for (partition, committed) in &group.offsets {
                 let translation = translations.get(partition).and_then(|known| known.get(&committed.offset));
                 let Some(translation) = translation else { continue };
+                if unmoved.get(&(id.clone(), partition.clone())).is_some_and(|own| *own > translation.offset) {
+                    let remark =
+                        format!("group {} is at the log start here, and keeps the source's offset", printable(id));
+                    outcome.remarks.insert((partition.topic.clone(), remark));
+                    continue;
+                }
                 let start = match starts.of(partition) {
                     Ok(start) => start,
                     Err(error) => {

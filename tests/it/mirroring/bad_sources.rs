@@ -46,7 +46,8 @@ fn group_offsets_that_an_open_transaction_holds_back_show_in_metrics_and_health(
     producer.produce("other", "open");
     await_metric(&target, "rookery_mirror_group_offsets_age_seconds", |seconds| seconds > 30.0);
     await_health(&target, "at_risk");
-    await_text(&target, "why mirror old", "over a minute, now for the last stable offset of other-0");
+    await_text(&target, "why mirror old", "over a minute, now for the open transaction at offset 3 of other-0");
+    assert_contains(&run(&target, "why mirror old"), &["the offsets are ", " old, and their copy"]);
     await_metric(&target, "rookery_mirror_errors", |errors| errors == 1.0);
     producer.commit();
     await_health(&target, "healthy");

@@ -68,6 +68,27 @@ fn a_group_that_has_moved_keeps_its_offsets_and_takes_them_back() {
 }
 
 #[test]
+fn a_group_that_began_here_at_the_log_start_has_not_moved() {
+    let [source, target] = pair_with_long_sessions();
+    create_topic(&source, "scratch");
+    let mut producer = crate::raw_clients::Producer::init(&source, "slow");
+    producer.produce("scratch", "open");
+    run(&source, "group reset billing orders --to 2");
+    run(&target, &format!("mirror create old --source {}", source.bootstrap()));
+    await_text(&target, "mirror status old", "move no consumer yet");
+    heartbeat(&target, 0);
+    await_text(&target, "mirror status old", "read them again");
+    await_text(&target, "mirror promote old orders --dry-run", "read them again");
+
+    producer.commit();
+    target.until("a real copy", || target.get(0, "/admin/v1/mirrors/old")?["groups"]["read_ms"].as_i64());
+    assert_contains(&run(&target, "mirror status old"), &["read them again"]);
+    heartbeat(&target, -1);
+    run(&target, "mirror promote old");
+    assert_eq!(committed(&target, "billing"), Some(2));
+}
+
+#[test]
 fn a_queue_that_has_moved_continues_through_the_promotion() {
     let [source, target] = pair_with_long_sessions();
     configure_group(&source, "workers", &["share.auto.offset.reset=earliest"]);

@@ -5,6 +5,7 @@ mod bad_sources;
 mod consumers_first;
 mod copying;
 mod cutover;
+mod held_offsets;
 mod migration_page;
 mod permissions;
 mod proxy;

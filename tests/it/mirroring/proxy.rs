@@ -3,27 +3,51 @@
 use super::*;
 use bytes::Bytes;
 use rookery_protocol::messages::header::{RequestHeader, read_response, response_frame};
-use rookery_protocol::messages::{ApiKey, FetchResponse};
+use rookery_protocol::messages::{ApiKey, FetchResponse, ListGroupsResponse};
 use std::io::{self, Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
 /// Sees each request frame first. If it returns false, the proxy closes the connection instead.
 type Admit = Arc<dyn Fn(&Bytes) -> bool + Send + Sync>;
 type EditFetch = Arc<dyn Fn(&mut FetchResponse) + Send + Sync>;
+/// Gets a request's header and the response's frame, and returns the frame to send.
+type Edit = Arc<dyn Fn(&RequestHeader, Bytes) -> Bytes + Send + Sync>;
 
 /// A source, a target, and the address of the proxy between them, which edits each fetch response.
 pub fn proxied_pair(edit: EditFetch) -> (Cluster, Cluster, String) {
-    start_pair(Arc::new(|_| true), edit)
+    let edit_fetch = move |header: &RequestHeader, frame: Bytes| {
+        if header.api_key != ApiKey::Fetch as i16 {
+            return frame;
+        }
+        let (_, mut response) = read_response::<FetchRequest>(frame.slice(4..), header.api_version).unwrap();
+        edit(&mut response);
+        response_frame(&response.into(), header.api_version, header.correlation_id).unwrap().into_bytes()
+    };
+    start_pair(Arc::new(|_| true), Arc::new(edit_fetch))
+}
+
+/// Like [`proxied_pair`], with a source that lists no groups while `is_starting`, as Kafka may.
+pub fn unlisting_pair(is_starting: Arc<AtomicBool>) -> (Cluster, Cluster, String) {
+    let edit = move |header: &RequestHeader, frame: Bytes| {
+        if header.api_key != ApiKey::ListGroups as i16 || !is_starting.load(Ordering::SeqCst) {
+            return frame;
+        }
+        response_frame(&ListGroupsResponse::default().into(), header.api_version, header.correlation_id)
+            .unwrap()
+            .into_bytes()
+    };
+    start_pair(Arc::new(|_| true), Arc::new(edit))
 }
 
 /// Like [`proxied_pair`], with a proxy that filters requests.
 pub fn filtered_pair(admit: Admit) -> (Cluster, Cluster, String) {
-    start_pair(admit, Arc::new(|_| {}))
+    start_pair(admit, Arc::new(|_, frame| frame))
 }
 
-fn start_pair(admit: Admit, edit: EditFetch) -> (Cluster, Cluster, String) {
+fn start_pair(admit: Admit, edit: Edit) -> (Cluster, Cluster, String) {
     let [mut source, mut target] = planned_pair();
     let port = source.nodes[0].kafka;
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
@@ -52,20 +76,14 @@ pub fn read_frame(stream: &mut TcpStream) -> io::Result<Bytes> {
     Ok([&length[..], &body[..]].concat().into())
 }
 
-fn forward(mut client: TcpStream, mut server: TcpStream, admit: &Admit, edit: &EditFetch) -> io::Result<()> {
+fn forward(mut client: TcpStream, mut server: TcpStream, admit: &Admit, edit: &Edit) -> io::Result<()> {
     loop {
         let request = read_frame(&mut client)?;
         if !admit(&request) {
             return Ok(());
         }
         server.write_all(&request)?;
-        let mut frame = read_frame(&mut server)?;
-        let header = RequestHeader::peek(&request[4..]).unwrap();
-        if header.api_key == ApiKey::Fetch as i16 {
-            let (_, mut response) = read_response::<FetchRequest>(frame.slice(4..), header.api_version).unwrap();
-            edit(&mut response);
-            frame = response_frame(&response.into(), header.api_version, header.correlation_id).unwrap().into_bytes();
-        }
+        let frame = edit(&RequestHeader::peek(&request[4..]).unwrap(), read_frame(&mut server)?);
         client.write_all(&frame)?;
     }
 }

@@ -17,6 +17,8 @@
 //!    it local, with a new commit timestamp.
 //! 5. A group with a local offset keeps its copied ones. It may have moved here, so that the source
 //!    expires its offsets, and some clients never commit an idle partition.
+//! 6. A *held* offset never moves a group past a record that is here, and never rewinds a copied
+//!    offset. It causes the same conflicts as any other.
 
 mod history;
 mod store;

@@ -56,11 +56,12 @@ impl GroupShard {
         *current = ticket;
 
         let mut conflicts = Vec::new();
-        for group in &offsets.groups {
+        let held = offsets.held.iter().map(|group| (group, true));
+        for (group, is_held) in offsets.groups.iter().map(|group| (group, false)).chain(held) {
             if group.is_complete && !self.has_local_offsets(&group.id) {
                 self.delete_other_copies(now, scope, group, out);
             }
-            let refused = self.copy_group(now, scope, group, out);
+            let refused = self.copy_group(now, scope, group, is_held, out);
             conflicts.extend(refused.into_iter().map(|(topic_id, conflict)| (group.id.clone(), topic_id, conflict)));
         }
         self.report_usage();
@@ -91,7 +92,8 @@ impl GroupShard {
     }
 
     fn omitted_groups(&self, scope: &MirrorScope, offsets: &ShardOffsets) -> Vec<(GroupId, bool)> {
-        let present = offsets.groups.iter().filter(|group| !(group.is_complete && group.offsets.is_empty()));
+        let groups = offsets.groups.iter().chain(&offsets.held);
+        let present = groups.filter(|group| !(group.is_complete && group.offsets.is_empty()));
         let sent: BTreeSet<&GroupId> = present.map(|group| &group.id).collect();
         let all = std::iter::successors(self.groups.id_after(None), |id| self.groups.id_after(Some(&**id)));
         let omitted = all.filter(|id| !sent.contains(id) && self.copies(scope, id).next().is_some());
@@ -127,6 +129,7 @@ impl GroupShard {
         now: Now,
         scope: &MirrorScope,
         group: &CopiedGroup,
+        is_held: bool,
         out: &mut Out,
     ) -> BTreeMap<TopicId, Conflict> {
         let id = self.groups.shared_id(&group.id);
@@ -135,12 +138,12 @@ impl GroupShard {
         let mut conflicts = BTreeMap::new();
         for (&key, offset) in group.offsets.iter().filter(|(key, _)| scope.topics.contains_key(&key.topic_id)) {
             let Some(topic) = image.topics.by_id(key.topic_id) else { continue };
-            let copied = if has_other_type {
-                Err(Conflict::GroupType)
-            } else if group.is_share {
-                self.copy_start_offset(now, &id, &topic.name, key, offset.offset, out)
-            } else {
-                self.copy_offset(now, &id, &topic.name, key, offset, out)
+            let log_start = is_held.then(|| scope.log_starts.get(&key).copied().unwrap_or(0));
+            let copied = match self.offset_to_write(group, &topic.name, key, offset, log_start) {
+                _ if has_other_type => Err(Conflict::GroupType),
+                Ok(Some(new)) if group.is_share => self.copy_start_offset(now, &id, key, new.offset, out),
+                Ok(Some(new)) => self.copy_offset(now, &id, &topic.name, key, &new, out),
+                unchanged => unchanged.map(drop),
             };
             if conflicts.get(&key.topic_id).is_none_or(|known| *known == Conflict::Members) {
                 conflicts.extend(copied.err().map(|conflict| (key.topic_id, conflict)));
@@ -148,6 +151,38 @@ impl GroupShard {
             out.allow_split();
         }
         conflicts
+    }
+
+    /// `log_start` is set for a held offset.
+    fn offset_to_write(
+        &self,
+        group: &CopiedGroup,
+        topic: &TopicName,
+        key: TopicIdPartition,
+        source: &CopiedOffset,
+        log_start: Option<i64>,
+    ) -> Result<Option<CopiedOffset>, Conflict> {
+        let id = &group.id;
+        // With subscribers, `needs_copy` permits no write either.
+        if self.offsets.is_pending(id, topic, key.partition) && !self.has_subscribers(id, topic) {
+            return Err(Conflict::LocalOffset);
+        }
+        let stored = if group.is_share {
+            self.stored_start_offset(id, key).map(|(origin, offset)| (origin, offset, offset == source.offset))
+        } else {
+            let old = self.offsets.get(id, topic, key.partition, true);
+            old.map(|old| (Origin::of(old), old.offset, old.offset == source.offset && old.metadata == source.metadata))
+        };
+        if !self.needs_copy(id, topic, stored.map(|(origin, _, is_equal)| (origin, is_equal)))? {
+            return Ok(None);
+        }
+        let new = match log_start.filter(|start| *start < source.offset) {
+            Some(offset) => CopiedOffset { offset, leader_epoch: -1, metadata: Arc::default() },
+            None => source.clone(),
+        };
+        // The adoption may have removed the output of an adopted offset.
+        let is_enough = stored.is_some_and(|(origin, offset, _)| origin == Origin::Copied && offset >= new.offset);
+        Ok((log_start.is_none() || !is_enough).then_some(new))
     }
 
     fn copy_offset(
@@ -160,16 +195,6 @@ impl GroupShard {
         out: &mut Out,
     ) -> Result<(), Conflict> {
         let TopicIdPartition { topic_id, partition } = key;
-        // With subscribers, `needs_copy` permits no write either.
-        if self.offsets.is_pending(id, topic, partition) && !self.has_subscribers(id, topic) {
-            return Err(Conflict::LocalOffset);
-        }
-        let stored = self.offsets.get(id, topic, partition, true);
-        let stored =
-            stored.map(|old| (Origin::of(old), old.offset == copied.offset && old.metadata == copied.metadata));
-        if !self.needs_copy(id, topic, stored)? {
-            return Ok(());
-        }
         if !fits_in_key(id) || !fits_in_key(&copied.metadata) {
             return Err(Conflict::Refused("the group id or an offset's metadata is too long".to_owned()));
         }
@@ -189,12 +214,7 @@ impl GroupShard {
     }
 
     /// `stored` is the origin of the stored offset, and whether it equals the source's.
-    pub(in crate::group) fn needs_copy(
-        &self,
-        id: &str,
-        topic: &str,
-        stored: Option<(Origin, bool)>,
-    ) -> Result<bool, Conflict> {
+    fn needs_copy(&self, id: &str, topic: &str, stored: Option<(Origin, bool)>) -> Result<bool, Conflict> {
         match stored {
             // From now on, a deletion on the source applies to an adopted offset too.
             Some((origin, true)) => Ok(origin == Origin::Adopted && !self.has_subscribers(id, topic)),

@@ -52,7 +52,7 @@ impl Mirrored {
         let adopt = vec![Adoption { topic: TOPIC.into(), source_topic_id: None, switch_offsets: vec![100] }];
         self.command(MirrorCommand::Create { mirror: MIRROR.into(), spec, source_cluster_id: "other".into(), adopt });
         self.claim();
-        let MirrorScope { mirror, coordinator_epoch, topics } = self.scope();
+        let MirrorScope { mirror, coordinator_epoch, topics, .. } = self.scope();
         let id = self.partition.topic_id;
         let positions = vec![ResyncPosition { truncate_to, resume_offset: 0 }];
         let change = TopicChange::Resynced { source_topic_id: None, positions };
@@ -73,7 +73,8 @@ impl Mirrored {
     fn scope(&self) -> MirrorScope {
         let mirrors = self.fixture.cluster.image.mirrors();
         let topics = mirrors.topics_of(MIRROR).map(|(id, topic)| (id, topic.revision)).collect();
-        MirrorScope { mirror: MIRROR.into(), coordinator_epoch: mirrors.get(MIRROR).unwrap().coordinator_epoch, topics }
+        let coordinator_epoch = mirrors.get(MIRROR).unwrap().coordinator_epoch;
+        MirrorScope { mirror: MIRROR.into(), coordinator_epoch, topics, log_starts: BTreeMap::new() }
     }
 
     fn send(&mut self, request: &(MirrorScope, ShardOffsets)) -> ShardResult {
@@ -88,7 +89,7 @@ impl Mirrored {
         let offset = offset.map(|offset| CopiedOffset { offset, leader_epoch: 9, metadata: "note".into() });
         let offsets = offset.map(|offset| (self.partition, offset)).into_iter().collect();
         let group = CopiedGroup { id: id.into(), is_share: id == QUEUE, offsets, is_complete: true };
-        let mut request = (self.scope(), ShardOffsets { ticket: None, groups: vec![group] });
+        let mut request = (self.scope(), ShardOffsets { ticket: None, groups: vec![group], held: Vec::new() });
         let ShardResult::StaleTicket(ticket) = self.send(&request) else { panic!("accepted without a ticket") };
         request.1.ticket = Some(ticket);
         request
@@ -97,6 +98,16 @@ impl Mirrored {
     fn copy(&mut self, id: &str, offset: Option<i64>) -> Option<Conflict> {
         let request = self.request(id, offset);
         let ShardResult::Stored { mut conflicts, .. } = self.send(&request) else { panic!("not stored") };
+        conflicts.pop().map(|(.., conflict)| conflict)
+    }
+
+    /// Like [`Self::copy`], for an offset whose output may be missing.
+    fn hold(&mut self, id: &str, offset: i64, log_start: i64) -> Option<Conflict> {
+        let (mut scope, mut offsets) = self.request(id, Some(offset));
+        scope.log_starts.insert(self.partition, log_start);
+        offsets.held = std::mem::take(&mut offsets.groups);
+        let ShardResult::Stored { mut conflicts, omitted, .. } = self.send(&(scope, offsets)) else { panic!() };
+        assert_eq!(omitted, []);
         conflicts.pop().map(|(.., conflict)| conflict)
     }
 
@@ -161,6 +172,51 @@ fn rewinds_and_deletions_are_copied_and_a_repetition_writes_nothing() {
         }
         assert!(!mirrored.fixture.bench.call(move |shard, _, _| shard.groups.contains(id)));
     }
+}
+
+#[test]
+fn a_held_offset_never_passes_a_record_and_never_rewinds() {
+    for id in [CLASSIC, QUEUE] {
+        let mut mirrored = Mirrored::new();
+        for (held, log_start, stored) in [(50, 0, 0), (60, 7, 7), (60, 0, 7), (9, 12, 9)] {
+            assert_eq!(mirrored.hold(id, held, log_start), None);
+            assert_eq!(mirrored.stored(id), Some(stored), "{id}");
+        }
+        mirrored.copy(id, Some(30));
+        for (log_start, stored) in [(12, 30), (40, 40)] {
+            mirrored.hold(id, 90, log_start);
+            assert_eq!(mirrored.stored(id), Some(stored), "{id}");
+        }
+        let log_end = mirrored.fixture.bench.log_end();
+        mirrored.hold(id, 95, 40);
+        assert_eq!(mirrored.fixture.bench.log_end(), log_end);
+    }
+}
+
+#[test]
+fn a_held_offset_replaces_the_progress_of_a_drill() {
+    for (id, source) in [(CLASSIC, 50), (CLASSIC, 80), (CLASSIC, 90), (QUEUE, 50), (QUEUE, 90)] {
+        let mut mirrored = Mirrored::before_adoption();
+        mirrored.consume(id, 80);
+        mirrored.adopt(Some(100));
+        assert_eq!(mirrored.hold(id, source, 7), None);
+        assert_eq!(mirrored.stored(id), Some(7), "{id} {source}");
+    }
+}
+
+#[test]
+fn a_held_offset_reveals_conflicts_and_keeps_local_progress() {
+    for id in [CLASSIC, QUEUE] {
+        let mut mirrored = Mirrored::new();
+        mirrored.hold(id, 50, 0);
+        mirrored.consume(id, 20);
+        assert_eq!(mirrored.hold(id, 50, 30), Some(Conflict::LocalOffset));
+        assert_eq!(mirrored.stored(id), Some(20));
+    }
+    let mut mirrored = Mirrored::new();
+    mirrored.hold(CLASSIC, 50, 0);
+    mirrored.fixture.bench.stable(CLASSIC, 1);
+    assert_eq!(mirrored.hold(CLASSIC, 50, 0), Some(Conflict::Members));
 }
 
 #[test]

@@ -20,6 +20,9 @@ pub struct MirrorScope {
     pub coordinator_epoch: i64,
     /// The revision that each topic had before the offsets were read.
     pub topics: BTreeMap<TopicId, i64>,
+    /// The local log starts, for [`ShardOffsets::held`]. A missing one is 0.
+    #[serde(default)]
+    pub log_starts: BTreeMap<TopicIdPartition, i64>,
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -27,6 +30,10 @@ pub struct ShardOffsets {
     /// From the shard's last response.
     pub ticket: Option<u64>,
     pub groups: Vec<CopiedGroup>,
+    /// Like `groups`, but these offsets may be ahead of the copied output. They only set a
+    /// missing, adopted or lower offset to the log start. Version 0.3.0 ignores the field.
+    #[serde(default)]
+    pub held: Vec<CopiedGroup>,
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]

@@ -21,21 +21,19 @@ impl GroupShard {
         group.into_iter().flat_map(move |group| group.state.with_origin(origin))
     }
 
+    pub(in crate::group) fn stored_start_offset(&self, id: &str, partition: TopicIdPartition) -> Option<(Origin, i64)> {
+        let group = self.groups.modern(id)?.downcast_ref::<ShareGroup>()?;
+        Some((group.state.origin(partition)?, group.state.offset(partition)?.start_offset))
+    }
+
     pub(in crate::group) fn copy_start_offset(
         &mut self,
         now: Now,
         id: &str,
-        topic: &str,
         partition: TopicIdPartition,
         offset: i64,
         out: &mut Out,
     ) -> Result<(), Conflict> {
-        let stored = self.modern::<ShareGroup>(id).ok().and_then(|group| {
-            Some((group.state.origin(partition)?, group.state.offset(partition)?.start_offset == offset))
-        });
-        if !self.needs_copy(id, topic, stored)? {
-            return Ok(());
-        }
         let copied = self.with_share_group(now, id, true, out, |group, cx| {
             cx.admit_delivery_state(group.state.creation_bytes([partition]))?;
             group.state.restart(cx, partition, Some(offset), Origin::Copied);
