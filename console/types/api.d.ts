@@ -355,6 +355,13 @@ export interface paths {
       responses: { 204: { content?: never } };
     };
   };
+  "/admin/v1/mirrors/{mirror}/attach": {
+    post: {
+      parameters: { path: { mirror: string }; query?: never };
+      requestBody: { content: { "application/json": Schemas["AttachMirror"] } };
+      responses: { 200: { content: { "application/json": Schemas["MirrorAttachPlan"] } } };
+    };
+  };
   "/admin/v1/mirrors/{mirror}/failover": {
     post: {
       parameters: { path: { mirror: string }; query?: never };
@@ -1803,6 +1810,8 @@ interface Schemas {
   };
   AclData: (Schemas["AclBinding"]) & ({ cluster_id: string; kind: string; metadata: Schemas["Metadata"] });
   AlterConfigBatchRequestData: { data: Array<Schemas["ConfigChange"]>; validate_only?: boolean | null };
+  AttachMirror: { discard?: boolean; dry_run?: boolean; topics?: Array<string> };
+  AttachedMirrorTopic: { name: string; removed_records: Int64; state: string };
   AuditPage: {
     entries: Array<Schemas["ListedAuditEntry"]>;
     next?: string | null;
@@ -2563,6 +2572,11 @@ interface Schemas {
   MaintenanceToBegin: { duration_ms?: Int64 | null; force?: boolean };
   Metadata: { resource_name: string; self: string };
   MirrorActionRequest: { fence?: boolean; finish?: boolean; topics?: Array<string> };
+  MirrorAttachPlan: {
+    findings: Array<Schemas["MirrorFinding"]>;
+    reopens: boolean;
+    topics: Array<Schemas["AttachedMirrorTopic"]>;
+  };
   MirrorFinding: { is_error: boolean; kind: string; message: string; subject: string };
   MirrorGroupsStatus: { count: number; read_ms?: Int64 | null; waiting_for?: string | null };
   MirrorLag: {

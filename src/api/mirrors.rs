@@ -256,6 +256,59 @@ impl MirrorPromotionPreview {
     }
 }
 
+/// A request that promoted, failed-over or returned topics follow the source again.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
+#[serde(default, deny_unknown_fields)]
+#[non_exhaustive]
+pub struct AttachMirror {
+    /// Empty for the whole mirror.
+    pub topics: Vec<String>,
+    /// Accept the removal of records that may exist only here. A writable topic needs it.
+    pub discard: bool,
+    /// Only return the plan.
+    pub dry_run: bool,
+}
+
+impl AttachMirror {
+    pub fn new(topics: Vec<String>, discard: bool) -> Self {
+        Self { topics, discard, dry_run: false }
+    }
+}
+
+/// What attaching a mirror again removes here.
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
+#[non_exhaustive]
+pub struct MirrorAttachPlan {
+    pub topics: Vec<AttachedMirrorTopic>,
+    /// Whether the mirror was closed, and copies new topics and its other entries again.
+    pub reopens: bool,
+    /// Each error is an obstacle.
+    pub findings: Vec<MirrorFinding>,
+}
+
+impl MirrorAttachPlan {
+    pub fn new(topics: Vec<AttachedMirrorTopic>, reopens: bool, findings: Vec<MirrorFinding>) -> Self {
+        Self { topics, reopens, findings }
+    }
+}
+
+/// A topic that follows the source again.
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
+#[non_exhaustive]
+pub struct AttachedMirrorTopic {
+    pub name: String,
+    /// Its state before: `promoted`, `failed_over` or `returned`.
+    pub state: String,
+    /// The number of local offsets after the switch, including transaction markers.
+    pub removed_records: i64,
+}
+
+impl AttachedMirrorTopic {
+    pub fn new(name: String, state: String, removed_records: i64) -> Self {
+        Self { name, state, removed_records }
+    }
+}
+
 /// A comparison of both clusters.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
 pub struct MirrorVerification {

@@ -6,6 +6,7 @@
 //! | part | runs on | job |
 //! |---|---|---|
 //! | `service`, `plan`, `selection` | any node | an operator's requests; the dry run; name patterns |
+//! | `attach` | any node | checks switched topics before they follow the source again |
 //! | `status`, `lag` | any node | merges what the brokers report |
 //! | `context`, `rpc` | any node | the node's handles; calls between nodes |
 //! | `sources`, `remote` | any node | allowed addresses and credentials; clients of both clusters |
@@ -20,6 +21,7 @@
 //! A source is untrusted input, and its credentials never reach metadata, logs or errors. The crate
 //! runs in the cluster simulation, so it uses only tokio's time and the node's clock.
 
+mod attach;
 mod comparison;
 mod context;
 mod coordinator;

@@ -1,16 +1,19 @@
 //! [`MirrorService`]: the operations on mirrors, on any node.
 
 use crate::context::{MirrorContext, MirrorParts};
-use crate::coordinator::{Coordinators, problem};
+use crate::coordinator::{Coordinators, MirrorRun, problem};
 use crate::error::{MirrorError, printable};
 use crate::fetcher::Fetchers;
 use crate::monitor::{MirrorSample, Monitor};
 use crate::rpc::{self, MirrorBroker, PreviewPromotion, ReadVerification, StartVerification};
 use crate::selection::Selection;
 use crate::verify::Verifications;
-use crate::{plan, status};
+use crate::{attach, plan, status};
 use futures_util::future::{BoxFuture, join_all, join3};
-use rookery_api::{CreateMirror, MirrorPlan, MirrorPromotionPreview, MirrorSettings, MirrorStatus, MirrorVerification};
+use rookery_api::{
+    AttachMirror, CreateMirror, MirrorAttachPlan, MirrorPlan, MirrorPromotionPreview, MirrorSettings, MirrorStatus,
+    MirrorVerification,
+};
 use rookery_broker::Broker;
 use rookery_client::{Dialer, check};
 use rookery_coordinator::ReplicaLog;
@@ -137,6 +140,12 @@ impl MirrorService {
     pub async fn act(&self, name: &str, topics: Vec<String>, action: MirrorAction) -> Result<(), MirrorError> {
         self.context.mirror(name)?;
         self.context.command(MirrorCommand::Act { mirror: name.to_owned(), topics, action }).await.map(drop)
+    }
+
+    /// Makes switched and returned topics follow the source again, or only returns the plan.
+    pub async fn attach(&self, name: &str, request: AttachMirror) -> Result<MirrorAttachPlan, MirrorError> {
+        let run = MirrorRun::new(self.context.clone(), name, &self.context.mirror(name)?)?;
+        attach::attach(&run, request).await
     }
 
     /// Lists the obstacles of a promotion without beginning it.

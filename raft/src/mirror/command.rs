@@ -47,6 +47,12 @@ pub enum MirrorCommand {
         broker: NodeId,
         reports: Vec<LeaderReport>,
     },
+    /// Adopts the mirror's own switched or returned topics, each at the given revision, and reopens
+    /// a closed mirror. Skips a topic that is mirrored already. Needs `metadata.version` 8.
+    Attach {
+        mirror: String,
+        revisions: Vec<(TopicId, i64)>,
+    },
 }
 
 impl MirrorCommand {

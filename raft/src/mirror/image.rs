@@ -1,5 +1,6 @@
 //! [`MirrorsImage`], the mirrors at one metadata offset, and the write mode that follows from it.
 
+use super::limits::EPOCH_RANGES_MAX;
 use super::{
     CopiedEntry, Mirror, MirrorAction, MirrorHistory, MirrorPhase, MirrorRecord, MirroredTopic, READ_ONLY, TopicState,
     WriteMode,
@@ -183,6 +184,32 @@ impl MetadataImage {
             _ if self.topics.registry.owns(id.topic_id) => WriteMode::Registry,
             _ => WriteMode::Writable,
         }
+    }
+
+    /// Why a topic of a mirror cannot follow its source again, whatever the source has.
+    #[doc(hidden)]
+    pub fn check_attachable(&self, topic_id: TopicId) -> Result<(), String> {
+        match self.mirrors().topic(topic_id).map(|topic| &topic.state) {
+            Some(state) if state.is_finished() => {}
+            Some(TopicState::Returning { .. }) => {
+                return Err("finish the return, or cancel it with `rookery mirror pause`".to_owned());
+            }
+            _ => return Err("wait until it has switched".to_owned()),
+        }
+        for (partition, _) in self.topics.by_id(topic_id).into_iter().flat_map(|topic| topic.iter()) {
+            let id = TopicIdPartition { topic_id, partition };
+            let history = self.mirrors().history(id);
+            let switch_offset = history.and_then(|history| history.switch_offset).unwrap_or(0);
+            let cause = if history.is_some_and(|history| history.mirrored_epochs.len() >= EPOCH_RANGES_MAX) {
+                format!("it has been mirrored {EPOCH_RANGES_MAX} times")
+            } else if self.remote_pointer(id).is_some_and(|pointer| switch_offset < pointer.end) {
+                format!("the bucket has records of partition {partition} from after the switch")
+            } else {
+                continue;
+            };
+            return Err(format!("{cause}; delete it here, so that it is copied whole"));
+        }
+        Ok(())
     }
 
     pub(crate) fn is_read_only(&self, id: TopicId) -> bool {

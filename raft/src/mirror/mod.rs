@@ -19,6 +19,7 @@
 //! | `Switched`, `Returning` | `Returning` | `reverse` |
 //! | `Returning` | `Switched` | `pause` |
 //! | `Returning` and finishing | `Returned` | the coordinator |
+//! | `Switched`, `Returned` | `Resyncing` | `attach`: an adoption by the topic's own mirror |
 //!
 //! A quorum recovery pauses each mirror, stops its mirrored topics and cancels its returns.
 //!
@@ -42,6 +43,8 @@
 //! 7. A promotion begins in one entry, and switches in one entry. If one of its topics is resumed,
 //!    paused or stopped, the others return to `Mirroring` in the same entry. Only an operator's
 //!    failover of a topic takes it out of a promotion that continues. It cannot be deleted.
+//! 8. An `attach` applies only to the revision that its sender has checked. It keeps the switch
+//!    offsets, the source's topic id and the record of the fence, and leaves no mirror closed.
 //! 9. A mirror changes or deletes a user only if it has written that user's last credential record.
 //!    The mark follows those records in their entry, and any later one removes it.
 

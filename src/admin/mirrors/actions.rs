@@ -7,7 +7,7 @@ use crate::{Api, Caller, Problem};
 use axum::extract::{FromRequest, Request};
 use axum::http::StatusCode;
 use axum::{Json, RequestExt};
-use rookery_api::{MirrorActionRequest, MirrorPromotionPreview, MirrorVerification};
+use rookery_api::{AttachMirror, MirrorActionRequest, MirrorAttachPlan, MirrorPromotionPreview, MirrorVerification};
 use rookery_raft::mirror::MirrorAction;
 use utoipa_axum::router::OpenApiRouter;
 
@@ -20,6 +20,7 @@ pub(super) fn routes() -> OpenApiRouter<Api> {
         .routes(routes!(preview_mirror_promotion))
         .routes(routes!(fail_over_mirror))
         .routes(routes!(reverse_mirror))
+        .routes(routes!(attach_mirror))
         .routes(routes!(mirror_verification, verify_mirror))
 }
 
@@ -135,6 +136,22 @@ async fn fail_over_mirror(caller: Caller, target: ActionTarget) -> Result<Status
 async fn reverse_mirror(caller: Caller, target: ActionTarget) -> Result<StatusCode, Problem> {
     let action = MirrorAction::Return { finish: target.body.finish };
     target.act(&caller, action).await
+}
+
+/// Make switched topics follow the source again, removing the records since the switch
+#[utoipa::path(
+    post,
+    path = "/admin/v1/mirrors/{mirror}/attach",
+    request_body = AttachMirror,
+    responses((status = 200, body = MirrorAttachPlan))
+)]
+async fn attach_mirror(
+    caller: Caller,
+    _: NoQuery,
+    Path(name): Path<String>,
+    JsonBody(request): JsonBody<AttachMirror>,
+) -> Result<Json<MirrorAttachPlan>, Problem> {
+    Ok(Json(caller.mirrors()?.attach(&name, request).await?))
 }
 
 /// Start a comparison of both clusters

@@ -11,7 +11,9 @@
 //! | `promotion` | `promote`, its dry run, and `resume` |
 //! | `losses` | `failover` and `resync`, which can lose records |
 //! | `reverse` | both ways back |
+//! | `attach` | follows the source again after a switch |
 
+mod attach;
 mod losses;
 mod promotion;
 mod reverse;
@@ -47,6 +49,7 @@ Run these against the cluster that receives the copy. Its setting mirror.sources
   rookery mirror promote old --dry-run                        list what a promotion would wait for
   rookery mirror promote old                                  make the topics writable, without loss
   rookery mirror failover old                                 make them writable if the source is lost
+  rookery mirror attach old --dry-run                         list what following the source again would remove
   rookery mirror reverse old                                  copy new records back")]
 pub struct MirrorArguments {
     #[command(subcommand)]
@@ -130,6 +133,7 @@ enum MirrorCommand {
         confirm: Confirm,
     },
     Reverse(reverse::ReverseArguments),
+    Attach(attach::AttachArguments),
     /// Delete a mirror after its promotion, failover or return; the topics stay
     Delete {
         /// Mirror name
@@ -238,8 +242,10 @@ pub fn run(arguments: &MirrorArguments) -> Result<()> {
         MirrorCommand::Promote { scope, fence, no_wait, .. } => promotion::run(http, scope, *fence, *no_wait, output),
         MirrorCommand::Failover { scope, confirm } => losses::fail_over(http, scope, *confirm, output),
         MirrorCommand::Reverse(arguments) => reverse::run(http, arguments, output),
+        MirrorCommand::Attach(arguments) => attach::run(http, arguments, output),
         MirrorCommand::Delete { name, confirm } => {
-            let loss = "the topics stay, but `rookery mirror reverse` can no longer copy them back";
+            let loss = "the topics stay, but `rookery mirror reverse` can no longer copy them back, and they cannot \
+                        be attached again";
             confirm.ask([loss], &format!("Delete mirror {name}?"))?;
             http.delete(&MirrorScope::whole(name).path())?;
             output.show(&json!({ "mirror": name, "status": "deleted" }), String::new)

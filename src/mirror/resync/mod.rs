@@ -4,6 +4,9 @@
 //! topic finds the records to keep (`prefix`). It commits all positions in one change, with the
 //! topic's revision, so an interrupted search changes nothing. In doubt it keeps less, since the
 //! source supplies the rest. If the source cannot do that, the topic stops with all its data.
+//!
+//! An `attach` permits only the removal of records since the switch. If an earlier one that the
+//! source lacks would go too, the topic stops, and the operator decides with `resync`.
 
 mod prefix;
 
@@ -14,8 +17,9 @@ use crate::reader::{Readers, SourceTopic, offsets, source_topics};
 use crate::remote::OffsetKind;
 use crate::sync::protection::Protection;
 use futures_util::future::{join4, try_join_all};
-use prefix::{PrefixSearch, end_without_transactions};
-use rookery_raft::ids::{TopicId, TopicPartition};
+use prefix::{Kept, PrefixSearch, end_without_transactions};
+use rookery_raft::ids::{TopicId, TopicIdPartition, TopicPartition};
+use rookery_raft::image::MetadataImage;
 use rookery_raft::mirror::{ResyncPosition, StopCause, TopicChange, TopicState};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -31,6 +35,8 @@ struct PartitionResync {
     partition: TopicPartition,
     search: PrefixSearch,
     has_open_transactions: bool,
+    /// Set for an `attach`.
+    protected_end: Option<i64>,
 }
 
 pub async fn run(run: MirrorRun) {
@@ -82,7 +88,13 @@ async fn prepare(run: &MirrorRun, topics: Vec<LocalTopic>) -> Vec<TopicResync> {
     let mut ready = Vec::new();
     let mut stops = Vec::new();
     for (topic, source) in topics.into_iter().zip(sources) {
+        let is_attaching = is_attaching(&image, &topic);
         let source = match source {
+            Ok(Some(source)) if source.is_same == Some(false) && is_attaching => {
+                let message = "the source's topic was recreated; replace this copy with `resync`".to_owned();
+                stops.push(topic.change(TopicChange::Stop { cause: StopCause::TopicRecreated, message }));
+                continue;
+            }
             Ok(Some(source)) if source.partitions >= topic.image.partitions.len() => source,
             Ok(source) => {
                 stops.push(topic.change(stop(source)));
@@ -111,13 +123,15 @@ async fn prepare(run: &MirrorRun, topics: Vec<LocalTopic>) -> Vec<TopicResync> {
                 local: local.log_start..local.log_end,
                 source_start: starts.of(&partition).map_err(Delay::Failed)?,
                 bound,
+                is_bound_at_switch: history.switch_offset == Some(bound),
                 stable_end: stable_ends.of(&partition).map_err(Delay::Failed)?.min(local.last_stable_offset),
                 source_epochs: history.source_epochs,
                 is_compacted: image.is_compacted(&topic.name),
                 has_diverged: topic.mirrored.stop_cause == Some(StopCause::Diverged),
                 local_retention: mirror.spec.local_retention,
             };
-            Ok(PartitionResync { partition, search, has_open_transactions: local.open_transactions > 0 })
+            let protected_end = history.switch_offset.filter(|_| is_attaching);
+            Ok(PartitionResync { partition, search, has_open_transactions: local.open_transactions > 0, protected_end })
         });
         let partitions: Result<Vec<PartitionResync>, Delay> = partitions.collect();
         match partitions {
@@ -129,6 +143,13 @@ async fn prepare(run: &MirrorRun, topics: Vec<LocalTopic>) -> Vec<TopicResync> {
         tracing::warn!(mirror = %run.name, %error, "cannot stop a resync; retrying");
     }
     protected(run, ready).await
+}
+
+/// Whether a topic that was mirrored before is adopted, and has not stopped since.
+fn is_attaching(image: &MetadataImage, topic: &LocalTopic) -> bool {
+    let history = image.mirrors().history(TopicIdPartition { topic_id: topic.id, partition: 0 });
+    topic.mirrored.stop_cause.is_none()
+        && history.is_some_and(|history| history.switch_offset.is_some() && history.mirrored_epochs.len() > 1)
 }
 
 /// Leaves out the topics whose ACLs are not here: a resync can begin to copy another source topic.
@@ -184,20 +205,23 @@ impl TopicResync {
 
     async fn commit_positions(&self, readers: &Readers) -> Result<(), String> {
         let run = &readers.run;
-        let kept_ends = if self.is_copied_whole() {
-            vec![0; self.partitions.len()]
+        let all_kept = if self.is_copied_whole() {
+            vec![Kept::default(); self.partitions.len()]
         } else {
-            let searches: Vec<_> = self.partitions.iter().map(|partition| partition.kept_end(readers)).collect();
+            let searches: Vec<_> = self.partitions.iter().map(|partition| partition.kept(readers)).collect();
             try_join_all(searches).await?
         };
         // The source's log starts may have moved during the search.
         let names = partitions_of(std::slice::from_ref(&self.topic));
         let starts = offsets(&run.source, &names, OffsetKind::Start, RETRY_TIMEOUT).await;
         let mut positions = Vec::new();
-        for (resync, mut end) in self.partitions.iter().zip(kept_ends) {
+        for (resync, Kept { mut end, has_conflict }) in self.partitions.iter().zip(all_kept) {
             let resume_offset = starts.of(&resync.partition)?;
             if 0 < end && end < resume_offset {
                 end = resync.end_before_skip(readers, end).await?;
+            }
+            if let Some(stop) = resync.stop_for_loss(Kept { end, has_conflict }) {
+                return run.change_all(vec![self.topic.change(stop)]).await.map_err(|error| error.to_string());
             }
             let truncate_to = (end < resync.search.local.end).then_some(end);
             positions.push(ResyncPosition { truncate_to, resume_offset });
@@ -208,13 +232,26 @@ impl TopicResync {
 }
 
 impl PartitionResync {
-    async fn kept_end(&self, readers: &Readers) -> Result<i64, String> {
+    fn stop_for_loss(&self, kept: Kept) -> Option<TopicChange> {
+        let switch_offset = self.protected_end?;
+        let cause = self.search.loss_before_switch(switch_offset, kept)?;
+        let message = format!(
+            "partition {} would also lose offsets {} to {}, which are from before the switch and not all on the \
+             source; save and remove them with `resync`, or keep all records with `failover`",
+            self.partition.partition,
+            kept.end.max(self.search.local.start),
+            switch_offset.min(self.search.local.end) - 1
+        );
+        Some(TopicChange::Stop { cause, message })
+    }
+
+    async fn kept(&self, readers: &Readers) -> Result<Kept, String> {
         let reservation = readers.reserve(self.search.is_compacted).await;
         let source = readers.log(Side::Source, &self.partition);
         let local = readers.log(Side::Local, &self.partition);
         let logs = Logs { source: &source, local: &local, unpackers: &readers.run.ctx.unpackers };
-        let end = self.search.kept_end(logs, reservation.spare_bytes()).await;
-        end.map_err(|error| format!("{}: {error}", self.partition))
+        let kept = self.search.kept(logs, reservation.spare_bytes()).await;
+        kept.map_err(|error| format!("{}: {error}", self.partition))
     }
 
     /// What can stay if the offsets after `end` are lost, with their tombstones and markers.

@@ -14,7 +14,7 @@ use crate::comparison::{Comparison, Logs, PRODUCERS_MAX, Pair, Pairs};
 use crate::reader::{BatchReader, Log};
 use rookery_client::IsolationLevel;
 use rookery_protocol::batch::RecordBatchHeader;
-use rookery_raft::mirror::SourceEpoch;
+use rookery_raft::mirror::{SourceEpoch, StopCause};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::atomic::AtomicU64;
@@ -30,6 +30,8 @@ pub(super) struct PrefixSearch {
     pub source_start: i64,
     /// At most both high watermarks, and the switch offset of an adoption.
     pub bound: i64,
+    /// Whether one log was a copy of the other up to `bound`.
+    pub is_bound_at_switch: bool,
     /// At most both last stable offsets.
     pub stable_end: i64,
     pub source_epochs: Vec<SourceEpoch>,
@@ -48,11 +50,19 @@ struct Window {
     /// Whether any batch after `common_end` differs or is in doubt.
     differs: bool,
     has_gaps: bool,
+    has_conflict: bool,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Kept {
+    /// The end of the local records to keep. 0 means that the partition is copied whole.
+    pub end: i64,
+    /// Whether the source has other records below the bound, which compaction cannot explain.
+    pub has_conflict: bool,
 }
 
 impl PrefixSearch {
-    /// The end of the local records to keep. 0 means that the partition is copied whole.
-    pub async fn kept_end(&self, logs: Logs<'_>, key_bytes: usize) -> Result<i64, String> {
+    pub async fn kept(&self, logs: Logs<'_>, key_bytes: usize) -> Result<Kept, String> {
         let start = self.local.start.max(self.source_start);
         let mut length = FIRST_WINDOW;
         let window = loop {
@@ -63,14 +73,18 @@ impl PrefixSearch {
             }
             length = length.saturating_mul(WINDOW_GROWTH);
         };
-        let is_equal = !window.differs && self.bound == self.local.end;
+        let kept = |end| Kept { end, has_conflict: window.has_conflict };
+        // The source may have deleted all records before the switch. With local retention, this log
+        // then has their only copy.
+        let is_uncompared_copy = self.is_bound_at_switch && self.local.start < self.bound && self.bound <= start;
+        let is_equal = !window.differs && (self.bound == self.local.end || is_uncompared_copy);
         let keeps_unchecked = !window.is_proven && self.local_retention && self.local.start < start;
         if keeps_unchecked && (window.differs || self.has_diverged) {
-            return Ok(0);
+            return Ok(kept(0));
         }
-        let end = if is_equal { self.local.end } else { window.common_end };
+        let end = if is_equal { self.bound } else { window.common_end };
         if !self.is_compacted && !window.has_gaps {
-            return Ok(end);
+            return Ok(kept(end));
         }
         // Either cleaner may have relied on records that the local log will never have.
         let comparison = Comparison {
@@ -83,7 +97,19 @@ impl PrefixSearch {
             key_bytes,
             compared_records: &AtomicU64::new(0),
         };
-        Ok(if comparison.first_difference().await?.is_some() { 0 } else { end })
+        Ok(kept(if comparison.first_difference().await?.is_some() { 0 } else { end }))
+    }
+
+    /// Why keeping only `kept` would remove the only copy of a record from before the switch.
+    pub fn loss_before_switch(&self, switch_offset: i64, kept: Kept) -> Option<StopCause> {
+        let removed = kept.end.max(self.local.start)..switch_offset.min(self.local.end);
+        if removed.is_empty() {
+            None
+        } else if kept.has_conflict || self.bound < removed.end {
+            Some(StopCause::Diverged)
+        } else {
+            (self.local_retention && removed.start < self.source_start).then_some(StopCause::RecordsLost)
+        }
     }
 
     async fn compare_from(&self, logs: Logs<'_>, from: i64) -> Result<Window, String> {
@@ -96,6 +122,7 @@ impl PrefixSearch {
                 window.differs = true;
                 equal_batches.clear();
                 if matches!(pair, Pair::Conflict { .. }) {
+                    window.has_conflict = true;
                     break;
                 }
                 continue;
@@ -166,7 +193,7 @@ mod tests {
         let source_epochs = vec![SourceEpoch { epoch: COPIED_EPOCH, start_offset: 0 }];
         let search =
             PrefixSearch { local: 0..local.end(), bound, stable_end: bound, source_epochs, ..Default::default() };
-        search.kept_end(Logs { source, local: &local, unpackers: &Unpackers::default() }, 1000).await.unwrap()
+        search.kept(Logs { source, local: &local, unpackers: &Unpackers::default() }, 1000).await.unwrap().end
     }
 
     #[tokio::test]
@@ -181,6 +208,34 @@ mod tests {
             ("missed marker", "_ b=1 _ a=2", "1:a=1 b=1", 0),
         ] {
             assert_eq!(kept_end(&TestLog::parse(source, COPIED_EPOCH), local).await, expected, "{case}");
+        }
+    }
+
+    #[tokio::test]
+    async fn records_before_the_switch_stay_if_only_the_source_has_deleted_them() {
+        let source = TestLog::parse("_ _ c=1", COPIED_EPOCH);
+        let local = TestLog::parse("a=1 b=1 c=2", 0);
+        let logs = Logs { source: &source, local: &local, unpackers: &Unpackers::default() };
+        for (local, is_bound_at_switch, expected) in [(0..3, true, 2), (0..3, false, 0), (2..3, true, 0)] {
+            let search = PrefixSearch { local, source_start: 2, bound: 2, is_bound_at_switch, ..Default::default() };
+            assert_eq!(search.kept(logs, 1000).await.unwrap().end, expected);
+        }
+    }
+
+    #[tokio::test]
+    async fn only_a_record_that_the_source_has_lost_is_a_loss_before_the_switch() {
+        let local = TestLog::parse("a=1 b=1 c=1", 0);
+        for (case, source, expected) in [
+            ("equal", "a=1 b=1 d=1", None),
+            ("missed tombstone", "_ b=1 _ d=1", None),
+            ("shorter", "a=1", Some(StopCause::Diverged)),
+            ("replaced by a return", "a=1 c=1", Some(StopCause::Diverged)),
+        ] {
+            let source = TestLog::parse(source, COPIED_EPOCH);
+            let bound = source.end().min(2);
+            let search = PrefixSearch { local: 0..3, bound, stable_end: bound, ..Default::default() };
+            let logs = Logs { source: &source, local: &local, unpackers: &Unpackers::default() };
+            assert_eq!(search.loss_before_switch(2, search.kept(logs, 1000).await.unwrap()), expected, "{case}");
         }
     }
 

@@ -4,9 +4,15 @@ import os
 
 from checks import check
 
-from . import records, streams, unclean, way_back
+from . import attach, records, streams, unclean, way_back
 
-SCENARIOS = {"records": records.run, "unclean": unclean.run, "streams": streams.run, "way-back": way_back.run}
+SCENARIOS = {
+    "records": records.run,
+    "unclean": unclean.run,
+    "streams": streams.run,
+    "way-back": way_back.run,
+    "attach": attach.run,
+}
 
 for name in os.environ.get("SCENARIOS", "").split() or SCENARIOS:
     check(f"mirror-{name}", SCENARIOS[name])

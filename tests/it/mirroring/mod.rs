@@ -1,6 +1,7 @@
 //! Mirrors between two clusters of real nodes. Each node may contact only the other cluster.
 
 mod all_or_nothing;
+mod attach;
 mod bad_sources;
 mod consumers_first;
 mod copying;

@@ -5,6 +5,7 @@
 //! or untouched, and repeating the command completes it. `Create` is a single decision, and so is
 //! each change of a promotion (`promotion`).
 
+mod attach;
 mod coordinator;
 mod edit;
 mod leader;
@@ -33,6 +34,10 @@ impl Controller {
             MirrorCommand::Delete { mirror } => operator::delete(batch, mirror)?,
             MirrorCommand::Act { mirror, topics, action } => {
                 operator::act(&self.cluster, batch, &mirror, &topics, action)?;
+            }
+            MirrorCommand::Attach { mirror, revisions } => {
+                check_items(revisions.len())?;
+                attach::attach(&self.cluster, batch, &mirror, &revisions.into_iter().collect())?;
             }
             MirrorCommand::Claim { mirror, coordinator_epoch, broker, broker_epoch } => {
                 coordinator::claim(batch, &mirror, coordinator_epoch, broker, broker_epoch)?;

@@ -12,7 +12,7 @@ use crate::mirror::{
     Adoption, EpochRange, Mirror, MirrorAction, MirrorHistory, MirrorPhase, MirrorRecord, MirrorSpec, MirroredTopic,
     READ_ONLY, TopicState, check_mirror,
 };
-use crate::record::{ConfigResource, InternalRecord, MetadataRecord, MirrorCause};
+use crate::record::{ConfigResource, InternalRecord, MetadataRecord, MirrorCause, PartitionRegistration};
 use crate::shell;
 use std::collections::BTreeSet;
 
@@ -40,12 +40,15 @@ pub(super) fn create(
         let (partition_changes, states) = adopt(&image, name, adoption)?.into_records(cluster);
         records.extend(partition_changes);
         internal.extend(states);
-        if image.configs.topic(&adoption.topic, READ_ONLY).is_some() {
-            let resource = ConfigResource::topic(&adoption.topic);
-            records.push(MetadataRecord::Config { resource, name: READ_ONLY.to_owned(), value: None });
-        }
+        records.extend(clear_read_only(&image, &adoption.topic));
     }
     batch.push_mixed(MirrorCause::Operator.into(), records, internal)
+}
+
+/// It would outlast the next promotion of an adopted topic.
+pub(super) fn clear_read_only(image: &MetadataImage, topic: &str) -> Option<MetadataRecord> {
+    image.configs.topic(topic, READ_ONLY)?;
+    Some(MetadataRecord::Config { resource: ConfigResource::topic(topic), name: READ_ONLY.to_owned(), value: None })
 }
 
 /// The mirror after a `Create`. An adoption extends a running mirror, and reopens a closed one.
@@ -106,19 +109,32 @@ fn adopt<'i>(image: &'i MetadataImage, mirror: &str, adoption: &Adoption) -> Res
     let mirrored = MirroredTopic::new(mirror, adoption.source_topic_id, TopicState::Resyncing);
     let mut edit = TopicEdit::new(image, topic, mirrored);
     for (partition, registration) in topic.iter() {
-        let first = edit.start_epoch(partition, registration);
-        let history = edit.history_mut(partition);
-        let MirrorHistory { mut mirrored_epochs, truncations, .. } = std::mem::take(history);
-        if mirrored_epochs.len() >= EPOCH_RANGES_MAX {
-            return Err(invalid(format!(
-                "topic {name} has been mirrored {EPOCH_RANGES_MAX} times: delete it here, so that it is copied whole"
-            )));
-        }
-        mirrored_epochs.push(EpochRange { first, end: None });
-        let switch_offset = Some(adoption.switch_offsets.get(partition as usize).copied().unwrap_or(0));
-        *history = MirrorHistory { mirrored_epochs, truncations, switch_offset, ..Default::default() };
+        let switch_offset = adoption.switch_offsets.get(partition as usize).copied().unwrap_or(0);
+        begin_adoption(&mut edit, partition, registration, switch_offset)?;
     }
     Ok(edit)
+}
+
+/// Opens a range of mirrored epochs. The resync keeps no record from `switch_offset` on.
+pub(super) fn begin_adoption<'i>(
+    edit: &mut TopicEdit<'i>,
+    partition: i32,
+    registration: &'i PartitionRegistration,
+    switch_offset: i64,
+) -> Result<(), ControllerError> {
+    let topic = edit.topic;
+    let first = edit.start_epoch(partition, registration);
+    let history = edit.history_mut(partition);
+    let MirrorHistory { mut mirrored_epochs, truncations, .. } = std::mem::take(history);
+    if mirrored_epochs.len() >= EPOCH_RANGES_MAX {
+        return Err(invalid(format!(
+            "topic {} has been mirrored {EPOCH_RANGES_MAX} times: delete it here, so that it is copied whole",
+            topic.name
+        )));
+    }
+    mirrored_epochs.push(EpochRange { first, end: None });
+    *history = MirrorHistory { mirrored_epochs, truncations, switch_offset: Some(switch_offset), ..Default::default() };
+    Ok(())
 }
 
 pub(super) fn alter(batch: &mut Batch, name: &str, spec: MirrorSpec) -> Result<(), ControllerError> {
@@ -198,9 +214,15 @@ pub(super) fn act(
     }
     for mut edit in single {
         if action == MirrorAction::Failover {
-            // The offsets of an unfinished adoption belong to the earlier switch.
+            // The offsets of an unfinished adoption belong to the earlier switch. Its source epochs
+            // would vouch for the local records after it.
             let topic = edit.topic;
-            topic.iter().for_each(|(partition, _)| edit.history_mut(partition).switch_offset = None);
+            for (partition, _) in topic.iter() {
+                let history = edit.history_mut(partition);
+                if history.switch_offset.take().is_some() {
+                    history.source_epochs.clear();
+                }
+            }
         }
         edit.push(cluster, batch, MirrorCause::Operator)?;
     }

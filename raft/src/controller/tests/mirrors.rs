@@ -1,5 +1,6 @@
 //! Mirrors. Every command passes through the log's encoding and a snapshot.
 
+mod attaching;
 mod formats;
 mod model;
 mod promotions;

@@ -102,6 +102,7 @@ fn admin(method: &str, route: &str) -> Option<Recording> {
             "exclude_groups",
         ]),
         ("POST", "mirrors/{mirror}/promote/preview") => NoChange,
+        ("POST", "mirrors/{mirror}/attach") => change(&["mirror", "dry_run", "discard", "topics"]),
         ("DELETE", "mirrors/{mirror}") => change(&["mirror"]),
         ("POST", "mirrors/{mirror}/pause" | "mirrors/{mirror}/resume" | "mirrors/{mirror}/resync")
         | ("POST", "mirrors/{mirror}/promote" | "mirrors/{mirror}/failover" | "mirrors/{mirror}/reverse")

@@ -27,6 +27,7 @@ fn random_command(cluster: &Cluster, random: &mut StdRng) -> MirrorCommand {
     let copied = CoordinatorChange::Copied { entry: CopiedEntry::Acl("a".into()), exists: flag };
     match random.random_range(0..20) {
         0 => creation(&[name]),
+        19 if flag => cluster.attachment(&[id]),
         1 => pick(random, &[deletion(), cluster.coordinated(CoordinatorChange::Close), cluster.coordinated(copied)]),
         2..4 => cluster.claim(random.random_range(1..=3)),
         4 => action(&[], pick(random, &actions)),
@@ -71,6 +72,19 @@ fn check_promotions(before: &MetadataImage, after: &MetadataImage, command: &Mir
     }
 }
 
+fn check_attachment(before: &MetadataImage, after: &MetadataImage, command: &MirrorCommand) {
+    let MirrorCommand::Attach { revisions, .. } = command else { return };
+    assert_ne!(after.mirrors().get("m").unwrap().phase, MirrorPhase::Closed, "invariant 8");
+    for (id, _) in before.topics.partitions() {
+        let [Some(old), Some(new)] = [before, after].map(|image| image.mirrors().topic(id.topic_id)) else { continue };
+        if old != new {
+            assert!(old.state.is_finished() && revisions.contains(&(id.topic_id, old.revision)), "invariant 8");
+            let switch_offset = |image: &MetadataImage| image.mirrors().history(id)?.switch_offset;
+            assert_eq!(switch_offset(after), switch_offset(before).or(Some(0)), "invariant 8");
+        }
+    }
+}
+
 #[derive(Default)]
 struct Model {
     /// Whether each leader epoch so far was mirrored.
@@ -96,6 +110,7 @@ impl Model {
     fn check_entry(&mut self, delta: &MetadataDelta, after: &MetadataImage, command: &MirrorCommand) {
         let before = delta.base();
         check_promotions(before, after, command);
+        check_attachment(before, after, command);
         let mut is_resynced = false;
         if let MirrorCommand::Coordinator { coordinator_epoch, changes, .. } = command {
             assert_eq!(before.mirrors().get("m").unwrap().coordinator_epoch, *coordinator_epoch, "invariant 4");
@@ -138,6 +153,7 @@ fn random_histories_keep_the_invariants_after_every_entry() {
     for seed in 0..60 {
         let random = &mut StdRng::seed_from_u64(seed);
         let (mut cluster, _) = Cluster::mirroring(2);
+        cluster.allow_attaching();
         cluster.create_on("u", &[3]);
         let mut model = Model::default();
         let mut sent = Vec::new();

@@ -1,0 +1,116 @@
+//! Switched and returned topics follow their source again.
+
+use super::*;
+use crate::mirror::limits::EPOCH_RANGES_MAX;
+use crate::record::FeatureLevel;
+
+impl Cluster {
+    pub(super) fn allow_attaching(&mut self) {
+        let FeatureLevel { name, level, .. } = FeatureLevel::METADATA_8;
+        self.commit(vec![MetadataRecord::FeatureLevel { name: name.into(), level }]);
+    }
+
+    pub(super) fn attachment(&self, ids: &[TopicIdPartition]) -> MirrorCommand {
+        let revisions = ids.iter().map(|id| (id.topic_id, self.revision(*id))).collect();
+        MirrorCommand::Attach { mirror: "m".into(), revisions }
+    }
+
+    fn fail_over_at(&mut self, ids: &[TopicIdPartition], offset: i64) {
+        self.send(action(&[], Failover)).unwrap();
+        ids.iter().for_each(|id| self.send(self.leader_report(*id, sealed(offset, 0))).unwrap());
+    }
+
+    fn mirror_phase(&self) -> MirrorPhase {
+        self.image.mirrors().get("m").unwrap().phase
+    }
+}
+
+#[test]
+fn attaching_needs_level_8_and_keeps_what_the_resync_and_the_fence_need() {
+    let (mut cluster, id) = Cluster::mirroring(1);
+    let source_topic_id = Some(Uuid::from_u128(7));
+    let positions = vec![ResyncPosition { truncate_to: None, resume_offset: 0 }];
+    cluster.send(action(&["t"], Resync)).unwrap();
+    cluster.send(cluster.topic_change(id, TopicChange::Resynced { source_topic_id, positions })).unwrap();
+    let epochs = vec![SourceEpoch { epoch: 0, start_offset: 0 }];
+    cluster.send(cluster.leader_report(id, LeaderEvent::SourceEpochs(epochs.clone()))).unwrap();
+    cluster.send(cluster.coordinated(CoordinatorChange::GroupsRead { at_ms: 1 })).unwrap();
+    cluster.send(action(&[], Promote { fence: true })).unwrap();
+    cluster.send(cluster.topic_change(id, TopicChange::Fence(Some(SourceFence::DenyAcl)))).unwrap();
+    cluster.send(cluster.topic_change(id, TopicChange::Switch)).unwrap();
+    cluster.send(cluster.leader_report(id, sealed(5, 0))).unwrap();
+    assert!(cluster.send(cluster.attachment(&[id])).unwrap_err().contains("finalize-upgrade"));
+    cluster.allow_attaching();
+    assert!(cluster.send(cluster.attachment(&[id])).unwrap_err().contains("being promoted"));
+    cluster.send(cluster.coordinated(CoordinatorChange::Close)).unwrap();
+    cluster.set_config(ConfigResource::topic("t"), READ_ONLY, ConfigOp::Set("true".into())).unwrap();
+
+    let of_old_coordinator = cluster.coordinated(new_topic("late", 1));
+    cluster.send(cluster.attachment(&[id])).unwrap();
+    cluster.send(of_old_coordinator).unwrap_err();
+    let mirror = cluster.image.mirrors().get("m").unwrap();
+    assert_eq!((mirror.phase, mirror.groups_read_ms), (MirrorPhase::Active, None));
+    let topic = cluster.image.mirrors().topic(id.topic_id).unwrap();
+    assert_eq!((topic.source_topic_id, topic.fence), (source_topic_id, Some(SourceFence::DenyAcl)));
+    let history = cluster.mirror_history(id);
+    assert_eq!((history.switch_offset, &history.source_epochs), (Some(5), &epochs));
+    assert_eq!(cluster.mirror_state(id), "resyncing");
+    assert!(!cluster.image.is_read_only(id.topic_id));
+
+    // The local records from offset 5 on are still in the log, and are no copies.
+    cluster.fail_over_at(&[id], 9);
+    let history = cluster.mirror_history(id);
+    assert_eq!((history.switch_offset, history.source_epochs.len()), (Some(9), 0));
+}
+
+#[test]
+fn a_delayed_attach_does_not_rewind_a_later_switch() {
+    let (mut cluster, id) = Cluster::mirroring(1);
+    cluster.allow_attaching();
+    cluster.fail_over_at(&[id], 5);
+    let delayed = cluster.attachment(&[id]);
+    cluster.send(delayed.clone()).unwrap();
+    cluster.send(delayed.clone()).unwrap();
+    cluster.fail_over_at(&[id], 5);
+    assert!(cluster.send(delayed).unwrap_err().contains("its state has changed"));
+    assert_eq!((cluster.mirror_state(id), cluster.mirror_phase()), ("failed_over", MirrorPhase::Closed));
+}
+
+#[test]
+fn one_topic_that_cannot_attach_refuses_the_command() {
+    let (mut cluster, t) = Cluster::mirroring(1);
+    let u = cluster.copy_topic("u", 1);
+    cluster.allow_attaching();
+    tiering::send(&mut cluster, tiering::CLAIM).unwrap();
+    tiering::set(&mut cluster, "u", tiering::ON).unwrap();
+    cluster.fail_over_at(&[t, u], 5);
+    tiering::upload(&mut cluster, u, 6);
+    assert!(cluster.send(cluster.attachment(&[t, u])).unwrap_err().contains("bucket"));
+    cluster.send(action(&["t"], Return { finish: true })).unwrap();
+    assert!(cluster.send(cluster.attachment(&[t])).unwrap_err().contains("finish the return"));
+    assert_eq!(cluster.mirror_phase(), MirrorPhase::Closed);
+
+    cluster.send(cluster.topic_change(t, TopicChange::Returned)).unwrap();
+    cluster.send(cluster.attachment(&[t])).unwrap();
+    assert_eq!([t, u].map(|id| cluster.mirror_state(id)), ["resyncing", "failed_over"]);
+}
+
+#[test]
+fn a_topic_attaches_until_its_history_is_full_and_an_empty_mirror_reopens() {
+    let (mut cluster, id) = Cluster::mirroring(1);
+    cluster.allow_attaching();
+    for offset in 1..EPOCH_RANGES_MAX as i64 {
+        cluster.fail_over_at(&[id], offset);
+        cluster.send(cluster.attachment(&[id])).unwrap();
+        cluster.send(cluster.claim(1)).unwrap();
+        cluster.send(cluster.topic_change(id, resynced(1, Some(offset)))).unwrap();
+        assert_eq!(cluster.image.write_mode(id), FETCHING);
+    }
+    cluster.fail_over_at(&[id], 100);
+    assert!(cluster.send(cluster.attachment(&[id])).unwrap_err().contains("copied whole"));
+    cluster.ask(ControllerRequest::DeleteTopics { topics: vec![TopicRef::Name("t".into())] }).unwrap();
+    cluster.send(cluster.attachment(&[])).unwrap();
+    cluster.send(cluster.claim(1)).unwrap();
+    let id = cluster.copy_topic("t", 1);
+    assert_eq!(cluster.image.write_mode(id), FETCHING);
+}

@@ -1,0 +1,259 @@
+//! `attach`: switched and returned topics follow their source again.
+//!
+//! This file checks both clusters, counts what each topic loses, and sends the command with the
+//! revisions that it has checked. `resync` then saves and removes the records since the switch.
+//!
+//! Only a returned topic can be known to lose nothing: it is read-only, and the source has its
+//! records unless it has deleted them. A writable one can gain records after any count, so it
+//! always needs the operator's `discard`.
+
+use crate::coordinator::{LocalTopic, MirrorRun, bounded, listed, notice, partitions_of, problem};
+use crate::error::{MirrorError, printable};
+use crate::groups::{ReadMode, read_groups};
+use crate::reader::{SourceTopic, offsets, source_topics};
+use crate::remote::OffsetKind;
+use futures_util::future::join4;
+use rookery_api::{AttachMirror, AttachedMirrorTopic, MirrorAttachPlan, MirrorFinding};
+use rookery_raft::controller::{ControllerCommand, ControllerError};
+use rookery_raft::image::MetadataImage;
+use rookery_raft::mirror::{Mirror, MirrorCommand, MirrorPhase, MirrorSpec, SwitchKind, TopicState};
+use rookery_raft::schemas::SCHEMAS_TOPIC;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+use std::time::Duration;
+
+const RETRY_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Unless it is a dry run, a finding that is an error refuses all topics.
+pub async fn attach(run: &MirrorRun, request: AttachMirror) -> Result<MirrorAttachPlan, MirrorError> {
+    let mirror = run.ctx.mirror(&run.name)?;
+    let topics = selected(run, &request.topics)?;
+    let revisions = topics.iter().map(|topic| (topic.id, topic.mirrored.revision)).collect();
+    let command = MirrorCommand::Attach { mirror: run.name.clone(), revisions };
+    ControllerCommand::Mirror(command.clone()).check_supported(&run.ctx.image()).map_err(MirrorError::Controller)?;
+    // Without revisions, the command would reopen the mirror although only topics were named.
+    if topics.is_empty() && (mirror.phase != MirrorPhase::Closed || !request.topics.is_empty()) {
+        return Ok(MirrorAttachPlan::new(Vec::new(), false, Vec::new()));
+    }
+    // An unreachable source, or another cluster at its address, is no finding about a topic.
+    run.source.metadata(Some(&[])).await?;
+    let (planned, mut findings) = check_topics(run, &mirror.spec, &topics, request.discard).await;
+    findings.extend(check_groups(run, &topics).await);
+    findings.extend(check_mirror(run, &mirror, &topics));
+    let plan = MirrorAttachPlan::new(planned, mirror.phase == MirrorPhase::Closed, bounded(findings));
+    if request.dry_run {
+        return Ok(plan);
+    }
+    if let Some(obstacle) = plan.findings.iter().find(|finding| finding.is_error) {
+        return Err(MirrorError::Controller(ControllerError::InvalidRequest(obstacle.to_string())));
+    }
+    run.ctx.command(command).await?;
+    Ok(plan)
+}
+
+/// Leaves out the topics that are mirrored already, so that the request can be repeated.
+fn selected(run: &MirrorRun, names: &[String]) -> Result<Vec<LocalTopic>, MirrorError> {
+    let mut topics = run.topics(|_| true);
+    let known: BTreeSet<&String> = topics.iter().map(|topic| &topic.name).collect();
+    if let Some(name) = names.iter().find(|name| !known.contains(name)) {
+        return Err(MirrorError::NotFound(format!("mirror {} has no topic {}", run.name, printable(name))));
+    }
+    let named: BTreeSet<&String> = names.iter().collect();
+    topics.retain(|topic| !topic.mirrored.state.is_mirrored() && (named.is_empty() || named.contains(&topic.name)));
+    Ok(topics)
+}
+
+/// The offsets that an attach affects, summed over a topic's partitions.
+#[derive(Debug, Default, PartialEq, Eq)]
+struct Difference {
+    /// Written here since the switch.
+    written: i64,
+    /// Copied before the switch, but now beyond the source's log end.
+    lost_on_source: i64,
+    /// Written on the source since the switch, and deleted there.
+    expired: i64,
+    /// Deleted only here. The copy continues after them.
+    deleted_here: i64,
+    /// Copied before the switch, and deleted only on the source.
+    retained: i64,
+}
+
+impl Difference {
+    fn add(&mut self, switch_offset: i64, local: Range<i64>, source: Range<i64>) {
+        let count = |start: i64, end: i64| end.saturating_sub(start).max(0);
+        self.written = self.written.saturating_add(count(switch_offset.max(local.start), local.end));
+        let copied_end = switch_offset.min(local.end);
+        self.lost_on_source = self.lost_on_source.saturating_add(count(source.end.max(local.start), copied_end));
+        self.expired = self.expired.saturating_add(count(switch_offset, source.start));
+        self.retained = self.retained.saturating_add(count(local.start, source.start.min(copied_end)));
+        // If no copied record is left, the partition is copied whole.
+        if local.start < copied_end.min(source.end) {
+            self.deleted_here = self.deleted_here.saturating_add(count(source.start, local.start));
+        }
+    }
+
+    fn notices(&self, topic: &str) -> impl Iterator<Item = MirrorFinding> {
+        let all = [
+            (self.lost_on_source, "from before the switch are missing on the source, so it stops until a `resync`"),
+            (self.retained, "that only this cluster retains are removed too if the topic is copied whole"),
+            (self.expired, "were deleted on the source before they could be copied"),
+            (self.deleted_here, "that were deleted only here stay missing; delete the topic here to copy it whole"),
+        ];
+        let found = all.into_iter().filter(|(count, _)| *count > 0);
+        found.map(move |(count, what)| notice("topic", topic, format!("{count} offsets {what}")))
+    }
+}
+
+async fn check_topics(
+    run: &MirrorRun,
+    spec: &MirrorSpec,
+    topics: &[LocalTopic],
+    discard: bool,
+) -> (Vec<AttachedMirrorTopic>, Vec<MirrorFinding>) {
+    let image = run.ctx.image();
+    let mut findings = Vec::new();
+    let mut usable = Vec::new();
+    for (topic, source) in topics.iter().zip(source_topics(run, topics, RETRY_TIMEOUT).await) {
+        match image.check_attachable(topic.id).and_then(|()| check_source(topic, source)) {
+            Ok(()) => usable.push(topic.clone()),
+            Err(why) => findings.push(problem("topic", &topic.name, why)),
+        }
+    }
+    let partitions = partitions_of(&usable);
+    let source = |kind| offsets(&run.source, &partitions, kind, RETRY_TIMEOUT);
+    let local = |kind| offsets(&run.local, &partitions, kind, RETRY_TIMEOUT);
+    let (source_starts, source_ends, local_starts, local_ends) = join4(
+        source(OffsetKind::Start),
+        source(OffsetKind::LogEnd),
+        local(OffsetKind::Start),
+        local(OffsetKind::LogEnd),
+    )
+    .await;
+    let mut planned = Vec::new();
+    let mut unproven = Vec::new();
+    for topic in &usable {
+        let mut difference = Difference::default();
+        let counted = topic.partitions().into_iter().try_for_each(|(id, named)| -> Result<(), String> {
+            let switch_offset = image.mirrors().history(id).and_then(|history| history.switch_offset).unwrap_or(0);
+            let local = local_starts.of(&named)?..local_ends.of(&named)?;
+            difference.add(switch_offset, local, source_starts.of(&named)?..source_ends.of(&named)?);
+            Ok(())
+        });
+        if let Err(why) = counted {
+            findings.push(problem("topic", &topic.name, why));
+            continue;
+        }
+        // Otherwise the mirror deletes them anyway, or the resync stops before it removes one.
+        if !(spec.local_retention && image.is_compacted(&topic.name)) {
+            difference.retained = 0;
+        }
+        let has_lost_returned = difference.expired > 0 && difference.written > 0;
+        if topic.mirrored.state != TopicState::Returned || has_lost_returned || difference.retained > 0 {
+            unproven.push(topic.name.clone());
+        }
+        findings.extend(difference.notices(&topic.name));
+        let state = topic.mirrored.state.name().to_owned();
+        planned.push(AttachedMirrorTopic::new(topic.name.clone(), state, difference.written));
+    }
+    if !discard && !unproven.is_empty() {
+        let message = "may have records that exist only here; return them with `rookery mirror reverse` first, or \
+                       accept their removal with --discard";
+        findings.push(problem("topic", listed(&unproven), message));
+    }
+    findings.extend(consequences(&image, &usable));
+    (planned, findings)
+}
+
+fn check_source(topic: &LocalTopic, source: Result<Option<SourceTopic>, MirrorError>) -> Result<(), String> {
+    let why = match source.map_err(|error| format!("cannot describe the source's topic: {error}"))? {
+        None => "the source no longer has it; delete it here, or name only the other topics",
+        Some(source) if source.is_same == Some(false) => {
+            "the source's topic was recreated; delete it here, so that it is copied whole"
+        }
+        Some(source) if source.partitions < topic.image.partitions.len() => {
+            "it has fewer partitions on the source; add them there, or delete it here"
+        }
+        Some(_) => return Ok(()),
+    };
+    Err(why.to_owned())
+}
+
+fn consequences(image: &MetadataImage, topics: &[LocalTopic]) -> Vec<MirrorFinding> {
+    let mut findings = Vec::new();
+    let mut add = |applies: &dyn Fn(&LocalTopic) -> bool, message: &str| {
+        let names: Vec<String> = topics.iter().filter(|topic| applies(topic)).map(|topic| topic.name.clone()).collect();
+        findings.extend((!names.is_empty()).then(|| notice("topic", listed(&names), message)));
+    };
+    add(
+        &|topic| topic.mirrored.state == TopicState::Switched(SwitchKind::Promotion),
+        "was promoted, so production may run here; its producers will be refused",
+    );
+    add(&|topic| topic.mirrored.fence.is_some(), "becomes writable on the source, because the mirror lifts its fence");
+    add(
+        &|topic| image.is_compacted(&topic.name),
+        "is compacted; a partition is removed and copied whole if the cleaner has used a record from after the \
+         switch, or if it lacks a tombstone",
+    );
+    add(
+        &|topic| image.schema_registry().is_some_and(|claim| claim.topic == topic.id),
+        "this cluster's registry becomes read-only, and loses the schemas that were registered since the switch",
+    );
+    findings
+}
+
+/// A member would keep a position among the removed records, and commit it.
+async fn check_groups(run: &MirrorRun, topics: &[LocalTopic]) -> Vec<MirrorFinding> {
+    let unknown = |why: String| problem("group", "*", format!("cannot check this cluster's groups: {why}"));
+    let (expected, promoted) = (BTreeMap::new(), BTreeMap::new());
+    let memory = &run.ctx.group_memory;
+    let groups =
+        match read_groups(memory, &run.local, &run.selection, ReadMode::WithMembers, &expected, &promoted).await {
+            Ok(groups) => groups,
+            Err(error) => return vec![unknown(error.to_string())],
+        };
+    let active = groups.groups.iter().filter_map(|(id, group)| {
+        let topic = topics.iter().find(|topic| group.uses(&topic.name))?;
+        Some(problem("group", id, format!("has members here that read {}; stop them", topic.name)))
+    });
+    active.chain(groups.gap().map(|gap| unknown(format!("waiting for {gap}")))).collect()
+}
+
+fn check_mirror(run: &MirrorRun, mirror: &Mirror, topics: &[LocalTopic]) -> Vec<MirrorFinding> {
+    let mut findings = Vec::new();
+    if matches!(mirror.phase, MirrorPhase::Promoting { .. }) {
+        findings.push(problem("source", &run.name, "the mirror is being promoted; wait until that has ended"));
+    }
+    let image = run.ctx.image();
+    if image.schema_registry().is_some_and(|claim| topics.iter().any(|topic| topic.id == claim.topic)) {
+        let attached: BTreeSet<_> = topics.iter().map(|topic| topic.id).collect();
+        let others = run.topics(|state| !state.is_mirrored()).into_iter().filter(|it| !attached.contains(&it.id));
+        let others: Vec<String> = others.map(|topic| topic.name).collect();
+        if !others.is_empty() {
+            let message = format!("may have the only schemas for records of {}; attach those too", listed(&others));
+            findings.push(problem("topic", SCHEMAS_TOPIC, message));
+        }
+    }
+    findings
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_offset_is_counted_by_its_cause() {
+        let none = Difference::default;
+        for (local, source, expected) in [
+            (0..10, 0..30, none()),
+            (0..15, 0..30, Difference { written: 5, ..none() }),
+            (12..15, 0..30, Difference { written: 3, ..none() }),
+            (0..15, 0..8, Difference { written: 5, lost_on_source: 2, ..none() }),
+            (0..10, 14..30, Difference { expired: 4, retained: 10, ..none() }),
+            (6..10, 2..30, Difference { deleted_here: 4, ..none() }),
+        ] {
+            let mut difference = none();
+            difference.add(10, local.clone(), source.clone());
+            assert_eq!(difference, expected, "{local:?} {source:?}");
+        }
+    }
+}
