@@ -43,7 +43,7 @@ test-mirroring: build ## Move topics and an exactly-once application from a real
 	@scripts/setup clients && CLIENTS=kafka ONLY=mirroring tests/clients/run
 root:
 	@[ "$$(id -u)" = 0 ] || { echo "These tests need root, for network namespaces: sudo make $(MAKECMDGOALS)" >&2; exit 1; }
-faults: root build ## Inject faults into a cluster and check its history; needs root (SECONDS= ONCE= EACH= SEED= FAULTS= CLIENTS= WORKLOADS= RATE= RECORD_BYTES= CONFIGS= SECURE=1)
+faults: root build ## Inject faults into a cluster and check its history; needs root (SECONDS= ONCE= EACH= SEED= FAULTS= CLIENTS= WORKLOADS=mirror,schema,... RATE= RECORD_BYTES= CONFIGS= SECURE=1)
 	@scripts/setup clients faults && FAULTS_SECONDS="$(or $(SECONDS),300)" tests/faults/run run
 faults-gaps: root build ## Measure the write outage when a node is killed, paused or isolated; needs root (TIMES= ACTIONS= VICTIMS= BROKERS=rookery,kafka)
 	@scripts/setup clients faults && tests/faults/run gaps

@@ -20,7 +20,7 @@ pub fn address(id: i32) -> SocketAddr {
     (Port::Node(id).address(), KAFKA_PORT).into()
 }
 
-/// A cluster: its processes, and what it says of itself. Node ids count from 1.
+/// A cluster: its processes, and what it says of itself.
 pub trait Cluster: DerefMut<Target = Processes> {
     /// The broker's name in tables.
     fn name(&self) -> &'static str;

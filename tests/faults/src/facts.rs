@@ -4,6 +4,7 @@ use crate::exactly_once::{Ledger, Workload};
 use crate::history::{Batch, FaultPhase, History, Offset, Op, Outcome, Phase, Time, Value};
 use crate::schedule::NONE;
 use std::collections::{BTreeMap, HashMap, HashSet};
+use std::ops::Range;
 
 /// An acknowledged value.
 #[derive(Debug, Clone, Copy)]
@@ -154,6 +155,10 @@ pub struct Facts<'a> {
     pub queue: crate::queue::Ledger<'a>,
     /// The events of the administration workload.
     pub administration: crate::administration::Ledger<'a>,
+    /// The events of the mirror workload.
+    pub mirror: crate::mirror::Ledger<'a>,
+    /// The events of the schema workload.
+    pub schema: crate::schema::Ledger<'a>,
 }
 
 /// Later than everything.
@@ -203,6 +208,8 @@ impl<'a> Facts<'a> {
                 Op::ExactlyOnce(event) => facts.ledger.add(t, by, event),
                 Op::Queue(event) => facts.queue.add(t, by, event),
                 Op::Administration(event) => facts.administration.add(t, event),
+                Op::Mirror(event) => facts.mirror.add(t, event),
+                Op::Schema(event) => facts.schema.add(t, event),
                 Op::Account(account) => facts.accounts.push((t, account)),
                 Op::Phase { name } => facts.phases.push((t, *name)),
                 Op::Awaited { what, reached, detail, .. } => {
@@ -252,6 +259,11 @@ impl<'a> Facts<'a> {
             held.entry(p).or_default().insert(o);
         }
         held
+    }
+
+    /// From the first fault until all is healed.
+    pub fn fault_period(&self) -> Range<Time> {
+        self.phase(Phase::Faults).unwrap_or(0)..self.phase(Phase::Settle).unwrap_or(NEVER)
     }
 
     /// When a part of the run began.

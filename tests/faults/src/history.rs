@@ -116,6 +116,10 @@ pub enum Op {
     Queue(crate::queue::Event),
     /// An event of the administration workload.
     Administration(crate::administration::Event),
+    /// An event of the mirror workload.
+    Mirror(crate::mirror::Event),
+    /// An event of the schema workload.
+    Schema(crate::schema::Event),
     /// The fate of the records that a fault wrote to its own topic.
     Account(crate::faults::Account),
     /// A client told of an error that it goes on after.

@@ -1,4 +1,4 @@
-//! `GET` and `POST` over HTTP/1.0: all that is needed of the admin API.
+//! `GET`, `POST` and `DELETE` over HTTP/1.0: all that is needed of the admin API.
 
 use crate::security::{self, Credentials};
 use anyhow::{Context, Result};
@@ -16,6 +16,11 @@ pub fn post(address: SocketAddr, path: &str, json: &str, patience: Duration) -> 
     let length = json.len();
     let head = format!("POST {path} HTTP/1.0\r\ncontent-type: application/json\r\ncontent-length: {length}\r\n");
     ask(address, &head, json, patience)
+}
+
+/// The same, asking for a deletion.
+pub fn delete(address: SocketAddr, path: &str, patience: Duration) -> Result<(u16, String)> {
+    ask(address, &format!("DELETE {path} HTTP/1.0\r\n"), "", patience)
 }
 
 fn ask(address: SocketAddr, head: &str, body: &str, patience: Duration) -> Result<(u16, String)> {

@@ -30,6 +30,7 @@
 //! | the transactional and compacted workloads | [`exactly_once`] |
 //! | the queue workload | [`queue`] |
 //! | the administration workload | [`administration`] |
+//! | the mirror and schema workloads | [`mirror`], [`schema`] |
 //! | the stored record of a run | [`history`]; indexed for the checkers: [`facts`] |
 //! | one file per anomaly | [`checkers`] |
 //! | table, verdict | [`report`]; the picture: [`picture`] |
@@ -63,16 +64,19 @@ mod http;
 mod kafka;
 mod lab;
 mod latency;
+mod mirror;
 mod nodes;
 mod picture;
 mod probe;
 mod processes;
+mod producer_session;
 mod queue;
 mod reader;
 mod report;
 mod rolling;
 mod run;
 mod schedule;
+mod schema;
 mod security;
 mod wire;
 mod worker;

@@ -130,7 +130,7 @@ pub struct Nodes {
     pub binary: PathBuf,
     dir: PathBuf,
     settings: Vec<String>,
-    /// Of node 1, 2, …
+    /// In the order of the ids.
     roles: Vec<Role>,
     /// What each node's environment has more.
     pub environment: Vec<(i32, String, String)>,
@@ -175,6 +175,12 @@ impl Nodes {
         })
     }
 
+    /// A cluster of the one node `id`, beside that of the nodes with lower ids.
+    pub fn single(binary: &Path, dir: &Path, id: i32) -> Result<Nodes> {
+        let processes = Processes::with_ids(dir, "node", id..=id);
+        Ok(Nodes { processes, ..Nodes::new(binary, dir, &[Role::Both], &[])? })
+    }
+
     /// Keep these nodes' data there. Before they start.
     pub fn place(&mut self, places: Vec<(i32, PathBuf)>) {
         self.places = places;
@@ -215,7 +221,7 @@ impl Nodes {
             environment.push(format!("LD_PRELOAD={}", libraries.join(":")));
             environment.push(format!("FAULTS_DATA={}", second.unwrap_or(data).display()));
         }
-        let role = self.roles[usize::try_from(id - 1)?];
+        let role = self.roles[self.ids().iter().position(|node| *node == id).context("there is no such node")?];
         let mut command = lab.command(host, "env");
         command.args(environment).arg(&self.binary).arg("server");
         command.args(["--node-id", &id.to_string(), "--roles", role.setting()]);

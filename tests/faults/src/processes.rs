@@ -6,6 +6,7 @@ use anyhow::{Context, Result, bail};
 use rustix::process::{Pid, Signal, kill_process};
 use std::fs::{self, File, OpenOptions};
 use std::io::{Read, Seek, SeekFrom};
+use std::ops::RangeInclusive;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
@@ -28,9 +29,12 @@ pub struct Processes(Vec<Process>);
 impl Processes {
     /// Nodes 1 to `count`, not started yet; their logs will be `NAME-ID.log` in `dir`.
     pub fn new(dir: &Path, name: &str, count: i32) -> Processes {
-        Processes(
-            (1..=count).map(|id| Process { id, child: None, log: dir.join(format!("{name}-{id}.log")) }).collect(),
-        )
+        Processes::with_ids(dir, name, 1..=count)
+    }
+
+    /// The same for any ids.
+    pub fn with_ids(dir: &Path, name: &str, ids: RangeInclusive<i32>) -> Processes {
+        Processes(ids.map(|id| Process { id, child: None, log: dir.join(format!("{name}-{id}.log")) }).collect())
     }
 
     /// Their ids.

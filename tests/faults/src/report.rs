@@ -8,7 +8,7 @@ use crate::faults::{LATER, catalogue};
 use crate::history::{History, Phase, Time};
 use crate::run::seconds;
 use crate::schedule::NONE;
-use crate::{administration, picture, queue};
+use crate::{administration, mirror, picture, queue, schema};
 use anyhow::Result;
 use std::collections::BTreeMap;
 use std::io::Write;
@@ -44,7 +44,9 @@ pub fn again(run: &Path) -> Result<ExitCode> {
     troubles(&facts);
     workloads(&facts);
     queues(&facts);
-    operations(&facts);
+    section("administration", &administration::coverage::counts(&facts));
+    section("mirror", &mirror::coverage::counts(&facts));
+    section("schemas", &schema::coverage::counts(&facts));
     details(&anomalies);
     let at = run.join("run.svg");
     std::fs::write(&at, picture::draw(&history.header, &facts))?;
@@ -93,8 +95,14 @@ pub fn judge(facts: &Facts<'_>, anomalies: &[Anomaly]) -> Verdict {
     if facts.reads.is_empty() {
         why.push("nothing was read back".to_owned());
     }
-    let counts =
-        [coverage::counts(facts), queue::coverage::counts(facts), administration::coverage::counts(facts)].concat();
+    let counts = [
+        coverage::counts(facts),
+        queue::coverage::counts(facts),
+        administration::coverage::counts(facts),
+        mirror::coverage::counts(facts),
+        schema::coverage::counts(facts),
+    ]
+    .concat();
     why.extend(counts.iter().filter(|(_, count)| *count == 0).map(|(what, _)| format!("no {what}")));
     if facts.faults.is_empty() && !facts.is_control {
         why.push("nothing was broken".to_owned());
@@ -260,10 +268,9 @@ fn queues(facts: &Facts<'_>) {
     say(&format!("{:>8} acknowledgements with an unknown outcome", acks.filter(|ack| ack.confirmed.is_none()).count()));
 }
 
-fn operations(facts: &Facts<'_>) {
-    let counts = administration::coverage::counts(facts);
+fn section(title: &str, counts: &[(String, usize)]) {
     if !counts.is_empty() {
-        say("\nadministration:");
+        say(&format!("\n{title}:"));
     }
     for (what, count) in counts {
         say(&format!("{count:>8} {what}"));

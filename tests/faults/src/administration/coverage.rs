@@ -2,8 +2,7 @@
 
 use super::{Event, Operation};
 use crate::exactly_once::Workload;
-use crate::facts::{Facts, NEVER};
-use crate::history::Phase;
+use crate::facts::Facts;
 
 const REQUIRED: [(Operation, &str); 11] = [
     (Operation::DeleteRecords, "log starts moved by DeleteRecords"),
@@ -25,7 +24,7 @@ pub fn counts(facts: &Facts<'_>) -> Vec<(String, usize)> {
         return Vec::new();
     }
     let ledger = &facts.administration;
-    let faults = facts.phase(Phase::Faults).unwrap_or(0)..facts.phase(Phase::Settle).unwrap_or(NEVER);
+    let faults = facts.fault_period();
     let events = || ledger.events.iter().filter(|(t, _)| faults.contains(t)).map(|(_, event)| event);
     let mut counts = Vec::new();
     for (wanted, what) in REQUIRED {
@@ -46,7 +45,7 @@ pub fn counts(facts: &Facts<'_>) -> Vec<(String, usize)> {
 mod tests {
     use super::*;
     use crate::checkers::hand_made::Story;
-    use crate::history::Op;
+    use crate::history::{Op, Phase};
     use crate::report::{Verdict, judge};
 
     #[test]

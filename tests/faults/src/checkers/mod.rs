@@ -16,6 +16,7 @@ mod key_state;
 mod lost_topic;
 mod lost_txn;
 mod lost_write;
+mod mirror;
 mod nonmonotonic_poll;
 mod output;
 mod phantom;
@@ -23,6 +24,7 @@ mod poll_skip;
 mod queue;
 mod reorder;
 mod replica_divergence;
+mod schema;
 #[cfg(test)]
 mod stories;
 mod stuck;
@@ -80,6 +82,17 @@ const GENERAL: &[(&str, Checker)] = &[
     ("predecessor-record", administration::predecessor),
     ("admin-misplaced", administration::misplaced),
     ("wrong-group-offset", administration::group_offset),
+    ("mirror-lost", mirror::lost),
+    ("mirror-phantom", mirror::phantom),
+    ("mirror-visibility", mirror::visibility),
+    ("mirror-offset", mirror::offset),
+    ("torn-promotion", mirror::torn_promotion),
+    ("fence-lost", mirror::fence_lost),
+    ("fence-left", mirror::fence_left),
+    ("schema-id", schema::id),
+    ("schema-version", schema::version),
+    ("schema-lost", schema::lost),
+    ("schema-returned", schema::returned),
 ];
 
 /// What a checker of transaction outcomes found.

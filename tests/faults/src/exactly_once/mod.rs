@@ -56,6 +56,10 @@ pub enum Workload {
     Queue,
     /// Deletions, retention and other changes of topics and groups, under long-lived consumers
     Administration,
+    /// A mirror of another cluster, whose topics are promoted while producers write to both
+    Mirror,
+    /// Registrations, lookups and deletions of schemas through all nodes
+    Schema,
 }
 
 /// The output topic and the group of a library's pipeline.
@@ -66,7 +70,9 @@ pub fn output_of(library: &str) -> String {
 /// The topics of the transactional and compacted workloads among these.
 pub fn topics(workloads: &[Workload], libraries: &[Library]) -> Vec<String> {
     let of = |workload: &Workload| match workload {
-        Workload::Plain | Workload::Queue | Workload::Administration => Vec::new(),
+        Workload::Plain | Workload::Queue | Workload::Administration | Workload::Mirror | Workload::Schema => {
+            Vec::new()
+        }
         Workload::Transactions => vec![TRANSACTIONS.to_owned()],
         Workload::Pipeline => libraries.iter().map(|library| output_of(library.name())).collect(),
         Workload::Compaction => vec![COMPACTED.to_owned()],
@@ -77,7 +83,7 @@ pub fn topics(workloads: &[Workload], libraries: &[Library]) -> Vec<String> {
 /// The options that start these workloads in a client program. Each names a topic.
 pub fn options(workloads: &[Workload], library: Library) -> Vec<String> {
     let of = |workload: &Workload| match workload {
-        Workload::Plain | Workload::Queue | Workload::Administration => None,
+        Workload::Plain | Workload::Queue | Workload::Administration | Workload::Mirror | Workload::Schema => None,
         Workload::Transactions => Some(["--transactions".to_owned(), TRANSACTIONS.to_owned()]),
         Workload::Pipeline => Some(["--output".to_owned(), output_of(library.name())]),
         Workload::Compaction => Some(["--compacted".to_owned(), COMPACTED.to_owned()]),

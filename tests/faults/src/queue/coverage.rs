@@ -2,8 +2,7 @@
 
 use super::{Action, COMMITTED, DELIVERY_LIMIT, Delivery, Fate, GROUPS, LOCK_MS, MILLISECOND, ORDERED};
 use crate::exactly_once::Workload;
-use crate::facts::{Facts, NEVER};
-use crate::history::Phase;
+use crate::facts::Facts;
 use crate::workload::Library;
 
 /// A description and a count for each case. A consumer's work counts only during the faults.
@@ -12,7 +11,7 @@ pub fn counts(facts: &Facts<'_>) -> Vec<(String, usize)> {
         return Vec::new();
     }
     let queue = &facts.queue;
-    let faults = facts.phase(Phase::Faults).unwrap_or(0)..facts.phase(Phase::Settle).unwrap_or(NEVER);
+    let faults = facts.fault_period();
     let is_counted = |d: &Delivery| d.ack.and_then(|ack| ack.confirmed).is_some_and(|t| faults.contains(&t));
     let mut counts = Vec::new();
     for consumer in facts.clients.iter().map(String::as_str).chain(["http"]) {

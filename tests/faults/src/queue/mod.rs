@@ -3,7 +3,7 @@
 //! [`COMMITTED`] reads only committed records, and its dead letters are redriven.
 //!
 //! Each client library has a share consumer in every group. Threads of the harness run two
-//! [`producer`]s, one of them with [`transaction`]s, the HTTP [`receiver`]s and the [`redrive`].
+//! [`producer`]s, one of them with transactions, the HTTP [`receiver`]s and the [`redrive`].
 //! All record [`Event`]s, which [`Ledger`] indexes for the checkers. [`admin`] sets up and reads
 //! back, and [`coverage`] decides if the run tested enough.
 //!
@@ -24,7 +24,6 @@ mod ledger;
 mod producer;
 mod receiver;
 mod redrive;
-mod transaction;
 pub mod workers;
 
 pub use event::{Acknowledgement, Action, Delivery, Event, Redrive, Renewal, Stored};

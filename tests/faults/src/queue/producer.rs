@@ -1,8 +1,8 @@
 //! Fills the queue with batches that mix keys, records without a key, and delays.
 
-use super::transaction::{Session, TRANSACTIONAL_ID};
 use super::{Event, GROUP_DELAY_MS, MILLISECOND, PARTITIONS, TOPIC};
 use crate::history::{Clock, Journal, Op, Value, WRITER_STEP};
+use crate::producer_session::Session;
 use crate::reader;
 use crate::wire::Answer;
 use anyhow::{Context, Result, bail};
@@ -10,6 +10,7 @@ use rookery_protocol::batch::RecordBatchBuilder;
 use std::ops::Range;
 use std::time::Duration;
 
+const TRANSACTIONAL_ID: &str = "faults-queue-writer";
 const BATCH_RECORDS: Value = 6;
 /// Keys change after this many values, so that a slow record holds up few others.
 const KEY_LIFETIME: Value = 2 * BATCH_RECORDS * PARTITIONS as Value;
@@ -59,11 +60,12 @@ impl Producer {
 
     fn transact(&mut self) -> Result<()> {
         let values = self.take_values(TRANSACTION_BATCHES);
-        let mut session = self.session.take().map_or_else(|| Session::open(&self.nodes), Ok)?;
+        let mut session = self.session.take().map_or_else(|| Session::open(&self.nodes, Some(TRANSACTIONAL_ID)), Ok)?;
         self.journal.write(Op::Queue(Event::Begin { values: values.clone() }))?;
         for first in values.clone().step_by(usize::try_from(BATCH_RECORDS)?) {
-            let batch = session.begin_batch(partition_of(first)?, i32::try_from(BATCH_RECORDS)?)?;
-            self.send(first, Some(batch))?;
+            let p = partition_of(first)?;
+            self.send(first, Some(session.begin_batch(TOPIC, p)?))?;
+            session.advance(TOPIC, p, i32::try_from(BATCH_RECORDS)?);
         }
         std::thread::sleep(TRANSACTION_OPEN);
         let commit = self.ended % 3 != 1;

@@ -1,7 +1,9 @@
 //! A run from start to verdict: cluster, clients, faults, healing, reading back, checking.
 
 mod administration;
+mod mirror;
 mod queue;
+mod schema;
 mod tiering;
 mod transactions;
 
@@ -69,7 +71,7 @@ pub struct RunArguments {
     clients: Vec<Library>,
     /// What the clients do
     #[arg(long, env = "WORKLOADS", value_delimiter = ',', value_enum)]
-    #[arg(default_value = "plain,transactions,pipeline,compaction,queue,administration")]
+    #[arg(default_value = "plain,transactions,pipeline,compaction,queue,administration,mirror,schema")]
     workloads: Vec<Workload>,
     /// Records a second, of all producers together
     #[arg(long, env = "RATE", default_value_t = 500.0)]
@@ -144,7 +146,13 @@ pub fn run(arguments: &RunArguments, stop: Stop) -> Result<ExitCode> {
         Bucket::install()?;
         arguments.configs.splice(0..0, bucket::TOPIC_CONFIGS.map(str::to_owned));
     }
-    let lab = Lab::create(NODES)?;
+    let needs_upgrade = |workload: &Workload| [Workload::Mirror, Workload::Schema].contains(workload);
+    if chosen.iter().any(|kind| kind.need == Need::OldCluster) && arguments.workloads.iter().any(needs_upgrade) {
+        report::say("leaving out the mirror and schema workloads, which need a finalized upgrade");
+        arguments.workloads.retain(|workload| !needs_upgrade(workload));
+    }
+    let has_mirror = arguments.workloads.contains(&Workload::Mirror);
+    let lab = Lab::create(if has_mirror { crate::mirror::SOURCE } else { NODES })?;
     let dir = arguments.place.directory_for(&seed.to_string())?;
     let roles = [NodeRole::Both; NODES as usize];
     let mut settings = arguments.place.settings.clone();
@@ -156,6 +164,9 @@ pub fn run(arguments: &RunArguments, stop: Stop) -> Result<ExitCode> {
     }
     if arguments.workloads.contains(&Workload::Administration) {
         settings.splice(0..0, crate::administration::SETTINGS.map(str::to_owned));
+    }
+    if has_mirror {
+        settings.splice(0..0, crate::mirror::settings()?);
     }
     let bucket = Bucket::new(&dir);
     if is_tiered {
@@ -207,6 +218,8 @@ pub fn run(arguments: &RunArguments, stop: Stop) -> Result<ExitCode> {
         is_queue_draining: Arc::default(),
         administration: None,
         progress: Progress::default(),
+        mirror: None,
+        schema: None,
         injected: 0,
     };
     run.start(arguments, &chosen, seed)?;
@@ -221,6 +234,10 @@ pub fn run(arguments: &RunArguments, stop: Stop) -> Result<ExitCode> {
     let dir = run.dir.clone();
     let mut data = run.world.nodes.data();
     data.push(run.world.bucket.dir.clone());
+    if let Some(mirror) = &run.mirror {
+        mirror.source.check_error_codes()?;
+        data.extend(mirror.source.data());
+    }
     let images = [run.world.disks.images(), run.world.second_disks.images()].concat();
     drop(run);
     let code = report::again(&dir)?;
@@ -249,6 +266,8 @@ struct Run {
     administration: Option<administration::Administration>,
     /// Of the long-lived consumers of that workload.
     progress: Progress,
+    mirror: Option<mirror::Mirror>,
+    schema: Option<schema::Schema>,
     injected: u32,
 }
 
@@ -272,6 +291,8 @@ impl Run {
         self.create_workload_topics(arguments, &replicas)?;
         self.start_queue(arguments)?;
         self.start_administration(arguments, seed)?;
+        self.start_mirror(arguments)?;
+        self.start_schemas(arguments)?;
         let share = arguments.rate / arguments.clients.len() as f64;
         for (n, library) in (1..).zip(&arguments.clients) {
             for &(role, name) in library.roles() {
@@ -310,6 +331,8 @@ impl Run {
             Ok(Vec::from_iter((referrals == 0).then(|| format!("none by node {NODES}"))))
         })?;
         self.follow_consumers();
+        self.await_registrations(Clock::now())?;
+        self.await_copy()?;
         self.await_progress()?;
         self.all_acknowledge("the first acknowledgement of every partition")
     }
@@ -391,7 +414,11 @@ impl Run {
         }
         let detail = active.iter().map(|a| a.detail()).collect::<Vec<_>>().join("; ");
         report::say(&format!("{id:>4}  {name}: {detail}"));
-        self.world.stop.sleep(turn.hold)?;
+        self.world.stop.sleep(turn.hold / 2)?;
+        if id % 2 == 1 {
+            self.restart_source()?;
+        }
+        self.world.stop.sleep(turn.hold / 2)?;
         let mut effects = Vec::new();
         for fault in &mut active {
             effects.push(fault.effect(&mut self.world)?);
@@ -429,6 +456,7 @@ impl Run {
             .nodes
             .deserters()
             .into_iter()
+            .chain(self.mirror.iter_mut().flat_map(|mirror| mirror.source.deserters()))
             .chain(self.clients.iter_mut().filter_map(Client::deserted))
             .collect();
         if !gone.is_empty() {
@@ -442,6 +470,9 @@ impl Run {
             bail!("{detail}");
         }
         let checking = Instant::now();
+        self.await_registrations(healed)?;
+        self.await_copy()?;
+        self.await_promotion(healed)?;
         self.await_progress()?;
         let checked = checking.elapsed();
         self.set_administration(Mode::Administering);
@@ -545,6 +576,8 @@ impl Run {
         Worker::stop_all(self.queue_writers.drain(..))?;
         self.set_administration(Mode::Writing);
         self.await_well()?;
+        self.finish_mirror()?;
+        self.finish_schemas()?;
         self.finish_administration()?;
         self.world.stop.sleep(Duration::from_secs(2))?;
         self.end_clients(&[Role::Producer, Role::Topics])?;
@@ -570,6 +603,7 @@ impl Run {
         self.await_transactions()?;
         self.scan_all(0)?;
         self.read_administered(0)?;
+        self.read_mirrored(0)?;
         // Read every partition from a different leader: each node is killed once, so that another
         // node leads its partitions.
         for (pass, id) in (1..).zip(nodes) {
@@ -579,10 +613,13 @@ impl Run {
             self.read_all(pass)?;
             self.scan_all(pass)?;
             self.read_administered(pass)?;
+            self.read_mirrored(pass)?;
             let World { lab, nodes, .. } = &mut self.world;
             nodes.start(lab, id)?;
             self.await_well()?;
         }
+        self.probe_fences()?;
+        self.read_schemas()?;
         self.read_queue()?;
         if is_tiered {
             self.restore_and_read(&groups)?;
