@@ -77,6 +77,10 @@ impl KafkaDump {
         if let Some(record) = line.strip_prefix('|') {
             return self.add_record(record, position);
         }
+        ensure!(
+            !(line.starts_with("Found ") && line.contains(" invalid bytes at the end of ")),
+            "the file is damaged, or was being written: dump it again, or dump the files of another controller"
+        );
         let snapshot_end = match line {
             "KRaft bootstrap snapshot" => Some(0),
             _ => number_after(line, "Snapshot end offset: "),
@@ -271,6 +275,7 @@ mod tests {
             (whole.clone() + &log(0, &[set("a", "2")]), "two different records"),
             (whole[..whole.len() - 5].to_owned(), "cut off"),
             (whole[..whole.rfind('|').unwrap()].to_owned(), "ends inside a batch"),
+            (whole.clone() + "\nFound 12 invalid bytes at the end of 00000000000000000000.log\n", "damaged"),
             (whole.replace("isvalid: true", "isvalid: false"), "damaged"),
             (whole.replace("offset: 1 keySize: -1 ", ""), "--skip-record-metadata"),
             (whole.replace("\"iterations\":1", "\"iterations\":\"secret\""), "lacks a field"),

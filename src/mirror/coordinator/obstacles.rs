@@ -121,7 +121,7 @@ fn left_out(run: &MirrorRun, listing: &Listing, topics: &[LocalTopic]) -> Obstac
 /// Copies configs, users, ACLs and quotas.
 pub(super) async fn in_metadata(task: &MirrorTask, listing: &Listing, topics: &[LocalTopic]) -> Obstacles {
     let mut omissions = Omissions::default();
-    let security = join(task.sync_security(), task.users.sync());
+    let security = join(task.sync_security(), task.users.sync_all());
     let (errors, (acls, users)) = join(topics::update(&task.run, listing, topics, &mut omissions), security).await;
     let users = Obstacles::shared(users.err().map(|error| {
         format!("the users ({error}); fix that, or stop copying users with `rookery mirror alter NAME --users=false`")

@@ -12,6 +12,8 @@ use tokio::time::{Instant, timeout};
 pub struct UserReader {
     source: Remote,
     connection: Option<Connection<Stream>>,
+    /// Whether the source has ever responded, and so is not Kafka.
+    has_responded: bool,
 }
 
 #[derive(Default, Deserialize)]
@@ -21,7 +23,7 @@ struct Refusal {
 
 impl UserReader {
     pub fn new(source: Remote) -> Self {
-        Self { source, connection: None }
+        Self { source, connection: None, has_responded: false }
     }
 
     /// A page is sorted, lies above `request.after`, and is empty only if it is the last.
@@ -60,7 +62,10 @@ impl UserReader {
     ) -> Result<TunnelResponse, MirrorError> {
         let response = timeout(REQUEST_TIMEOUT, connection.tunnel(request)).await;
         let response = response.map_err(|_| MirrorError::Unavailable("the source does not respond".to_owned()))?;
-        let response = response.map_err(|_| {
+        let response = response.map_err(|error| {
+            if self.has_responded {
+                return MirrorError::Unavailable(printable(error));
+            }
             MirrorError::Invalid(
                 "the source closed the connection, as Kafka does: only Rookery 0.4 or later exports its users. For \
                  Kafka, use `rookery user import` instead of --users"
@@ -68,6 +73,7 @@ impl UserReader {
             )
         })?;
         self.connection = Some(connection);
+        self.has_responded = true;
         Ok(response)
     }
 }

@@ -83,6 +83,7 @@ fn a_standby_follows_the_users_that_it_copied_until_it_fails_over() {
     await_text(&target, "mirror status old", "error: user operator, root: is not copied");
     assert_contains(&run(&target, "mirror status old"), &["note: user admin, bob: is a local user"]);
     assert_contains(&exits(1, &target, "mirror verify old"), &["user operator, root"]);
+    assert_contains(&exits(1, &target, "mirror promote old --dry-run"), &["user operator, root"]);
     assert_eq!(names(&target), ["admin", "alice", "bob", "carol", "copier", "dave"]);
     assert_contains(&exits(1, &target, "user delete alice --yes"), &["mirror old would copy this user again"]);
 

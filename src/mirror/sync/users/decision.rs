@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 const NAMES_MAX: usize = 5;
 const KEPT: &str = "is a local user, and keeps its own password instead of the source's";
-const PRIVILEGED: &str = "is not copied, because this name is a super user here or has a local ACL for Alter on the \
+const PRIVILEGED: &str = "is not copied, because this name is a super user here or has a local ACL to administer the \
                           cluster; create it with `rookery user create`";
 const LAST_OPERATOR: &str = "is deleted on the source, but stays: no other user with a password may alter this \
                              cluster; create one, or keep this one with `rookery user set-password`";
@@ -22,7 +22,7 @@ const LAST_OPERATOR: &str = "is deleted on the source, but stays: no other user 
 #[derive(Default, PartialEq)]
 pub struct Operators {
     all: BTreeSet<String>,
-    /// Those whose right is not known to come from the source.
+    /// Those with this or another administrative right that is not known to come from the source.
     local: BTreeSet<String>,
 }
 
@@ -36,10 +36,14 @@ impl Operators {
         }
         let from_source = [AclMark::Owned, AclMark::Shared].map(|mark| mark.read(image, mirror));
         for acl in image.acls.iter().filter(|acl| acl.resource_type == ResourceType::Cluster) {
-            if acl.permission == AclPermission::Allow
-                && matches!(acl.operation, AclOperation::All | AclOperation::Alter)
-            {
-                operators.add(&acl.principal, !from_source.iter().any(|acls| acls.contains(&binding(acl))));
+            let is_local = !from_source.iter().any(|acls| acls.contains(&binding(acl)));
+            match acl.operation {
+                _ if acl.permission != AclPermission::Allow => {}
+                AclOperation::All | AclOperation::Alter => operators.add(&acl.principal, is_local),
+                AclOperation::AlterConfigs | AclOperation::ClusterAction if is_local => {
+                    operators.local.extend(acl.principal.strip_prefix("User:").map(str::to_owned));
+                }
+                _ => {}
             }
         }
         operators

@@ -88,6 +88,14 @@ impl UserSync {
         self.run.observations.lock().set_findings(Origin::MissingUsers, findings);
     }
 
+    /// Like [`Self::sync`], but also fails for a user that is left out and needs an operator.
+    pub async fn sync_all(&self) -> Result<(), MirrorError> {
+        self.sync().await?;
+        let copier = self.copier.lock().await;
+        let error = copier.iter().flat_map(|copier| &copier.findings).find(|finding| finding.is_error);
+        error.map_or(Ok(()), |error| Err(MirrorError::Invalid(error.to_string())))
+    }
+
     /// Copies the users if the mirror follows them, and stores the findings.
     pub async fn sync(&self) -> Result<(), MirrorError> {
         let run = &self.run;
@@ -124,10 +132,13 @@ impl Copier {
         let settled = self.settled.as_ref().filter(|it| it.local.is_same(&image.scram) && it.operators == operators);
         let mut pages = Pages::new(settled.map(|settled| settled.digest.clone()));
         let mut tally = Tally::default();
+        // A refused user must not hold back the password changes and deletions of the others.
+        let mut refusal = None;
         while let Some(changes) = pages.next(&mut self.reader, &run.ctx, &run.name, &mut tally).await? {
             self.settled = None;
-            store(run, changes).await?;
+            refusal = refusal.or(store(run, changes).await?);
         }
+        refusal.map_or(Ok(()), |cause| Err(MirrorError::Unavailable(cause)))?;
         if let Some(digest) = pages.digest {
             self.settled = Some(Settled { digest, local: image.scram.clone(), operators });
             self.findings = tally.into_findings();
@@ -182,11 +193,9 @@ fn operators(ctx: &MirrorContext, image: &MetadataImage, mirror: &str) -> Operat
     Operators::of(image, mirror, ctx.config.settings.text("super.users"))
 }
 
-/// Commits and audits the changes. Fails if one is refused.
-async fn store(run: &MirrorRun, changes: Vec<ScramUser>) -> Result<(), MirrorError> {
-    if changes.is_empty() {
-        return Ok(());
-    }
+/// Commits and audits the changes. Returns the cause of the first one that is refused.
+async fn store(run: &MirrorRun, changes: Vec<ScramUser>) -> Result<Option<String>, MirrorError> {
+    let mut refusal = None;
     let principal = Principal::node();
     let actor = Actor { principal: principal.as_str(), address: Ipv4Addr::LOCALHOST.into(), listener: "MIRROR" };
     let detail = |user: &ScramUser| format!("{} mirror={}", if user.exists() { "set" } else { "delete" }, run.name);
@@ -197,11 +206,9 @@ async fn store(run: &MirrorRun, changes: Vec<ScramUser>) -> Result<(), MirrorErr
         let refusals = run.change(chunk.iter().cloned().map(CoordinatorChange::User).collect()).await?;
         (0..chunk.len()).for_each(|index| entries.set_outcome(index, AuditOutcome::Success, ""));
         refusals.iter().for_each(|(index, cause)| entries.set_outcome(*index, AuditOutcome::Failure, cause));
-        if let Some((_, cause)) = refusals.into_iter().next() {
-            return Err(MirrorError::Unavailable(cause));
-        }
+        refusal = refusal.or(refusals.into_iter().next().map(|(_, cause)| cause));
     }
-    Ok(())
+    Ok(refusal)
 }
 
 /// The number of users that a mirror would create, and those that it would not copy.
