@@ -78,7 +78,7 @@ pub struct PlannedMirrorTopic {
 /// Something that a mirror does not copy, or that differs between the clusters.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
 pub struct MirrorFinding {
-    /// `source`, `topic`, `config`, `group`, `acl`, `quota` or `user`.
+    /// `source`, `topic`, `config`, `group`, `acl`, `quota`, `user` or `transactional_id`.
     pub kind: String,
     /// The name of the topic, group or other resource.
     pub subject: String,

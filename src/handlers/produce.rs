@@ -46,7 +46,7 @@ use rookery_protocol::messages::produce::{
 use rookery_protocol::messages::{ApiKey, ProduceRequest, ProduceResponse};
 use rookery_protocol::topics::is_internal;
 use rookery_raft::ids::{LeaderEpoch, NodeId, TopicId, TopicIdPartition};
-use rookery_raft::image::TopicImage;
+use rookery_raft::image::{MetadataImage, TopicImage};
 use rookery_replica::{
     AppendOutcome, AppendRequest, NamedTopic, PLAIN_BYTES_MAX, Partition, ReplicaError, RequiredAcks,
 };
@@ -159,6 +159,7 @@ impl From<Unverified> for Refusal {
 /// State shared by all appends of one request.
 struct Shared<'a> {
     version: i16,
+    image: &'a MetadataImage,
     validator: RecordValidator<'a>,
     verifications: Verifications,
     caught_up: CaughtUp,
@@ -195,7 +196,7 @@ pub async fn handle(handlers: &Handlers, context: &mut RequestContext, mut reque
     let validator = RecordValidator::new(handlers.replicas.unpackers());
     let local_writes = context.session.awaits_local_writes.then(Vec::new);
     let access = context.session.access.as_deref();
-    let mut shared = Shared { version, validator, verifications, caught_up: None, access, local_writes };
+    let mut shared = Shared { version, image: &image, validator, verifications, caught_up: None, access, local_writes };
     let mut record_errors_left = RECORD_ERRORS_MAX;
     separate_batches(&mut request);
     let append_all = async {
@@ -346,11 +347,16 @@ async fn append(
     let records = data.records.map(|r| r.into_bytes()).unwrap_or_default();
     let header_rules = ProduceRules { batch_bytes_max: config.batch_bytes_max, ..Default::default() };
     let batch = RecordBatch::from_produce(records, &header_rules)?;
-    if let Some(refusal) = partition.write_refusal() {
+    if let Some(refusal) = partition.write_refusal_for(batch.header().producer_id) {
         if refusal.code == ErrorCode::NotEnoughReplicas {
             partition.note_unverified(batch.header(), &ReplicaError::NotEnoughReplicas);
         }
         return Err(Refusal::new(refusal.code, refusal.message));
+    }
+    if partition.may_have_copy(shared.image, batch.header())
+        && let Some(copied) = Box::pin(partition.acknowledge_copy(&batch, timestamp_type)).await
+    {
+        return Ok(copied?);
     }
     let check = shared.verifications.check_for(&partition, batch.header())?;
     if shared.version < ZSTD_FROM && matches!(batch.header().compression(), Ok(Compression::Zstd)) {

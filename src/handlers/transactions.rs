@@ -3,6 +3,7 @@
 use super::Handlers;
 use rookery_coordinator::transaction::{TransactionCoordinator, TransactionVersion, Verification, Verified};
 use rookery_protocol::error::ErrorCode;
+use rookery_protocol::topics::TRANSACTION_STATE_TOPIC;
 use rookery_raft::record::FeatureLevel;
 
 impl Handlers {
@@ -21,8 +22,13 @@ impl Handlers {
 
     /// See [`TransactionCoordinator::verify`].
     pub(super) async fn verify_transaction(&self, verification: Verification) -> Result<Verified, ErrorCode> {
+        let coordinator = self.transactions()?;
+        // A producer from a mirror's source sends no FindCoordinator, and would retry forever.
+        if self.broker.image().topics.by_name(TRANSACTION_STATE_TOPIC).is_none() {
+            coordinator.create_topic();
+        }
         // Boxed, so that this future does not enlarge that of every Produce request.
-        Box::pin(self.transactions()?.verify(verification)).await
+        Box::pin(coordinator.verify(verification)).await
     }
 }
 

@@ -15,6 +15,7 @@
 use super::cluster_control::ClusterControl;
 use super::{Answer, Batch, ControllerError, ControllerResponse};
 use crate::ids::{BrokerEpoch, NodeId};
+use crate::image::MetadataImage;
 use crate::record::{Cause, MetadataRecord};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
@@ -26,6 +27,18 @@ pub const PRODUCER_ID_BLOCK: i32 = 1000;
 pub const PRODUCER_ID_MIN: i64 = 1 << 48;
 const START_MAX: i64 = 1 << 52;
 const SKIP_MAX: i64 = 1 << 36;
+/// Covers the ids of about 500 controller terms, and 0.4% of the possible first ids.
+const RECENT_IDS: i64 = 1 << 44;
+
+impl MetadataImage {
+    /// Whether another cluster has probably issued this producer id. The result is rarely wrong, in
+    /// either direction, so no record's safety may depend on it.
+    #[doc(hidden)]
+    pub fn is_foreign_producer(&self, producer_id: i64) -> bool {
+        let recent = self.next_producer_id.saturating_sub(RECENT_IDS).max(PRODUCER_ID_MIN)..self.next_producer_id;
+        producer_id >= 0 && !recent.contains(&producer_id)
+    }
+}
 
 /// The state of one controller term.
 #[derive(Debug, Default)]

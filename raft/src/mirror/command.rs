@@ -166,6 +166,11 @@ pub struct LeaderReport {
 pub enum LeaderEvent {
     /// Ascending, at most 8. Replaces the stored epochs from the first one's start offset on.
     SourceEpochs(Vec<SourceEpoch>),
+    /// The epoch of the source's leader. The controller reserves it, and starts a higher one.
+    SourceLeaderEpoch {
+        epoch: i32,
+        log_end: i64,
+    },
     Stop {
         cause: StopCause,
         message: String,

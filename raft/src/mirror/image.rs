@@ -61,6 +61,11 @@ impl MirrorsImage {
         self.histories.get(&id.topic_id)?.get(&id.partition)
     }
 
+    /// Whether any partition is or once was mirrored.
+    pub fn has_copies(&self) -> bool {
+        !self.histories.is_empty()
+    }
+
     pub fn copied<'a>(&'a self, name: &str) -> impl Iterator<Item = &'a CopiedEntry> + use<'a> {
         self.copied_set(name).into_iter().flatten()
     }

@@ -23,6 +23,7 @@ pub const PARTITIONS_MAX: usize = 10_000;
 pub(crate) const EPOCH_RANGES_MAX: usize = 32;
 /// None is dropped, because a replica that has been offline must still apply it.
 pub(crate) const TRUNCATIONS_MAX: usize = 40;
+pub(crate) const RESERVED_RANGES_MAX: usize = 4;
 pub(crate) const SOURCE_EPOCHS_KEPT: usize = 16;
 /// The source epochs in one report. They lie ahead of the log end, and must not displace its epoch.
 pub const REPORTED_EPOCHS_MAX: usize = SOURCE_EPOCHS_KEPT / 2;

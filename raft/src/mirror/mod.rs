@@ -52,6 +52,7 @@ mod command;
 mod image;
 pub(crate) mod limits;
 mod record;
+mod reserved_epochs;
 mod state;
 mod transitions;
 

@@ -142,6 +142,10 @@ pub struct MirrorHistory {
     pub source_end_at_switch: Option<i64>,
     /// The number of open transactions that the switch aborted.
     pub aborted_transactions: u32,
+    /// The leader epochs that were skipped for the source's, ascending and closed. The field is
+    /// stored only if it has any, which needs `metadata.version` 8.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub reserved_epochs: Vec<EpochRange>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -50,6 +50,9 @@ use std::sync::Arc;
 const INDEX_STEP: u64 = 10_000_000_000;
 /// For terms and leader epochs. Kafka gives them 31 bits, which allows about 2,000 recoveries.
 const EPOCH_STEP: u64 = 1_000_000;
+/// Lost metadata may have raised leader epochs above those of a mirror's source, which jump in the
+/// source's own recoveries.
+const MIRROR_EPOCH_HEADROOM: i32 = 10_000_000;
 const PRODUCER_ID_STEP: u64 = 1_000_000_000_000;
 
 /// Why metadata could not be read or rewritten.
@@ -207,7 +210,11 @@ impl Rewrite {
         image.cluster.brokers = kept.map(|broker| (broker.id(), fenced(broker, image.offset))).collect();
 
         let highest = highest_epoch(source).max(highest_epoch(newest));
-        let epoch = LeaderEpoch(jump(highest.0, EPOCH_STEP)?);
+        let follows_epochs = |image: &MetadataImage| {
+            image.features.is_finalized(FeatureLevel::METADATA_8) && image.mirrors().iter().next().is_some()
+        };
+        let headroom = if follows_epochs(source) || follows_epochs(newest) { MIRROR_EPOCH_HEADROOM } else { 0 };
+        let epoch = LeaderEpoch(jump(highest.0.saturating_add(headroom), EPOCH_STEP)?);
         image.topics.epoch_floors.set_all(epoch);
         image.topics.mirrors.halt(image.offset);
         image.topics.registry.renew_id_epoch(Stamp { term_id: self.term_id, offset: image.offset });

@@ -23,7 +23,7 @@ pub(super) fn run(
     let status = waiting::until(http, scope, Goal::Switched, false)?;
     status.findings.iter().filter(|finding| finding.is_error || finding.kind == "acl").for_each(say);
     let topics = counted(status.topics.iter().filter(|topic| topic.has_switched()).count(), "topic");
-    output.show(&status, || format!("Promoted {topics}. Start the clients on this cluster."))
+    output.show(&status, || format!("Promoted {topics}. Clients can now write to this cluster."))
 }
 
 pub(super) fn preview(http: &HttpAddress, scope: &MirrorScope, fence: bool, output: OutputArgument) -> Result<()> {

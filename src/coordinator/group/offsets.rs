@@ -119,6 +119,8 @@ impl GroupShard {
             return self.validate_commit(committer);
         }
         match commit.generation {
+            // A member from a mirror's source treats this as a rebalance, and joins again.
+            0.. if self.image.mirrors().has_copies() => Err(ErrorCode::UnknownMemberId),
             0.. if commit.knows_group_id_not_found => Err(ErrorCode::GroupIdNotFound),
             0.. => Err(ErrorCode::IllegalGeneration),
             _ if self.admit_simple_group(&commit.group_id) => Ok(()),

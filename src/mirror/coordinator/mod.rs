@@ -8,6 +8,7 @@
 //! | `catch_up` | `caught_up_ms` |
 //! | `promotion`, `readiness`, `fence` | a promotion's steps; its conditions; the source's fence |
 //! | `obstacles`, `preview` | the checks before a fence; the dry run, which lists their results |
+//! | `transactional_ids` | the producers that need a restart, for the dry run |
 //! | `writable` | holds a promotion while producers could not write here |
 //! | `schemas` | holds a promotion while `_schemas` is not copied |
 //! | `after_switch` | writes on the source after a promotion or failover |
@@ -27,6 +28,7 @@ mod report;
 mod run;
 mod schemas;
 mod task;
+mod transactional_ids;
 pub mod writable;
 
 pub use obstacles::Obstacles;

@@ -4,11 +4,12 @@ use super::fence::{self, Step};
 use super::obstacles::{self, Obstacles, OlderTransactions, offsets_of};
 use super::readiness::{QUIET_UNFENCED, still_written};
 use super::task::MirrorTask;
-use super::{LocalTopic, bounded, names_of, partitions_of, problem, writable};
+use super::{LocalTopic, bounded, names_of, notice, partitions_of, problem, transactional_ids, writable};
 use crate::error::{MirrorError, printable};
 use crate::remote::OffsetKind;
 use rookery_api::MirrorPromotionPreview;
 use rookery_raft::mirror::{MirrorAction, MirrorPhase, TopicState, check_promotion_size};
+use rookery_raft::record::FeatureLevel;
 use std::collections::{BTreeMap, BTreeSet};
 use tokio::time::sleep;
 
@@ -49,6 +50,11 @@ pub(super) async fn run(
     };
     if is_whole || !checked.is_empty() {
         findings.extend(check(task, &checked, is_whole).await.findings(&run.name));
+        findings.extend(transactional_ids::notices(&run.source).await);
+    }
+    if !run.ctx.image().features.is_finalized(FeatureLevel::METADATA_8) {
+        let message = "running clients cannot move here before the upgrade is finalized: restart them";
+        findings.push(notice("source", &run.name, message));
     }
     findings.extend(writable::notices(&run.ctx.image(), &switching));
     Ok(MirrorPromotionPreview::new(switching, bounded(findings)))

@@ -158,6 +158,24 @@ impl Copier {
         Ok(outcome)
     }
 
+    pub fn must_reserve_epochs(&self, image: &MetadataImage) -> bool {
+        image.must_reserve_epochs(self.led.id, self.route.leader.epoch)
+    }
+
+    /// A wait for a local leader epoch above the source's, if there is none yet. That epoch
+    /// replaces this copier.
+    pub fn reserve_epochs(&mut self, image: &MetadataImage) -> Option<Wait> {
+        if !self.must_reserve_epochs(image) {
+            return None;
+        }
+        let log_end = self.led.replica.log().offsets().log_end;
+        let event = LeaderEvent::SourceLeaderEpoch { epoch: self.route.leader.epoch, log_end };
+        let report = self.link.reporter.report(self.led.report(event));
+        // The local image may lag behind the controller's response.
+        let delay = sleep(self.backoff.next_delay());
+        Some(report.then(|result| delay.map(|()| result)).boxed())
+    }
+
     /// A wait for the high watermark, if too many bytes are uncommitted.
     pub fn backpressure(&mut self) -> Option<Wait> {
         let oldest = self.uncommitted.excess(UNCOMMITTED_BYTES_MAX)?;

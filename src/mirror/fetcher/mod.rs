@@ -24,6 +24,8 @@
 //!    duplicate records.
 //! 5. A compacted log that has been behind for `delete.retention.ms` stops instead of passing a
 //!    gap, so a later leader or coordinator cannot take it for complete.
+//! 6. A position is validated only once the source's leader epoch is reserved here. So a promotion
+//!    never precedes that reservation.
 
 mod batches;
 mod copier;

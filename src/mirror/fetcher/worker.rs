@@ -195,6 +195,11 @@ impl Worker {
         while self.now() < began + VALIDATION_TIME_MAX
             && let Some(id) = self.unvalidated.pop_first()
         {
+            let image = self.link.ctx.image();
+            if let Some(wait) = self.copiers.get_mut(&id).and_then(|copier| copier.reserve_epochs(&image)) {
+                self.schedule(id, Ok(Some(wait)), None);
+                continue;
+            }
             let led = self.copiers[&id].led.clone();
             match local_log(led).await {
                 Ok(local) => {
@@ -356,6 +361,16 @@ impl Worker {
             let due: Vec<_> = self.copiers.values().filter_map(due).collect();
             self.log_start_task =
                 (!due.is_empty()).then(|| AbortOnDropHandle::new(tokio::spawn(follow_log_starts(due))));
+        }
+        // These were validated before an upgrade was finalized.
+        let image = self.link.ctx.image();
+        let unreserved = self.copiers.values_mut().filter(|copier| copier.must_reserve_epochs(&image));
+        let invalidated = unreserved.map(|copier| {
+            copier.cursor.invalidate();
+            copier.led.id
+        });
+        for id in invalidated.collect::<Vec<_>>() {
+            self.schedule(id, Ok(None), None);
         }
         for (id, copier) in &self.copiers {
             let is_fetched = self.session.contains(*id);

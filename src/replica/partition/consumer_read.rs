@@ -274,12 +274,13 @@ impl Partition {
         let high_watermark =
             if as_follower && planted!(FollowerServesLogEnd) { offsets.log_end } else { high_watermark };
         let position = OffsetAndEpoch { offset: fetch.offset, epoch: LeaderEpoch(fetch.last_fetched_epoch) };
+        let epoch_end = self.consumer_epoch_end(&log, leader_epoch, position.epoch);
         let read = ConsumerRead {
             batches: Vec::new(),
             size: 0,
             high_watermark,
             log_start: offsets.log_start,
-            diverging: consumer_diverges(&log, offsets.log_start, position),
+            diverging: epoch_end.and_then(|end| consumer_diverges(end, offsets.log_start, position)),
             seen,
             from_disk: None,
         };

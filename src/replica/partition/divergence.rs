@@ -20,7 +20,7 @@ use super::RoleState;
 use crate::error::ReplicaError;
 use crate::message::{DivergingEpoch, FetchPartition};
 use rookery_raft::ids::{LeaderEpoch, NodeId};
-use rookery_storage::{LogOffsets, OffsetAndEpoch, PartitionLog, StorageError};
+use rookery_storage::{EpochEndOffset, LogOffsets, OffsetAndEpoch, PartitionLog, StorageError};
 
 /// Where a reader's log leaves this one: its last epoch is missing here, or ends before `wanted`.
 pub(crate) fn diverges(log: &PartitionLog, wanted: i64, last_fetched_epoch: LeaderEpoch) -> Option<DivergingEpoch> {
@@ -47,15 +47,16 @@ pub(super) fn check_follower_position(
     Ok(diverging)
 }
 
-/// Where a consumer's position leaves the log, if it does. Deleted records are not compared.
+/// Where a consumer's position leaves the log, if it does. `end` is that of the position's epoch.
+/// Deleted records are not compared.
 pub(super) fn consumer_diverges(
-    log: &PartitionLog,
+    end: EpochEndOffset,
     log_start: i64,
     position: OffsetAndEpoch,
 ) -> Option<DivergingEpoch> {
-    let found = diverges(log, position.offset, position.epoch).filter(|_| position.offset >= log_start)?;
-    let found = DivergingEpoch { end_offset: found.end_offset.max(log_start), ..found };
-    (found.epoch < position.epoch || found.end_offset < position.offset).then_some(found)
+    let found = DivergingEpoch { epoch: end.epoch, end_offset: end.end_offset.max(log_start) };
+    let has_diverged = found.epoch < position.epoch || found.end_offset < position.offset;
+    (has_diverged && position.offset >= log_start).then_some(found)
 }
 
 /// Whether one of the two logs lacks the epoch with which to compare a follower's position.

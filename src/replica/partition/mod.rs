@@ -17,6 +17,7 @@
 //! | `log_report` | what the controller compares to elect a leader |
 //! | `log_starts` | advances the log starts of many partitions together |
 //! | `mirrored`, `resync` | a mirror's appends; its truncations |
+//! | `moved_clients` | the leader epochs and retries that clients bring from a mirror's source |
 //! | `tiered`, `rebuild` | logs whose older records are in the bucket; a leader that lacks them |
 //! | `write_mode` | refuses clients on mirrored and read-only partitions, and on `_schemas` |
 //! | `offset_lookup`, `offset_spec`, `time_search` | ListOffsets and OffsetForLeaderEpoch |
@@ -85,6 +86,7 @@ mod links;
 mod log_report;
 pub(super) mod log_starts;
 pub(super) mod mirrored;
+mod moved_clients;
 mod offset_lookup;
 pub(super) mod offset_spec;
 pub mod purgatory;

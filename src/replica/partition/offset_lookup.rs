@@ -128,7 +128,7 @@ impl Partition {
         let role = self.role.read();
         self.check_leads(&role, current_leader_epoch, now)?;
         let log_start = role.log.offsets().log_start;
-        let end = role.log.end_offset_for_epoch(epoch).filter(|_| epoch != LeaderEpoch::NONE);
+        let end = self.consumer_epoch_end(&role.log, role.leader_epoch, epoch);
         Ok(end.map(|end| EpochEndOffset { end_offset: end.end_offset.max(log_start), ..end }))
     }
 }

@@ -10,6 +10,7 @@
 
 use super::Partition;
 use crate::error::ReplicaError;
+use rookery_protocol::batch::NO_PRODUCER_ID;
 use rookery_protocol::error::ErrorCode;
 use rookery_raft::ids::LeaderEpoch;
 use rookery_raft::image::MetadataImage;
@@ -23,7 +24,7 @@ pub(super) const DELETION_REFUSED: ReplicaError = ReplicaError::OnlyCompacted;
 /// Why clients cannot write to a partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct WriteRefusal {
-    /// POLICY_VIOLATION, or NOT_ENOUGH_REPLICAS if the partition is about to become writable. Every
+    /// POLICY_VIOLATION, or NOT_ENOUGH_REPLICAS if the producer should wait for a promotion. Every
     /// producer retries that with the same sequence, and knows that nothing was written.
     pub code: ErrorCode,
     /// The cause and the remedy.
@@ -51,6 +52,12 @@ pub(super) fn check_marker(mode: WriteMode) -> Result<(), ReplicaError> {
 impl Partition {
     /// `None` if clients may write, or if this replica does not lead and its mode may be stale.
     pub fn write_refusal(&self) -> Option<WriteRefusal> {
+        self.write_refusal_for(NO_PRODUCER_ID)
+    }
+
+    /// The same for one producer. One that was started on a mirror's source has followed the
+    /// bootstrap name here, and waits for the promotion or failover.
+    pub fn write_refusal_for(&self, producer_id: i64) -> Option<WriteRefusal> {
         let mode = self.role.read().write_mode;
         if mode == WriteMode::Writable || !self.stands_in(LeaderEpoch::NONE) {
             return None;
@@ -71,7 +78,11 @@ impl Partition {
                 format!("the topic has read.only=true, or mirror `{mirror}` has moved it back to its source"),
             ),
             (WriteMode::Mirrored { is_promoting: false, .. }, Some(mirror)) => (
-                ErrorCode::PolicyViolation,
+                if image.is_foreign_producer(producer_id) {
+                    ErrorCode::NotEnoughReplicas
+                } else {
+                    ErrorCode::PolicyViolation
+                },
                 format!(
                     "the topic is mirrored: write to its source, or run `{}`",
                     shell::command("rookery mirror promote {}", &[&mirror])

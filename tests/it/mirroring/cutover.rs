@@ -5,15 +5,21 @@ use crate::harness::{BINARY, PATIENCE, expected};
 use crate::raw_clients::Producer;
 use crate::raw_clients::share::{ACCEPT, ShareConsumer, configure_group};
 use rookery_protocol::ErrorCode;
+use rookery_protocol::batch::RecordBatchBuilder;
 use rookery_protocol::messages::ProduceRequest;
 use rookery_protocol::messages::produce::{PartitionProduceData, TopicProduceData};
 use std::io::{BufRead, BufReader};
 use std::process::{Command, Stdio};
 
-/// Writes as a local producer that has the id, epoch and sequence of the first copied batch.
+/// Writes as a local producer that has the id, epoch, sequences and time of the first copied batch.
 fn produce_colliding(cluster: &Cluster, topic: &str) -> i64 {
-    let batch = batches(cluster, topic).remove(0);
-    assert!(batch.header().has_producer_id());
+    let header = *batches(cluster, topic)[0].header();
+    assert!(header.has_producer_id());
+    let mut batch = RecordBatchBuilder::new().producer(header.producer_id, header.producer_epoch, header.base_sequence);
+    for _ in 0..header.records_count {
+        batch.push(header.base_timestamp, None, Some(b"another record"), &[]);
+    }
+    let batch = batch.build().unwrap();
     let partition_data = vec![PartitionProduceData { index: 0, records: Some(batch.into_bytes().into()) }];
     let topic_data = vec![TopicProduceData { name: topic.into(), partition_data, ..Default::default() }];
     let request = ProduceRequest { acks: -1, timeout_ms: 30_000, topic_data, ..Default::default() };

@@ -8,6 +8,7 @@ mod copying;
 mod cutover;
 mod held_offsets;
 mod migration_page;
+mod moved_clients;
 mod permissions;
 mod proxy;
 mod secured;

@@ -17,7 +17,8 @@ pub(super) struct TopicEdit<'i> {
     /// Its revision is raised when the records are built.
     pub(super) mirrored: MirroredTopic,
     histories: BTreeMap<i32, MirrorHistory>,
-    new_epochs: BTreeMap<i32, &'i PartitionRegistration>,
+    /// With the epoch that the new one must exceed.
+    new_epochs: BTreeMap<i32, (&'i PartitionRegistration, LeaderEpoch)>,
     truncated: BTreeSet<i32>,
 }
 
@@ -80,10 +81,25 @@ impl<'i> TopicEdit<'i> {
 
     /// Ends the current leader epoch and returns the next. Without a leader, an election starts it.
     pub(super) fn start_epoch(&mut self, partition: i32, registration: &'i PartitionRegistration) -> LeaderEpoch {
-        if registration.has_leader() {
-            self.new_epochs.insert(partition, registration);
+        if !registration.has_leader() {
+            return registration.leader_epoch.next();
         }
-        registration.leader_epoch.next()
+        self.new_epochs.entry(partition).or_insert((registration, registration.leader_epoch)).1.next()
+    }
+
+    /// Raises the leader epoch far above the source's, unless it is already.
+    pub(super) fn reserve_epochs(
+        &mut self,
+        partition: i32,
+        registration: &'i PartitionRegistration,
+        source_epoch: i32,
+        log_end: i64,
+    ) {
+        let id = TopicIdPartition { topic_id: self.topic.id, partition };
+        if self.image.must_reserve_epochs(id, source_epoch) && !self.new_epochs.contains_key(&partition) {
+            let last = self.history_mut(partition).reserve_epochs(registration.leader_epoch, source_epoch, log_end);
+            self.new_epochs.insert(partition, (registration, last));
+        }
     }
 
     /// Removes the records from `offset` on. Replicas may keep different amounts of a compacted
@@ -110,9 +126,9 @@ impl<'i> TopicEdit<'i> {
         let Self { image, topic, mut mirrored, histories, new_epochs, truncated } = self;
         let rules = TopicRules::of(image, &topic.name);
         let mut records = Vec::new();
-        for (partition, old) in new_epochs {
+        for (partition, (old, used)) in new_epochs {
             let id = TopicIdPartition { topic_id: topic.id, partition };
-            let mut builder = rules.builder(id, old).new_leader_life();
+            let mut builder = rules.builder(id, old).leader_epoch_above(used);
             if truncated.contains(&partition) {
                 let followers = old.replicas.iter().filter(|replica| **replica != old.leader);
                 builder = followers.fold(builder, |builder, follower| builder.log_lost(*follower));

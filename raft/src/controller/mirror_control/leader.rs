@@ -56,6 +56,9 @@ fn apply_report(edit: &mut TopicEdit<'_>, broker: NodeId, report: &LeaderReport)
         LeaderEvent::SourceEpochs(ref epochs) if is_fetching => {
             edit.history_mut(partition).add_source_epochs(epochs).map_err(invalid)?;
         }
+        LeaderEvent::SourceLeaderEpoch { epoch, log_end } if is_fetching => {
+            edit.reserve_epochs(partition, registration, epoch, log_end);
+        }
         LeaderEvent::Stop { cause, ref message } if is_fetching || edit.mirrored.state == TopicState::Resyncing => {
             edit.mirrored.stop(cause, message);
         }

@@ -125,7 +125,7 @@ pub(super) fn begin_adoption<'i>(
     let topic = edit.topic;
     let first = edit.start_epoch(partition, registration);
     let history = edit.history_mut(partition);
-    let MirrorHistory { mut mirrored_epochs, truncations, .. } = std::mem::take(history);
+    let MirrorHistory { mut mirrored_epochs, truncations, reserved_epochs, .. } = std::mem::take(history);
     if mirrored_epochs.len() >= EPOCH_RANGES_MAX {
         return Err(invalid(format!(
             "topic {} has been mirrored {EPOCH_RANGES_MAX} times: delete it here, so that it is copied whole",
@@ -133,7 +133,8 @@ pub(super) fn begin_adoption<'i>(
         )));
     }
     mirrored_epochs.push(EpochRange { first, end: None });
-    *history = MirrorHistory { mirrored_epochs, truncations, switch_offset: Some(switch_offset), ..Default::default() };
+    let switch_offset = Some(switch_offset);
+    *history = MirrorHistory { mirrored_epochs, truncations, reserved_epochs, switch_offset, ..Default::default() };
     Ok(())
 }
 

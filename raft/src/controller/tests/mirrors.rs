@@ -4,6 +4,7 @@ mod attaching;
 mod formats;
 mod model;
 mod promotions;
+mod reserved_epochs;
 mod users;
 
 use super::stamps::{finalize, submit};

@@ -4,9 +4,9 @@ use super::{LAST_EPOCH_MAX, check_range, invalid, writable_claim};
 use crate::controller::topic_control::TopicControl;
 use crate::controller::{Batch, ControllerError, NewTopic};
 use crate::ids::{LeaderEpoch, TopicIdPartition};
-use crate::mirror::limits::EPOCH_RANGES_MAX;
+use crate::mirror::limits::{EPOCH_RANGES_MAX, RESERVED_RANGES_MAX};
 use crate::mirror::{EpochRange, MirrorHistory, MirrorRecord};
-use crate::record::InternalRecord;
+use crate::record::{FeatureLevel, InternalRecord};
 use crate::tiering::{BucketClaim, REMOTE_STORAGE_ENABLE, RestoredTopic, TIERING_CHANGED, TieringRecord};
 
 pub(super) fn apply(
@@ -44,7 +44,14 @@ pub(super) fn apply(
         }
         if let Some(source) = source.mirror_history {
             registration.leader_epoch = registration.leader_epoch.max(last_epoch(&source)?.next());
-            internal.push(MirrorRecord::History { id, history: closed(&source, registration.leader_epoch) }.into());
+            let mut history = closed(&source, registration.leader_epoch);
+            if image.features.is_finalized(FeatureLevel::METADATA_8) {
+                // The restored offsets of groups may have these epochs.
+                let is_past = |range: &EpochRange| range.end.is_some_and(|end| end <= registration.leader_epoch);
+                let reserved = source.reserved_epochs.into_iter().filter(is_past);
+                history.reserved_epochs = reserved.take(RESERVED_RANGES_MAX).collect();
+            }
+            internal.push(MirrorRecord::History { id, history }.into());
         }
     }
     batch.push_mixed(TIERING_CHANGED, plan.into_records(&topic.name, topic_id), internal)?;

@@ -78,6 +78,7 @@ impl GroupShard {
         }
         let handle = |group: &mut ConsumerGroup, cx: &mut GroupContext<'_>| group.heartbeat(cx, &heartbeat);
         if heartbeat.epoch != 0 {
+            self.check_not_moved(id)?;
             self.with_modern(now, id, out, handle)
         } else if self.groups.get(id).is_some_and(|classic| classic.state != GroupState::Empty) {
             self.upgrade(now, &heartbeat, out)

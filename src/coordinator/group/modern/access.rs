@@ -45,6 +45,16 @@ impl GroupShard {
         result.flatten().unwrap_or_else(|| Err(self.not_found(id)))
     }
 
+    /// Checks the heartbeat of a member that has joined. A mirror copies no members, so one that
+    /// comes from its source finds no group of its type. GROUP_ID_NOT_FOUND would be fatal for it,
+    /// and UNKNOWN_MEMBER_ID makes it join again.
+    pub(in crate::group) fn check_not_moved(&self, id: &str) -> Result<(), GroupError> {
+        if self.groups.modern(id).is_none() && self.image.mirrors().has_copies() {
+            return Err(GroupError::new(ErrorCode::UnknownMemberId, "The member has not joined in this cluster."));
+        }
+        Ok(())
+    }
+
     /// Like [`with_modern`](Self::with_modern), but creates the group if the id is unused or names
     /// an empty classic group, whose offsets stay.
     pub(in crate::group) fn join_modern<G: ModernGroup, R>(

@@ -96,6 +96,9 @@ impl GroupShard {
             return Err(ErrorCode::CoordinatorLoadInProgress.into());
         }
         let is_join = heartbeat.epoch == 0;
+        if !is_join {
+            self.check_not_moved(&heartbeat.group_id)?;
+        }
         self.with_share_group(now, &heartbeat.group_id, is_join, out, |group, cx| group.heartbeat(cx, heartbeat))
     }
 }

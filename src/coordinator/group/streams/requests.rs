@@ -87,6 +87,7 @@ impl GroupShard {
         if is_join {
             self.join_modern(now, &id, out, StreamsGroup::new, event)
         } else {
+            self.check_not_moved(&id)?;
             self.with_modern(now, &id, out, event)
         }
     }

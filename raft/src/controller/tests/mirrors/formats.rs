@@ -3,7 +3,7 @@
 use super::*;
 use crate::limits::{COMMAND_BYTES_MAX, DECISION_BYTES_MAX};
 use crate::mirror::limits::{
-    EPOCH_RANGES_MAX, NAME_BYTES_MAX, PROMOTED_TOPICS_MAX, SOURCE_EPOCHS_KEPT, TRUNCATIONS_MAX,
+    EPOCH_RANGES_MAX, NAME_BYTES_MAX, PROMOTED_TOPICS_MAX, RESERVED_RANGES_MAX, SOURCE_EPOCHS_KEPT, TRUNCATIONS_MAX,
 };
 use crate::record::{InternalRecord, LogRecord, MirrorCause, decode_entry, encode_entry};
 
@@ -63,7 +63,14 @@ fn records_keep_their_bytes() {
         switch_offset: Some(8),
         source_end_at_switch: None,
         aborted_transactions: 9,
+        reserved_epochs: Vec::new(),
     };
+    let reserved_epochs = vec![EpochRange { first: LeaderEpoch(10), end: Some(LeaderEpoch(11)) }];
+    assert_record(
+        MirrorRecord::History { id: ID, history: MirrorHistory { reserved_epochs, ..history.clone() } },
+        b"\x81\xa7History\x92\x92\xc4\x100123456789abcdef\x01\
+          \x98\x91\x92\x01\x02\x91\x92\x03\x04\x91\x92\x05\x06\x07\x08\xc0\x09\x91\x92\x0a\x0b",
+    );
     assert_record(
         MirrorRecord::History { id: ID, history },
         b"\x81\xa7History\x92\x92\xc4\x100123456789abcdef\x01\
@@ -124,6 +131,7 @@ fn the_largest_change_of_a_topic_fits_into_an_entry() {
         switch_offset: Some(i64::MAX),
         source_end_at_switch: Some(i64::MAX),
         aborted_transactions: u32::MAX,
+        reserved_epochs: vec![EpochRange { first: epoch, end: Some(epoch) }; RESERVED_RANGES_MAX],
     };
     let record = InternalRecord::from(MirrorRecord::History { id: ID, history });
     assert!((encode_entry(&[], &[(0, &record)]).len() + PARTITION_CHANGE_BYTES) * PARTITIONS_MAX < DECISION_BYTES_MAX);
