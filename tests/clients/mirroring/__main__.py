@@ -4,7 +4,7 @@ import os
 
 from checks import check
 
-from . import attach, records, streams, unclean, way_back
+from . import attach, records, running_clients, streams, unclean, way_back
 
 SCENARIOS = {
     "records": records.run,
@@ -12,6 +12,7 @@ SCENARIOS = {
     "streams": streams.run,
     "way-back": way_back.run,
     "attach": attach.run,
+    "running-clients": running_clients.run,
 }
 
 for name in os.environ.get("SCENARIOS", "").split() or SCENARIOS:

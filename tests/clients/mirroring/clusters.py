@@ -91,12 +91,13 @@ class Cluster:
 
 
 class Kafka(Cluster):
-    """Node 1 is the only controller. A single node with a key store also listens on SECURE_ADDRESS."""
+    """Node 1 is the only controller. With a key store, it also listens on SECURE_ADDRESS."""
 
     SECURE_ADDRESS = f"127.0.0.1:{PORT + 20}"
 
-    def __init__(self, name, count, settings=None):
+    def __init__(self, name, count, settings=None, listeners=()):
         super().__init__(f"{name}-kafka", PORT + 10, count)
+        self.listeners = list(listeners)
         self.settings = {
             "default.replication.factor": count,
             "min.insync.replicas": min(2, count),
@@ -108,11 +109,8 @@ class Kafka(Cluster):
             self.settings[f"{topic}.num.partitions"] = 3
         self.settings |= settings or {}
         if "ssl.keystore.location" in self.settings:
-            plain = f"PLAINTEXT://{self.bootstrap},CONTROLLER://127.0.0.1:{PORT + 30}"
-            self.settings |= {
-                "listeners": f"{plain},SASL_SSL://{self.SECURE_ADDRESS}",
-                "listener.security.protocol.map": "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,SASL_SSL:SASL_SSL",
-            }
+            protocol = "SASL_SSL" if "sasl.enabled.mechanisms" in self.settings else "SSL"
+            self.listeners.append(f"{protocol}:{protocol}:{PORT + 20}:{PORT + 20}")
 
     def __enter__(self):
         try:
@@ -128,6 +126,7 @@ class Kafka(Cluster):
     def control(self, *arguments):
         config = " ".join(f"{name}={value}".replace(" ", "\\u0020") for name, value in self.settings.items())
         more = {"PEER_PORT": str(PORT + 10), "CONTROLLERS": "1", "CONFIG": config, "PEER_JVM": " ".join(JVM_OPTIONS)}
+        more["LISTENERS"] = " ".join(self.listeners)
         command = [CLIENTS / "kafka-cluster", *map(str, arguments), self.folder]
         done = subprocess.run(command, env=os.environ | more, capture_output=True, text=True, check=False)
         expect(done.returncode == 0, done.stderr[-500:])

@@ -20,12 +20,28 @@ class Link:
         self.broker_port = broker_port
         self.delays: dict[str, float] = {}  # seconds, by client id
         self.requests: Counter[tuple[str, int]] = Counter()  # by client id and API key
-        loop = asyncio.new_event_loop()
-        self.server = loop.run_until_complete(asyncio.start_server(self.serve, "127.0.0.1", port))
-        threading.Thread(target=loop.run_forever, daemon=True).start()
+        self.clients: set[asyncio.StreamWriter] = set()
+        self.loop = asyncio.new_event_loop()
+        self.server = self.loop.run_until_complete(asyncio.start_server(self.serve, "127.0.0.1", port))
+        threading.Thread(target=self.loop.run_forever, daemon=True).start()
+
+    def move(self, broker_port: int | None) -> None:
+        """Breaks all connections. New ones go to another broker, or are refused."""
+
+        async def move() -> None:
+            if broker_port is None:
+                self.server.close()
+            else:
+                self.broker_port = broker_port
+            self.delays.clear()
+            for client in list(self.clients):
+                client.transport.abort()
+
+        asyncio.run_coroutine_threadsafe(move(), self.loop).result()
 
     async def serve(self, client_in: asyncio.StreamReader, client_out: asyncio.StreamWriter) -> None:
         client_id = ""
+        self.clients.add(client_out)
         responses: asyncio.Queue[tuple[float, bytes]] = asyncio.Queue()
 
         async def forward_requests() -> None:
@@ -54,4 +70,5 @@ class Link:
                 task.cancel()
             await asyncio.gather(*tasks, return_exceptions=True)
             broker_out.close()
+        self.clients.discard(client_out)
         client_out.close()
