@@ -4,7 +4,7 @@
 //! revisions that it has checked. `resync` then saves and removes the records since the switch.
 //!
 //! Only a returned topic can be known to lose nothing: it is read-only, and the source has its
-//! records unless it has deleted them. A writable one can gain records after any count, so it
+//! records unless it has deleted or lost them. A writable one can gain records after any count, so it
 //! always needs the operator's `discard`.
 
 use crate::coordinator::{LocalTopic, MirrorRun, bounded, listed, notice, partitions_of, problem};
@@ -133,10 +133,13 @@ async fn check_topics(
     let mut unproven = Vec::new();
     for topic in &usable {
         let mut difference = Difference::default();
+        let mut has_lost_returned = false;
         let counted = topic.partitions().into_iter().try_for_each(|(id, named)| -> Result<(), String> {
             let switch_offset = image.mirrors().history(id).and_then(|history| history.switch_offset).unwrap_or(0);
             let local = local_starts.of(&named)?..local_ends.of(&named)?;
-            difference.add(switch_offset, local, source_starts.of(&named)?..source_ends.of(&named)?);
+            let source = source_starts.of(&named)?..source_ends.of(&named)?;
+            has_lost_returned |= local.end > switch_offset && source.end <= switch_offset;
+            difference.add(switch_offset, local, source);
             Ok(())
         });
         if let Err(why) = counted {
@@ -147,7 +150,7 @@ async fn check_topics(
         if !(spec.local_retention && image.is_compacted(&topic.name)) {
             difference.retained = 0;
         }
-        let has_lost_returned = difference.expired > 0 && difference.written > 0;
+        has_lost_returned |= difference.expired > 0 && difference.written > 0;
         if topic.mirrored.state != TopicState::Returned || has_lost_returned || difference.retained > 0 {
             unproven.push(topic.name.clone());
         }

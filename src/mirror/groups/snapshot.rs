@@ -7,9 +7,9 @@ use crate::coordinator::{LocalTopic, MirrorRun};
 use crate::error::MirrorError;
 use crate::remote::OffsetKind;
 use rookery_coordinator::group::mirrored::{CopiedGroup, CopiedOffset};
-use rookery_raft::ids::{TopicIdPartition, TopicName, TopicPartition};
+use rookery_raft::ids::{TopicId, TopicIdPartition, TopicName, TopicPartition};
 use rookery_raft::image::MetadataImage;
-use rookery_raft::mirror::MirrorPhase;
+use rookery_raft::mirror::{MirrorPhase, TopicState};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -34,7 +34,7 @@ pub struct Snapshot {
 }
 
 impl Snapshot {
-    /// A final snapshot waits only for `topics`; any other also for the source's new topics.
+    /// A final snapshot waits only for `topics`; any other also for new and resyncing topics.
     pub async fn take(
         run: &MirrorRun,
         topics: Vec<LocalTopic>,
@@ -81,7 +81,10 @@ impl Snapshot {
             let Some(name) = source.name.as_deref() else { continue };
             let is_awaited = match self.topics.get(name) {
                 Some(local) => local.mirrored.source_topic_id.is_none_or(|id| id == source.topic_id),
-                None => awaits_new && image.topics.by_name(name).is_none() && run.selection.topic(name),
+                None => match image.topics.id_of(name) {
+                    Some(id) => mode == ReadMode::Committed && is_followed(run, image, id),
+                    None => awaits_new && run.selection.topic(name),
+                },
             };
             if is_awaited {
                 let topic = TopicName::from(name);
@@ -111,7 +114,7 @@ impl Snapshot {
         self.awaited.retain(|named, watermark| {
             let id = image.topics.id_of(&named.topic);
             let is_awaited = match id {
-                Some(id) => image.mirrors().topic(id).is_some_and(|t| t.mirror == run.name && t.state.is_fetching()),
+                Some(id) => is_followed(run, &image, id),
                 None => self.began.elapsed() < NEW_TOPIC_WAIT,
             };
             if !is_awaited {
@@ -183,4 +186,11 @@ impl Snapshot {
         let offsets: usize = self.groups.groups.values().map(|group| group.offsets.len()).sum();
         offsets + 10 * (self.groups.groups.len() + self.awaited.len() + self.limits.len())
     }
+}
+
+/// Whether a topic receives records without an operator. One that is resyncing may lose a group's
+/// output before it fetches again.
+fn is_followed(run: &MirrorRun, image: &MetadataImage, id: TopicId) -> bool {
+    let topic = image.mirrors().topic(id).filter(|topic| topic.mirror == run.name);
+    topic.is_some_and(|topic| topic.state.is_fetching() || topic.state == TopicState::Resyncing)
 }

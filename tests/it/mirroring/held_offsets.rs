@@ -2,10 +2,12 @@
 
 use super::proxy::{proxied_pair, unlisting_pair};
 use super::*;
+use crate::harness::metadata;
 use crate::raw_clients::Producer;
+use rookery_protocol::ErrorCode;
 use rookery_protocol::messages::FetchResponse;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 
 fn await_offset(cluster: &Cluster, group: &str, offset: i64) {
     cluster.until(&format!("{group} is at {offset}"), || (committed(cluster, group) == Some(offset)).then_some(()));
@@ -93,4 +95,35 @@ fn verify_compares_a_copied_group_that_the_source_does_not_list() {
     await_offset(&target, "billing", 1);
     hides_groups.store(true, Ordering::SeqCst);
     assert_contains(&run(&target, "mirror verify old"), &["1 group: no difference"]);
+}
+
+#[test]
+fn an_input_that_attaches_before_its_output_gets_no_newer_offsets() {
+    let withheld = Arc::new(OnceLock::new());
+    let (source, target, proxy) = proxied_pair(Arc::new({
+        let withheld = withheld.clone();
+        move |response: &mut FetchResponse| {
+            let Some(id) = withheld.get() else { return };
+            let output = response.responses.iter_mut().filter(|it| it.topic_id == *id || it.topic == "output");
+            for partition in output.flat_map(|topic| &mut topic.partitions) {
+                partition.error_code = ErrorCode::NotLeaderOrFollower.code();
+            }
+        }
+    }));
+    let write_output = || source.rookery(&["produce", "output", "--key-separator", ":"], "key:result\n");
+    create_topic(&source, "input");
+    run(&source, "topic create output --partitions 1 --config cleanup.policy=compact");
+    write_output();
+    run(&source, "group reset pipeline input --to 1");
+    run(&target, &format!("mirror create old --source {proxy}"));
+    await_offset(&target, "pipeline", 1);
+    run(&target, "mirror failover old --yes");
+
+    write_output();
+    run(&source, "group reset pipeline input --to 3");
+    let topics = metadata(source.nodes[0].kafka).topics;
+    withheld.set(topics.iter().find(|topic| topic.name.as_deref() == Some("output")).unwrap().topic_id).unwrap();
+    run(&target, "mirror attach old --discard --yes");
+    let changed = target.until("the offset changes", || committed(&target, "pipeline").filter(|offset| *offset != 1));
+    assert_eq!(changed, 0, "the output of offsets 1 and 2 is not here");
 }
