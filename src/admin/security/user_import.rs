@@ -94,8 +94,11 @@ async fn create(caller: &Caller, users: Vec<ScramUser>) -> Result<Vec<Result<(),
     Ok(results)
 }
 
-/// The message for a wrong type or field could quote a key.
+/// Names only the field, because the parser's message could quote a key.
 fn without_values(error: JsonRejection) -> Problem {
     let JsonRejection::JsonDataError(error) = error else { return error.into() };
-    Problem::new(error.status(), "invalid body: expected the fields of ImportUsers in /openapi.json")
+    let text = error.body_text();
+    let is_path = |part: &&str| part.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"_.[]".contains(&byte));
+    let field = text.split(": ").nth(1).filter(is_path).map(|path| format!("{path}: ")).unwrap_or_default();
+    Problem::new(error.status(), format!("invalid body: {field}expected the fields of ImportUsers in /openapi.json"))
 }
