@@ -107,7 +107,7 @@ fn a_wiped_voter_on_another_address_has_no_vote_until_it_is_added() {
     assert_eq!(cluster.view(0).unwrap()["quorum"]["voters"], voters, "nobody took it for its old self");
 
     // With the controller down there is one voter left, and the wiped one does not make two of it.
-    let controller = cluster.controller(0).unwrap();
+    let controller = cluster.until("the two voters have a controller", || cluster.controller(0));
     let left = 1 - controller;
     cluster.kill(controller);
     let term = |cluster: &Cluster| cluster.view(left).unwrap()["quorum"]["term"].clone();
