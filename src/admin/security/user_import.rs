@@ -27,13 +27,13 @@ pub async fn import_users(
     _: NoQuery,
     body: Result<Json<ImportUsers>, JsonRejection>,
 ) -> Result<Json<ImportedUsers>, Problem> {
+    let Json(request) = body.map_err(without_values)?;
     let security = caller.security()?;
     let identity = caller.identity();
     let has_kafka_tls = identity.kafka_listener().is_some_and(|name| security.tls.listener(name).is_some());
     if !has_kafka_tls && !identity.remote.is_confidential() {
         return Err(Problem::new(StatusCode::FORBIDDEN, "importing users needs TLS, or a client on the node's host"));
     }
-    let Json(request) = body.map_err(without_values)?;
     let names: BTreeSet<&String> = request.users.iter().map(|user| &user.name).collect();
     if request.users.len() > IMPORTED_USERS_MAX || names.len() < request.users.len() {
         return Err(Problem::bad_request(format!("users: expected at most {IMPORTED_USERS_MAX}, with distinct names")));
