@@ -4,8 +4,8 @@
 //! revisions that it has checked. `resync` then saves and removes the records since the switch.
 //!
 //! Only a returned topic can be known to lose nothing: it is read-only, and the source has its
-//! records unless it has deleted or lost them. A writable one can gain records after any count, so it
-//! always needs the operator's `discard`.
+//! records unless it has deleted or lost them. A writable one can gain records after any count, so
+//! it always needs the operator's `discard`.
 
 use crate::coordinator::{LocalTopic, MirrorRun, bounded, listed, notice, partitions_of, problem};
 use crate::error::{MirrorError, printable};
