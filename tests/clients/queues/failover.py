@@ -1,5 +1,7 @@
 """Kills a broker while share consumers hold records."""
 
+import time
+
 from checks import expect, wait_for
 from confluent import admin
 from exactly_once import cluster
@@ -19,6 +21,8 @@ def prepare(queue: Queue, replicas: list[int]) -> tuple[Consumer, Consumer]:
     holder.expect("held")
     holder.acknowledge("release")
     holder.expect("held", attempt=2)
+    # franz-go can start one more fetch as its poll returns, which would lock the next records too.
+    time.sleep(1)
     queue.send("accepted", "rejected")
     worker.expect("accepted", "rejected")
     worker.acknowledge("accept", "reject")
