@@ -18,6 +18,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 const UNKNOWN: &str = "unknown";
 const IN_DOUBT: &str = "in doubt";
+/// `STATX_MNT_ID_UNIQUE`: an id that no other mount has had since the machine started.
+#[cfg(target_os = "linux")]
+const UNIQUE_MOUNT: u32 = 0x4000;
 
 /// The `log.open` file of one data directory.
 #[derive(Clone)]
@@ -76,12 +79,15 @@ impl OpenMark {
 #[cfg(target_os = "linux")]
 fn life_of_cache(directory: &Path) -> Option<String> {
     use rustix::fs::{AtFlags, CWD, StatxFlags, statx};
-    /// `STATX_MNT_ID_UNIQUE`: an id that no other mount has had since the machine started.
-    const UNIQUE_MOUNT: StatxFlags = StatxFlags::from_bits_retain(0x4000);
     let boot = fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()?;
-    let found = statx(CWD, directory, AtFlags::empty(), UNIQUE_MOUNT).ok()?;
-    let is_told = found.stx_mask & UNIQUE_MOUNT.bits() != 0;
-    is_told.then(|| format!("{} {}", boot.trim(), found.stx_mnt_id))
+    let found = statx(CWD, directory, AtFlags::empty(), StatxFlags::from_bits_retain(UNIQUE_MOUNT)).ok()?;
+    unique_mount_id(found.stx_mask, found.stx_mnt_id).map(|mount| format!("{} {mount}", boot.trim()))
+}
+
+/// No mount has the unique id 0. QEMU's user mode can pass on the kernel's mask without the id.
+#[cfg(target_os = "linux")]
+fn unique_mount_id(mask: u32, id: u64) -> Option<u64> {
+    (mask & UNIQUE_MOUNT != 0 && id != 0).then_some(id)
 }
 
 #[cfg(not(target_os = "linux"))]
@@ -92,6 +98,14 @@ fn life_of_cache(_: &Path) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    #[cfg(target_os = "linux")]
+    fn a_mount_id_counts_only_if_it_is_unique_and_filled_in() {
+        assert_eq!(unique_mount_id(UNIQUE_MOUNT, 1 << 31), Some(1 << 31));
+        assert_eq!(unique_mount_id(0x1000, 25), None, "Linux before 6.8 reuses its ids");
+        assert_eq!(unique_mount_id(UNIQUE_MOUNT, 0), None, "an emulator has dropped the id");
+    }
 
     #[test]
     fn only_an_end_of_the_machine_leaves_a_doubt() {
