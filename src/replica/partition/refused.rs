@@ -202,6 +202,7 @@ impl RefusedProducers {
 /// Batches that were rejected because their replica did not exist yet.
 #[derive(Debug, Default)]
 pub struct EarlyRefusals {
+    /// Needs `SeqCst`: one thread sets it and reads the replica table, another does the reverse.
     any: AtomicBool,
     batches: Mutex<VecDeque<(NamedTopic, i32, ProducerBatch, ReplicaError)>>,
 }
@@ -221,7 +222,7 @@ impl EarlyRefusals {
             batches.pop_front();
         }
         batches.push_back((topic, partition, batch, error));
-        self.any.store(true, Ordering::Release);
+        self.any.store(true, Ordering::SeqCst);
     }
 
     #[cfg(test)]
@@ -231,7 +232,7 @@ impl EarlyRefusals {
 
     /// Moves a partition's entries to its new replica, before that replica leads.
     pub fn hand_over(&self, (id, name): (TopicId, &str), partition: i32, to: &RefusedProducers) {
-        if !self.any.load(Ordering::Acquire) {
+        if !self.any.load(Ordering::SeqCst) {
             return;
         }
         let mut batches = self.batches.lock();
