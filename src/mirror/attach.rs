@@ -12,17 +12,24 @@ use crate::error::{MirrorError, printable};
 use crate::groups::{ReadMode, read_groups};
 use crate::reader::{SourceTopic, offsets, source_topics};
 use crate::remote::OffsetKind;
+use crate::sync::configs::{TOPICS_PER_READ, unreadable};
 use futures_util::future::join4;
 use rookery_api::{AttachMirror, AttachedMirrorTopic, MirrorAttachPlan, MirrorFinding};
+use rookery_protocol::error::ErrorCode;
+use rookery_protocol::messages::CreatePartitionsRequest;
+use rookery_protocol::messages::create_partitions::CreatePartitionsTopic;
 use rookery_raft::controller::{ControllerCommand, ControllerError};
 use rookery_raft::image::MetadataImage;
-use rookery_raft::mirror::{Mirror, MirrorCommand, MirrorPhase, MirrorSpec, SwitchKind, TopicState};
+use rookery_raft::mirror::{
+    GROWTH_REMEDY, Mirror, MirrorCommand, MirrorPhase, MirrorSpec, READ_ONLY, SwitchKind, TopicState,
+};
 use rookery_raft::schemas::SCHEMAS_TOPIC;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::time::Duration;
 
 const RETRY_TIMEOUT: Duration = Duration::from_secs(2);
+const PROBE_TIMEOUT_MS: i32 = 10_000;
 
 /// Unless it is a dry run, a finding that is an error refuses all topics.
 pub async fn attach(run: &MirrorRun, request: AttachMirror) -> Result<MirrorAttachPlan, MirrorError> {
@@ -38,6 +45,7 @@ pub async fn attach(run: &MirrorRun, request: AttachMirror) -> Result<MirrorAtta
     // An unreachable source, or another cluster at its address, is no finding about a topic.
     run.source.metadata(Some(&[])).await?;
     let (planned, mut findings) = check_topics(run, &mirror.spec, &topics, request.discard).await;
+    findings.extend(check_direction(run, &planned).await);
     findings.extend(check_groups(run, &topics).await);
     findings.extend(check_mirror(run, &mirror, &topics));
     let plan = MirrorAttachPlan::new(planned, mirror.phase == MirrorPhase::Closed, bounded(findings));
@@ -181,6 +189,59 @@ fn check_source(topic: &LocalTopic, source: Result<Option<SourceTopic>, MirrorEr
     Err(why.to_owned())
 }
 
+/// If two clusters mirrored a topic from each other, neither would accept writes.
+async fn check_direction(run: &MirrorRun, topics: &[AttachedMirrorTopic]) -> Vec<MirrorFinding> {
+    let own_id = run.ctx.image().cluster.cluster_id().map(|id| id.to_string()).unwrap_or_default();
+    let names: Vec<String> = topics.iter().map(|topic| topic.name.clone()).collect();
+    let mut findings = Vec::new();
+    for chunk in names.chunks(TOPICS_PER_READ) {
+        let mut probes = Vec::new();
+        for (name, configs) in run.source.topic_configs(chunk).await {
+            match configs {
+                // Only Rookery has this config. One partition is never an increase.
+                Ok(configs) if configs.iter().any(|config| config.name == READ_ONLY) => {
+                    probes.push(CreatePartitionsTopic { name: name.into(), count: 1, assignments: None });
+                }
+                Ok(_) => {}
+                Err(error) => findings.push(problem("topic", name, unreadable(&error))),
+            }
+        }
+        if probes.is_empty() {
+            continue;
+        }
+        let request = CreatePartitionsRequest { topics: probes, timeout_ms: PROBE_TIMEOUT_MS, validate_only: true };
+        let response = run.source.any(&request).await;
+        for probe in &request.topics {
+            let checked = response.as_ref().map_err(unknown_direction).and_then(|response| {
+                let result = response.results.iter().find(|result| result.name == probe.name);
+                let result = result.ok_or_else(|| unknown_direction("the response omits it"))?;
+                check_probe(result.error_code, result.error_message.as_deref().unwrap_or_default(), &own_id)
+            });
+            findings.extend(checked.err().map(|why| problem("topic", &probe.name, why)));
+        }
+    }
+    findings
+}
+
+/// The evidence: Rookery refuses more partitions for a mirrored topic, and names that mirror's
+/// source. 0.3.0 names none, so its source may be this cluster.
+fn check_probe(code: i16, message: &str, own_id: &str) -> Result<(), String> {
+    if let Some((_, id)) = message.split_once(GROWTH_REMEDY) {
+        let why = "the source mirrors it, so neither cluster would accept writes; promote it or fail it over there";
+        return if id.is_empty() || id.trim() == own_id { Err(why.to_owned()) } else { Ok(()) };
+    }
+    if code == ErrorCode::TopicAuthorizationFailed.code() {
+        return Err(unknown_direction("allow the mirror's user Alter on the source's topic"));
+    }
+    // The schema registry refuses with a policy of its own.
+    let is_decided = [ErrorCode::InvalidPartitions, ErrorCode::PolicyViolation].iter().any(|it| it.code() == code);
+    if is_decided { Ok(()) } else { Err(unknown_direction(format!("error {code}: {message}"))) }
+}
+
+fn unknown_direction(why: impl std::fmt::Display) -> String {
+    printable(format!("cannot check whether the source mirrors this cluster: {why}"))
+}
+
 fn consequences(image: &MetadataImage, topics: &[LocalTopic]) -> Vec<MirrorFinding> {
     let mut findings = Vec::new();
     let mut add = |applies: &dyn Fn(&LocalTopic) -> bool, message: &str| {
@@ -242,6 +303,16 @@ fn check_mirror(run: &MirrorRun, mirror: &Mirror, topics: &[LocalTopic]) -> Vec<
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_source_that_is_known_not_to_mirror_this_cluster_passes() {
+        let check = |code: ErrorCode, message: &str| check_probe(code.code(), message, "here");
+        let mirrored = |id: &str| check(ErrorCode::PolicyViolation, &format!("topic t: {GROWTH_REMEDY}{id}"));
+        assert_eq!([mirrored(" third"), check(ErrorCode::InvalidPartitions, "")], [Ok(()), Ok(())]);
+        assert!(mirrored(" here").is_err() && mirrored("").is_err());
+        assert!(check(ErrorCode::TopicAuthorizationFailed, "").unwrap_err().contains("Alter"));
+        assert!(check(ErrorCode::RequestTimedOut, "").unwrap_err().contains("cannot check"));
+    }
 
     #[test]
     fn each_offset_is_counted_by_its_cause() {

@@ -313,8 +313,9 @@ impl TopicControl<'_> {
     ) -> ControllerResponse {
         let mut budget = self.config.partitions_per_request_max;
         let add = |topic: &NewPartitions| {
-            check_unclaimed(batch.image(), &topic.topic, "add partitions")?;
+            // First, because another cluster's `attach` must see this refusal for `_schemas` too.
             check_may_grow(batch.image(), &topic.topic)?;
+            check_unclaimed(batch.image(), &topic.topic, "add partitions")?;
             self.add_partitions(batch, Cause::PartitionsRequested, topic, request.validate_only, &mut budget)
         };
         ControllerResponse::CreatePartitions(request.topics.iter().map(add).collect())

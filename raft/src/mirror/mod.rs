@@ -64,3 +64,8 @@ pub use state::*;
 
 /// The topic config that refuses clients' writes. A promotion sets it on a Rookery source.
 pub const READ_ONLY: &str = "read.only";
+
+/// Ends the refusal of CreatePartitions for a mirrored topic, except for the source's cluster id,
+/// which follows since 0.4. Other clusters parse that message before an attach.
+#[doc(hidden)]
+pub const GROWTH_REMEDY: &str = "add the partitions in the source cluster";

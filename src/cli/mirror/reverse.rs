@@ -117,13 +117,30 @@ fn mirror_back(
     arguments.confirm.ask(losses, &format!("Make {other} a mirror of this cluster?"))?;
     request.dry_run = false;
     let plan = create(&request)?;
-    // Its switch offsets are now outdated, and it would report that its source grows.
     if scope.topics.is_empty() {
-        let failure = || format!("{other} now mirrors this cluster, but {} failed here", scope.command("delete"));
-        http.delete(&scope.path()).with_context(failure)?;
+        let action = if mirror.settings.users { "failover" } else { "delete" };
+        let failure = || format!("{other} now mirrors this cluster, but {} failed here", scope.command(action));
+        retire(http, scope, mirror.settings.users).with_context(failure)?;
     }
     let promote = scope.command("promote");
     output.show(&plan, || format!("Mirror {name} now runs at {other}. To move the clients back, run {promote} there."))
+}
+
+/// Ends the first direction. A deletion would make the copied users local ones, so a mirror that
+/// `has_users` is only closed. The next reversal reopens it, and it follows those users again.
+fn retire(http: &HttpAddress, scope: &MirrorScope, has_users: bool) -> Result<()> {
+    if !has_users {
+        http.delete(&scope.path())?;
+        return Ok(());
+    }
+    let mirror = scope.status(http, false)?;
+    if mirror.phase != "closed" {
+        // A topic may have arrived during the prompt. Otherwise a failover changes only the phase.
+        let is_switched = mirror.topics.iter().all(|topic| !topic.is_created() || topic.has_switched());
+        ensure!(is_switched, "the mirror has begun to copy another topic");
+        scope.post(http, "failover")?;
+    }
+    Ok(())
 }
 
 /// `existing` is the other cluster's mirror from an earlier `reverse`.

@@ -235,3 +235,23 @@ fn the_registry_forgets_the_schemas_of_a_drill() {
     let subjects = serde_json::json!(["before", "during"]);
     target.until("the source's subjects", || target.get(0, "/subjects").filter(|found| *found == subjects));
 }
+
+#[test]
+fn a_topic_is_not_attached_while_the_source_mirrors_it_back() {
+    let [old, new] = pair(&["orders"]);
+    mirror(&old, &new);
+    run(&new, "mirror promote old");
+    new.produce("orders", 3..6);
+    run(&new, &format!("mirror reverse old orders --to-http {}", old.url(0, "")));
+    run(&old, "mirror status old --wait");
+
+    for flag in ["--dry-run", "--yes"] {
+        let printed = exits(1, &new, &format!("mirror attach old --discard {flag}"));
+        assert_contains(&printed, &["topic orders: the source mirrors it"]);
+    }
+    assert_eq!(new.consume("orders"), expected(6));
+    assert_eq!(new.produce_once(0, "orders", 0), "NONE");
+
+    run(&old, "mirror failover old --yes");
+    assert_contains(&run(&new, "mirror attach old --discard --dry-run"), &["0 obstacles"]);
+}

@@ -10,7 +10,7 @@ use std::process::Command;
 pub(super) const PASSWORD: &str = "password-of-the-mirror";
 
 /// Ties a client config to `source`, and returns the setting that makes a node use it.
-fn login_setting(source: &Cluster, config: &Path) -> String {
+pub(super) fn login_setting(source: &Cluster, config: &Path) -> String {
     let login = fs::read_to_string(config).unwrap();
     fs::write(config, format!("{login}bootstrap.servers={}\n", source.bootstrap())).unwrap();
     format!("--set=mirror.client.configs={}", config.display())

@@ -1,6 +1,6 @@
 //! SCRAM users reach a standby through `--users`, or from a dump of Kafka's metadata.
 
-use super::secured::{PASSWORD, start_with_login};
+use super::secured::{PASSWORD, login_setting, start_with_login};
 use super::*;
 use crate::harness::{PATIENCE, ask_on};
 use crate::http_security::Client;
@@ -112,6 +112,44 @@ fn a_standby_follows_the_users_that_it_copied_until_it_fails_over() {
         let secret = keys[field].as_str().unwrap();
         assert!(logs.iter().chain([&printed]).all(|text| !text.contains(secret)), "{field}");
     }
+}
+
+#[test]
+fn a_standby_follows_its_copied_users_again_after_two_reversals() {
+    let [mut old, mut new] = planned_pair();
+    old.secure();
+    new.secure();
+    let admin = |cluster: &Cluster| cluster.client_config("admin", &cluster.admin_password());
+    let [old_login, new_login] = [&old, &new].map(|cluster| login_setting(cluster, &admin(cluster)));
+    launch(&mut old, 0, &new.bootstrap(), &[&new_login]);
+    launch(&mut new, 0, &old.bootstrap(), &[&old_login]);
+    old.wait_ready(0);
+    new.wait_ready(0);
+    let reverse = |from: &Cluster, to: &Cluster| {
+        let config = to.security_file("client.properties");
+        run(from, &format!("mirror reverse old --to-http {} --to-command-config {}", to.url(0, ""), config.display()));
+        run(to, "mirror status old --wait");
+    };
+    create_topic(&old, "orders");
+    for user in ["alice", "bob"] {
+        old.rookery(&["user", "create", user], "first-password");
+    }
+    run(&new, &format!("mirror create old --source {} --users", old.bootstrap()));
+    run(&new, "mirror status old --wait");
+    await_login(&new, "bob", "first-password");
+    // This leaves the mirror active, so the reversal must close it.
+    run(&new, "mirror promote old orders");
+
+    reverse(&new, &old);
+    let status: Value = serde_json::from_slice(&attempt(&new, "mirror status old --output json").stdout).unwrap();
+    assert_eq!(status["phase"], "closed");
+    run(&old, "mirror promote old");
+    await_text(&old, "mirror status old", "closed");
+    run(&old, "user delete bob --yes");
+    reverse(&old, &new);
+    old.rookery(&["user", "set-password", "alice"], "second-password");
+    await_login(&new, "alice", "second-password");
+    new.until("bob is deleted", || (names(&new) == ["admin", "alice"]).then_some(()));
 }
 
 #[test]

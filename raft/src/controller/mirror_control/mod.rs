@@ -17,7 +17,7 @@ use super::{Batch, Controller, ControllerError};
 use crate::ids::{LeaderEpoch, TopicIdPartition};
 use crate::image::{COORDINATOR_TOPICS, MetadataImage};
 use crate::mirror::limits::{ITEMS_MAX, PARTITIONS_MAX};
-use crate::mirror::{EpochRange, Mirror, MirrorCommand, MirrorHistory, MirrorRecord, Refusals};
+use crate::mirror::{EpochRange, GROWTH_REMEDY, Mirror, MirrorCommand, MirrorHistory, MirrorRecord, Refusals};
 use crate::record::{InternalRecord, MirrorCause};
 
 impl Controller {
@@ -64,10 +64,12 @@ pub(super) fn first_history(id: TopicIdPartition, first: LeaderEpoch) -> Interna
 /// Refuses a client's CreatePartitions while the source determines the partitions.
 pub(super) fn check_may_grow(image: &MetadataImage, topic: &str) -> Result<(), ControllerError> {
     match image.topics.id_of(topic).and_then(|id| image.mirrors().topic(id)) {
-        Some(mirrored) if mirrored.state.is_mirrored() => Err(ControllerError::PolicyViolation(format!(
-            "topic {topic} is copied by mirror {}: add the partitions in the source cluster",
-            mirrored.mirror
-        ))),
+        Some(mirrored) if mirrored.state.is_mirrored() => {
+            let name = &mirrored.mirror;
+            let source = &existing(image, name)?.source_cluster_id;
+            let cause = format!("topic {topic} is copied by mirror {name}: {GROWTH_REMEDY} {source}");
+            Err(ControllerError::PolicyViolation(cause))
+        }
         _ => Ok(()),
     }
 }
