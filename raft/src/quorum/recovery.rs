@@ -48,7 +48,8 @@ use std::io;
 use std::sync::Arc;
 
 const INDEX_STEP: u64 = 10_000_000_000;
-/// For terms and leader epochs. Kafka gives them 31 bits, which allows about 2,000 recoveries.
+/// For terms and leader epochs. Kafka gives them 31 bits, which allows about 2,000 recoveries, or
+/// about 200 with [`MIRROR_EPOCH_HEADROOM`]. After that, a recovery is refused.
 const EPOCH_STEP: u64 = 1_000_000;
 /// Lost metadata may have raised leader epochs above those of a mirror's source, which jump in the
 /// source's own recoveries.

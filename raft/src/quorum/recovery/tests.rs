@@ -1,5 +1,6 @@
 use super::*;
 use crate::ids::{DirectoryId, IncarnationId, PartitionEpoch, QuorumNodeId, TopicId};
+use crate::mirror::{Mirror, MirrorPhase, MirrorRecord, MirrorSpec};
 use crate::planted::Mutation;
 use crate::quorum::types::Decision;
 use crate::quorum::{MemoryDisk, MemorySnapshots};
@@ -141,6 +142,51 @@ fn an_empty_source_a_used_target_and_exhausted_epochs_are_refused() {
     let disk = old_log(0);
     let written = sole_voter().write(&read(&disk).unwrap(), &mut disk.open(), &MemorySnapshots::default());
     assert!(written.unwrap_err().to_string().contains("not empty"));
+}
+
+fn at_level(leader_epoch: i32, feature: FeatureLevel, has_mirror: bool) -> StoredMetadata {
+    let mut image = MetadataImage::clone(&read(&old_log(leader_epoch)).unwrap().image);
+    image.features.levels.insert_mut(feature.name.to_owned(), feature.level);
+    if has_mirror {
+        let mirror = Mirror {
+            spec: MirrorSpec::default(),
+            source_cluster_id: "source".into(),
+            phase: MirrorPhase::Active,
+            coordinator: None,
+            coordinator_epoch: 0,
+            groups_read_ms: None,
+        };
+        image.topics.mirrors.apply(MirrorRecord::Mirror { name: "old".into(), mirror });
+    }
+    StoredMetadata::of_image(Arc::new(image))
+}
+
+fn first_epoch(image: &MetadataImage) -> i32 {
+    image.topics.partitions().next().unwrap().1.leader_epoch.0
+}
+
+#[test]
+fn only_a_mirror_that_reserves_epochs_adds_headroom() {
+    for (feature, has_mirror, expected) in [
+        (FeatureLevel::METADATA_7, true, 1_000_000),
+        (FeatureLevel::METADATA_8, false, 1_000_000),
+        (FeatureLevel::METADATA_8, true, 11_000_000),
+    ] {
+        let image = rewritten(&sole_voter(), &at_level(7, feature, has_mirror)).unwrap().image;
+        assert_eq!((first_epoch(&image), image.topics.epoch_floors.of("a lost topic").0), (expected, expected));
+    }
+    // The restore point predates the mirror.
+    let newest = Some(at_level(7, FeatureLevel::METADATA_8, true).image);
+    assert_eq!(first_epoch(&restored(&restore_point(), BucketRestore { newest, ..Default::default() })), 16_000_000);
+}
+
+#[test]
+fn headroom_beyond_the_last_epoch_is_refused_and_never_wraps() {
+    let recover = |epoch| rewritten(&sole_voter(), &at_level(epoch, FeatureLevel::METADATA_8, true));
+    assert_eq!(first_epoch(&recover(2_136_500_000).unwrap().image), 2_147_000_000);
+    for epoch in [2_136_500_001, i32::MAX - MIRROR_EPOCH_HEADROOM + 1, i32::MAX - 1] {
+        assert!(recover(epoch).unwrap_err().to_string().contains("exhausted"), "{epoch}");
+    }
 }
 
 /// Two partitions that move from broker 2 to 3. A mirrored epoch is far above their leader epochs.
