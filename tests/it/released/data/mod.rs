@@ -2,8 +2,8 @@
 //!
 //! A fixture is one node's directory after three runs, the last ended by kill -9. Its data is
 //! spread over RocksDB tables, a journal tail, a metadata snapshot and the metadata log after it.
-//! `generator` writes that data, and the other modules define it. `mirrors` and `tiered` have
-//! fixtures of their own.
+//! `generator` writes that data, and the other modules define it. `mirrors`, `standby` and
+//! `tiered` have fixtures of their own.
 
 mod access;
 mod contents;
@@ -16,6 +16,7 @@ mod queues;
 mod retained_offsets;
 mod schemas;
 mod security;
+mod standby;
 mod tiered;
 
 use super::{command, committed_offset, fixtures, metadata_version};
@@ -170,7 +171,7 @@ fn start_and_check(cluster: &mut Cluster, count: i64) -> Vec<RecordBatch> {
     for run in 0..RUNS {
         let end = (run + 1) * RECORDS_PER_RUN;
         let last = batches.iter().find(|batch| batch.next_offset() == end).unwrap().header();
-        assert_eq!(end_of_epoch(cluster, last.partition_leader_epoch), end);
+        assert_eq!(end_of_epoch(cluster, TOPIC, last.partition_leader_epoch), end);
         assert_eq!(offset_at(cluster, contents::timestamp(end - 2)), end - 2);
         // A retry gets its original offset only if the producer's state has survived.
         contents::produce(cluster, end / RECORDS_PER_BATCH - 1, last.producer_id);
@@ -221,9 +222,9 @@ fn move_log_start(cluster: &Cluster, topic: &str, offset: i64) {
     assert_eq!(response.topics[0].partitions[0].low_watermark, offset);
 }
 
-fn end_of_epoch(cluster: &Cluster, leader_epoch: i32) -> i64 {
+fn end_of_epoch(cluster: &Cluster, topic: &str, leader_epoch: i32) -> i64 {
     let partitions = vec![OffsetForLeaderPartition { leader_epoch, ..Default::default() }];
-    let topics = vec![OffsetForLeaderTopic { topic: TOPIC.into(), partitions }];
+    let topics = vec![OffsetForLeaderTopic { topic: topic.into(), partitions }];
     let request = OffsetForLeaderEpochRequest { replica_id: -1, topics };
     ask(cluster.nodes[0].kafka, 4, &request).topics[0].partitions[0].end_offset
 }

@@ -1,0 +1,76 @@
+//! A data directory with the mirror fields of `metadata.version` 8: reserved epochs, `--users` and
+//! the marks of copied users. One mirror is in the metadata snapshot, and one in the log after it.
+//!
+//! Unlike those of `mirrors`, its nodes have the real time, at which the source's certificate is
+//! valid. It has nothing that expires.
+
+use super::contents::{SETTINGS, TOPIC};
+use super::{end_of_epoch, extract, generator};
+use crate::harness::{Cluster, Role, expected};
+use crate::mirroring::{assert_contains, await_text, exits, run};
+use crate::released::{command, fixtures, path_from, release_folder};
+use std::fs;
+
+const FIXTURE: &str = "standby-metadata-8.tar.gz";
+/// Each has a topic and a user of the same name.
+const MIRRORS: [&str; 2] = ["in-snapshot", "in-log"];
+
+#[test]
+#[ignore = "writes a fixture"]
+fn generate() {
+    let mut source = Cluster::planned(&[Role::Both]);
+    let mut target = Cluster::planned(&[Role::Both]);
+    target.binary = path_from("FIXTURE_BINARY");
+    source.secure();
+    source.launch_with(0, SETTINGS);
+    let address = source.bootstrap();
+    let config = source.client_config("admin", &source.admin_password());
+    fs::write(&config, fs::read_to_string(&config).unwrap() + &format!("bootstrap.servers={address}\n")).unwrap();
+    let settings =
+        [format!("--set=mirror.sources={address}"), format!("--set=mirror.client.configs={}", config.display())];
+    let arguments: Vec<&str> = settings.iter().map(String::as_str).chain(SETTINGS.iter().copied()).collect();
+    let start = |cluster: &mut Cluster| {
+        let binary = generator::neutral_command(&cluster.binary);
+        cluster.launch_by(0, &arguments, binary);
+        cluster.wait_ready(0);
+    };
+    start(&mut target);
+    source.wait_ready(0);
+    run(&target, &format!("topic create {TOPIC} --partitions 1"));
+    for name in MIRRORS {
+        run(&source, &format!("topic create {name} --partitions 1 --config retention.ms=-1"));
+        source.produce(name, 0..3);
+        source.rookery(&["user", "create", name], "only-for-tests");
+        run(&target, &format!("mirror create {name} --source {address} --topics {name} --users"));
+        run(&target, &format!("mirror status {name} --wait"));
+        await_text(&target, "user list", name);
+        // Otherwise the first mirror could copy the user of the second.
+        run(&target, &format!("mirror pause {name}"));
+        if name == MIRRORS[0] {
+            generator::force_metadata_snapshot(&target);
+            // This compresses the long metadata log into a table.
+            assert!(target.terminate(0).success());
+            start(&mut target);
+        }
+    }
+    target.kill(0);
+    let folder = if std::env::var_os("FIXTURE_RELEASE").is_some() { release_folder() } else { fixtures() };
+    generator::archive(&target.data_dir(0), &folder.join(FIXTURE));
+}
+
+#[test]
+#[ignore = "its fixture is not generated yet"]
+fn stored_mirrors_keep_their_users_and_reserved_epochs() {
+    // Without `mirror.sources`, the node does not contact the stored address.
+    let mut cluster = extract(&fixtures().join(FIXTURE));
+    cluster.launch_with(0, SETTINGS);
+    cluster.wait_ready(0);
+    for name in MIRRORS {
+        assert_eq!(command(&cluster, &format!("mirror status {name} --http"))["settings"]["users"], true);
+        let refusal = exits(1, &cluster, &format!("user delete {name} --yes"));
+        assert_contains(&refusal, &[&format!("mirror {name} would copy this user again")]);
+        assert_eq!(cluster.consume(name), expected(3));
+        // No record has this epoch. Only as a reserved one does it end after the copied records.
+        assert_eq!(end_of_epoch(&cluster, name, 50_000), 3);
+    }
+}
