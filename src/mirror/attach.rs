@@ -13,6 +13,7 @@ use crate::groups::{ReadMode, read_groups};
 use crate::reader::{SourceTopic, offsets, source_topics};
 use crate::remote::OffsetKind;
 use crate::sync::configs::{TOPICS_PER_READ, unreadable};
+use crate::way_back::returned_ends;
 use futures_util::future::join4;
 use rookery_api::{AttachMirror, AttachedMirrorTopic, MirrorAttachPlan, MirrorFinding};
 use rookery_protocol::error::ErrorCode;
@@ -30,6 +31,8 @@ use std::time::Duration;
 
 const RETRY_TIMEOUT: Duration = Duration::from_secs(2);
 const PROBE_TIMEOUT_MS: i32 = 10_000;
+/// Begins the finding of [`check_direction`] for a topic that the source is known to mirror.
+pub const MIRRORED_BACK: &str = "the source mirrors it";
 
 /// Unless it is a dry run, a finding that is an error refuses all topics.
 pub async fn attach(run: &MirrorRun, request: AttachMirror) -> Result<MirrorAttachPlan, MirrorError> {
@@ -45,7 +48,8 @@ pub async fn attach(run: &MirrorRun, request: AttachMirror) -> Result<MirrorAtta
     // An unreachable source, or another cluster at its address, is no finding about a topic.
     run.source.metadata(Some(&[])).await?;
     let (planned, mut findings) = check_topics(run, &mirror.spec, &topics, request.discard).await;
-    findings.extend(check_direction(run, &planned).await);
+    let names: Vec<String> = planned.iter().map(|topic| topic.name.clone()).collect();
+    findings.extend(check_direction(run, &names).await);
     findings.extend(check_groups(run, &topics).await);
     findings.extend(check_mirror(run, &mirror, &topics));
     let plan = MirrorAttachPlan::new(planned, mirror.phase == MirrorPhase::Closed, bounded(findings));
@@ -137,6 +141,8 @@ async fn check_topics(
         local(OffsetKind::LogEnd),
     )
     .await;
+    let has_returned = usable.iter().any(|topic| topic.mirrored.state == TopicState::Returned);
+    let returned = if has_returned { returned_ends(run).await.unwrap_or_default() } else { BTreeMap::new() };
     let mut planned = Vec::new();
     let mut unproven = Vec::new();
     for topic in &usable {
@@ -146,7 +152,8 @@ async fn check_topics(
             let switch_offset = image.mirrors().history(id).and_then(|history| history.switch_offset).unwrap_or(0);
             let local = local_starts.of(&named)?..local_ends.of(&named)?;
             let source = source_starts.of(&named)?..source_ends.of(&named)?;
-            has_lost_returned |= local.end > switch_offset && source.end <= switch_offset;
+            let is_kept = keeps_returned(switch_offset, returned.get(&named).copied(), source.end);
+            has_lost_returned |= local.end > switch_offset && !is_kept;
             difference.add(switch_offset, local, source);
             Ok(())
         });
@@ -175,6 +182,11 @@ async fn check_topics(
     (planned, findings)
 }
 
+/// The evidence: the source's log still reaches the end that the return has committed.
+fn keeps_returned(switch_offset: i64, returned_end: Option<i64>, source_end: i64) -> bool {
+    source_end > switch_offset && returned_end.is_some_and(|end| end <= source_end)
+}
+
 fn check_source(topic: &LocalTopic, source: Result<Option<SourceTopic>, MirrorError>) -> Result<(), String> {
     let why = match source.map_err(|error| format!("cannot describe the source's topic: {error}"))? {
         None => "the source no longer has it; delete it here, or name only the other topics",
@@ -190,9 +202,8 @@ fn check_source(topic: &LocalTopic, source: Result<Option<SourceTopic>, MirrorEr
 }
 
 /// If two clusters mirrored a topic from each other, neither would accept writes.
-async fn check_direction(run: &MirrorRun, topics: &[AttachedMirrorTopic]) -> Vec<MirrorFinding> {
+pub async fn check_direction(run: &MirrorRun, names: &[String]) -> Vec<MirrorFinding> {
     let own_id = run.ctx.image().cluster.cluster_id().map(|id| id.to_string()).unwrap_or_default();
-    let names: Vec<String> = topics.iter().map(|topic| topic.name.clone()).collect();
     let mut findings = Vec::new();
     for chunk in names.chunks(TOPICS_PER_READ) {
         let mut probes = Vec::new();
@@ -227,8 +238,8 @@ async fn check_direction(run: &MirrorRun, topics: &[AttachedMirrorTopic]) -> Vec
 /// source. 0.3.0 names none, so its source may be this cluster.
 fn check_probe(code: i16, message: &str, own_id: &str) -> Result<(), String> {
     if let Some((_, id)) = message.split_once(GROWTH_REMEDY) {
-        let why = "the source mirrors it, so neither cluster would accept writes; promote it or fail it over there";
-        return if id.is_empty() || id.trim() == own_id { Err(why.to_owned()) } else { Ok(()) };
+        let why = format!("{MIRRORED_BACK}, so neither cluster would accept writes; promote it or fail it over there");
+        return if id.is_empty() || id.trim() == own_id { Err(why) } else { Ok(()) };
     }
     if code == ErrorCode::TopicAuthorizationFailed.code() {
         return Err(unknown_direction("allow the mirror's user Alter on the source's topic"));
@@ -312,6 +323,14 @@ mod tests {
         assert!(mirrored(" here").is_err() && mirrored("").is_err());
         assert!(check(ErrorCode::TopicAuthorizationFailed, "").unwrap_err().contains("Alter"));
         assert!(check(ErrorCode::RequestTimedOut, "").unwrap_err().contains("cannot check"));
+    }
+
+    #[test]
+    fn returned_records_count_as_kept_only_if_the_source_reaches_their_end() {
+        assert!(keeps_returned(100, Some(150), 150));
+        assert!(!keeps_returned(100, Some(150), 120));
+        assert!(!keeps_returned(100, None, 150));
+        assert!(!keeps_returned(100, Some(0), 100));
     }
 
     #[test]

@@ -32,7 +32,12 @@ const FORMAT_CHECK_TIME: Duration = Duration::from_secs(3);
 const OPERATIONS_UNKNOWN: i32 = i32::MIN;
 
 /// The `adopted` topics are expected to exist here.
-pub async fn plan(ctx: &MirrorContext, spec: &MirrorSpec, adopted: &[String]) -> Result<MirrorPlan, MirrorError> {
+pub async fn plan(
+    ctx: &MirrorContext,
+    mirror: &str,
+    spec: &MirrorSpec,
+    adopted: &[String],
+) -> Result<MirrorPlan, MirrorError> {
     let selection = Selection::new(spec)?;
     let source = ctx.source(spec, None)?;
     let metadata = source.metadata(None).await?;
@@ -55,7 +60,7 @@ pub async fn plan(ctx: &MirrorContext, spec: &MirrorSpec, adopted: &[String]) ->
         check_topics(ctx, &source, &listing, &names, &mut findings),
         check_brokers(&source, &listing),
         groups::plan(&ctx.group_memory, &source, &selection),
-        check_security(ctx, &source, spec),
+        check_security(ctx, mirror, &source, spec),
     )
     .await;
     findings.extend(broker_findings.into_iter().chain(group_findings).chain(security.findings));
@@ -210,7 +215,7 @@ async fn check_formats(source: &Remote, oldest: Vec<(TopicPartition, i64)>) -> V
 }
 
 /// Fills in the ACLs, the quotas, the users and the findings about them.
-async fn check_security(ctx: &MirrorContext, source: &Remote, spec: &MirrorSpec) -> MirrorPlan {
+async fn check_security(ctx: &MirrorContext, mirror: &str, source: &Remote, spec: &MirrorSpec) -> MirrorPlan {
     let image = ctx.image();
     let mut plan = MirrorPlan::default();
     let mut principals = BTreeSet::new();
@@ -239,7 +244,7 @@ async fn check_security(ctx: &MirrorContext, source: &Remote, spec: &MirrorSpec)
         Err(error) => plan.findings.push(failed_check("quota", "quotas", &error, spec.quotas)),
     }
     if spec.users {
-        let (count, findings) = sync::users::plan(ctx, source).await;
+        let (count, findings) = sync::users::plan(ctx, mirror, source).await;
         plan.users = count;
         plan.findings.extend(findings);
     }

@@ -8,7 +8,7 @@ use crate::monitor::{MirrorSample, Monitor};
 use crate::rpc::{self, MirrorBroker, PreviewPromotion, ReadVerification, StartVerification};
 use crate::selection::Selection;
 use crate::verify::Verifications;
-use crate::{attach, plan, status};
+use crate::{attach, plan, status, way_back};
 use futures_util::future::{BoxFuture, join_all, join3};
 use rookery_api::{
     AttachMirror, CreateMirror, MirrorAttachPlan, MirrorPlan, MirrorPromotionPreview, MirrorSettings, MirrorStatus,
@@ -87,7 +87,7 @@ impl MirrorService {
         let draft = ControllerCommand::Mirror(command(String::new(), Vec::new()));
         draft.check_supported(&self.context.image()).map_err(MirrorError::Controller)?;
         let adopted: Vec<String> = adopt.keys().cloned().collect();
-        let mut plan = plan::plan(&self.context, &spec, &adopted).await?;
+        let mut plan = plan::plan(&self.context, &name, &spec, &adopted).await?;
         if !dry_run {
             let adoptions = self.adoptions(&spec, &plan.source_cluster_id, adopt).await?;
             self.context.command(command(plan.source_cluster_id.clone(), adoptions)).await?;
@@ -138,7 +138,10 @@ impl MirrorService {
 
     /// No `topics` means the whole mirror.
     pub async fn act(&self, name: &str, topics: Vec<String>, action: MirrorAction) -> Result<(), MirrorError> {
-        self.context.mirror(name)?;
+        let mirror = self.context.mirror(name)?;
+        if matches!(action, MirrorAction::Return { .. }) {
+            way_back::check_start(&MirrorRun::new(self.context.clone(), name, &mirror)?, &topics).await?;
+        }
         self.context.command(MirrorCommand::Act { mirror: name.to_owned(), topics, action }).await.map(drop)
     }
 

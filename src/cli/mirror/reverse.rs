@@ -113,8 +113,16 @@ fn mirror_back(
         further.map(|topic| format!("topic {topic} also matches the patterns, and moves with the others")),
     ));
     losses.extend(abridged(plan.findings.iter().filter(|finding| finding.is_error).map(ToString::to_string)));
+    // The other cluster's own users follow no deletion or password change that was made here.
+    let notes = plan.findings.iter().filter(|finding| finding.kind == "user" && !finding.is_error);
+    let local_users = notes.filter(|finding| finding.message.starts_with("is a local user"));
+    losses.extend(local_users.map(|finding| format!("at {other}, {finding}")));
     losses.push("`rookery saved-tails` on its nodes exports the removed records".to_owned());
     arguments.confirm.ask(losses, &format!("Make {other} a mirror of this cluster?"))?;
+    // Before the adoption, because the command cannot be repeated after it.
+    if scope.topics.is_empty() && existing.is_some_and(|existing| existing.phase != "closed") {
+        extend_settings(other, scope, &request.settings).with_context(at_other)?;
+    }
     request.dry_run = false;
     let plan = create(&request)?;
     if scope.topics.is_empty() {
@@ -124,6 +132,19 @@ fn mirror_back(
     }
     let promote = scope.command("promote");
     output.show(&plan, || format!("Mirror {name} now runs at {other}. To move the clients back, run {promote} there."))
+}
+
+/// A reversal of named topics copies no users, ACLs or quotas, and an adoption into that open
+/// mirror adds only topic patterns.
+fn extend_settings(other: &HttpAddress, scope: &MirrorScope, wanted: &MirrorSettings) -> Result<()> {
+    let mut settings = scope.status(other, false)?.json["settings"].take();
+    for (name, is_wanted) in [("users", wanted.users), ("acls", wanted.acls), ("quotas", wanted.quotas)] {
+        if is_wanted {
+            settings[name] = Value::Bool(true);
+        }
+    }
+    other.put(&scope.path(), &settings)?;
+    Ok(())
 }
 
 /// Ends the first direction. A deletion would make the copied users local ones, so a mirror that

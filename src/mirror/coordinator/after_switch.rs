@@ -8,20 +8,17 @@ use super::{LocalTopic, MirrorRun, Origin, listed, notice, problem};
 use crate::error::MirrorError;
 use crate::fetcher::have_same_origin;
 use crate::remote::{OffsetKind, Remote};
-use crate::selection::OWN_GROUP_PREFIX;
 use crate::sync::listing::{Listing, Presence};
+use crate::way_back::returned_ends;
 use rookery_api::MirrorFinding;
 use rookery_client::IsolationLevel;
 use rookery_protocol::batch::RecordBatchHeader;
-use rookery_protocol::messages::OffsetFetchRequest;
 use rookery_raft::ids::{TopicId, TopicIdPartition, TopicPartition};
 use rookery_raft::mirror::{MirrorPhase, READ_ONLY, SwitchKind, TopicState};
 use std::collections::BTreeMap;
 
 /// The partitions of a topic whose last batches are compared. Compaction may have changed some.
 const COMPARED_MAX: usize = 3;
-/// The last version of OffsetFetch for a single group.
-const SINGLE_GROUP_VERSION_MAX: i16 = 7;
 
 #[derive(Default)]
 pub(super) struct SourceWatch {
@@ -96,6 +93,12 @@ impl SourceWatch {
             }
         }
         let ends = run.source.offsets(&all, OffsetKind::HighWatermark).await;
+        // Only a closed mirror outlasts a whole reversal.
+        let probed: &[TopicPartition] = if is_closed { &all } else { &[] };
+        let starts = run.source.offsets(probed, OffsetKind::Start).await;
+        let mut empty = probed.to_vec();
+        empty.retain(|it| matches!((starts.get(it), ends.get(it)), (Some(Ok(start)), Some(Ok(end))) if start == end));
+        let local_ends = run.local.offsets(&empty, OffsetKind::LogEnd).await;
         for (topic, partitions) in watched {
             let known = self.topics.entry(key(topic)).or_default();
             let mut excess = known.clone();
@@ -104,6 +107,9 @@ impl SourceWatch {
                 let history =
                     image.mirrors().history(TopicIdPartition { topic_id: topic.id, partition: named.partition });
                 excess.update(named.partition, history.and_then(|history| history.switch_offset), *end);
+                if let Some(Ok(local_end)) = local_ends.get(named) {
+                    excess.drop_emptied(named.partition, *local_end);
+                }
             }
             if excess.ranges != known.ranges
                 && let Ok(is_own) = is_own(run, topic, &excess).await
@@ -123,6 +129,14 @@ impl Excess {
             self.ranges.remove(&partition);
         } else {
             self.ranges.insert(partition, range);
+        }
+    }
+
+    /// For a partition that is empty on the source, so that no batch can be compared. If both logs
+    /// end at the same offset, the source has mirrored this cluster.
+    fn drop_emptied(&mut self, partition: i32, local_end: i64) {
+        if self.ranges.get(&partition).is_some_and(|range| range.end == local_end) {
+            self.ranges.remove(&partition);
         }
     }
 
@@ -172,14 +186,9 @@ async fn is_own(run: &MirrorRun, topic: &LocalTopic, excess: &Excess) -> Result<
 
 /// A return commits the end of its records to a group on the source.
 async fn was_returned(run: &MirrorRun, topic: &LocalTopic, excess: &Excess) -> Option<bool> {
-    let group = format!("{OWN_GROUP_PREFIX}{}", run.name);
-    let coordinator = run.source.coordinators(std::slice::from_ref(&group)).await.remove(&group)?.ok()?;
-    let request = OffsetFetchRequest { group_id: group.into(), topics: None, ..Default::default() };
-    let response = run.source.node_up_to(coordinator, &request, SINGLE_GROUP_VERSION_MAX).await.ok()?;
-    let offsets = &response.topics.iter().find(|stored| stored.name == topic.name)?.partitions;
-    Some(offsets.iter().any(|offset| {
-        excess.ranges.get(&offset.partition_index).is_some_and(|range| offset.committed_offset > range.start)
-    }))
+    let ends = returned_ends(run).await?;
+    let is_returned = |partition: i32, start: i64| ends.get(&named(topic, partition)).is_some_and(|end| *end > start);
+    Some(excess.ranges.iter().any(|(partition, range)| is_returned(*partition, range.start)))
 }
 
 async fn batch_at(
@@ -209,5 +218,15 @@ mod tests {
         let finding = excess.finding("orders", SwitchKind::Promotion).unwrap();
         assert!(finding.message.contains("5 offsets that are not here (partition 0 from 10, partition 2 from 0)"));
         assert_eq!(Excess { is_own: true, ..excess }.finding("orders", SwitchKind::Failover), None);
+    }
+
+    #[test]
+    fn an_emptied_source_is_reported_only_if_it_ends_elsewhere() {
+        let mut excess = Excess::default();
+        excess.update(0, Some(10), 13);
+        excess.drop_emptied(0, 12);
+        assert_eq!(excess.count(), 3);
+        excess.drop_emptied(0, 13);
+        assert_eq!(excess.finding("orders", SwitchKind::Promotion), None);
     }
 }

@@ -23,10 +23,15 @@ mod chunk;
 mod copy;
 mod offsets;
 mod producer;
+mod progress;
 mod search;
 mod setup;
+mod start;
 mod topic;
 mod translation;
+
+pub use progress::returned_ends;
+pub use start::check_start;
 
 use crate::coordinator::{LocalTopic, MirrorRun, Origin, TopicNote, notice};
 use crate::error::MirrorError;

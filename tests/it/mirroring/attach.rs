@@ -188,6 +188,10 @@ fn a_returned_topic_needs_discard_once_the_source_has_deleted_its_records() {
     new.produce("orders", 3..6);
     run(&new, "mirror reverse old --finish");
     run(&new, "mirror attach old --dry-run");
+    run(&old, "group delete rookery-mirror-old");
+    assert_contains(&exits(1, &new, "mirror attach old --dry-run"), &["--discard"]);
+    run(&old, "group reset rookery-mirror-old orders --to 6");
+    run(&new, "mirror attach old --dry-run");
     assert_eq!(delete_records(&old, "orders", 5), 0);
     assert_contains(&exits(1, &new, "mirror attach old"), &["--discard", "2 offsets were deleted on the source"]);
 }

@@ -94,6 +94,7 @@ fn a_standby_follows_the_users_that_it_copied_until_it_fails_over() {
     source.rookery(&["user", "set-password", "alice"], "second-password");
     await_login(&target, "alice", "second-password");
     let verified = run(&target, "mirror verify old");
+    assert_contains(&verified, &["note: user bob, carol: is a local user that the source lacks"]);
     assert_eq!(names(&target), ["admin", "alice", "bob", "carol", "copier"]);
     assert!(!logs_in_with(&target, MECHANISMS[0], "alice", "first-password"));
     assert!(logs_in(&target, "bob", "local-password") && logs_in(&target, "carol", "local-password"));
@@ -125,12 +126,18 @@ fn a_standby_follows_its_copied_users_again_after_two_reversals() {
     launch(&mut new, 0, &old.bootstrap(), &[&old_login]);
     old.wait_ready(0);
     new.wait_ready(0);
-    let reverse = |from: &Cluster, to: &Cluster| {
+    let reverse = |from: &Cluster, to: &Cluster, scope: &str| {
         let config = to.security_file("client.properties");
-        run(from, &format!("mirror reverse old --to-http {} --to-command-config {}", to.url(0, ""), config.display()));
+        let flags = format!("--to-http {} --to-command-config {}", to.url(0, ""), config.display());
+        let printed = run(from, &format!("mirror reverse {scope} {flags}"));
         run(to, "mirror status old --wait");
+        printed
+    };
+    let status = |cluster: &Cluster| -> Value {
+        serde_json::from_slice(&attempt(cluster, "mirror status old --output json").stdout).unwrap()
     };
     create_topic(&old, "orders");
+    create_topic(&old, "other");
     for user in ["alice", "bob"] {
         old.rookery(&["user", "create", user], "first-password");
     }
@@ -138,18 +145,22 @@ fn a_standby_follows_its_copied_users_again_after_two_reversals() {
     run(&new, "mirror status old --wait");
     await_login(&new, "bob", "first-password");
     // This leaves the mirror active, so the reversal must close it.
-    run(&new, "mirror promote old orders");
+    run(&new, "mirror promote old orders other");
 
-    reverse(&new, &old);
-    let status: Value = serde_json::from_slice(&attempt(&new, "mirror status old --output json").stdout).unwrap();
-    assert_eq!(status["phase"], "closed");
+    reverse(&new, &old, "old orders");
+    reverse(&new, &old, "old");
+    assert_eq!(status(&new)["phase"], "closed");
+    assert_eq!(status(&old)["settings"]["users"], true);
+    assert_contains(&exits(1, &new, "mirror reverse old"), &["would duplicate", "is mirrored by the source"]);
     run(&old, "mirror promote old");
     await_text(&old, "mirror status old", "closed");
+    assert_contains(&exits(1, &new, "mirror reverse old"), &["would duplicate", "has read.only here"]);
     run(&old, "user delete bob --yes");
-    reverse(&old, &new);
+    new.rookery(&["user", "create", "carol"], "local-password");
+    assert_contains(&reverse(&old, &new, "old"), &["user carol: is a local user that the source lacks"]);
     old.rookery(&["user", "set-password", "alice"], "second-password");
     await_login(&new, "alice", "second-password");
-    new.until("bob is deleted", || (names(&new) == ["admin", "alice"]).then_some(()));
+    new.until("bob is deleted", || (names(&new) == ["admin", "alice", "carol"]).then_some(()));
 }
 
 #[test]

@@ -12,6 +12,9 @@ use rookery_raft::record::{AclOperation, AclPermission, ResourceType};
 use std::collections::{BTreeMap, BTreeSet};
 
 const NAMES_MAX: usize = 5;
+// `rookery mirror reverse` selects these two for its prompt by their first four words.
+const ONLY_HERE: &str = "is a local user that the source lacks, and can still log in; if it was deleted there, delete \
+                         it here too";
 const KEPT: &str = "is a local user, and keeps its own password instead of the source's";
 const PRIVILEGED: &str = "is not copied, because this name is a super user here or has a local ACL to administer the \
                           cluster; create it with `rookery user create`";
@@ -108,17 +111,29 @@ impl Comparison<'_> {
                 changes.push(ScramUser::absent(name));
             }
         }
+        let mirrors = self.image.mirrors();
+        let names = self.image.scram.iter().map(|credential| credential.user.as_str());
+        let lacking: BTreeSet<&str> = names.filter(|name| lacks(page, after, name)).collect();
+        for name in lacking {
+            if !mirrors.iter().any(|(mirror, _)| mirrors.owns_user(mirror, name)) {
+                tally.add(false, ONLY_HERE, name);
+            }
+        }
         changes
     }
 
-    /// The evidence: a page lists every user in its range of names, from current metadata.
     fn deleted(&self, page: &UserPage, after: Option<&str>) -> Vec<&str> {
-        let last = page.users.last().map(|user| user.name.as_str());
         let owned = self.image.mirrors().copied(self.mirror).filter_map(|entry| match entry {
             CopiedEntry::User(name) => Some(name.as_str()),
             _ => None,
         });
-        let covered = owned.filter(|name| Some(*name) > after && (page.is_last || Some(*name) <= last));
-        covered.filter(|name| page.users.binary_search_by(|user| user.name.as_str().cmp(name)).is_err()).collect()
+        owned.filter(|name| lacks(page, after, name)).collect()
     }
+}
+
+/// The evidence: a page lists every user in its range of names, from current metadata.
+fn lacks(page: &UserPage, after: Option<&str>, name: &str) -> bool {
+    let last = page.users.last().map(|user| user.name.as_str());
+    let is_covered = Some(name) > after && (page.is_last || Some(name) <= last);
+    is_covered && page.users.binary_search_by(|user| user.name.as_str().cmp(name)).is_err()
 }

@@ -211,16 +211,15 @@ async fn store(run: &MirrorRun, changes: Vec<ScramUser>) -> Result<Option<String
     Ok(refusal)
 }
 
-/// The number of users that a mirror would create, and those that it would not copy.
-pub async fn plan(ctx: &MirrorContext, source: &Remote) -> (usize, Vec<MirrorFinding>) {
+/// The number of users that a mirror would store, and those that it would leave as they are.
+pub async fn plan(ctx: &MirrorContext, mirror: &str, source: &Remote) -> (usize, Vec<MirrorFinding>) {
     let mut reader = UserReader::new(source.clone());
     let mut pages = Pages::default();
     let mut tally = Tally::default();
     let mut count = 0;
     loop {
-        // No mirror has the empty name, so every user here counts as local.
-        match pages.next(&mut reader, ctx, "", &mut tally).await {
-            Ok(Some(changes)) => count += changes.len(),
+        match pages.next(&mut reader, ctx, mirror, &mut tally).await {
+            Ok(Some(changes)) => count += changes.iter().filter(|user| user.exists()).count(),
             Ok(None) => return (count, tally.into_findings()),
             Err(error) => return (0, vec![failure(&error)]),
         }
