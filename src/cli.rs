@@ -1,6 +1,6 @@
 //! The entry point of the `rookery` command. The commands are in the crate `rookery-cli`.
 
-use crate::server::{Node, data_runtime};
+use crate::server::{Launch, Node, data_runtime};
 use rookery_cli::{NodeRunner, NodeStart, execute};
 use std::process::ExitCode;
 use tokio::runtime::Runtime;
@@ -23,7 +23,8 @@ impl NodeRunner for Server {
     }
 
     fn run(&self, runtime: &Runtime, start: NodeStart) -> anyhow::Result<()> {
-        let NodeStart { config, security, control, prometheus, stop, on_bound } = start;
-        Ok(runtime.block_on(Node::run_with(config, security, control, prometheus, stop, on_bound))?)
+        let NodeStart { config, security, control, prometheus, stop, on_bound, ephemeral } = start;
+        let launch = Launch { on_bound, ephemeral };
+        Ok(runtime.block_on(Node::run_with(config, security, control, prometheus, stop, launch))?)
     }
 }

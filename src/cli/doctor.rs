@@ -48,7 +48,7 @@ const CLOCKS_MAX: usize = 10;
 /// Check this machine, the cluster's health and its fault tolerance; exits with 1 if a check fails
 #[derive(Args)]
 #[command(after_help = "\
-Takes the arguments of `rookery server` and checks that a node could run with them.
+Takes the settings of `rookery server` and checks that a node could run with them.
 --http also takes the URL of a running node; http.listener then stays as configured.
 
   rookery doctor --config server.toml

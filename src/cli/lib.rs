@@ -21,6 +21,7 @@ mod discovery;
 mod doctor;
 mod dual_address;
 mod elect;
+mod ephemeral;
 mod events;
 mod exit;
 mod group;
@@ -93,7 +94,7 @@ struct Arguments {
 #[derive(Subcommand)]
 enum Command {
     /// Run a node; without arguments, a single-node cluster on the default ports
-    Server(server::ServerArguments),
+    Server(server::ServerCommand),
     Topic(topic::TopicArguments),
     Produce(Box<produce::ProduceArguments>),
     Consume(Box<consume::ConsumeArguments>),

@@ -1,5 +1,6 @@
 //! `rookery server`.
 
+use super::ephemeral::Ephemeral;
 use super::exit::WrongUsage;
 use super::output::Results;
 use clap::Args;
@@ -41,6 +42,20 @@ pub struct NodeStart {
     pub stop: LocalBoxFuture<'static, ()>,
     /// Called once the listeners are bound.
     pub on_bound: fn(),
+    /// Set for `--ephemeral`. Receives the config with the bound ports once the node is ready.
+    pub ephemeral: Option<oneshot::Sender<Arc<ServerConfig>>>,
+}
+
+/// The settings, and the flags that `rookery doctor` does not share.
+#[derive(Args)]
+pub struct ServerCommand {
+    /// Run one node for a test, on free ports; its data is not kept. Prints its addresses as one
+    /// line of JSON when it is ready, and stops when its parent process ends. Ignores KAFKA_*
+    /// variables
+    #[arg(long)]
+    ephemeral: bool,
+    #[command(flatten)]
+    arguments: ServerArguments,
 }
 
 /// Settings come from flags, `--set NAME=VALUE`, environment variables, the config file or
@@ -48,9 +63,10 @@ pub struct NodeStart {
 #[derive(Args, Default)]
 #[command(after_help = "\
 Precedence: flags, ROOKERY_* variables (ROOKERY_NODE_ID is node.id), KAFKA_* variables, the file.
-`rookery doctor` takes the same arguments and checks this machine against them.
+`rookery doctor` takes the same settings and checks this machine against them.
 
   rookery server                                           run a single-node cluster
+  rookery server --ephemeral                               run a node for a test, without keeping data
   rookery server --config /etc/rookery/server.properties   use a Kafka broker's config file
   rookery server --node-id 1 --data-dir /data --listen n1:9092 --voters 1@n1:9192,2@n2:9192,3@n3:9192
   rookery server --help-settings                           list all settings")]
@@ -98,14 +114,14 @@ impl ServerArguments {
     /// The unchecked settings of a node that has only these `--config` and `--set` flags.
     pub fn settings_of(config: Option<PathBuf>, set: Vec<String>) -> anyhow::Result<Settings> {
         let mut settings = Settings::default();
-        read_settings(&Self { config, set, ..Self::default() }, &mut settings)?;
+        read_settings(&Self { config, set, ..Self::default() }, &mut settings, "")?;
         Ok(settings)
     }
 
     /// What a node would run with.
     pub fn config(&self) -> anyhow::Result<ServerConfig> {
         let mut settings = Settings::default();
-        read_settings(self, &mut settings)?;
+        read_settings(self, &mut settings, "")?;
         let config = ServerConfig::new(settings)?;
         Security::new(&config)?;
         Ok(config)
@@ -128,10 +144,13 @@ impl ServerArguments {
 }
 
 /// Run a node until it is told to stop.
-pub fn run(arguments: ServerArguments, node: &dyn NodeRunner) -> anyhow::Result<()> {
+pub fn run(command: ServerCommand, node: &dyn NodeRunner) -> anyhow::Result<()> {
+    let arguments = command.arguments;
     if arguments.help_settings {
         return print_settings();
     }
+    // Declared before the runtimes, so that the directories are deleted after they have stopped.
+    let mut ephemeral = command.ephemeral.then(Ephemeral::new);
     allocator::limit_arenas();
     let runtime = node.data_runtime()?;
     let reload = Arc::new(Notify::new());
@@ -139,17 +158,25 @@ pub fn run(arguments: ServerArguments, node: &dyn NodeRunner) -> anyhow::Result<
     let stop = {
         let _entered = runtime.enter();
         reload_on_hangup(reload.clone())?;
-        told_to_stop()
+        told_to_stop(ephemeral.is_none())
     };
     let mut settings = Settings::default();
-    let strange = read_settings(&arguments, &mut settings)?;
-    let config = ServerConfig::new(settings)?;
+    // In a test's environment, the KAFKA_* variables belong to the application.
+    let prefix = if ephemeral.is_some() { "ROOKERY_" } else { "" };
+    let strange = read_settings(&arguments, &mut settings, prefix)?;
+    let config = match &mut ephemeral {
+        Some(ephemeral) => ephemeral.configure(settings, default_file().as_deref())?,
+        None => ServerConfig::new(settings)?,
+    };
     let format = match config.settings.text("log.format") {
         "text" => LogFormat::Text,
         "json" => LogFormat::Json,
         _ => return Err(config.settings.invalid("log.format", "`text` or `json`").into()),
     };
     telemetry::init_log(format, config.settings.text("log.level"))?;
+    if ephemeral.is_some() {
+        tracing::warn!("this node is ephemeral: its data is not kept after it stops");
+    }
     if let Some(told) = config.settings.without_effect() {
         tracing::warn!("these Kafka broker settings have no effect in Rookery: {told}");
     }
@@ -187,9 +214,27 @@ pub fn run(arguments: ServerArguments, node: &dyn NodeRunner) -> anyhow::Result<
     let control = rookery_raft::control_runtime::build()?;
     // Waiting for the quorum would make `systemctl start` time out on the first node of a cluster.
     let on_bound = || notify_systemd(NotifyState::Ready);
-    let start =
-        NodeStart { config, security, control: control.handle().clone(), prometheus, stop: Box::pin(stop), on_bound };
-    let ended = node.run(&runtime, start);
+    let (on_ready, ready) = oneshot::channel();
+    let (on_end, mut outcome) = oneshot::channel();
+    let attending = ephemeral.as_ref().map(|ephemeral| ephemeral.attend(ready, security.tls.http().is_some()));
+    let stop = Box::pin(async {
+        let Some(attending) = attending else { return stop.await };
+        tokio::select! {
+            () = stop => {}
+            result = attending => drop(on_end.send(result)),
+        }
+    });
+    let on_ready = ephemeral.is_some().then_some(on_ready);
+    let start = NodeStart {
+        config,
+        security,
+        control: control.handle().clone(),
+        prometheus,
+        stop,
+        on_bound,
+        ephemeral: on_ready,
+    };
+    let ended = node.run(&runtime, start).and(outcome.try_recv().unwrap_or(Ok(())));
     // A commit that hangs in the kernel must not hold the process.
     for runtime in [control, runtime] {
         runtime.shutdown_timeout(Duration::from_secs(1));
@@ -219,9 +264,9 @@ fn reload_on_hangup(reload: Arc<Notify>) -> std::io::Result<()> {
     Ok(())
 }
 
-/// Resolves at the first SIGTERM or Ctrl-C. A second signal ends the process at once, even if the
-/// node is stopping for another reason.
-fn told_to_stop() -> impl Future<Output = ()> {
+/// Resolves at the first SIGTERM or Ctrl-C. If `may_abort`, a second signal ends the process at
+/// once, even if the node is stopping for another reason.
+fn told_to_stop(may_abort: bool) -> impl Future<Output = ()> {
     let mut terminate = signal(SignalKind::terminate()).expect("a process can listen to SIGTERM");
     let (told, first) = oneshot::channel();
     tokio::spawn(async move {
@@ -233,6 +278,7 @@ fn told_to_stop() -> impl Future<Output = ()> {
             }
             match told.take() {
                 Some(told) => drop(told.send(())),
+                None if !may_abort => {}
                 None => {
                     tracing::warn!("received a second stop signal: exiting immediately without a controlled shutdown");
                     rookery_storage::exit_process(1);
@@ -246,14 +292,16 @@ fn told_to_stop() -> impl Future<Output = ()> {
     }
 }
 
-fn read_settings(arguments: &ServerArguments, settings: &mut Settings) -> anyhow::Result<Vec<String>> {
+/// Reads only the environment variables that begin with `prefix`.
+fn read_settings(arguments: &ServerArguments, settings: &mut Settings, prefix: &str) -> anyhow::Result<Vec<String>> {
     let default_file = default_file();
     if let Some(path) = arguments.config.as_ref().or(default_file.as_ref()) {
         settings.read_file(path)?;
     }
     // Invalid UTF-8 becomes U+FFFD, which is refused only in a setting that the node uses.
     let lossy = |text: OsString| text.to_string_lossy().into_owned();
-    let mut strange = settings.read_environment(std::env::vars_os().map(|(name, value)| (lossy(name), lossy(value))));
+    let variables = std::env::vars_os().map(|(name, value)| (lossy(name), lossy(value)));
+    let mut strange = settings.read_environment(variables.filter(|(name, _)| name.starts_with(prefix)));
     strange.retain(|variable| {
         ![super::BOOTSTRAP_VARIABLE, super::HTTP_VARIABLE, super::CONFIG_VARIABLE, super::DEFAULT_CONFIG_VARIABLE]
             .contains(&variable.as_str())

@@ -6,7 +6,7 @@ use super::context::RequestContext;
 use super::endpoints::alive_endpoint;
 use crate::net::ConnectionInfo;
 use rookery_broker::Advertising;
-use rookery_coordinator::group::partition_of;
+use rookery_coordinator::group::{OffsetFetchRequest, partition_of};
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::find_coordinator::Coordinator;
@@ -49,6 +49,23 @@ pub async fn handle(
         host: one.host,
         port: one.port,
         ..Default::default()
+    }
+}
+
+impl Handlers {
+    /// Starts to create the topics of the group and transaction coordinators, if they are missing.
+    /// Returns whether this broker has loaded both coordinators of one key.
+    pub(crate) async fn prepare_coordinators(&self) -> bool {
+        const KEY: &str = "any";
+        for key_type in [GROUP, TRANSACTION] {
+            let _ = state_topic(self, 0, key_type);
+        }
+        let request = OffsetFetchRequest { group_id: KEY.into(), topics: None, require_stable: false };
+        let has_transactions = match self.transactions() {
+            Ok(coordinator) => !coordinator.peek(KEY).await.is_err_and(ErrorCode::is_retriable),
+            Err(_) => true,
+        };
+        has_transactions && self.groups.fetch_offsets(request).await.is_ok()
     }
 }
 

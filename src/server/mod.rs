@@ -123,6 +123,7 @@ mod view;
 
 pub use clock::NodeClock;
 pub use error::StartError;
+pub(crate) use node::Launch;
 pub use node::Node;
 pub use publishers::LatePublishers;
 

@@ -14,6 +14,7 @@ use super::tasks::CLOSE_MAX;
 use super::view::View;
 use super::{endpoints, first_admin, recovery_guard, security_tasks, sockets};
 use metrics_exporter_prometheus::PrometheusHandle;
+use rookery_admin::NodeView;
 use rookery_base::config::ServerConfig;
 use rookery_broker::slow_disk::SlowDiskMonitor;
 use rookery_gossip::Gossip;
@@ -24,9 +25,25 @@ use rookery_security::Security;
 use rookery_storage::DataDirectory;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 use tokio::runtime::Handle;
-use tokio::time::timeout;
+use tokio::sync::oneshot;
+use tokio::time::{sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
+
+/// The limit for an ephemeral node's shutdown, after which its data is deleted anyway.
+const EPHEMERAL_STOP_MAX: Duration = Duration::from_secs(2);
+const READY_POLL: Duration = Duration::from_millis(2);
+
+/// What the command line adds to a start.
+pub(crate) struct Launch {
+    /// Called once the node holds its ports and its data directory, before it waits for any other
+    /// node.
+    pub on_bound: fn(),
+    /// Set only for a sole voter whose directory this process has just created, and will delete.
+    /// Receives the config with the bound ports once the node is ready.
+    pub ephemeral: Option<oneshot::Sender<Arc<ServerConfig>>>,
+}
 
 /// A running node.
 pub struct Node {
@@ -55,18 +72,17 @@ impl Node {
     ) -> Result<(), StartError> {
         let security = Security::new(&config).map_err(|error| StartError::Refused(error.to_string()))?;
         let _reloading = AbortOnDropHandle::new(tokio::spawn(security.clone().keep_reloading(Arc::default())));
-        Self::run_with(config, security, control, prometheus, stop, || ()).await
+        Self::run_with(config, security, control, prometheus, stop, Launch { on_bound: || (), ephemeral: None }).await
     }
 
-    /// Like [`Node::run`]. Calls `on_bound` once the node holds its ports and its data directory,
-    /// before it waits for any other node. The caller runs [`Security::keep_reloading`].
+    /// Like [`Node::run`], but the caller runs [`Security::keep_reloading`].
     pub(crate) async fn run_with(
         mut config: ServerConfig,
         security: Arc<Security>,
         control: Handle,
         prometheus: PrometheusHandle,
         stop: impl Future<Output = ()>,
-        on_bound: impl FnOnce(),
+        launch: Launch,
     ) -> Result<(), StartError> {
         first_admin::check_settings(&config)?;
         tokio::pin!(stop);
@@ -76,21 +92,38 @@ impl Node {
         };
         let (mut directory, others) = open_others(&config, open_directory(&config).await?).await?;
         let mut node = tokio::select! {
-            started = Node::start(config, security, ports, control, &mut directory, prometheus, on_bound) => started?,
+            started = Node::start(config, security, ports, control, &mut directory, prometheus, &launch) => started?,
             // The start may wait for disk space, or for the bootstrap servers.
             () = &mut stop => return Ok(()),
         };
         let vital = node.context.tasks.vital.clone();
+        let is_ephemeral = launch.ephemeral.is_some();
+        let mut on_ready = launch.ephemeral;
+        let joining = async {
+            node.join_cluster(directory, others, sockets).await?;
+            while on_ready.is_some() && !node.is_usable().await {
+                sleep(READY_POLL).await;
+            }
+            let _ = on_ready.take().map(|on_ready| on_ready.send(node.context.config.clone()));
+            Ok::<(), StartError>(())
+        };
         let ended = tokio::select! {
             () = &mut stop => Ok(()),
             error = vital.ended() => Err(error),
             // After a successful join, the other two branches keep waiting.
-            Err(error) = node.join_cluster(directory, others, sockets) => Err(error),
+            Err(error) = joining => Err(error),
         };
         if let Err(error) = &ended {
             tracing::error!(%error, "fatal error; stopping this node");
+        } else if on_ready.is_some() {
+            tracing::warn!(reasons = ?node.view.not_ready(), "stopping before this node is ready");
         }
-        node.shut_down().await;
+        let stopping = node.shut_down();
+        if is_ephemeral {
+            timeout(EPHEMERAL_STOP_MAX, stopping).await.unwrap_or(())
+        } else {
+            stopping.await
+        }
         ended
     }
 
@@ -102,7 +135,7 @@ impl Node {
         control: Handle,
         directory: &mut DataDirectory,
         prometheus: PrometheusHandle,
-        on_bound: impl FnOnce(),
+        launch: &Launch,
     ) -> Result<Node, StartError> {
         let me = directory.voter_id();
         let identity = PeerIdentity {
@@ -134,8 +167,9 @@ impl Node {
         view.stalls.set_source(Arc::<View>::downgrade(&view));
         view.peer_overload.get_or_init(|| peers.overload());
         let http = HttpApi::serve(&context, ports, &view);
-        on_bound();
-        let metadata = MetadataRole::start(&mut context, &disk, directory, connections).await?;
+        (launch.on_bound)();
+        let is_ephemeral = launch.ephemeral.is_some();
+        let metadata = MetadataRole::start(&mut context, &disk, directory, connections, is_ephemeral).await?;
         context.tasks.spawn(exchange.run());
         let watch = view.controller_watch.clone();
         context.tasks.spawn_on_control(watch.run(
@@ -195,6 +229,15 @@ impl Node {
             self.gossip = Some(gossip);
         }
         Ok(())
+    }
+
+    /// Whether the node is ready and has its coordinators. A client that finds none would back off
+    /// for up to a second.
+    async fn is_usable(&self) -> bool {
+        match &self.broker {
+            Some(broker) if self.view.not_ready().is_empty() => broker.handlers.prepare_coordinators().await,
+            _ => false,
+        }
     }
 
     /// Stops each component after those that use it.

@@ -3,11 +3,12 @@
 //! Kafka's settings name neither an HTTP port nor a peer port for a broker, and several Kafka
 //! nodes can share a host. A node with such settings therefore takes the next free port if a
 //! default one is in use. A port that is set, or that identifies a controller, never changes.
+//! For port 0, the kernel chooses one.
 
 use super::error::StartError;
 use crate::net::{BoundListener, ListenerError, listen};
-use rookery_base::config::ServerConfig;
 use rookery_base::config::listeners::HostPort;
+use rookery_base::config::{ServerConfig, Settings};
 use socket2::{Domain, Socket, Type};
 use std::io;
 use std::net::{SocketAddr, UdpSocket};
@@ -37,6 +38,8 @@ pub struct GossipSocket {
 /// The ports that serve from the start.
 pub struct EarlyPorts {
     pub peer: SocketAddr,
+    /// Keeps a peer port that the kernel chose from other processes, until the node listens on it.
+    _reserved: Option<Socket>,
     pub http: Option<TcpListener>,
     pub schema_registry: Option<TcpListener>,
 }
@@ -52,14 +55,40 @@ pub async fn bind(config: &mut ServerConfig) -> Result<(EarlyPorts, Sockets), St
         }
         listeners.push(bound);
     }
-    let (peer, gossip) = bind_peer(config).await?;
+    let (reserved, udp) = if config.peer_bind.port == 0 { Some(choose_peer_port(config).await?) } else { None }.unzip();
+    let (peer, gossip) = bind_peer(config, udp).await?;
     let schema_registry = bind_schema_registry(config).await?;
-    Ok((EarlyPorts { peer, http: bind_http(config).await?, schema_registry }, Sockets { listeners, gossip }))
+    let http = bind_http(config).await?;
+    Ok((EarlyPorts { peer, _reserved: reserved, http, schema_registry }, Sockets { listeners, gossip }))
 }
 
-async fn bind_peer(config: &mut ServerConfig) -> Result<(SocketAddr, Option<GossipSocket>), StartError> {
+/// Takes a port that is free for both TCP and UDP. The TCP socket does not listen, so the peer
+/// server can bind the same port, but the kernel does not choose it for another socket.
+async fn choose_peer_port(config: &mut ServerConfig) -> Result<(Socket, UdpSocket), StartError> {
+    let any = resolve("peer.listener", &config.peer_bind).await?;
+    let take = || -> io::Result<(u16, Socket, UdpSocket)> {
+        let tcp = Socket::new(Domain::for_address(any), Type::STREAM, None)?;
+        tcp.set_reuse_address(true)?;
+        tcp.bind(&any.into())?;
+        let address = tcp.local_addr()?.as_socket().ok_or(io::ErrorKind::AddrNotAvailable)?;
+        Ok((address.port(), tcp, bind_udp(address)?))
+    };
+    let taken = (0..SPARE_PORTS).find_map(|_| take().ok()).map_or_else(take, Ok);
+    let (port, tcp, udp) = taken.map_err(|e| ListenerError { address: any.to_string(), reason: e.to_string() })?;
+    let own_entry = config.voters.iter_mut().find(|voter| voter.node_id == config.node_id);
+    let addresses = [&mut config.peer_bind, &mut config.peer_advertised].into_iter();
+    for address in addresses.chain(own_entry.map(|voter| &mut voter.address)).filter(|address| address.port == 0) {
+        address.port = port;
+    }
+    Ok((tcp, udp))
+}
+
+/// `socket` is the UDP port, if it is already bound.
+async fn bind_peer(
+    config: &mut ServerConfig,
+    mut socket: Option<UdpSocket>,
+) -> Result<(SocketAddr, Option<GossipSocket>), StartError> {
     let mut address = resolve("peer.listener", &config.peer_bind).await?;
-    let mut socket = None;
     if !config.is_controller && config.may_choose("peer.listener") && config.may_choose("advertised.peer.listener") {
         // A controller on this host may start later.
         let voters = config.voters.iter().map(|voter| voter.address.clone());
@@ -110,25 +139,35 @@ async fn bind_http(config: &mut ServerConfig) -> Result<Option<TcpListener>, Sta
     let Some(address) = &mut config.http else { return Ok(None) };
     resolve("http.listener", address).await?;
     let error = match listen(address.bind_address()).await {
-        Ok(listener) => return Ok(Some(listener)),
+        Ok(listener) => {
+            record_port(&mut config.settings, "http.listener", address, &listener);
+            return Ok(Some(listener));
+        }
         Err(error) => error,
     };
     for port in (address.port..=address.port.saturating_add(spare)).skip(1) {
         if let Ok(listener) = listen((address.bind_address().0, port)).await {
             warn_if_moved("http.listener", address, port);
-            address.port = port;
-            // The command line finds the admin API through DescribeConfigs.
-            config.settings.replace("http.listener", &address.to_string());
+            record_port(&mut config.settings, "http.listener", address, &listener);
             return Ok(Some(listener));
         }
     }
     Err(error.into())
 }
 
-async fn bind_schema_registry(config: &ServerConfig) -> Result<Option<TcpListener>, StartError> {
-    let Some(address) = config.schema_registry_listener() else { return Ok(None) };
+/// The command line finds the admin API through DescribeConfigs, which must give the real port.
+fn record_port(settings: &mut Settings, name: &str, address: &mut HostPort, listener: &TcpListener) {
+    if let Some(bound) = listener.local_addr().ok().filter(|bound| bound.port() != address.port) {
+        address.port = bound.port();
+        settings.replace(name, &address.to_string());
+    }
+}
+
+async fn bind_schema_registry(config: &mut ServerConfig) -> Result<Option<TcpListener>, StartError> {
+    let Some(mut address) = config.schema_registry_listener() else { return Ok(None) };
     resolve("schema.registry.listener", &address).await?;
     let listener = listen(address.bind_address()).await?;
+    record_port(&mut config.settings, "schema.registry.listener", &mut address, &listener);
     tracing::info!(%address, "schema registry listener");
     Ok(Some(listener))
 }

@@ -48,6 +48,10 @@ impl DataDirectory {
         Err(io::Error::other(NO_ENGINE))
     }
 
+    pub fn is_locked(_: &Path) -> io::Result<bool> {
+        Ok(false)
+    }
+
     pub fn other_paths(_: &Path) -> Vec<PathBuf> {
         Vec::new()
     }

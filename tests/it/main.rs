@@ -95,6 +95,8 @@ mod disks;
 #[cfg(feature = "rocksdb")]
 mod divergence;
 #[cfg(feature = "rocksdb")]
+mod ephemeral;
+#[cfg(feature = "rocksdb")]
 mod exactly_once_admin;
 #[cfg(feature = "rocksdb")]
 mod fetch_sessions;

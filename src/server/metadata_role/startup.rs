@@ -19,6 +19,7 @@ use rookery_raft::quorum::{ObserverConfig, QuorumStorage, SnapshotFiles};
 use rookery_storage::restore_marker::RestoreMarker;
 use rookery_storage::{DataDirectory, QuorumLog};
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::sync::{broadcast, mpsc};
 
 impl MetadataRole {
@@ -29,6 +30,7 @@ impl MetadataRole {
         disk: &Disk,
         directory: &mut DataDirectory,
         connections: broadcast::Receiver<PeerEvent>,
+        is_ephemeral: bool,
     ) -> Result<Self, StartError> {
         let mut log = if node.config.is_controller { Some(open_log(node, disk, directory).await?) } else { None };
         node.former_ids = directory.former_ids().to_vec();
@@ -36,7 +38,7 @@ impl MetadataRole {
             discover_voters(node, disk, directory, log.as_mut()).await?;
         }
         let role = match log {
-            Some(log) => open_voter(node, disk, directory, log, connections).await?,
+            Some(log) => open_voter(node, disk, directory, log, connections, is_ephemeral).await?,
             None => open_observer(node, directory)?,
         };
         spawn_identity_check(node, directory);
@@ -70,11 +72,17 @@ async fn open_voter(
     directory: &DataDirectory,
     log: QuorumLog,
     connections: broadcast::Receiver<PeerEvent>,
+    is_ephemeral: bool,
 ) -> Result<MetadataRole, StartError> {
     let NodeContext { config, tasks, .. } = node;
     let synced = log.synced_commit();
+    let mut quorum_config = settings::quorum(config, node.quorum_id(), ClusterId::random());
+    if is_ephemeral {
+        // The wait protects a voter that has lost its disk. This node has no earlier cluster.
+        quorum_config.formation_patience = Duration::ZERO;
+    }
     let parts = VoterParts {
-        config: settings::quorum(config, node.quorum_id(), ClusterId::random()),
+        config: quorum_config,
         storage: Box::new(log),
         snapshots: snapshots(directory)?,
         controller_seed: rand::random(),

@@ -167,6 +167,17 @@ impl DataDirectory {
         Ok(None)
     }
 
+    /// Whether a process has the directory open. Creates nothing. Blocks.
+    #[doc(hidden)]
+    pub fn is_locked(path: &Path) -> io::Result<bool> {
+        let Some(lock) = if_present(File::options().write(true).open(path.join(LOCK)))? else { return Ok(false) };
+        match lock.try_lock() {
+            Ok(()) => Ok(false),
+            Err(TryLockError::WouldBlock) => Ok(true),
+            Err(TryLockError::Error(error)) => Err(error),
+        }
+    }
+
     fn open_or_create(path: &Path, node_id: NodeId) -> Result<Self, DirectoryError> {
         let io_error = |source| DirectoryError::Io { path: path.to_owned(), source };
         if !path.exists() {
