@@ -18,6 +18,7 @@ sys.dont_write_bytecode = True
 
 import bulk
 import clusters
+import first_record
 import keyed
 import processes
 
@@ -61,6 +62,24 @@ class Setup(unittest.TestCase):
         ):
             bench.measure_transactions()
         self.assertEqual(events, ["start Kafka", "warm Kafka", *2 * ["start Rookery", "Rookery", "Kafka"]])
+
+    def test_first_record_alternates_after_unmeasured_starts_and_checks_both_goals(self) -> None:
+        bench = self.bench(SUITES="first-record", RUNS="2", SETTLE="0")
+        bench.calibration = collections.defaultdict(lambda: ([1], ""))
+        starts = [([(first_record.CONSUMED, seconds, "s")], {"consumed": 0}) for seconds in (9, 99, 0.2, 2, 0.2, 2)]
+        with (
+            mock.patch("first_record.measure", side_effect=starts) as measure,
+            mock.patch("time.sleep"),
+            mock.patch("os.sync"),
+            contextlib.redirect_stdout(io.StringIO()) as report,
+            contextlib.redirect_stderr(io.StringIO()),
+        ):
+            bench.measure_first_record()
+            bench.write(datetime.datetime.now().astimezone())
+        launchers = [call.args[0].func for call in measure.call_args_list]
+        self.assertEqual(launchers, 3 * [first_record.ephemeral, first_record.kafka])
+        self.assertIn("| ≤ 0.05 × Kafka; ≤ 0.3 | 2 (2–2) | 0.2 (0.2–0.2) | 0.1 | **no**; yes |", report.getvalue())
+        self.assertNotIn("three replicas", report.getvalue())
 
     def test_the_table_has_the_ratios_of_each_run_and_marks_a_miss(self) -> None:
         bench = self.bench(RUNS="3")

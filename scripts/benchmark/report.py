@@ -7,6 +7,7 @@ import bulk
 import compaction
 import console
 import exactly_once
+import first_record
 import keyed
 import mirroring
 import queues
@@ -130,7 +131,8 @@ def goals(bulk_loads, on_tmpfs):
             yield security.tls_figure(action, "CPU", client), "peer", AT_MOST, 0.4
     yield mirroring.SPEEDUP, None, AT_LEAST, 2.0
     yield tiering.REPLAY, None, AT_LEAST, 0.8
-    for suite in balancing, security, console, mirroring, schemas, tiering:
+    yield first_record.CONSUMED, "peer", AT_MOST, 0.05
+    for suite in balancing, security, console, mirroring, schemas, tiering, first_record:
         for figure, limit in suite.LIMITS.items():
             yield figure, None, AT_MOST, limit
     for figure in (*console.SEARCHES, *schemas.SPEEDS.values()):

@@ -80,6 +80,7 @@ func main() {
 		"idle-ids": idleIDs, "known-ids": knownIDs, "idle-producers": idleProducers, "slow-bucket": slowBucket,
 		"keyed": keyed, "steady": steady, "replay": replay, "move": move, "await-leaders": awaitLeaders,
 		"await-compaction": awaitCompaction, "await-retention": awaitRetention, "await-records": awaitRecords,
+		"first-record": firstRecord,
 	}
 	load, found := loads[flag.Arg(0)]
 	if !found {
