@@ -59,7 +59,6 @@ fn generate() {
 }
 
 #[test]
-#[ignore = "its fixture is not generated yet"]
 fn stored_mirrors_keep_their_users_and_reserved_epochs() {
     // Without `mirror.sources`, the node does not contact the stored address.
     let mut cluster = extract(&fixtures().join(FIXTURE));
