@@ -3,7 +3,7 @@
 ifeq ($(PROFILE),quick)
 export ROOKERY ?= $(abspath $(or $(CARGO_TARGET_DIR),target))/quick/rookery
 endif
-.PHONY: help root setup build package test-package cluster cluster-stop cluster-status cluster-logs cluster-clean test test-long sim test-console test-clients test-mirroring test-upgrade faults faults-gaps faults-latency faults-rolling faults-calm faults-campaign faults-table faults-check verify fix bench bench-micro growth scale soak clean
+.PHONY: help root setup build package test-package cluster cluster-stop cluster-status cluster-logs cluster-clean test test-long sim test-console test-examples test-clients test-mirroring test-upgrade faults faults-gaps faults-latency faults-rolling faults-calm faults-campaign faults-table faults-check verify fix bench bench-micro growth scale soak clean
 
 help: ## List the targets
 	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:[^#]*## /\t/' | expand -t 18
@@ -12,12 +12,13 @@ setup: ## Install system packages and RocksDB once, and configure cargo (ROOKERY
 	@scripts/setup
 build: setup ## Build the release binary (PROFILE=quick builds faster, for any target that runs it)
 	@cargo build --profile $(or $(filter quick,$(PROFILE)),release) --locked
-package: ## Build the tarball, the .deb and the container image into target/dist (PGO=0 ROOKERY=)
+package: ## Build the tarball, the .deb, the wheel and the container images into target/dist (ARCHS= PGO=0 ROOKERY=)
 	@scripts/packages package && scripts/packaging/build
 test-package: root package ## Test the packages, the compose file, the Helm chart and the crates; needs root
 	@scripts/packages test-package && tests/packaging/run && tests/packaging/crates
+	@WHEEL=$$(echo $(or $(CARGO_TARGET_DIR),target)/dist/*_$$(uname -m).whl) tests/python/run
 cluster: build ## Start a three-node cluster on loopback and check that it works (SECURE=1 TIERED=1 KAFKA_PORT= HTTP_PORT= CLUSTER_DIR=)
-	@scripts/cluster start
+	@TRIAL=1 scripts/cluster start
 cluster-stop: ## Stop the cluster and keep its data
 	@scripts/cluster stop
 cluster-status: ## Show each node's pid, state and addresses
@@ -37,6 +38,9 @@ test-upgrade: setup ## Upgrade three nodes from a released commit, roll back, up
 test-console: setup ## Test the web console in Chromium against real nodes (ROOKERY=)
 	@[ -n "$(ROOKERY)" ] || cargo build --locked --bin rookery
 	@scripts/console test
+test-examples: setup ## Test the Python wheel, and the pytest, JUnit and Go examples of the manual (ROOKERY=)
+	@[ -n "$(ROOKERY)" ] || cargo build --release --locked
+	@scripts/setup clients && tests/python/run && tests/examples/run
 test-clients: build ## Test a cluster with every supported Kafka client
 	@scripts/setup clients && tests/clients/run
 test-mirroring: build ## Move topics and an exactly-once application from a real Kafka, and back (SCENARIOS=)

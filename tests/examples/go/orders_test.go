@@ -4,8 +4,6 @@ import (
 	"encoding/json"
 	"os"
 	"os/exec"
-	"slices"
-	"strings"
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -13,7 +11,6 @@ import (
 
 func startBroker(t *testing.T) string {
 	broker := exec.Command("rookery", "server", "--ephemeral")
-	broker.Env = slices.DeleteFunc(os.Environ(), func(v string) bool { return strings.HasPrefix(v, "KAFKA_") })
 	broker.Stderr = os.Stderr
 	stdout, _ := broker.StdoutPipe()
 	if err := broker.Start(); err != nil {

@@ -167,7 +167,7 @@ class Cluster:
     def __init__(
         self, settings: Mapping[str, object] | None = None, *, binary: str | os.PathLike[str] | None = None
     ) -> None:
-        settings = _with_defaults(settings or {})
+        settings = {**DEFAULTS, **(settings or {})}
         if fixed := sorted(FIXED_SETTINGS & settings.keys()):
             raise RookeryError(f"a cluster chooses these settings itself: {', '.join(fixed)}")
         path = _binary.find(binary)
@@ -247,13 +247,6 @@ class Cluster:
             if not needs_login and (brokers.status != 200 or len(brokers.body["data"]) < len(self.nodes)):
                 return f"node {node.id} does not list all brokers: {brokers.body}"
         return None
-
-
-def _with_defaults(settings: Mapping[str, object]) -> dict[str, object]:
-    # The default of one free space limit could contradict the caller's value for the other.
-    limits = {"log.dirs.free.bytes.soft", "log.dirs.free.bytes.hard"}
-    omitted = limits if limits & settings.keys() else set()
-    return {**{name: value for name, value in DEFAULTS.items() if name not in omitted}, **settings}
 
 
 def _check_space(directory: str) -> None:

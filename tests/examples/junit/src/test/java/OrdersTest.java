@@ -13,7 +13,6 @@ class OrdersTest {
     @BeforeAll
     static void start() throws Exception {
         var command = new ProcessBuilder("rookery", "server", "--ephemeral");
-        command.environment().keySet().removeIf(name -> name.startsWith("KAFKA_"));
         broker = command.redirectError(ProcessBuilder.Redirect.INHERIT).start();
         var line = broker.inputReader().readLine();
         assertNotNull(line, "Rookery did not start: see its error above");
