@@ -12,14 +12,14 @@ import signal
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
-from harness import TIMEOUT_SECONDS, Command, PackageTest, artefact, run, scratch, succeeds
+from harness import TIMEOUT_SECONDS, VERSION, Command, PackageTest, artefact, run, scratch, succeeds
 
 NUMBERS = itertools.count(2)
 
 
 class Image:
     def __init__(self) -> None:
-        archive, work = artefact("*-image.tar"), scratch()
+        archive, work = artefact(f"rookery-{VERSION}-image.tar"), scratch()
         self.tags = json.loads(run("tar", "-xOf", archive, "manifest.json"))[0]["RepoTags"]
         self.config = json.loads(run("skopeo", "inspect", "--config", "--raw", f"docker-archive:{archive}"))["config"]
         self.root = work / "root"

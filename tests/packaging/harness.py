@@ -4,11 +4,14 @@ import os
 import subprocess
 import tempfile
 import time
+import tomllib
 import unittest
 from collections.abc import Callable, Sequence
 from pathlib import Path
 
-PACKAGING = Path(__file__).resolve().parents[2] / "scripts/packaging"
+CHECKOUT = Path(__file__).resolve().parents[2]
+PACKAGING = CHECKOUT / "scripts/packaging"
+VERSION = tomllib.loads((CHECKOUT / "Cargo.toml").read_text())["workspace"]["package"]["version"]
 DIST = Path(os.environ["DIST"])
 TIMEOUT_SECONDS = 180
 RECORDS = [f"record-{number:03}" for number in range(100)]
