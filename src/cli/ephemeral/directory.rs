@@ -21,7 +21,7 @@ use std::path::{Path, PathBuf};
 const PREFIX: &str = "rookery-ephemeral-";
 const MARKER: &str = "ephemeral";
 const DATA: &str = "data";
-/// An empty node's files, the free space below which it rejects records, and room for some.
+/// An empty node's files, the free space below which it rejects records, and some records.
 const FREE_MIB_MIN: u64 = 48;
 
 /// The directories that this process has created. Dropping it deletes them.
@@ -113,7 +113,7 @@ fn delete_abandoned(parent: &Path) {
 
 fn delete_if_abandoned(home: &Path, name: &str) -> io::Result<()> {
     let found = fs::symlink_metadata(home)?;
-    if !found.is_dir() || found.uid() != rustix::process::geteuid().as_raw() {
+    if !found.is_dir() || found.uid() != fs::metadata("/proc/self")?.uid() {
         return Ok(());
     }
     let marker = File::options().read(true).write(true).open(home.join(MARKER))?;
