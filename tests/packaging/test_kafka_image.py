@@ -138,6 +138,7 @@ class Start(PodmanTest):
             ("KAFKA_CREATE_TOPIC_POLICY_CLASS_NAME=a.Policy", "KAFKA_CREATE_TOPIC_POLICY_CLASS_NAME"),
             ("KAFKA_NUM_PARTITIONS=many", "KAFKA_NUM_PARTITIONS"),
             ("KAFKA_LOG_DIRS=/data", "user 1000 cannot write to /,"),
+            ("ROOKERY_DEFAULT_CONFIG=/etc/rookery.toml", "ROOKERY_DEFAULT_CONFIG is not supported"),
             ("ROOKERY_HTTP_LISTENER=", "ROOKERY_HTTP_LISTENER is empty"),
         ]:
             with self.subTest(variable):
@@ -151,7 +152,11 @@ class Start(PodmanTest):
             self.assertIn(warning, log)
 
     def test_refuses_kafkas_data_and_leaves_it_untouched(self):
-        for mount, data, owner in [("/var/lib/kafka/data", ".", "1000"), ("/bitnami/kafka", "data", "1001")]:
+        for mount, data, owner in [
+            ("/var/lib/kafka/data", ".", "1000"),
+            ("/bitnami/kafka", "data", "1001"),
+            ("/tmp", "kafka-logs", "1000"),
+        ]:
             with self.subTest(mount):
                 files = {"meta.properties": "version=1\nnode.id=1\n", "orders-0/00000000000000000000.log": "records"}
                 volume = directory({f"{data}/{name}": text for name, text in files.items()}, owner)
@@ -159,6 +164,18 @@ class Start(PodmanTest):
                 before = run(*listing)
                 self.assert_refused("holds Kafka's data", f"--volume={volume}:{mount}")
                 self.assertEqual(run(*listing), before)
+
+    def test_a_new_mount_does_not_hide_the_data(self):
+        data, other = directory({}), directory({})
+        flags = ["--publish=127.0.0.1:9092:9092", f"--volume={data}:/var/lib/kafka/data"]
+        node = podman("run", "--detach", *flags, KAFKA, "rookery", "server")
+        self.until("the node is ready", lambda: attempt("exec", node, "rookery", "health")[0] == 0)
+        self.produce(["podman", "exec", "--interactive", node, "rookery"])
+        self.assert_stops_cleanly(node)
+        node = self.start(*flags, f"--volume={other}:/bitnami")
+        self.assert_consumes(host_client())
+        self.assert_stops_cleanly(node)
+        self.assert_refused("several directories", *flags, f"--volume={data}:/tmp/kafka-logs")
 
     def test_names_the_owner_of_a_volume_that_it_cannot_write(self):
         volume = directory({}, owner="1001")
