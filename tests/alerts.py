@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Tests docs/alerts.yml with `promtool test rules`.
+"""Tests docs/alerts.yml and docs/kafka-metrics.yml with `promtool test rules`.
 
 Every rule needs a case in which it fires (or records) and one in which it does not. A series is
 `NAME{LABELS} VALUES` in promtool's notation. Names lack the prefix `rookery_`, and the labels
@@ -14,8 +14,9 @@ import tempfile
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[1]
-RULES = ROOT / "docs/alerts.yml"
-DEFINITIONS = dict(re.findall(r"- (?:alert|record): (\S+)(.*?)(?=- alert:|- record:|\Z)", RULES.read_text(), re.DOTALL))
+RULES = [ROOT / "docs/alerts.yml", ROOT / "docs/kafka-metrics.yml"]
+RULE = re.compile(r"- (?:alert|record): (\S+)(.*?)(?=- alert:|- record:|\Z)", re.DOTALL)
+DEFINITIONS = dict(rule for file in RULES for rule in RULE.findall(file.read_text()))
 CLUSTER, NODE = "job=a", "job=a,instance=1"
 cases = []
 
@@ -186,6 +187,46 @@ quiet("MirrorOffsetsOld", copying, "mirror_lag_seconds{mirror=m} 900x40")
 quiet("MirrorOffsetsOld", "mirror_topics{mirror=m,state=returning} 1x40", caught_up)
 threshold("MirrorSourceWritten", MIRROR, "mirror_source_records_after_promotion{mirror=m}")
 
+
+def kafka(name, values, *series):
+    records(f"kafka_{name}", values, *series)
+    records(f"kafka_{name}", {}, "up 1x40")
+
+
+for name, metric in {
+    "server_replicamanager_leadercount": "replica_leaders",
+    "server_replicamanager_partitioncount": "replica_replicas",
+    "server_replicamanager_underreplicatedpartitions": "replica_under_replicated",
+    "server_replicamanager_underminisrpartitioncount": "replica_under_min_isr",
+    "server_replicamanager_offlinereplicacount": "replica_offline",
+    "controller_kafkacontroller_activecontrollercount": "quorum_is_controller",
+    "controller_kafkacontroller_offlinepartitionscount": "cluster_partitions_offline",
+    "controller_kafkacontroller_globalpartitioncount": "cluster_partitions",
+    "server_raftmetrics_current_epoch": "quorum_term",
+    "server_socket_server_metrics_connection_count": "net_connections",
+}.items():
+    kafka(name, {f"{NODE},pod=p": 7}, f"{metric}{{pod=p}} 7x40")
+brokers += ["cluster_brokers{state=fenced} 1x40"]
+kafka("controller_kafkacontroller_activebrokercount", {NODE: 3}, *brokers)
+kafka("controller_kafkacontroller_fencedbrokercount", {NODE: 2}, *brokers)
+kafka("brokers", {CLUSTER: 3}, *brokers, "cluster_brokers{instance=2,state=in service} 0x40")
+kafka("network_requestmetrics_requests_total", {f"{NODE},request=Fetch": 4000}, *requests)
+for name, metric in ("bytesin", "received_bytes"), ("bytesout", "sent_bytes"), ("messagesin", "received_records"):
+    counter = f"topic_{metric}_total{{topic=t,durability=fsync}} 0+1x40"
+    kafka(f"server_brokertopicmetrics_{name}_total", {f"{NODE},topic=t": 40}, counter)
+
+# Nodes 1 and 2 both report partition 0, as they do while its leadership moves.
+TOPIC = "namespace=n,strimzi_io_cluster=c,topic=t"
+FIRST, SECOND = f"{CLUSTER},{TOPIC},partition=0", f"{CLUSTER},{TOPIC},partition=1"
+log = [f"partition_high_watermark{{{FIRST}}} 90x40", f"partition_high_watermark{{{FIRST},instance=2}} 100x40"]
+log += [f"partition_high_watermark{{{SECOND}}} 5x40", f"partition_log_start_offset{{{FIRST}}} 10x40"]
+log += [f"group_committed_offset{{{FIRST},instance=3,group=g}} 60x40", f"group_committed_offset{{{SECOND},group=g}} 6x40"]
+kafka("topic_partition_current_offset", {FIRST: 100, SECOND: 5}, *log)
+kafka("topic_partition_oldest_offset", {FIRST: 10}, *log)
+kafka("topic_partitions", {f"{CLUSTER},{TOPIC}": 2}, *log)
+kafka("consumergroup_current_offset", {f"{FIRST},consumergroup=g": 60, f"{SECOND},consumergroup=g": 6}, *log)
+kafka("consumergroup_lag", {f"{FIRST},consumergroup=g": 40, f"{SECOND},consumergroup=g": 0}, *log)
+
 threshold("BucketFailed", NODE, "tiering_bucket_failed", good=BLIP)
 interval = ["tiering_upload_interval_seconds 300x40"]
 UPLOAD_LAG = "tiering_upload_lag_seconds"
@@ -223,7 +264,7 @@ def main():
     for step in sorted({test["interval"] for *_, test in cases}):
         tests = [test for *_, test in cases if test["interval"] == step]
         with tempfile.NamedTemporaryFile("w") as file:
-            json.dump({"rule_files": [str(RULES)], "evaluation_interval": step, "tests": tests}, file)
+            json.dump({"rule_files": list(map(str, RULES)), "evaluation_interval": step, "tests": tests}, file)
             file.flush()
             command = [f"{tools}/promtool", "test", "rules", file.name]
             done = subprocess.run(command, capture_output=True, text=True, check=False)

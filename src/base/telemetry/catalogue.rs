@@ -388,7 +388,7 @@ committed offset; `rookery why group ID` counts their records.
         let mut counted: BTreeSet<String> = code.split('"').filter(is_name).map(str::to_owned).collect();
         assert!(counted.remove("rookery_raft"), "the name of a crate and its logger, not of a metric");
         assert_eq!(counted, known, "the code and the tables");
-        for file in ["docs/grafana.json", "docs/alerts.yml"] {
+        for file in ["docs/grafana.json", "docs/alerts.yml", "docs/kafka-metrics.yml"] {
             let text = read_to_string(root().join(file)).unwrap();
             let asked = names(&text);
             assert!(asked.len() > 10, "{file} asks for {asked:?}");
