@@ -1,7 +1,7 @@
 """The Helm chart, installed on a real API server and rolled out by the real StatefulSet controller.
 
-The test stands in for the kubelet and for DNS: it runs each pod as a `Container` and reports the
-result of its readiness probe.
+The test stands in for the scheduler, the kubelet and DNS: it runs each pod as a `Container` and
+reports the result of its readiness probe.
 """
 
 import base64
@@ -10,6 +10,7 @@ import os
 import re
 import secrets
 import shlex
+from urllib.parse import urlencode
 
 from container import Container, host_client, image, security_files
 from harness import PACKAGING, TIMEOUT_SECONDS, PackageTest, run, scratch, succeeds
@@ -20,6 +21,17 @@ VALUES = "--set=image.repository=localhost/rookery,external.enabled=true,externa
 
 def get(*what):
     return json.loads(run("kubectl", "get", *what, "--output=json"))
+
+
+def rendered(kind, *flags):
+    """Returns the chart's resources of a kind that this API server need not know."""
+    text = run("helm", "template", "rookery", CHART, VALUES, "--show-only=templates/monitoring.yaml", *flags)
+    return [item for item in parse_yaml(text) if item["kind"] == kind]
+
+
+def parse_yaml(text):
+    output = run("kubectl", "annotate", "--local", "--filename=-", "parsed=", "--output=jsonpath={@}{'\\n'}", stdin=text)
+    return [json.loads(line) for line in output.splitlines()]
 
 
 def apply_secret(name, directory, *files):
@@ -38,6 +50,7 @@ class Chart(PackageTest):
             ("external.domain=", "needs external.domain"),
             ("security.tlsSecretName=tls", "needs security.secretName"),
             ("security.enabled=true", "security.enabled is unknown"),
+            ("security.secretName=keys,monitoring.serviceMonitor=true", "needs monitoring.secretName"),
         ]:
             with self.assertRaisesRegex(AssertionError, error):
                 run("helm", "template", CHART, VALUES, f"--set={value}")
@@ -51,10 +64,43 @@ class Chart(PackageTest):
         ]:
             self.assertEqual(re.findall(r"fsGroup: (.*)", run("helm", "template", CHART, VALUES, *flags)), groups)
 
+    def test_has_the_rules_of_the_manual(self):
+        for value, file in ("alerts", "alerts.yml"), ("kafkaMetrics", "kafka-metrics.yml"):
+            (rules,) = rendered("PrometheusRule", f"--set=monitoring.{value}=true,monitoring.labels.release=ours")
+            text = (PACKAGING / "../../docs" / file).read_text()
+            (expected,) = parse_yaml(f"apiVersion: v1\nkind: File\nmetadata: {{name: file}}\n{text}")
+            self.assertEqual(rules["spec"]["groups"], expected["groups"])
+            self.assertEqual(rules["metadata"]["labels"]["release"], "ours")
+
+    def test_warns_if_kubernetes_is_too_old_to_give_pods_their_zone(self):
+        self.start_control_plane()
+        is_old = int(json.loads(run("kubectl", "get", "--raw=/version"))["minor"]) < 35
+        for value, warns in ("replicas=3", is_old), ("rack.lookupImage=curl", False), ("rack.fromZone=false", False):
+            notes = run("helm", "install", "--dry-run=server", "rookery", CHART, VALUES, f"--set={value}")
+            self.assertEqual("WARNING" in notes, warns)
+
+    def test_takes_racks_from_the_labels_of_the_pods(self):
+        self.start_control_plane("--feature-gates=PodTopologyLabelsAdmission=true")
+        self.assert_spreads_over_zones()
+
+    def test_looks_racks_up_on_an_older_kubernetes(self):
+        self.start_control_plane("--feature-gates=PodTopologyLabelsAdmission=false")
+        self.assert_spreads_over_zones("--set=rack.lookupImage=curl")
+
+    def assert_spreads_over_zones(self, *values):
+        self.zones = ["a", "a", "a", "b"]
+        self.deploy("--set=replicas=4", *values)
+        brokers = json.loads(run(*self.client(), "cluster", "--output=json"))["brokers"]
+        self.assertEqual([broker["rack"] for broker in brokers], self.zones)
+        run(*self.client(), "topic", "create", "spread", "--partitions=8", "--replication-factor=2")
+        partitions = json.loads(run(*self.client(), "topic", "describe", "spread", "--output=json"))["partitions"]
+        self.assertEqual([3 in partition["replicas"] for partition in partitions], [True] * 8)
+
     def test_installs_scales_and_rolls(self):
         self.start_control_plane()
         self.deploy()
         self.produce(self.client(), replicas=3)
+        self.assertIn("rookery_partition_high_watermark", self.scrape())
 
         self.deploy("--set=replicas=4")
         self.assertEqual(self.restarted, [])
@@ -121,6 +167,10 @@ class Chart(PackageTest):
         self.deploy("--set=security.secretName=keys")
         self.produce(self.client(), replicas=3)
         self.assert_needs_login(self.pods["rookery-0"].container.address, files / "ca.pem")
+        login = ["--from-literal=username=admin", f"--from-file=password={files}/admin.password"]
+        run("kubectl", "create", "secret", "generic", "login", *login)
+        metrics = self.scrape("--set=security.secretName=keys,monitoring.secretName=login")
+        self.assertIn("rookery_partition_high_watermark", metrics)
         for address in "127.0.0.1:9092", "rookery-1.outside.test:9094":
             self.assertFalse(succeeds(*self.client(), "topic", "list", "--command-config=", f"--bootstrap={address}"))
 
@@ -145,8 +195,29 @@ class Chart(PackageTest):
     def client(self):
         return self.pods["rookery-0"].container.rookery
 
-    def start_control_plane(self):
-        self.pods, self.volumes, self.restarted = {}, {}, []
+    def scrape(self, *values):
+        """Returns the metrics of all pods, requested as the ServiceMonitor describes."""
+
+        def secret(reference):
+            return base64.b64decode(get("secret", reference["name"])["data"][reference["key"]]).decode().strip()
+
+        (monitor,) = rendered("ServiceMonitor", "--set=monitoring.serviceMonitor=true", *values)
+        (endpoint,) = monitor["spec"]["endpoints"]
+        selector = ",".join(map("=".join, monitor["spec"]["selector"]["matchLabels"].items()))
+        services = get("services", f"--selector={selector}")["items"]
+        (port,) = [port["port"] for item in services for port in item["spec"]["ports"] if port["name"] == endpoint["port"]]
+        curl, name = ["curl", "--silent", "--fail", "--noproxy", "*"], "localhost"
+        if tls := endpoint.get("tlsConfig"):
+            name, authority = tls["serverName"], scratch() / "ca"
+            authority.write_text(secret(tls["ca"]["secret"]))
+            login = ":".join(secret(endpoint["basicAuth"][key]) for key in ("username", "password"))
+            curl += ["--cacert", authority, "--user", login]
+        url = f"{endpoint['scheme']}://{name}:{port}/metrics?{urlencode(endpoint['params'], doseq=True)}"
+        addresses = [pod.container.address for pod in self.pods.values()]
+        return "".join(run(*curl, "--connect-to", f"::{host}:", "--header", f"Host: {host}", url) for host in addresses)
+
+    def start_control_plane(self, *flags):
+        self.pods, self.volumes, self.restarted, self.zones = {}, {}, [], []
         work, token = scratch(), secrets.token_hex()
         (work / "tokens").write_text(f"{token},test,1,system:masters\n")
         run("openssl", "genrsa", "-out", work / "key")
@@ -160,6 +231,8 @@ class Chart(PackageTest):
             "--service-account-issuer=test",
             f"--service-account-key-file={work}/key",
             f"--service-account-signing-key-file={work}/key",
+            "--authorization-mode=RBAC",
+            *flags,
         )
         os.environ.update(KUBECONFIG=f"{work}/config", KUBECACHEDIR=f"{work}/cache")
         authority = f"--certificate-authority={work}/apiserver.crt"
@@ -170,8 +243,8 @@ class Chart(PackageTest):
         run("kubectl", "config", "use-context", "test")
         self.until("the API server is up", lambda: succeeds("kubectl", "get", "namespace", "default"))
         run("kubectl", "label", "namespace", "default", "pod-security.kubernetes.io/enforce=restricted")
-        controllers = "--controllers=statefulset,serviceaccount,garbagecollector"
-        self.spawn("kube-controller-manager", f"--kubeconfig={work}/config", "--leader-elect=false", controllers)
+        options = ["--controllers=statefulset,serviceaccount,garbagecollector,root-ca-cert-publisher", "--leader-elect=false"]
+        self.spawn("kube-controller-manager", f"--kubeconfig={work}/config", f"--root-ca-file={work}/apiserver.crt", *options)
 
     def deploy(self, *values):
         run("helm", "upgrade", "--install", "rookery", CHART, VALUES, *values)
@@ -186,8 +259,19 @@ class Chart(PackageTest):
                 self.pods.pop(name).container.stop()
                 self.restarted.append(name)
             if name not in self.pods:
-                self.pods[name] = Pod(self, manifest)
+                self.pods[name] = Pod(self, self.schedule(name) if self.zones else manifest)
             self.pods[name].report_readiness()
+
+    def schedule(self, pod):
+        """Binds a pod to a new machine in its zone. Deleting such a pod would need a real kubelet."""
+        machine, labels = f"for-{pod}", {"topology.kubernetes.io/zone": self.zones[int(pod.split("-")[1])]}
+        for item in (
+            {"kind": "Node", "metadata": {"name": machine, "labels": labels}},
+            {"kind": "Binding", "metadata": {"name": pod}, "target": {"kind": "Node", "name": machine}},
+        ):
+            path = "nodes" if item["kind"] == "Node" else f"namespaces/default/pods/{pod}/binding"
+            run("kubectl", "create", f"--raw=/api/v1/{path}", "--filename=-", stdin=json.dumps(item | {"apiVersion": "v1"}))
+        return get("pod", pod)
 
     def reconcile(self):
         """Also stops the pods of a scale-down, and returns whether the rollout is complete."""
@@ -214,7 +298,8 @@ class Pod:
         (self.spec,) = spec["containers"]
         test.assertIn(self.spec["image"], image().tags)
 
-        fields = {f"metadata.labels['{key}']": value for key, value in metadata["labels"].items()}
+        labels = {"topology.kubernetes.io/zone": ""} | metadata["labels"]  # a missing label is empty
+        fields = {f"metadata.labels['{key}']": value for key, value in labels.items()}
         fields["metadata.name"] = self.name
         environment = {}
 
@@ -231,8 +316,20 @@ class Pod:
             claim = source.get("persistentVolumeClaim", {}).get("claimName", self.uid + source["name"])
             self.paths[source["name"]] = test.volume(claim, spec["securityContext"]["fsGroup"])
         self.sync_volumes()
+        for container in spec.get("initContainers", []):
+            self.initialize(container, spec)
         volumes = {item["mountPath"]: self.paths[item["name"]] for item in self.spec["volumeMounts"]}
         self.container = Container(test, list(dns_names(manifest)), volumes, environment, arguments)
+
+    def initialize(self, container, spec):
+        """Runs the init container with this machine's programs and the pod's service account."""
+        api, home = self.paths["api"], scratch()
+        (api / "token").write_text(run("kubectl", "create", "token", spec["serviceAccountName"]).strip())
+        (api / "ca.crt").write_text(get("configmap", "kube-root-ca.crt")["data"]["ca.crt"])
+        (home / ".curlrc").write_text('connect-to = "::10.99.0.1:6443"\n')
+        mounts = "".join(f"mount --mkdir --bind {self.paths[m['name']]} {m['mountPath']}; " for m in container["volumeMounts"])
+        variables = [f"PATH={os.defpath}", f"HOME={home}", f"MACHINE={spec['nodeName']}"]
+        run("unshare", "--mount", "sh", "-ec", f'{mounts}exec "$@"', "-", "env", "-i", *variables, *container["command"])
 
     def sync_volumes(self):
         """Writes the current Secrets and ConfigMaps to their volumes."""

@@ -26,6 +26,31 @@ security:
   # The user who gets admin.password.
   admin: admin
 
+# broker.rack, so that no zone holds all replicas of a partition while others hold none.
+rack:
+  # Take it from the pod's label topology.kubernetes.io/zone, which Kubernetes 1.35 and later copy
+  # from the machine. Without that label, a node has no rack.
+  fromZone: true
+  # For older versions: an image with sh, sed and curl. An init container then reads the machine's
+  # label from the API server, and the chart adds a ClusterRole that allows it.
+  lookupImage: ""
+
+# Resources for the Prometheus Operator. See "Monitor" in docs/start/install.md.
+monitoring:
+  serviceMonitor: false
+  # The rules cover every cluster that a Prometheus scrapes, so enable them in one release only.
+  alerts: false
+  # Recording rules for dashboards that were made for Kafka; likewise in one release only.
+  kafkaMetrics: false
+  # The labels by which your Prometheus selects these resources, such as `release: prometheus`.
+  labels: {}
+  interval: 30s
+  # Also scrape the series of each topic, partition and committed offset.
+  partitions: true
+  # For a secured cluster: a Secret with the `username` and `password` of a user who may describe
+  # the cluster.
+  secretName: ""
+
 # One volume per node. Volumes outlive both scaling down and `helm uninstall`.
 storage:
   # `helm upgrade` alone cannot change this. See "Grow the volumes" in docs/start/install.md.

@@ -25,6 +25,26 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 {{- end }}
 {{- end }}
 
+{{/* Where broker.rack comes from: "label", "lookup" or nothing. An old release has no `rack`. */}}
+{{- define "rookery.rack" -}}
+{{- $rack := .Values.rack | default dict }}
+{{- if and (dig "fromZone" true $rack) (not (hasKey (.Values.settings | default dict) "broker.rack")) }}
+{{- empty $rack.lookupImage | ternary "label" "lookup" }}
+{{- end }}
+{{- end }}
+
+{{- define "rookery.containerSecurity" -}}
+allowPrivilegeEscalation: false
+readOnlyRootFilesystem: true
+capabilities: {drop: [ALL]}
+{{- end }}
+
+{{/* "HTTP" or "HTTPS". */}}
+{{- define "rookery.scheme" -}}
+{{- $default := not (empty (.Values.security).secretName) }}
+{{- dig "http.ssl.enable" $default (.Values.settings | default dict) | toString | lower | eq "true" | ternary "HTTPS" "HTTP" }}
+{{- end }}
+
 {{/* The file with the CA of the nodes' certificate. */}}
 {{- define "rookery.ca" -}}
 /etc/rookery/{{ if (.Values.security).tlsSecretName }}tls/ca.crt{{ else }}secrets/ca.pem{{ end }}

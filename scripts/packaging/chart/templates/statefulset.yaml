@@ -4,7 +4,15 @@
 {{- range $name, $value := .Values.settings }}
 {{- $_ := set $settings $name $value }}
 {{- end }}
-{{- $scheme := get $settings "http.ssl.enable" | toString | lower | eq "true" | ternary "HTTPS" "HTTP" }}
+{{- $scheme := include "rookery.scheme" . }}
+{{- $rack := include "rookery.rack" . }}
+{{- if eq $rack "label" }}
+{{- $_ := set $settings "broker.rack" "$(POD_ZONE)" }}
+{{- else if eq $rack "lookup" }}
+{{- $_ := set $settings "broker.rack" "${zone:/etc/rookery/zone:name}" }}
+{{- $_ := set $settings "config.providers" (list (get $settings "config.providers") "zone" | compact | join ",") }}
+{{- $_ := set $settings "config.providers.zone.class" "org.apache.kafka.common.config.provider.DirectoryConfigProvider" }}
+{{- end }}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -53,6 +61,33 @@ spec:
         {{- end }}
         fsGroupChangePolicy: OnRootMismatch
         seccompProfile: {type: RuntimeDefault}
+      {{- if eq $rack "lookup" }}
+      serviceAccountName: {{ .Release.Name }}
+      initContainers:
+        - name: zone
+          image: {{ quote .Values.rack.lookupImage }}
+          command:
+            - sh
+            - -ec
+            - |
+              machine=$(curl --silent --show-error --fail --max-time 30 --cacert /run/api/ca.crt \
+                --header "Authorization: Bearer $(cat /run/api/token)" \
+                "https://kubernetes.default.svc/api/v1/nodes/$MACHINE")
+              zone=$(printf '%s\n' "$machine" | sed -n 's|.*"topology.kubernetes.io/zone": *"\([^"]*\)".*|\1|p')
+              printf %s "$zone" >/run/zone/name
+          env:
+            - name: MACHINE
+              valueFrom: {fieldRef: {fieldPath: spec.nodeName}}
+          resources: {{ toJson .Values.resources }}
+          securityContext:
+            {{- include "rookery.containerSecurity" . | nindent 12 }}
+            {{- if not (.Capabilities.APIVersions.Has "security.openshift.io/v1") }}
+            runAsUser: 10001
+            {{- end }}
+          volumeMounts:
+            - {name: api, mountPath: /run/api, readOnly: true}
+            - {name: zone, mountPath: /run/zone}
+      {{- end }}
       containers:
         - name: rookery
           image: {{ $repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}
@@ -80,6 +115,10 @@ spec:
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
             - name: POD_INDEX
               valueFrom: {fieldRef: {fieldPath: "metadata.labels['apps.kubernetes.io/pod-index']"}}
+            {{- if eq $rack "label" }}
+            - name: POD_ZONE
+              valueFrom: {fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}}
+            {{- end }}
             {{- if (.Values.security).secretName }}
             # For `kubectl exec`. The certificate need not name localhost.
             - {name: ROOKERY_COMMAND_CONFIG, value: /etc/rookery/client/client.properties}
@@ -111,25 +150,36 @@ spec:
             periodSeconds: 5
             timeoutSeconds: 5
           resources: {{ toJson .Values.resources }}
-          securityContext:
-            allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
-            capabilities: {drop: [ALL]}
+          securityContext: {{- include "rookery.containerSecurity" . | nindent 12 }}
           volumeMounts:
             - {name: data, mountPath: /var/lib/rookery}
-      {{- if (.Values.security).secretName }}
+            {{- if eq $rack "lookup" }}
+            - {name: zone, mountPath: /etc/rookery/zone, readOnly: true}
+            {{- end }}
+            {{- if (.Values.security).secretName }}
             - {name: client, mountPath: /etc/rookery/client, readOnly: true}
             - {name: secrets, mountPath: /etc/rookery/secrets, readOnly: true}
             {{- if (.Values.security).tlsSecretName }}
             - {name: tls, mountPath: /etc/rookery/tls, readOnly: true}
             {{- end }}
+            {{- end }}
       volumes:
+        {{- if eq $rack "lookup" }}
+        - {name: zone, emptyDir: {}}
+        # Only the init container gets a token.
+        - name: api
+          projected:
+            sources:
+              - serviceAccountToken: {path: token}
+              - configMap: {name: kube-root-ca.crt}
+        {{- end }}
+        {{- if (.Values.security).secretName }}
         - {name: client, configMap: {name: {{ .Release.Name }}-client}}
         - {name: secrets, secret: {secretName: {{ quote .Values.security.secretName }}, defaultMode: 0440}}
         {{- with .Values.security.tlsSecretName }}
         - {name: tls, secret: {secretName: {{ quote . }}, defaultMode: 0440}}
         {{- end }}
-      {{- end }}
+        {{- end }}
   volumeClaimTemplates:
     - metadata:
         name: data

@@ -1,0 +1,1 @@
+../../../../docs/kafka-metrics.yml
