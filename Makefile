@@ -67,7 +67,7 @@ verify: setup ## Check formatting, lints, layers, licences and alert rules
 	@scripts/verify
 fix: setup ## Format the code, apply the linters' fixes and regenerate the generated docs and types
 	@cargo clippy --workspace --all-targets --fix --allow-dirty --allow-staged && cargo fmt --all
-	@ROOKERY_FIX_DOCS=1 cargo test --locked --workspace --lib -- compatibility catalogue
+	@ROOKERY_FIX_DOCS=1 cargo test --locked --workspace --lib -- compatibility catalogue json_schema_for_editors
 	@cargo build --locked --bin rookery && scripts/console types && scripts/console fix
 bench: build ## Compare with Apache Kafka and write a report (SUITES= RUNS=; PEER_CLUSTER= for Rookery alone)
 	@scripts/setup clients && scripts/bench

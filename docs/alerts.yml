@@ -384,20 +384,12 @@ groups:
             - on (job, topic, partition) group_right ()
             max by (job, group, topic, partition) (rookery_group_committed_offset),
             0)
-      # Measured in time, so that it suits any throughput. A lag of up to 10 is ignored, because
-      # some clients do not commit past transaction markers. So is a log that retention has emptied.
+      # Coordinators report the lag in seconds without that parameter. `last_over_time` bridges a
+      # failover, during which the lag is unknown.
       - alert: RookeryGroupLagging
-        expr: >-
-          sum by (job, group, topic) (
-            rookery:group_lag:records > 10
-            and
-            max by (job, topic, partition) (max_over_time(rookery_partition_high_watermark[5m] offset 15m))
-            - on (job, topic, partition) group_right ()
-            max by (job, group, topic, partition) (rookery_group_committed_offset) > 10
-            unless on (job, topic, partition)
-            rookery_partition_log_start_offset >= rookery_partition_high_watermark)
+        expr: max by (job, group, topic) (last_over_time(rookery_group_lag_seconds[2m])) > 900
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "Group {{ $labels.group }} is over 15 minutes and at least {{ $value }} records behind on {{ $labels.topic }}"
+          summary: "Group {{ $labels.group }} is {{ $value | humanizeDuration }} behind on {{ $labels.topic }}"
           what_to_do: "`rookery why group ID` shows the cause, and any partitions without a commit; add consumers, or delete an unused group"

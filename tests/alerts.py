@@ -245,15 +245,12 @@ COMMITTED = "group_committed_offset{instance=2,group=g,topic=t,partition=0}"
 for committed, lag in (400, 600), (1001, 0):
     records("rookery:group_lag:records", {f"{GROUP},partition=0": lag}, f"{END} 1000x40", f"{COMMITTED} {committed}x40")
 records("rookery:group_lag:records", {}, f"{END} 1000x40")
-# Too slow, or steadily ten minutes behind.
-threshold("GroupLagging", GROUP, COMMITTED, "0+500x40", "0+1000x40", [f"{END} 10000+1000x40"])
-# Stopped, or only before transaction markers.
-threshold("GroupLagging", GROUP, COMMITTED, "89x40", "90x40", [f"{END} 100x40"])
-# Retention deletes some of the unread records, or all.
-START = "partition_log_start_offset{topic=t,partition=0}"
-threshold("GroupLagging", GROUP, START, "50x40", "100x40", [f"{END} 100x40", f"{COMMITTED} 0x40"])
-# The topic is created again.
-quiet("GroupLagging", f"{END} 900x19 5x20", f"{COMMITTED} 900x19 5x20")
+LAG = "group_lag_seconds{group=g,topic=t}"
+threshold("GroupLagging", GROUP, LAG, "0+60x40", "900x40")
+# The coordinator moves, and the lag is unknown for a minute.
+fires("GroupLagging", GROUP, f"{LAG} 901x36 stale", "group_lag_seconds{instance=2,group=g,topic=t} _x38 901x2")
+# One measurement is high, and then the group is deleted.
+quiet("GroupLagging", f"{LAG} 0x10 5000 stale")
 
 
 def main():

@@ -2017,6 +2017,7 @@ interface Schemas {
     max_lag_instance_id?: string | null;
     max_lag_partition: Schemas["Link"];
     max_lag_partition_id: number;
+    max_lag_seconds?: number | null;
     max_lag_topic_name: string;
     metadata: Schemas["Metadata"];
     partitions_without_offset: number;
@@ -2031,6 +2032,7 @@ interface Schemas {
     instance_id?: string | null;
     kind: string;
     lag: Int64;
+    lag_seconds?: number | null;
     log_end_offset: Int64;
     metadata: Schemas["Metadata"];
     partition_id: number;
@@ -2173,6 +2175,7 @@ interface Schemas {
     error?: string | null;
     high_watermark?: Int64 | null;
     lag?: Int64 | null;
+    lag_seconds?: number | null;
     log_start_offset?: Int64 | null;
     offset?: Int64 | null;
     partition: number;

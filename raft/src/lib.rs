@@ -15,6 +15,7 @@
 //! | `mirror` | the states, records and commands of mirrors; not a supported API |
 //! | `schemas` | the schema registry's claim on its topic; not a supported API |
 //! | `tiering` | the claim on a bucket, and the pointers of tiered topics; not a supported API |
+//! | `topic_rules` | the rules for topics, and the protection against deletion; not a supported API |
 //! | `limits` | the sizes of entries, messages and frames; not a supported API |
 //! | `blocking_pool` | how many threads a runtime keeps for blocking work; not a supported API |
 //! | `control_runtime` | the thread that runs the quorum in a server; not a supported API |
@@ -50,3 +51,5 @@ pub mod schemas;
 pub mod shell;
 #[doc(hidden)]
 pub mod tiering;
+#[doc(hidden)]
+pub mod topic_rules;

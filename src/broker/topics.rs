@@ -13,6 +13,7 @@ use rookery_raft::controller::{
 };
 use rookery_raft::image::config_def::MIN_INSYNC_REPLICAS;
 use rookery_raft::schemas::SCHEMAS_TOPIC;
+use rookery_raft::topic_rules;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -20,6 +21,8 @@ use tokio::time::Instant;
 const TIMEOUT: Duration = Duration::from_secs(5);
 /// Limits the requests for an internal topic while clients wait for enough brokers.
 const RETRY_AFTER: Duration = Duration::from_millis(500);
+/// Clients repeat a refused creation, so the log gets at most one refusal in this time.
+const REFUSAL_LOG_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A topic that holds a coordinator's state. A broker creates it when a client first needs it.
 #[derive(Clone)]
@@ -68,12 +71,13 @@ pub struct AskedTopics {
     channel: ControllerChannel,
     /// When each internal topic was last requested from the controller.
     last_requested: Mutex<BTreeMap<&'static str, Instant>>,
+    refusal_logged_at: Mutex<Option<Instant>>,
 }
 
 impl AskedTopics {
     /// Sends its requests through `channel`.
     pub fn new(channel: ControllerChannel) -> Self {
-        Self { channel, last_requested: Mutex::default() }
+        Self { channel, last_requested: Mutex::default(), refusal_logged_at: Mutex::default() }
     }
 
     /// Creates topics with the defaults. As in Kafka, success is LEADER_NOT_AVAILABLE: clients
@@ -96,6 +100,7 @@ impl AskedTopics {
                     Ok(_) | Err(ControllerError::TopicAlreadyExists(_)) => ErrorCode::LeaderNotAvailable,
                     Err(ControllerError::InvalidTopic(_)) => ErrorCode::InvalidTopicException,
                     Err(ControllerError::InvalidReplicationFactor(_)) => ErrorCode::InvalidReplicationFactor,
+                    Err(error) if topic_rules::is_refusal(error) => self.refused_by_rule(error),
                     Err(_) => ErrorCode::UnknownTopicOrPartition,
                 })
                 .collect(),
@@ -104,6 +109,17 @@ impl AskedTopics {
                 vec![ErrorCode::UnknownTopicOrPartition; names.len()]
             }
         }
+    }
+
+    /// A Metadata response has no message, so only the log names the rule. Java's clients fail at
+    /// once on INVALID_TOPIC_EXCEPTION, but would retry POLICY_VIOLATION until they time out.
+    fn refused_by_rule(&self, error: &ControllerError) -> ErrorCode {
+        let mut logged_at = self.refusal_logged_at.lock();
+        if logged_at.is_none_or(|at| at.elapsed() >= REFUSAL_LOG_INTERVAL) {
+            *logged_at = Some(Instant::now());
+            tracing::warn!(%error, "cannot create a topic automatically");
+        }
+        ErrorCode::InvalidTopicException
     }
 
     /// Begin to create `__consumer_offsets` in the background.

@@ -118,6 +118,11 @@ impl KafkaClient {
         Tries::new(self.retry_timeout)
     }
 
+    /// `default.api.timeout.ms`.
+    pub fn retry_timeout(&self) -> Duration {
+        self.retry_timeout
+    }
+
     /// Makes one attempt at any broker.
     pub async fn ask_any<R: Request>(&mut self, request: &R) -> Result<R::Response, ClientError> {
         self.cluster.ask_any(request).await

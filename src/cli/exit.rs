@@ -17,12 +17,18 @@ Exit codes:
   1  the operation failed or was rejected
   2  invalid arguments or settings
   3  no such topic, partition, group, transactional id, broker, config, mirror, subject or schema
-  4  the cluster is unreachable or timed out; a change may still have been applied";
+  4  the cluster is unreachable or timed out; a change may still have been applied
+  5  `apply --dry-run` found a difference";
 
 /// Arguments that can only be found wrong where they are used.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub struct WrongUsage(pub String);
+
+/// The cluster differs from the files of `rookery apply --dry-run`.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub struct Drift(pub String);
 
 /// Everything but success, by its exit code: see [`CODES`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -35,6 +41,8 @@ pub enum Failure {
     Unknown = 3,
     /// Another try may succeed.
     Unreached = 4,
+    /// The same command without `--dry-run` would make changes.
+    Drift = 5,
 }
 
 impl Failure {
@@ -48,6 +56,7 @@ impl Failure {
         }
         match () {
             () if error.is::<ConfigError>() || error.is::<WrongUsage>() => Self::Usage,
+            () if error.is::<Drift>() => Self::Drift,
             () if error.is::<NotThere>() => Self::Unknown,
             () if error.is::<GaveUp>() || error.is::<ureq::Error>() => Self::Unreached,
             () if matches!(error.downcast_ref(), Some(RemoteError::Unavailable(_))) => Self::Unreached,

@@ -5,7 +5,7 @@ use super::http::{HttpAddress, Typed, segment};
 use super::output::{OutputArgument, row, table};
 use anyhow::Result;
 use clap::{Args, Subcommand};
-use rookery_api::{ConsumerAssignmentData, ConsumerData, ConsumerGroupData, ConsumerLagData};
+use rookery_api::{ConsumerAssignmentData, ConsumerData, ConsumerGroupData, ConsumerLagData, rounded_duration};
 use rookery_base::text::escape;
 use serde_json::json;
 
@@ -92,14 +92,15 @@ fn described(
     lags: &[Typed<ConsumerLagData>],
     unread: &[Typed<ConsumerAssignmentData>],
 ) -> String {
-    let mut offsets = table(["partition", "offset", "end", "lag", "consumer"]);
+    let mut offsets = table(["partition", "offset", "end", "lag", "consumer", "oldest unread"]);
     for lag in lags {
         let name = format!("{}-{}", lag.topic_name, lag.partition_id);
-        offsets.add_row(row(&[&name, &lag.current_offset, &lag.log_end_offset, &lag.lag, &lag.consumer_id]));
+        let age = lag.lag_seconds.map_or_else(|| "unknown".to_owned(), rounded_duration);
+        offsets.add_row(row(&[&name, &lag.current_offset, &lag.log_end_offset, &lag.lag, &lag.consumer_id, &age]));
     }
     for assigned in unread {
         let name = format!("{}-{}", assigned.topic_name, assigned.partition_id);
-        offsets.add_row(row(&[&name, &"-", &"-", &"-", &assigned.consumer_id]));
+        offsets.add_row(row(&[&name, &"-", &"-", &"-", &assigned.consumer_id, &"-"]));
     }
     let protocol = match group.r#type.as_str() {
         "CLASSIC" => String::new(),
@@ -119,5 +120,8 @@ mod tests {
         let group = ConsumerGroupData { consumer_group_id, state, r#type, ..Default::default() };
         let said = described(&group, 0, &[Typed::parse(json!(lag)).unwrap()], &[]);
         assert!(said.starts_with("group g, EMPTY, 0 members\n") && said.contains("t-0"), "{said}");
+        assert!(said.trim_end().ends_with("unknown"), "{said}");
+        let lag = ConsumerLagData { lag_seconds: Some(600.0), ..lag };
+        assert!(described(&group, 0, &[Typed::parse(json!(lag)).unwrap()], &[]).trim_end().ends_with("10 min"));
     }
 }

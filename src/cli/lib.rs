@@ -17,6 +17,7 @@ mod config;
 mod confirm;
 mod consume;
 mod consumer;
+mod declare;
 mod discovery;
 mod doctor;
 mod dual_address;
@@ -45,7 +46,6 @@ mod record_encoding;
 mod record_input;
 mod record_json;
 mod record_output;
-mod retention;
 mod salvage;
 mod saved_tails;
 mod schema;
@@ -121,6 +121,8 @@ Needs only --bootstrap. A run fails if records are missing, duplicated or corrup
     User(user::UserArguments),
     Acl(Box<acl::AclArguments>),
     Quota(quota::QuotaArguments),
+    Apply(Box<declare::ApplyArguments>),
+    Export(Box<declare::ExportArguments>),
     Audit(audit::AuditArguments),
     Backup(backup::BackupArguments),
     Restore(Box<backup::RestoreArguments>),
@@ -198,6 +200,8 @@ pub fn execute(node: &dyn NodeRunner) -> u8 {
         Command::Acl(arguments) => acl::run(*arguments),
         Command::Audit(arguments) => audit::run(arguments),
         Command::Quota(arguments) => block_on(quota::run(arguments)),
+        Command::Apply(arguments) => block_on(declare::apply(*arguments)),
+        Command::Export(arguments) => block_on(declare::export(*arguments)),
         Command::Backup(arguments) => backup::back_up(&arguments),
         Command::Restore(arguments) => backup::restore(&arguments),
         Command::Tiering(arguments) => tiering::run(&arguments),

@@ -20,6 +20,7 @@
 //! | `share_groups` | the start offsets and the lag of a share group |
 //! | `queue_setup` | the steps that create and configure a queue |
 //! | `offset_reset` | the new offsets of a group that is reset |
+//! | `retention` | which config changes delete records |
 //! | `retry` | which errors are retried, and for how long |
 //! | `recovery` | reads a node's metadata for a quorum recovery |
 //! | `isolation` | hides markers and aborted transactions |
@@ -53,6 +54,8 @@ pub mod quotas;
 pub mod reassignment;
 pub mod recovery;
 mod relay;
+#[doc(hidden)]
+pub mod retention;
 #[doc(hidden)]
 pub mod retry;
 mod sasl;

@@ -12,6 +12,7 @@ use rookery_protocol::messages::describe_configs::DescribeConfigsResourceResult;
 use rookery_protocol::topics::is_legal_topic_name;
 use rookery_raft::image::config_def::{DURABILITY, DURABILITY_FSYNC, MESSAGE_BYTES_MAX};
 use rookery_raft::record::ConfigResource;
+use rookery_raft::topic_rules::RETENTION_RULES;
 use std::collections::BTreeMap;
 
 /// The group config that makes the broker honour per-record delays.
@@ -42,7 +43,11 @@ pub trait QueueAdmin {
     fn missing(queue: &str) -> Self::Error;
     /// Fails if the group exists and is not a share group.
     async fn group(&mut self, id: &str) -> Result<Option<QueueGroup>, Self::Error>;
-    async fn dead_letter_prefix(&mut self) -> Result<SmolStr, Self::Error>;
+    /// The value on any one broker; empty if it has no such config.
+    async fn broker_config(&mut self, name: &str) -> Result<SmolStr, Self::Error>;
+    async fn dead_letter_prefix(&mut self) -> Result<SmolStr, Self::Error> {
+        self.broker_config(DEAD_LETTER_PREFIX).await
+    }
     async fn configs(&mut self, resource: &ConfigResource) -> Result<DescribedConfigs, Self::Error>;
     async fn alter_configs(&mut self, request: IncrementalAlterConfigsRequest) -> Result<(), Self::Error>;
     /// Returns false if the topic existed.
@@ -175,20 +180,15 @@ fn new_topic(name: &str, partitions: Option<i32>, replication_factor: Option<i16
     }
 }
 
-/// A new topic keeps its records forever, and is as durable and takes as large records as any of
-/// `sources`. Returns false if it existed.
+/// A new topic keeps its records as long as the rules for topics allow, and is as durable and takes
+/// as large records as any of `sources`. Returns false if it existed.
 pub async fn create_dead_letter_topic<A: QueueAdmin>(
     admin: &mut A,
     name: &str,
     sources: &[String],
     replication_factor: Option<i16>,
 ) -> Result<bool, A::Error> {
-    let mut values = BTreeMap::from([
-        (DEAD_LETTER_ENABLE, "true"),
-        ("cleanup.policy", "delete"),
-        ("retention.ms", "-1"),
-        ("retention.bytes", "-1"),
-    ]);
+    let mut values = BTreeMap::from([(DEAD_LETTER_ENABLE, "true"), ("cleanup.policy", "delete")]);
     let mut largest: i64 = 0;
     for source in sources {
         for config in admin.configs(&ConfigResource::topic(source.as_str())).await? {
@@ -207,6 +207,11 @@ pub async fn create_dead_letter_topic<A: QueueAdmin>(
     let mut topic = new_topic(name, Some(1), replication_factor);
     for (name, value) in values.into_iter().chain([(MAX_MESSAGE_BYTES, limit.as_str())]) {
         topic.configs.push(CreatableTopicConfig { name: name.into(), value: Some(value.into()) });
+    }
+    for rule in RETENTION_RULES {
+        let max = admin.broker_config(rule.max).await?;
+        let value = if max.is_empty() { "-1".into() } else { max };
+        topic.configs.push(CreatableTopicConfig { name: rule.config.into(), value: Some(value) });
     }
     admin.create_topic(topic).await
 }

@@ -17,6 +17,14 @@ pub fn of_config(name: &str) -> Option<&'static str> {
         "authorizer.class.name" => "every_version_of_every_api_is_authorized_as_in_kafka",
         "slow.disk.threshold.ms" => "a_slow_disk_leaves_the_isr_until_it_is_needed_or_detection_is_off",
         "log.saved.tail.retention.ms" => "a_saved_tail_keeps_the_retention_with_which_it_was_saved",
+        "deletion.protection.enable" => "a_protected_topic_survives_every_deletion",
+        "topic.rules.max.partitions"
+        | "topic.rules.max.retention.bytes"
+        | "topic.rules.max.retention.ms"
+        | "topic.rules.min.replication.factor"
+        | "topic.rules.min.retention.bytes"
+        | "topic.rules.min.retention.ms"
+        | "topic.rules.name.pattern" => "every_interface_names_the_rule_also_after_a_failover",
         "read.only" => "a_read_only_topic_refuses_a_produce_and_names_the_cause",
         "confluent.key.schema.validation"
         | "confluent.key.subject.name.strategy"

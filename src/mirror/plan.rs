@@ -8,7 +8,7 @@ use crate::error::{MirrorError, read_remedy};
 use crate::groups;
 use crate::remote::{OffsetKind, Remote};
 use crate::selection::{Selection, unmatched};
-use crate::sync::configs::{self, Omissions, TOPICS_PER_READ};
+use crate::sync::configs::{self, Omissions, TOPICS_PER_READ, WantedConfigs};
 use crate::sync::hidden_schemas::HiddenSchemas;
 use crate::sync::listing::{Listing, Presence, metadata_request, partition_count, topic_id};
 use crate::sync::{self, acls, quotas, topics};
@@ -22,6 +22,7 @@ use rookery_raft::image::MetadataImage;
 use rookery_raft::mirror::MirrorSpec;
 use rookery_raft::record::AclOperation;
 use rookery_raft::schemas::SCHEMAS_TOPIC;
+use rookery_raft::topic_rules;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
@@ -86,10 +87,24 @@ async fn check_brokers(source: &Remote, listing: &Listing) -> Vec<MirrorFinding>
     results.filter_map(|(result, id)| Some(problem("source", format!("broker {id}"), result.err()?))).collect()
 }
 
+/// The replication factor of the topics that a mirror creates.
+fn replication_factor(ctx: &MirrorContext, image: &MetadataImage) -> usize {
+    let factor = usize::try_from(ctx.config.topics.replication_factor).unwrap_or(1).max(1);
+    factor.min(image.cluster.expected_brokers())
+}
+
+/// Predicts whether a rule for topics would refuse the copy.
+fn check_rules(ctx: &MirrorContext, listing: &Listing, name: &str, wanted: &WantedConfigs) -> Option<MirrorFinding> {
+    let image = ctx.image();
+    let partitions = listing.topics.get(name).filter(|_| image.topics.id_of(name).is_none())?.partitions.len();
+    let replicas = replication_factor(ctx, &image);
+    let refusal = topic_rules::check_new_topic(&image, name, partitions, replicas, &wanted.initial()).err()?;
+    Some(problem("topic", name, refusal))
+}
+
 fn check_layout(ctx: &MirrorContext, listing: &Listing, names: &[String]) -> Vec<MirrorFinding> {
     let image = ctx.image();
-    let factor = usize::try_from(ctx.config.topics.replication_factor).unwrap_or(1).max(1);
-    let factor = factor.min(image.cluster.expected_brokers());
+    let factor = replication_factor(ctx, &image);
     let mut weaker = Vec::new();
     let mut without_id = Vec::new();
     for name in names {
@@ -121,7 +136,10 @@ async fn check_topics(
     for chunk in names.chunks(TOPICS_PER_READ) {
         for (name, wanted) in configs::read(ctx, source, chunk).await {
             match wanted {
-                Ok(wanted) => omissions.add(&name, &wanted),
+                Ok(wanted) => {
+                    omissions.add(&name, &wanted);
+                    findings.extend(check_rules(ctx, listing, &name, &wanted));
+                }
                 Err(error) => findings.push(problem("topic", name, configs::unreadable(&error))),
             }
         }

@@ -3,6 +3,7 @@
 use crate::error::{MirrorError, printable};
 use regex_lite::{Regex, RegexBuilder};
 use rookery_protocol::topics::{is_legal_topic_name, is_reserved};
+use rookery_raft::image::config_def::APPLY_GROUP_PREFIX;
 use rookery_raft::mirror::MirrorSpec;
 
 /// The groups that store the progress of a return.
@@ -45,7 +46,9 @@ impl Selection {
     }
 
     pub fn group(&self, name: &str) -> bool {
-        !name.starts_with(OWN_GROUP_PREFIX) && matches(&self.groups, name) && !matches(&self.exclude_groups, name)
+        // What `rookery apply` has created on the source, it has not created here.
+        let is_local = name.starts_with(OWN_GROUP_PREFIX) || name.starts_with(APPLY_GROUP_PREFIX);
+        !is_local && matches(&self.groups, name) && !matches(&self.exclude_groups, name)
     }
 }
 
@@ -95,5 +98,6 @@ mod tests {
         }
         assert!(selection.group("two\nlines"));
         assert!(!selection.group("rookery-mirror-old"));
+        assert!(!selection.group("__apply.shop.0"));
     }
 }

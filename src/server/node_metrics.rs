@@ -131,6 +131,19 @@ pub fn of_queues(view: &View, text: &mut String) {
     lines.render(METRICS, text);
 }
 
+/// The lag in seconds of the groups that this broker coordinates, as last measured.
+pub fn of_groups(view: &View, text: &mut String) {
+    let Some(lags) = view.shares.get().map(|shares| shares.group_lags()) else { return };
+    let mut lines = Lines::default();
+    for lag in &lags.known {
+        let labels = format!("{},topic=\"{}\"", of_group(&lag.group), lag.topic);
+        lines.add("rookery_group_lag_seconds", &labels, lag.age_ms as f64 / 1000.0);
+    }
+    let name = "rookery_group_lag_omitted";
+    lines.0.insert(name, format!("{name} {}\n", lags.omitted));
+    lines.render(METRICS, text);
+}
+
 /// The gauges of the mirrors that this node coordinates.
 pub fn of_mirrors(view: &View, text: &mut String) {
     let mut lines = Lines::default();

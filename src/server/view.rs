@@ -290,6 +290,7 @@ impl NodeView for View {
             let mut text = rookery_base::telemetry::render_metrics(&self.prometheus);
             text += &process_metrics::render_cpu_time();
             node_metrics::of_queues(self, &mut text);
+            node_metrics::of_groups(self, &mut text);
             node_metrics::of_mirrors(self, &mut text);
             node_metrics::of_schemas(self, &mut text);
             node_metrics::of_tiering(self, &mut text);

@@ -18,11 +18,13 @@ use rookery_raft::image::events::Happening;
 use rookery_raft::image::{MetadataImage, TopicImage};
 use rookery_raft::record::ConfigResource;
 use rookery_raft::tiering::{RemotePointer, RestoredPartition, RestoredTopic, TieringCommand, TieringResponse};
+use rookery_raft::topic_rules::{self, RETENTION_RULES};
 use rookery_remote::manifest::Manifest;
 use rookery_remote::plan::{PartitionPlan, plan_topic};
 use rookery_remote::point::{self, PointName, RestorePoint};
 use rookery_remote::salvage::{Depth, inspect};
 use rookery_remote::{Bucket, RemoteError};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc;
@@ -51,6 +53,37 @@ struct Job {
     /// From the restore point, like `source`.
     image: Arc<MetadataImage>,
     source: Arc<TopicImage>,
+}
+
+impl Job {
+    fn configs(&self, tiering: &Tiering) -> BTreeMap<String, String> {
+        let source = &*self.source.name;
+        let effective = |config| tiering.config.topic_configs.text(&self.image, source, config);
+        let mut configs = self.image.configs.of(&ConfigResource::topic(source)).cloned().unwrap_or_default();
+        configs.insert("cleanup.policy".to_owned(), effective("cleanup.policy").to_owned());
+        // Otherwise the records that retention has deleted would expire again before they are read.
+        // A copy never keeps less than its source did: the controller refuses it instead.
+        if self.name != source {
+            let current = tiering.image();
+            for rule in RETENTION_RULES {
+                configs.insert(rule.config.to_owned(), rule.longest(&current, effective(rule.config)).to_owned());
+            }
+        }
+        configs
+    }
+
+    fn replicas(&self, current: &MetadataImage) -> usize {
+        let replicas = self.source.partition(0).map_or(1, |first| first.replicas.len() - first.removing.len());
+        replicas.max(topic_rules::min_replicas(current)).min(current.cluster.len())
+    }
+
+    /// Predicts the controller's refusal, which would come only after all objects are copied.
+    fn check_rules(&self, tiering: &Tiering) -> Result<(), TieringError> {
+        let current = tiering.image();
+        let (partitions, replicas) = (self.source.partitions.len(), self.replicas(&current));
+        topic_rules::check_new_topic(&current, &self.name, partitions, replicas, &self.configs(tiering))
+            .map_err(|refusal| TieringError::Refused(refusal.to_string()))
+    }
 }
 
 impl TopicRestores {
@@ -102,17 +135,19 @@ pub async fn restore(tiering: &Arc<Tiering>, request: RestoreTopic) -> Result<ap
     });
     let info = points::describe(&point_name, Some(point.incomplete.len()));
     let plan = api::RestoredTopic { name: name.clone(), point: info, partitions: partitions.collect() };
+    let job = Job { name: name.clone(), image: point.image, source };
+    job.check_rules(tiering)?;
     if dry_run {
-        expect_intact(&bucket, &point.image, &source).await?;
+        expect_intact(&bucket, &job.image, &job.source).await?;
     } else {
         points::check_writable(tiering)?;
         let status = TopicRestoreStatus {
-            name: name.clone(),
+            name,
             partitions: plan.partitions.len() as u64,
             bytes: plan.partitions.iter().map(|partition| partition.bytes).sum(),
             ..Default::default()
         };
-        tiering.points.topic_restores.start(Job { name, image: point.image, source }, status)?;
+        tiering.points.topic_restores.start(job, status)?;
     }
     Ok(plan)
 }
@@ -227,15 +262,8 @@ async fn execute(tiering: &Arc<Tiering>, job: &Job) -> Result<(), TieringError> 
         partitions.push(partition?);
     }
 
-    let mut configs = job.image.configs.of(&ConfigResource::topic(&*job.source.name)).cloned().unwrap_or_default();
-    let policy = tiering.config.topic_configs.text(&job.image, &job.source.name, "cleanup.policy");
-    configs.insert("cleanup.policy".to_owned(), policy.to_owned());
-    // Otherwise the records that retention has deleted would expire again before they are read.
-    if *job.name != *job.source.name {
-        configs.extend(["retention.ms", "retention.bytes"].map(|name| (name.to_owned(), "-1".to_owned())));
-    }
-    let replicas = job.source.partition(0).map_or(1, |first| first.replicas.len() - first.removing.len());
-    let replication_factor = i16::try_from(replicas.min(tiering.image().cluster.len())).unwrap_or(-1);
+    let configs = job.configs(tiering);
+    let replication_factor = i16::try_from(job.replicas(&tiering.image())).unwrap_or(-1);
     let topic = RestoredTopic { id, name: job.name.clone(), replication_factor, configs, partitions };
     let command = TieringCommand::RestoreTopic(Box::new(topic));
     retry(tiering, || tiering.command(command.clone())).await.map(drop)

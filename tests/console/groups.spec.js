@@ -52,6 +52,17 @@ test("a reset applies the offsets of its preview, and refuses an outdated one", 
   await expect(totalLag(page)).toHaveText("2");
 });
 
+test("a group shows the age of its oldest unread record", async ({ page, cluster, open, unique }) => {
+  const name = unique("age");
+  await lagging(cluster, name, name);
+  await open(`/groups/${name}`);
+  const age = page.locator("dt:text-is('Oldest unread') + dd");
+  // The records have just arrived, although their timestamps are years old.
+  await expect(age).toHaveText(/^[\d.]+ (ms|s|min)/);
+  await cluster.cli(["group", "reset", name, name, "--to", "latest"]);
+  await expect(age).toHaveText("None");
+});
+
 test("a group with any name can be opened, explained and deleted", async ({ page, cluster, open, unique }) => {
   const topic = unique("names");
   const names = ["..", `<img src=x onerror=alert(1)>/a?b#%2F ${topic.repeat(30)}`];

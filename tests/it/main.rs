@@ -30,8 +30,10 @@
 //! | `command_line` | output and exit codes of commands when no node responds or stdout is closed |
 //! | `confirmations`, `produce_input`, `client_text` | prompts, `produce` from files, escaping |
 //! | `containers` | large requests and records with little memory; low limits; the image's default config |
+//! | `declare` | `rookery apply` and `export`: idempotence, drift, ownership, data loss, interruptions |
 //! | `disks` | disks that fill up, are full, also at a start, or hang, on small file systems of their own (root) |
 //! | `exactly_once_admin` | transactions and new group types in the CLI, the HTTP API and `why` |
+//! | `group_lag` | lag in seconds on idle, compacted and transactional topics, and without a leader |
 //! | `group_offsets` | offsets of recreated topics; readers of `__consumer_offsets` |
 //! | `manual`, `manual_links` | the examples, links and source paths of the manual |
 //! | `memory` | clients that do not read, stall, or send highly compressed data use no more than `memory.budget` |
@@ -89,6 +91,8 @@ mod containers;
 #[cfg(feature = "rocksdb")]
 mod copies;
 #[cfg(feature = "rocksdb")]
+mod declare;
+#[cfg(feature = "rocksdb")]
 mod delayed_end_txn;
 #[cfg(feature = "rocksdb")]
 mod disks;
@@ -100,6 +104,8 @@ mod ephemeral;
 mod exactly_once_admin;
 #[cfg(feature = "rocksdb")]
 mod fetch_sessions;
+#[cfg(feature = "rocksdb")]
+mod group_lag;
 #[cfg(feature = "rocksdb")]
 mod group_offsets;
 #[cfg(feature = "rocksdb")]

@@ -1,6 +1,7 @@
 //! Settings that act as defaults for topic configs, per node and cluster-wide, and config changes
 //! while the cluster runs.
 
+mod topic_rules;
 mod values;
 
 use crate::harness::{Cluster, Role, ask, expected};

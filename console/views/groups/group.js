@@ -35,7 +35,7 @@ function lagTab(page) {
     }
     const { rows, total } = list.apply(group.partitions, {
       text: partitionName,
-      sort: { topic: (row) => row.topic, lag: (row) => row.lag },
+      sort: { topic: (row) => row.topic, lag: (row) => row.lag, age: (row) => row.lag_seconds },
     });
     /** @type {import("../../lib/ui.js").Column<Partition>[]} */
     const columns = [
@@ -45,6 +45,7 @@ function lagTab(page) {
       { label: "Committed", numeric: true, wide: true, cell: offsetCell },
       { label: "End", numeric: true, wide: true, cell: (row) => amount(row.high_watermark) },
       { label: "Lag", sort: "lag", numeric: true, cell: (row) => amount(row.lag) },
+      { label: "Oldest unread", sort: "age", numeric: true, wide: true, cell: (row) => oldestUnread([row]) },
       {
         label: TREND_LABEL,
         wide: true,
@@ -78,6 +79,7 @@ function summary({ partitions, members }) {
       tone: omitted.length > 0 ? "warn" : "neutral",
     },
     { label: "Largest lag", value: format.integer(worst.lag), hint: worst.lag ? `in ${partitionName(worst)}` : "" },
+    { label: "Oldest unread", value: oldestUnread(partitions), hint: "age of the record" },
     {
       label: "Partitions",
       value: format.integer(partitions.length),
@@ -85,6 +87,18 @@ function summary({ partitions, members }) {
     },
     { label: "Members", value: format.integer(members.length), hint: idle ? `${idle} without partitions` : "" },
   ]);
+}
+
+/**
+ * The largest lag in seconds of the partitions with a commit.
+ * @param {Partition[]} partitions
+ */
+function oldestUnread(partitions) {
+  const ages = partitions.filter((row) => row.offset !== null).map((row) => row.lag_seconds ?? null);
+  if (ages.length === 0) return format.duration(null);
+  if (ages.includes(null)) return "Unknown";
+  const seconds = ages.reduce((/** @type {number} */ largest, age) => Math.max(largest, age ?? 0), 0);
+  return seconds === 0 ? "None" : format.duration(seconds * 1000);
 }
 
 /** @param {Group} group */

@@ -17,6 +17,7 @@ use crate::record::{
 };
 use crate::schemas::{FORMAT_VALIDATION, VALIDATION_CONFIGS};
 use crate::tiering::REMOTE_STORAGE_ENABLE;
+use crate::topic_rules;
 use std::collections::{BTreeMap, BTreeSet};
 
 const NAME_BYTES_MAX: usize = 256;
@@ -122,6 +123,12 @@ impl ConfigControl<'_> {
         check_pinned_configs(batch.image(), resource, wanted)?;
         TieringRules::new(batch.image(), self.cluster, resource).check_change(present, wanted)?;
         config_def::validate_together(|name| wanted.get(name).cloned())?;
+        let image = batch.image();
+        match resource.kind {
+            ConfigResourceType::Topic => topic_rules::check_topic_configs(image, &resource.name, present, wanted)?,
+            ConfigResourceType::Broker => topic_rules::check_broker_configs(image, &*batch.preview(&records)?)?,
+            ConfigResourceType::Group | ConfigResourceType::ClientMetrics => {}
+        }
         if validate_only {
             return Ok(());
         }
@@ -176,7 +183,10 @@ pub(super) fn check_finalized(image: &MetadataImage, name: &str, value: &str) ->
         (config_def::SAVED_TAIL_RETENTION, FeatureLevel::METADATA_7),
         (config_def::SLOW_DISK_THRESHOLD, FeatureLevel::METADATA_7),
         (READ_ONLY, FeatureLevel::METADATA_7),
+        (config_def::APPLY_CREATED, FeatureLevel::METADATA_8),
         (FORMAT_VALIDATION, FeatureLevel::METADATA_8),
+        (topic_rules::PREFIX, FeatureLevel::METADATA_8),
+        (topic_rules::DELETION_PROTECTION, FeatureLevel::METADATA_8),
     ];
     let limits = config_def::state_limits::CONFIGS.iter().map(|def| (def.name, FeatureLevel::METADATA_7));
     let tiering = (value == "true").then_some((REMOTE_STORAGE_ENABLE, FeatureLevel::METADATA_7));

@@ -7,6 +7,7 @@ use super::{ControllerError, Election, PartitionReassignment};
 use crate::ids::{DirectoryId, NodeId, TopicIdPartition};
 use crate::image::MetadataImage;
 use crate::record::{PartitionChange, PartitionRegistration, ReplicaList};
+use crate::topic_rules;
 
 /// The most partitions in one request, whose changes must fit into one log entry.
 pub(super) const REASSIGNMENTS_MAX: usize = 10_000;
@@ -34,6 +35,7 @@ impl PartitionControl<'_> {
                 target.len()
             )));
         }
+        topic_rules::check_reassignment(image, &topic.name, old, target.len())?;
         let id = TopicIdPartition { topic_id: topic.id, partition: name.partition };
         self.change_assignment(image, id, &target, Election::Online)
     }

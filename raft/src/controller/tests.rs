@@ -20,6 +20,7 @@ mod slow_disks;
 mod stamps;
 mod stopped_broker;
 mod tiering;
+mod topic_rules;
 
 use super::*;
 use crate::delta::MetadataDelta;
@@ -881,6 +882,20 @@ fn one_request_for_all_partitions_elects_once_each() {
 }
 
 // ---- topics ----
+
+#[test]
+fn a_name_collides_only_with_one_that_differs_in_dots_and_underscores() {
+    let mut cluster = Cluster::with_brokers(1);
+    for name in ["a.b_c.d", "a_b.c.de", "a_b_c", "_x.", "a.b-c.d"] {
+        cluster.create(named(name, 1, 1)).expect("created");
+    }
+    for name in ["a_b.c_d", "a.b.c.de", "a.b.c", ".x_", "a_b-c_d"] {
+        assert!(matches!(cluster.create(named(name, 1, 1)), Err(ControllerError::InvalidTopic(_))), "{name}");
+    }
+    for name in ["a.b", "a.b.c.", "a_b_c_e", ".x"] {
+        cluster.create(named(name, 1, 1)).expect("created");
+    }
+}
 
 #[test]
 fn bad_topics_get_kafkas_errors() {

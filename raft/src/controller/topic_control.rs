@@ -16,6 +16,7 @@ use crate::image::{BrokerRegistration, MetadataImage, config_def};
 use crate::record::{
     Cause, ConfigResource, DirectoryList, LeaderRecoveryState, MetadataRecord, PartitionRegistration, ReplicaList,
 };
+use crate::topic_rules;
 use rand::Rng;
 use rand::rngs::StdRng;
 use std::collections::BTreeMap;
@@ -128,6 +129,8 @@ impl TopicControl<'_> {
         } else {
             manual_assignment(image, topic, budget)?
         };
+        let replication_factor = replicas.first().map_or(0, ReplicaList::len);
+        topic_rules::check_new_topic(image, &topic.name, replicas.len(), replication_factor, &configs)?;
         let partitions = replicas.into_iter().map(|replicas| self.new_partition(image, &topic.name, replicas));
         Ok(TopicPlan { configs, partitions: partitions.collect::<Result<_, _>>()? })
     }
@@ -291,6 +294,7 @@ impl TopicControl<'_> {
                 TopicRef::Id(id) => image.topics.by_id(*id).ok_or(ControllerError::UnknownTopicId)?,
             };
             check_unclaimed(&image, &found.name, "delete it")?;
+            topic_rules::check_unprotected(&image, &found.name, "delete it")?;
             // The topic holds the only record of its fence on the source.
             if image.mirrors().topic(found.id).is_some_and(|topic| topic.state.is_promoting()) {
                 let cause =
@@ -349,6 +353,7 @@ impl TopicControl<'_> {
                 assignments.len()
             )));
         }
+        topic_rules::check_partitions(&image, &topic.name, request.count as usize)?;
         check_budget(additional, *budget)?;
         let replication_factor = topic.partitions.first().map_or(1, |first| first.replication_factor());
         let replicas = match &request.assignments {
@@ -420,7 +425,14 @@ pub(super) fn colliding_topic<'i>(image: &'i MetadataImage, name: &str) -> Optio
     if !name.contains(['.', '_']) {
         return None;
     }
-    let plain = name.replace('.', "_");
-    let collides = |topic: &&str| topic.len() == plain.len() && topic.replace('.', "_") == plain;
-    image.topics.iter_by_name().map(|topic| topic.name.as_ref()).find(collides)
+    // Follows only the spellings with which some topic starts. A scan of all topics for each new
+    // one would make the creation of thousands take quadratic time.
+    let first_from = |start: &str| image.topics.iter_by_name_from(start).next().map(|topic| &*topic.name);
+    let mut parts = name.split(['.', '_']);
+    let mut spellings = vec![parts.next()?.to_owned()];
+    for part in parts {
+        let longer = spellings.iter().flat_map(|start| [format!("{start}.{part}"), format!("{start}_{part}")]);
+        spellings = longer.filter(|start| first_from(start).is_some_and(|topic| topic.starts_with(start))).collect();
+    }
+    spellings.iter().find_map(|spelling| first_from(spelling).filter(|topic| topic == spelling))
 }

@@ -32,7 +32,8 @@ pub fn limits<'a>(image: &'a MetadataImage, name: &'a str) -> impl Iterator<Item
     brokers.into_iter().flatten().filter_map(move |it| Some((it.id(), limit(of_broker(image, it.id(), name)?.value)?)))
 }
 
-fn limit(value: &str) -> Option<u64> {
+/// Parses a retention, with `u64::MAX` for no limit.
+pub(crate) fn limit(value: &str) -> Option<u64> {
     value.trim().parse::<i64>().ok().map(|number| u64::try_from(number).unwrap_or(u64::MAX))
 }
 

@@ -3,7 +3,7 @@
 use super::{Group, GroupProtocol, PARTITION_BYTES};
 use crate::access::authorized_operations;
 use crate::extract::Path;
-use crate::positions::{Position, partial_offsets};
+use crate::positions::{Position, lag_seconds, partial_offsets};
 use crate::queues::dead_letter_topic;
 use crate::v3::screaming;
 use crate::{Api, Caller, Problem};
@@ -64,6 +64,8 @@ struct GroupPartition {
     high_watermark: Option<i64>,
     /// The number of unread or, in a share group, unfinished records.
     lag: Option<i64>,
+    /// The age of the oldest such record; 0 if there is none, and null if it is unknown.
+    lag_seconds: Option<f64>,
     /// Why some of the values are unknown.
     error: Option<String>,
 }
@@ -142,8 +144,12 @@ async fn partitions(api: &Api, caller: &Caller, group: &Group) -> Result<Vec<Gro
         }
     }
     let _memory = api.memory.take(rows.len() * PARTITION_BYTES)?;
-    let (mut starts, mut ends) =
-        tokio::join!(partial_offsets(kafka, rows.keys(), EARLIEST), partial_offsets(kafka, rows.keys(), LATEST));
+    let offsets = rows.iter().filter_map(|(id, row)| Some((id.clone(), row.offset?))).collect();
+    let (mut starts, mut ends, ages) = tokio::join!(
+        partial_offsets(kafka, rows.keys(), EARLIEST),
+        partial_offsets(kafka, rows.keys(), LATEST),
+        lag_seconds(caller, group.described.group_type, offsets),
+    );
     let rows = rows.into_iter().filter_map(|(id, mut row)| {
         match ends.remove(&id)? {
             Ok(end) => row.high_watermark = Some(end),
@@ -152,6 +158,7 @@ async fn partitions(api: &Api, caller: &Caller, group: &Group) -> Result<Vec<Gro
         if !group.is_share() {
             row.lag = row.offset.zip(row.high_watermark).map(|(committed, end)| Position { committed, end }.lag());
         }
+        row.lag_seconds = ages.get(&id).copied();
         let log_start_offset = starts.remove(&id)?.ok();
         Some(GroupPartition { topic: id.topic.to_string(), partition: id.partition, log_start_offset, ..row })
     });

@@ -12,9 +12,11 @@ use axum::Json;
 use axum::http::{HeaderMap, StatusCode, header};
 use rookery_api::{Move, MovePage, Moves};
 use rookery_client::reassignment::{ExecutionError, Executor, Moving, OnFailure, ReplicaChange, moving, throttle_rate};
+use rookery_protocol::error::ErrorCode;
 use rookery_raft::controller::PartitionReassignment;
 use rookery_raft::ids::{TopicIdPartition, TopicPartition};
 use rookery_raft::image::MetadataImage;
+use rookery_raft::topic_rules;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 use std::sync::Arc;
@@ -147,6 +149,13 @@ async fn start(
     options: StartOptions,
 ) -> Result<Json<Moves>, Problem> {
     let rate = options.bytes_per_second.map(rate).transpose()?;
+    // Checked here too, so that a dry run names the rule and a refused plan sets no throttle.
+    for PartitionReassignment { partition: id, replicas } in &plan {
+        let Some(replicas) = replicas else { continue };
+        let partition = named::partition(named::topic(&image, &id.topic)?, id.partition)?;
+        topic_rules::check_reassignment(&image, &id.topic, partition, replicas.len())
+            .map_err(|refusal| Problem::refused(ErrorCode::PolicyViolation, refusal.to_string()))?;
+    }
     let moves = plan.iter().map(|planned| responses::shown(ReplicaChange::planned(&image, planned))).collect();
     if !options.dry_run {
         Executor::new(caller.kafka()).start(image, plan, rate, options.on_failure).await?;

@@ -1,7 +1,7 @@
 //! Consumer group lag: the distance between a group's committed offsets and the log end offsets.
 
 use super::super::pages::PartitionKey;
-use super::super::positions::{Position, positions, share_positions};
+use super::super::positions::{Position, lag_seconds, positions, share_positions};
 use super::super::{Api, Problem, segment};
 use super::groups::Group;
 use super::resource::{Link, List, Metadata, Page};
@@ -35,6 +35,8 @@ struct ConsumerGroupLagSummaryData {
     max_lag_topic_name: String,
     max_lag_partition_id: i32,
     max_lag: i64,
+    /// The age of the oldest unread record in any partition; null if it is unknown in one of them.
+    max_lag_seconds: Option<f64>,
     /// The sum over the partitions that have a committed offset.
     total_lag: i64,
     /// The number of other partitions in the topics that the group is assigned or has offsets for.
@@ -62,6 +64,7 @@ async fn lags(scope: &Scope, group: &Group) -> Result<BTreeMap<PartitionKey, Con
             current_offset: position.committed,
             log_end_offset: position.end,
             lag,
+            lag_seconds: None,
             consumer_id: reader.map_or_else(String::new, |m| m.member_id.to_string()),
             instance_id: reader.and_then(|m| m.group_instance_id.as_ref()).map(ToString::to_string),
             client_id: reader.map_or_else(String::new, |m| m.client_id.to_string()),
@@ -81,6 +84,16 @@ async fn lags(scope: &Scope, group: &Group) -> Result<BTreeMap<PartitionKey, Con
     }
 }
 
+async fn add_lag_seconds(scope: &Scope, group: &Group, lags: &mut BTreeMap<PartitionKey, ConsumerLagData>) {
+    let id =
+        |lag: &ConsumerLagData| TopicPartition { topic: lag.topic_name.as_str().into(), partition: lag.partition_id };
+    let offsets = lags.values().map(|lag| (id(lag), lag.current_offset)).collect();
+    let ages = lag_seconds(&scope.caller, group.described.group_type, offsets).await;
+    for lag in lags.values_mut() {
+        lag.lag_seconds = ages.get(&id(lag)).copied();
+    }
+}
+
 /// List a consumer group's lag per partition
 #[utoipa::path(
     get,
@@ -90,7 +103,8 @@ async fn lags(scope: &Scope, group: &Group) -> Result<BTreeMap<PartitionKey, Con
 )]
 async fn list_lags(scope: Scope, page: Page) -> Result<Json<List<ConsumerLagData>>, Problem> {
     let group = Group::of(&scope).await?;
-    let lags = lags(&scope, &group).await?;
+    let mut lags = lags(&scope, &group).await?;
+    add_lag_seconds(&scope, &group, &mut lags).await;
     let path = format!("consumer-groups/{}/lags", segment(group.id()));
     page.list(&scope, ("KafkaConsumerLag", &path), lags, |(key, _)| key.clone(), |(_, lag)| lag).map(Json)
 }
@@ -104,7 +118,10 @@ async fn list_lags(scope: Scope, page: Page) -> Result<Json<List<ConsumerLagData
 async fn get_lag(scope: Scope) -> Result<Json<ConsumerLagData>, Problem> {
     let key = PartitionKey::new(scope.text("topic_name"), scope.number("partition_id")?);
     let group = Group::of(&scope).await?;
-    let lag = lags(&scope, &group).await?.remove(&key);
+    let mut lags = lags(&scope, &group).await?;
+    lags.retain(|other, _| *other == key);
+    add_lag_seconds(&scope, &group, &mut lags).await;
+    let lag = lags.remove(&key);
     lag.map(Json).ok_or_else(|| Problem::not_found(format!("group `{}` has no offset for {key}", group.id())))
 }
 
@@ -116,7 +133,9 @@ async fn get_lag(scope: Scope) -> Result<Json<ConsumerLagData>, Problem> {
 )]
 async fn get_lag_summary(scope: Scope) -> Result<Json<ConsumerGroupLagSummaryData>, Problem> {
     let group = Group::of(&scope).await?;
-    let lags = lags(&scope, &group).await?;
+    let mut lags = lags(&scope, &group).await?;
+    add_lag_seconds(&scope, &group, &mut lags).await;
+    let max_lag_seconds = lags.values().try_fold(0.0, |max: f64, lag| Some(max.max(lag.lag_seconds?)));
     let total_lag = lags.values().fold(0i64, |total, lag| total.saturating_add(lag.lag));
     let assigned = group.assigned();
     let names: BTreeSet<_> = lags.keys().chain(assigned.keys()).map(|key| &key.topic).collect();
@@ -141,6 +160,7 @@ async fn get_lag_summary(scope: Scope) -> Result<Json<ConsumerGroupLagSummaryDat
         max_lag_client_id: max.client_id,
         max_lag_partition_id: partition,
         max_lag: max.lag,
+        max_lag_seconds,
         total_lag,
         partitions_without_offset,
         max_lag_topic_name: max.topic_name,

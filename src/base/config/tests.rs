@@ -109,6 +109,8 @@ fn settings_that_would_start_a_different_cluster_are_refused() {
         ("listeners=SSL://h:1; ssl.key.password=${hunter2:x}", "a reference that resolves"),
         ("peer.security=require", "cluster.secret.file to be set"),
         ("create.topic.policy.class.name=a.B", "does not enforce policies"),
+        ("alter.config.policy.class.name=a.B", "`topic.rules.*`"),
+        ("topic.rules.max.partitions=12", "rookery config set broker all"),
         ("security.inter.broker.protocol=SSL", "cluster.secret.file"),
         (
             "inter.broker.listener.name=SASL_SSL; cluster.secret.file=a; peer.security=send",

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | a Java plugin | `create.topic.policy.class.name` |
 //! | a feature of Kafka or of a vendor that is missing here | `enable.fips` |
+//! | a rule that only the metadata can hold | `topic.rules.max.partitions` |
 //! | a restriction under a wrong name | `ssl.client.authentication` |
 //! | a restriction with a prefix that matches nothing | `listener.name.TYPO.ssl.client.auth` |
 //!
@@ -13,6 +14,7 @@
 
 use super::sources::variable_of;
 use super::{ConfigError, SecurityProtocol, Settings, Source, definitions, scope};
+use rookery_raft::topic_rules;
 
 pub(super) const NO_JVM: &str = "Java classes and providers cannot be loaded";
 const AUTHORIZER: &str = "authorizer.class.name";
@@ -20,8 +22,8 @@ const CLIENT_AUTH: &str = "ssl.client.auth";
 const CONFLUENT_AUTHORIZER: &str = "io.confluent.kafka.security.authorizer.ConfluentServerAuthorizer";
 
 const PLUGINS: &[(&str, &str)] = &[
-    ("create.topic.policy.class.name", "policies, so clients could create any topic"),
-    ("alter.config.policy.class.name", "policies, so clients could set any config"),
+    ("create.topic.policy.class.name", "policies, only the `topic.rules.*` configs of the cluster"),
+    ("alter.config.policy.class.name", "policies, only the `topic.rules.*` configs of the cluster"),
     ("client.quota.callback.class", "a plugin's quotas, only those of `rookery quota`"),
 ];
 
@@ -99,6 +101,7 @@ pub fn check_client_setting(name: &str, value: &str, place: &str) -> Result<(), 
 
 pub(super) fn check(s: &mut Settings) -> Result<(), ConfigError> {
     check_plugins(s)?;
+    check_topic_rules(s)?;
     replace_confluent_authorizer(s)?;
     for (name, (value, source)) in s.ignored.iter().filter(|(name, _)| is_printable(name)) {
         let hint = listener_limit(s, name, value.expose());
@@ -141,6 +144,14 @@ fn check_plugins(s: &Settings) -> Result<(), ConfigError> {
         }
     }
     Ok(())
+}
+
+/// The controller reads the rules from the metadata, so that a failover cannot change them.
+fn check_topic_rules(s: &Settings) -> Result<(), ConfigError> {
+    let mut rules = definitions::all().filter(|def| def.name.starts_with(topic_rules::PREFIX));
+    rules.find(|def| s.text(def.name) != def.default).map_or(Ok(()), |def| {
+        Err(s.invalid(def.name, "no value: set rules for the whole cluster, with `rookery config set broker all`"))
+    })
 }
 
 pub(super) fn has_tls(protocol: SecurityProtocol) -> bool {

@@ -131,6 +131,8 @@ pub const METRICS: &[Metric] = &[
     metric("rookery_gossip_received_bytes_total", Counter, "", "gossip bytes received"),
     metric("rookery_gossip_sent_bytes_total", Counter, "", "gossip bytes sent"),
     metric("rookery_gossip_unsent_datagrams_total", Counter, "", "gossip datagrams that could not be sent"),
+    metric("rookery_group_lag_omitted", Gauge, "", "pairs of a group and a topic that this coordinator omits from rookery_group_lag_seconds: their lag is unknown, or they exceed its limits"),
+    metric("rookery_group_lag_seconds", Gauge, "group,topic", "age of a consumer group's oldest unread record in a topic; 0 if it has none, absent if unknown; each coordinator reports its 10,000 largest"),
     metric("rookery_memory_spent_total", Counter, "part", "allocations that waited or were rejected because their share of memory.budget was exhausted (docs/operate/memory.md)"),
     metric("rookery_memory_state_bytes", Gauge, "kind", "estimated memory of `groups` (with members and offsets), `producers`, `transactions` and `share-partitions`"),
     metric("rookery_memory_state_limit_bytes", Gauge, "kind", "the limits group.state.max.bytes, producer.state.max.bytes, transaction.state.max.bytes and share.state.max.bytes"),
@@ -324,7 +326,7 @@ and the alerts use no other metrics.
 `GET /metrics?partitions=true` adds the metrics below. They have one series per topic, partition or committed offset, so
 consider their cardinality on large clusters.
 
-Consumer lag is the high watermark minus the committed offset. Different brokers report the two, so Prometheus must
+Lag in records is the high watermark minus the committed offset. Different brokers report the two, so Prometheus must
 scrape all brokers; the recording rule `rookery:group_lag:records` in `alerts.yml` computes the lag. For a single group,
 any node returns it at `GET /v3/clusters/{cluster_id}/consumer-groups/{group}/lags`. Both omit partitions without a
 committed offset; `rookery why group ID` counts their records.

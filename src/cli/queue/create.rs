@@ -11,9 +11,7 @@ use anyhow::{Context, Result, ensure};
 use clap::Args;
 use rookery_base::text::escape;
 use rookery_client::configs;
-use rookery_client::queue_setup::{
-    Configs, DEAD_LETTER_PREFIX, DescribedConfigs, Mode, Queue, QueueAdmin, QueueGroup, QueueSetup,
-};
+use rookery_client::queue_setup::{Configs, DescribedConfigs, Mode, Queue, QueueAdmin, QueueGroup, QueueSetup};
 use rookery_client::share_groups::DEAD_LETTER_TOPIC;
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::messages::IncrementalAlterConfigsRequest;
@@ -122,8 +120,8 @@ impl QueueAdmin for KafkaClient {
         Ok(group.exists.then_some(QueueGroup { members: group.members, topics: group.topics }))
     }
 
-    async fn dead_letter_prefix(&mut self) -> Result<SmolStr> {
-        self.patiently(dead_letter_prefix).await
+    async fn broker_config(&mut self, name: &str) -> Result<SmolStr> {
+        self.patiently(async |client| broker_config(client, name).await).await
     }
 
     async fn configs(&mut self, resource: &ConfigResource) -> Result<DescribedConfigs> {
@@ -147,9 +145,9 @@ impl QueueAdmin for KafkaClient {
     }
 }
 
-async fn dead_letter_prefix(client: &mut KafkaClient) -> Result<SmolStr> {
+async fn broker_config(client: &mut KafkaClient, name: &str) -> Result<SmolStr> {
     let broker = client.metadata(Some(&[])).await?.brokers.first().context("no broker is in service")?.node_id;
-    let request = configs::describe(&ConfigResource::broker(NodeId(broker)), Some(DEAD_LETTER_PREFIX));
+    let request = configs::describe(&ConfigResource::broker(NodeId(broker)), Some(name));
     let mut found = configs::described(client.cluster().ask_node(broker, &request, i16::MAX).await?)?;
     Ok(found.pop().and_then(|config| config.value).unwrap_or_default())
 }

@@ -28,7 +28,7 @@ pub struct GroupSummary {
 pub struct PartitionProgress {
     pub partition: i32,
     /// The committed offset; for a share group, the end of the offsets that it tracks.
-    pub(super) next: i64,
+    pub next: i64,
     /// The number of offsets below `next` that a share group has not finished.
     pub(super) unfinished: i64,
 }

@@ -12,6 +12,7 @@ use rookery_raft::image::MetadataImage;
 use rookery_raft::image::config_def::{self, Effect};
 use rookery_raft::mirror::READ_ONLY;
 use rookery_raft::schemas::{KEY_VALIDATION, SCHEMAS_TOPIC, VALUE_VALIDATION};
+use rookery_raft::topic_rules::DELETION_PROTECTION;
 use std::collections::BTreeMap;
 
 /// Bounds the configs that are in memory at once.
@@ -105,7 +106,7 @@ pub fn unreadable(error: &MirrorError) -> String {
 
 fn belongs_to_cluster(name: &str) -> bool {
     use config_def::{DURABILITY, MIN_INSYNC_REPLICAS, UNCLEAN_LEADER_ELECTION_ENABLE};
-    [MIN_INSYNC_REPLICAS, UNCLEAN_LEADER_ELECTION_ENABLE, DURABILITY].contains(&name)
+    [MIN_INSYNC_REPLICAS, UNCLEAN_LEADER_ELECTION_ENABLE, DURABILITY, DELETION_PROTECTION].contains(&name)
         || ["remote.", "local.retention.", "balancer."].iter().any(|prefix| name.starts_with(prefix))
         || name.ends_with(".throttled.replicas")
 }
@@ -198,12 +199,13 @@ mod tests {
         let set = wanted(&[
             ("min.insync.replicas", "3", SET_ON_TOPIC),
             (READ_ONLY, "true", SET_ON_TOPIC),
+            (DELETION_PROTECTION, "true", SET_ON_TOPIC),
             ("remote.storage.enable", "true", SET_ON_TOPIC),
             ("segment.bytes", "100", SET_ON_TOPIC),
             ("vendor.option", "1", SET_ON_TOPIC),
         ]);
         assert_eq!(Vec::from_iter(set.initial().into_keys()), ["cleanup.policy", "retention.ms"]);
-        assert_eq!(set.omitted.len(), 5);
+        assert_eq!(set.omitted.len(), 6);
     }
 
     #[test]

@@ -7,6 +7,7 @@ use crate::error::ReplicaError;
 use rookery_protocol::compression::DecompressionLimits;
 use rookery_raft::ids::LeaderEpoch;
 use rookery_storage::{EpochEndOffset, PartitionLog};
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 /// What a leader knows about the end of its committed records.
@@ -45,6 +46,12 @@ impl Partition {
             true => Ok(found_at(log, visible_end(log, committed.high_watermark, isolation))),
             false => Err(ReplicaError::OffsetNotAvailable),
         })
+    }
+
+    /// The wall-clock times between which this replica stored `offset`. Records that were on disk
+    /// when the log was opened count as stored then.
+    pub fn arrival_ms(&self, offset: i64) -> RangeInclusive<i64> {
+        self.log().arrival_ms(offset, self.context.clock.wall_ms())
     }
 
     /// ListOffsets: the last offset in the bucket, if there is one.

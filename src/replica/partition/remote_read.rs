@@ -78,12 +78,21 @@ impl Partition {
     /// Downloads `max_bytes` from `offset` on, or one batch. `None` if the offset is not among the
     /// [`remote_offsets`](Self::remote_offsets).
     pub async fn read_remote(&self, offset: i64, max_bytes: usize) -> Result<Option<Vec<Bytes>>, ReplicaError> {
+        Ok(self.read_remote_with_aborted(offset, max_bytes).await?.map(|found| found.read.batches))
+    }
+
+    /// The same, with the aborted transactions among the batches.
+    pub async fn read_remote_with_aborted(
+        &self,
+        offset: i64,
+        max_bytes: usize,
+    ) -> Result<Option<RemoteRead>, ReplicaError> {
         if !self.remote_offsets().contains(&offset) {
             return Ok(None);
         }
         let (remote, pointer) = self.remote_tier(offset)?;
         let read = remote.read(self.id(), &pointer, offset, pointer.end, ReadLimit { max_bytes, at_least_one: true });
         let found = timeout(DOWNLOAD_WAIT, read).await.map_err(|_| slow_download())?.map_err(bucket_error)?;
-        Ok(Some(found.read.batches))
+        Ok(Some(found))
     }
 }

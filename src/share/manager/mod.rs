@@ -13,6 +13,7 @@
 //! | `acquire`, `reader`, `batches` | one partition's part of it; log reads; re-encoding |
 //! | `acknowledge`, `admin` | acknowledgements; inspection, redrive and metrics |
 //! | `monitor` | depth, age and retention risks, also of queues that are not loaded |
+//! | `group_lag` | the same age for consumer groups |
 //! | `recovery` | resumes dead-lettering after a failover, without a consumer |
 //! | `context`, `backend` | what all slots share; their requests to other nodes |
 //!
@@ -54,6 +55,7 @@ mod batches;
 mod checks;
 mod context;
 mod fetch;
+mod group_lag;
 mod load;
 mod memory;
 mod monitor;
@@ -72,6 +74,7 @@ pub use admin::{PartitionReport, RecordQuery, Revival, Stalled};
 pub(crate) use context::Arrival;
 pub use context::ShareManagerParts;
 pub use fetch::{Acquired, Fetched, ShareFetch};
+pub use group_lag::{GroupLag, GroupLags};
 pub use monitor::{QueueBacklog, RetentionRisk, Threat};
 pub use recovery::resume_dead_letters;
 

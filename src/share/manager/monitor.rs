@@ -2,7 +2,7 @@
 //!
 //! Each coordinator compares the stored start offsets of its groups with the leaders' logs. That
 //! loads no share-partition, and its cost does not depend on the number of records. Scrapes and
-//! health checks only read the last result.
+//! health checks only read the last result. `group_lag` does the same for committed offsets.
 //!
 //! A deletion of unfinished records has two witnesses, one after the other:
 //!
@@ -14,9 +14,10 @@
 use super::ShareManager;
 use super::admin::count_records;
 use super::context::Context;
+use super::group_lag::GroupLags;
 use crate::policy::OffsetReset;
-use crate::rpc::{BacklogStart, LogSample, Samples, ShareRouter};
-use futures_util::future::BoxFuture;
+use crate::rpc::{BacklogStart, LogSample, ReaderKind, Samples, ShareRouter};
+use futures_util::future::{BoxFuture, join};
 use parking_lot::Mutex;
 use rookery_client::share_groups::CURSOR_PREFIX;
 use rookery_coordinator::ReplicaLog;
@@ -30,9 +31,12 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// The pause between two rounds, and what each share-partition adds to it.
+/// The pause between two rounds, and what each sample adds to it.
 const PAUSE: Duration = Duration::from_secs(5);
-const PAUSE_PER_PARTITION: Duration = Duration::from_millis(1);
+const PAUSE_PER_SAMPLE: Duration = Duration::from_millis(1);
+/// The leaders' reads lengthen the pause, so that they cost this many bytes per millisecond.
+const COST_PER_MS: usize = 20 << 10;
+const PAUSE_MAX: Duration = Duration::from_mins(5);
 /// The used fraction of a retention limit from which a queue is at risk.
 const AT_RISK: f64 = 0.8;
 const LOSS_REPORTED: Duration = Duration::from_hours(1);
@@ -82,6 +86,7 @@ impl RetentionRisk {
 #[derive(Default)]
 pub(super) struct Monitor {
     round: Mutex<Round>,
+    pub group_lags: Mutex<GroupLags>,
     losses: Mutex<BTreeMap<(Arc<str>, TopicId), Loss>>,
 }
 
@@ -140,49 +145,58 @@ impl ShareManager {
         RetentionRisk::worst(risks)
     }
 
-    /// Measures the queues that this broker coordinates. Never returns.
+    /// Measures the queues and consumer groups that this broker coordinates. Never returns.
     pub fn monitor(
         self: Arc<Self>,
         groups: Arc<GroupCoordinator<ReplicaLog>>,
         router: Arc<ShareRouter>,
     ) -> BoxFuture<'static, ()> {
         Box::pin(async move {
-            let monitor = &self.context.monitor;
-            let mut samples = Samples::new();
-            let mut pause = PAUSE;
-            loop {
-                sleep(std::mem::replace(&mut pause, PAUSE)).await;
-                monitor.losses.lock().retain(|_, loss| loss.last_at.elapsed() < LOSS_REPORTED);
-                if !router.measures_backlogs() {
-                    continue;
-                }
-                let mut queues = groups.all_share_offsets().await;
-                queues.retain(|(group, _)| !group.starts_with(CURSOR_PREFIX));
-                for (group, offsets) in &mut queues {
-                    // An unread partition, such as an added one, is all backlog.
-                    let owes_unread = self.policy(group).offset_reset == Some(OffsetReset::Earliest);
-                    offsets.retain(|_, offset| owes_unread || offset.is_some());
-                }
-                let mut wanted = Samples::new();
-                for (start, _) in queues.iter().flat_map(|(_, offsets)| starts(offsets)) {
-                    wanted.insert(start, samples.get(&start).copied().flatten());
-                    pause += PAUSE_PER_PARTITION;
-                }
-                samples = router.measure_backlogs(wanted).await;
-                let mut round = Round::default();
-                for (group, offsets) in queues {
-                    let partitions = starts(&offsets).map(|(start, offset)| {
-                        let sample = samples.get(&start).copied().flatten()?;
-                        Some(Measured { start, lag: offset.map(|at| at.lag(sample.high_watermark)), sample })
-                    });
-                    round.add(&group, partitions, self.context.now().wall_ms);
-                }
-                round.queues.sort_by_key(|queue| Reverse(queue.depth));
-                round.queues.truncate(QUEUES_MAX);
-                *monitor.round.lock() = round;
-            }
+            join(self.monitor_queues(&groups, &router), self.monitor_groups(&groups, &router)).await;
         })
     }
+
+    async fn monitor_queues(&self, groups: &GroupCoordinator<ReplicaLog>, router: &ShareRouter) {
+        let monitor = &self.context.monitor;
+        let mut samples = Samples::new();
+        loop {
+            sleep(pause_after(&samples)).await;
+            monitor.losses.lock().retain(|_, loss| loss.last_at.elapsed() < LOSS_REPORTED);
+            if !router.measures_backlogs() {
+                continue;
+            }
+            let mut queues = groups.all_share_offsets().await;
+            queues.retain(|(group, _)| !group.starts_with(CURSOR_PREFIX));
+            for (group, offsets) in &mut queues {
+                // An unread partition, such as an added one, is all backlog.
+                let owes_unread = self.policy(group).offset_reset == Some(OffsetReset::Earliest);
+                offsets.retain(|_, offset| owes_unread || offset.is_some());
+            }
+            let mut wanted = Samples::new();
+            for (start, _) in queues.iter().flat_map(|(_, offsets)| starts(offsets)) {
+                wanted.insert(start, samples.get(&start).copied().flatten());
+            }
+            samples = router.measure_backlogs(ReaderKind::Queue, wanted, Duration::MAX).await;
+            let mut round = Round::default();
+            for (group, offsets) in queues {
+                let partitions = starts(&offsets).map(|(start, offset)| {
+                    let sample = samples.get(&start).copied().flatten()?;
+                    Some(Measured { start, lag: offset.map(|at| at.lag(sample.high_watermark)), sample })
+                });
+                round.add(&group, partitions, self.context.now().wall_ms);
+            }
+            round.queues.sort_by_key(|queue| Reverse(queue.depth));
+            round.queues.truncate(QUEUES_MAX);
+            *monitor.round.lock() = round;
+        }
+    }
+}
+
+/// Grows with the work of the round that took these samples, to keep the average load low.
+pub(super) fn pause_after(samples: &Samples) -> Duration {
+    let cost = samples.values().flatten().fold(0, |total: usize, sample| total.saturating_add(sample.cost));
+    let for_reads = Duration::from_millis((cost / COST_PER_MS) as u64);
+    (PAUSE + PAUSE_PER_SAMPLE * samples.len() as u32 + for_reads).min(PAUSE_MAX)
 }
 
 fn starts(
@@ -208,7 +222,7 @@ impl Round {
             is_complete &= measured.is_some();
             let Some(Measured { start, lag, sample }) = measured else { continue };
             let retained = lag.unwrap_or(i64::MAX).min(sample.high_watermark.saturating_sub(sample.log_start)).max(0);
-            let age_ms = sample.timestamp.filter(|ms| *ms >= 0).map_or(0, |ms| now_ms.saturating_sub(ms).max(0));
+            let age_ms = sample.age_ms(ReaderKind::Queue, now_ms).unwrap_or(0);
             let by_age = fraction(age_ms as f64, sample.retention_ms);
             let by_size = fraction(sample.bytes as f64, sample.retention_bytes);
             let (used, threat) = if let Some(lag) = lag.filter(|_| start.offset < sample.log_start) {
@@ -265,6 +279,8 @@ mod tests {
         retention_ms: 1000,
         retention_bytes: -1,
         bytes: 70,
+        oldest: None,
+        cost: 0,
     };
 
     /// The depth and the threat of a queue that has not read the offsets from 10 on.
@@ -288,6 +304,15 @@ mod tests {
         ] {
             assert_eq!(assess(&[Some(sample); 2]), (Some(depth), threat), "{sample:?}");
         }
+    }
+
+    #[test]
+    fn samples_and_reads_lengthen_the_pause_up_to_a_limit() {
+        let pause = |cost| {
+            let sample = |offset| (BacklogStart { partition: P, offset }, Some(LogSample { cost, ..SAMPLE }));
+            pause_after(&(0..10_000).map(sample).collect()).as_secs()
+        };
+        assert_eq!([0, 100 << 10, usize::MAX].map(pause), [15, 65, 300]);
     }
 
     #[test]

@@ -1,45 +1,76 @@
 //! The calls of the backlog monitor. They read logs, and load no share-partition.
 
 use super::admin::LOOKUP_PATIENCE;
+use super::oldest::{Oldest, Search};
 use super::router::by_leader;
 use super::{Call, LocalBroker, RpcError, ShareRouter, Target, Traffic, kind};
 use crate::manager::RetentionRisk;
 use futures_util::future::join_all;
-use rookery_protocol::batch::RecordBatchHeader;
 use rookery_protocol::error::ErrorCode;
-use rookery_raft::ids::{LeaderEpoch, NodeId, TopicIdPartition};
+use rookery_raft::ids::{NodeId, TopicIdPartition};
 use rookery_raft::record::FeatureLevel;
 use rookery_replica::Partition;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::Duration;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 const PROBES_PER_CALL: usize = 256;
-/// A backlog whose first batch takes longer to download keeps its previous sample.
+/// How long a call waits for the bucket, and then for the disk. Later calls find the rest.
 const DOWNLOAD_WAIT: Duration = Duration::from_secs(1);
-/// Enough to reach past the transaction markers at the start of a backlog.
-const REMOTE_SAMPLE_BYTES: usize = 4 << 10;
+const READ_WAIT: Duration = Duration::from_secs(2);
+/// A leader refuses calls while those of other coordinators hold its memory.
+const CALL_PATIENCE: Duration = Duration::from_secs(10);
+const RECENT_SAMPLES_MAX: usize = 10_000;
 
-/// The first unfinished offset of one or more groups.
+/// Whose backlog is measured. The serde names are a peer format.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum ReaderKind {
+    /// A share group. A record's age follows from its timestamp, as for retention.
+    #[default]
+    Queue,
+    /// A group that commits offsets. A record's age counts from its append.
+    Group,
+}
+
+/// The first unfinished or unread offset of one or more groups.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(crate) struct BacklogStart {
+pub struct BacklogStart {
     pub partition: TopicIdPartition,
     pub offset: i64,
 }
 
 /// A log from a [`BacklogStart`] on.
-#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
 pub(crate) struct LogSample {
     pub log_start: i64,
     pub high_watermark: i64,
     /// Of the first batch: negative if it has none, and `None` if no record is left.
     pub timestamp: Option<i64>,
-    /// The topic's limits; negative for none.
+    /// The topic's limits; negative for none. Measured only for queues.
     pub retention_ms: i64,
     pub retention_bytes: i64,
     /// Measured only if `retention_bytes` is set.
     pub bytes: u64,
+    /// A node of 0.3.0 sends neither this field nor the next.
+    #[serde(default)]
+    pub oldest: Option<Oldest>,
+    /// What the leader's reads for this sample cost, in bytes.
+    #[serde(default)]
+    pub cost: usize,
+}
+
+impl LogSample {
+    /// The age of the backlog's first record: 0 if it has none, and `None` if that is unknown.
+    pub fn age_ms(&self, reader: ReaderKind, now_ms: i64) -> Option<i64> {
+        let since_ms = match (reader, self.oldest) {
+            (ReaderKind::Queue, _) => self.timestamp.filter(|ms| *ms >= 0).unwrap_or(now_ms),
+            (ReaderKind::Group, Some(Oldest::Record(record))) => record.appended_ms,
+            (ReaderKind::Group, Some(Oldest::None { .. })) => now_ms,
+            (ReaderKind::Group, Some(Oldest::Unknown { .. }) | None) => return None,
+        };
+        Some(now_ms.saturating_sub(since_ms).max(0))
+    }
 }
 
 /// The latest sample of each backlog, if it has one.
@@ -49,6 +80,9 @@ type Probe = (BacklogStart, Option<LogSample>);
 #[derive(Clone, Serialize, Deserialize)]
 pub(super) struct MeasureBacklogs {
     probes: Vec<Probe>,
+    /// `Group` needs `metadata.version` 8.
+    #[serde(default)]
+    reader: ReaderKind,
 }
 
 #[derive(Clone, Serialize, Deserialize)]
@@ -62,25 +96,66 @@ impl ShareRouter {
         self.metadata.image().features.is_finalized(FeatureLevel::METADATA_7)
     }
 
-    /// Replaces the samples of the partitions whose leaders respond.
-    pub(crate) async fn measure_backlogs(&self, samples: Samples) -> Samples {
-        let mut calls = Vec::new();
-        for (leader, probes) in by_leader(&self.metadata.image(), samples, |probe| probe.0.partition) {
-            calls.push(self.measure_at(leader.ok(), probes));
+    /// Replaces the samples of the partitions whose leaders respond within `patience`.
+    pub(crate) async fn measure_backlogs(
+        &self,
+        reader: ReaderKind,
+        mut samples: Samples,
+        patience: Duration,
+    ) -> Samples {
+        for (start, sample) in &mut samples {
+            *sample = sample.map(|old| LogSample { oldest: old.oldest.map(Oldest::aged), cost: 0, ..old });
+            // The sample of a group at the end would only enlarge the request.
+            let unsearched = Some(Oldest::Unknown { next: start.offset });
+            sample.take_if(|old| reader == ReaderKind::Group && old.oldest == unsearched);
         }
-        join_all(calls).await.into_iter().flatten().collect()
+        let image = self.metadata.image();
+        let level = if reader == ReaderKind::Queue { FeatureLevel::METADATA_7 } else { FeatureLevel::METADATA_8 };
+        if !image.features.is_finalized(level) {
+            return samples;
+        }
+        let mut leaders = by_leader(&image, samples, |probe| probe.0.partition);
+        let mut calls = Vec::new();
+        for (leader, probes) in &mut leaders {
+            if let Ok(leader) = leader {
+                calls.push(self.measure_at(*leader, reader, probes));
+            }
+        }
+        let _ = timeout(patience, join_all(calls)).await;
+        leaders.into_values().flatten().collect()
     }
 
-    async fn measure_at(&self, leader: Option<NodeId>, mut probes: Vec<Probe>) -> Vec<Probe> {
-        let Some(leader) = leader else { return probes };
+    async fn measure_at(&self, leader: NodeId, reader: ReaderKind, probes: &mut [Probe]) {
         for chunk in probes.chunks_mut(PROBES_PER_CALL) {
-            let call = MeasureBacklogs { probes: chunk.to_vec() };
-            let Ok(measured) = self.call_once(Target::Broker(leader), &call).await else { break };
+            let call = MeasureBacklogs { probes: chunk.to_vec(), reader };
+            let Ok(measured) = self.call(Target::Broker(leader), &call, CALL_PATIENCE).await else { break };
             for ((_, sample), new) in chunk.iter_mut().zip(measured) {
                 *sample = new.or(*sample);
             }
         }
-        probes
+    }
+
+    /// The age of each backlog's first record in milliseconds, measured now: 0 if it has none, and
+    /// `None` if that is unknown. Checks no ACL.
+    pub async fn backlog_ages_ms(&self, reader: ReaderKind, starts: &[BacklogStart]) -> Vec<Option<i64>> {
+        let mut wanted = Samples::new();
+        {
+            let mut recent = self.recent_samples.lock();
+            let recent = recent.entry(reader).or_default();
+            // A queue's sample without a record would read as 0 if its leader does not respond.
+            let holds = |sample: &LogSample| reader == ReaderKind::Group || sample.timestamp.is_some();
+            wanted.extend(starts.iter().map(|start| (*start, recent.get(start).copied().flatten().filter(holds))));
+        }
+        let samples = self.measure_backlogs(reader, wanted, LOOKUP_PATIENCE).await;
+        let now_ms = self.clock.wall_ms();
+        let ages = starts.iter().map(|start| samples.get(start)?.as_ref()?.age_ms(reader, now_ms)).collect();
+        let mut recent = self.recent_samples.lock();
+        let recent = recent.entry(reader).or_default();
+        if recent.len() + samples.len() > RECENT_SAMPLES_MAX {
+            recent.clear();
+        }
+        recent.extend(samples.into_iter().take(RECENT_SAMPLES_MAX));
+        ages
     }
 
     /// The risks of one group or of all, from the brokers that respond. The worst is first.
@@ -103,45 +178,43 @@ impl Call for MeasureBacklogs {
     type Response = Vec<Option<LogSample>>;
 
     async fn serve(self, local: &LocalBroker) -> Result<Self::Response, RpcError> {
-        let broker = local.broker.clone();
-        let replicas = local.replicas.clone();
-        let mut downloads = Vec::new();
-        for (start, previous) in &self.probes {
-            downloads.push(remote_timestamp(local, *start, *previous));
+        let Self { probes, reader } = self;
+        if probes.len() > PROBES_PER_CALL {
+            return Err(ErrorCode::InvalidRequest.into());
         }
-        let downloaded = join_all(downloads).await;
+        let broker = local.broker.clone();
+        let image = broker.image();
+        let mut searches = Vec::new();
+        for (start, previous) in &probes {
+            let topic = image.topics.by_id(start.partition.topic_id);
+            searches.push(topic.zip(local.replicas.partition(start.partition)).and_then(|(topic, replica)| {
+                let previous = previous.and_then(|sample| sample.oldest);
+                Search::begin(replica, start.offset, reader, previous, image.is_compacted(&topic.name))
+            }));
+        }
+        let mut downloads = Vec::new();
+        for search in searches.iter_mut().flatten() {
+            if search.is_in_bucket() {
+                downloads.push(search.search_bucket());
+            }
+        }
+        let _ = timeout(DOWNLOAD_WAIT, join_all(downloads)).await;
         let samples = rookery_storage::blocking(move || {
-            let image = broker.image();
-            let samples = self.probes.into_iter().zip(downloaded).map(|((start, previous), downloaded)| {
+            let deadline = Instant::now() + READ_WAIT;
+            let samples = probes.into_iter().zip(searches).map(|((start, _), search)| {
+                let mut search = search?;
+                search.search_log(deadline);
                 let topic = &image.topics.by_id(start.partition.topic_id)?.name;
-                let limit = |name: &'static str| match image.is_retention_bound(topic) {
+                let limit = |name: &'static str| match reader == ReaderKind::Queue && image.is_retention_bound(topic) {
                     true => broker.config.topic_configs.number(&image, topic, name),
                     false => -1,
                 };
-                let replica = replicas.partition(start.partition)?;
-                sample(&replica, start.offset, previous, downloaded, limit("retention.ms"), limit("retention.bytes"))
+                sample(&search, reader, limit("retention.ms"), limit("retention.bytes"))
             });
             samples.collect::<Vec<_>>()
         });
         Ok(samples.await.ok_or(ErrorCode::NotLeaderOrFollower)?)
     }
-}
-
-/// The timestamp of the `previous` sample, if the backlog at `offset` still begins at `first`.
-fn known_timestamp(previous: Option<LogSample>, offset: i64, first: i64) -> Option<i64> {
-    previous.filter(|previous| offset.max(previous.log_start) == first)?.timestamp
-}
-
-/// The first timestamp of a backlog that begins in the bucket, unless it is known.
-async fn remote_timestamp(local: &LocalBroker, start: BacklogStart, previous: Option<LogSample>) -> Option<i64> {
-    let replica = local.replicas.partition(start.partition)?;
-    let first = start.offset.max(replica.remote_offsets().start);
-    if known_timestamp(previous, start.offset, first).is_some() {
-        return None;
-    }
-    let batches = timeout(DOWNLOAD_WAIT, replica.read_remote(first, REMOTE_SAMPLE_BYTES)).await.ok()?.ok()??;
-    let headers = batches.iter().filter_map(|batch| RecordBatchHeader::parse(batch).ok());
-    headers.min_by_key(RecordBatchHeader::is_control).map(|header| header.max_timestamp)
 }
 
 /// The size of both tiers from `offset` on. The part in the bucket is an estimate. **Blocks.**
@@ -153,26 +226,18 @@ fn bytes_from(replica: &Partition, offset: i64) -> Option<u64> {
     Some((pointer.bytes as f64 * share.min(1.0)) as u64 + replica.log().bytes_from(pointer.end).ok()?)
 }
 
-/// Reads batches only if the oldest record has changed since the `previous` sample. **Blocks.**
-fn sample(
-    replica: &Partition,
-    offset: i64,
-    previous: Option<LogSample>,
-    downloaded: Option<i64>,
-    retention_ms: i64,
-    retention_bytes: i64,
-) -> Option<LogSample> {
-    let high_watermark = replica.latest_offset(LeaderEpoch::NONE).ok()?.offset;
-    let log = replica.log();
-    let log_start = log.offsets().log_start;
-    let first = offset.max(log_start);
-    let timestamp = match known_timestamp(previous, offset, first).filter(|_| first < high_watermark) {
-        None if first < log.local_start() => Some(downloaded?),
-        None => log.first_timestamp_in(first..high_watermark).ok()?,
-        known => known,
+/// **Blocks.**
+fn sample(search: &Search, reader: ReaderKind, retention_ms: i64, retention_bytes: i64) -> Option<LogSample> {
+    let Search { log_start, high_watermark, oldest, cost, .. } = *search;
+    let (timestamp, bytes) = match oldest {
+        Oldest::Record(record) if retention_bytes < 0 => (Some(record.timestamp), 0),
+        Oldest::Record(record) => (Some(record.timestamp), bytes_from(&search.replica, record.offset)?),
+        // A queue without a timestamp would count as empty.
+        Oldest::Unknown { .. } if reader == ReaderKind::Queue => return None,
+        Oldest::Unknown { .. } | Oldest::None { .. } => (None, 0),
     };
-    let bytes = if timestamp.is_some() && retention_bytes >= 0 { bytes_from(replica, first)? } else { 0 };
-    Some(LogSample { log_start, high_watermark, timestamp, retention_ms, retention_bytes, bytes })
+    let oldest = Some(oldest);
+    Some(LogSample { log_start, high_watermark, timestamp, retention_ms, retention_bytes, bytes, oldest, cost })
 }
 
 impl Call for ListRetentionRisks {
@@ -182,5 +247,51 @@ impl Call for ListRetentionRisks {
 
     async fn serve(self, local: &LocalBroker) -> Result<Self::Response, RpcError> {
         Ok(local.manager()?.retention_risks(self.group.as_deref()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::rpc::OldestRecord;
+    use rookery_peer::message::{decode, to_bytes};
+    use rookery_replica::testing::P;
+
+    #[derive(Serialize, Deserialize)]
+    struct ReleasedSample {
+        log_start: i64,
+        high_watermark: i64,
+        timestamp: Option<i64>,
+        retention_ms: i64,
+        retention_bytes: i64,
+        bytes: u64,
+    }
+
+    #[derive(Serialize, Deserialize)]
+    struct ReleasedCall {
+        probes: Vec<(BacklogStart, Option<ReleasedSample>)>,
+    }
+
+    #[test]
+    fn a_full_call_fits_its_limit_and_an_older_node_measures_only_queues() {
+        let big = i64::MAX;
+        let oldest = Oldest::Record(OldestRecord { offset: big, timestamp: big, appended_ms: big, is_stable: true });
+        let sample = LogSample {
+            log_start: big,
+            high_watermark: big,
+            timestamp: Some(big - 5),
+            retention_ms: big,
+            retention_bytes: big,
+            bytes: u64::MAX,
+            oldest: Some(oldest),
+            cost: 0,
+        };
+        let probes = vec![(BacklogStart { partition: P, offset: big }, Some(sample)); PROBES_PER_CALL];
+        let sent = to_bytes(&MeasureBacklogs { probes, reader: ReaderKind::Queue });
+        assert!(sent.len() <= MeasureBacklogs::BYTES_MAX);
+        let returned: MeasureBacklogs = decode(&to_bytes(&decode::<ReleasedCall>(&sent).unwrap())).unwrap();
+        assert_eq!(returned.reader, ReaderKind::Queue);
+        let sample = returned.probes[0].1.unwrap();
+        assert_eq!([ReaderKind::Queue, ReaderKind::Group].map(|reader| sample.age_ms(reader, big)), [Some(5), None]);
     }
 }

@@ -7,7 +7,7 @@
 //! | `receive.rs`, `watch.rs` | acquire records over HTTP, and wait for some | partition leaders |
 //! | `acknowledge.rs` | acknowledge by [`Receipt`] | partition leaders |
 //! | `admin.rs` | end offsets, inspect, revive, stalls; purge | partition leaders; coordinator |
-//! | `backlog.rs` | measure backlogs, list retention risks | partition leaders, all brokers |
+//! | `backlog.rs`, `oldest.rs` | measure backlogs, also of consumer groups; list retention risks | partition leaders, all brokers |
 //! | [`dead_letter`](super::dead_letter) | append dead letters | the dead-letter topic's leader |
 //!
 //! `router.rs` sends, `service.rs` serves, and `call.rs` is what they agree on.
@@ -29,6 +29,7 @@ mod admin;
 mod backlog;
 mod call;
 mod error;
+mod oldest;
 mod receipt;
 mod receive;
 mod router;
@@ -37,9 +38,12 @@ mod state;
 mod watch;
 
 pub use acknowledge::Disposition;
-pub(super) use backlog::{BacklogStart, LogSample, Samples};
+pub use backlog::{BacklogStart, ReaderKind};
+pub(super) use backlog::{LogSample, Samples};
 pub(super) use call::{Blob, Call, LocalBroker, Traffic};
 pub use error::RpcError;
+#[cfg(test)]
+pub(super) use oldest::{Oldest, OldestRecord};
 pub use receipt::Receipt;
 pub use receive::{OwnedRecord, Receive, Received};
 pub(super) use rookery_peer::kind;

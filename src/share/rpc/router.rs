@@ -1,8 +1,9 @@
 //! [`ShareRouter`]: finds the target of a call, sends the call, and follows a target that moves.
 
 use super::watch::Watches;
-use super::{Call, LocalBroker, RpcError, Traffic};
+use super::{Call, LocalBroker, ReaderKind, RpcError, Samples, Traffic};
 use crate::manager::ShareManager;
+use parking_lot::Mutex;
 use rookery_base::memory::Pool;
 use rookery_broker::{Broker, Metadata};
 use rookery_coordinator::ReplicaLog;
@@ -78,6 +79,8 @@ pub struct ShareRouter {
     pub(super) metadata: Arc<dyn Metadata>,
     pub(super) channels: [Channel; Traffic::NAMES.len()],
     pub(super) watches: Watches,
+    /// What operators have requested lately. The console repeats its request every few seconds.
+    pub(super) recent_samples: Mutex<BTreeMap<ReaderKind, Samples>>,
     /// Counts receives, to vary the leader that each tries first.
     pub(super) receives: AtomicU64,
     pub(super) receive_memory: Pool,
@@ -101,6 +104,7 @@ impl ShareRouter {
             metadata,
             channels: Traffic::NAMES.map(|name| Channel { connections: peers.dedicated(name), memory: sixteenths(1) }),
             watches: Watches::default(),
+            recent_samples: Mutex::default(),
             receives: AtomicU64::new(0),
             receive_memory: sixteenths(4),
             dead_letter_memory: sixteenths(3),

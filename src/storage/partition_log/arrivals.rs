@@ -10,6 +10,9 @@
 //! 3. A record counts as younger than it is by less than [`resolution_ms`] of its age. Marks are
 //!    merged as they age, so a log that is written all the time has about 130 after a year.
 
+use super::PartitionLog;
+use std::ops::RangeInclusive;
+
 /// The age up to which times are kept with a resolution of [`RECENT_RESOLUTION_MS`] or better.
 pub(super) const RECENT_MS: i64 = 5 * 60 * 1000;
 const RECENT_RESOLUTION_MS: i64 = 8 * FINEST_RESOLUTION_MS;
@@ -73,6 +76,15 @@ impl Arrivals {
         self.marks[..old].last().map_or(0, |mark| mark.end_offset)
     }
 
+    /// By invariant 3, a record arrived in its mark's interval, and after the previous mark.
+    fn interval_of(&self, offset: i64, now_ms: i64) -> RangeInclusive<i64> {
+        let (earlier, later) = self.marks.split_at(self.marks.partition_point(|mark| mark.end_offset <= offset));
+        let latest = later.first().map_or(now_ms, |mark| mark.time_ms);
+        let resolution = resolution_ms(now_ms.saturating_sub(latest));
+        let earliest = earlier.last().map_or(0, |mark| mark.time_ms).max(latest / resolution * resolution);
+        earliest.min(latest)..=latest
+    }
+
     /// Keeps a clock that was set back from stopping retention for as long. The margin is for
     /// callers that read the clock a while ago.
     fn follow_clock(&mut self, now_ms: i64) {
@@ -80,6 +92,13 @@ impl Arrivals {
         for mark in self.marks.iter_mut().rev().take_while(|mark| mark.time_ms > latest) {
             mark.time_ms = latest;
         }
+    }
+}
+
+impl PartitionLog {
+    /// The wall-clock times between which this replica stored `offset`. Reads nothing.
+    pub fn arrival_ms(&self, offset: i64, now_ms: i64) -> RangeInclusive<i64> {
+        self.state.lock().arrivals.interval_of(offset, now_ms)
     }
 }
 
@@ -101,6 +120,19 @@ mod tests {
                 let found = arrivals.stored_for(age_ms, now_ms);
                 assert!((exact(age_ms + error_ms)..=exact(age_ms)).contains(&found), "{age_ms} at {now_ms}: {found}");
             }
+        }
+    }
+
+    #[test]
+    fn the_interval_of_a_record_holds_its_arrival_and_is_a_quarter_of_its_age_at_most() {
+        let time_of = |offset: i64| offset * 130 + offset / 5000 * DAY_MS;
+        let mut arrivals = Arrivals::default();
+        (0..20_000).for_each(|offset| arrivals.record(offset + 1, time_of(offset)));
+        let now_ms = time_of(19_999);
+        for offset in 0..20_000 {
+            let interval = arrivals.interval_of(offset, now_ms);
+            assert!(interval.contains(&time_of(offset)), "{offset}: {interval:?}");
+            assert!(interval.end() - interval.start() <= ((now_ms - time_of(offset)) / 4).max(1000), "{offset}");
         }
     }
 

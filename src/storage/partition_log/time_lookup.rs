@@ -113,17 +113,6 @@ impl PartitionLog {
         Ok(found)
     }
 
-    /// The largest timestamp of the first batch in `offsets` that is not a transaction marker.
-    /// **Blocks.**
-    pub fn first_timestamp_in(&self, offsets: Range<i64>) -> Result<Option<i64>, StorageError> {
-        let mut found = None;
-        self.scan(offsets.start, offsets.end, |header, _| {
-            found = (!header.is_control()).then_some(header.max_timestamp);
-            found.is_none()
-        })?;
-        Ok(found)
-    }
-
     /// The size of the log from the chunk with `offset` on. Reads no batch, so the result is an
     /// estimate where the time index is damaged. **Blocks.**
     pub fn bytes_from(&self, offset: i64) -> Result<u64, StorageError> {

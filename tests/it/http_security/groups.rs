@@ -61,6 +61,12 @@ fn any_node_filters_sorts_and_pages_the_groups_that_the_caller_may_see() {
     let group = alice.get("/admin/v1/groups/a%2Fb");
     assert_eq!(columns(&group["partitions"], &["topic", "offset", "high_watermark", "lag"]), json!([["t", 3, 10, 7]]));
     assert_eq!(group["authorized_operations"], json!(["DESCRIBE"]));
+    // The controller asks the leader, and Describe is enough.
+    for client in [&admin, &alice] {
+        cluster.until("the lag in seconds", || {
+            client.get("/admin/v1/groups/a%2Fb")["partitions"][0]["lag_seconds"].as_f64().filter(|age| *age > 0.0)
+        });
+    }
 
     admin.ok("DELETE", "/admin/v1/groups/%FF..", "");
     wait_for_lags(&cluster, &admin, "", json!([["a/b", 17], ["q", 4]]));

@@ -6,12 +6,14 @@ mod bad_sources;
 mod consumers_first;
 mod copying;
 mod cutover;
+mod declared;
 mod held_offsets;
 mod migration_page;
 mod moved_clients;
 mod permissions;
 mod proxy;
 mod secured;
+mod topic_rules;
 mod users;
 mod way_back;
 

@@ -1,6 +1,7 @@
 //! Every kind of reader, on records that are only in the bucket.
 
 use super::*;
+use crate::group_lag::{self, HOUR_MS, NONE, await_lag, hours};
 use crate::harness::ask;
 use crate::http::Api;
 use crate::mirroring::assert_same_batches;
@@ -49,6 +50,27 @@ fn read_committed_skips_aborted_records_in_both_tiers() {
     assert_eq!(cluster.consume("t"), ["a", "b"]);
     offload(&cluster, "t");
     assert_eq!(cluster.consume("t"), ["a", "b"]);
+}
+
+#[test]
+fn lag_in_seconds_counts_from_the_first_readable_record_in_the_bucket() {
+    let bucket = TestBucket::new(&[NO_BACKFILL]);
+    let mut cluster = bucket.start(1);
+    create_tiered(&cluster, "t");
+    let mut producer = Producer::init(&cluster, "p");
+    producer.produce("t", "aborted").abort();
+    await_partition(&cluster, "t", "the first marker", |p| p.high_watermark == 2);
+    group_lag::produce(&cluster, "t", "a", rookery_base::clock::unix_ms() - 9 * HOUR_MS);
+    producer.produce("t", "aborted").abort();
+    await_partition(&cluster, "t", "the last marker", |p| p.high_watermark == 5);
+    offload(&cluster, "t");
+    run(&cluster, "group reset before t --to 0");
+    run(&cluster, "group reset after t --to 3");
+    // The node forgets when its records arrived.
+    assert!(cluster.terminate(0).success());
+    let cluster = bucket.start_planned(cluster);
+    await_lag(&cluster, "before", "t", hours(9));
+    await_lag(&cluster, "after", "t", NONE);
 }
 
 #[test]

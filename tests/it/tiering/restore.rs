@@ -391,6 +391,21 @@ fn only_a_topic_that_is_restored_under_its_own_name_keeps_its_retention() {
 }
 
 #[test]
+fn a_copy_gets_the_longest_retention_that_the_topic_rules_allow_or_is_refused() {
+    let bucket = TestBucket::new(&[]);
+    let (cluster, _) = with_orders(&bucket, 1);
+    run(&cluster, "config set topic orders retention.ms=987654321");
+    flush(&cluster);
+    run(&cluster, "config set broker all topic.rules.max.retention.ms=1d");
+    let refusal = exits(1, &cluster, "restore --topic orders --as copy --dry-run");
+    assert_contains(&refusal, &["topic.rules.max.retention.ms"]);
+    run(&cluster, "config set broker all topic.rules.max.retention.ms=30d");
+    run(&cluster, "restore --topic orders --as copy");
+    assert_contains(&json_of(&cluster, "config get topic copy").to_string(), &["2592000000"]);
+    assert_eq!(cluster.consume("copy"), expected(20));
+}
+
+#[test]
 fn a_quorum_recovery_from_before_a_topic_was_tiered_keeps_its_history() {
     for is_adopted in [true, false] {
         let bucket = TestBucket::new(&[]);

@@ -9,6 +9,7 @@ use crate::ids::{LeaderEpoch, TopicId, TopicIdPartition};
 use crate::image::{MetadataImage, TopicImage};
 use crate::mirror::{MirrorHistory, MirrorRecord, MirroredTopic, Truncation};
 use crate::record::{InternalRecord, MetadataRecord, MirrorCause, PartitionRegistration};
+use crate::topic_rules::check_unprotected;
 use std::collections::{BTreeMap, BTreeSet};
 
 pub(super) struct TopicEdit<'i> {
@@ -105,6 +106,7 @@ impl<'i> TopicEdit<'i> {
     /// Removes the records from `offset` on. Replicas may keep different amounts of a compacted
     /// log, so only the leader stays in the ISR and ELR, as after an unclean election.
     pub(super) fn truncate(&mut self, partition: i32, offset: i64) -> Result<(), ControllerError> {
+        check_unprotected(self.image, &self.topic.name, "remove the records that differ from the source's")?;
         let Some(registration) = self.topic.partition(partition).filter(|it| it.has_leader()) else {
             return Err(self.refusal(&format!("partition {partition} needs a leader to be truncated")));
         };

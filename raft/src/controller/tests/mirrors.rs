@@ -5,6 +5,7 @@ mod formats;
 mod model;
 mod promotions;
 mod reserved_epochs;
+mod topic_rules;
 mod users;
 
 use super::stamps::{finalize, submit};

@@ -42,7 +42,7 @@ const TLS_PLUGIN: &str = "there is no JVM; a TLS listener refuses to start with 
 const RELOADED: &str = "a reloaded certificate may have any subject and host names";
 const STORE_TYPE: &str = "PEM, PKCS12, JKS and JCEKS are recognized by their content";
 const TRANSACTION_TIMERS: &str = "each transactional id has its own timer";
-const UNENFORCED: &str = "not enforced, so the node refuses to start with any value but the default";
+const UNENFORCED: &str = "there is no JVM, so a node refuses to start with it; set the `topic.rules.*` configs instead";
 
 const fn fixed(name: &'static str, kind: ConfigType, default: &'static str, effect: Effect) -> ConfigDef {
     ConfigDef { name, broker_name: "", kind, default, is_dynamic: false, effect }

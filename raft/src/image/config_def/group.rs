@@ -6,6 +6,11 @@ use super::Effect::{Does, Nothing};
 use super::broker::{STICKY_ONLY, TELEMETRY};
 use super::{ConfigDef, INT};
 
+/// The group config in which `rookery apply` records what an owner has created.
+pub const APPLY_CREATED: &str = "rookery.apply.created";
+/// Starts the id of each group that has [`APPLY_CREATED`]. These groups have no members or offsets.
+pub const APPLY_GROUP_PREFIX: &str = "__apply.";
+
 const fn def(name: &'static str, kind: ConfigType, default: &'static str, why_not: &'static str) -> ConfigDef {
     ConfigDef { name, broker_name: "", kind, default, is_dynamic: true, effect: Nothing(why_not) }
 }
@@ -23,6 +28,7 @@ pub const GROUP_CONFIGS: &[ConfigDef] = &[
     does("consumer.session.timeout.ms", Int(1, INT), "45000", "session timeout of a member of a consumer group, in milliseconds"),
     does("errors.deadletterqueue.copy.record.enable", Boolean, "true", "copy the key, value and headers of a record to the dead-letter topic, not only its position"),
     does("errors.deadletterqueue.topic.name", Text, "", "topic for records that are rejected or reach the delivery limit; empty to discard them"),
+    does(APPLY_CREATED, Text, "", "hashes of the resources that `rookery apply` has created for an owner; only that command should set it"),
     does("rookery.share.delay.header.enable", Boolean, "false", "deliver a record no earlier than its header `rookery.deliver.at` (Unix milliseconds)"),
     does("rookery.share.delay.max.ms", Int(0, INT), "86400000", "maximum delay by the header `rookery.deliver.at`, in milliseconds; keep it below `retention.ms`"),
     does("rookery.share.delivery.delay.ms", Int(0, INT), "0", "minimum time between a record's timestamp and its first delivery, in milliseconds"),

@@ -5,7 +5,7 @@
 //! |---|---|
 //! | [`TOPIC_CONFIGS`] (`topic`) | topics, with the broker configs that are their defaults |
 //! | `balancer` | the balancer |
-//! | `broker`, `state_limits` | brokers |
+//! | `broker`, `state_limits`, `topic_rules` | brokers |
 //! | [`GROUP_CONFIGS`], [`CLIENT_METRICS_CONFIGS`] (`group`) | groups and client metrics subscriptions |
 //!
 //! It determines which settings a node and the controller accept, what DescribeConfigs returns, and
@@ -24,9 +24,12 @@ mod slow_disk;
 pub(crate) mod state_limits;
 mod syntax;
 mod topic;
+mod topic_rules;
 pub mod units;
 
 pub(crate) use balancer::BALANCER_PREFIX;
+#[doc(hidden)]
+pub use group::{APPLY_CREATED, APPLY_GROUP_PREFIX};
 pub use group::{CLIENT_METRICS_CONFIGS, GROUP_CONFIGS};
 pub use kind::{ConfigType, address_counts, is_listed_replica};
 #[doc(hidden)]
@@ -41,6 +44,7 @@ use crate::mirror::READ_ONLY;
 use crate::record::{ConfigResource, ConfigResourceType};
 use crate::schemas::{SCHEMAS_TOPIC, VALIDATION_CONFIGS};
 use crate::tiering::REMOTE_STORAGE_ENABLE;
+use crate::topic_rules::{PREFIX as RULE_PREFIX, check_syntax};
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
@@ -149,8 +153,14 @@ impl ConfigDef {
     }
 }
 
-const BROKER_TABLES: [&[ConfigDef]; 5] =
-    [broker::CONFIGS, balancer::CONFIGS, saved_tails::CONFIGS, slow_disk::CONFIGS, state_limits::CONFIGS];
+const BROKER_TABLES: [&[ConfigDef]; 6] = [
+    broker::CONFIGS,
+    balancer::CONFIGS,
+    saved_tails::CONFIGS,
+    slow_disk::CONFIGS,
+    state_limits::CONFIGS,
+    topic_rules::CONFIGS,
+];
 
 /// Every broker config by name, the defaults of topic configs among them.
 static BROKER_CONFIGS: LazyLock<BTreeMap<&'static str, ConfigDef>> = LazyLock::new(|| {
@@ -235,7 +245,8 @@ pub fn validate(resource: &ConfigResource, name: &str, value: &str) -> Result<()
     if resource.kind == ConfigResourceType::Broker && !resource.name.is_empty() && is_cluster_wide(name) {
         return Err(Config(format!("{name} can be set for a topic or for the whole cluster, not for one broker")));
     }
-    if resource.kind == ConfigResourceType::Broker && !resource.name.is_empty() && name.starts_with(BALANCER_PREFIX) {
+    let is_for_cluster = name.starts_with(BALANCER_PREFIX) || name.starts_with(RULE_PREFIX);
+    if resource.kind == ConfigResourceType::Broker && !resource.name.is_empty() && is_for_cluster {
         return Err(Config(format!("{name} can be set for the whole cluster, not for one broker")));
     }
     let illegal = |why| format!("Invalid value {value} for configuration {name}: {why}");
@@ -254,7 +265,7 @@ pub fn validate(resource: &ConfigResource, name: &str, value: &str) -> Result<()
         return Err(Config(format!("the internal topic {} cannot have schema validation", resource.name)));
     }
     let checked = def.kind.check(value).and_then(|()| syntax::check(name, value).map_err(str::to_owned));
-    checked.map_err(|why| match resource.kind {
+    checked.and_then(|()| check_syntax(name, value)).map_err(|why| match resource.kind {
         ConfigResourceType::Broker => Request(illegal(why)),
         ConfigResourceType::ClientMetrics if def.kind != ConfigType::ClientMatch => Request(illegal(why)),
         _ => Config(illegal(why)),

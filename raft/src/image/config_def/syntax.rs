@@ -1,6 +1,6 @@
 //! The syntax of configs whose Kafka type is a plain string.
 
-use super::{OFFSET_RESET, OffsetReset};
+use super::{APPLY_CREATED, OFFSET_RESET, OffsetReset};
 use crate::record::DeadLetterOwner;
 use crate::schemas::CONTEXT_NAME;
 
@@ -21,6 +21,9 @@ pub(super) fn check(name: &str, value: &str) -> Result<(), &'static str> {
         CONTEXT_NAME if value.len() > 255 || value.trim_matches(':').contains([':', '*', '\n']) => {
             Err("must be the name of one context, of at most 255 bytes")
         }
+        APPLY_CREATED if !value.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"+/".contains(&byte)) => {
+            Err("must be Base64 without padding")
+        }
         _ => Ok(()),
     }
 }
@@ -37,8 +40,9 @@ mod tests {
 
     #[test]
     fn every_dynamic_config_with_an_effect_refuses_nonsense() {
-        // A broker checks its own directories, and clients choose their tags freely.
-        let exempt = [CORDONED_LOG_DIRS, "streams.rack.aware.assignment.tags"];
+        // A broker checks its own directories, clients choose their tags freely, and `a*b` is a
+        // regular expression.
+        let exempt = [CORDONED_LOG_DIRS, "streams.rack.aware.assignment.tags", crate::topic_rules::NAME_PATTERN];
         let all = TOPIC_CONFIGS.iter().chain(GROUP_CONFIGS).chain(broker_configs());
         for def in all.filter(|def| def.is_dynamic && matches!(def.effect, Effect::Does(_))) {
             let is_refused = match def.kind {

@@ -12,6 +12,7 @@ use crate::schemas::{
     CONTEXT_NAME, FORMAT_VALIDATION, KEY_STRATEGY, KEY_VALIDATION, PAYLOAD_VALIDATION, STRATEGIES, VALUE_STRATEGY,
     VALUE_VALIDATION,
 };
+use crate::topic_rules::DELETION_PROTECTION;
 
 const CODECS: &[&str] = &["uncompressed", "zstd", "lz4", "snappy", "gzip", "producer"];
 const NEVER: &str = "9223372036854775807";
@@ -41,6 +42,7 @@ pub const TOPIC_CONFIGS: &[ConfigDef] = &[
     def(VALUE_VALIDATION, "", Boolean, "false", Does("reject a record whose value lacks the id of a schema of its subject in the built-in schema registry; null values pass")),
     def(VALUE_STRATEGY, "", OneOf(STRATEGIES), STRATEGIES[0], Does("how schema validation finds the subject of a value: `TopicNameStrategy`, `RecordNameStrategy` or `TopicRecordNameStrategy`, with or without Confluent's package name")),
     def("delete.retention.ms", "log.cleaner.delete.retention.ms", Long(0, LONG), "86400000", Does("minimum time that tombstones and transaction markers are kept after all replicas have compacted past them, in milliseconds")),
+    def(DELETION_PROTECTION, "", Boolean, "false", Does("Rookery extension: refuse to delete the topic, or to let a mirror remove its records in a resync, with POLICY_VIOLATION; retention and DeleteRecords still apply")),
     def(DURABILITY, "", OneOf(&[DURABILITY_FSYNC, DURABILITY_OS]), DURABILITY_FSYNC, Does("Rookery extension: when a replica acknowledges a record. `fsync`: after syncing it to disk. `os`: after writing it to the page cache, which lowers latency if fsync is slow, but may lower throughput and may lose acknowledged records if several machines lose power at once")),
     def("errors.deadletterqueue.group.enable", "", Boolean, "false", Does("allow share groups to use this topic as their dead-letter topic")),
     def("file.delete.delay.ms", "log.segment.delete.delay.ms", Long(0, LONG), "60000", Nothing(SEGMENTS)),

@@ -11,8 +11,7 @@ use axum::http::StatusCode;
 use parking_lot::Mutex;
 use rookery_client::group_description::GroupType;
 use rookery_client::queue_setup::{
-    self, Configs, DEAD_LETTER_ENABLE, DEAD_LETTER_PREFIX, DescribedConfigs, Mode, Queue, QueueAdmin, QueueGroup,
-    QueueSetup,
+    self, Configs, DEAD_LETTER_ENABLE, DescribedConfigs, Mode, Queue, QueueAdmin, QueueGroup, QueueSetup,
 };
 use rookery_client::retry::Repeat;
 use rookery_client::share_groups::{self, DEAD_LETTER_TOPIC, WITHOUT_LAG};
@@ -210,15 +209,14 @@ impl QueueAdmin for Steps {
         Ok(Some(QueueGroup { members, topics: share_groups::topics(&offsets) }))
     }
 
-    /// Needs no ACL on the cluster: the name of every dead-letter topic shows the prefix.
-    async fn dead_letter_prefix(&mut self) -> Result<SmolStr, Problem> {
+    /// Needs no ACL on the cluster: every dead-letter topic shows the values that the steps read.
+    async fn broker_config(&mut self, name: &str) -> Result<SmolStr, Problem> {
         let node = self.0.acting_as_node();
         let image = node.image();
         let brokers = || image.cluster.brokers().filter(|broker| !broker.fenced).map(|broker| broker.id());
         let broker = brokers().min_by_key(|id| *id != node.node_id());
         let broker = broker.ok_or_else(|| Problem::unavailable("no broker is in service"))?;
-        let mut found =
-            node.kafka().describe_configs(&ConfigResource::broker(broker), Some(DEAD_LETTER_PREFIX)).await?;
+        let mut found = node.kafka().describe_configs(&ConfigResource::broker(broker), Some(name)).await?;
         Ok(found.pop().and_then(|config| config.value).unwrap_or_default())
     }
 

@@ -27,6 +27,7 @@ use rookery_raft::ids::{TopicId, TopicIdPartition};
 use rookery_raft::image::MetadataImage;
 use rookery_raft::record::AclOperation::{Delete, Describe};
 use rookery_raft::record::FeatureLevel;
+use rookery_raft::topic_rules::{DELETION_PROTECTION, is_protected};
 use rookery_security::acl::Action;
 use serde::Deserialize;
 use utoipa::ToSchema;
@@ -157,6 +158,8 @@ async fn plan(
             Some("as requested".to_owned())
         } else if !is_own || is_internal(&topic_name) {
             Some("it is not named after the queue".to_owned())
+        } else if is_protected(image, &topic_name) {
+            Some(format!("{DELETION_PROTECTION}=true protects it"))
         } else {
             other_user(api, scope, queue, &topic_name).await?
         };

@@ -1,0 +1,311 @@
+//! The rules that an operator sets for topics, and the protection of a topic against deletion.
+//!
+//! Rules are cluster-wide dynamic configs, and replace Kafka's policy plugins (KIP-108, KIP-133).
+//! The controller enforces them. Other nodes use the same checks only to predict a refusal.
+//!
+//! # Invariants
+//!
+//! 1. A check reads only the image, so every controller decides alike. The configs need
+//!    `metadata.version` 8, so no controller that would ignore them can become active.
+//! 2. No request creates a topic that breaks a rule, or moves a topic or a default further outside
+//!    one. Other changes pass, so a topic that is older than a rule stays manageable.
+//! 3. The stored rules are valid, and no minimum exceeds its maximum.
+//! 4. A protected topic is neither deleted nor truncated by a mirror.
+//!
+//! Internal topics are exempt from the rules. So are the logs that a quorum recovery adopts, which
+//! hold records already. A refusal never quotes a topic's configs, because the status of a mirror
+//! shows it to users who may not describe them.
+
+use crate::controller::ControllerError;
+use crate::image::retention_defaults::{self, limit};
+use crate::image::{COORDINATOR_TOPICS, MetadataImage};
+use crate::record::{ConfigResource, PartitionRegistration};
+use crate::schemas::SCHEMAS_TOPIC;
+use crate::shell;
+use regex_lite::{Regex, RegexBuilder};
+use std::collections::BTreeMap;
+
+/// How the name of every rule starts.
+pub const PREFIX: &str = "topic.rules.";
+pub(crate) const NAME_PATTERN: &str = "topic.rules.name.pattern";
+pub(crate) const MAX_PARTITIONS: &str = "topic.rules.max.partitions";
+pub(crate) const MIN_REPLICATION_FACTOR: &str = "topic.rules.min.replication.factor";
+pub(crate) const MIN_RETENTION_MS: &str = "topic.rules.min.retention.ms";
+pub(crate) const MAX_RETENTION_MS: &str = "topic.rules.max.retention.ms";
+pub(crate) const MIN_RETENTION_BYTES: &str = "topic.rules.min.retention.bytes";
+pub(crate) const MAX_RETENTION_BYTES: &str = "topic.rules.max.retention.bytes";
+/// The topic config that protects against deletion.
+pub const DELETION_PROTECTION: &str = "deletion.protection.enable";
+
+/// The rules on retention by time and by size.
+pub const RETENTION_RULES: [RetentionRule; 2] = [
+    RetentionRule { config: "retention.ms", default: "log.retention.ms", min: MIN_RETENTION_MS, max: MAX_RETENTION_MS },
+    RetentionRule {
+        config: "retention.bytes",
+        default: "log.retention.bytes",
+        min: MIN_RETENTION_BYTES,
+        max: MAX_RETENTION_BYTES,
+    },
+];
+
+const CLEANUP_POLICY: &str = "cleanup.policy";
+/// With [`COMPILED_BYTES_MAX`], bounds the controller's time for each new topic.
+const PATTERN_BYTES_MAX: usize = 1024;
+const COMPILED_BYTES_MAX: usize = 256 << 10;
+
+/// All configs that are set on a topic.
+type Configs = BTreeMap<String, String>;
+
+/// Whether `error` is the refusal by a rule. Other policy violations can be temporary.
+pub fn is_refusal(error: &ControllerError) -> bool {
+    matches!(error, ControllerError::PolicyViolation(message) if message.starts_with(PREFIX))
+}
+
+/// Checks a topic that does not exist yet. `configs` are normalized.
+pub fn check_new_topic(
+    image: &MetadataImage,
+    topic: &str,
+    partitions: usize,
+    replicas: usize,
+    configs: &Configs,
+) -> Result<(), ControllerError> {
+    if is_exempt(topic) {
+        return Ok(());
+    }
+    if let Some(pattern) = image.configs.cluster(NAME_PATTERN).filter(|pattern| !pattern.is_empty())
+        && !compile(pattern).is_ok_and(|pattern| pattern.is_match(topic))
+    {
+        return Err(refusal(image, NAME_PATTERN, &format!("topic {topic}: its whole name must match")));
+    }
+    check_partitions(image, topic, partitions)?;
+    check_replicas(image, topic, replicas)?;
+    RETENTION_RULES.iter().try_for_each(|rule| rule.check_topic(image, topic, None, configs))
+}
+
+/// Checks the partition count of a topic that is created or grows.
+pub(crate) fn check_partitions(image: &MetadataImage, topic: &str, partitions: usize) -> Result<(), ControllerError> {
+    if is_exempt(topic) || number(image, MAX_PARTITIONS).is_none_or(|max| partitions as u64 <= max) {
+        return Ok(());
+    }
+    Err(refusal(image, MAX_PARTITIONS, &format!("topic {topic}: it would have {partitions} partitions")))
+}
+
+/// Checks a reassignment to `replicas` replicas. One that is running can be cancelled or repeated.
+pub fn check_reassignment(
+    image: &MetadataImage,
+    topic: &str,
+    partition: &PartitionRegistration,
+    replicas: usize,
+) -> Result<(), ControllerError> {
+    let is_lowered = replicas < partition.replication_factor().min(partition.target().len());
+    if is_lowered { check_replicas(image, topic, replicas) } else { Ok(()) }
+}
+
+fn check_replicas(image: &MetadataImage, topic: &str, replicas: usize) -> Result<(), ControllerError> {
+    if is_exempt(topic) || replicas >= min_replicas(image) {
+        return Ok(());
+    }
+    Err(refusal(image, MIN_REPLICATION_FACTOR, &format!("topic {topic}: its replication factor would be {replicas}")))
+}
+
+/// The lowest replication factor that the rules allow.
+pub fn min_replicas(image: &MetadataImage) -> usize {
+    number(image, MIN_REPLICATION_FACTOR).map_or(1, |min| usize::try_from(min).unwrap_or(usize::MAX))
+}
+
+/// Checks a change of a topic's configs from `present` to `wanted`.
+pub(crate) fn check_topic_configs(
+    image: &MetadataImage,
+    topic: &str,
+    present: &Configs,
+    wanted: &Configs,
+) -> Result<(), ControllerError> {
+    let mut rules = RETENTION_RULES.iter().filter(|rule| rule.is_set(image) && !is_exempt(topic));
+    rules.try_for_each(|rule| rule.check_topic(image, topic, rule.kept(image, present), wanted))
+}
+
+/// Checks a change of broker configs, which include the rules and the defaults of topics.
+pub(crate) fn check_broker_configs(before: &MetadataImage, after: &MetadataImage) -> Result<(), ControllerError> {
+    let (replicas, brokers) = (min_replicas(after), after.cluster.expected_brokers());
+    if replicas > brokers && replicas > min_replicas(before) {
+        return Err(ControllerError::InvalidConfig(format!(
+            "{MIN_REPLICATION_FACTOR}={replicas} would refuse every new topic: the cluster has {brokers} broker(s)"
+        )));
+    }
+    for rule in RETENTION_RULES.iter().filter(|rule| rule.is_set(after)) {
+        if let Some((min, max)) = number(after, rule.min).zip(number(after, rule.max)).filter(|(min, max)| min > max) {
+            return Err(ControllerError::InvalidConfig(format!("{}={min} exceeds {}={max}", rule.min, rule.max)));
+        }
+        rule.check_defaults(before, after)?;
+    }
+    Ok(())
+}
+
+/// Checks the value of a broker config, if it is the name pattern.
+pub(crate) fn check_syntax(name: &str, value: &str) -> Result<(), String> {
+    if name == NAME_PATTERN { compile(value).map(drop) } else { Ok(()) }
+}
+
+/// Whether the topic has [`DELETION_PROTECTION`].
+pub fn is_protected(image: &MetadataImage, topic: &str) -> bool {
+    image.configs.topic(topic, DELETION_PROTECTION) == Some("true")
+}
+
+/// Refuses a step that would discard a protected topic. `action` follows "to".
+pub(crate) fn check_unprotected(image: &MetadataImage, topic: &str, action: &str) -> Result<(), ControllerError> {
+    if !is_protected(image, topic) {
+        return Ok(());
+    }
+    let unset = shell::command("rookery config unset topic {} {}", &[&topic, &DELETION_PROTECTION]);
+    Err(ControllerError::PolicyViolation(format!(
+        "{DELETION_PROTECTION}=true protects the topic: to {action}, first run `{unset}`"
+    )))
+}
+
+/// The bounds on one kind of retention.
+#[derive(Clone, Copy, Debug)]
+pub struct RetentionRule {
+    /// The name of the topic config.
+    pub config: &'static str,
+    /// The name of the rule that sets its maximum.
+    pub max: &'static str,
+    min: &'static str,
+    default: &'static str,
+}
+
+/// How much a topic keeps, with `u64::MAX` for no limit. It can depend on which broker leads.
+#[derive(Clone, Copy)]
+struct Kept {
+    least: u64,
+    most: u64,
+}
+
+impl Kept {
+    const ALL: Self = Self::exactly(u64::MAX);
+
+    const fn exactly(limit: u64) -> Self {
+        Self { least: limit, most: limit }
+    }
+}
+
+impl RetentionRule {
+    /// The highest value that the rule allows, or `needed` if that is higher.
+    pub fn longest<'a>(&self, image: &'a MetadataImage, needed: &'a str) -> &'a str {
+        let allowed = image.configs.cluster(self.max).unwrap_or("-1");
+        if limit(needed) > limit(allowed) { needed } else { allowed }
+    }
+
+    fn is_set(&self, image: &MetadataImage) -> bool {
+        [self.min, self.max].into_iter().any(|name| image.configs.cluster(name).is_some())
+    }
+
+    fn check_topic(
+        &self,
+        image: &MetadataImage,
+        topic: &str,
+        before: Option<Kept>,
+        configs: &Configs,
+    ) -> Result<(), ControllerError> {
+        let after = self.is_set(image).then(|| self.kept(image, configs)).flatten();
+        let Some((rule, excess)) = self.broken(image, before, after) else { return Ok(()) };
+        let config = self.config;
+        let why = if !cleanup_policy(image, configs).contains("delete") {
+            format!("its {CLEANUP_POLICY} would never delete records")
+        } else if configs.contains_key(config) {
+            format!("its {config} would be {excess}")
+        } else {
+            format!("the default of {config} is {excess}, so the topic must set its own")
+        };
+        Err(refusal(image, rule, &format!("topic {topic}: {why}")))
+    }
+
+    fn check_defaults(&self, before: &MetadataImage, after: &MetadataImage) -> Result<(), ControllerError> {
+        if let Some((rule, excess)) = self.broken(after, Some(self.inherited(before)), Some(self.inherited(after))) {
+            return Err(refusal(after, rule, &format!("the change: the default of {} would be {excess}", self.config)));
+        }
+        let none = Configs::new();
+        if cleanup_policy(before, &none) == cleanup_policy(after, &none) {
+            return Ok(());
+        }
+        // The default policy decides whether retention applies to a topic at all.
+        let topics = after.topics.iter_by_name().filter(|topic| !is_exempt(&topic.name));
+        let own = topics.filter_map(|topic| after.configs.of(&ConfigResource::topic(&*topic.name)));
+        let breaks = |configs| self.broken(after, self.kept(before, configs), self.kept(after, configs));
+        std::iter::once(&none).chain(own).find_map(breaks).map_or(Ok(()), |(rule, excess)| {
+            let what = format!("the change: with that {CLEANUP_POLICY}, the retention of topics would be {excess}");
+            Err(refusal(after, rule, &what))
+        })
+    }
+
+    /// The rule that `after` breaks by more than `before` did, and the direction.
+    fn broken(
+        &self,
+        image: &MetadataImage,
+        before: Option<Kept>,
+        after: Option<Kept>,
+    ) -> Option<(&'static str, &'static str)> {
+        let after = after?;
+        let max = number(image, self.max).unwrap_or(u64::MAX).max(before.map_or(0, |kept| kept.most));
+        let min = number(image, self.min).unwrap_or(0).min(before.map_or(u64::MAX, |kept| kept.least));
+        if after.most > max {
+            Some((self.max, if after.most == u64::MAX { "unlimited" } else { "higher" }))
+        } else {
+            (after.least < min).then_some((self.min, "lower"))
+        }
+    }
+
+    /// `None` for a topic that is only compacted, to which retention does not apply.
+    fn kept(&self, image: &MetadataImage, configs: &Configs) -> Option<Kept> {
+        let policy = cleanup_policy(image, configs);
+        if !policy.contains("delete") {
+            return (!policy.contains("compact")).then_some(Kept::ALL);
+        }
+        let own = configs.get(self.config).and_then(|value| limit(value));
+        Some(own.map_or_else(|| self.inherited(image), Kept::exactly))
+    }
+
+    /// The default as leaders apply it (`TopicConfigs::values`).
+    fn inherited(&self, image: &MetadataImage) -> Kept {
+        if let Some(longest) = retention_defaults::limits(image, self.default).map(|(_, limit)| limit).max() {
+            return Kept::exactly(longest);
+        }
+        let common = image.topic_config("", self.config).and_then(limit).unwrap_or(u64::MAX);
+        let own = image
+            .cluster
+            .brokers()
+            .filter_map(|broker| limit(image.configs.of(&ConfigResource::broker(broker.id()))?.get(self.default)?));
+        own.fold(Kept::exactly(common), |kept, own| Kept { least: kept.least.min(own), most: kept.most.max(own) })
+    }
+}
+
+fn is_exempt(topic: &str) -> bool {
+    COORDINATOR_TOPICS.contains(&topic) || topic == SCHEMAS_TOPIC
+}
+
+fn cleanup_policy<'a>(image: &'a MetadataImage, configs: &'a Configs) -> &'a str {
+    let own = configs.get(CLEANUP_POLICY).map(String::as_str);
+    own.or_else(|| image.topic_config("", CLEANUP_POLICY)).unwrap_or_default()
+}
+
+/// The value of a rule if it is set, with `u64::MAX` for no limit.
+fn number(image: &MetadataImage, rule: &str) -> Option<u64> {
+    image.configs.cluster(rule).and_then(limit)
+}
+
+/// It starts with the rule, which thus survives where a message is shortened.
+fn refusal(image: &MetadataImage, rule: &str, what: &str) -> ControllerError {
+    let value = image.configs.cluster(rule).unwrap_or_default();
+    ControllerError::PolicyViolation(format!("{rule}={value} refuses {what}"))
+}
+
+/// The expression that matches whole names. The error says what the pattern must be.
+fn compile(pattern: &str) -> Result<Regex, String> {
+    // Refusals quote the pattern, and no topic name has other characters.
+    if pattern.len() > PATTERN_BYTES_MAX || !pattern.bytes().all(|byte| byte.is_ascii_graphic()) {
+        return Err(format!("must have at most {PATTERN_BYTES_MAX} ASCII characters, and no spaces"));
+    }
+    let build = |text: &str| RegexBuilder::new(text).size_limit(COMPILED_BYTES_MAX).build();
+    // On its own first, because `a)|(b` would escape from the anchors.
+    let anchored = build(pattern).and_then(|_| build(&format!("^(?:{pattern})$")));
+    anchored.map_err(|error| format!("must be a regular expression ({error})"))
+}

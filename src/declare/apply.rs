@@ -1,0 +1,328 @@
+//! Sends the changes of a plan in batches: first as a dry run, then for real.
+
+use crate::admin::{Admin, Method, batches};
+use crate::change::{Action, Change, Phase, Step};
+use crate::ownership::{ConfigKey, Kind, Mark};
+use crate::plan::Plan;
+use crate::{Error, Problem, schemas};
+use rookery_client::queue_setup::{self, Mode, QueueSetup};
+use rookery_client::retry::Repeat;
+use rookery_client::{ClientError, acls, check, configs, quotas};
+use rookery_protocol::codec::SmolStr;
+use rookery_protocol::error::ErrorCode;
+use rookery_protocol::messages::create_partitions::CreatePartitionsTopic;
+use rookery_protocol::messages::delete_topics::DeleteTopicState;
+use rookery_protocol::messages::{
+    AlterClientQuotasRequest, AlterUserScramCredentialsRequest, CreatePartitionsRequest, CreateTopicsRequest,
+    DeleteTopicsRequest, IncrementalAlterConfigsRequest,
+};
+use serde_json::json;
+use std::collections::BTreeMap;
+use uuid::Uuid;
+
+/// The weight of a batch, which is about its number of entries and partitions. The controller
+/// takes 10,000 of either, and handles no heartbeat during a request.
+const BATCH_WEIGHT: usize = 4000;
+/// The weight of a topic whose number of partitions the plan does not know.
+const DEFAULT_PARTITIONS: usize = 4;
+/// Kafka's words for a request with too many partitions.
+const OVER_BUDGET: &str = "Excessively large number of partitions";
+/// Below the client's request timeout.
+const TIMEOUT_MS: i32 = 25_000;
+
+/// For a topic that was created, its id.
+type Outcome = Result<Option<Uuid>, ClientError>;
+
+/// The most marks that a change adds.
+pub fn marks(change: &Change) -> usize {
+    change.claims.len() + if let Step::CreateTopic(topic) = &change.step { topic.configs.len() } else { 0 }
+}
+
+fn weight(change: &Change) -> usize {
+    let text = change.name.len() + change.details.iter().map(String::len).sum::<usize>();
+    let entries = match &change.step {
+        Step::CreateTopic(topic) => {
+            3 + topic.configs.len() + usize::try_from(topic.num_partitions).unwrap_or(DEFAULT_PARTITIONS)
+        }
+        Step::Grow(count) => usize::try_from(*count).unwrap_or(0),
+        Step::CreateAcl(_) | Step::DeleteAcl(_) => 1,
+        Step::DeleteTopic(_) => DEFAULT_PARTITIONS,
+        Step::Configure(..) | Step::Credentials(_) | Step::SetQuota(..) => 4 + change.details.len(),
+        // These take requests of their own.
+        Step::SetUpQueue { .. } | Step::DeleteQueue(_) | Step::Register { .. } | Step::DeleteSubject => BATCH_WEIGHT,
+    };
+    entries + text / 256
+}
+
+fn all_batches(changes: &[Change]) -> Vec<&[Change]> {
+    changes.chunk_by(|a, b| a.phase() == b.phase()).flat_map(|phase| batches(phase, BATCH_WEIGHT, weight)).collect()
+}
+
+/// The changes that the cluster refuses in a dry run.
+pub async fn validate(admin: &mut impl Admin, changes: &[Change]) -> Result<Vec<Problem>, Error> {
+    // The rules for topics are cluster configs, and a dry run sees only the present ones.
+    let changes_rules = changes.iter().any(|change| {
+        matches!(&change.step, Step::Configure(_, values) if values.keys().any(|name| name.starts_with("topic.rules.")))
+    });
+    let mut problems = Vec::new();
+    let mut done = 0;
+    for batch in all_batches(changes) {
+        admin.progress("changes checked", done, changes.len());
+        done += batch.len();
+        for (change, outcome) in batch.iter().zip(send(admin, batch, true, &mut Vec::new()).await) {
+            let Err(error) = outcome else { continue };
+            if error.is_retriable() {
+                return Err(Error::cannot(format!("check the change of {}", change.title()))(error));
+            }
+            if !(changes_rules && change.kind == "topic" && error.kafka() == Some(ErrorCode::PolicyViolation)) {
+                problems.push(change.problem(error));
+            }
+        }
+    }
+    Ok(problems)
+}
+
+impl Plan {
+    /// Makes all changes, also those that lose records. Stops after the first batch with a failure,
+    /// because later changes may depend on it. Calls `made` for each change that succeeds.
+    pub async fn apply(&mut self, admin: &mut impl Admin, mut made: impl FnMut(&Change)) -> Result<(), Error> {
+        let Self { changes, warnings, ownership } = self;
+        let total = changes.len();
+        let mut done = 0;
+        for batch in all_batches(changes) {
+            admin.progress("changes made", done, total);
+            batch.iter().flat_map(|change| &change.claims).for_each(|mark| ownership.insert(*mark));
+            ownership.save(admin).await?;
+            let mut failures = Vec::new();
+            let mut first = None;
+            for (change, outcome) in batch.iter().zip(send(admin, batch, false, warnings).await) {
+                match outcome {
+                    Ok(id) => {
+                        if let (Some(id), Step::CreateTopic(topic)) = (id, &change.step) {
+                            change.claims.iter().for_each(|mark| ownership.remove(*mark));
+                            ownership.insert(Mark::with_id(Kind::Topic, id));
+                            let base = Mark::with_id(Kind::TopicConfig, id);
+                            topic
+                                .configs
+                                .iter()
+                                .for_each(|set| ownership.insert(base.config(ConfigKey::of(&set.name))));
+                        }
+                        change.releases.iter().for_each(|mark| ownership.remove(*mark));
+                        done += 1;
+                        made(change);
+                    }
+                    Err(error) => {
+                        // After any other error, the resource may exist.
+                        if !error.is_retriable() {
+                            change.claims.iter().for_each(|mark| ownership.remove(*mark));
+                        }
+                        failures.push(change.problem(&error));
+                        first.get_or_insert(error);
+                    }
+                }
+            }
+            if let Some(source) = first {
+                if !source.is_retriable() {
+                    // The failure matters more, and the next run corrects the marks.
+                    let _ = ownership.save(admin).await;
+                }
+                return Err(Error::Incomplete { done, total, failures, source });
+            }
+        }
+        let saved = ownership.save(admin).await;
+        match saved {
+            // The caller may have pruned its own access. The next run drops the remaining marks.
+            Err(error) if changes.last().is_some_and(|change| change.phase() >= Phase::OldUsers) => {
+                warnings.push(error.to_string());
+                Ok(())
+            }
+            other => other,
+        }
+    }
+}
+
+/// Sends a batch, and again those changes that fail with a retriable error.
+async fn send<A: Admin>(admin: &mut A, batch: &[Change], is_dry: bool, warnings: &mut Vec<String>) -> Vec<Outcome> {
+    if let [change] = batch
+        && let Some(result) = send_alone(admin, change, is_dry, warnings).await
+    {
+        return vec![result.map(|()| None)];
+    }
+    let mut outcomes: Vec<Outcome> = vec![Ok(None); batch.len()];
+    let mut may_be_applied = vec![false; batch.len()];
+    let mut open: Vec<usize> = (0..batch.len()).collect();
+    let mut retries = admin.retries();
+    loop {
+        let changes: Vec<&Change> = open.iter().map(|index| &batch[*index]).collect();
+        let results = attempt(admin, &changes, is_dry).await.unwrap_or_else(|error| vec![Err(error); open.len()]);
+        let mut results = results.into_iter();
+        for &index in &open {
+            let result = results.next().unwrap_or_else(|| Err(ClientError::nothing_said_of("a change")));
+            outcomes[index] = match result.as_ref().err().and_then(ClientError::kafka) {
+                Some(ErrorCode::UnknownTopicId) if batch[index].action == Action::Delete => Ok(None),
+                Some(ErrorCode::TopicAlreadyExists | ErrorCode::InvalidPartitions) if may_be_applied[index] => Ok(None),
+                _ => result,
+            };
+            let error = outcomes[index].as_ref().err();
+            may_be_applied[index] |= !is_dry && error.is_some_and(|error| !Repeat::IfNotApplied.allows(error, false));
+        }
+        let before = open.len();
+        // The cluster's default number of partitions can make a batch too large for one request.
+        let has_progressed = open.iter().any(|index| outcomes[*index].is_ok());
+        let is_open =
+            |error: &ClientError| error.is_retriable() || (has_progressed && error.to_string().contains(OVER_BUDGET));
+        open.retain(|index| outcomes[*index].as_ref().is_err_and(is_open));
+        // Under a quota for mutations, each attempt gets a part of the batch through.
+        if open.len() < before {
+            retries = admin.retries();
+        }
+        if open.is_empty() || !retries.back_off().await {
+            return outcomes;
+        }
+    }
+}
+
+/// `None` for a step that goes in a batch. The others have their own retries.
+async fn send_alone<A: Admin>(
+    admin: &mut A,
+    change: &Change,
+    is_dry: bool,
+    warnings: &mut Vec<String>,
+) -> Option<Result<(), ClientError>> {
+    let name = &change.name;
+    Some(match &change.step {
+        Step::SetUpQueue { topic, configs } if !is_dry => {
+            let topic = Some(topic.clone());
+            let setup = QueueSetup {
+                queue: name.clone(),
+                topic,
+                partitions: None,
+                replication_factor: None,
+                configs: configs.clone(),
+            };
+            let mode = if change.action == Action::Create { Mode::Create } else { Mode::Configure };
+            setup.run(admin.queues(), mode).await.map(|queue| warnings.extend(queue.warnings)).map_err(A::queue_error)
+        }
+        Step::DeleteQueue(path) => {
+            admin.http(Method::Post(json!({ "keep_topics": true, "dry_run": is_dry })), path).await.map(drop)
+        }
+        Step::Register { .. } | Step::DeleteSubject if is_dry => Ok(()),
+        Step::Register { compatibility, schema } => {
+            schemas::register(admin, name, *compatibility, schema.as_deref()).await
+        }
+        Step::DeleteSubject => schemas::delete(admin, name).await,
+        _ => return None,
+    })
+}
+
+fn outcome(code: i16, message: Option<&SmolStr>) -> Outcome {
+    check(code, message).map(|()| None)
+}
+
+/// The outcome of each change, from results that may come in any order.
+fn matched<K: Ord>(keys: impl Iterator<Item = K>, results: impl Iterator<Item = (K, Outcome)>) -> Vec<Outcome> {
+    let mut results: BTreeMap<K, Outcome> = results.collect();
+    keys.map(|key| results.remove(&key).unwrap_or_else(|| Err(ClientError::nothing_said_of("a change")))).collect()
+}
+
+/// One request for changes of one phase. Deletions, ACLs and users have no dry run.
+async fn attempt(admin: &mut impl Admin, changes: &[&Change], is_dry: bool) -> Result<Vec<Outcome>, ClientError> {
+    let names = || changes.iter().map(|change| SmolStr::new(&change.name));
+    let mut topics = CreateTopicsRequest { topics: Vec::new(), timeout_ms: TIMEOUT_MS, validate_only: is_dry };
+    let mut growth = CreatePartitionsRequest { topics: Vec::new(), timeout_ms: TIMEOUT_MS, validate_only: is_dry };
+    let mut deletion = DeleteTopicsRequest { timeout_ms: TIMEOUT_MS, ..Default::default() };
+    let mut edits = IncrementalAlterConfigsRequest { resources: Vec::new(), validate_only: is_dry };
+    let mut limits = AlterClientQuotasRequest { entries: Vec::new(), validate_only: is_dry };
+    let mut bindings = Vec::new();
+    for change in changes {
+        match &change.step {
+            Step::CreateTopic(topic) => topics.topics.push(topic.clone()),
+            Step::Grow(count) => {
+                growth.topics.push(CreatePartitionsTopic {
+                    name: SmolStr::new(&change.name),
+                    count: *count,
+                    assignments: None,
+                });
+            }
+            // Evidence: the id is that of the topic which the owner created.
+            Step::DeleteTopic(id) => deletion.topics.push(DeleteTopicState { name: None, topic_id: *id }),
+            Step::Configure(resource, values) => {
+                edits.resources.extend(configs::alter(resource, values.clone(), is_dry).resources)
+            }
+            Step::SetUpQueue { configs: values, .. } => {
+                edits.resources.extend(queue_setup::set(&configs::of_group(&change.name), values, is_dry).resources);
+            }
+            Step::SetQuota(entity, values) => limits.entries.extend(quotas::alter(entity, values, is_dry).entries),
+            Step::CreateAcl(acl) | Step::DeleteAcl(acl) if !is_dry => bindings.push(acl.clone()),
+            _ => {}
+        }
+    }
+    Ok(match changes.first().map(|change| &change.step) {
+        Some(Step::CreateTopic(_)) => {
+            let results = admin.ask(None, &topics).await?.topics.into_iter();
+            let results =
+                results.map(|r| (r.name, check(r.error_code, r.error_message.as_ref()).map(|()| Some(r.topic_id))));
+            matched(names(), results)
+        }
+        Some(Step::Grow(_)) => {
+            let results = admin.ask(None, &growth).await?.results.into_iter();
+            matched(names(), results.map(|r| (r.name, outcome(r.error_code, r.error_message.as_ref()))))
+        }
+        Some(Step::Configure(..) | Step::SetUpQueue { .. }) => {
+            let results = admin.ask(None, &edits).await?.responses.into_iter();
+            let results =
+                results.map(|r| ((r.resource_type, r.resource_name), outcome(r.error_code, r.error_message.as_ref())));
+            matched(edits.resources.into_iter().map(|edit| (edit.resource_type, edit.resource_name)), results)
+        }
+        Some(Step::SetQuota(..)) => admin
+            .ask(None, &limits)
+            .await?
+            .entries
+            .iter()
+            .map(|r| outcome(r.error_code, r.error_message.as_ref()))
+            .collect(),
+        Some(Step::DeleteTopic(_)) if !is_dry => {
+            let results = admin.ask(None, &deletion).await?.responses.into_iter();
+            let results = results.map(|r| (r.topic_id, outcome(r.error_code, r.error_message.as_ref())));
+            matched(deletion.topics.iter().map(|topic| topic.topic_id), results)
+        }
+        Some(Step::CreateAcl(_)) if !is_dry => {
+            let results = admin.ask(None, &acls::create(&bindings)?).await?.results;
+            results.iter().map(|r| outcome(r.error_code, r.error_message.as_ref())).collect()
+        }
+        Some(Step::DeleteAcl(_)) if !is_dry => {
+            let request = acls::delete(bindings.iter().map(acls::Filter::exact))?;
+            let results = admin.ask(None, &request).await?.filter_results;
+            results.iter().map(|r| outcome(r.error_code, r.error_message.as_ref())).collect()
+        }
+        Some(Step::Credentials(_)) if !is_dry => credentials(admin, changes).await?,
+        _ => vec![Ok(None); changes.len()],
+    })
+}
+
+/// A request may change only one mechanism of a user, so there is one for each.
+async fn credentials(admin: &mut impl Admin, changes: &[&Change]) -> Result<Vec<Outcome>, ClientError> {
+    let mut failures = BTreeMap::new();
+    for round in 0..2 {
+        let mut request = AlterUserScramCredentialsRequest::default();
+        for change in changes.iter().filter(|change| !failures.contains_key(change.name.as_str())) {
+            if let Step::Credentials(requests) = &change.step
+                && let Some(part) = requests.get(round)
+            {
+                request.deletions.extend(part.deletions.iter().cloned());
+                request.upsertions.extend(part.upsertions.iter().cloned());
+            }
+        }
+        if request.deletions.is_empty() && request.upsertions.is_empty() {
+            break;
+        }
+        for result in admin.ask(None, &request).await?.results {
+            if let Err(error) = check(result.error_code, result.error_message.as_ref())
+                && error.kafka() != Some(ErrorCode::ResourceNotFound)
+            {
+                failures.insert(result.user, error);
+            }
+        }
+    }
+    Ok(changes.iter().map(|change| failures.remove(change.name.as_str()).map_or(Ok(None), Err)).collect())
+}

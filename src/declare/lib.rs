@@ -1,0 +1,113 @@
+//! Resources that are declared in files: `rookery apply` and `rookery export`.
+//!
+//! [`Reader`] turns files into [`Declarations`], [`plan`] compares those with a cluster, and
+//! [`Plan::apply`] makes the changes. [`export`] goes the other way. Everything reaches the cluster
+//! as a client's request through [`Admin`], so ACLs, quotas and the audit log apply. The crate
+//! never prints.
+//!
+//! | module | job |
+//! |---|---|
+//! | `yaml`, `fields` | text to a bounded tree with line numbers; typed access to that tree |
+//! | `read`, `resources`, `strimzi` | files to declarations, in Rookery's format and in Strimzi's |
+//! | `state` | reads the cluster |
+//! | `ownership` | the record of what an owner has created |
+//! | `plan`, `plan_topics`, `schemas` | the difference, as a list of changes |
+//! | `apply` | validates and sends the changes, in batches |
+//! | `export` | the cluster as a document |
+//!
+//! # Invariants
+//!
+//! 1. Nothing changes until all files are valid and the cluster has validated what it can.
+//! 2. A plan depends only on the files and the cluster, so running again completes a failed run.
+//! 3. Only a resource with a mark of the owner is deleted (`ownership`).
+//! 4. Internal and mirrored topics are neither changed nor deleted.
+//! 5. No message, plan or export holds a password.
+
+mod admin;
+mod apply;
+mod change;
+mod export;
+mod fields;
+#[cfg(test)]
+mod json_schema;
+mod model;
+mod ownership;
+mod plan;
+mod plan_topics;
+mod read;
+mod resources;
+mod schemas;
+mod state;
+mod strimzi;
+#[cfg(test)]
+mod tests;
+mod yaml;
+
+pub use admin::{Admin, Method};
+pub use change::{Action, Change};
+pub use export::{Export, SECTIONS, export};
+pub use model::Declarations;
+pub use plan::{Options, Plan, Undeclared, plan};
+pub use read::Reader;
+
+use rookery_client::ClientError;
+use std::fmt;
+use std::sync::Arc;
+
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    /// The files are wrong whatever the cluster holds.
+    #[error("the files are invalid; nothing was changed")]
+    Invalid(Vec<Problem>),
+    /// The cluster cannot become what the files declare.
+    #[error("the files cannot be applied to this cluster; nothing was changed")]
+    Conflict(Vec<Problem>),
+    /// Some changes failed, and later ones were not attempted.
+    #[error("stopped after {done} of {total} changes; remove the cause and run the command again")]
+    Incomplete { done: usize, total: usize, failures: Vec<Problem>, source: ClientError },
+    #[error("cannot {what}")]
+    Request { what: String, source: ClientError },
+}
+
+impl Error {
+    /// The details, one per line.
+    pub fn problems(&self) -> &[Problem] {
+        match self {
+            Self::Invalid(problems) | Self::Conflict(problems) => problems,
+            Self::Incomplete { failures, .. } => failures,
+            Self::Request { .. } => &[],
+        }
+    }
+
+    /// For `map_err`. `what` completes "cannot".
+    fn cannot(what: impl Into<String>) -> impl FnOnce(ClientError) -> Self {
+        move |source| Self::Request { what: what.into(), source }
+    }
+}
+
+/// A cause, after its file and line if it has one.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub struct Problem(String);
+
+#[derive(Clone, Debug)]
+struct Place {
+    file: Arc<str>,
+    /// From 1; 0 for the whole file.
+    line: usize,
+}
+
+impl Place {
+    fn problem(&self, cause: impl fmt::Display) -> Problem {
+        Problem(format!("{self}: {cause}"))
+    }
+}
+
+impl fmt::Display for Place {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.line {
+            0 => f.write_str(&self.file),
+            line => write!(f, "{}:{line}", self.file),
+        }
+    }
+}

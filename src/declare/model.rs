@@ -1,0 +1,223 @@
+//! What a set of files declares, whatever their format, and the checks that both formats share.
+
+use crate::fields::{Field, boolean, nearest, plain_number, quoted};
+use crate::{Place, Problem};
+use rookery_api::AclBinding;
+use rookery_base::config::{Secret, read_text};
+use rookery_client::acls::OPERATIONS;
+use rookery_client::quotas::Entity;
+use rookery_protocol::topics::{is_legal_topic_name, is_reserved};
+use rookery_raft::controller::security_control::NAME_BYTES_MAX;
+use rookery_raft::image::config_def::{self, ConfigDef, ConfigType, units};
+use rookery_raft::record::{ConfigResource, ConfigResourceType};
+use rookery_raft::schemas::SCHEMAS_TOPIC;
+use rookery_security::acl::parse_host;
+use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Display;
+use std::path::PathBuf;
+
+/// As many as a cluster holds.
+const ACLS_MAX: usize = 1_000_000;
+
+#[derive(Clone)]
+pub(crate) struct At<T> {
+    pub place: Place,
+    pub value: T,
+}
+
+/// Normalized values by config name.
+pub(crate) type Configs = BTreeMap<&'static str, At<String>>;
+
+#[derive(Default)]
+pub struct Declarations {
+    pub(crate) owner: Option<At<String>>,
+    pub(crate) topics: BTreeMap<String, At<Topic>>,
+    /// Topics that the files name, but leave to others.
+    pub(crate) unmanaged: BTreeSet<String>,
+    /// The topic of each queue.
+    pub(crate) queues: BTreeMap<String, At<String>>,
+    /// Of topics, groups and the cluster.
+    pub(crate) configs: BTreeMap<ConfigResource, Configs>,
+    pub(crate) users: BTreeMap<String, At<Option<Password>>>,
+    pub(crate) acls: BTreeMap<AclBinding, Place>,
+    pub(crate) quotas: BTreeMap<Entity, BTreeMap<&'static str, At<f64>>>,
+    pub(crate) schemas: BTreeMap<String, At<Schema>>,
+    pub(crate) warnings: Vec<String>,
+}
+
+/// `None` is the cluster's default for a new topic, and any value for an existing one.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct Topic {
+    pub partitions: Option<i32>,
+    pub replicas: Option<i32>,
+}
+
+pub(crate) enum Password {
+    File(PathBuf),
+    Variable(String),
+}
+
+pub(crate) struct Schema {
+    /// `AVRO`, `PROTOBUF` or `JSON`.
+    pub format: &'static str,
+    pub text: String,
+    pub references: Vec<Reference>,
+    pub compatibility: Option<&'static str>,
+}
+
+pub(crate) struct Reference {
+    pub name: String,
+    pub subject: String,
+    pub version: Option<i32>,
+}
+
+impl Password {
+    pub fn read(&self) -> Result<Secret, String> {
+        let text: Secret = match self {
+            Self::File(path) => {
+                read_text(path).map_err(|why| format!("cannot read the password in {}: {why}", path.display()))?
+            }
+            Self::Variable(name) => std::env::var(name).map_err(|_| format!("the variable {name} is not set"))?,
+        }
+        .into();
+        Ok(text.expose().trim_end_matches(['\r', '\n']).into())
+    }
+}
+
+/// Whether the brokers manage the topic.
+pub fn is_internal(topic: &str) -> bool {
+    is_reserved(topic) || topic == SCHEMAS_TOPIC
+}
+
+pub fn definitions(kind: ConfigResourceType) -> Vec<&'static ConfigDef> {
+    let all: Vec<_> = match kind {
+        ConfigResourceType::Topic => config_def::TOPIC_CONFIGS.iter().collect(),
+        ConfigResourceType::Group => config_def::GROUP_CONFIGS.iter().collect(),
+        _ => config_def::broker_configs().collect(),
+    };
+    all.into_iter().filter(|def| is_declarable(def)).collect()
+}
+
+fn is_declarable(def: &ConfigDef) -> bool {
+    def.is_dynamic && def.kind != ConfigType::Password && def.name != config_def::APPLY_CREATED
+}
+
+/// Adds a declaration, unless there is one with this key.
+pub(crate) fn declare<K: Ord, T>(
+    all: &mut BTreeMap<K, At<T>>,
+    key: K,
+    place: &Place,
+    value: T,
+    what: impl Display,
+) -> Result<(), Problem> {
+    match all.entry(key) {
+        Entry::Occupied(first) => {
+            Err(place.problem(format_args!("{what} is already declared at {}; keep only one", first.get().place)))
+        }
+        Entry::Vacant(entry) => {
+            entry.insert(At { place: place.clone(), value });
+            Ok(())
+        }
+    }
+}
+
+pub(crate) fn topic_name(field: Field<'_>) -> Result<&str, Problem> {
+    let name = field.name()?;
+    let rule = "use up to 249 letters, digits, `.`, `_` and `-`";
+    let illegal = || field.problem(format_args!("{} is not a valid topic name: {rule}", quoted(name)));
+    is_legal_topic_name(name).then_some(name).ok_or_else(illegal)
+}
+
+impl Declarations {
+    pub(crate) fn add_topic(
+        &mut self,
+        name: Field<'_>,
+        topic: Topic,
+        config: Option<Field<'_>>,
+    ) -> Result<(), Problem> {
+        let place = name.place();
+        let name = topic_name(name)?;
+        if is_internal(name) {
+            self.warnings.push(format!("{place}: skipped topic {name}, which is internal"));
+            return Ok(());
+        }
+        declare(&mut self.topics, name.to_owned(), place, topic, format_args!("topic {name}"))?;
+        self.add_configs(ConfigResource::topic(name), config)
+    }
+
+    pub(crate) fn add_configs(&mut self, resource: ConfigResource, config: Option<Field<'_>>) -> Result<(), Problem> {
+        let Some(config) = config else { return Ok(()) };
+        let configs = self.configs.entry(resource.clone()).or_default();
+        for field in config.entries()?.iter() {
+            let Some(def) = config_def::definition(resource.kind, field.key) else {
+                let hint = nearest(field.key, definitions(resource.kind).into_iter().map(|def| def.name));
+                let hint = hint.map(|meant| format!("; did you mean `{meant}`?")).unwrap_or_default();
+                return Err(field.place().problem(format_args!("unknown config {}{hint}", quoted(field.key))));
+            };
+            if !is_declarable(def) {
+                return Err(field.problem("files cannot set a secret, an internal config or one that needs a restart"));
+            }
+            let value = def.normalize(&config_text(def, field)?);
+            config_def::validate(&resource, def.name, &value).map_err(|why| field.place().problem(why))?;
+            declare(configs, def.name, field.place(), value, def.name)?;
+        }
+        Ok(())
+    }
+
+    pub(crate) fn add_user(&mut self, name: &str, place: &Place, password: Option<Password>) -> Result<(), Problem> {
+        declare(&mut self.users, name.to_owned(), place, password, format_args!("user {name}"))
+    }
+
+    /// Adds `acl` once for each of `operations`. Declaring an ACL twice is harmless.
+    pub(crate) fn add_acls(&mut self, acl: &AclBinding, operations: Field<'_>) -> Result<(), Problem> {
+        let place = operations.place();
+        if acl.host != "*" && parse_host(&acl.host).is_none() {
+            return Err(place.problem(format_args!("the host {} is not `*`, an address or a range", quoted(&acl.host))));
+        }
+        if acl.principal.len().max(acl.resource_name.len()) > NAME_BYTES_MAX {
+            return Err(place.problem(format_args!("a name in this ACL is longer than {NAME_BYTES_MAX} bytes")));
+        }
+        let mut ids = BTreeSet::new();
+        for operation in operations.items() {
+            ids.insert(OPERATIONS.concrete_id(operation.text()?.trim()).map_err(|why| place.problem(why))?);
+        }
+        if ids.is_empty() {
+            return Err(operations.problem("expected at least one operation, such as read"));
+        }
+        if self.acls.len() + ids.len() > ACLS_MAX {
+            return Err(place.problem(format_args!("the files declare more than {ACLS_MAX} ACLs")));
+        }
+        for id in ids {
+            self.acls.entry(AclBinding { operation: OPERATIONS.name(id), ..acl.clone() }).or_insert(place.clone());
+        }
+        Ok(())
+    }
+
+    pub(crate) fn add_quota(&mut self, entity: &Entity, name: &'static str, field: Field<'_>) -> Result<(), Problem> {
+        let text = plain_number(field.text()?);
+        let limit = match name.ends_with("byte_rate") {
+            true => units::bytes(text.strip_suffix("/s").unwrap_or(&text)).map(|bytes| bytes as f64),
+            false => text.parse().ok(),
+        };
+        let limit = limit.filter(|limit| limit.is_finite() && *limit > 0.0);
+        let limit =
+            limit.ok_or_else(|| field.problem(format_args!("expected a positive limit, not {}", quoted(&text))))?;
+        declare(self.quotas.entry(entity.clone()).or_default(), name, field.place(), limit, "this quota")
+    }
+}
+
+/// Translates YAML's spellings of lists, booleans and numbers into Kafka's.
+fn config_text(def: &ConfigDef, field: Field<'_>) -> Result<String, Problem> {
+    if def.kind.is_list() && matches!(field.node.value, crate::yaml::Value::List(_)) {
+        return Ok(field.items().map(Field::text).collect::<Result<Vec<_>, _>>()?.join(","));
+    }
+    let text = field.text()?;
+    Ok(match def.kind {
+        ConfigType::Boolean | ConfigType::Disabled => boolean(text).map_or(text.to_owned(), |flag| flag.to_string()),
+        ConfigType::Short(..) | ConfigType::Int(..) | ConfigType::Long(..) => plain_number(text).into_owned(),
+        // A tool that rewrites YAML 1.1 turns `off` into `false`.
+        ConfigType::OneOf(words) if words.contains(&"off") && boolean(text) == Some(false) => "off".to_owned(),
+        _ => text.to_owned(),
+    })
+}
