@@ -70,6 +70,7 @@ pub mod history;
 mod kafka;
 mod leaders;
 pub mod live;
+mod local;
 mod memory;
 mod mirrors;
 mod moves;
@@ -102,6 +103,7 @@ pub mod why;
 pub use guard::HostNames;
 pub use health::compaction::findings as compaction_findings;
 pub use health::queues::finding as queue_finding;
+pub use local::LocalAdmin;
 pub use problem::Problem;
 pub use rookery_api::{
     BrokerSummary, ClusterStatus, ClusterView, ControllerSummary, GossipSummary, PartitionSummary, PartitionTrouble,
@@ -305,12 +307,16 @@ fn router(
     actions: Arc<dyn NodeActions>,
     services: Option<NodeServices>,
 ) -> Router {
-    let memory = Memory::new(config.memory_bytes);
     let topic_configs = match &services {
         Some(services) => services.topic_configs.clone(),
         None => Arc::new(TopicConfigs::new(config.node_id, [])),
     };
     let callers = Arc::new(Callers::new(config.node_id, view, actions, services));
+    router_with(config, bounds, callers, topic_configs)
+}
+
+fn router_with(config: AdminConfig, bounds: Bounds, callers: Arc<Callers>, topic_configs: Arc<TopicConfigs>) -> Router {
+    let memory = Memory::new(config.memory_bytes);
     let api = Api {
         streams: Arc::new(Slots::with_reserve(STREAMS_MAX)),
         long_polls: Arc::new(Semaphore::new(bounds.long_polls())),

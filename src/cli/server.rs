@@ -102,6 +102,10 @@ pub struct ServerArguments {
     /// Rack or zone of this broker [broker.rack]
     #[arg(long, value_name = "RACK")]
     rack: Option<String>,
+    /// File or directory with topics, users and ACLs to create, as for `rookery apply` (repeatable)
+    /// [apply.files]
+    #[arg(long, value_name = "FILE")]
+    apply: Vec<String>,
     /// Set any setting by name (repeatable)
     #[arg(long = "set", value_name = "NAME=VALUE")]
     set: Vec<String>,
@@ -318,6 +322,7 @@ fn read_settings(arguments: &ServerArguments, settings: &mut Settings, prefix: &
         ("--voters", "controller.quorum.voters", arguments.voters.clone()),
         ("--roles", "process.roles", arguments.roles.clone()),
         ("--rack", "broker.rack", arguments.rack.clone()),
+        ("--apply", "apply.files", (!arguments.apply.is_empty()).then(|| arguments.apply.join(","))),
     ] {
         if let Some(value) = value {
             settings.set(name, value, Source::Flag(flag.to_owned()))?;

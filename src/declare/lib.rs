@@ -14,6 +14,7 @@
 //! | `plan`, `plan_topics`, `schemas` | the difference, as a list of changes |
 //! | `apply` | validates and sends the changes, in batches |
 //! | `export` | the cluster as a document |
+//! | `startup` | what a broker applies when it starts |
 //!
 //! # Invariants
 //!
@@ -37,6 +38,7 @@ mod plan_topics;
 mod read;
 mod resources;
 mod schemas;
+mod startup;
 mod state;
 mod strimzi;
 #[cfg(test)]
@@ -49,6 +51,7 @@ pub use export::{Export, SECTIONS, export};
 pub use model::Declarations;
 pub use plan::{Options, Plan, Undeclared, plan};
 pub use read::Reader;
+pub use startup::Startup;
 
 use rookery_client::ClientError;
 use std::fmt;
@@ -77,6 +80,22 @@ impl Error {
             Self::Incomplete { failures, .. } => failures,
             Self::Request { .. } => &[],
         }
+    }
+
+    /// The first causes, on one line.
+    pub fn summary(&self) -> String {
+        const SHOWN: usize = 3;
+        if let Self::Request { source, .. } = self {
+            return format!("{self}: {source}");
+        }
+        let mut causes = Vec::from_iter(self.problems().iter().take(SHOWN).map(ToString::to_string));
+        causes.extend((self.problems().len() > SHOWN).then(|| format!("and {} more", self.problems().len() - SHOWN)));
+        causes.join("; ")
+    }
+
+    /// Whether the same files may succeed without any other change.
+    pub fn is_retriable(&self) -> bool {
+        matches!(self, Self::Incomplete { source, .. } | Self::Request { source, .. } if source.is_retriable())
     }
 
     /// For `map_err`. `what` completes "cannot".

@@ -44,6 +44,8 @@ pub struct Declarations {
     pub(crate) quotas: BTreeMap<Entity, BTreeMap<&'static str, At<f64>>>,
     pub(crate) schemas: BTreeMap<String, At<Schema>>,
     pub(crate) warnings: Vec<String>,
+    /// The owner's other resources are left out on purpose.
+    pub(crate) is_partial: bool,
 }
 
 /// `None` is the cluster's default for a new topic, and any value for an existing one.

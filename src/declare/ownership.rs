@@ -14,9 +14,8 @@
 //!
 //! Two runs of one owner at the same time can overwrite each other's marks.
 
-use crate::Error;
 use crate::admin::{Admin, ask};
-use crate::state;
+use crate::{Error, Problem, state};
 use aws_lc_rs::digest::{Context, SHA256};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD_NO_PAD as BASE64;
@@ -37,6 +36,8 @@ const PAGE_MARKS: usize = 3000;
 pub const MARKS_MAX: usize = PAGES * PAGE_MARKS;
 const PAGES_PER_REQUEST: usize = 32;
 const KIND_SHIFT: u32 = 60;
+/// The bits of an entry's mark that depend on its content.
+const CONTENT: u64 = (1 << 24) - 1;
 
 /// The top four bits of a mark. The numbers are stored.
 #[derive(Clone, Copy)]
@@ -51,6 +52,8 @@ pub enum Kind {
     Acl = 8,
     Quota = 9,
     Subject = 10,
+    /// Only in the record of `startup`.
+    Entry = 15,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -79,6 +82,17 @@ impl Mark {
     pub fn quota(entity: &Entity, name: &str) -> Self {
         let parts = entity.iter().flat_map(|(kind, name)| [kind.as_str(), name.as_deref().unwrap_or_default()]);
         Self::of(Kind::Quota, &parts.chain([name]).map(str::as_bytes).collect::<Vec<_>>())
+    }
+
+    /// The mark of an entry that a broker has applied at its start.
+    pub fn entry(kind: &str, name: &str, content: &str) -> Self {
+        let parts = [kind, name, content].map(str::as_bytes);
+        Self(Self::of(Kind::Entry, &parts[..2]).0 & !CONTENT | hash(&parts) & CONTENT)
+    }
+
+    #[cfg(test)]
+    pub fn digest(marks: &BTreeSet<Self>) -> u64 {
+        marks.iter().fold(0, |digest, mark| digest ^ mark.0)
     }
 
     /// The mark of one config of this resource.
@@ -171,6 +185,19 @@ impl Ownership {
         let gone: Vec<Mark> = self.page_of.keys().filter(is_gone).copied().collect();
         gone.into_iter().for_each(|mark| self.remove(mark));
         marks.iter().for_each(|mark| self.insert(*mark));
+    }
+
+    /// Adds the marks of entries, in place of those for their earlier content.
+    pub fn replace_entries(&mut self, marks: &BTreeSet<Mark>) -> Result<(), Error> {
+        let is_replaced = |old: &&Mark| marks.range(Mark(old.0 & !CONTENT)..=Mark(old.0 | CONTENT)).next().is_some();
+        let replaced: Vec<Mark> = self.page_of.keys().filter(is_replaced).copied().collect();
+        replaced.into_iter().for_each(|mark| self.remove(mark));
+        if self.page_of.len() + marks.len() > MARKS_MAX {
+            let cause = format!("a cluster records at most {MARKS_MAX} applied entries; use `rookery apply`");
+            return Err(Error::Conflict(vec![Problem(cause)]));
+        }
+        marks.iter().for_each(|mark| self.insert(*mark));
+        Ok(())
     }
 
     /// Writes the pages that have changed. Those of one batch go in one request.

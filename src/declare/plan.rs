@@ -91,7 +91,7 @@ pub async fn plan(admin: &mut impl Admin, declared: &Declarations, options: Opti
         Undeclared::Disown => Some("they stay, without an owner"),
         Undeclared::Prune => None,
     };
-    if let Some(fate) = fate.filter(|_| undeclared > 0) {
+    if let Some(fate) = fate.filter(|_| undeclared > 0 && !declared.is_partial) {
         warnings
             .push(format!("the files no longer declare {undeclared} of their owner's resources and configs; {fate}"));
     }

@@ -145,7 +145,8 @@ impl<'a> Planner<'a> {
         };
         // Without a cluster-wide value, each broker has its own.
         let mut losses = BTreeSet::new();
-        for broker in &metadata.brokers {
+        let has_topics = metadata.topics.keys().any(|name| !is_internal(name));
+        for broker in metadata.brokers.iter().filter(|_| has_topics) {
             let wanted = [(ConfigResource::broker(NodeId(*broker)), names.clone())];
             for config in state::configs(admin, Some(*broker), &wanted).await?.into_values().flatten() {
                 let Step::Configure(_, values) = &change.step else { continue };

@@ -25,6 +25,8 @@ pub struct Reader {
     pub(crate) secrets: Option<PathBuf>,
     /// Where the current file's relative paths start.
     pub(crate) directory: PathBuf,
+    /// For a caller that never prunes.
+    pub(crate) may_be_empty: bool,
     has_document: bool,
     problems: Vec<Problem>,
 }
@@ -44,6 +46,9 @@ impl Reader {
         let files = if path.is_dir() { files_in(path) } else { Ok(vec![path.to_owned()]) };
         match files {
             Err(error) => self.problems.push(Problem(format!("{}: {error}", path.display()))),
+            Ok(files) if files.is_empty() && !self.may_be_empty => {
+                self.problems.push(Problem(format!("{}: it has no .yaml, .yml or .json file", path.display())));
+            }
             Ok(files) => {
                 for file in files {
                     let name = file.display().to_string();
@@ -109,9 +114,9 @@ impl Reader {
 
     /// Runs the checks that span files.
     pub fn finish(self) -> Result<Declarations, Error> {
-        let Self { mut found, queue_topics, has_document, mut problems, .. } = self;
+        let Self { mut found, queue_topics, may_be_empty, has_document, mut problems, .. } = self;
         // A pipe from a command that has failed must not prune everything.
-        if !has_document && problems.is_empty() {
+        if !has_document && !may_be_empty && problems.is_empty() {
             problems.push(Problem("the files are empty; to declare nothing, write `topics: []`".to_owned()));
         }
         for (name, sized) in queue_topics {
@@ -147,7 +152,7 @@ fn files_in(directory: &Path) -> io::Result<Vec<PathBuf>> {
         }
     }
     files.sort();
-    if files.is_empty() { Err(io::Error::other("it has no .yaml, .yml or .json file")) } else { Ok(files) }
+    Ok(files)
 }
 
 /// Text in any encoding and with any line ends.

@@ -75,36 +75,10 @@ pub struct HttpApi {
 impl HttpApi {
     /// `None` if the API is switched off.
     pub fn serve(node: &NodeContext, ports: EarlyPorts, view: &Arc<View>) -> Option<Self> {
-        let config = &node.config;
-        let (address, listener) = config.http.as_ref().zip(ports.http)?;
+        let (address, listener) = node.config.http.as_ref().zip(ports.http)?;
         tracing::info!(%address, "HTTP admin API");
-        let admin = AdminConfig {
-            node_id: config.node_id,
-            names: host_names(config),
-            memory_bytes: config.limits.memory.http,
-            unpackers: node.unpackers.clone(),
-        };
+        let (admin, services) = admin_parts(node, view);
         let stop = CancellationToken::new();
-        let gossip = {
-            let view = view.clone();
-            move || view.gossip.get().map(|members| members.borrow().clone()).unwrap_or_default()
-        };
-        let services = NodeServices {
-            security: node.security.clone(),
-            envelopes: EnvelopeSender::new(config.node_id, node.envelopes.clone(), &node.pool),
-            peers: node.pool.dedicated("http"),
-            group_summaries: node.group_summaries.clone(),
-            share_router: node.share_router.clone(),
-            balancer: node.balancer.clone(),
-            mirrors: node.mirrors.clone(),
-            schemas: node.schemas.clone(),
-            tiering: node.tiering.clone(),
-            controller: node.controller_channel(),
-            topic_configs: config.topic_configs.clone(),
-            recovery: node.recovery_service(),
-            history: node.history.clone(),
-            live: LiveState::new(config.node_id, gossip),
-        };
         let serving = rookery_admin::serve_in_node(
             listener,
             ports.schema_registry,
@@ -126,6 +100,38 @@ impl HttpApi {
         self.stop.cancel();
         let _ = self.task.await;
     }
+}
+
+/// What the routes of the HTTP API need of a node.
+pub fn admin_parts(node: &NodeContext, view: &Arc<View>) -> (AdminConfig, NodeServices) {
+    let config = &node.config;
+    let admin = AdminConfig {
+        node_id: config.node_id,
+        names: host_names(config),
+        memory_bytes: config.limits.memory.http,
+        unpackers: node.unpackers.clone(),
+    };
+    let gossip = {
+        let view = view.clone();
+        move || view.gossip.get().map(|members| members.borrow().clone()).unwrap_or_default()
+    };
+    let services = NodeServices {
+        security: node.security.clone(),
+        envelopes: EnvelopeSender::new(config.node_id, node.envelopes.clone(), &node.pool),
+        peers: node.pool.dedicated("http"),
+        group_summaries: node.group_summaries.clone(),
+        share_router: node.share_router.clone(),
+        balancer: node.balancer.clone(),
+        mirrors: node.mirrors.clone(),
+        schemas: node.schemas.clone(),
+        tiering: node.tiering.clone(),
+        controller: node.controller_channel(),
+        topic_configs: config.topic_configs.clone(),
+        recovery: node.recovery_service(),
+        history: node.history.clone(),
+        live: LiveState::new(config.node_id, gossip),
+    };
+    (admin, services)
 }
 
 /// The host names that the HTTP API accepts: those of all listeners, and `http.allowed.hosts`.

@@ -15,6 +15,7 @@ impl Source for View {
         let image = self.metadata.image();
         let outdated = self.admin.outdated_settings().map(|cause| Finding::new(Code::VotersOutdated, cause));
         let mut findings = Vec::from_iter(outdated);
+        findings.extend(self.applying.finding());
         findings.extend(self.security.findings());
         findings.extend(self.security.cluster_authorizer.findings(&image));
         let near_limit = self.state_budgets.get().into_iter().flatten().filter_map(StateBudget::warning);

@@ -22,6 +22,7 @@
 //! | `log_dirs` | reports on several log directories | no |
 //! | `sockets`, `endpoints` | binds the ports; serves them | no |
 //! | `first_admin`, `security_tasks` | the first admin; audit anchors and token expiry | no |
+//! | `declared` | applies `apply.files` | no |
 //! | `view`, `isr_rejoin`, `findings` | the node's state for the HTTP API | no |
 //! | `cluster_status`, `actions` | the cluster's state for the HTTP API; its changes | no |
 //!
@@ -99,6 +100,7 @@ mod cluster_status;
 mod controller_watch;
 mod copy_check;
 pub(crate) mod data_runtime;
+mod declared;
 mod dedicated_controller;
 mod discovery;
 mod disk;

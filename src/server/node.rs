@@ -4,6 +4,7 @@ use super::address_exchange::{AddressExchange, StoredAddresses};
 use super::broker_role::BrokerRole;
 use super::context::NodeContext;
 use super::copy_check::CopyCheck;
+use super::declared::Declared;
 use super::disk::{Disk, OtherDirectories, close_store, open_directory, open_others};
 use super::drain::drain;
 use super::endpoints::HttpApi;
@@ -91,6 +92,7 @@ impl Node {
             () = &mut stop => return Ok(()),
         };
         let (mut directory, others) = open_others(&config, open_directory(&config).await?).await?;
+        let declared = Declared::read(&config, directory.cluster_id().is_none())?;
         let mut node = tokio::select! {
             started = Node::start(config, security, ports, control, &mut directory, prometheus, &launch) => started?,
             // The start may wait for disk space, or for the bootstrap servers.
@@ -100,7 +102,7 @@ impl Node {
         let is_ephemeral = launch.ephemeral.is_some();
         let mut on_ready = launch.ephemeral;
         let joining = async {
-            node.join_cluster(directory, others, sockets).await?;
+            node.join_cluster(directory, others, sockets, declared, is_ephemeral).await?;
             while on_ready.is_some() && !node.is_usable().await {
                 sleep(READY_POLL).await;
             }
@@ -187,6 +189,8 @@ impl Node {
         mut directory: DataDirectory,
         others: OtherDirectories,
         sockets: Sockets,
+        declared: Declared,
+        is_ephemeral: bool,
     ) -> Result<(), StartError> {
         let context = &self.context;
         let cluster_id = self.metadata.wait_for_cluster(context).await;
@@ -209,6 +213,7 @@ impl Node {
             );
             context.tasks.spawn_on_control(monitor.run());
             endpoints::serve_kafka(context, sockets.listeners, broker)?;
+            declared.spawn(context, &self.view, is_ephemeral);
             self.view.is_listening.store(true, Ordering::Release);
             let history = context.history.clone();
             context.tasks.spawn(history.sample(

@@ -3,6 +3,7 @@
 use super::broker_role::BrokerRole;
 use super::context::NodeContext;
 use super::controller_watch::{ControllerWatch, RESPONSE_TIMEOUT};
+use super::declared::ApplyStatus;
 use super::disk::Disk;
 use super::free_space::FreeSpace;
 use super::isr_rejoin::IsrRejoin;
@@ -62,6 +63,7 @@ pub struct View {
     pub(super) schemas: Arc<Registry>,
     pub controller_watch: ControllerWatch,
     pub isr_rejoin: IsrRejoin,
+    pub(super) applying: ApplyStatus,
     pub broker: OnceLock<watch::Receiver<BrokerState>>,
     /// Whether the Kafka listeners accept connections. The broker can be unfenced before they do.
     pub is_listening: AtomicBool,
@@ -97,6 +99,7 @@ impl View {
             schemas: node.schemas.clone(),
             controller_watch: Default::default(),
             isr_rejoin: Default::default(),
+            applying: Default::default(),
             broker: OnceLock::new(),
             is_listening: AtomicBool::new(false),
             replicas: OnceLock::new(),
@@ -206,6 +209,7 @@ impl NodeView for View {
             ));
         }
         reasons.extend(self.obstacle.borrow().clone());
+        reasons.extend(self.applying.not_ready());
         reasons.extend(self.broker_space.get().unwrap_or(&self.space).borrow().trouble());
         if let Some(replicas) = self.replicas.get() {
             // A broker stays ready while one directory works. The others show as stalls.

@@ -1,5 +1,7 @@
 //! `rookery apply` and `rookery export`.
 
+mod at_start;
+
 use crate::harness::{BINARY, Cluster, Role};
 use crate::mirroring::{assert_contains, exits, run};
 use crate::terminal::on_terminal;

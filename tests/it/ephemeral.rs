@@ -117,6 +117,25 @@ fn everything_serves_once_the_line_is_printed() {
 }
 
 #[test]
+fn the_declared_resources_exist_once_the_line_is_printed_or_the_node_ends() {
+    let temporary = tempfile::tempdir().unwrap();
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let path = file.path().to_str().unwrap();
+    let schema = r#"{subject: s, type: avro, schema: '"int"'}"#;
+    std::fs::write(path, format!("{{topics: [{{name: orders}}], queues: [{{name: jobs}}], schemas: [{schema}]}}"))
+        .unwrap();
+    let mut node = Started::new(ephemeral(temporary.path(), &["--apply", path]));
+    assert_eq!(node.run(&["apply", path, "--dry-run"], ""), "no changes\n");
+    node.terminate();
+    for (text, cause) in [("topics: [{name: a, replicas: 3}]", ":1: topic a: "), ("topics: [{}]", "`name` is missing")]
+    {
+        std::fs::write(path, text).unwrap();
+        assert_refused(ephemeral(temporary.path(), &["--apply", path]), cause);
+    }
+    assert_eq!(entries(temporary.path()), 0);
+}
+
+#[test]
 fn it_ends_and_cleans_up_when_its_parent_is_killed() {
     let temporary = tempfile::tempdir().unwrap();
     let mut shell = Command::new("sh");

@@ -96,6 +96,19 @@ class Chart(PackageTest):
         partitions = json.loads(run(*self.client(), "topic", "describe", "spread", "--output=json"))["partitions"]
         self.assertEqual([3 in partition["replicas"] for partition in partitions], [True] * 8)
 
+    def test_applies_its_values_once(self):
+        self.start_control_plane()
+        orders = {"name": "orders", "config": {"retention.ms": 2592000000}}
+        self.deploy(f"--set-json=apply={json.dumps({'topics': [orders, {'name': 'deleted'}]})}")
+        self.assertIn("2592000000", run(*self.client(), "config", "get", "topic", "orders"))
+        run(*self.client(), "topic", "delete", "deleted", "--yes")
+
+        self.deploy(f"--set-json=apply={json.dumps({'topics': [orders, {'name': 'deleted'}, {'name': 'added'}]})}")
+        self.assertEqual(self.restarted, ["rookery-2", "rookery-1", "rookery-0"])
+        topics = run(*self.client(), "topic", "list")
+        self.assertIn("added", topics)
+        self.assertNotIn("deleted", topics)
+
     def test_installs_scales_and_rolls(self):
         self.start_control_plane()
         self.deploy()

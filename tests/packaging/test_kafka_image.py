@@ -97,6 +97,12 @@ class Start(PodmanTest):
         self.assert_consumes(host_client())
         self.assert_stops_cleanly(node)
 
+    def test_has_the_declared_topics_when_it_reports_its_start(self):
+        files = directory({"shop.yaml": "topics: [{name: from-file}]"})
+        node = self.start(f"--volume={files}:/etc/rookery/apply.d", "--env=KAFKA_CREATE_TOPICS=from-variable:3:1")
+        topics = podman("exec", node, "kafka-topics", SERVER, "--list").split()
+        self.assertEqual(topics, ["from-file", "from-variable"])
+
     def test_stops_cleanly_under_an_init_and_under_a_script_that_goes_on(self):
         self.assert_stops_cleanly(self.start("--init", command=["sh", "-c", "/etc/kafka/docker/run; exit"]))
         node = self.start(command=["bash", "-c", "/etc/confluent/docker/run & sleep 1000"])

@@ -16,6 +16,10 @@ settings: {}
 # Existing Secrets or ConfigMaps with ROOKERY_* variables, such as `- secretRef: {name: rookery}`.
 envFrom: []
 
+# Topics, queues, users, ACLs, quotas and schemas, in the format of `rookery apply`. The nodes apply
+# each entry once, and a change here restarts them. Pass passwords as `{env: NAME}`, with envFrom.
+apply: {}
+
 # TLS, logins, ACLs and the audit log, for a new installation. See docs/start/install.md.
 security:
   # An existing Secret with cluster.secret, admin.password, node.pem and ca.pem, as written by

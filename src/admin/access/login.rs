@@ -71,6 +71,12 @@ impl Identity {
         }
     }
 
+    /// This node, for work that no client has requested.
+    pub fn of_node(listener: &str) -> Self {
+        let remote = Remote { address: [127, 0, 0, 1].into(), is_https: false, is_proxied: false };
+        Self { listener: listener.into(), ..Self::new(Principal::node(), LoginMethod::Kafka, remote) }
+    }
+
     #[cfg(test)]
     pub fn of_user(name: &str) -> Self {
         let remote = Remote { address: [127, 0, 0, 1].into(), is_https: false, is_proxied: false };

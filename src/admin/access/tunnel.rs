@@ -27,7 +27,7 @@ pub fn open(security: &Security, app: Router) -> Arc<Routes> {
     routes
 }
 
-async fn run(
+pub async fn run(
     app: Router,
     principal: Principal,
     address: IpAddr,

@@ -401,6 +401,12 @@ pub const OWN: &[ConfigDef] = &[
         "",
         "file that holds the first password of `bootstrap.admin.user`",
     ),
+    ConfigDef::setting(
+        "apply.files",
+        Text,
+        "",
+        "files or directories for `rookery apply`, comma-separated; a starting broker applies each entry once",
+    ),
 ];
 
 /// Every setting.

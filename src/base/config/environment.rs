@@ -1,11 +1,22 @@
 //! Maps the `KAFKA_*` variables of Kafka's container images to config names.
 
-use super::{definitions, images, scope, security, unenforced};
+use super::{Settings, definitions, images, scope, security, unenforced};
 use rookery_raft::image::config_def;
 use rookery_raft::record::ConfigResourceType;
 
 /// Words in variables that Kubernetes sets for a service, or that configure the JVM or the image.
 const OTHER_PURPOSES: &[&str] = &["PORT", "SERVICE", "OPTS", "HEAP", "JMX", "LOG4J", "HOME", "VERSION"];
+const CREATE_TOPICS: &str = "KAFKA_CREATE_TOPICS";
+const CREATE_TOPICS_SEPARATOR: &str = "KAFKA_CREATE_TOPICS_SEPARATOR";
+
+impl Settings {
+    /// The value of `KAFKA_CREATE_TOPICS`, and the separator of its items.
+    #[doc(hidden)]
+    pub fn topics_to_create(&self) -> Option<(&str, &str)> {
+        let variable = |name: &str| Some(self.variables.get(name)?.expose());
+        Some((variable(CREATE_TOPICS)?, variable(CREATE_TOPICS_SEPARATOR).unwrap_or(",")))
+    }
+}
 
 /// The config that a variable names, which may be unknown; `None` if it has another purpose.
 ///
@@ -14,7 +25,7 @@ const OTHER_PURPOSES: &[&str] = &["PORT", "SERVICE", "OPTS", "HEAP", "JMX", "LOG
 /// written for `log.level`.
 pub(super) fn kafka_config_name(variable: &str) -> Option<String> {
     let rest = variable.strip_prefix("KAFKA_CFG_").or_else(|| variable.strip_prefix("KAFKA_"))?;
-    if images::reads(variable) {
+    if images::reads(variable) || [CREATE_TOPICS, CREATE_TOPICS_SEPARATOR].contains(&variable) {
         return None;
     }
     let mut name = config_name(rest);

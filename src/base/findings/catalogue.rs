@@ -206,6 +206,14 @@ catalogue! {
         alert: Some(GENERAL_ALERT),
         page: "operations.md#replace-a-dead-node",
     }
+    ApplyFailed {
+        name: "apply_failed",
+        severity: AtRisk,
+        meaning: "The broker cannot apply the files of apply.files, or a topic of KAFKA_CREATE_TOPICS.",
+        remedy: "correct them and restart the broker, or make the change with `rookery apply`",
+        alert: Some(GENERAL_ALERT),
+        page: "declare.md#when-a-broker-starts",
+    }
     PeerPortOpen {
         name: "peer_port_open",
         severity: AtRisk,

@@ -4,6 +4,10 @@
 {{- range $name, $value := .Values.settings }}
 {{- $_ := set $settings $name $value }}
 {{- end }}
+{{- $annotations := deepCopy (.Values.podAnnotations | default dict) }}
+{{- with .Values.apply }}
+{{- $_ := set $annotations "checksum/apply" (toJson . | sha256sum) }}
+{{- end }}
 {{- $scheme := include "rookery.scheme" . }}
 {{- $rack := include "rookery.rack" . }}
 {{- if eq $rack "label" }}
@@ -28,7 +32,7 @@ spec:
   template:
     metadata:
       labels: {{- include "rookery.labels" . | nindent 8 }}
-      annotations: {{ toJson .Values.podAnnotations }}
+      annotations: {{ toJson $annotations }}
     spec:
       # A Service named rookery would inject ROOKERY_* variables, which the node reads as settings.
       enableServiceLinks: false
@@ -153,6 +157,9 @@ spec:
           securityContext: {{- include "rookery.containerSecurity" . | nindent 12 }}
           volumeMounts:
             - {name: data, mountPath: /var/lib/rookery}
+            {{- if .Values.apply }}
+            - {name: apply, mountPath: /etc/rookery/apply.d, readOnly: true}
+            {{- end }}
             {{- if eq $rack "lookup" }}
             - {name: zone, mountPath: /etc/rookery/zone, readOnly: true}
             {{- end }}
@@ -164,6 +171,9 @@ spec:
             {{- end }}
             {{- end }}
       volumes:
+        {{- if .Values.apply }}
+        - {name: apply, configMap: {name: {{ .Release.Name }}-apply}}
+        {{- end }}
         {{- if eq $rack "lookup" }}
         - {name: zone, emptyDir: {}}
         # Only the init container gets a token.

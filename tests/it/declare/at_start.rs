@@ -1,0 +1,132 @@
+//! `apply.files` and `KAFKA_CREATE_TOPICS`.
+
+use super::NO_CHANGES;
+use crate::harness::{Cluster, Role, refused};
+use crate::mirroring::{assert_contains, exits, run};
+use std::fs;
+
+const FILE: &str = r#"
+owner: shop
+cluster:
+  config: {log.retention.ms: 2d}
+topics:
+  - {name: orders, partitions: 6, config: {retention.ms: 30d}}
+  - name: obsolete
+  - {name: edited, partitions: 1}
+queues:
+  - name: emails
+users:
+  - {name: billing, password: {file: billing.password}}
+acls:
+  - {principal: billing, allow: read, topic: orders}
+quotas:
+  - {user: billing, consumer_byte_rate: 1MiB}
+schemas:
+  - {subject: orders-value, type: avro, schema: '"long"'}
+"#;
+
+fn restart(cluster: &mut Cluster, nodes: std::ops::Range<usize>, flags: &[&str], variables: &[(&str, &str)]) {
+    for i in nodes.clone() {
+        if cluster.is_running(i) {
+            cluster.kill(i);
+        }
+    }
+    nodes.clone().for_each(|i| cluster.launch_in(i, flags, variables));
+    nodes.for_each(|i| cluster.wait_ready(i));
+}
+
+fn warnings(cluster: &Cluster) -> String {
+    cluster.get(0, "/health/ready").unwrap()["warnings"].to_string()
+}
+
+#[test]
+fn three_nodes_apply_each_entry_once_and_a_restart_undoes_no_change() {
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("shop.yaml");
+    fs::write(&file, FILE).unwrap();
+    fs::write(directory.path().join("billing.password"), "first-secret").unwrap();
+    let flag = format!("--apply={}", directory.path().display());
+    let flags = [flag.as_str(), "--set=offsets.topic.num.partitions=1"];
+    let mut cluster = Cluster::planned(&[Role::Both; 3]);
+    cluster.secure();
+    let changes = |cluster: &Cluster| {
+        let logs = String::from_iter((0..3).map(|i| fs::read_to_string(cluster.log(i)).unwrap()));
+        assert!(!logs.contains("first-secret") && !logs.contains("cannot apply"), "{logs}");
+        logs.matches("applied at the start").count()
+    };
+
+    restart(&mut cluster, 0..3, &flags, &[]);
+    let apply = format!("apply {}", file.display());
+    assert_eq!(run(&cluster, &format!("{apply} --dry-run")), NO_CHANGES);
+    assert_contains(&run(&cluster, "export --only topics"), &["replicas: 3"]);
+    assert_eq!(changes(&cluster), 10);
+
+    run(&cluster, "topic delete obsolete --yes");
+    run(&cluster, "config set topic orders retention.ms=60d");
+    run(&cluster, "user delete billing --yes");
+    let drift = exits(5, &cluster, &format!("{apply} --dry-run"));
+    restart(&mut cluster, 0..3, &flags, &[]);
+    assert_eq!(exits(5, &cluster, &format!("{apply} --dry-run")), drift);
+
+    // The last node does not wait for the others, which have not read the edit.
+    fs::write(&file, FILE.replace("partitions: 1", "partitions: 2")).unwrap();
+    restart(&mut cluster, 2..3, &flags, &[]);
+    assert_eq!(changes(&cluster), 11);
+    assert_eq!(exits(5, &cluster, &format!("{apply} --dry-run")), drift);
+
+    fs::write(&file, "owner: shop").unwrap();
+    assert_contains(&exits(5, &cluster, &format!("{apply} --prune --dry-run")), &["- topic edited", "- queue emails"]);
+}
+
+#[test]
+fn a_node_with_data_keeps_serving_when_its_files_are_wrong_or_would_lose_records() {
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("shop.yaml");
+    let flag = format!("--apply={}", directory.path().display());
+    let mut cluster = Cluster::planned(&[Role::Both]);
+    let mut restart_with = |text: &str| {
+        fs::write(&file, text).unwrap();
+        restart(&mut cluster, 0..1, &[&flag], &[]);
+        (warnings(&cluster), run(&cluster, "export --only topics"))
+    };
+    assert!(!restart_with("# nothing yet").0.contains("shop.yaml"));
+    let (_, topics) = restart_with("topics: [{name: orders, config: {retention.ms: 30d}}]");
+    assert_contains(&topics, &["orders"]);
+    for (text, cause) in [
+        ("topics: [{name: orders, partitons: 2}]", "did you mean `partitions`"),
+        ("topics: [{name: added}, {name: orders, config: {retention.ms: 1d}}]", "--accept-data-loss"),
+    ] {
+        let (warnings, after) = restart_with(text);
+        assert_contains(&warnings, &["shop.yaml:1", cause]);
+        assert_eq!(after, topics);
+    }
+    run(&cluster, &format!("apply {} --accept-data-loss", file.display()));
+    cluster.until("the finding ends", || (!warnings(&cluster).contains("shop.yaml")).then_some(()));
+
+    fs::write(&file, "topcs: []").unwrap();
+    let new = tempfile::tempdir().unwrap();
+    let data = format!("--data-dir={}", new.path().display());
+    let ports = ["--listen=127.0.0.1:0", "--peer=127.0.0.1:0", "--http=127.0.0.1:0"];
+    let (error, _) = refused(&[&["server", &flag, &data], &ports[..]].concat());
+    assert_contains(&error, &["apply.files", "shop.yaml:1", "did you mean `topics`"]);
+}
+
+#[test]
+fn the_variable_creates_the_topics_that_it_can_and_changes_none() {
+    let mut cluster = Cluster::start(1);
+    run(&cluster, "topic create older --partitions 1");
+    let list = "wide:1:3,orders:4:1,state:1:1:compact, older:5:1:compact,broken:x";
+    restart(&mut cluster, 0..1, &[], &[("KAFKA_CREATE_TOPICS", list)]);
+    let expected = "topics:
+        - {name: orders, partitions: 4}
+        - {name: state, config: {cleanup.policy: compact}}
+        - {name: older, partitions: 1, config: {cleanup.policy: delete}}";
+    assert_eq!(super::apply(0, &cluster, "--dry-run", expected), NO_CHANGES);
+    assert_contains(&warnings(&cluster), &["KAFKA_CREATE_TOPICS", "topic wide"]);
+    let log = fs::read_to_string(cluster.log(0)).unwrap();
+    assert!(log.contains("skipped `broken:x`") && !log.contains("create.topics"), "{log}");
+
+    run(&cluster, "topic delete orders --yes");
+    restart(&mut cluster, 0..1, &[], &[("KAFKA_CREATE_TOPICS", list)]);
+    assert!(!run(&cluster, "topic list").contains("orders"));
+}
