@@ -125,12 +125,13 @@ impl TopicControl<'_> {
             configs.insert(name.clone(), value.clone());
         }
         let replicas = if topic.assignments.is_empty() {
-            self.assign_automatically(image, topic, budget)?
+            self.assign_automatically(image, topic, &configs, budget)?
         } else {
-            manual_assignment(image, topic, budget)?
+            let replicas = manual_assignment(image, topic, budget)?;
+            let replication_factor = replicas.first().map_or(0, ReplicaList::len);
+            topic_rules::check_new_topic(image, &topic.name, replicas.len(), replication_factor, &configs)?;
+            replicas
         };
-        let replication_factor = replicas.first().map_or(0, ReplicaList::len);
-        topic_rules::check_new_topic(image, &topic.name, replicas.len(), replication_factor, &configs)?;
         let partitions = replicas.into_iter().map(|replicas| self.new_partition(image, &topic.name, replicas));
         Ok(TopicPlan { configs, partitions: partitions.collect::<Result<_, _>>()? })
     }
@@ -139,6 +140,7 @@ impl TopicControl<'_> {
         &mut self,
         image: &MetadataImage,
         topic: &NewTopic,
+        configs: &BTreeMap<String, String>,
         budget: i32,
     ) -> Result<Vec<ReplicaList>, ControllerError> {
         let partitions = match topic.partitions {
@@ -159,6 +161,8 @@ impl TopicControl<'_> {
                 return Err(ControllerError::InvalidReplicationFactor(why.into()));
             }
         };
+        // Before the placement, because a refused topic does not use up the request's budget.
+        topic_rules::check_new_topic(image, &topic.name, partitions as usize, replication_factor, configs)?;
         self.place(image, [], partitions, replication_factor)
     }
 

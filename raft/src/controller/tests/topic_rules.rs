@@ -83,6 +83,8 @@ fn a_new_topic_must_meet_every_rule_also_in_a_dry_run() {
         (named("catalogs", 1, 3), NAME_PATTERN),
         (named("__mine", 1, 3), NAME_PATTERN),
         (named("logs", 3, 3), MAX_PARTITIONS),
+        // The rules come before the placement, which would fail for lack of brokers.
+        (named("logs", 3, 4), MAX_PARTITIONS),
         (named("logs", 1, 1), MIN_REPLICATION_FACTOR),
         (manual(3, &[1, 2]), MAX_PARTITIONS),
         (manual(1, &[1]), MIN_REPLICATION_FACTOR),
