@@ -21,6 +21,8 @@ const DOWNLOAD_WAIT: Duration = Duration::from_secs(1);
 const READ_WAIT: Duration = Duration::from_secs(2);
 /// A leader refuses calls while those of other coordinators hold its memory.
 const CALL_PATIENCE: Duration = Duration::from_secs(10);
+/// The offset of a group that reads has moved by the next round, so a search must end in this one.
+const CALLS_PER_PROBE_MAX: usize = 4;
 const RECENT_SAMPLES_MAX: usize = 10_000;
 
 /// Whose backlog is measured. The serde names are a peer format.
@@ -126,12 +128,15 @@ impl ShareRouter {
     }
 
     async fn measure_at(&self, leader: NodeId, reader: ReaderKind, probes: &mut [Probe]) {
-        for chunk in probes.chunks_mut(PROBES_PER_CALL) {
-            let call = MeasureBacklogs { probes: chunk.to_vec(), reader };
-            let Ok(measured) = self.call(Target::Broker(leader), &call, CALL_PATIENCE).await else { break };
-            for ((_, sample), new) in chunk.iter_mut().zip(measured) {
-                *sample = new.or(*sample);
+        let mut pending = Vec::from_iter(0..probes.len());
+        for _ in 0..CALLS_PER_PROBE_MAX {
+            let mut unfinished = Vec::new();
+            for chunk in pending.chunks(PROBES_PER_CALL) {
+                let call = MeasureBacklogs { probes: chunk.iter().map(|at| probes[*at]).collect(), reader };
+                let Ok(measured) = self.call(Target::Broker(leader), &call, CALL_PATIENCE).await else { return };
+                unfinished.extend(store_samples(probes, chunk, measured));
             }
+            pending = unfinished;
         }
     }
 
@@ -169,6 +174,21 @@ impl ShareRouter {
         }
         RetentionRisk::worst(join_all(calls).await.into_iter().flatten().flatten().flatten().collect())
     }
+}
+
+/// Stores the response for the probes at `indexes`. Returns those whose search has not ended.
+fn store_samples(probes: &mut [Probe], indexes: &[usize], measured: Vec<Option<LogSample>>) -> Vec<usize> {
+    let mut unfinished = Vec::new();
+    for (&at, new) in indexes.iter().zip(measured) {
+        let Some(new) = new else { continue };
+        let sample = &mut probes[at].1;
+        let cost = new.cost.saturating_add(sample.map_or(0, |old| old.cost));
+        *sample = Some(LogSample { cost, ..new });
+        if matches!(new.oldest, Some(Oldest::Unknown { .. })) {
+            unfinished.push(at);
+        }
+    }
+    unfinished
 }
 
 impl Call for MeasureBacklogs {
@@ -270,6 +290,18 @@ mod tests {
     #[derive(Serialize, Deserialize)]
     struct ReleasedCall {
         probes: Vec<(BacklogStart, Option<ReleasedSample>)>,
+    }
+
+    #[test]
+    fn only_an_unfinished_search_is_repeated_and_its_costs_add_up() {
+        let found = |oldest: Oldest| Some(LogSample { oldest: Some(oldest), cost: 7, ..LogSample::default() });
+        let at_end = Oldest::None { next: 9 };
+        let mut probes: [Probe; 3] = [(BacklogStart { partition: P, offset: 0 }, None); 3];
+        let measured = vec![found(at_end), None, found(Oldest::Unknown { next: 4 })];
+        assert_eq!(store_samples(&mut probes, &[0, 1, 2], measured), [2]);
+        assert!(store_samples(&mut probes, &[2], vec![found(at_end)]).is_empty());
+        let results = probes.map(|(_, sample)| sample.map(|sample| (sample.oldest, sample.cost)));
+        assert_eq!(results, [Some((Some(at_end), 7)), None, Some((Some(at_end), 14))]);
     }
 
     #[test]
