@@ -84,13 +84,15 @@ async fn lags(scope: &Scope, group: &Group) -> Result<BTreeMap<PartitionKey, Con
     }
 }
 
-async fn add_lag_seconds(scope: &Scope, group: &Group, lags: &mut BTreeMap<PartitionKey, ConsumerLagData>) {
-    let id =
-        |lag: &ConsumerLagData| TopicPartition { topic: lag.topic_name.as_str().into(), partition: lag.partition_id };
-    let offsets = lags.values().map(|lag| (id(lag), lag.current_offset)).collect();
+fn partition_of(lag: &ConsumerLagData) -> TopicPartition {
+    TopicPartition { topic: lag.topic_name.as_str().into(), partition: lag.partition_id }
+}
+
+async fn add_lag_seconds(scope: &Scope, group: &Group, lags: &mut [ConsumerLagData]) {
+    let offsets = lags.iter().map(|lag| (partition_of(lag), lag.current_offset)).collect();
     let ages = lag_seconds(&scope.caller, group.described.group_type, offsets).await;
-    for lag in lags.values_mut() {
-        lag.lag_seconds = ages.get(&id(lag)).copied();
+    for lag in lags {
+        lag.lag_seconds = ages.get(&partition_of(lag)).copied();
     }
 }
 
@@ -103,10 +105,11 @@ async fn add_lag_seconds(scope: &Scope, group: &Group, lags: &mut BTreeMap<Parti
 )]
 async fn list_lags(scope: Scope, page: Page) -> Result<Json<List<ConsumerLagData>>, Problem> {
     let group = Group::of(&scope).await?;
-    let mut lags = lags(&scope, &group).await?;
-    add_lag_seconds(&scope, &group, &mut lags).await;
+    let lags = lags(&scope, &group).await?;
     let path = format!("consumer-groups/{}/lags", segment(group.id()));
-    page.list(&scope, ("KafkaConsumerLag", &path), lags, |(key, _)| key.clone(), |(_, lag)| lag).map(Json)
+    let mut list = page.list(&scope, ("KafkaConsumerLag", &path), lags, |(key, _)| key.clone(), |(_, lag)| lag)?;
+    add_lag_seconds(&scope, &group, &mut list.data).await;
+    Ok(Json(list))
 }
 
 /// Get a consumer group's lag on one partition
@@ -118,10 +121,8 @@ async fn list_lags(scope: Scope, page: Page) -> Result<Json<List<ConsumerLagData
 async fn get_lag(scope: Scope) -> Result<Json<ConsumerLagData>, Problem> {
     let key = PartitionKey::new(scope.text("topic_name"), scope.number("partition_id")?);
     let group = Group::of(&scope).await?;
-    let mut lags = lags(&scope, &group).await?;
-    lags.retain(|other, _| *other == key);
-    add_lag_seconds(&scope, &group, &mut lags).await;
-    let lag = lags.remove(&key);
+    let mut lag = lags(&scope, &group).await?.remove(&key);
+    add_lag_seconds(&scope, &group, lag.as_mut_slice()).await;
     lag.map(Json).ok_or_else(|| Problem::not_found(format!("group `{}` has no offset for {key}", group.id())))
 }
 
@@ -133,9 +134,10 @@ async fn get_lag(scope: Scope) -> Result<Json<ConsumerLagData>, Problem> {
 )]
 async fn get_lag_summary(scope: Scope) -> Result<Json<ConsumerGroupLagSummaryData>, Problem> {
     let group = Group::of(&scope).await?;
-    let mut lags = lags(&scope, &group).await?;
-    add_lag_seconds(&scope, &group, &mut lags).await;
-    let max_lag_seconds = lags.values().try_fold(0.0, |max: f64, lag| Some(max.max(lag.lag_seconds?)));
+    let lags = lags(&scope, &group).await?;
+    let offsets = lags.values().map(|lag| (partition_of(lag), lag.current_offset)).collect();
+    let ages = lag_seconds(&scope.caller, group.described.group_type, offsets).await;
+    let max_lag_seconds = (ages.len() == lags.len()).then(|| ages.into_values().fold(0.0, f64::max));
     let total_lag = lags.values().fold(0i64, |total, lag| total.saturating_add(lag.lag));
     let assigned = group.assigned();
     let names: BTreeSet<_> = lags.keys().chain(assigned.keys()).map(|key| &key.topic).collect();
