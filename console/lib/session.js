@@ -3,6 +3,7 @@
 /** @type {import("./api.js").Schema<"WhoAmI">} Filled in before any view runs. */
 export const session = {
   principal: "",
+  groups: [],
   method: "anonymous",
   login_enabled: false,
   address: "",

@@ -10,6 +10,7 @@ export interface paths {
         path?: never;
         query: {
           principal: string;
+          groups?: string;
           operation: string;
           resource_type: string;
           resource_name?: string;
@@ -26,6 +27,7 @@ export interface paths {
         path?: never;
         query: {
           principal: string;
+          groups?: string;
           host?: string;
           search?: string;
           order?: string;
@@ -324,6 +326,13 @@ export interface paths {
       parameters: { path?: never; query?: never };
       requestBody?: never;
       responses: { 204: { content?: never } };
+    };
+  };
+  "/admin/v1/memberships": {
+    get: {
+      parameters: { path?: never; query?: { after?: string; limit?: number } };
+      requestBody?: never;
+      responses: { 200: { content: { "application/json": Schemas["MemberPage"] } } };
     };
   };
   "/admin/v1/mirrors": {
@@ -764,6 +773,13 @@ export interface paths {
       parameters: { path: { user: string }; query?: never };
       requestBody?: never;
       responses: { 204: { content?: never } };
+    };
+  };
+  "/admin/v1/users/{user}/groups": {
+    post: {
+      parameters: { path: { user: string }; query?: never };
+      requestBody: { content: { "application/json": Schemas["UserGroupChanges"] } };
+      responses: { 200: { content: { "application/json": Schemas["GroupMember"] } } };
     };
   };
   "/admin/v1/users/{user}/sessions": {
@@ -1785,6 +1801,7 @@ interface Schemas {
     acl?: Schemas["AclBinding"] | null;
     allowed: boolean;
     enforced: boolean;
+    group?: string | null;
     host: string;
     reason: string;
   };
@@ -2356,6 +2373,7 @@ interface Schemas {
       instance_id?: string | null;
       kind: string;
       lag: Int64;
+      lag_seconds?: number | null;
       log_end_offset: Int64;
       metadata: Schemas["Metadata"];
       partition_id: number;
@@ -2522,6 +2540,7 @@ interface Schemas {
     count: Int64;
     detail: string;
     error: string;
+    group: string;
     kind: string;
     listener: string;
     node: number;
@@ -2573,6 +2592,7 @@ interface Schemas {
   LoginMethod: "anonymous" | "basic" | "bearer" | "certificate" | "cookie" | "kafka";
   LogsToAdopt: { topic: string; topic_id: string };
   MaintenanceToBegin: { duration_ms?: Int64 | null; force?: boolean };
+  MemberPage: { next?: string | null; users: Array<Schemas["GroupMember"]> };
   Metadata: { resource_name: string; self: string };
   MirrorActionRequest: { fence?: boolean; finish?: boolean; topics?: Array<string> };
   MirrorAttachPlan: {
@@ -3381,6 +3401,7 @@ interface Schemas {
     scram_sha_256?: Schemas["SaltedKeys"] | null;
     scram_sha_512?: Schemas["SaltedKeys"] | null;
   };
+  UserGroupChanges: { add?: Array<string>; remove?: Array<string> };
   UserPage: { next?: string | null; users: Array<Schemas["User"]> };
   V2Offset: {
     error?: string | null;
@@ -3409,6 +3430,7 @@ interface Schemas {
     address: string;
     cluster_operations: Array<string>;
     expires_at?: string | null;
+    groups: Array<string>;
     login_enabled: boolean;
     method: Schemas["LoginMethod"];
     principal: string;

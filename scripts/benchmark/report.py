@@ -6,6 +6,7 @@ import balancing
 import bulk
 import compaction
 import console
+import declared
 import exactly_once
 import first_record
 import keyed
@@ -132,7 +133,7 @@ def goals(bulk_loads, on_tmpfs):
     yield mirroring.SPEEDUP, None, AT_LEAST, 2.0
     yield tiering.REPLAY, None, AT_LEAST, 0.8
     yield first_record.CONSUMED, "peer", AT_MOST, 0.05
-    for suite in balancing, security, console, mirroring, schemas, tiering, first_record:
+    for suite in balancing, security, declared, console, mirroring, schemas, tiering, first_record:
         for figure, limit in suite.LIMITS.items():
             yield figure, None, AT_MOST, limit
     for figure in (*console.SEARCHES, *schemas.SPEEDS.values()):

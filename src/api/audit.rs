@@ -36,6 +36,10 @@ pub struct ListedAuditEntry {
     /// The ACL operation, or what a change sets.
     pub detail: String,
     pub error: String,
+    /// `Group:NAME`, if the ACL of that group decided.
+    #[serde(default)]
+    #[schema(required = true)]
+    pub group: String,
     /// How many events the entry stands for.
     pub count: u64,
 }

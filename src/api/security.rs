@@ -1,4 +1,4 @@
-//! Security modes (`/admin/v1/security`) and access checks (`/admin/v1/acls/check`).
+//! Security modes (`/admin/v1/security`), access checks (`/admin/v1/acls/check`) and memberships.
 
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -60,10 +60,29 @@ pub struct AccessDecision {
     pub reason: String,
     /// The ACL that decides, if one does.
     pub acl: Option<AclBinding>,
+    /// `Group:NAME`, if that ACL is a group's.
+    pub group: Option<String>,
     /// The address that was checked.
     pub host: String,
     /// False if this node only logs denials.
     pub enforced: bool,
+}
+
+/// A page of the users that have stored groups.
+#[derive(Serialize, Deserialize, ToSchema)]
+pub struct MemberPage {
+    /// Sorted by name.
+    pub users: Vec<GroupMember>,
+    /// The `after` value for the next page; null on the last page.
+    pub next: Option<String>,
+}
+
+/// A user with its stored groups. The groups of its tokens are not included.
+#[derive(Serialize, Deserialize, ToSchema)]
+pub struct GroupMember {
+    pub name: String,
+    /// Sorted, and without `Group:`.
+    pub groups: Vec<String>,
 }
 
 /// An ACL.
@@ -75,7 +94,7 @@ pub struct AclBinding {
     pub resource_name: String,
     /// `LITERAL` or `PREFIXED`.
     pub pattern_type: String,
-    /// Such as `User:alice`, or `User:*`.
+    /// Such as `User:alice`, `User:*` or `Group:ops`.
     pub principal: String,
     /// `*`, an IP address or a CIDR range.
     pub host: String,

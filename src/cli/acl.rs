@@ -27,6 +27,7 @@ A deny takes precedence over every allow. Allowing read, write, delete or alter 
 
   rookery acl allow alice write --topic orders
   rookery acl allow billing read --topic orders --group billing
+  rookery acl allow Group:ops read --topic '*'     see `rookery user add-group`
   rookery acl allow team-a all --topic team-a. --prefixed
   rookery acl check alice read --topic orders      show the decision and the ACL that makes it
   rookery acl delete --principal alice")]
@@ -60,7 +61,7 @@ enum AclCommand {
 
 #[derive(Args)]
 struct NewAcls {
-    /// NAME or User:NAME; `*` is everyone
+    /// NAME, User:NAME or Group:NAME; `*` is everyone
     #[arg(value_parser = principal)]
     principal: String,
     /// Such as read, write, create, delete, alter, describe, alter-configs or all; comma-separated
@@ -78,7 +79,7 @@ struct NewAcls {
 
 #[derive(Args)]
 struct Selection {
-    /// NAME or User:NAME
+    /// NAME, User:NAME or Group:NAME
     #[arg(long, value_parser = principal)]
     principal: Option<String>,
     /// Such as read
@@ -99,7 +100,7 @@ struct Selection {
 
 #[derive(Args)]
 struct Attempt {
-    /// NAME or User:NAME
+    /// NAME, User:NAME or Group:NAME
     #[arg(value_parser = principal)]
     principal: String,
     /// Such as read
@@ -110,6 +111,9 @@ struct Attempt {
     /// The client's IP address [default: that of this command]
     #[arg(long)]
     host: Option<IpAddr>,
+    /// A group that the user's token claims; its stored groups always count
+    #[arg(long, value_name = "GROUP")]
+    member_of: Vec<String>,
 }
 
 #[derive(Args)]
@@ -153,8 +157,8 @@ impl Resources {
 fn principal(text: &str) -> Result<String, &'static str> {
     match text.split_once(':') {
         None if !text.is_empty() => Ok(format!("User:{text}")),
-        Some(("User", name)) if !name.is_empty() => Ok(text.to_owned()),
-        _ => Err("expected NAME or User:NAME"),
+        Some(("User" | "Group", name)) if !name.is_empty() => Ok(text.to_owned()),
+        _ => Err("expected NAME or User:NAME, or Group:NAME"),
     }
 }
 
@@ -266,6 +270,8 @@ fn check(attempt: Attempt, http: &HttpAddress, output: OutputArgument) -> Result
         ("resource_name", name.to_owned()),
     ];
     parameters.extend(attempt.host.map(|host| ("host", host.to_string())));
+    let groups: Vec<_> = attempt.member_of.iter().map(|name| name.strip_prefix("Group:").unwrap_or(name)).collect();
+    parameters.extend((!groups.is_empty()).then(|| ("groups", groups.join(";"))));
     let decision = http.get_with::<AccessDecision>("/admin/v1/acls/check", &parameters)?;
     if !decision.enforced {
         say("warning: this node only logs denials (authorizer.mode=log)");

@@ -114,7 +114,8 @@ fn list(arguments: &ListArguments, address: &HttpAddress, output: OutputArgument
 
 fn row(entry: &ListedAuditEntry) -> [String; 8] {
     let repeats = if entry.count > 1 { format!("({} times)", entry.count) } else { String::new() };
-    let details = [&entry.resource, &entry.detail, &entry.error, &repeats].map(String::as_str);
+    let group = if entry.group.is_empty() { String::new() } else { format!("as a member of {}", entry.group) };
+    let details = [&entry.resource, &entry.detail, &group, &entry.error, &repeats].map(String::as_str);
     let details = details.into_iter().filter(|text| !text.is_empty()).collect::<Vec<_>>().join(" ");
     let node = entry.node.to_string();
     [&entry.time, &node, &entry.kind, &entry.outcome, &entry.principal, &entry.address, &entry.action, &details]

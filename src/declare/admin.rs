@@ -22,7 +22,8 @@ pub trait Admin {
     /// Makes one attempt. Without `broker`, all requests should go to the same one, because a
     /// broker shows a change as soon as it has confirmed it, and others may lag.
     async fn ask<R: Request>(&mut self, broker: Option<i32>, request: &R) -> Result<R::Response, ClientError>;
-    /// Status 404 is RESOURCE_NOT_FOUND. Only schemas, pruned queues and an export need it.
+    /// Status 404 is RESOURCE_NOT_FOUND. Only schemas, the groups of users, pruned queues and an
+    /// export need it.
     async fn http(&mut self, method: Method, path: &str) -> Result<Value, ClientError>;
     fn queues(&mut self) -> &mut Self::Queues;
     fn queue_error(error: <Self::Queues as QueueAdmin>::Error) -> ClientError;

@@ -4,7 +4,7 @@ use crate::admin::{Admin, Method, batches};
 use crate::change::{Action, Change, Phase, Step};
 use crate::ownership::{ConfigKey, Kind, Mark};
 use crate::plan::Plan;
-use crate::{Error, Problem, schemas};
+use crate::{Error, Problem, members, schemas};
 use rookery_client::queue_setup::{self, Mode, QueueSetup};
 use rookery_client::retry::Repeat;
 use rookery_client::{ClientError, acls, check, configs, quotas};
@@ -50,6 +50,7 @@ fn weight(change: &Change) -> usize {
         Step::Configure(..) | Step::Credentials(_) | Step::SetQuota(..) => 4 + change.details.len(),
         // These take requests of their own.
         Step::SetUpQueue { .. } | Step::DeleteQueue(_) | Step::Register { .. } | Step::DeleteSubject => BATCH_WEIGHT,
+        Step::JoinGroups(_) | Step::LeaveGroups(_) => BATCH_WEIGHT,
     };
     entries + text / 256
 }
@@ -206,7 +207,9 @@ async fn send_alone<A: Admin>(
         Step::DeleteQueue(path) => {
             admin.http(Method::Post(json!({ "keep_topics": true, "dry_run": is_dry })), path).await.map(drop)
         }
-        Step::Register { .. } | Step::DeleteSubject if is_dry => Ok(()),
+        Step::Register { .. } | Step::DeleteSubject | Step::JoinGroups(_) | Step::LeaveGroups(_) if is_dry => Ok(()),
+        Step::JoinGroups(groups) => members::alter(admin, name, json!({ "add": groups })).await,
+        Step::LeaveGroups(groups) => members::alter(admin, name, json!({ "remove": groups })).await,
         Step::Register { compatibility, schema } => {
             schemas::register(admin, name, *compatibility, schema.as_deref()).await
         }

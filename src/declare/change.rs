@@ -8,7 +8,7 @@ use rookery_client::quotas::Entity;
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::messages::AlterUserScramCredentialsRequest;
 use rookery_protocol::messages::create_topics::CreatableTopic;
-use rookery_raft::record::{ConfigResource, ConfigResourceType};
+use rookery_raft::record::{ConfigResource, ConfigResourceType, UserGroups};
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::fmt;
@@ -25,7 +25,7 @@ pub enum Action {
 #[derive(Serialize)]
 pub struct Change {
     pub action: Action,
-    /// `topic`, `queue`, `group`, `cluster`, `user`, `acl`, `quota` or `subject`.
+    /// `topic`, `queue`, `group`, `cluster`, `user`, `member`, `acl`, `quota` or `subject`.
     pub kind: &'static str,
     pub name: String,
     pub details: Vec<String>,
@@ -58,6 +58,8 @@ pub(crate) enum Step {
     DeleteQueue(String),
     /// One request for each mechanism.
     Credentials(Vec<AlterUserScramCredentialsRequest>),
+    JoinGroups(UserGroups),
+    LeaveGroups(UserGroups),
     CreateAcl(AclBinding),
     DeleteAcl(AclBinding),
     SetQuota(Entity, BTreeMap<String, Option<f64>>),
@@ -75,6 +77,8 @@ pub(crate) enum Phase {
     Cluster,
     /// No state on the way allows more than the first or the last one.
     AddDeny,
+    /// Before a user can log in, and before an Allow that the Deny of its group limits.
+    Members,
     AddAllow,
     Quotas,
     Users,
@@ -92,6 +96,7 @@ pub(crate) enum Phase {
     /// Last, because the caller may need them for the other changes.
     OldUsers,
     RemoveAllow,
+    OldMembers,
     RemoveDeny,
 }
 
@@ -124,6 +129,8 @@ impl Change {
             Step::DeleteQueue(_) => Phase::OldQueues,
             Step::Credentials(_) if self.action == Action::Delete => Phase::OldUsers,
             Step::Credentials(_) => Phase::Users,
+            Step::JoinGroups(_) => Phase::Members,
+            Step::LeaveGroups(_) => Phase::OldMembers,
             Step::CreateAcl(acl) if acl.permission == "DENY" => Phase::AddDeny,
             Step::CreateAcl(_) => Phase::AddAllow,
             Step::DeleteAcl(acl) if acl.permission == "DENY" => Phase::RemoveDeny,

@@ -2,17 +2,18 @@
 //!
 //! It has the configs that are set, not the inherited ones, and no owner and no passwords.
 
-use crate::admin::{Admin, Method};
+use crate::admin::{Admin, Method, unless};
 use crate::model::{definitions, is_internal};
 use crate::plan_topics::QUEUE_DEFAULTS;
 use crate::resources::ENTITIES;
 use crate::state::{self, Metadata};
-use crate::{Error, schemas};
+use crate::{Error, members, schemas};
 use rookery_api::{AclBinding, MirrorList};
 use rookery_base::text::escape;
 use rookery_client::configs::of_group;
 use rookery_client::queue_setup::DescribedConfigs;
 use rookery_client::share_groups::CURSOR_PREFIX;
+use rookery_protocol::error::ErrorCode;
 use rookery_raft::image::config_def::{APPLY_GROUP_PREFIX, ConfigDef, ConfigType};
 use rookery_raft::record::{ConfigResource, ConfigResourceType};
 use serde_json::{Map, Value, json};
@@ -59,7 +60,7 @@ pub async fn export(admin: &mut impl Admin, wants: impl Fn(&str) -> bool) -> Res
         export.groups(admin, &metadata).await?;
     }
     if wants("users") {
-        export.add("users", state::users(admin).await?.into_keys().map(|name| json!({ "name": name })).collect());
+        export.users(admin).await?;
     }
     if wants("acls") {
         export.add("acls", acls(state::acls(admin).await?.unwrap_or_default()));
@@ -93,6 +94,22 @@ impl Export {
         if content != json!([]) && content != json!({}) {
             self.document.insert(section.to_owned(), content);
         }
+    }
+
+    async fn users(&mut self, admin: &mut impl Admin) -> Result<(), Error> {
+        let names = state::users(admin).await?.into_keys();
+        let mut users: BTreeMap<_, _> = names.map(|name| (name.clone(), json!({ "name": name }))).collect();
+        // A cluster without the route has no groups.
+        match unless(ErrorCode::ResourceNotFound, members::read(admin).await) {
+            Ok(members) => {
+                for (name, groups) in members.unwrap_or_default() {
+                    users.insert(name.clone(), json!({ "name": name, "groups": groups }));
+                }
+            }
+            Err(why) => self.warnings.push(format!("the export lacks the groups of users; cannot list them: {why}")),
+        }
+        self.add("users", users.into_values().collect());
+        Ok(())
     }
 
     async fn topics(&mut self, admin: &mut impl Admin, metadata: &Metadata) -> Result<(), Error> {

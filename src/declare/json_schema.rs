@@ -36,8 +36,9 @@ fn property(key: &str, configs: &str) -> Value {
         "cluster" => (object(CLUSTER, &[], "cluster"), "Dynamic settings for all brokers"),
         "topics" => (list(TOPIC, &["name"], "topic"), "Topics"),
         "queues" => (list(QUEUE, &["name"], "group"), "Share groups with a topic and a dead-letter topic"),
+        "groups" if configs == "user" => (one_or_many(text), "All of its stored groups, for ACLs on Group:NAME"),
         "groups" => (list(GROUP, &["name"], "group"), "The configs of groups"),
-        "users" => (list(USER, &["name"], ""), "SCRAM users"),
+        "users" => (list(USER, &["name"], "user"), "SCRAM users, and the groups of any user"),
         "acls" => {
             (list(&[ACL, ACL_RESOURCES].concat(), &["principal"], "acl"), "Each has allow or deny, and one resource")
         }
@@ -56,7 +57,7 @@ fn property(key: &str, configs: &str) -> Value {
         "password" => (object(PASSWORD, &[], ""), "Where the password is; only a new user gets it"),
         "file" => (text, "A path, relative to this file"),
         "env" => (text, "An environment variable"),
-        "principal" => (text, "NAME or User:NAME"),
+        "principal" => (text, "NAME, User:NAME or Group:NAME"),
         "allow" | "deny" => (one_or_many(text), "Operations, such as read, write, describe or all"),
         "prefixed" => (flag, "Whether the resource's name is a prefix"),
         "host" => (text, "An IP address or a CIDR range; by default, any"),

@@ -11,7 +11,7 @@
 //! | `read`, `resources`, `strimzi` | files to declarations, in Rookery's format and in Strimzi's |
 //! | `state` | reads the cluster |
 //! | `ownership` | the record of what an owner has created |
-//! | `plan`, `plan_topics`, `schemas` | the difference, as a list of changes |
+//! | `plan`, `plan_topics`, `members`, `schemas` | the difference, as a list of changes |
 //! | `apply` | validates and sends the changes, in batches |
 //! | `export` | the cluster as a document |
 //! | `startup` | what a broker applies when it starts |
@@ -31,6 +31,7 @@ mod export;
 mod fields;
 #[cfg(test)]
 mod json_schema;
+mod members;
 mod model;
 mod ownership;
 mod plan;

@@ -9,7 +9,7 @@ use rookery_client::quotas::Entity;
 use rookery_protocol::topics::{is_legal_topic_name, is_reserved};
 use rookery_raft::controller::security_control::NAME_BYTES_MAX;
 use rookery_raft::image::config_def::{self, ConfigDef, ConfigType, units};
-use rookery_raft::record::{ConfigResource, ConfigResourceType};
+use rookery_raft::record::{ConfigResource, ConfigResourceType, UserGroups};
 use rookery_raft::schemas::SCHEMAS_TOPIC;
 use rookery_security::acl::parse_host;
 use std::collections::btree_map::Entry;
@@ -40,6 +40,7 @@ pub struct Declarations {
     /// Of topics, groups and the cluster.
     pub(crate) configs: BTreeMap<ConfigResource, Configs>,
     pub(crate) users: BTreeMap<String, At<Option<Password>>>,
+    pub(crate) members: BTreeMap<String, At<UserGroups>>,
     pub(crate) acls: BTreeMap<AclBinding, Place>,
     pub(crate) quotas: BTreeMap<Entity, BTreeMap<&'static str, At<f64>>>,
     pub(crate) schemas: BTreeMap<String, At<Schema>>,

@@ -52,6 +52,7 @@ pub enum Kind {
     Acl = 8,
     Quota = 9,
     Subject = 10,
+    Member = 11,
     /// Only in the record of `startup`.
     Entry = 15,
 }
@@ -181,7 +182,7 @@ impl Ownership {
 
     /// Leaves exactly `marks`, and the marks of kinds that only a later release knows.
     pub fn replace(&mut self, marks: &BTreeSet<Mark>) {
-        let is_gone = |mark: &&Mark| mark.0 >> KIND_SHIFT <= Kind::Subject as u64 && !marks.contains(mark);
+        let is_gone = |mark: &&Mark| mark.0 >> KIND_SHIFT <= Kind::Member as u64 && !marks.contains(mark);
         let gone: Vec<Mark> = self.page_of.keys().filter(is_gone).copied().collect();
         gone.into_iter().for_each(|mark| self.remove(mark));
         marks.iter().for_each(|mark| self.insert(*mark));

@@ -72,6 +72,7 @@ pub async fn plan(admin: &mut impl Admin, declared: &Declarations, options: Opti
     planner.cluster(admin, &metadata).await?;
     planner.topics(admin, &metadata).await?;
     planner.groups(admin, &metadata).await?;
+    planner.members(admin).await?;
     planner.users(admin).await?;
     planner.acls(admin).await?;
     planner.quotas(admin).await?;
@@ -119,6 +120,8 @@ impl Planner<'_> {
             return Ok(());
         }
         let live = state::users(admin).await?;
+        let joining = self.changes.iter().filter(|change| change.kind == "member" && change.action == Action::Create);
+        let new_members: BTreeSet<String> = joining.map(|change| change.name.clone()).collect();
         for (name, credentials) in &live {
             let mark = Mark::named(Kind::User, name);
             if self.prunes(mark, declared.contains_key(name)) {
@@ -136,6 +139,13 @@ impl Planner<'_> {
                 Some(password) if action == Action::Create || is_partial || self.options.update_passwords => {
                     let password = password.read();
                     password.and_then(|secret| users::set_password(name, &secret, None).map_err(|why| why.to_string()))
+                }
+                None if action == Action::Create && self.declared.members.contains_key(name) => {
+                    if new_members.contains(name) {
+                        let note = "has no password, so it needs a certificate or a token to log in";
+                        self.warnings.push(format!("{}: user {name} {note}", user.place));
+                    }
+                    continue;
                 }
                 None if action == Action::Create => {
                     Err("a new user needs a `password`; for a KafkaUser, pass --secrets-dir".to_owned())

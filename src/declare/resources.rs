@@ -10,7 +10,7 @@ use rookery_client::quotas::Entity;
 use rookery_client::share_groups::CURSOR_PREFIX;
 use rookery_raft::controller::security_control::{CLUSTER_RESOURCE_NAME, QuotaKind};
 use rookery_raft::image::config_def::APPLY_GROUP_PREFIX;
-use rookery_raft::record::ConfigResource;
+use rookery_raft::record::{ConfigResource, UserGroups};
 use std::fs::File;
 use std::net::IpAddr;
 
@@ -20,7 +20,7 @@ pub const CLUSTER: &[&str] = &["config"];
 pub const TOPIC: &[&str] = &["name", "partitions", "replicas", "config"];
 pub const QUEUE: &[&str] = &["name", "topic", "partitions", "replicas", "config"];
 pub const GROUP: &[&str] = &["name", "config"];
-pub const USER: &[&str] = &["name", "password"];
+pub const USER: &[&str] = &["name", "password", "groups"];
 pub const PASSWORD: &[&str] = &["file", "env"];
 pub const ACL: &[&str] = &["principal", "allow", "deny", "prefixed", "host"];
 /// Kafka's resource types, in lower case.
@@ -112,7 +112,16 @@ fn user(reader: &mut Reader, item: Field<'_>) -> Result<(), Problem> {
             _ => Password::Variable(source.name()?.to_owned()),
         })
     })?;
-    reader.found.add_user(fields.required("name")?.name()?, fields.place, password)
+    let name = fields.required("name")?.name()?;
+    reader.found.add_user(name, fields.place, password)?;
+    let Some(field) = fields.get("groups") else { return Ok(()) };
+    let names = field.items().map(Field::name).collect::<Result<Vec<_>, _>>()?;
+    let groups = UserGroups::new(names.into_iter().map(|name| name.strip_prefix(UserGroups::PREFIX).unwrap_or(name)));
+    let groups = groups.map_err(|why| field.problem(why))?;
+    if name == "*" || name.starts_with("User:") {
+        return Err(field.problem("only one user can have them, whose name is without `User:`"));
+    }
+    declare(&mut reader.found.members, name.to_owned(), field.place(), groups, format_args!("user {name}"))
 }
 
 fn acl(reader: &mut Reader, item: Field<'_>) -> Result<(), Problem> {

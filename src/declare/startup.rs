@@ -1,13 +1,14 @@
 //! What a broker applies when it starts: the files of `apply.files`, and `KAFKA_CREATE_TOPICS`.
 //!
-//! An entry is a topic, queue or group with its configs, or one cluster config, user, ACL, quota or
-//! schema. The cluster records a hash of each entry once it is applied, in the form of `ownership`.
+//! An entry is a topic, queue or group with its configs, a user with its groups, or one cluster
+//! config, ACL, quota or schema. The cluster records a hash of each entry once it is applied, in the
+//! form of `ownership`. A topic of the variable is another entry than the same topic in a file.
 //!
 //! # Invariants
 //!
 //! 1. A recorded entry is skipped, so a restart undoes no later change by an operator.
 //! 2. An entry's hash is replaced only by that of the same entry with other content. So brokers
-//!    with different files do not make each other apply theirs again.
+//!    with different entries do not make each other apply theirs again.
 //! 3. Entries are recorded only after all changes of their set have succeeded.
 //! 4. Nothing is deleted, and no change that loses records is made.
 
@@ -78,8 +79,9 @@ impl Startup {
     fn add(&mut self, mut declared: Declarations, only_creates: bool) {
         self.warnings.append(&mut declared.warnings);
         declared.is_partial = true;
-        if !retain(&mut declared, |_| true).is_empty() {
-            self.sets.push(Set { declared, only_creates });
+        let mut set = Set { declared, only_creates };
+        if !set.retain(|_| true).is_empty() {
+            self.sets.push(set);
         }
     }
 
@@ -90,7 +92,7 @@ impl Startup {
     /// Drops the entries that any broker has applied.
     pub async fn skip_applied(&mut self, admin: &mut impl Admin) -> Result<(), Error> {
         let record = Ownership::load(admin, RECORD).await?;
-        self.sets.retain_mut(|set| !retain(&mut set.declared, |mark| !record.has(mark)).is_empty());
+        self.sets.retain_mut(|set| !set.retain(|mark| !record.has(mark)).is_empty());
         Ok(())
     }
 
@@ -112,9 +114,13 @@ impl Startup {
 }
 
 impl Set {
+    fn retain(&mut self, is_wanted: impl Fn(Mark) -> bool) -> BTreeSet<Mark> {
+        retain(&mut self.declared, if self.only_creates { VARIABLE } else { "topic" }, is_wanted)
+    }
+
     /// Returns the warnings.
     async fn apply(&mut self, admin: &mut impl Admin, made: impl FnMut(&Change)) -> Result<Vec<String>, Error> {
-        let marks = retain(&mut self.declared, |_| true);
+        let marks = self.retain(|_| true);
         // A full record must fail before the changes, which every retry would repeat.
         Ownership::load(admin, RECORD).await?.replace_entries(&marks)?;
         let mut warnings = Vec::new();
@@ -143,7 +149,7 @@ impl Set {
 
 /// Keeps the entries whose marks `is_wanted` accepts, and returns those marks. The texts that are
 /// hashed here are stored: after a change to one, every cluster applies those entries again.
-fn retain(declared: &mut Declarations, is_wanted: impl Fn(Mark) -> bool) -> BTreeSet<Mark> {
+fn retain(declared: &mut Declarations, topic_kind: &str, is_wanted: impl Fn(Mark) -> bool) -> BTreeSet<Mark> {
     let mut kept = BTreeSet::new();
     let mut keeps = |kind: &str, name: &str, content: serde_json::Value| {
         let mark = Mark::entry(kind, name, &content.to_string());
@@ -153,7 +159,7 @@ fn retain(declared: &mut Declarations, is_wanted: impl Fn(Mark) -> bool) -> BTre
         }
     };
     let values = |configs: &Configs| json!(Vec::from_iter(configs.iter().map(|(name, set)| (name, &set.value))));
-    let Declarations { topics, queues, configs, users, acls, quotas, schemas, .. } = declared;
+    let Declarations { topics, queues, configs, users, members, acls, quotas, schemas, .. } = declared;
     // A topic or a queue is one entry with its configs, so that it is never created without them.
     let mut named = BTreeMap::new();
     for (name, topic) in &*topics {
@@ -171,14 +177,18 @@ fn retain(declared: &mut Declarations, is_wanted: impl Fn(Mark) -> bool) -> BTre
             _ => set.retain(|name, config| keeps("cluster", name, json!(config.value))),
         }
     }
-    named.retain(|(kind, name), content| keeps(if *kind == Group { "group" } else { "topic" }, name, content.take()));
+    named
+        .retain(|(kind, name), content| keeps(if *kind == Group { "group" } else { topic_kind }, name, content.take()));
     topics.retain(|name, _| named.contains_key(&(OfTopic, name.clone())));
     queues.retain(|name, _| named.contains_key(&(Group, name.clone())));
     configs.retain(|resource, _| {
         !matches!(resource.kind, OfTopic | Group) || named.contains_key(&(resource.kind, resource.name.clone()))
     });
     // Not the password: a hash of it would let a reader of the record test guesses.
-    users.retain(|name, _| keeps("user", name, json!(null)));
+    users.retain(|name, password| {
+        keeps("user", name, json!([password.value.is_some(), members.get(name).map(|groups| &groups.value)]))
+    });
+    members.retain(|name, _| users.contains_key(name));
     acls.retain(|acl, _| keeps("acl", &acl_name(acl), json!(null)));
     quotas.retain(|entity, limits| {
         let limits = Vec::from_iter(limits.iter().map(|(name, limit)| (name, limit.value)));
@@ -217,19 +227,19 @@ mod tests {
             reader.input("f", Path::new(""), file.as_bytes());
             reader.finish().unwrap()
         };
-        let file = "{cluster: {config: {log.retention.ms: 9d}}, users: [{name: u}], queues: [{name: q}],
+        let file = "{cluster: {config: {log.retention.ms: 9d}}, users: [{name: u, groups: g}], queues: [{name: q}],
             topics: [{name: a, partitions: 2, config: {segment.ms: 1h}}, {name: b}],
             acls: [{principal: u, allow: read, topic: a}], quotas: [{user: u, producer_byte_rate: 1000}],
             schemas: [{subject: s, type: avro, schema: '\"int\"'}]}";
-        let marks = retain(&mut read(file), |_| true);
+        let marks = retain(&mut read(file), "topic", |_| true);
         assert_eq!(marks.len(), 9);
         assert_eq!(Mark::digest(&marks), 0, "clusters have stored these marks");
 
         let mut changed = read(&file.replace("1h", "2h").replace("9d", "216h"));
-        assert_eq!(retain(&mut changed, |mark| !marks.contains(&mark)).len(), 1);
+        assert_eq!(retain(&mut changed, "topic", |mark| !marks.contains(&mark)).len(), 1);
         assert_eq!(Vec::from_iter(changed.topics.keys()), ["a"]);
         assert_eq!(changed.configs.values().map(Configs::len).sum::<usize>(), 1);
         assert!(changed.queues.is_empty() && changed.users.is_empty() && changed.acls.is_empty());
-        assert!(changed.quotas.is_empty() && changed.schemas.is_empty());
+        assert!(changed.members.is_empty() && changed.quotas.is_empty() && changed.schemas.is_empty());
     }
 }

@@ -157,7 +157,10 @@ async fn send(
     if !is_enforced || !is_supported || principal.is_node() {
         return handlers.broker.ask_controller(request, timeout).await;
     }
-    let client = DeadLetterOwner::new(principal.to_string(), context.connection.peer.ip().to_string());
+    let mut client = DeadLetterOwner::new(principal.to_string(), context.connection.peer.ip().to_string());
+    if handlers.broker.image().features.is_finalized(FeatureLevel::METADATA_8) {
+        client = client.in_groups(principal.claimed_groups().clone());
+    }
     match handlers.broker.command(ControllerCommand::Configs { client, request: Box::new(request) }, timeout).await? {
         CommandResponse::Configs(response) => Ok(*response),
         _ => Err(ControllerError::Internal("unexpected response".to_owned()).into()),

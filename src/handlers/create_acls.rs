@@ -7,7 +7,10 @@ use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::create_acls::{AclCreation, AclCreationResult};
 use rookery_protocol::messages::{CreateAclsRequest, CreateAclsResponse};
 use rookery_raft::controller::security_control::{SecurityCommand, SecurityResponse};
-use rookery_raft::record::{AccessControlEntry, AclOperation, AclPermission, PatternType, ResourceType};
+use rookery_raft::image::MetadataImage;
+use rookery_raft::record::{
+    AccessControlEntry, AclOperation, AclPermission, FeatureLevel, PatternType, ResourceType, UserGroups,
+};
 use rookery_security::acl::parse_host;
 
 pub async fn handle(
@@ -15,7 +18,8 @@ pub async fn handle(
     _context: &mut RequestContext,
     request: CreateAclsRequest,
 ) -> CreateAclsResponse {
-    let acls = request.creations.into_iter().map(parse).collect();
+    let image = handlers.broker.image();
+    let acls = request.creations.into_iter().map(|creation| check_finalized(&image, parse(creation)?)).collect();
     let outcomes = submit(handlers, acls, SecurityCommand::CreateAcls, |response| match response {
         SecurityResponse::Results(results) => results,
         _ => Vec::new(),
@@ -25,6 +29,18 @@ pub async fn handle(
         Err(error) => AclCreationResult { error_code: error.code, error_message: Some(error.message) },
     });
     CreateAclsResponse { results: results.collect(), ..Default::default() }
+}
+
+/// Refuses a new Deny that would protect nothing. An Allow can wait for the upgrade.
+fn check_finalized(image: &MetadataImage, acl: AccessControlEntry) -> Result<AccessControlEntry, AclError> {
+    let level = FeatureLevel::METADATA_8;
+    let denies_group = acl.permission == AclPermission::Deny && acl.principal.starts_with(UserGroups::PREFIX);
+    if denies_group && !image.features.is_finalized(level) && image.acls.find(&acl).is_none() {
+        let message =
+            format!("a Deny for a group needs {level}: upgrade all nodes, then run `rookery cluster finalize-upgrade`");
+        return Err(AclError::new(ErrorCode::InvalidRequest, message));
+    }
+    Ok(acl)
 }
 
 /// The controller validates the names and assigns the id.

@@ -8,6 +8,7 @@ use rookery_base::principal::Principal;
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::{CreateDelegationTokenRequest, CreateDelegationTokenResponse};
 use rookery_raft::controller::security_control::{NewToken, SecurityCommand};
+use rookery_raft::record::FeatureLevel;
 
 pub async fn handle(
     handlers: &Handlers,
@@ -57,7 +58,16 @@ async fn create(
         max_lifetime_ms: issuer.lifetime_ms(request.max_lifetime_ms),
         renew_period_ms: issuer.renew_period_ms(0),
     };
-    let token = delegation_tokens::submit(handlers, SecurityCommand::CreateToken(new)).await?;
+    // Without its owner's claims, a token would avoid the Deny of a group.
+    let groups = context.session.principal.claimed_groups();
+    let has_groups = new.owner == new.requester
+        && !groups.is_empty()
+        && handlers.broker.image().features.is_finalized(FeatureLevel::METADATA_8);
+    let command = match has_groups {
+        true => SecurityCommand::CreateTokenInGroups(new, groups.clone()),
+        false => SecurityCommand::CreateToken(new),
+    };
+    let token = delegation_tokens::submit(handlers, command).await?;
     response.issue_timestamp_ms = token.issue_ms;
     response.expiry_timestamp_ms = token.expiry_ms;
     response.max_timestamp_ms = token.max_ms;

@@ -127,6 +127,7 @@ mod list_groups;
 mod list_offsets;
 mod list_partition_reassignments;
 mod list_transactions;
+mod member_export;
 mod memory;
 mod metadata;
 mod offset_commit;

@@ -1,6 +1,6 @@
 //! Admits a request for the HTTP API that arrives on a Kafka listener (`security/tunnel.rs`).
 
-use super::{Handlers, user_export};
+use super::{Handlers, member_export, user_export};
 use crate::net::{ConnectionInfo, Handled, LoginKind, Reply, Session};
 use bytes::Bytes;
 use rookery_base::memory::Held;
@@ -20,6 +20,13 @@ pub fn handle(
     };
     let reply =
         move |response: TunnelResponse| Handled::Reply(Reply { frame: response.encode(correlation_id), held: None });
+    if request.target == rookery_mirror::member_export::TARGET {
+        let response = member_export::handle(handlers, session);
+        return Handled::Later(Box::pin(async move {
+            let _held = held;
+            reply(response.await)
+        }));
+    }
     // Not a denial for the audit log: every command tries this before the HTTP port.
     let image = handlers.broker.image();
     let address = connection.peer.ip();

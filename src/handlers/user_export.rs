@@ -28,7 +28,7 @@ pub fn audit_denial(handlers: &Handlers, connection: &ConnectionInfo, session: &
             address: connection.peer.ip(),
             listener: &connection.listener,
         };
-        security.audit.denial(actor, ACTION, "Alter", RESOURCE, true);
+        security.audit.denial(actor, ACTION, "Alter", RESOURCE, None, true);
     }
 }
 

@@ -16,6 +16,7 @@
 //! | `verify`, `resync`, `comparison`, `reader` | coordinator | compares the logs |
 //! | `way_back` | coordinator | produces new records back to Kafka |
 //! | `user_export` | a source's brokers | the pages of users that a mirror requests |
+//! | `member_export` | a source's brokers | the members of the groups that ACLs name |
 //! | `monitor` | coordinator | metrics |
 //!
 //! A source is untrusted input, and its credentials never reach metadata, logs or errors. The crate
@@ -29,6 +30,7 @@ mod error;
 mod fetcher;
 mod groups;
 mod lag;
+pub mod member_export;
 mod monitor;
 mod plan;
 mod reader;

@@ -11,6 +11,7 @@ use crate::selection::{Selection, unmatched};
 use crate::sync::configs::{self, Omissions, TOPICS_PER_READ, WantedConfigs};
 use crate::sync::hidden_schemas::HiddenSchemas;
 use crate::sync::listing::{Listing, Presence, metadata_request, partition_count, topic_id};
+use crate::sync::members::SourceGroups;
 use crate::sync::{self, acls, quotas, topics};
 use futures_util::future::{join, join_all, join4};
 use rookery_api::{MirrorFinding, MirrorPlan, PlannedMirrorTopic};
@@ -242,7 +243,8 @@ async fn check_security(ctx: &MirrorContext, mirror: &str, source: &Remote, spec
             let allowed = found.iter().filter(|acl| !acls::is_deny(acl));
             principals.extend(allowed.filter_map(|acl| acl.principal.strip_prefix("User:")).map(str::to_owned));
             plan.acls = if spec.acls { found.len() } else { 0 };
-            plan.findings.extend(check_acls(&image, found, spec.acls));
+            let groups = if spec.acls { Some(SourceGroups::read(ctx, source, &found).await) } else { None };
+            plan.findings.extend(check_acls(&image, found, groups));
         }
         Ok(None) => plan.findings.extend(spec.acls.then(acls::no_source_authorizer)),
         Err(error) => plan.findings.push(failed_check("acl", "ACLs", &error, spec.acls)),
@@ -270,14 +272,15 @@ async fn check_security(ctx: &MirrorContext, mirror: &str, source: &Remote, spec
     plan
 }
 
-fn check_acls(image: &MetadataImage, source: acls::Acls, is_requested: bool) -> Vec<MirrorFinding> {
+/// `groups` is `None` if the ACLs are not copied.
+fn check_acls(image: &MetadataImage, source: acls::Acls, groups: Option<SourceGroups>) -> Vec<MirrorFinding> {
     let mut findings = Vec::new();
     if image.cluster.authorizers().next().is_none() {
         let message = "the source enforces ACLs, but this cluster has no authorizer: every client may read the copy";
         findings.push(notice("acl", "*", message));
     }
-    if is_requested {
-        let changes = acls::changes(image, source, &acls::Acls::new());
+    if let Some(groups) = groups {
+        let changes = acls::changes(image, source, &acls::Acls::new(), &groups);
         findings.extend(changes.findings);
         findings.extend(changes.obstacle.map(|why| problem("acl", "*", format!("cannot copy the ACLs: {why}"))));
     } else if !source.is_empty() {

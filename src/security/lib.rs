@@ -77,6 +77,13 @@ impl Security {
         let secret = secret.map_err(|why| settings.invalid(SECRET_FILE, format!("a cluster secret, but {why}")))?;
         let audit = audit::Audit::new(config, secret.clone())?;
         let authorizer = acl::Authorizer::new(settings, audit.clone())?;
+        let reads_groups = oauth::reads_groups(config);
+        if reads_groups.contains(&true) && reads_groups.contains(&false) {
+            tracing::warn!(
+                "some logins with a token ignore its groups, and so avoid their Deny entries; set \
+                 sasl.oauthbearer.groups.claim.name without a prefix"
+            );
+        }
         Ok(Arc::new(Self {
             tls: tls::Acceptors::new(config)?,
             peer_mode: settings.peer_mode()?,

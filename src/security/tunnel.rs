@@ -13,7 +13,8 @@
 //!
 //! 1. Only a super user passes, or a principal to which an enforced ACL gives Alter on the cluster.
 //!    A lack of ACLs admits no client, because the HTTP port may be hidden from Kafka's clients.
-//!    Anonymous clients and delegation tokens never pass.
+//!    Anonymous clients and delegation tokens never pass. A mirror's request for memberships is no
+//!    part of the HTTP API, and has its own rule (`handlers/member_export.rs`).
 //! 2. The request is authorized and audited as that principal, like one from the HTTP port.
 
 use bytes::Bytes;

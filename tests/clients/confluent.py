@@ -546,9 +546,9 @@ def topics(count, partitions):
 
 
 def group_per_topic() -> None:
-    """For scripts/bench: gives each topic from `topics` a group with a committed offset."""
-    names = [name for name in admin.list_topics(timeout=60).topics if name.startswith("many-")]
-    groups = [ConsumerGroupTopicPartitions(name, [TopicPartition(name, 0, 0)]) for name in names]
+    """For scripts/bench: gives each topic from `topics` a group with a committed offset in each partition."""
+    many = {name: topic for name, topic in admin.list_topics(timeout=60).topics.items() if name.startswith("many-")}
+    groups = [ConsumerGroupTopicPartitions(name, [TopicPartition(name, p, 0) for p in many[name].partitions]) for name in many]
     for first in range(0, len(groups), 200):
         pending = [admin.alter_consumer_group_offsets([group])[group.group_id] for group in groups[first : first + 200]]
         for commit in pending:

@@ -11,10 +11,16 @@ use rookery_protocol::messages::*;
 use std::io::{Read, Write};
 use std::net::TcpStream;
 
-const PASSWORD: &str = "correct-horse";
+pub const PASSWORD: &str = "correct-horse";
 
 /// The users `admin`, a super user, and `bob` and `eve` log in with PLAIN.
-fn start(nodes: usize, more: &[&str]) -> Cluster {
+pub fn start(nodes: usize, more: &[&str]) -> Cluster {
+    let mut cluster = Cluster::planned(&vec![Role::Both; nodes]);
+    launch(&mut cluster, more);
+    cluster
+}
+
+pub fn launch(cluster: &mut Cluster, more: &[&str]) {
     let users = format!(
         "listener.name.plaintext.plain.sasl.jaas.config=org.apache.kafka.common.security.plain.PlainLoginModule \
          required user_admin={PASSWORD} user_bob={PASSWORD} user_eve={PASSWORD};"
@@ -28,24 +34,23 @@ fn start(nodes: usize, more: &[&str]) -> Cluster {
         &users,
     ];
     let args: Vec<&str> = settings.iter().chain(more).flat_map(|setting| ["--set", *setting]).collect();
-    let mut cluster = Cluster::planned(&vec![Role::Both; nodes]);
+    let nodes = cluster.nodes.len();
     (0..nodes).for_each(|i| cluster.launch_with(i, &args));
     (0..nodes).for_each(|i| cluster.wait_ready(i));
-    cluster
 }
 
-fn handshake(port: u16, mechanism: &str) -> TcpStream {
+pub fn handshake(port: u16, mechanism: &str) -> TcpStream {
     let mut stream = TcpStream::connect(("127.0.0.1", port)).unwrap();
     assert_eq!(ask_on(&mut stream, 1, &SaslHandshakeRequest { mechanism: mechanism.into() }).error_code, 0);
     stream
 }
 
-fn authenticate(stream: &mut TcpStream, message: String) -> Option<String> {
+pub fn authenticate(stream: &mut TcpStream, message: String) -> Option<String> {
     let response = ask_on(stream, 2, &SaslAuthenticateRequest { auth_bytes: message.into() });
     (response.error_code == 0).then(|| String::from_utf8(response.auth_bytes.into()).unwrap())
 }
 
-fn plain(port: u16, user: &str) -> TcpStream {
+pub fn plain(port: u16, user: &str) -> TcpStream {
     let mut stream = handshake(port, "PLAIN");
     authenticate(&mut stream, format!("\0{user}\0{PASSWORD}")).unwrap();
     stream
@@ -57,7 +62,7 @@ fn salted(password: &str, salt: &[u8]) -> Vec<u8> {
     salted
 }
 
-fn scram(port: u16, user: &str, password: &str, extensions: &str) -> Option<TcpStream> {
+pub fn scram(port: u16, user: &str, password: &str, extensions: &str) -> Option<TcpStream> {
     let mac = |key: &[u8], text: &str| hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, key), text.as_bytes());
     let mut stream = handshake(port, "SCRAM-SHA-256");
     let first = format!("n={user},r=nonce{extensions}");

@@ -232,3 +232,24 @@ fn a_large_default_number_of_partitions_splits_a_batch() {
     let cluster = start(&["--set=num.partitions=4000"]);
     assert_contains(&apply(5, &cluster, "--dry-run", &topics(5)), &["5 changes to make"]);
 }
+
+#[test]
+fn the_groups_of_a_user_are_applied_exported_and_pruned() {
+    let cluster = Cluster::start_secured(1);
+    run(&cluster, "user add-group other ops");
+    let file = |groups: &str| {
+        format!(
+            "{{owner: shop, users: [{{name: CN=app, groups: {groups}}}, {{name: other, groups: ops}}],
+            acls: [{{principal: 'Group:ops', allow: read, topic: t}}]}}"
+        )
+    };
+    assert_contains(&apply(0, &cluster, "", &file("[ops, dev]")), &["joins ops", "needs a certificate or a token"]);
+    run(&cluster, "acl check CN=app read --topic t");
+    assert_eq!(apply(0, &cluster, "", &file("[dev, 'Group:ops']")), NO_CHANGES);
+    assert_eq!(apply(0, &cluster, "", &run(&cluster, "export")), NO_CHANGES);
+    assert_contains(&apply(0, &cluster, "", &file("dev")), &["leaves ops"]);
+    exits(1, &cluster, "acl check CN=app read --topic t");
+    apply(0, &cluster, "--prune", "owner: shop");
+    let members = run(&cluster, "user groups");
+    assert!(members.contains("other") && !members.contains("CN=app"), "{members}");
+}

@@ -63,7 +63,7 @@ export async function addAcls(principal) {
           value: principal,
           suggestions,
           required: true,
-          hint: "User:* is every user.",
+          hint: "User:* is every user, and Group:NAME the members of a group.",
         })}
         ${field({ label: "Host", name: "host", value: "*", required: true, hint: "An address, a CIDR range or *." })}
       </div>
@@ -155,7 +155,8 @@ function create(rules) {
 
 /** @param {Rule} rule */
 function lockOutWarning({ principal }) {
-  const isOwn = [session.principal, "User:*"].includes(principal);
+  const groups = session.groups.flatMap((name) => [`Group:${name}`, "Group:*"]);
+  const isOwn = [session.principal, "User:*", ...groups].includes(principal);
   return isOwn ? html`<strong>This applies to you, and can lock you out.</strong>` : nothing;
 }
 

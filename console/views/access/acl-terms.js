@@ -30,7 +30,7 @@ export function labelled(names) {
  */
 export function principalOf(text) {
   const name = text.trim();
-  return name === "" || name.startsWith("User:") ? name : `User:${name}`;
+  return name === "" || /^(User|Group):/.test(name) ? name : `User:${name}`;
 }
 
 /** @param {{ resource_type: string, resource_name: string, pattern_type: string }} pattern */

@@ -38,7 +38,10 @@ const COLUMNS = [
     cell: (row) => withNotes(row.principal, unbroken([row.address, row.listener].filter(Boolean).join(" on "))),
   },
   { label: "Action", cell: ({ kind, action }) => (kind === "login" ? withNotes("Login", action) : action) },
-  { label: "Details", cell: (row) => withNotes(row.resource, row.detail, row.error) },
+  {
+    label: "Details",
+    cell: (row) => withNotes(row.resource, row.detail, row.group && `as a member of ${row.group}`, row.error),
+  },
   {
     label: "Outcome",
     cell: ({ outcome, count }) =>

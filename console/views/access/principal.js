@@ -40,7 +40,7 @@ export default function principal(page) {
       panel(
         {
           title: `What ${name} may do`,
-          description: `From ${host}, including the ACLs of User:*. ${rest}`,
+          description: `From ${host}, including the ACLs of User:* and of its stored groups. ${rest}`,
           flush: true,
         },
         table({ label: "Effective access", rows, columns: COLUMNS, key: (_, index) => index, empty: none }),

@@ -36,7 +36,7 @@ use crate::image::{AclsImage, ClientQuotasImage, FeaturesImage, MetadataImage, S
 use crate::mirror::READ_ONLY;
 use crate::record::{
     DirectoryState, FeatureLevel, InternalRecord, LeaderRecoveryState, LogRecord, METADATA_VERSION_FEATURE,
-    MetadataRecord, MetadataVersion,
+    MetadataRecord, MetadataVersion, ScramMechanism, UserGroups,
 };
 use crate::schemas::SCHEMAS_TOPIC;
 use crate::tiering::REMOTE_STORAGE_ENABLE;
@@ -173,7 +173,7 @@ impl MetadataDelta {
         delta.features = new.features.clone();
         delta.next_producer_id = new.next_producer_id;
         delta.quotas = new.quotas.clone();
-        delta.acls_changed = delta.acls != new.acls;
+        delta.acls_changed = !delta.acls.iter().eq(new.acls.iter());
         delta.acls = new.acls.clone();
         delta.scram = new.scram.clone();
         delta.events = EventsDelta::new(new.events.clone());
@@ -251,6 +251,7 @@ impl MetadataDelta {
             InternalRecord::RecoveryFinished => history.finish_recovery(),
             InternalRecord::StampSynced { broker, directory, offset } => history.set_synced(broker, directory, offset),
             InternalRecord::SessionsEnded { user, until_ms } => self.scram.logouts.end(user, until_ms),
+            InternalRecord::Memberships { ref user, ref groups } => self.acls.set_groups(user, groups.clone()),
             InternalRecord::DedicatedController(node) => self.cluster.dedicate(node),
             InternalRecord::SlowDisk { broker, is_slow } => self.cluster.set_slow_disk(broker, is_slow),
             InternalRecord::Mirror(ref record) => self.replay_mirror(index, record)?,
@@ -459,6 +460,11 @@ impl MetadataDelta {
                     return Err(Impossible::UnknownRule);
                 }
                 self.topics.mirrors.disown_user(user);
+                // A new user with this name must not inherit the groups.
+                let mechanisms = [ScramMechanism::Sha256, ScramMechanism::Sha512];
+                if mechanisms.into_iter().all(|mechanism| self.scram.credential(user, mechanism).is_none()) {
+                    self.acls.set_groups(user, UserGroups::NONE);
+                }
             }
             _ => unreachable!("take() sends only quotas, rules and credentials here"),
         }

@@ -1,14 +1,18 @@
-//! ACLs, with an index by resource and by principal.
+//! ACLs, with an index by resource and by principal, and the stored groups of users.
 //!
 //! The index is a persistent tree inside the image. Adding or removing an ACL costs O(log n), and
 //! every other metadata change shares the tree with the previous image. So it is never rebuilt, and
 //! it is always as recent as the rest of the image.
 //!
-//! Invariant: the index holds each ACL of `entries` exactly twice, once under its principal and
-//! once under no principal, and nothing else.
+//! # Invariants
+//!
+//! 1. The index holds each ACL of `entries` once under its principal and once under no principal.
+//!    It holds a group's ACL a third time, with those of all groups, so that the cost of a decision
+//!    does not grow with the groups of a user. It holds nothing else.
+//! 2. A change of a membership changes the revision, so no cached decision outlives it.
 
 use super::acl_filter::{AclFilter, PatternFilter};
-use crate::record::{AccessControlEntry, PatternType, ResourceType};
+use crate::record::{AccessControlEntry, PatternType, ResourceType, UserGroups};
 use rpds::{RedBlackTreeMapSync, RedBlackTreeSetSync};
 use std::borrow::Borrow;
 use std::cmp::Ordering;
@@ -21,6 +25,9 @@ use uuid::Uuid;
 pub struct AclsImage {
     entries: RedBlackTreeMapSync<Uuid, Arc<AccessControlEntry>>,
     index: RedBlackTreeSetSync<IndexEntry>,
+    /// By user name. No value is empty.
+    members: RedBlackTreeMapSync<String, UserGroups>,
+    membership_count: usize,
     revision: AclsRevision,
 }
 
@@ -50,7 +57,37 @@ impl AclsImage {
         self.entries.size()
     }
 
-    /// Changes whenever an ACL is added or removed.
+    /// The stored groups of a user, whose name has no prefix.
+    #[doc(hidden)]
+    pub fn groups_of(&self, user: &str) -> &UserGroups {
+        static NONE: UserGroups = UserGroups::NONE;
+        self.members.get(user).unwrap_or(&NONE)
+    }
+
+    /// The users that have stored groups, sorted by name.
+    #[doc(hidden)]
+    pub fn members(&self) -> impl Iterator<Item = (&str, &UserGroups)> {
+        self.members.iter().map(|(user, groups)| (user.as_str(), groups))
+    }
+
+    pub(crate) fn membership_count(&self) -> usize {
+        self.membership_count
+    }
+
+    pub(crate) fn set_groups(&mut self, user: &str, groups: UserGroups) {
+        if *self.groups_of(user) == groups {
+            return;
+        }
+        self.membership_count = self.membership_count - self.groups_of(user).len() + groups.len();
+        if groups.is_empty() {
+            self.members.remove_mut(user);
+        } else {
+            self.members.insert_mut(user.to_owned(), groups);
+        }
+        self.revision = AclsRevision::default();
+    }
+
+    /// Changes whenever an ACL or a user's group is added or removed.
     pub fn revision(&self) -> &AclsRevision {
         &self.revision
     }
@@ -85,8 +122,23 @@ impl AclsImage {
         resource_type: ResourceType,
         name: &str,
     ) -> Vec<&Arc<AccessControlEntry>> {
-        let literal = Section::new(principal, resource_type, PatternType::Literal);
-        let prefixed = Section::new(principal, resource_type, PatternType::Prefixed);
+        self.applying_in(principal.into(), resource_type, name)
+    }
+
+    /// Like [`Self::applying_to`], for the ACLs of all groups.
+    #[doc(hidden)]
+    pub fn applying_to_groups(&self, resource_type: ResourceType, name: &str) -> Vec<&Arc<AccessControlEntry>> {
+        self.applying_in(Holder::Groups, resource_type, name)
+    }
+
+    fn applying_in(
+        &self,
+        holder: Holder<'_>,
+        resource_type: ResourceType,
+        name: &str,
+    ) -> Vec<&Arc<AccessControlEntry>> {
+        let literal = Section { holder, resource_type, pattern: PatternType::Literal };
+        let prefixed = Section { pattern: PatternType::Prefixed, ..literal };
         let mut found = self.named(literal, name);
         let mut rest = Some(name.as_bytes());
         while let Some(prefix) = rest.and_then(|rest| self.longest_prefix(prefixed, rest)) {
@@ -119,8 +171,8 @@ impl AclsImage {
     pub(crate) fn insert(&mut self, acl: AccessControlEntry) {
         self.remove(&acl.id);
         let acl = Arc::new(acl);
-        for by_principal in [false, true] {
-            self.index.insert_mut(IndexEntry { acl: acl.clone(), by_principal });
+        for entry in IndexEntry::all_of(&acl) {
+            self.index.insert_mut(entry);
         }
         self.entries.insert_mut(acl.id, acl);
         self.revision = AclsRevision::default();
@@ -129,8 +181,8 @@ impl AclsImage {
     /// Returns whether the ACL existed.
     pub(crate) fn remove(&mut self, id: &Uuid) -> bool {
         let Some(acl) = self.entries.get(id).cloned() else { return false };
-        for by_principal in [false, true] {
-            self.index.remove_mut(&IndexEntry { acl: acl.clone(), by_principal });
+        for entry in IndexEntry::all_of(&acl) {
+            self.index.remove_mut(&entry);
         }
         self.revision = AclsRevision::default();
         self.entries.remove_mut(id)
@@ -176,7 +228,7 @@ impl FromIterator<AccessControlEntry> for AclsImage {
 
 impl PartialEq for AclsImage {
     fn eq(&self, other: &Self) -> bool {
-        self.entries == other.entries
+        self.entries == other.entries && self.members == other.members
     }
 }
 
@@ -184,21 +236,35 @@ impl Eq for AclsImage {}
 
 impl std::fmt::Debug for AclsImage {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_list().entries(self.iter()).finish()
+        f.debug_list().entries(self.iter()).entries(self.members()).finish()
+    }
+}
+
+/// Whose ACLs a section has.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Holder<'a> {
+    Everyone,
+    Groups,
+    Principal(&'a str),
+}
+
+impl<'a> From<Option<&'a str>> for Holder<'a> {
+    fn from(principal: Option<&'a str>) -> Self {
+        principal.map_or(Self::Everyone, Self::Principal)
     }
 }
 
 /// A contiguous part of the index, sorted by resource name.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Section<'a> {
-    principal: Option<&'a str>,
+    holder: Holder<'a>,
     resource_type: ResourceType,
     pattern: PatternType,
 }
 
 impl<'a> Section<'a> {
     fn new(principal: Option<&'a str>, resource_type: ResourceType, pattern: PatternType) -> Self {
-        Self { principal, resource_type, pattern }
+        Self { holder: principal.into(), resource_type, pattern }
     }
 
     fn key(self, name: &'a [u8], suffix: Suffix<'a>) -> Key<'a> {
@@ -224,7 +290,23 @@ enum Suffix<'a> {
 #[derive(Clone)]
 struct IndexEntry {
     acl: Arc<AccessControlEntry>,
-    by_principal: bool,
+    listing: Listing,
+}
+
+/// The kind of [`Holder`] under which an entry is listed.
+#[derive(Clone, Copy)]
+enum Listing {
+    Everyone,
+    Groups,
+    Principal,
+}
+
+impl IndexEntry {
+    fn all_of(acl: &Arc<AccessControlEntry>) -> impl Iterator<Item = Self> {
+        let groups = acl.principal.starts_with(UserGroups::PREFIX).then_some(Listing::Groups);
+        let listings = [Listing::Everyone, Listing::Principal].into_iter().chain(groups);
+        listings.map(|listing| Self { acl: acl.clone(), listing })
+    }
 }
 
 /// Lets the index compare its entries with a borrowed [`Key`], so that neither copies a string.
@@ -241,8 +323,12 @@ impl Keyed for Key<'_> {
 impl Keyed for IndexEntry {
     fn key(&self) -> Key<'_> {
         let acl = &*self.acl;
-        let principal = self.by_principal.then_some(acl.principal.as_str());
-        let section = Section::new(principal, acl.resource_type, acl.pattern_type);
+        let holder = match self.listing {
+            Listing::Everyone => Holder::Everyone,
+            Listing::Groups => Holder::Groups,
+            Listing::Principal => Holder::Principal(&acl.principal),
+        };
+        let section = Section { holder, resource_type: acl.resource_type, pattern: acl.pattern_type };
         section.key(acl.resource_name.as_bytes(), Suffix::Acl(&acl.host, acl.id))
     }
 }

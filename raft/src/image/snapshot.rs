@@ -20,7 +20,7 @@ use crate::mirror::MirrorRecord;
 use crate::record::{
     AccessControlEntry, ConfigResource, ConfigResourceType, DeadLetterOwner, Decoder, Encoder, FeatureLevel,
     METADATA_VERSION_FEATURE, MetadataRecord, NodePolicy, PartitionRegistration, QuotaEntity, RecordError,
-    RegisterBroker, UserScramCredential, decode_records, encode_records,
+    RegisterBroker, UserGroups, UserScramCredential, decode_records, encode_records,
 };
 use crate::schemas::RegistryImage;
 use crate::tiering::TieringRecord;
@@ -67,6 +67,9 @@ mod tag {
     pub(super) const MIRROR: u64 = 22;
     pub(super) const SCHEMA_REGISTRY: u64 = 23;
     pub(super) const TIERING: u64 = 24;
+    /// From `metadata.version` 8, like those below.
+    pub(super) const MEMBERSHIPS: u64 = 25;
+    pub(super) const DEAD_LETTER_OWNER_IN_GROUPS: u64 = 26;
 }
 
 /// Why a snapshot could not be written or read.
@@ -183,9 +186,13 @@ fn write_small_sections<W: Write>(image: &MetadataImage, out: &mut ChunkWriter<W
         })?;
     }
     for (group, owner) in &image.cluster.dead_letter_owners {
-        out.item(tag::DEAD_LETTER_OWNER, |e| {
+        let has_groups = !owner.groups.is_empty();
+        out.item(if has_groups { tag::DEAD_LETTER_OWNER_IN_GROUPS } else { tag::DEAD_LETTER_OWNER }, |e| {
             e.string(group);
             owner.encode(e);
+            if has_groups {
+                owner.groups.encode(e);
+            }
         })?;
     }
     for record in image.mirrors().records() {
@@ -209,6 +216,12 @@ fn write_small_sections<W: Write>(image: &MetadataImage, out: &mut ChunkWriter<W
     }
     for acl in image.acls.iter() {
         out.item(tag::ACL, |e| acl.encode(e))?;
+    }
+    for (user, groups) in image.acls.members() {
+        out.item(tag::MEMBERSHIPS, |e| {
+            e.string(user);
+            groups.encode(e);
+        })?;
     }
     for credential in image.scram.iter() {
         out.item(tag::SCRAM, |e| credential.encode(e))?;
@@ -367,6 +380,12 @@ impl Builder {
             tag::DEAD_LETTER_OWNER => {
                 self.image.cluster.dead_letter_owners.insert_mut(input.string()?, DeadLetterOwner::decode(input)?);
             }
+            tag::DEAD_LETTER_OWNER_IN_GROUPS => {
+                let group = input.string()?;
+                let owner = DeadLetterOwner::decode(input)?.in_groups(UserGroups::decode(input)?);
+                self.image.cluster.dead_letter_owners.insert_mut(group, owner);
+            }
+            tag::MEMBERSHIPS => self.image.acls.set_groups(input.str()?, UserGroups::decode(input)?),
             tag::MIRROR => self.image.topics.mirrors.apply(MirrorRecord::decode(input)?),
             tag::SCHEMA_REGISTRY => self.image.topics.registry = RegistryImage::decode(input)?,
             tag::TIERING => self.image.topics.tiering.apply(TieringRecord::decode(input)?),

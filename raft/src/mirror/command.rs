@@ -1,7 +1,7 @@
 //! The requests that change mirrors. Each one is safe to repeat.
 
 use super::{CopiedEntry, MirrorSpec, SourceEpoch, SourceFence, StopCause};
-use crate::controller::security_control::ScramUser;
+use crate::controller::security_control::{MembershipChange, ScramUser};
 use crate::ids::{BrokerEpoch, LeaderEpoch, NodeId, TopicId, TopicIdPartition};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -117,6 +117,8 @@ pub enum CoordinatorChange {
     Close,
     /// Creates a user, or replaces or deletes one that is marked with [`CopiedEntry::User`].
     User(ScramUser),
+    /// Adds memberships, and removes those that are marked with [`CopiedEntry::Member`].
+    Memberships(MembershipChange),
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]

@@ -76,7 +76,11 @@ impl MirrorsImage {
 
     /// Whether the mirror has created the user, and nothing else has changed its credentials since.
     pub fn owns_user(&self, name: &str, user: &str) -> bool {
-        self.copied_set(name).is_some_and(|entries| entries.contains(&CopiedEntry::User(user.to_owned())))
+        self.has_copied(name, &CopiedEntry::User(user.to_owned()))
+    }
+
+    pub(crate) fn has_copied(&self, name: &str, entry: &CopiedEntry) -> bool {
+        self.copied_set(name).is_some_and(|entries| entries.contains(entry))
     }
 
     /// The mirror that would create the user again after a deletion, at once or when it resumes.

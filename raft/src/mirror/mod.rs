@@ -47,6 +47,8 @@
 //!    offsets, the source's topic id and the record of the fence, and leaves no mirror closed.
 //! 9. A mirror changes or deletes a user only if it has written that user's last credential record.
 //!    The mark follows those records in their entry, and any later one removes it.
+//! 10. A mirror removes only the memberships that it has created. Their marks change in the same
+//!     entry.
 
 mod command;
 mod image;

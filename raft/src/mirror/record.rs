@@ -43,7 +43,7 @@ impl MirrorRecord {
     pub(crate) fn level(&self) -> FeatureLevel {
         match self {
             Self::Mirror { mirror, .. } if mirror.spec.users => FeatureLevel::METADATA_8,
-            Self::Copied { entry: CopiedEntry::User(_), .. } => FeatureLevel::METADATA_8,
+            Self::Copied { entry: CopiedEntry::User(_) | CopiedEntry::Member { .. }, .. } => FeatureLevel::METADATA_8,
             Self::History { history, .. } if !history.reserved_epochs.is_empty() => FeatureLevel::METADATA_8,
             _ => FeatureLevel::METADATA_7,
         }

@@ -192,4 +192,15 @@ pub enum CopiedEntry {
     GroupConfig(String),
     /// A user name (`metadata.version` 8). Each record of one of its credentials removes the mark.
     User(String),
+    /// A user's membership in a group (`metadata.version` 8).
+    Member {
+        user: String,
+        group: String,
+    },
+}
+
+impl CopiedEntry {
+    pub(crate) fn member(user: &str, group: &str) -> Self {
+        Self::Member { user: user.to_owned(), group: group.to_owned() }
+    }
 }

@@ -1,6 +1,6 @@
 //! What authorization stores besides the ACLs (`metadata.version` 7).
 
-use super::{Decoder, Encoder, RecordError};
+use super::{Decoder, Encoder, RecordError, UserGroups};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
@@ -92,6 +92,10 @@ pub struct DeadLetterOwner {
     pub principal: String,
     /// Its IP address; empty while the owner is suspended.
     pub host: String,
+    /// The groups that its bearer token claimed (`metadata.version` 8). They have their own
+    /// encoding, which follows that of the other fields.
+    #[serde(default, skip_serializing_if = "UserGroups::is_empty")]
+    pub groups: UserGroups,
 }
 
 impl DeadLetterOwner {
@@ -101,7 +105,11 @@ impl DeadLetterOwner {
     pub const COPY_CONFIG: &'static str = "errors.deadletterqueue.copy.record.enable";
 
     pub fn new(principal: String, host: String) -> Self {
-        Self { principal, host }
+        Self { principal, host, groups: UserGroups::default() }
+    }
+
+    pub fn in_groups(self, groups: UserGroups) -> Self {
+        Self { groups, ..self }
     }
 
     pub(crate) fn suspended(&self) -> Self {

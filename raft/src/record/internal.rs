@@ -5,7 +5,7 @@
 //! next type number and a new level, replay it in `MetadataDelta::replay_internal`, and store its
 //! result in the snapshot.
 
-use super::{DeadLetterOwner, Decoder, Encoder, FeatureLevel, MetadataRecord, NodePolicy, RecordError};
+use super::{DeadLetterOwner, Decoder, Encoder, FeatureLevel, MetadataRecord, NodePolicy, RecordError, UserGroups};
 use crate::history::TermId;
 use crate::ids::{DirectoryId, MetadataOffset, NodeId, TopicId};
 use crate::mirror::MirrorRecord;
@@ -22,8 +22,10 @@ const SLOW_DISK: u64 = 30;
 const MIRROR: u64 = 31;
 const SCHEMA_REGISTRY: u64 = 32;
 const TIERING: u64 = 33;
+const MEMBERSHIPS: u64 = 34;
+const DEAD_LETTER_OWNER_IN_GROUPS: u64 = 35;
 /// The highest type number that this build knows.
-pub(super) const LAST_KIND: u64 = TIERING;
+pub(super) const LAST_KIND: u64 = DEAD_LETTER_OWNER_IN_GROUPS;
 
 /// Any record of the metadata log.
 #[derive(Clone, Debug, PartialEq)]
@@ -57,6 +59,8 @@ pub(crate) enum InternalRecord {
     SchemaRegistry { topic: Option<TopicId>, skips_ids: bool },
     /// A change of the bucket claim, or of a pointer.
     Tiering(TieringRecord),
+    /// These are all stored groups of a user.
+    Memberships { user: String, groups: UserGroups },
 }
 
 impl From<MirrorRecord> for InternalRecord {
@@ -70,6 +74,8 @@ impl InternalRecord {
     pub(crate) fn level(&self) -> FeatureLevel {
         match self {
             Self::Mirror(record) => record.level(),
+            Self::Memberships { .. } => FeatureLevel::METADATA_8,
+            Self::DeadLetterOwner { owner: Some(owner), .. } if !owner.groups.is_empty() => FeatureLevel::METADATA_8,
             Self::TermStarted(_)
             | Self::RecoveryFinished
             | Self::SessionsEnded { .. }
@@ -105,6 +111,17 @@ impl InternalRecord {
                 header(POLICY);
                 out.i32(node.0);
                 out.option(settings.as_ref(), |out, settings| settings.encode(out));
+            }
+            Self::Memberships { user, groups } => {
+                header(MEMBERSHIPS);
+                out.string(user);
+                groups.encode(out);
+            }
+            Self::DeadLetterOwner { group, owner: Some(owner) } if !owner.groups.is_empty() => {
+                header(DEAD_LETTER_OWNER_IN_GROUPS);
+                out.string(group);
+                owner.encode(out);
+                owner.groups.encode(out);
             }
             Self::DeadLetterOwner { group, owner } => {
                 header(DEAD_LETTER_OWNER);
@@ -156,6 +173,11 @@ impl InternalRecord {
             DEAD_LETTER_OWNER => {
                 Self::DeadLetterOwner { group: input.string()?, owner: input.option(DeadLetterOwner::decode)? }
             }
+            DEAD_LETTER_OWNER_IN_GROUPS => Self::DeadLetterOwner {
+                group: input.string()?,
+                owner: Some(DeadLetterOwner::decode(input)?.in_groups(UserGroups::decode(input)?)),
+            },
+            MEMBERSHIPS => Self::Memberships { user: input.string()?, groups: UserGroups::decode(input)? },
             SESSIONS_ENDED => Self::SessionsEnded { user: input.u64()?, until_ms: input.i64()? },
             SLOW_DISK => Self::SlowDisk { broker: NodeId(input.i32()?), is_slow: input.bool()? },
             MIRROR => MirrorRecord::decode(input)?.into(),

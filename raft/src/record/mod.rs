@@ -32,6 +32,7 @@ mod partition;
 mod provenance;
 mod security;
 mod state_table;
+mod user_groups;
 mod version;
 
 #[cfg(test)]
@@ -58,6 +59,8 @@ pub use security::{
     UserScramCredential,
 };
 pub use state_table::StateTable;
+#[doc(hidden)]
+pub use user_groups::UserGroups;
 pub use version::MetadataVersion;
 
 use crate::ids::{BrokerEpoch, ClusterId, NodeId, QuorumNodeId, TopicId, TopicName};

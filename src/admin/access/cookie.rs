@@ -4,20 +4,31 @@
 //! random, and only the issuing process does. The HMAC also covers a fingerprint of the user's
 //! password, so a new password or a deleted user ends the session on every node.
 //!
+//! The claims include the groups of the user's token. A browser stores 4,096 bytes in a cookie, so
+//! a longer value is split: the first cookie begins with `PARTS~`, and the others are numbered.
+//!
 //! A logout is stored in the metadata. The node that served it also remembers it, because the
 //! metadata cannot take it without a quorum or before `metadata.version` 7.
 
 use aws_lc_rs::hmac;
-use axum::http::{HeaderMap, header};
+use axum::http::{HeaderMap, HeaderName, header};
+use axum::response::AppendHeaders;
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD as BASE64;
 use parking_lot::Mutex;
+use rookery_base::principal::Principal;
 use rookery_raft::image::Logouts;
+use rookery_raft::record::UserGroups;
 use rookery_security::secret::{ClusterSecret, Purpose};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
 const NAME: &str = "rookery-session";
+const PART_BYTES: usize = 3800;
+/// More do not fit into the head of a request.
+const PARTS_MAX: usize = 9;
+
+pub type SetCookies = AppendHeaders<Vec<(HeaderName, String)>>;
 
 /// Changes with a user's password. It is secret.
 pub type Fingerprint = [u8; 32];
@@ -29,6 +40,8 @@ pub struct Claims {
     pub expires_ms: i64,
     /// False if the user logged in with a bearer token.
     has_password: bool,
+    #[serde(default, skip_serializing_if = "UserGroups::is_empty")]
+    pub groups: UserGroups,
 }
 
 enum Key {
@@ -61,17 +74,19 @@ impl Cookies {
     /// Returns the cookie's value and its expiry, which is no later than `not_after_ms`.
     pub fn issue(
         &self,
-        user: &str,
+        principal: &Principal,
         password: Option<Fingerprint>,
         not_after_ms: Option<i64>,
         now_ms: i64,
     ) -> (String, i64) {
         let expires_ms = now_ms.saturating_add(self.timeout_ms).min(not_after_ms.unwrap_or(i64::MAX));
+        let user = principal.name();
         let claims = Claims {
             user: user.to_owned(),
             issued_ms: now_ms.max(self.valid_from_ms(user)),
             expires_ms,
             has_password: password.is_some(),
+            groups: principal.claimed_groups().clone(),
         };
         let claims = serde_json::to_vec(&claims).expect("claims are plain data");
         let message = signed_message(&claims, password);
@@ -122,15 +137,35 @@ fn signed_message(claims: &[u8], password: Option<Fingerprint>) -> Vec<u8> {
     [&password.unwrap_or_default(), claims].concat()
 }
 
-pub fn find(headers: &HeaderMap) -> Option<&str> {
+/// Leaves out a missing part, so that the value fails its verification.
+pub fn find(headers: &HeaderMap) -> Option<String> {
+    let first = find_part(headers, 0)?;
+    let Some((count, start)) = first.split_once('~') else { return Some(first.to_owned()) };
+    let others = (1..count.parse().unwrap_or(0).min(PARTS_MAX)).filter_map(|index| find_part(headers, index));
+    Some(std::iter::once(start).chain(others).collect())
+}
+
+fn find_part(headers: &HeaderMap, index: usize) -> Option<&str> {
+    let name = part_name(index);
     let pairs = headers.get_all(header::COOKIE).iter().flat_map(|value| value.as_bytes().split(|byte| *byte == b';'));
     pairs
         .filter_map(|pair| str::from_utf8(pair).ok())
-        .find_map(|pair| pair.trim().strip_prefix(NAME)?.strip_prefix('='))
+        .find_map(|pair| pair.trim().strip_prefix(&name)?.strip_prefix('='))
 }
 
-/// The value of `Set-Cookie`.
-pub fn set(value: &str, lifetime_ms: i64, is_https: bool) -> String {
+fn part_name(index: usize) -> String {
+    if index == 0 { NAME.to_owned() } else { format!("{NAME}-{index}") }
+}
+
+/// `value` is ASCII.
+pub fn set(value: &str, lifetime_ms: i64, is_https: bool) -> SetCookies {
     let secure = if is_https { "; Secure" } else { "" };
-    format!("{NAME}={value}; Max-Age={}; Path=/; HttpOnly; SameSite=Strict{secure}", lifetime_ms / 1000)
+    let attributes = format!("Max-Age={}; Path=/; HttpOnly; SameSite=Strict{secure}", lifetime_ms / 1000);
+    let count = value.len().div_ceil(PART_BYTES).max(1);
+    let cookies = (0..count).map(|index| {
+        let part = &value[index * PART_BYTES..value.len().min((index + 1) * PART_BYTES)];
+        let prefix = if index == 0 && count > 1 { format!("{count}~") } else { String::new() };
+        (header::SET_COOKIE, format!("{}={prefix}{part}; {attributes}", part_name(index)))
+    });
+    AppendHeaders(cookies.collect())
 }

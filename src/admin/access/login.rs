@@ -2,7 +2,7 @@
 //! the session cookie, or the client certificate.
 
 use super::client::{ClientConnection, Remote};
-use super::cookie::{self, Cookies, Fingerprint};
+use super::cookie::{self, Cookies, Fingerprint, SetCookies};
 use super::session::LogoutQueue;
 use crate::Problem;
 use crate::caller::Callers;
@@ -163,11 +163,10 @@ impl Authenticator {
         })
     }
 
-    /// Starts a session for a principal that the caller has verified. Returns the value of
-    /// `Set-Cookie`.
-    pub fn start_session(&self, principal: &Principal, not_after_ms: Option<i64>, is_https: bool) -> String {
+    /// Starts a session for a principal that the caller has verified.
+    pub fn start_session(&self, principal: &Principal, not_after_ms: Option<i64>, is_https: bool) -> SetCookies {
         let now_ms = now_ms();
-        let (value, expires_ms) = self.cookies.issue(principal.name(), None, not_after_ms, now_ms);
+        let (value, expires_ms) = self.cookies.issue(principal, None, not_after_ms, now_ms);
         cookie::set(&value, expires_ms - now_ms, is_https)
     }
 
@@ -212,7 +211,7 @@ impl Authenticator {
         self.check_transport(remote)?;
         let verified = match credentials {
             (Some(value), _, _) => self.verify_header(value.to_str().unwrap_or_default(), remote).await,
-            (None, Some(cookie), _) => self.verify_cookie(cookie, remote),
+            (None, Some(cookie), _) => self.verify_cookie(&cookie, remote),
             (None, None, Some(principal)) => Ok(Identity::new(principal.clone(), LoginMethod::Certificate, remote)),
             (None, None, None) => return Err(Problem::unauthenticated("authentication is required")),
         };
@@ -262,7 +261,7 @@ impl Authenticator {
             expires_ms: Some(claims.expires_ms),
             password,
             cookie_issued_ms: Some(claims.issued_ms),
-            ..Identity::new(Principal::user(&claims.user), LoginMethod::Cookie, remote)
+            ..Identity::new(Principal::user(&claims.user).claiming(claims.groups), LoginMethod::Cookie, remote)
         })
     }
 

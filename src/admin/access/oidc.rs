@@ -6,7 +6,7 @@ use crate::routing::routes;
 use crate::{Api, Caller, Problem};
 use axum::Json;
 use axum::extract::rejection::JsonRejection;
-use axum::http::{StatusCode, header};
+use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use rookery_security::oauth::oidc::{Callback, OidcClient, OidcError};
 use serde::{Deserialize, Serialize};
@@ -97,7 +97,7 @@ async fn oidc_finish(caller: Caller, body: Result<Json<OidcFinish>, JsonRejectio
     actor.principal = user.principal.as_str();
     caller.security()?.audit.login(actor, MECHANISM, None);
     let cookie = authenticator.start_session(&user.principal, user.expires_at_ms, remote.is_https);
-    Ok((StatusCode::NO_CONTENT, [(header::SET_COOKIE, cookie)]).into_response())
+    Ok((StatusCode::NO_CONTENT, cookie).into_response())
 }
 
 fn enabled(caller: &Caller) -> Result<(&OidcClient, &Authenticator), Problem> {

@@ -7,7 +7,7 @@ use crate::{Api, Caller, Problem};
 use axum::Json;
 use axum::extract::Path;
 use axum::extract::rejection::PathRejection;
-use axum::http::{StatusCode, header};
+use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use futures_util::future::{BoxFuture, FutureExt, Shared};
 use parking_lot::Mutex;
@@ -19,7 +19,7 @@ use rookery_raft::controller::{ControllerCommand, ControllerError};
 use rookery_raft::record::AclOperation::{Alter, AlterConfigs, Create, Describe, DescribeConfigs};
 use rookery_security::acl::Action;
 use serde::Serialize;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
@@ -43,6 +43,8 @@ pub fn routes() -> OpenApiRouter<Api> {
 struct WhoAmI {
     /// Such as `User:alice`.
     principal: String,
+    /// The groups that its token claims, and those that are stored for it.
+    groups: BTreeSet<String>,
     method: LoginMethod,
     /// False with `http.authentication=none`.
     login_enabled: bool,
@@ -59,8 +61,11 @@ impl WhoAmI {
         let identity = caller.identity();
         let operations = [Create, Alter, Describe, DescribeConfigs, AlterConfigs].into_iter();
         let allowed = operations.filter(|operation| caller.may(Action::cluster(*operation)));
+        let image = caller.image();
+        let stored = image.acls.groups_of(identity.principal.name());
         Self {
             principal: identity.principal.to_string(),
+            groups: identity.principal.claimed_groups().names().chain(stored.names()).map(str::to_owned).collect(),
             method: identity.method,
             login_enabled: caller.authenticator().is_some(),
             address: identity.remote.address.to_string(),
@@ -90,10 +95,10 @@ async fn login(caller: Caller) -> Result<Response, Problem> {
     }
     let now_ms = now_ms();
     let (value, expires_ms) =
-        authenticator.cookies.issue(identity.principal.name(), identity.password, identity.expires_ms, now_ms);
+        authenticator.cookies.issue(&identity.principal, identity.password, identity.expires_ms, now_ms);
     let cookie = cookie::set(&value, expires_ms - now_ms, identity.remote.is_https);
     let session = WhoAmI { expires_at: Some(rfc3339(expires_ms)), ..WhoAmI::of(&caller) };
-    Ok(([(header::SET_COOKIE, cookie)], Json(session)).into_response())
+    Ok((cookie, Json(session)).into_response())
 }
 
 /// Clear the session cookie, and end the caller's sessions on all nodes
@@ -106,7 +111,7 @@ async fn logout(caller: Caller) -> Response {
         LoginMethod::Anonymous => Ok(StatusCode::NO_CONTENT),
         _ => end_sessions(&caller, identity.principal.name(), Ending::Logout).await,
     };
-    ([(header::SET_COOKIE, cookie::set("", 0, identity.remote.is_https))], ended).into_response()
+    (cookie::set("", 0, identity.remote.is_https), ended).into_response()
 }
 
 /// End a user's HTTP sessions and delegation tokens on all nodes

@@ -1,5 +1,5 @@
 use super::client::Remote;
-use super::cookie::Cookies;
+use super::cookie::{self, Cookies};
 use super::login::{Authorization, parse_authorization};
 use super::*;
 use crate::tests::Fake;
@@ -9,7 +9,9 @@ use axum::routing::get;
 use hyper::service::Service;
 use hyper_util::service::TowerToHyperService;
 use rand::prelude::*;
+use rookery_base::principal::Principal;
 use rookery_raft::ids::NodeId;
+use rookery_raft::record::UserGroups;
 use rookery_security::secret::ClusterSecret;
 use std::net::IpAddr;
 
@@ -55,14 +57,14 @@ async fn an_undeclared_route_or_method_does_not_run() {
 
 #[test]
 fn a_cookie_ends_with_its_timeout_password_token_or_key() {
-    let (cookie, _) = cookies(&[1]).issue("alice", PASSWORD, None, 0);
+    let (cookie, _) = cookies(&[1]).issue(&Principal::user("alice"), PASSWORD, None, 0);
     let is_valid = |keys: &[u8], password, now_ms| cookies(keys).verify(&cookie, |_| password, now_ms).is_some();
     assert!(is_valid(&[1], PASSWORD, 999) && is_valid(&[2, 1], PASSWORD, 0));
     assert!(!is_valid(&[1], PASSWORD, 1000) && !is_valid(&[2], PASSWORD, 0));
     assert!(!is_valid(&[1], Some([8; 32]), 0) && !is_valid(&[1], None, 0));
 
     let node = Cookies::new(None, 1000, Default::default);
-    let (cookie, _) = node.issue("bob", None, Some(500), 0);
+    let (cookie, _) = node.issue(&Principal::user("bob"), None, Some(500), 0);
     assert_eq!([499, 500].map(|now_ms| node.verify(&cookie, |_| None, now_ms).is_some()), [true, false]);
     assert!(Cookies::new(None, 1000, Default::default).verify(&cookie, |_| None, 0).is_none());
 }
@@ -70,7 +72,7 @@ fn a_cookie_ends_with_its_timeout_password_token_or_key() {
 #[test]
 fn a_logout_revokes_only_the_earlier_cookies_of_its_user() {
     let node = cookies(&[1]);
-    let issue = |user| node.issue(user, PASSWORD, None, 5).0;
+    let issue = |user| node.issue(&Principal::user(user), PASSWORD, None, 5).0;
     let [earlier, other] = ["alice", "bob"].map(issue);
     node.revoke("alice", None, 5);
     let validity = [earlier, other, issue("alice")].map(|cookie| node.verify(&cookie, |_| PASSWORD, 5).is_some());
@@ -83,7 +85,7 @@ fn mutated_cookies_and_headers_never_authenticate() {
     let is_alice = |header: &str| matches!(parse_authorization(header), Some(Authorization::Basic { user, password }) if user == "alice" && password.expose() == "a:b");
     assert!(is_alice(HEADER));
     let node = cookies(&[1]);
-    let (cookie, _) = node.issue("alice", PASSWORD, None, 0);
+    let (cookie, _) = node.issue(&Principal::user("alice"), PASSWORD, None, 0);
     let mut random = StdRng::seed_from_u64(1);
     let mut mutate = |text: &str| {
         let start = random.random_range(0..text.len());
@@ -111,4 +113,24 @@ fn only_a_trusted_proxy_names_the_client() {
     assert_eq!(remote("192.0.2.1", "127.0.0.1"), Some(("192.0.2.1".to_owned(), false)));
     assert_eq!(remote("10.0.0.1", "127.0.0.1, 192.0.2.1:77, 10.0.0.2"), Some(("192.0.2.1".to_owned(), true)));
     assert_eq!(remote("10.0.0.1", "127.0.0.1, unknown"), None);
+}
+
+#[test]
+fn the_largest_claim_fits_into_a_browsers_cookies_and_no_part_can_be_left_out() {
+    let node = cookies(&[1]);
+    let groups = UserGroups::new((0..1000).map(|number| format!("{number:016}"))).unwrap();
+    let (value, _) = node.issue(&Principal::user("alice").claiming(groups.clone()), None, None, 0);
+    let set = cookie::set(&value, 1000, true).0;
+    assert!(set.iter().all(|(_, cookie)| cookie.len() <= 4096));
+    let pairs: Vec<&str> = set.iter().map(|(_, cookie)| cookie.split_once(';').unwrap().0).collect();
+    assert!(pairs.concat().len() + 4096 < crate::connections::BUFFER_BYTES);
+    let verified = |pairs: &[&str]| {
+        let headers =
+            axum::http::HeaderMap::from_iter([(axum::http::header::COOKIE, pairs.join("; ").parse().unwrap())]);
+        node.verify(&cookie::find(&headers)?, |_| None, 0).map(|(claims, _)| claims.groups)
+    };
+    assert_eq!(verified(&pairs), Some(groups));
+    for missing in 0..pairs.len() {
+        assert_eq!(verified(&[&pairs[..missing], &pairs[missing + 1..]].concat()), None);
+    }
 }

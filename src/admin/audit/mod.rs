@@ -159,7 +159,7 @@ fn merge(mut found: Vec<SearchResult>, mut cursor: Cursor, limit: usize) -> Audi
 
 fn listed_entry(entry: AuditEntry) -> ListedAuditEntry {
     let AuditEntry { node, sequence, time_ms, event, count } = entry;
-    let AuditEvent { kind, outcome, action, principal, address, listener, resource, detail, error } = event;
+    let AuditEvent { kind, outcome, action, principal, address, listener, resource, detail, error, group } = event;
     let time = rfc3339(time_ms);
     ListedAuditEntry {
         time,
@@ -174,6 +174,7 @@ fn listed_entry(entry: AuditEntry) -> ListedAuditEntry {
         resource,
         detail,
         error,
+        group,
         count,
     }
 }

@@ -23,8 +23,10 @@ const ANY_SUFFIX: &str = "\0";
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 pub struct PrincipalQuery {
-    /// Such as `User:alice`.
+    /// Such as `User:alice`, or `Group:ops` for a member that has no ACL of its own.
     principal: String,
+    /// The groups that the principal's token would claim, separated by `;`.
+    groups: Option<String>,
     /// The client's IP address (default: the caller's).
     #[param(value_type = Option<String>)]
     host: Option<IpAddr>,
@@ -41,7 +43,7 @@ pub struct EffectiveAccess {
     is_super_user: bool,
     /// Whether `allow.everyone.if.no.acl.found` also opens resources that have no ACL.
     allows_without_acl: bool,
-    /// A page of the patterns in the ACLs of the principal and of `User:*`, by type and name.
+    /// A page of the patterns in the ACLs of the principal, its groups and `User:*`, by type and name.
     resources: Vec<ResourceAccess>,
     /// The number of patterns on all pages.
     total: usize,
@@ -75,7 +77,8 @@ struct Evaluation<'a> {
 
 impl Evaluation<'_> {
     fn run(&self, query: &SummaryQuery) -> EffectiveAccess {
-        let applying = self.acls.iter().filter(|acl| [self.principal.as_str(), "User:*"].contains(&&*acl.principal));
+        let names = BTreeSet::from_iter(self.authorizer.names(self.acls, &self.principal));
+        let applying = self.acls.iter().filter(|acl| names.contains(&*acl.principal));
         let patterns: BTreeSet<_> = applying
             .filter(|acl| query.matches(&acl.resource_name))
             .map(|acl| Pattern {
@@ -137,8 +140,7 @@ pub async fn effective_access(
     listing: Listing<PrincipalQuery>,
 ) -> Result<Json<EffectiveAccess>, Problem> {
     let Listing { query, filter } = listing;
-    let principal =
-        Principal::parse(&filter.principal).ok_or_else(|| Problem::bad_request("principal: expected User:NAME"))?;
+    let principal = super::acl_check::client(&filter.principal, filter.groups.as_deref())?;
     let host = filter.host.unwrap_or(caller.identity().remote.address).to_canonical();
     let authorizer = caller.authorizer()?.clone();
     let image = caller.image();

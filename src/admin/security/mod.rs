@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `users` | `users` |
 //! | `user-imports` | `user_import` |
+//! | `memberships`, `users/{user}/groups` | `memberships` |
 //! | `quotas` | `quotas` |
 //! | `acls/check` | `acl_check` |
 //! | `acls/effective` | `effective` |
@@ -11,6 +12,7 @@
 
 mod acl_check;
 mod effective;
+mod memberships;
 mod quotas;
 pub mod status;
 mod user_import;
@@ -25,6 +27,8 @@ pub(super) fn routes() -> OpenApiRouter<Api> {
         .routes(routes!(users: list_users))
         .routes(routes!(users: set_user, delete_user))
         .routes(routes!(user_import: import_users))
+        .routes(routes!(memberships: list_memberships))
+        .routes(routes!(memberships: alter_user_groups))
         .routes(routes!(quotas: list_quotas, alter_quotas))
         .routes(routes!(acl_check: check_access))
         .routes(routes!(effective: effective_access))

@@ -99,6 +99,18 @@ pub const OWN: &[ConfigDef] = &[
         "the console's client secret, unless it is a public client",
     ),
     ConfigDef::setting("http.oidc.user.claim", Text, "sub", "claim of an ID token that holds the user name"),
+    ConfigDef::setting(
+        "http.oidc.groups.claim",
+        Text,
+        "",
+        "claim of an ID token that holds the user's groups; by default, `sasl.oauthbearer.groups.claim.name`",
+    ),
+    ConfigDef::setting(
+        "sasl.oauthbearer.groups.claim.name",
+        Text,
+        "",
+        "claim of a bearer token that holds the user's groups, such as `groups` or `realm_access.roles`",
+    ),
     ConfigDef::setting("http.oidc.scopes", Text, "profile,email", "scopes that the console requests besides `openid`"),
     ConfigDef::setting(
         "http.oidc.ca.file",

@@ -131,7 +131,7 @@ pub const METRICS: &[Metric] = &[
     metric("rookery_gossip_received_bytes_total", Counter, "", "gossip bytes received"),
     metric("rookery_gossip_sent_bytes_total", Counter, "", "gossip bytes sent"),
     metric("rookery_gossip_unsent_datagrams_total", Counter, "", "gossip datagrams that could not be sent"),
-    metric("rookery_group_lag_omitted", Gauge, "", "pairs of a group and a topic that this coordinator omits from rookery_group_lag_seconds: their lag is unknown, or they exceed its limits"),
+    metric("rookery_group_lag_omitted", Gauge, "", "pairs of a group and a topic for which this coordinator has no exact rookery_group_lag_seconds: the lag of a partition is unknown, or they exceed its limits"),
     metric("rookery_group_lag_seconds", Gauge, "group,topic", "age of a consumer group's oldest unread record in a topic; 0 if it has none, absent if unknown; each coordinator reports its 10,000 largest"),
     metric("rookery_memory_spent_total", Counter, "part", "allocations that waited or were rejected because their share of memory.budget was exhausted (docs/operate/memory.md)"),
     metric("rookery_memory_state_bytes", Gauge, "kind", "estimated memory of `groups` (with members and offsets), `producers`, `transactions` and `share-partitions`"),

@@ -1,6 +1,7 @@
 //! `rookery user`: manages SCRAM users over the Kafka protocol. No flag takes a password, and only
 //! its salted hash leaves the process.
 
+mod groups;
 mod import;
 mod kafka_dump;
 mod password;
@@ -33,6 +34,7 @@ A user can log in with SCRAM-SHA-256, SCRAM-SHA-512, PLAIN and HTTP Basic. `rook
   rookery user create alice                        prompt for the password, or read standard input
   rookery user create billing --generate           print a random password
   rookery user set-password alice --password-file alice.password
+  rookery user add-group alice ops                 the ACLs of Group:ops then apply to alice
   rookery user import metadata.txt --dry-run       the output of kafka-dump-log --cluster-metadata-decoder
   rookery user recover admin --secret-file cluster.secret --peer node1:9192")]
 pub struct UserArguments {
@@ -52,7 +54,7 @@ enum UserCommand {
     Create(NewPassword),
     /// Change the password of a user
     SetPassword(NewPassword),
-    /// Delete a user and its delegation tokens, and close its connections; its ACLs and quotas stay
+    /// Delete a user, its delegation tokens and memberships, and close its connections; its ACLs and quotas stay
     Delete {
         /// User name
         name: String,
@@ -66,6 +68,12 @@ enum UserCommand {
         #[command(flatten)]
         confirm: Confirm,
     },
+    /// List the stored groups of users
+    Groups(groups::Selection),
+    /// Add a user to groups
+    AddGroup(groups::Memberships),
+    /// Remove a user from groups, which also affects its open connections
+    RemoveGroup(groups::Memberships),
     /// Create Kafka's SCRAM users with their passwords, from a dump of its metadata
     Import(import::ImportArguments),
     /// Create or reset an administrator with the cluster secret instead of a login
@@ -104,11 +112,16 @@ pub async fn run(UserArguments { command, output, cluster }: UserArguments) -> R
     let new = match command {
         UserCommand::Recover(arguments) => return recovery::run(arguments, output).await,
         UserCommand::Import(arguments) => return import::run(&HttpAddress::through(cluster), &arguments, output),
+        UserCommand::Groups(selection) => return groups::list(&HttpAddress::through(cluster), &selection, output),
+        UserCommand::AddGroup(change) => return groups::alter(&HttpAddress::through(cluster), "add", &change, output),
+        UserCommand::RemoveGroup(change) => {
+            return groups::alter(&HttpAddress::through(cluster), "remove", &change, output);
+        }
         UserCommand::List => return show(&all(&mut client).await?, output),
         UserCommand::Delete { name, confirm } => {
             existing(&mut client, &name).await?;
             confirm.ask(
-                [format!("deleting user {name} disconnects its clients and removes the delegation tokens that it owns, requested or may renew; its ACLs and quotas stay")],
+                [format!("deleting user {name} disconnects its clients and removes its memberships and the delegation tokens that it owns, requested or may renew; its ACLs and quotas stay")],
                 "Delete the user?",
             )?;
             // The login's own mechanism goes last, because its deletion can close this connection.

@@ -7,7 +7,7 @@ use super::NewPassword;
 use crate::client::CLIENT_ID;
 use crate::confirm::{Confirm, abridged};
 use crate::operator_pool::{OPERATOR, operator_pool};
-use crate::output::OutputArgument;
+use crate::output::{OutputArgument, say};
 use anyhow::Result;
 use clap::Args;
 use rookery_api::AclBinding;
@@ -104,10 +104,15 @@ async fn blocking_denies(broker: &Connections, peer: &str, principal: &Principal
         Err(error) if error.kafka() == Some(ErrorCode::SecurityDisabled) => return Ok(None),
         denies => denies?,
     };
-    denies.retain(|acl| {
-        [principal.as_str(), "User:*"].contains(&&*acl.principal)
-            && ["ALL", "ALTER", "DESCRIBE"].contains(&&*acl.operation)
-    });
+    denies.retain(|acl| ["ALL", "ALTER", "DESCRIBE"].contains(&&*acl.operation));
+    // Its deletion would free all other members too.
+    for acl in denies.iter().filter(|acl| acl.principal.starts_with("Group:")) {
+        say(format!(
+            "warning: {} stays denied {} on the cluster; if this user is a member, recover a new name instead",
+            acl.principal, acl.operation
+        ));
+    }
+    denies.retain(|acl| [principal.as_str(), "User:*"].contains(&&*acl.principal));
     Ok(Some(denies))
 }
 

@@ -26,6 +26,7 @@ use futures_util::future::BoxFuture;
 use rookery_base::principal::Principal;
 use rookery_peer::{PeerError, PeerIdentity, PeerService, ServiceFuture, message};
 use rookery_protocol::codec::Segments;
+use rookery_raft::record::UserGroups;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::net::IpAddr;
@@ -70,6 +71,9 @@ struct RequestHeader {
     /// Absent for [`HTTP_LISTENER`]. Older versions neither send nor read it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     listener: Option<String>,
+    /// Those that the caller's token claims. Older versions neither send nor read them.
+    #[serde(default, skip_serializing_if = "UserGroups::is_empty")]
+    groups: UserGroups,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -92,6 +96,7 @@ impl From<&Origin> for RequestHeader {
             initiator: principal.initiator().map(|user| user.name().to_owned()),
             address: *address,
             listener: (&**listener != HTTP_LISTENER).then(|| listener.to_string()),
+            groups: principal.claimed_groups().clone(),
         }
     }
 }
@@ -108,7 +113,7 @@ impl From<RequestHeader> for Origin {
             WirePrincipal::Node => {
                 header.initiator.as_deref().map(Principal::user).map_or_else(Principal::node, Principal::node_for)
             }
-            WirePrincipal::User(name) => Principal::user(&name),
+            WirePrincipal::User(name) => Principal::user(&name).claiming(header.groups),
         };
         Self {
             principal,
@@ -202,6 +207,16 @@ mod tests {
             let (origin, envelope) = sealed(principal);
             assert_eq!(Origin::from(unseal::<RequestHeader>(envelope).unwrap().0), origin);
         }
+    }
+
+    #[test]
+    fn an_envelope_carries_the_claimed_groups_up_to_their_limit() {
+        let received = |count: usize| {
+            let groups = UserGroups::stored((0..count).map(|number| number.to_string()));
+            let (header, _) = unseal::<RequestHeader>(sealed(Principal::user("alice").claiming(groups)).1).ok()?;
+            Some(Origin::from(header).principal.claimed_groups().len())
+        };
+        assert_eq!([0, 200, 1001].map(received), [Some(0), Some(200), None]);
     }
 
     #[test]

@@ -65,7 +65,12 @@ impl<'a> Caller<'a> {
 
     /// Checks a right on the cluster that makes another check unnecessary.
     pub fn has_on_cluster(&self, operation: AclOperation) -> bool {
-        self.access.is_granted(&self.image.acls, Action::cluster(operation))
+        let action = Action::cluster(operation);
+        let is_granted = self.access.is_granted(&self.image.acls, action);
+        if is_granted {
+            self.access.record_group(&self.image.acls, action, self.context.api.map_or("", ApiKey::name));
+        }
+        is_granted
     }
 
     pub fn may_create_topic(&self, name: &str) -> bool {

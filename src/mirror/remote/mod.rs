@@ -6,12 +6,14 @@
 //! | `requests` | batched requests, with a result for each item |
 //! | `source`, `connector` | the source's brokers; checked connections to them |
 //! | `users` | the pages of a Rookery source's users |
+//! | `members` | a Rookery source's members of groups |
 //! | `local` | this cluster, through envelopes |
 //!
 //! Every request has a timeout, and the caller retries. No request creates a topic.
 
 mod connector;
 mod local;
+mod members;
 mod requests;
 mod source;
 #[cfg(test)]

@@ -1,5 +1,6 @@
 //! The brokers and partition leaders of a source, as its last Metadata responses listed them.
 
+use super::members::MemberReader;
 use super::{CONFIG, PartitionLeader, REQUEST_TIMEOUT, SourceConnector};
 use crate::error::MirrorError;
 use parking_lot::Mutex;
@@ -21,6 +22,7 @@ type TopicLeaders = Result<BTreeMap<i32, PartitionLeader>, MirrorError>;
 
 pub(super) struct SourceCluster {
     pub connector: Arc<SourceConnector>,
+    pub members: tokio::sync::Mutex<MemberReader>,
     connections: Connections,
     /// Selects the address that [`Self::any`] tries first.
     rotation: AtomicUsize,
@@ -35,6 +37,7 @@ impl SourceCluster {
         let connections = Connections::with_connector(CONFIG, connector.clone());
         Self {
             connector,
+            members: Default::default(),
             connections,
             rotation: AtomicUsize::new(0),
             brokers: Mutex::default(),

@@ -17,8 +17,8 @@ pub struct UserReader {
 }
 
 #[derive(Default, Deserialize)]
-struct Refusal {
-    detail: String,
+pub(super) struct Refusal {
+    pub detail: String,
 }
 
 impl UserReader {

@@ -3,9 +3,11 @@
 //! The order is: add Deny entries, add Allow entries, remove Allow entries, remove Deny entries. So
 //! no step grants what neither the old nor the new ACLs grant. Each entry succeeds or fails on its
 //! own. While a Deny entry is missing, or the copy would lock out this cluster's operators, the two
-//! steps that widen access wait, and the two that narrow it continue.
+//! steps that widen access wait, and the two that narrow it continue. Changes of memberships
+//! ([`super::members`]) follow the first step if they narrow access, and otherwise the third.
 
 use super::acl_marks::AclMark;
+use super::members::{self, SourceGroups, group_of};
 use super::protection::last_acls;
 use crate::coordinator::fence::deny_writes;
 use crate::coordinator::{MirrorRun, Origin, notice, problem};
@@ -15,7 +17,7 @@ use rookery_api::{AclBinding, MirrorFinding};
 use rookery_client::acls::{self, Filter};
 use rookery_client::check;
 use rookery_protocol::error::ErrorCode;
-use rookery_raft::controller::security_control::{CLUSTER_RESOURCE_NAME, NAME_BYTES_MAX};
+use rookery_raft::controller::security_control::{CLUSTER_RESOURCE_NAME, MembershipChange, NAME_BYTES_MAX};
 use rookery_raft::ids::TopicIdPartition;
 use rookery_raft::image::MetadataImage;
 use rookery_raft::mirror::{CoordinatorChange, MirrorPhase, SourceFence, TopicState};
@@ -48,6 +50,11 @@ pub struct AclChanges {
     remove_denies: Vec<AclBinding>,
     /// The source's entries that this cluster lacks, whether they can be added or not.
     pub missing: Acls,
+    memberships: Vec<MembershipChange>,
+    /// The source's, which need all memberships.
+    group_denies: Vec<AclBinding>,
+    /// Why the source's members are unknown for now.
+    members_error: Option<MirrorError>,
     /// The updates of [`AclMark::Shared`].
     marks: Vec<CoordinatorChange>,
     /// Why access may not be widened, and no topic may be promoted.
@@ -113,11 +120,14 @@ fn failure(copy: &Result<Option<AclChanges>, MirrorError>) -> Option<MirrorError
 
 pub async fn differences(run: &MirrorRun) -> Result<Vec<MirrorFinding>, MirrorError> {
     let mut changes = compare(run).await?;
+    changes.members_error.map_or(Ok(()), Err)?;
     changes.findings.retain(|finding| finding.is_error);
+    let members =
+        changes.memberships.iter().map(|it| problem("user", printable(&it.user), "its groups are not copied yet"));
     let missing = changes.add.iter().map(|acl| problem("acl", describe(acl), "only the source has this ACL"));
     let stale = changes.remove_allows.iter().chain(&changes.remove_denies);
     let stale = stale.map(|acl| problem("acl", describe(acl), "the source no longer has this ACL"));
-    Ok(missing.chain(stale).chain(changes.findings).collect())
+    Ok(missing.chain(stale).chain(members).chain(changes.findings).collect())
 }
 
 async fn copy(run: &MirrorRun) -> Result<Option<AclChanges>, MirrorError> {
@@ -135,6 +145,9 @@ async fn copy(run: &MirrorRun) -> Result<Option<AclChanges>, MirrorError> {
     let new = std::mem::take(&mut changes.add);
     let (denies, allows) = new.split_at(new.partition_point(is_deny));
     let mut added = add(run, denies, &mut changes).await;
+    if added.is_ok() {
+        added = copy_members(run, &mut changes).await;
+    }
     if added.is_ok() && changes.obstacle.is_none() {
         added = add(run, allows, &mut changes).await;
     }
@@ -151,8 +164,23 @@ async fn copy(run: &MirrorRun) -> Result<Option<AclChanges>, MirrorError> {
     // The limits that refuse a mark also keep the mirror from restoring that ACL.
     let marked = run.change(std::mem::take(&mut changes.marks)).await;
     added.and(revoked).and(marked)?;
+    if changes.obstacle.is_none() {
+        changes.obstacle = members::store(run, &changes.memberships).await?;
+    }
     remove(run, stale_denies).await?;
     Ok(Some(changes))
+}
+
+/// Stores the memberships that narrow access. Fails if a retry is needed.
+async fn copy_members(run: &MirrorRun, changes: &mut AclChanges) -> Result<(), MirrorError> {
+    changes.members_error.take().map_or(Ok(()), Err)?;
+    let denies = changes.group_denies.iter().chain(&changes.remove_denies);
+    let narrowing = members::take_narrowing(&mut changes.memberships, denies);
+    if let Some(why) = members::store(run, &narrowing).await? {
+        changes.missing.extend(changes.group_denies.iter().cloned());
+        changes.obstacle.get_or_insert(why);
+    }
+    Ok(())
 }
 
 /// A single topic of a paused mirror can be resumed, resynced or promoted, and needs current ACLs.
@@ -208,12 +236,16 @@ async fn compare(run: &MirrorRun) -> Result<AclChanges, MirrorError> {
     let Some(mut source) = read(&run.source).await? else {
         return Ok(AclChanges { findings: vec![no_source_authorizer()], ..Default::default() });
     };
+    let groups = SourceGroups::read(&run.ctx, &run.source, &source).await;
     let image = run.ctx.image();
     let owned = AclMark::Owned.read(&image, &run.name);
     // A fence may have been lifted during the read.
     source.retain(|acl| !is_fence(&before, acl, &owned) && !is_fence(&image, acl, &owned));
     let mut shared = &source - &owned;
-    let mut changes = changes(&image, source, &owned);
+    let mut changes = changes(&image, source, &owned, &groups);
+    changes.memberships = groups.changes(&image, &run.name);
+    changes.members_error = groups.retriable_error();
+    changes.obstacle = changes.obstacle.or_else(|| groups.staleness(&image, &run.name));
     shared.retain(|acl| !changes.missing.contains(acl));
     let marked = AclMark::Shared.read(&image, &run.name);
     changes.marks = AclMark::Shared.set(marked.difference(&shared), false);
@@ -225,10 +257,10 @@ pub fn no_source_authorizer() -> MirrorFinding {
     notice("acl", "*", "the source has no authorizer, so there are no ACLs to copy")
 }
 
-pub fn changes(image: &MetadataImage, mut source: Acls, owned: &Acls) -> AclChanges {
+pub fn changes(image: &MetadataImage, mut source: Acls, owned: &Acls, groups: &SourceGroups) -> AclChanges {
     source.retain(|acl| !is_fence(image, acl, owned));
     let local: Acls = image.acls.iter().map(|entry| acls::binding(entry)).collect();
-    decide(&source, &local, owned, image.cluster.authorizers().next().map(|(_, settings)| settings))
+    decide(&source, &local, owned, groups, image.cluster.authorizers().next().map(|(_, settings)| settings))
 }
 
 /// Whether the ACL closes the source's side of a topic that moves here, or has moved. The mirror
@@ -241,10 +273,28 @@ fn is_fence(image: &MetadataImage, acl: &AclBinding, owned: &Acls) -> bool {
     (is_recorded || (has_moved && !owned.contains(acl))) && *acl == deny_writes(&acl.resource_name)
 }
 
-fn decide(source: &Acls, local: &Acls, owned: &Acls, authorizer: Option<&AuthorizerSettings>) -> AclChanges {
+fn decide(
+    source: &Acls,
+    local: &Acls,
+    owned: &Acls,
+    groups: &SourceGroups,
+    authorizer: Option<&AuthorizerSettings>,
+) -> AclChanges {
     let (remove_denies, remove_allows) = owned.difference(source).cloned().partition(is_deny);
     let mut changes = AclChanges { remove_allows, remove_denies, missing: source - local, ..Default::default() };
-    for acl in source.difference(local) {
+    for acl in source.iter().filter(|acl| group_of(acl).is_some()) {
+        changes.group_denies.extend(is_deny(acl).then(|| acl.clone()));
+        // A copied ACL may lack its newest members.
+        let is_needed = !local.contains(acl) || owned.contains(acl);
+        let Some(why) = groups.objection(acl).filter(|_| is_needed) else { continue };
+        changes.missing.extend(is_deny(acl).then(|| acl.clone()));
+        changes.findings.push(not_copied(acl, &why));
+        if is_deny(acl) {
+            let remedy = "fix that, or give the group its members here and create that ACL yourself";
+            changes.obstacle = Some(format!("`{}` needs its group ({why}); {remedy}", describe(acl)));
+        }
+    }
+    for acl in source.difference(local).filter(|acl| groups.objection(acl).is_none()) {
         let Some(why) = unsupported(acl) else {
             changes.add.push(acl.clone());
             continue;
@@ -262,11 +312,11 @@ fn decide(source: &Acls, local: &Acls, owned: &Acls, authorizer: Option<&Authori
     match authorizer {
         _ if changes.missing.is_empty() => {}
         None => changes.obstacle = Some("this cluster has no authorizer; set authorizer.class.name".to_owned()),
-        Some(settings) if locks_out(&changes.add, local, owned, settings) => {
+        Some(settings) if locks_out(&changes.add, local, owned, groups, settings) => {
             let obstacle = "they would lock out this cluster's operators; set super.users, or allow All on the \
                             cluster to an operator whom the source does not deny";
             changes.obstacle = Some(obstacle.to_owned());
-            spare_operators(&mut changes, local, owned, settings);
+            spare_operators(&mut changes, local, owned, groups, settings);
         }
         Some(_) => {}
     }
@@ -274,11 +324,17 @@ fn decide(source: &Acls, local: &Acls, owned: &Acls, authorizer: Option<&Authori
 }
 
 /// Leaves out the Deny entries that would lock out the last operator.
-fn spare_operators(changes: &mut AclChanges, local: &Acls, owned: &Acls, settings: &AuthorizerSettings) {
+fn spare_operators(
+    changes: &mut AclChanges,
+    local: &Acls,
+    owned: &Acls,
+    groups: &SourceGroups,
+    settings: &AuthorizerSettings,
+) {
     let mut local: Acls = local.iter().filter(|acl| is_on_cluster(acl)).cloned().collect();
     for acl in std::mem::take(&mut changes.add) {
         if is_deny(&acl) && is_on_cluster(&acl) {
-            if locks_out(std::slice::from_ref(&acl), &local, owned, settings) {
+            if locks_out(std::slice::from_ref(&acl), &local, owned, groups, settings) {
                 changes.findings.push(not_copied(&acl, "it would lock out this cluster's operators"));
                 continue;
             }
@@ -293,7 +349,13 @@ fn is_on_cluster(acl: &AclBinding) -> bool {
 }
 
 /// Whether no principal that can alter the cluster without a copied ACL could still do so.
-fn locks_out(added: &[AclBinding], local: &Acls, owned: &Acls, settings: &AuthorizerSettings) -> bool {
+fn locks_out(
+    added: &[AclBinding],
+    local: &Acls,
+    owned: &Acls,
+    groups: &SourceGroups,
+    settings: &AuthorizerSettings,
+) -> bool {
     let alters = |acl: &AclBinding| is_on_cluster(acl) && matches!(acl.operation.as_str(), "ALL" | "ALTER");
     if !settings.super_users.is_empty() || !added.iter().any(is_on_cluster) {
         return false;
@@ -303,9 +365,10 @@ fn locks_out(added: &[AclBinding], local: &Acls, owned: &Acls, settings: &Author
     }
     let denies = added.iter().chain(local).filter(|acl| alters(acl) && is_deny(acl));
     let denied: BTreeSet<&str> = denies.map(|acl| acl.principal.as_str()).collect();
+    let is_denied = |operator: &str| denied.contains(operator) || denied.iter().any(|it| groups.includes(it, operator));
     let mut operators = local.difference(owned).filter(|acl| alters(acl) && !is_deny(acl));
     added.iter().any(|acl| alters(acl) && is_deny(acl))
-        && (denied.contains("User:*") || operators.all(|acl| denied.contains(acl.principal.as_str())))
+        && (denied.contains("User:*") || operators.all(|acl| is_denied(&acl.principal)))
 }
 
 fn unsupported(acl: &AclBinding) -> Option<&'static str> {
@@ -313,8 +376,8 @@ fn unsupported(acl: &AclBinding) -> Option<&'static str> {
         [&acl.resource_name, &acl.principal].iter().any(|name| !(1..=NAME_BYTES_MAX).contains(&name.len()));
     if acls::create(std::slice::from_ref(acl)).is_err() {
         Some("unknown resource type, pattern type, operation or permission")
-    } else if !acl.principal.starts_with("User:") {
-        Some("the principal must have the form User:NAME")
+    } else if !acl.principal.starts_with("User:") && group_of(acl).is_none() {
+        Some("the principal must have the form User:NAME or Group:NAME")
     } else if acl.host != "*" && parse_host(&acl.host).is_none() {
         Some("the host must be *, an IP address or a CIDR range")
     } else if has_bad_length || (acl.resource_type == "CLUSTER" && acl.resource_name != CLUSTER_RESOURCE_NAME) {
@@ -361,7 +424,7 @@ mod tests {
     fn denies_are_added_first_and_only_copied_acls_are_removed() {
         let source = [acl("ALLOW", "a"), acl("ALLOW", "both"), acl("DENY", "z")].into();
         let local = [acl("ALLOW", "both"), acl("ALLOW", "local"), acl("ALLOW", "old")].into();
-        let changes = decide(&source, &local, &[acl("ALLOW", "old")].into(), Some(&open()));
+        let changes = decide(&source, &local, &[acl("ALLOW", "old")].into(), &SourceGroups::default(), Some(&open()));
         assert_eq!(changes.add, [acl("DENY", "z"), acl("ALLOW", "a")]);
         assert_eq!(changes.remove_allows, [acl("ALLOW", "old")]);
         assert_eq!(changes.obstacle, None);
@@ -371,7 +434,7 @@ mod tests {
     fn an_unsupported_acl_stops_the_copy_only_if_it_denies() {
         for (permission, stops) in [("ALLOW", false), ("DENY", true), ("UNKNOWN", true)] {
             let source = [AclBinding { host: "a.example".into(), ..acl(permission, "a") }, acl("ALLOW", "*")].into();
-            let changes = decide(&source, &Acls::new(), &Acls::new(), Some(&open()));
+            let changes = decide(&source, &Acls::new(), &Acls::new(), &SourceGroups::default(), Some(&open()));
             assert_eq!((changes.obstacle.is_some(), changes.findings.len()), (stops, 1));
         }
     }
@@ -380,7 +443,7 @@ mod tests {
     fn a_deny_that_would_lock_out_the_last_operator_holds_back_no_other() {
         let local = [on_cluster("ALLOW", "a"), on_cluster("ALLOW", "b")].into();
         let source = [on_cluster("DENY", "a"), on_cluster("DENY", "b"), on_cluster("DENY", "c"), acl("DENY", "z")];
-        let changes = decide(&source.into(), &local, &Acls::new(), Some(&open()));
+        let changes = decide(&source.into(), &local, &Acls::new(), &SourceGroups::default(), Some(&open()));
         assert_eq!(changes.add, [on_cluster("DENY", "a"), on_cluster("DENY", "c"), acl("DENY", "z")]);
         assert!(changes.obstacle.is_some());
     }
@@ -389,11 +452,39 @@ mod tests {
     fn the_last_local_operator_is_never_locked_out() {
         let none = Acls::new();
         let admin = [on_cluster("ALLOW", "admin")].into();
-        assert!(locks_out(&[on_cluster("ALLOW", "broker")], &none, &none, &open()));
-        assert!(locks_out(&[on_cluster("DENY", "admin")], &admin, &none, &open()));
-        assert!(locks_out(&[on_cluster("DENY", "*")], &admin, &none, &open()));
-        assert!(!locks_out(&[on_cluster("DENY", "guest")], &admin, &none, &open()));
+        assert!(locks_out(&[on_cluster("ALLOW", "broker")], &none, &none, &SourceGroups::default(), &open()));
+        assert!(locks_out(&[on_cluster("DENY", "admin")], &admin, &none, &SourceGroups::default(), &open()));
+        assert!(locks_out(&[on_cluster("DENY", "*")], &admin, &none, &SourceGroups::default(), &open()));
+        assert!(!locks_out(&[on_cluster("DENY", "guest")], &admin, &none, &SourceGroups::default(), &open()));
         let with_super_user = AuthorizerSettings::new(["User:root".to_owned()].into(), true);
-        assert!(!locks_out(&[on_cluster("DENY", "*")], &admin, &none, &with_super_user));
+        assert!(!locks_out(&[on_cluster("DENY", "*")], &admin, &none, &SourceGroups::default(), &with_super_user));
+    }
+
+    #[test]
+    fn the_deny_of_a_group_is_missing_without_its_members_unless_an_operator_created_it() {
+        let deny: Acls = [AclBinding { principal: "Group:interns".into(), ..acl("DENY", "") }].into();
+        let none = Acls::new();
+        let outcome = |local: &Acls, owned: &Acls, groups: &SourceGroups| {
+            let changes = decide(&deny, local, owned, groups, Some(&open()));
+            (changes.add.len(), changes.missing.len(), changes.obstacle.is_some())
+        };
+        let readable = SourceGroups::of(Ok(&[("a", "interns")]), false);
+        assert_eq!(outcome(&none, &none, &readable), (1, 1, false));
+        assert_eq!(outcome(&deny, &deny, &readable), (0, 0, false));
+        for unknown in [SourceGroups::of(Err("Kafka"), false), SourceGroups::of(Ok(&[]), true)] {
+            assert_eq!(outcome(&none, &none, &unknown), (0, 1, true));
+            assert_eq!(outcome(&deny, &deny, &unknown), (0, 1, true));
+            assert_eq!(outcome(&deny, &none, &unknown), (0, 0, false));
+        }
+    }
+
+    #[test]
+    fn the_deny_of_a_group_locks_out_its_members() {
+        let deny = [AclBinding { principal: "Group:interns".into(), ..on_cluster("DENY", "") }];
+        let admin = [on_cluster("ALLOW", "admin")].into();
+        for (member, expected) in [("admin", true), ("guest", false)] {
+            let groups = SourceGroups::of(Ok(&[(member, "interns")]), false);
+            assert_eq!(locks_out(&deny, &admin, &Acls::new(), &groups, &open()), expected);
+        }
     }
 }

@@ -8,6 +8,7 @@
 //! | `configs` | decides which topic configs carry over |
 //! | `acls`, `quotas` | copy entries, and change or remove only those that the mirror created |
 //! | `users` | copies SCRAM users, or reports those that this cluster lacks |
+//! | `members` | copies the members of the groups that ACLs name |
 //! | `acl_marks` | records which local ACLs the source has, so that their deletion is refused |
 //! | `protection` | holds a topic until its ACLs are here |
 //!
@@ -19,6 +20,7 @@ pub mod acls;
 pub mod configs;
 pub mod hidden_schemas;
 pub mod listing;
+pub mod members;
 pub mod protection;
 pub mod quotas;
 pub mod topics;

@@ -1,10 +1,11 @@
 //! Enforces the ACLs for one client.
 //!
-//! The allowed operations on each resource that the client uses are cached until the ACLs change,
-//! so a check is one hash lookup however many ACLs exist. A full cache takes no more entries.
+//! The allowed operations on each resource that the client uses are cached until an ACL or a
+//! membership changes, so a check is one hash lookup however many ACLs and groups exist. A full
+//! cache takes no more entries.
 
 use super::Authorizer;
-use super::policy::{Action, bit};
+use super::policy::{Action, Decision, bit};
 use crate::audit::Actor;
 use parking_lot::Mutex;
 use rookery_base::fairness::Tenant;
@@ -77,8 +78,10 @@ impl Access {
         let (is_allowed, attempt) = self.attempt(acls, action);
         if !is_allowed {
             self.record_denial(acls, action, request, attempt);
+        } else if is_administrative(action.operation) {
+            self.record_group(acls, action, request);
         } else if attempt == Attempt::First {
-            self.record_access(action, request);
+            self.record_access(acls, action, request);
         }
         is_allowed || !self.authorizer.is_enforcing
     }
@@ -91,7 +94,23 @@ impl Access {
     /// Checks the first of two alternatives. It ignores the mode, so that the log-only mode goes on
     /// to the second and records its denial.
     pub fn is_granted(&self, acls: &AclsImage, action: Action<'_>) -> bool {
-        self.authorizer.decide(acls, &self.principal, self.address, action).is_allowed()
+        self.decide(acls, action).is_allowed()
+    }
+
+    /// Audits an administrative action that the ACL of a group allows, because the entry of a
+    /// change names only the user.
+    pub fn record_group(&self, acls: &AclsImage, action: Action<'_>, request: &str) {
+        let audit = &self.authorizer.audit;
+        if is_administrative(action.operation)
+            && audit.is_enabled()
+            && let Some(group) = self.decide(acls, action).group()
+        {
+            audit.group_access(self.actor(), request, &format!("{:?}", action.operation), &resource(action), group);
+        }
+    }
+
+    fn decide(&self, acls: &AclsImage, action: Action<'_>) -> Decision {
+        self.authorizer.decide(acls, &self.principal, self.address, action)
     }
 
     /// Like [`is_granted`](Self::is_granted), for at least one resource of a type.
@@ -132,10 +151,12 @@ impl Access {
         (allowed & operation != 0, Attempt::First)
     }
 
-    fn record_access(&self, action: Action<'_>, request: &str) {
+    fn record_access(&self, acls: &AclsImage, action: Action<'_>, request: &str) {
         let audit = &self.authorizer.audit;
-        if matches!(action.operation, AclOperation::Read | AclOperation::Write) && audit.is_enabled() {
-            audit.access(self.actor(), request, &format!("{:?}", action.operation), &resource(action));
+        if matches!(action.operation, AclOperation::Read | AclOperation::Write) && audit.records_access() {
+            let decision = self.decide(acls, action);
+            let operation = format!("{:?}", action.operation);
+            audit.access(self.actor(), request, &operation, &resource(action), decision.group());
         }
     }
 
@@ -149,10 +170,13 @@ impl Access {
         }
         let operation = format!("{:?}", action.operation);
         let resource = resource(action);
-        authorizer.audit.denial(self.actor(), request, &operation, &resource, is_enforced);
+        if authorizer.audit.is_enabled() {
+            let decision = self.decide(acls, action);
+            authorizer.audit.denial(self.actor(), request, &operation, &resource, decision.group(), is_enforced);
+        }
         if attempt == Attempt::First {
             authorizer.denials.log(is_enforced, || {
-                let reason = authorizer.decide(acls, principal, *address, action);
+                let reason = self.decide(acls, action);
                 format!("{operation} on {resource} for {principal} from {address} ({request}): {reason}")
             });
         }
@@ -163,6 +187,11 @@ impl Access {
     }
 }
 
+fn is_administrative(operation: AclOperation) -> bool {
+    use AclOperation::{Alter, AlterConfigs, Create, CreateTokens, Delete};
+    matches!(operation, Create | Delete | Alter | AlterConfigs | CreateTokens)
+}
+
 fn resource(action: Action<'_>) -> String {
     format!("{:?}:{:.NAME_CHARS_MAX$}", action.resource_type, action.name)
 }
@@ -171,6 +200,7 @@ fn resource(action: Action<'_>) -> String {
 impl PartialEq for Access {
     fn eq(&self, other: &Self) -> bool {
         self.principal == other.principal
+            && self.principal.claimed_groups() == other.principal.claimed_groups()
             && self.address == other.address
             && self.authorizer.is_enforcing == other.authorizer.is_enforcing
             && self.authorizer.policy == other.authorizer.policy

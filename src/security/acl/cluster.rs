@@ -11,8 +11,8 @@
 //!    deny. Before `metadata.version` 7, it has this node's own settings.
 //! 2. Fenced brokers count only if no other node enforces ACLs. So stopping a broker undoes its
 //!    wrong `super.users`, and stopping all enforcing brokers opens nothing.
-//! 3. The result is a new authorizer when the owner of `_schemas` changes, so that no cached
-//!    decision outlives that change.
+//! 3. The result is a new authorizer when the owner of `_schemas` changes or groups begin to
+//!    count, so that no cached decision outlives that change.
 
 use super::denials::Denials;
 use super::policy::Policy;
@@ -24,7 +24,7 @@ use rookery_base::findings::{Code, Finding};
 use rookery_base::memory::Pool;
 use rookery_raft::ids::{MetadataOffset, NodeId};
 use rookery_raft::image::MetadataImage;
-use rookery_raft::record::{AuthorizerSettings, ResourceType};
+use rookery_raft::record::{AuthorizerSettings, FeatureLevel, ResourceType};
 use std::sync::Arc;
 
 pub struct ClusterAuthorizer {
@@ -72,7 +72,8 @@ impl ClusterAuthorizer {
             Some(settings) => (settings, true),
             None => self.own.as_ref().map(|own| (own.policy.settings.clone(), own.is_enforcing))?,
         };
-        let policy = Policy { settings, schemas_owner: SchemasOwner::of(image) };
+        let matches_groups = image.features.is_finalized(FeatureLevel::METADATA_8);
+        let policy = Policy { settings, schemas_owner: SchemasOwner::of(image), matches_groups };
         let mut known = earlier.into_iter().chain(self.own.clone());
         if let Some(same) = known.find(|known| known.is_enforcing == is_enforcing && known.policy == policy) {
             return Some(same);

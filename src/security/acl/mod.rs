@@ -94,6 +94,11 @@ impl Authorizer {
         self.policy.rules(acls, principal, address, action.resource_type, action.name).decide(action.operation)
     }
 
+    /// Each name under which ACLs apply to a principal: its own, `User:*`, and those of its groups.
+    pub fn names<'a>(&self, acls: &'a AclsImage, principal: &'a Principal) -> Vec<&'a str> {
+        self.policy.names(acls, principal)
+    }
+
     /// False in the log-only mode.
     pub fn is_enforcing(&self) -> bool {
         self.is_enforcing

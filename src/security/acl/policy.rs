@@ -1,4 +1,7 @@
 //! Kafka's rules for ACLs: a super user passes, then any Deny wins, then any Allow.
+//!
+//! An ACL for `Group:NAME` counts like one for the user, if its token claims that group or the
+//! metadata stores the membership.
 
 use super::schemas::{self, SchemasNeed, SchemasOwner};
 use ipnet::{IpNet, Ipv4Net};
@@ -8,6 +11,7 @@ use rookery_raft::controller::security_control::CLUSTER_RESOURCE_NAME;
 use rookery_raft::image::AclsImage;
 use rookery_raft::record::{
     AccessControlEntry, AclOperation, AclPermission, AuthorizerSettings, ConfigResourceType, PatternType, ResourceType,
+    UserGroups,
 };
 use rookery_raft::schemas::SCHEMAS_TOPIC;
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,7 +19,7 @@ use std::fmt;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-pub(super) const EVERY_USER: &str = "User:*";
+const EVERY_USER: &str = "User:*";
 
 /// An operation on a resource.
 #[derive(Clone, Copy, Debug)]
@@ -79,6 +83,11 @@ impl Decision {
             Self::SuperUser | Self::NoAclOnResource | Self::NoMatch | Self::SchemasGuarded(_) => None,
         }
     }
+
+    /// The principal of the ACL that decides, if it is `Group:NAME`.
+    pub fn group(&self) -> Option<&str> {
+        self.acl().map(|acl| acl.principal.as_str()).filter(|principal| principal.starts_with(UserGroups::PREFIX))
+    }
 }
 
 impl fmt::Display for Decision {
@@ -107,6 +116,8 @@ impl fmt::Display for Decision {
 pub(super) struct Policy {
     pub settings: AuthorizerSettings,
     pub schemas_owner: SchemasOwner,
+    /// False before `metadata.version` 8, because older nodes would decide differently.
+    pub matches_groups: bool,
 }
 
 /// All that applies to one client and one resource.
@@ -136,11 +147,28 @@ impl Policy {
         Ok(Self {
             settings: AuthorizerSettings::new(super_users, allows_without_acl),
             schemas_owner: SchemasOwner::Clients,
+            matches_groups: true,
         })
     }
 
     fn is_super_user(&self, principal: &Principal) -> bool {
         principal.is_node() || self.settings.super_users.contains(principal.as_str())
+    }
+
+    /// The claimed groups and the stored ones.
+    fn groups<'a>(&self, image: &'a AclsImage, principal: &'a Principal) -> Option<[&'a UserGroups; 2]> {
+        let groups = [principal.claimed_groups(), image.groups_of(principal.name())];
+        (self.matches_groups && !groups.iter().all(|groups| groups.is_empty())).then_some(groups)
+    }
+
+    /// Each name under which ACLs apply to the principal.
+    pub fn names<'a>(&self, image: &'a AclsImage, principal: &'a Principal) -> Vec<&'a str> {
+        let mut names = vec![principal.as_str(), EVERY_USER];
+        if let Some(groups) = self.groups(image, principal) {
+            names.extend(BTreeSet::from_iter(groups.into_iter().flat_map(UserGroups::principals)));
+            names.push(UserGroups::ANY);
+        }
+        names
     }
 
     pub fn rules<'a>(
@@ -158,6 +186,10 @@ impl Policy {
         }
         let mut acls = image.applying_to(Some(principal.as_str()), resource_type, name);
         acls.extend(image.applying_to(Some(EVERY_USER), resource_type, name));
+        if let Some(groups) = self.groups(image, principal) {
+            let of_groups = image.applying_to_groups(resource_type, name).into_iter();
+            acls.extend(of_groups.filter(|acl| groups.iter().any(|groups| groups.matches(&acl.principal))));
+        }
         acls.retain(|acl| host_matches(&acl.host, address));
         let is_open = self.settings.allows_without_acl && !image.covers(resource_type, name);
         rules(acls, if is_open { Decision::NoAclOnResource } else { Decision::NoMatch })
@@ -179,8 +211,7 @@ impl Policy {
             PatternType::Literal => allows(&acl.resource_name),
             PatternType::Prefixed => allows(&format!("{}\0", acl.resource_name)),
         };
-        let acls =
-            [principal.as_str(), EVERY_USER].into_iter().flat_map(|name| image.of_principal(name, resource_type));
+        let acls = self.names(image, principal).into_iter().flat_map(|name| image.of_principal(name, resource_type));
         allows("\0") || acls.filter(|acl| grants(acl, operation) && host_matches(&acl.host, address)).any(is_effective)
     }
 }
@@ -226,8 +257,8 @@ pub(super) fn grants(acl: &AccessControlEntry, operation: AclOperation) -> bool 
     acl.permission == AclPermission::Allow && (acl.operation == operation || is_implied)
 }
 
-/// One client for each set of clients that the ACLs of these topics treat alike. `User:*` stands
-/// for the users that they do not name.
+/// Clients among which one may read the first topic but not the second, if any client may. `User:*`
+/// stands for the users that the ACLs of these topics do not name. A token can claim any groups.
 pub fn distinct_clients(image: &AclsImage, topics: [&str; 2]) -> Vec<(Principal, IpAddr)> {
     // A decision can change only at the first address of a range, or after its last.
     let mut shared = BTreeSet::from([IpAddr::from([0u8; 4]), IpAddr::from([0u8; 16])]);
@@ -237,9 +268,16 @@ pub fn distinct_clients(image: &AclsImage, topics: [&str; 2]) -> Vec<(Principal,
     if topics.contains(&SCHEMAS_TOPIC) {
         acls.extend(image.iter().filter(|acl| schemas::hides_subjects(acl)));
     }
+    let denied_groups = |acls: &[&Arc<AccessControlEntry>]| {
+        let denies = acls.iter().filter(|acl| acl.permission == AclPermission::Deny);
+        UserGroups::stored(denies.filter_map(|acl| acl.principal.strip_prefix(UserGroups::PREFIX)))
+    };
+    let denied_first = denied_groups(&image.applying_to_groups(ResourceType::Topic, topics[0]));
+    let denied_second = UserGroups::stored(denied_groups(&acls).names().filter(|name| !denied_first.contains(name)));
     for acl in acls {
         let name: &str = &acl.principal;
-        let addresses = if name == EVERY_USER { &mut shared } else { by_principal.entry(name).or_default() };
+        let own = by_principal.entry(name).or_default();
+        let addresses = if name == EVERY_USER || name.starts_with(UserGroups::PREFIX) { &mut shared } else { own };
         if let Some(range) = parse_host(&acl.host) {
             let after = match range.broadcast() {
                 IpAddr::V4(last) => IpAddr::V4(last.to_bits().saturating_add(1).into()),
@@ -250,8 +288,13 @@ pub fn distinct_clients(image: &AclsImage, topics: [&str; 2]) -> Vec<(Principal,
     }
     let mut clients = Vec::new();
     for (name, own) in by_principal {
-        let Some(principal) = Principal::parse(name) else { continue };
-        clients.extend(own.union(&shared).map(|address| (principal.clone(), *address)));
+        let group = name.strip_prefix(UserGroups::PREFIX);
+        let Some(user) = Principal::parse(if group.is_some() { EVERY_USER } else { name }) else { continue };
+        let also_denied = || UserGroups::stored(denied_second.names().chain(group));
+        for groups in std::iter::once(UserGroups::stored(group)).chain((!denied_second.is_empty()).then(also_denied)) {
+            let principal = user.clone().claiming(groups);
+            clients.extend(own.union(&shared).map(|address| (principal.clone(), *address)));
+        }
     }
     clients
 }

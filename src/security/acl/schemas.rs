@@ -14,7 +14,7 @@
 //! The rule depends on the ACLs and not on the existing subjects, so that a registration never
 //! changes a decision. Describe stays open, so that a mirror sees the topic that it cannot copy.
 
-use super::policy::{Action, Decision, EVERY_USER, Rules, forbids, grants, host_matches};
+use super::policy::{Action, Decision, Rules, forbids, grants, host_matches};
 use rookery_raft::ids::TopicIdPartition;
 use rookery_raft::image::MetadataImage;
 use rookery_raft::mirror::WriteMode;
@@ -113,7 +113,7 @@ fn need_to_read(rules: &Rules<'_>) -> Option<SchemasNeed> {
 
 /// A Deny that hides a subject from the client.
 fn subject_denial(rules: &Rules<'_>) -> Option<Arc<AccessControlEntry>> {
-    let principals = [rules.principal.as_str(), EVERY_USER];
+    let principals = rules.policy.names(rules.image, rules.principal);
     let mut acls = principals.into_iter().flat_map(|name| rules.image.of_principal(name, ResourceType::Topic));
     acls.find(|acl| hides_subjects(acl) && host_matches(&acl.host, rules.address)).cloned()
 }

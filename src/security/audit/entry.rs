@@ -71,6 +71,9 @@ pub struct AuditEvent {
     pub detail: String,
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub error: String,
+    /// `Group:NAME`, if the ACL of that group decided.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub group: String,
 }
 
 /// An event in a node's audit log.
@@ -129,9 +132,14 @@ impl AuditEvent {
         Self { resource: shorten(resource, max), detail: shorten(detail, max), ..self }
     }
 
+    pub(super) fn decided_by(self, group: Option<&str>) -> Self {
+        Self { group: shorten(group.unwrap_or_default(), TEXT_BYTES_MAX), ..self }
+    }
+
     /// About the memory that its entry takes.
     pub(super) fn bytes(&self) -> usize {
-        let texts = [&self.action, &self.principal, &self.listener, &self.resource, &self.detail, &self.error];
+        let texts =
+            [&self.action, &self.principal, &self.listener, &self.resource, &self.detail, &self.error, &self.group];
         size_of::<AuditEntry>() + texts.into_iter().map(String::len).sum::<usize>()
     }
 }

@@ -148,17 +148,41 @@ impl Audit {
         });
     }
 
-    /// Records that the ACLs deny `operation` on `resource`. `action` names the API or the route.
-    pub fn denial(&self, actor: Actor<'_>, action: &str, operation: &str, resource: &str, is_enforced: bool) {
+    /// Records that the ACLs deny `operation` on `resource`. `action` names the API or the route,
+    /// and `group` the group whose ACL decided.
+    pub fn denial(
+        &self,
+        actor: Actor<'_>,
+        action: &str,
+        operation: &str,
+        resource: &str,
+        group: Option<&str>,
+        is_enforced: bool,
+    ) {
         let Some(log) = &self.0 else { return };
         let outcome = if is_enforced { AuditOutcome::Denied } else { AuditOutcome::WouldDeny };
-        log.observe(AuditEvent::new(AuditKind::Denial, outcome, actor, action).on(resource, operation));
+        log.observe(
+            AuditEvent::new(AuditKind::Denial, outcome, actor, action).on(resource, operation).decided_by(group),
+        );
+    }
+
+    /// Whether `audit.log.data.access` is set.
+    pub fn records_access(&self) -> bool {
+        self.0.as_ref().is_some_and(|log| log.records_access)
     }
 
     /// Records an allowed read or write, if `audit.log.data.access` is set.
-    pub fn access(&self, actor: Actor<'_>, action: &str, operation: &str, resource: &str) {
-        let Some(log) = self.0.as_ref().filter(|log| log.records_access) else { return };
-        log.observe(AuditEvent::new(AuditKind::Access, AuditOutcome::Success, actor, action).on(resource, operation));
+    pub fn access(&self, actor: Actor<'_>, action: &str, operation: &str, resource: &str, group: Option<&str>) {
+        if self.records_access() {
+            self.group_access(actor, action, operation, resource, group.unwrap_or_default());
+        }
+    }
+
+    /// Like [`Self::access`], whatever that setting is.
+    pub fn group_access(&self, actor: Actor<'_>, action: &str, operation: &str, resource: &str, group: &str) {
+        let Some(log) = &self.0 else { return };
+        let event = AuditEvent::new(AuditKind::Access, AuditOutcome::Success, actor, action);
+        log.observe(event.on(resource, operation).decided_by(Some(group)));
     }
 
     /// Records a change that the node made because of its settings.

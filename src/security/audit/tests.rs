@@ -188,8 +188,8 @@ fn a_flood_of_failed_logins_is_counted_and_hides_no_other_event() {
     }
     audit.login(Actor { address: [127, 0, 0, 2].into(), ..ALICE }, "PLAIN", Some("wrong password"));
     audit.login(ALICE, "PLAIN", None);
-    audit.denial(ALICE, "Fetch", "Read", "Topic:t", true);
-    audit.access(ALICE, "Fetch", "Read", "Topic:not-recorded");
+    audit.denial(ALICE, "Fetch", "Read", "Topic:t", None, true);
+    audit.access(ALICE, "Fetch", "Read", "Topic:not-recorded", None);
     audit.begin_changes(ALICE, "DeleteTopics", [("Topic:t", "")]).unwrap().finish(None);
     let mut queue = audit.log().unwrap().queue.lock();
     queue.end_window();

@@ -27,14 +27,16 @@ use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine};
 use jwk::{Algorithm, SigningKey};
 use keys::{Endpoint, KeySet};
 use rookery_base::clock::unix_ms;
-use rookery_base::config::{ConfigError, Scope};
+use rookery_base::config::{ConfigError, Scope, ServerConfig};
 use rookery_base::principal::Principal;
+use rookery_raft::record::UserGroups;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
 use std::sync::Arc;
 
 pub(super) const JWKS_URL: &str = "sasl.oauthbearer.jwks.endpoint.url";
+const GROUPS_CLAIM: &str = "sasl.oauthbearer.groups.claim.name";
 const SKEW: &str = "sasl.oauthbearer.clock.skew.seconds";
 const SKEW_MAX_SECONDS: i64 = 86_400;
 /// The header is parsed before the signature is verified.
@@ -51,6 +53,8 @@ pub(crate) struct JwtVerifier {
     audiences: Option<Vec<String>>,
     skew_ms: i64,
     subject_claim: String,
+    /// Empty if tokens name no groups.
+    groups_claim: String,
 }
 
 /// The keys that may have signed a token.
@@ -116,6 +120,43 @@ impl Claims {
             _ => self.others.get(name)?.as_str(),
         }
     }
+
+    /// `name` is a claim, or else a path through objects. A token whose groups are not all known is
+    /// refused, because one of them may have a Deny.
+    fn groups(&self, name: &str) -> Result<UserGroups, AuthError> {
+        if name.is_empty() {
+            return Ok(UserGroups::NONE);
+        }
+        // OpenID Connect Core 1.0, section 5.6.2. Entra ID sends this for more than 200 groups.
+        if self.others.get("_claim_names").is_some_and(|names| names.get(name).is_some())
+            || self.others.get("hasgroups").is_some_and(|flag| name == "groups" && *flag == true)
+        {
+            return Err("the token refers to its groups instead of listing them".into());
+        }
+        let nested = || {
+            let (first, rest) = name.split_once('.')?;
+            rest.split('.').try_fold(self.others.get(first)?, |object, key| object.get(key))
+        };
+        let values = match self.others.get(name).or_else(nested) {
+            None | Some(Value::Null) => &[],
+            Some(Value::Array(values)) => values.as_slice(),
+            Some(value) => std::slice::from_ref(value),
+        };
+        let names: Option<Vec<&str>> = values.iter().map(Value::as_str).collect();
+        let names = names.ok_or("the token's groups are not a string or a list of strings")?;
+        let groups = UserGroups::new(names.into_iter().filter(|name| !name.is_empty()));
+        groups.map_err(|_| "the token has too many groups, or one with an invalid name".into())
+    }
+}
+
+/// For each way to log in to this node with a token, whether it reads the token's groups.
+pub fn reads_groups(config: &ServerConfig) -> Vec<bool> {
+    let settings = &config.settings;
+    let listeners = config.listeners.iter().map(|listener| settings.listener(&listener.name));
+    let scopes = listeners.chain([settings.http()]).map(|scope| scope.mechanism("OAUTHBEARER"));
+    let with_tokens = scopes.filter(|scope| !scope.text(JWKS_URL).is_empty());
+    let claims = with_tokens.map(|scope| scope.text(GROUPS_CLAIM)).chain(oidc::groups_claim(&settings.node()));
+    claims.map(|claim| !claim.is_empty()).collect()
 }
 
 impl JwtVerifier {
@@ -126,6 +167,7 @@ impl JwtVerifier {
             issuer: expectation(scope, "issuer")?.map(|setting| scope.text(&setting).to_owned()),
             audiences: expectation(scope, "audience")?.map(|setting| scope.list(&setting).map(str::to_owned).collect()),
             subject_claim: scope.text("sasl.oauthbearer.sub.claim.name").to_owned(),
+            groups_claim: scope.text(GROUPS_CLAIM).to_owned(),
         })
     }
 
@@ -142,7 +184,8 @@ impl JwtVerifier {
     }
 
     pub(super) fn verify(&self, token: &str, candidates: &Candidates) -> Result<Identity, AuthError> {
-        self.identity(&self.claims(token, candidates)?)
+        let claims = self.claims(token, candidates)?;
+        self.identity(&claims, claims.groups(&self.groups_claim)?)
     }
 
     /// Verifies the signature and then the claims.
@@ -172,7 +215,7 @@ impl JwtVerifier {
         Err(reason.into())
     }
 
-    fn identity(&self, claims: &Claims) -> Result<Identity, AuthError> {
+    fn identity(&self, claims: &Claims, groups: UserGroups) -> Result<Identity, AuthError> {
         let subject = claims
             .text(&self.subject_claim)
             .filter(|subject| !subject.trim().is_empty() && subject.len() <= SUBJECT_BYTES_MAX)
@@ -185,7 +228,7 @@ impl JwtVerifier {
             expiry_ms += self.skew_ms;
         }
         Ok(Identity {
-            principal: Principal::user(subject),
+            principal: Principal::user(subject).claiming(groups),
             expires_at_ms: Some(expiry_ms),
             credential: CredentialId::External,
         })

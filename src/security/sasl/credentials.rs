@@ -151,9 +151,13 @@ impl Credentials {
         let current = || self.token(id).ok_or_else(|| AuthError::of(id, "unknown or expired delegation token"));
         current()?;
         let keys = self.derive(challenge, issuer.password(id), from, |_| true).await?;
-        let token = current()?;
+        // From one image, so that a token that is removed meanwhile does not lose its groups.
+        let image = self.image();
+        current()?;
+        let token = DelegationToken::get(&image, id).ok_or_else(|| AuthError::of(id, "unknown delegation token"))?;
+        let owner = Principal::parse(&token.owner).ok_or("the owner of the delegation token is not a user")?;
         let identity = Identity {
-            principal: Principal::parse(&token.owner).ok_or("the owner of the delegation token is not a user")?,
+            principal: owner.claiming(token.groups(&image)),
             expires_at_ms: Some(token.expiry_ms),
             credential: CredentialId::Token(token.token_id),
         };

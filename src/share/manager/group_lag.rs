@@ -4,7 +4,8 @@
 //! offset that has moved and is not at the end, or is in a compacted topic.
 //!
 //! While a leader does not respond, a record that was unread stays unread and keeps ageing. Any
-//! other lag in its partitions is unknown, and so is the lag in the whole topic.
+//! other lag in its partitions is unknown. The topic then reports the lag of its other partitions
+//! as a lower bound, so that the alert still fires, but never 0.
 
 use super::ShareManager;
 use super::monitor::pause_after;
@@ -40,7 +41,7 @@ pub struct GroupLag {
 pub struct GroupLags {
     /// The largest first.
     pub known: Vec<GroupLag>,
-    /// The pairs of a group and a topic whose lag is unknown, or beyond the limits.
+    /// The pairs of a group and a topic whose lag is unknown, a lower bound, or beyond the limits.
     pub omitted: usize,
 }
 
@@ -115,12 +116,14 @@ impl Plan {
         let age_ms = |start: &BacklogStart| samples.get(start)?.as_ref()?.age_ms(ReaderKind::Group, now_ms);
         let mut known = Vec::new();
         for Commits { group, topic, starts } in self.commits {
-            let largest = starts.iter().try_fold(0, |largest: i64, start| Some(largest.max(age_ms(start)?)));
-            known.extend(largest.map(|age_ms| GroupLag { group, topic, age_ms }));
+            let is_exact = starts.iter().all(|start| age_ms(start).is_some());
+            let age_ms = starts.iter().filter_map(age_ms).max().unwrap_or(0);
+            known.extend((is_exact || age_ms > 0).then_some((GroupLag { group, topic, age_ms }, is_exact)));
         }
-        known.sort_by_key(|lag| Reverse(lag.age_ms));
+        known.sort_by_key(|(lag, _)| Reverse(lag.age_ms));
         known.truncate(SERIES_MAX);
-        GroupLags { omitted: total - known.len(), known }
+        let exact = known.iter().filter(|(_, is_exact)| *is_exact).count();
+        GroupLags { omitted: total - exact, known: known.into_iter().map(|(lag, _)| lag).collect() }
     }
 }
 
@@ -160,10 +163,11 @@ mod tests {
     }
 
     #[test]
-    fn an_unknown_partition_withholds_the_lag() {
+    fn an_unknown_partition_withholds_a_lag_of_zero_and_no_other() {
         // An older leader sends a sample without a search result.
         assert_eq!(lags(&[vec![Some(AT_END), None], vec![Some(AT_END.aged())]]), (vec![], 2));
         assert_eq!(lags(&[vec![Some(appended_at(300).aged())]]), (vec![700], 0));
+        assert_eq!(lags(&[vec![Some(appended_at(300)), None]]), (vec![700], 1));
     }
 
     #[test]

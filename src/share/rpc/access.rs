@@ -70,13 +70,14 @@ impl LocalBroker {
         };
         if owner.is_suspended() {
             let message = format!(
-                "{} configured it, and another user turned copying on; set {} again",
+                "{} configured it, and another user turned copying on or that user was revoked; set {} again",
                 owner.principal,
                 DeadLetterOwner::TOPIC_CONFIG
             );
             return Err(RpcError::new(ErrorCode::TopicAuthorizationFailed, message));
         }
-        let client = Principal::parse(&owner.principal).zip(owner.host.parse::<IpAddr>().ok());
+        let principal = Principal::parse(&owner.principal).map(|user| user.claiming(owner.groups.clone()));
+        let client = principal.zip(owner.host.parse::<IpAddr>().ok());
         for (operation, topic) in [(Read, source), (Write, &*letters.topic)] {
             let is_allowed = client.as_ref().is_some_and(|(principal, host)| {
                 authorizer.decide(&image.acls, principal, *host, Action::topic(operation, topic)).is_allowed()
@@ -131,8 +132,9 @@ impl ReaderChecks {
         let search = move || outside_reader(&authorizer, &image, &path.topic, &path.source, path.group.as_deref());
         let search = || async { rookery_storage::blocking(search).await.ok_or(ErrorCode::NotLeaderOrFollower) };
         let Some(principal) = reader.get_or_try_init(search).await? else { return Ok(()) };
+        let groups: String = principal.claimed_groups().principals().take(3).flat_map(|it| [" in ", it]).collect();
         let message = format!(
-            "it has no owner, and {principal} may read it but not topic `{source}`; change those ACLs, or finalize \
+            "it has no owner, and {principal}{groups} may read it but not topic `{source}`; change those ACLs, or finalize \
              any upgrade and set {} again",
             DeadLetterOwner::TOPIC_CONFIG
         );
@@ -160,7 +162,7 @@ impl ReaderChecks {
 }
 
 /// A client that may read `topic` but not `source` and, with `group`, may configure that group.
-/// **Blocks:** it takes one decision per user and address range that the ACLs name.
+/// **Blocks:** it takes a decision or two per user, group and address range that the ACLs name.
 fn outside_reader(
     authorizer: &Authorizer,
     image: &MetadataImage,

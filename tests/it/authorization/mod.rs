@@ -15,6 +15,7 @@ mod enforcement;
 mod group_cases;
 mod marks;
 mod matrix;
+mod memberships;
 mod requests;
 mod schemas;
 mod summary;

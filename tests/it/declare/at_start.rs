@@ -130,3 +130,23 @@ fn the_variable_creates_the_topics_that_it_can_and_changes_none() {
     restart(&mut cluster, 0..1, &[], &[("KAFKA_CREATE_TOPICS", list)]);
     assert!(!run(&cluster, "topic list").contains("orders"));
 }
+
+#[test]
+fn a_start_keeps_added_memberships_and_a_topic_in_the_variable_and_a_file_is_applied_once() {
+    let directory = tempfile::tempdir().unwrap();
+    let flag = format!("--apply={}", directory.path().display());
+    let mut cluster = Cluster::planned(&[Role::Both]);
+    let restart_with = |cluster: &mut Cluster, user: &str| {
+        let file =
+            format!("{{topics: [{{name: orders, config: {{retention.ms: 30d}}}}], users: [{{name: u, {user}}}]}}");
+        fs::write(directory.path().join("shop.yaml"), file).unwrap();
+        restart(cluster, 0..1, &[&flag], &[("KAFKA_CREATE_TOPICS", "orders:2:1"), ("SECRET", "only-for-tests")]);
+    };
+    restart_with(&mut cluster, "groups: dev");
+    run(&cluster, "topic delete orders --yes");
+    run(&cluster, "user add-group u suspended");
+    restart_with(&mut cluster, "groups: [dev, ops], password: {env: SECRET}");
+    assert!(!run(&cluster, "topic list").contains("orders"));
+    assert_contains(&run(&cluster, "user groups"), &["dev, ops, suspended"]);
+    assert_contains(&run(&cluster, "user list"), &["SCRAM-SHA-512"]);
+}

@@ -14,13 +14,32 @@ pub fn key(seed: u8) -> Ed25519KeyPair {
 }
 
 pub fn token(seed: u8, lifetime_s: i64) -> String {
-    token_with(seed, lifetime_s, Value::Null)
+    token_with(seed, lifetime_s, json!({}))
 }
 
-fn token_with(seed: u8, lifetime_s: i64, profile: Value) -> String {
+/// A token that [`provider`] accepts, with more claims.
+pub fn claiming(subject: &str, mut claims: Value) -> String {
+    claims["sub"] = json!(subject);
+    token_with(1, 600, claims)
+}
+
+/// The file with a provider's key, and the settings that trust it.
+pub fn provider() -> (tempfile::NamedTempFile, Vec<String>) {
+    let jwks = tempfile::NamedTempFile::new().unwrap();
+    let jwk = json!({ "kty": "OKP", "crv": "Ed25519", "kid": "1", "x": BASE64.encode(key(1).public_key()) });
+    fs::write(&jwks, json!({ "keys": [jwk] }).to_string()).unwrap();
+    let settings = vec![
+        format!("sasl.oauthbearer.jwks.endpoint.url=file://{}", jwks.path().display()),
+        "sasl.oauthbearer.expected.issuer=provider".to_owned(),
+        "sasl.oauthbearer.expected.audience=kafka".to_owned(),
+    ];
+    (jwks, settings)
+}
+
+fn token_with(seed: u8, lifetime_s: i64, more: Value) -> String {
     let expiry = rookery::client::now_ms() / 1000 + lifetime_s;
     let mut claims = json!({ "iss": "provider", "aud": "kafka", "sub": "admin", "iat": expiry - 600, "exp": expiry });
-    claims["profile"] = profile;
+    claims.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
     let message = [json!({ "alg": "EdDSA", "kid": "1" }), claims].map(|part| BASE64.encode(part.to_string())).join(".");
     format!("{message}.{}", BASE64.encode(key(seed).sign(message.as_bytes())))
 }
@@ -39,19 +58,13 @@ fn serve_token(listener: &TcpListener) -> String {
 
 #[test]
 fn only_a_valid_token_logs_in() {
-    let jwks = tempfile::NamedTempFile::new().unwrap();
-    let jwk = json!({ "kty": "OKP", "crv": "Ed25519", "kid": "1", "x": BASE64.encode(key(1).public_key()) });
-    fs::write(&jwks, json!({ "keys": [jwk] }).to_string()).unwrap();
-    let cluster = secured_node(&[
-        "sasl.enabled.mechanisms=OAUTHBEARER",
-        &format!("sasl.oauthbearer.jwks.endpoint.url=file://{}", jwks.path().display()),
-        "sasl.oauthbearer.expected.issuer=provider",
-        "sasl.oauthbearer.expected.audience=kafka",
-    ]);
+    let (_keys, mut settings) = provider();
+    settings.push("sasl.enabled.mechanisms=OAUTHBEARER".to_owned());
+    let cluster = secured_node(&Vec::from_iter(settings.iter().map(String::as_str)));
     let admin = Client::admin(&cluster, 0);
     let [valid, expired, forged] = [token(1, 600), token(1, -600), token(2, 600)]
         .map(|token| admin.with("authorization", &format!("Bearer {token}")));
-    let hidden = token_with(1, 600, json!({ "$serde_json::private::RawValue": "[]" }));
+    let hidden = token_with(1, 600, json!({ "profile": { "$serde_json::private::RawValue": "[]" } }));
     let hidden = admin.with("authorization", &format!("Bearer {hidden}"));
     for path in ["/metrics", "/subjects"] {
         let statuses = [&valid, &expired, &forged, &hidden].map(|client| client.send("GET", path, "").status);

@@ -124,7 +124,7 @@ fn record_count(admin: &Client, topic: &str) -> serde_json::Value {
     admin.get(&format!("~/topics/{topic}/partitions/0/offset"))["latest_offset"].clone()
 }
 
-fn reject(admin: &Client) {
+pub fn reject(admin: &Client) {
     admin.ok("POST", "~/topics/jobs/records", record("private"));
     let receipt = admin.ok("POST", RECEIVE, json!({ "wait_ms": 20_000 }))["records"][0]["receipt"].clone();
     let rejection = json!({ "acknowledgements": [{ "receipt": receipt, "action": "reject" }] });

@@ -2,8 +2,8 @@
 
 mod acls;
 mod audit;
-mod bearer;
-mod bypasses;
+pub(crate) mod bearer;
+pub(crate) mod bypasses;
 mod commands;
 mod groups;
 mod history;

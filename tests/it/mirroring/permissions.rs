@@ -33,11 +33,11 @@ fn acls_url(cluster: &Cluster) -> String {
     cluster.url(0, &format!("/v3/clusters/{}/acls", view["cluster_id"].as_str().unwrap()))
 }
 
-/// Adds an ACL that no mirror copies, because its principal is not a user.
-fn add_group_acl(cluster: &Cluster, permission: &str, topic: &str) {
+/// Adds an ACL that no mirror copies, because its principal is neither a user nor a group.
+fn add_role_acl(cluster: &Cluster, permission: &str, topic: &str) {
     let acl = json!({
         "resource_type": "TOPIC", "resource_name": topic, "pattern_type": "LITERAL",
-        "principal": "Group:interns", "host": "*", "operation": "READ", "permission": permission,
+        "principal": "Role:interns", "host": "*", "operation": "READ", "permission": permission,
     });
     agent().post(acls_url(cluster)).send_json(acl).unwrap();
 }
@@ -103,7 +103,7 @@ fn an_entry_that_cannot_be_copied_holds_back_no_deny_and_no_revocation() {
     mirror_with_acls(&source, &target);
     await_text(&target, "acl list", "User:leaver");
 
-    add_group_acl(&source, "DENY", "payroll");
+    add_role_acl(&source, "DENY", "payroll");
     // Too long for the controller's record of copied entries.
     run(&source, &format!("acl deny {} read --topic bonuses", "x".repeat(4050)));
     run(&source, "acl allow newcomer read --topic *");
@@ -136,8 +136,8 @@ fn a_missing_allow_leaves_no_resource_open_to_everyone() {
     mirror_with_acls(&source, &target);
     await_end(&target, "orders", 3);
 
-    add_group_acl(&source, "ALLOW", "orders");
-    add_group_acl(&source, "ALLOW", "payroll");
+    add_role_acl(&source, "ALLOW", "orders");
+    add_role_acl(&source, "ALLOW", "payroll");
     run(&source, "acl delete --principal leaver --yes");
     create_topic(&source, "payroll");
     await_hold(&target, "payroll");
@@ -147,7 +147,7 @@ fn a_missing_allow_leaves_no_resource_open_to_everyone() {
     await_end(&target, "payroll", 3);
     assert!(!has_acl(&target, "leaver"));
 
-    add_group_acl(&source, "DENY", "bonuses");
+    add_role_acl(&source, "DENY", "bonuses");
     run(&source, "acl allow successor all --cluster --group billing");
     run(&source, "acl delete --principal retired --yes");
     create_topic(&source, "bonuses");
@@ -265,4 +265,60 @@ fn no_topic_is_fenced_unless_all_can_be() {
     run(&target, "mirror promote old --no-wait");
     await_obstacle(&target, "payroll", "AlterConfigs");
     assert_eq!(source.produce_once(0, "orders", 0), "NONE");
+}
+
+#[test]
+fn the_members_of_a_denied_group_arrive_before_the_records_and_follow_the_source() {
+    let [source, target] = pair_with(ENFORCING, ENFORCING);
+    run(&source, "acl allow * read --topic *");
+    run(&source, "acl deny Group:interns read --topic orders");
+    run(&source, "user add-group ivy interns unused");
+    run(&target, "user add-group local interns");
+    mirror_with_acls(&source, &target);
+    await_end(&target, "orders", 3);
+    assert_contains(&exits(1, &target, "acl check ivy read --topic orders"), &["Group:interns"]);
+    assert!(!run(&target, "user groups").contains("unused"));
+    assert_contains(&exits(1, &target, "user remove-group ivy interns"), &["mirror old would restore"]);
+
+    run(&source, "user remove-group ivy interns");
+    run(&source, "user add-group joe interns");
+    target.until("the members follow", || {
+        let members = run(&target, "user groups");
+        (members.contains("joe") && !members.contains("ivy")).then_some(())
+    });
+    assert_contains(&run(&target, "user groups"), &["local"]);
+}
+
+#[test]
+fn a_deny_for_a_group_holds_its_topics_while_this_cluster_ignores_the_claims_of_tokens() {
+    let (_keys, settings) = crate::http_security::bearer::provider();
+    let flags = Vec::from_iter(settings.iter().map(|setting| format!("--set={setting}")));
+    let ignoring = Vec::from_iter(flags.iter().map(String::as_str).chain(ENFORCING.iter().copied()));
+    let reading = [&ignoring[..], &["--set=sasl.oauthbearer.groups.claim.name=groups"]].concat();
+    let [source, mut target] = pair_with(&reading, &ignoring);
+    mirror_with_acls(&source, &target);
+    await_end(&target, "orders", 3);
+    run(&source, "acl deny Group:interns read --topic payroll");
+    create_topic(&source, "payroll");
+    await_hold(&target, "payroll");
+
+    target.kill(0);
+    launch(&mut target, 0, &source.bootstrap(), &reading);
+    target.wait_ready(0);
+    await_end(&target, "payroll", 3);
+    exits(1, &target, "acl check ivy read --topic payroll --member-of interns");
+}
+
+#[test]
+fn the_source_adds_no_member_to_a_group_that_administers_only_this_cluster() {
+    let [source, target] = pair_with(ENFORCING, ENFORCING);
+    run(&target, "acl allow Group:ops all --cluster");
+    for group in ["ops", "dev"] {
+        run(&source, &format!("acl allow Group:{group} read --topic orders"));
+        run(&source, &format!("user add-group ivy {group}"));
+    }
+    mirror_with_acls(&source, &target);
+    await_text(&target, "user groups ivy", "dev");
+    await_text(&target, "mirror status old", "administer this cluster");
+    exits(1, &target, "acl check ivy alter --cluster");
 }

@@ -102,6 +102,7 @@ impl CoordinatorControl<'_, '_> {
             }
             CoordinatorChange::Copied { entry, exists } => self.set_copied(batch, entry, exists),
             CoordinatorChange::User(user) => users::copy(batch, self.name, &user),
+            CoordinatorChange::Memberships(change) => users::copy_memberships(batch, self.name, change),
             CoordinatorChange::GroupsRead { at_ms } if mirror.groups_read_ms == Some(at_ms) => Ok(()),
             CoordinatorChange::GroupsRead { at_ms } => {
                 push(batch, CAUSE, MirrorRecord::GroupsRead { name: self.name.to_owned(), at_ms })
@@ -183,7 +184,7 @@ impl CoordinatorControl<'_, '_> {
             return Ok(());
         }
         let (CopiedEntry::Acl(key) | CopiedEntry::Quota(key) | CopiedEntry::GroupConfig(key)) = &entry else {
-            return Err(invalid("a user is marked only together with its credentials"));
+            return Err(invalid("a user or a membership is marked only together with its creation"));
         };
         let is_full = entries.is_some_and(|entries| entries.size() >= COPIED_ENTRIES_MAX);
         if exists && (is_full || key.len() > COPIED_KEY_BYTES_MAX) {

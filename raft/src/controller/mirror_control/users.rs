@@ -1,11 +1,12 @@
-//! Copies one user. The check of its ownership, its credentials and its mark are one decision.
+//! Copies one user, or its memberships. The check of the ownership, the change and the marks are
+//! one decision.
 
 use super::{existing, invalid};
-use crate::controller::security_control::{ScramUser, replace_user};
+use crate::controller::security_control::{MembershipChange, ScramUser, replace_user};
 use crate::controller::{Batch, ControllerError};
 use crate::mirror::limits::COPIED_ENTRIES_MAX;
 use crate::mirror::{CopiedEntry, MirrorPhase, MirrorRecord};
-use crate::record::Cause;
+use crate::record::{Cause, InternalRecord};
 
 pub(super) fn copy(batch: &mut Batch, name: &str, user: &ScramUser) -> Result<(), ControllerError> {
     let image = batch.image().clone();
@@ -27,4 +28,35 @@ pub(super) fn copy(batch: &mut Batch, name: &str, user: &ScramUser) -> Result<()
     let records = replace_user(&image, user).map_err(|error| invalid(error.to_string()))?;
     let mark = MirrorRecord::Copied { name: name.into(), entry: CopiedEntry::User(user.name.clone()), exists: true };
     batch.push_mixed(Cause::ConfigsRequested, records, Vec::from_iter(user.exists().then(|| mark.into())))
+}
+
+pub(super) fn copy_memberships(
+    batch: &mut Batch,
+    name: &str,
+    mut change: MembershipChange,
+) -> Result<(), ControllerError> {
+    let image = batch.image().clone();
+    let mirror = existing(&image, name)?;
+    if !mirror.spec.acls || mirror.phase == MirrorPhase::Closed {
+        return Err(invalid("the mirror no longer copies ACLs"));
+    }
+    let user = change.user.clone();
+    let entry = |group: &str| CopiedEntry::member(&user, group);
+    // Evidence: only the mirror's own creation has stored this mark.
+    change.remove.retain(|group| image.mirrors().has_copied(name, &entry(group)));
+    let stored = image.acls.groups_of(&user);
+    let groups = change.result(&image).map_err(|error| invalid(error.to_string()))?;
+    let mark = |group: &str, exists| MirrorRecord::Copied { name: name.into(), entry: entry(group), exists }.into();
+    let mut records: Vec<InternalRecord> =
+        groups.names().filter(|group| !stored.contains(group)).map(|group| mark(group, true)).collect();
+    let marked = image.mirrors().copied_set(name).map_or(0, |entries| entries.size());
+    if !records.is_empty() && marked + records.len() > COPIED_ENTRIES_MAX {
+        return Err(invalid(format!(
+            "a mirror copies at most {COPIED_ENTRIES_MAX} memberships, ACLs and other entries"
+        )));
+    }
+    let removed = change.remove.iter().filter(|group| !groups.contains(group));
+    records.extend(removed.map(|group| mark(group, false)));
+    records.extend((groups != *stored).then(|| InternalRecord::Memberships { user: change.user.clone(), groups }));
+    batch.push_mixed(Cause::ConfigsRequested, Vec::new(), records)
 }

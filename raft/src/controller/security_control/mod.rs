@@ -1,4 +1,4 @@
-//! Changes to ACLs, SCRAM credentials, quotas, delegation tokens and audit anchors.
+//! Changes to ACLs, memberships, SCRAM credentials, quotas, delegation tokens and audit anchors.
 //!
 //! Brokers authorize the caller and do all cryptography. The controller validates each item against
 //! the batch's image, so concurrent changes through different brokers have one order.
@@ -14,6 +14,7 @@ mod acls;
 mod audit_anchors;
 mod error;
 mod first_admin;
+mod memberships;
 mod quotas;
 mod scram;
 mod tokens;
@@ -23,6 +24,8 @@ pub use acls::CLUSTER_RESOURCE_NAME;
 pub use audit_anchors::AuditAnchor;
 pub use error::SecurityError;
 pub use first_admin::first_admin;
+#[doc(hidden)]
+pub use memberships::MembershipChange;
 pub use quotas::{ENTITY_CLIENT_ID, ENTITY_IP, ENTITY_USER, QuotaChange, QuotaKind};
 pub use scram::{SCRAM_ITERATIONS, ScramChange, has_scram_pair};
 pub use tokens::{DelegationToken, NewToken};
@@ -33,7 +36,9 @@ use super::{Batch, Controller, ControllerError};
 use crate::ids::NodeId;
 use crate::image::{AclFilter, Logouts, MetadataImage};
 use crate::limits::COMMAND_BYTES_MAX;
-use crate::record::{AccessControlEntry, Cause, InternalRecord, MetadataRecord, UserScramCredential, encoded_len};
+use crate::record::{
+    AccessControlEntry, Cause, InternalRecord, MetadataRecord, UserGroups, UserScramCredential, encoded_len,
+};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
@@ -106,6 +111,12 @@ pub enum SecurityCommand {
     /// Creates the users that do not exist (`metadata.version` 8). Returns `Results`.
     #[doc(hidden)]
     ImportUsers(Vec<ScramUser>),
+    /// Changes the stored groups of a user (`metadata.version` 8). Returns `Groups`.
+    #[doc(hidden)]
+    AlterMemberships(MembershipChange),
+    /// Like `CreateToken`, with the groups that its owner has claimed (`metadata.version` 8).
+    #[doc(hidden)]
+    CreateTokenInGroups(NewToken, UserGroups),
 }
 
 /// The result of a [`SecurityCommand`].
@@ -124,6 +135,9 @@ pub enum SecurityResponse {
     Anchor(AuditAnchor),
     /// This command created the first admin.
     FirstAdminCreated,
+    /// The user's stored groups after the change.
+    #[doc(hidden)]
+    Groups(Result<UserGroups, SecurityError>),
 }
 
 /// One command's view of the cluster, and the records that it has produced.
@@ -144,13 +158,14 @@ impl Controller {
         use SecurityCommand as Command;
         use SecurityResponse as Response;
         let mut control = SecurityControl { image: &batch.image, unix_ms: batch.author.unix_ms, records: Vec::new() };
-        let mut logout = None;
+        let mut internal = Vec::new();
         let response = match command {
             Command::EndSessions { user, until_ms, with_tokens } => {
                 if with_tokens {
                     control.remove_tokens_of(&[user.as_str()].into());
+                    internal = memberships::revoke_claims(control.image, &user);
                 }
-                logout = Some(InternalRecord::SessionsEnded { user: Logouts::key(&user), until_ms });
+                internal.push(InternalRecord::SessionsEnded { user: Logouts::key(&user), until_ms });
                 Response::Done
             }
             Command::CreateAcls(acls) => Response::Results(control.create_acls(&bounded(acls)?, &mut self.random)),
@@ -164,7 +179,15 @@ impl Controller {
                 }
                 Response::Results(results)
             }
-            Command::CreateToken(new) => Response::Token(control.create_token(new)),
+            Command::AlterMemberships(change) => match memberships::alter(control.image, &change) {
+                Ok(records) => {
+                    batch.push_mixed(Cause::ConfigsRequested, Vec::new(), records)?;
+                    return Ok(Response::Groups(Ok(batch.image.acls.groups_of(&change.user).clone())));
+                }
+                Err(error) => Response::Groups(Err(error)),
+            },
+            Command::CreateToken(new) => Response::Token(control.create_token(new, &UserGroups::NONE)),
+            Command::CreateTokenInGroups(new, groups) => Response::Token(control.create_token(new, &groups)),
             Command::RenewToken { token_id, caller, period_ms } => {
                 Response::Token(control.renew_token(&token_id, &caller, period_ms))
             }
@@ -185,8 +208,8 @@ impl Controller {
         let records = control.records;
         check_size(&records)?;
         batch.push(Cause::ConfigsRequested, records)?;
-        if let Some(logout) = logout {
-            batch.push_internal(logout)?;
+        for record in internal {
+            batch.push_internal(record)?;
         }
         Ok(response)
     }

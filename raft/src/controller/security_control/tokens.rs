@@ -1,12 +1,13 @@
 //! Delegation tokens (KIP-48, KIP-373).
 //!
 //! [`StateTable::DelegationTokens`] maps a token id to these lines: the issue, expiry and maximum
-//! times, the owner, the requester, and each renewer. Brokers derive a token's HMAC from its id, so
-//! the log holds no secret.
+//! times, the owner, the requester, and each renewer. From `metadata.version` 8, each group that
+//! the owner's bearer token claimed follows as `Group:NAME`. Brokers derive a token's HMAC from its
+//! id, so the log holds no secret.
 
 use super::{SecurityControl, SecurityError, check_capacity};
 use crate::image::MetadataImage;
-use crate::record::{MetadataRecord, StateTable};
+use crate::record::{MetadataRecord, StateTable, UserGroups};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
@@ -17,6 +18,8 @@ const TOKENS_PER_OWNER_MAX: usize = 1000;
 const TOKEN_ID_BYTES_MAX: usize = 64;
 /// All principals of one token.
 const PRINCIPAL_BYTES_MAX: usize = 2048;
+/// All stored tokens, beyond which none with groups is created.
+const TABLE_BYTES_MAX: usize = 32 << 20;
 
 /// A token to create. Principals have the form `User:NAME`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -65,6 +68,13 @@ impl DelegationToken {
         image.configs.table(TABLE).iter().filter_map(|(token_id, value)| Self::decode(token_id, value))
     }
 
+    /// The groups that the owner's bearer token claimed when it created this token.
+    #[doc(hidden)]
+    pub fn groups(&self, image: &MetadataImage) -> UserGroups {
+        let lines = image.configs.table(TABLE).get(&self.token_id).unwrap_or_default().split('\n');
+        UserGroups::stored(lines.filter_map(|line| line.strip_prefix(UserGroups::PREFIX)))
+    }
+
     /// Whether the token has expired at this time.
     pub fn is_expired(&self, unix_ms: i64) -> bool {
         self.expiry_ms < unix_ms
@@ -79,14 +89,14 @@ impl DelegationToken {
             max_ms: lines.next()?.parse().ok()?,
             owner: lines.next()?.to_owned(),
             requester: lines.next()?.to_owned(),
-            renewers: lines.map(str::to_owned).collect(),
+            renewers: lines.take_while(|line| !line.starts_with(UserGroups::PREFIX)).map(str::to_owned).collect(),
         })
     }
 
-    fn record(&self) -> MetadataRecord {
+    fn record(&self, groups: &UserGroups) -> MetadataRecord {
         let Self { token_id, owner, requester, renewers, issue_ms, expiry_ms, max_ms } = self;
         let mut value = format!("{issue_ms}\n{expiry_ms}\n{max_ms}\n{owner}\n{requester}");
-        value.extend(renewers.iter().flat_map(|renewer| ["\n", renewer.as_str()]));
+        value.extend(renewers.iter().map(String::as_str).chain(groups.principals()).flat_map(|line| ["\n", line]));
         TABLE.put(token_id, value)
     }
 
@@ -97,7 +107,11 @@ impl DelegationToken {
 }
 
 impl SecurityControl<'_> {
-    pub(super) fn create_token(&mut self, new: NewToken) -> Result<DelegationToken, SecurityError> {
+    pub(super) fn create_token(
+        &mut self,
+        new: NewToken,
+        groups: &UserGroups,
+    ) -> Result<DelegationToken, SecurityError> {
         check_new(&new)?;
         let NewToken { token_id, owner, requester, renewers, max_lifetime_ms, renew_period_ms } = new;
         if let Some(stored) = DelegationToken::get(self.image, &token_id) {
@@ -109,6 +123,10 @@ impl SecurityControl<'_> {
         check_capacity("delegation tokens", valid.len(), TOKENS_MAX)?;
         let owned = valid.iter().filter(|token| token.owner == owner).count();
         check_capacity("delegation tokens for one owner", owned, TOKENS_PER_OWNER_MAX)?;
+        if !groups.is_empty() {
+            let bytes = self.image.configs.table(TABLE).iter().map(|(_, value)| value.len()).sum();
+            check_capacity("bytes of delegation tokens", bytes, TABLE_BYTES_MAX)?;
+        }
         // The limits count only valid tokens, so expired ones must not accumulate.
         if expired.len() >= TOKENS_PER_OWNER_MAX {
             self.remove_expired_tokens();
@@ -117,7 +135,7 @@ impl SecurityControl<'_> {
         let max_ms = issue_ms.saturating_add(max_lifetime_ms);
         let expiry_ms = issue_ms.saturating_add(renew_period_ms).min(max_ms);
         let token = DelegationToken { token_id, owner, requester, renewers, issue_ms, expiry_ms, max_ms };
-        self.records.push(token.record());
+        self.records.push(token.record(groups));
         Ok(token)
     }
 
@@ -133,7 +151,7 @@ impl SecurityControl<'_> {
         }
         token.check_caller(caller)?;
         token.expiry_ms = self.unix_ms.saturating_add(period_ms).min(token.max_ms);
-        self.records.push(token.record());
+        self.records.push(token.record(&token.groups(self.image)));
         Ok(token)
     }
 

@@ -56,6 +56,7 @@ fn admin(method: &str, route: &str) -> Option<Recording> {
         ("PUT" | "DELETE", "users/{user}") | ("POST", "quotas") | ("DELETE", "groups/{group}") => ByBroker,
         ("POST", "scrub" | "upgrade/finalize") | ("DELETE", "reassignments" | "reassignments/throttle") => change(&[]),
         ("DELETE", "users/{user}/sessions") => change(&["user"]),
+        ("POST", "users/{user}/groups") => change(&["user", "add", "remove"]),
         ("PUT", "log/level") => change(&["level"]),
         ("POST", "quorum/add") => change(&["node_id", "peer_address"]),
         ("POST", "quorum/remove") => change(&["node_id"]),

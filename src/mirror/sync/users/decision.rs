@@ -34,29 +34,35 @@ impl Operators {
     pub fn of(image: &MetadataImage, mirror: &str, super_users: &str) -> Self {
         let mut operators = Self::default();
         let published = image.cluster.authorizers().flat_map(|(_, settings)| &settings.super_users);
-        for principal in published.map(String::as_str).chain(super_users.split(';')) {
-            operators.add(principal.trim(), true);
-        }
+        let super_users = published.map(String::as_str).chain(super_users.split(';'));
+        operators.all.extend(super_users.filter_map(|it| it.trim().strip_prefix("User:")).map(str::to_owned));
+        operators.local.clone_from(&operators.all);
         let from_source = [AclMark::Owned, AclMark::Shared].map(|mark| mark.read(image, mirror));
         for acl in image.acls.iter().filter(|acl| acl.resource_type == ResourceType::Cluster) {
             let is_local = !from_source.iter().any(|acls| acls.contains(&binding(acl)));
             match acl.operation {
                 _ if acl.permission != AclPermission::Allow => {}
-                AclOperation::All | AclOperation::Alter => operators.add(&acl.principal, is_local),
+                AclOperation::All | AclOperation::Alter => {
+                    let users = users_of(image, &acl.principal);
+                    operators.local.extend(users.iter().filter(|_| is_local).cloned());
+                    operators.all.extend(users);
+                }
                 AclOperation::AlterConfigs | AclOperation::ClusterAction if is_local => {
-                    operators.local.extend(acl.principal.strip_prefix("User:").map(str::to_owned));
+                    operators.local.extend(users_of(image, &acl.principal));
                 }
                 _ => {}
             }
         }
         operators
     }
+}
 
-    fn add(&mut self, principal: &str, is_local: bool) {
-        let Some(name) = principal.strip_prefix("User:") else { return };
-        self.all.insert(name.to_owned());
-        self.local.extend(is_local.then(|| name.to_owned()));
+/// The user that an ACL's principal names, or the stored members of its group.
+fn users_of(image: &MetadataImage, principal: &str) -> Vec<String> {
+    if let Some(name) = principal.strip_prefix("User:") {
+        return vec![name.to_owned()];
     }
+    image.acls.members().filter(|(_, groups)| groups.matches(principal)).map(|(name, _)| name.to_owned()).collect()
 }
 
 /// Findings by their severity and message, each with its first names and its number of users.

@@ -20,7 +20,7 @@ mod tests;
 
 use super::discovery::{ProviderMetadata, confidential_uri};
 use super::keys::{Endpoint, KeySet};
-use super::{JwtVerifier, clock_skew_ms, http};
+use super::{GROUPS_CLAIM, JwtVerifier, clock_skew_ms, http};
 use crate::sasl::{AuthError, Identity};
 use aws_lc_rs::{digest, hmac};
 use base64::prelude::{BASE64_STANDARD, BASE64_URL_SAFE_NO_PAD as BASE64, Engine};
@@ -111,6 +111,7 @@ impl OidcClient {
                 audiences: Some(vec![client_id.to_owned()]),
                 skew_ms: clock_skew_ms(settings)?,
                 subject_claim: settings.text("http.oidc.user.claim").to_owned(),
+                groups_claim: groups_claim(settings).unwrap_or_default().to_owned(),
             },
             agent,
             exchanges: Arc::new(Semaphore::new(EXCHANGES_MAX)),
@@ -165,7 +166,7 @@ impl OidcClient {
         // Otherwise a user could enter the address of another user at the provider.
         let is_verified = claim("email_verified").as_bool() == Some(true) || *claim("email_verified") == "true";
         require(self.verifier.subject_claim != "email" || is_verified, "the ID token lacks email_verified=true")?;
-        self.verifier.identity(&claims).map_err(|_| {
+        self.verifier.identity(&claims, claims.groups(&self.verifier.groups_claim)?).map_err(|_| {
             let name = &self.verifier.subject_claim;
             OidcError::Refused(format!("the ID token has no valid {name} (http.oidc.user.claim, http.oidc.scopes)"))
         })
@@ -220,6 +221,12 @@ impl OidcClient {
         *not_before = Instant::now();
         Ok(token)
     }
+}
+
+/// `None` without an issuer. The fallback keeps this login from avoiding the Deny of a group.
+pub(super) fn groups_claim<'a>(settings: &Scope<'a>) -> Option<&'a str> {
+    let own = settings.text("http.oidc.groups.claim");
+    (!settings.text(ISSUER).is_empty()).then(|| if own.is_empty() { settings.text(GROUPS_CLAIM) } else { own })
 }
 
 /// 43 characters that reveal neither the attempt nor the value for another purpose.

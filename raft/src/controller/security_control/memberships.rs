@@ -1,0 +1,82 @@
+//! Stores the groups of a user. The user needs no credential, because it may log in with a
+//! certificate or a token.
+//!
+//! # Invariants
+//!
+//! 1. One record replaces all groups of a user, so a change is never partly applied.
+//! 2. A client cannot remove a membership that a mirror would restore.
+//! 3. A mirror removes only a membership that it has marked, in the entry that created it.
+
+use super::scram::check_user;
+use super::{SecurityError, check_capacity};
+use crate::image::MetadataImage;
+use crate::mirror::{CopiedEntry, MirrorPhase, MirrorRecord};
+use crate::record::{InternalRecord, UserGroups};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+
+const MEMBERSHIPS_MAX: usize = 1_000_000;
+
+/// A change to the stored groups of one user. Names have no prefix.
+#[doc(hidden)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct MembershipChange {
+    pub user: String,
+    pub add: Vec<String>,
+    pub remove: Vec<String>,
+}
+
+impl MembershipChange {
+    pub fn new(user: &str, add: Vec<String>, remove: Vec<String>) -> Self {
+        Self { user: user.to_owned(), add, remove }
+    }
+
+    /// The user's groups after the change.
+    pub(crate) fn result(&self, image: &MetadataImage) -> Result<UserGroups, SecurityError> {
+        check_user(&self.user).map_err(|error| SecurityError::invalid(error.to_string()))?;
+        if self.user == "*" {
+            return Err(SecurityError::invalid("`*` cannot be a member: name User:* in the ACL instead"));
+        }
+        let stored = image.acls.groups_of(&self.user);
+        let removed: BTreeSet<&str> = self.remove.iter().map(String::as_str).collect();
+        let kept = stored.names().filter(|name| !removed.contains(name));
+        let groups =
+            UserGroups::new(kept.chain(self.add.iter().map(String::as_str))).map_err(SecurityError::invalid)?;
+        if groups.len() > stored.len() {
+            let others = image.acls.membership_count() - stored.len();
+            check_capacity("memberships", others + groups.len() - 1, MEMBERSHIPS_MAX)?;
+        }
+        Ok(groups)
+    }
+}
+
+/// The records of a client's change.
+pub(super) fn alter(image: &MetadataImage, change: &MembershipChange) -> Result<Vec<InternalRecord>, SecurityError> {
+    let user = &change.user;
+    let stored = image.acls.groups_of(user);
+    let groups = change.result(image)?;
+    let mut records = Vec::new();
+    for group in stored.names().filter(|group| !groups.contains(group)) {
+        let entry = CopiedEntry::member(user, group);
+        for (name, mirror) in image.mirrors().iter().filter(|(name, _)| image.mirrors().has_copied(name, &entry)) {
+            if mirror.spec.acls && mirror.phase != MirrorPhase::Closed {
+                return Err(SecurityError::LimitReached(format!(
+                    "mirror {name} would restore the membership in {group}: remove it on the source, or lock the user \
+                     out here with `rookery acl deny`"
+                )));
+            }
+            records.push(MirrorRecord::Copied { name: name.into(), entry: entry.clone(), exists: false }.into());
+        }
+    }
+    records.extend((groups != *stored).then(|| InternalRecord::Memberships { user: user.clone(), groups }));
+    Ok(records)
+}
+
+/// Suspends the dead letters that rest on the groups of a user's bearer token, which may be stale.
+pub(super) fn revoke_claims(image: &MetadataImage, user: &str) -> Vec<InternalRecord> {
+    let owners = image.cluster.dead_letter_owners.iter();
+    let owned = owners.filter(|(_, it)| !it.groups.is_empty() && it.principal.strip_prefix("User:") == Some(user));
+    let suspended = owned.map(|(group, it)| (group.clone(), Some(it.suspended())));
+    suspended.map(|(group, owner)| InternalRecord::DeadLetterOwner { group, owner }).collect()
+}
