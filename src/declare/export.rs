@@ -151,7 +151,7 @@ impl Export {
         let mut groups = Vec::new();
         for id in &ids {
             let is_queue = types.get(id).is_some_and(state::is_queue);
-            let topics = if is_queue { state::queue_topics(admin, id).await? } else { Vec::new() };
+            let topics = if is_queue { state::queue_topics(admin, id).await?.unwrap_or_default() } else { Vec::new() };
             if topics.len() > 1 {
                 self.warnings.push(format!("queue {id} consumes several topics, and only the first is exported"));
             }

@@ -254,17 +254,26 @@ impl<'a> Planner<'a> {
 
     pub async fn groups(&mut self, admin: &mut impl Admin, metadata: &Metadata) -> Result<(), Error> {
         let declared = self.declared;
-        let has_configs = self.ownership.has_any(Kind::GroupConfig);
         let mut live = BTreeMap::new();
-        if has_configs || !declared.queues.is_empty() || self.ownership.has_any(Kind::Queue) {
+        let mut with_configs = BTreeSet::new();
+        if !declared.queues.is_empty()
+            || self.ownership.has_any(Kind::GroupConfig)
+            || self.ownership.has_any(Kind::Queue)
+        {
             live = state::groups(admin, metadata).await?;
+            let listed = unless(ErrorCode::ClusterAuthorizationFailed, state::configured_groups(admin).await);
+            with_configs = listed.map_err(Error::cannot("list the groups that have configs"))?.unwrap_or_default();
         }
         let configured = declared.configs.keys().filter(|resource| resource.kind == ConfigResourceType::Group);
-        let mut ids: BTreeSet<String> = configured.map(|group| &group.name).chain(live.keys()).cloned().collect();
-        ids.extend(declared.queues.keys().cloned());
-        if has_configs {
-            let listed = unless(ErrorCode::ClusterAuthorizationFailed, state::configured_groups(admin).await);
-            ids.extend(listed.map_err(Error::cannot("list the groups that have configs"))?.into_iter().flatten());
+        let ids = configured.map(|group| &group.name).chain(live.keys()).chain(declared.queues.keys());
+        let ids: BTreeSet<String> = ids.chain(&with_configs).cloned().collect();
+        // No broker lists a group while its coordinator moves. Every queue has configs.
+        for id in &ids {
+            let is_owned = self.ownership.has(Mark::named(Kind::Queue, id));
+            let may_exist = is_owned || (declared.queues.contains_key(id) && with_configs.contains(id));
+            if may_exist && !live.contains_key(id) && state::queue_topics(admin, id).await?.is_some() {
+                live.insert(id.clone(), state::SHARE.into());
+            }
         }
         let keys = config_keys(ConfigResourceType::Group);
         let base = |id: &str| Mark::named(Kind::GroupConfig, id);
@@ -308,7 +317,7 @@ impl<'a> Planner<'a> {
         configure: Option<Change>,
     ) -> Result<(), Error> {
         let topic = &queue.value;
-        let consumed = if exists { state::queue_topics(admin, name).await? } else { Vec::new() };
+        let consumed = if exists { state::queue_topics(admin, name).await?.unwrap_or_default() } else { Vec::new() };
         let declared = self.configs_of(&of_group(name));
         let sets_dead_letters = matches!(&configure, Some(Change { step: Step::Configure(_, values), .. })
             if values.contains_key(DEAD_LETTER_TOPIC));

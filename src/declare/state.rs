@@ -23,6 +23,8 @@ use uuid::Uuid;
 const DESCRIBED_MAX: usize = 10_000;
 /// The weight of a resource whose configs are all described.
 const ALL_CONFIGS: usize = 20;
+/// The group type of a queue.
+pub const SHARE: &str = "share";
 
 pub struct Metadata {
     pub cluster_id: String,
@@ -123,12 +125,13 @@ pub async fn groups(admin: &mut impl Admin, metadata: &Metadata) -> Result<BTree
 }
 
 pub fn is_queue(group_type: &SmolStr) -> bool {
-    group_type.eq_ignore_ascii_case("share")
+    group_type.eq_ignore_ascii_case(SHARE)
 }
 
-pub async fn queue_topics<A: Admin>(admin: &mut A, queue: &str) -> Result<Vec<String>, Error> {
+/// From the coordinator. `None` if the queue does not exist.
+pub async fn queue_topics<A: Admin>(admin: &mut A, queue: &str) -> Result<Option<Vec<String>>, Error> {
     let group = admin.queues().group(queue).await.map_err(A::queue_error);
-    Ok(group.map_err(Error::cannot(format!("describe queue {queue}")))?.unwrap_or_default().topics)
+    Ok(group.map_err(Error::cannot(format!("describe queue {queue}")))?.map(|group| group.topics))
 }
 
 /// The groups that have configs, whether or not they exist.

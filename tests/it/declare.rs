@@ -224,7 +224,8 @@ fn thousands_of_resources_span_batches_and_pages() {
     assert!(apply(0, &cluster, "", &file("read, write")).ends_with("made 5000 changes\n"));
     assert_eq!(apply(0, &cluster, "--prune", &file("read, write")), NO_CHANGES);
     assert!(apply(0, &cluster, "--prune", &file("read, create")).ends_with("made 5000 changes\n"));
-    assert!(apply(0, &cluster, "--prune", "owner: shop").ends_with("made 5000 changes\n"));
+    let printed = apply(0, &cluster, "--prune", "owner: shop");
+    assert_eq!(printed.lines().last(), Some("made 5000 changes"));
 }
 
 #[test]

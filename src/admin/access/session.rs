@@ -43,9 +43,9 @@ pub fn routes() -> OpenApiRouter<Api> {
 struct WhoAmI {
     /// Such as `User:alice`.
     principal: String,
+    method: LoginMethod,
     /// The groups that its token claims, and those that are stored for it.
     groups: BTreeSet<String>,
-    method: LoginMethod,
     /// False with `http.authentication=none`.
     login_enabled: bool,
     /// The address that the hosts of ACLs are compared with.

@@ -59,6 +59,9 @@ pub async fn alter_user_groups(
     let user = user.strip_prefix("User:").unwrap_or(&user);
     let add = names(&add)?;
     let remove = names(&remove)?;
+    if add.is_empty() && remove.is_empty() {
+        return Err(Problem::bad_request("name a group in `add` or `remove`"));
+    }
     if remove.iter().any(|name| add.contains(name)) {
         return Err(Problem::bad_request("a group cannot be both added and removed"));
     }

@@ -127,7 +127,7 @@ fn the_claims_of_a_token_count_until_the_next_login_and_pass_to_a_delegation_tok
 fn claims_hold_over_http_between_nodes_in_a_session_and_for_dead_letters() {
     use crate::harness::Role::{Broker, Controller};
     let (_keys, mut settings) = provider();
-    settings.push("sasl.oauthbearer.groups.claim.name=groups".into());
+    settings.push("http.sasl.oauthbearer.groups.claim.name=groups".into());
     let flags = Vec::from_iter(settings.iter().flat_map(|setting| ["--set", setting.as_str()]));
     let mut cluster = Cluster::planned(&[Controller, Broker]);
     cluster.secure();
