@@ -7,12 +7,13 @@ import subprocess
 import time
 from collections.abc import Iterator
 
-import security
 from clusters import Cluster, LoadError
 from exactly_once import Figure
 from loads import Loads
 from operations import Api, create_topics
 from processes import cpu_seconds
+
+import security
 
 TOPICS = 10_000
 GROUPS, PARTITIONS = 1000, 10
@@ -37,7 +38,7 @@ def memberships(admin: security.User, settings: security.Settings) -> Iterator[F
     alone, member = admin.create_user("alone"), admin.create_user("member")
     groups = [f"team-{n:03}" for n in range(MEMBERSHIPS)]
     acls = [{"principal": f"Group:{name}", "deny": "all", "topic": name} for name in groups]
-    acls.append({"principal": f"Group:{groups[-1]}", "allow": "all", "topic": "bench-member", "prefixed": True})
+    acls.append({"principal": f"Group:{groups[-1]}", "allow": "all", "topic": "bench-member", "prefixed": "true"})
     apply(admin, {"users": [{"name": "member", "groups": groups}], "acls": acls})
     admin.command("acl", "delete", "--principal", "member", "--topic", "bench-member", "--prefixed", "--yes")
     costs: dict[security.User, list[float]] = {alone: [], member: []}

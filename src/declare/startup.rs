@@ -1,8 +1,8 @@
 //! What a broker applies when it starts: the files of `apply.files`, and `KAFKA_CREATE_TOPICS`.
 //!
 //! An entry is a topic, queue or group with its configs, a user with its groups, or one cluster
-//! config, ACL, quota or schema. The cluster records a hash of each entry once it is applied, in the
-//! form of `ownership`. A topic of the variable is another entry than the same topic in a file.
+//! config, ACL, quota or schema. The cluster records a hash of each entry once it is applied, in
+//! the form of `ownership`. A topic in the variable and the same one in a file are two entries.
 //!
 //! # Invariants
 //!
@@ -233,7 +233,7 @@ mod tests {
             schemas: [{subject: s, type: avro, schema: '\"int\"'}]}";
         let marks = retain(&mut read(file), "topic", |_| true);
         assert_eq!(marks.len(), 9);
-        assert_eq!(Mark::digest(&marks), 0, "clusters have stored these marks");
+        assert_eq!(Mark::digest(&marks), 18_230_629_223_389_105_804, "clusters have stored these marks");
 
         let mut changed = read(&file.replace("1h", "2h").replace("9d", "216h"));
         assert_eq!(retain(&mut changed, "topic", |mark| !marks.contains(&mark)).len(), 1);

@@ -1,4 +1,4 @@
-//! The memberships that a Rookery source sends to a mirror. Their JSON is a format between clusters.
+//! The memberships that a Rookery source sends to a mirror. Their JSON is a wire format.
 //!
 //! The request has no body, and travels like one for the admin API on a Kafka listener
 //! (`security/tunnel.rs`). `handlers/member_export.rs` decides who gets a response.

@@ -85,7 +85,8 @@ impl Declared {
         Ok(declared)
     }
 
-    /// Call it once the broker serves requests, and before it is ready. A failure stops an ephemeral node.
+    /// Call it once the broker serves requests, and before it is ready. A failure stops an
+    /// ephemeral node.
     pub fn spawn(self, node: &NodeContext, view: &Arc<View>, is_ephemeral: bool) {
         let Self { mut startup, invalid_files } = self;
         *view.applying.invalid_files.lock() = invalid_files;

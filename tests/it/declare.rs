@@ -25,7 +25,8 @@ fn apply(code: i32, cluster: &Cluster, flags: &str, file: &str) -> String {
         cluster.rookery_fallible(&Vec::from_iter(["apply", "-"].into_iter().chain(flags.split_whitespace())), file);
     let printed = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
     assert_eq!(output.status.code(), Some(code), "{file}\n{printed}");
-    printed
+    // The command prints this on a busy machine.
+    printed.split_inclusive('\n').filter(|line| !line.starts_with("rookery: waiting for a response")).collect()
 }
 
 fn topics(count: usize) -> String {
@@ -224,8 +225,7 @@ fn thousands_of_resources_span_batches_and_pages() {
     assert!(apply(0, &cluster, "", &file("read, write")).ends_with("made 5000 changes\n"));
     assert_eq!(apply(0, &cluster, "--prune", &file("read, write")), NO_CHANGES);
     assert!(apply(0, &cluster, "--prune", &file("read, create")).ends_with("made 5000 changes\n"));
-    let printed = apply(0, &cluster, "--prune", "owner: shop");
-    assert_eq!(printed.lines().last(), Some("made 5000 changes"));
+    assert_eq!(apply(0, &cluster, "--prune", "owner: shop").lines().last(), Some("made 5000 changes"));
 }
 
 #[test]

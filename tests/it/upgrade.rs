@@ -177,3 +177,26 @@ fn a_stopped_standby_controller_blocks_every_way_to_finalize() {
     wait_for_state(&cluster, 2, "finalized");
     assert_eq!(metadata_version(&cluster), 8);
 }
+
+#[test]
+fn groups_in_acls_wait_for_the_upgrade() {
+    use crate::mirroring::{assert_contains, exits};
+    let mut cluster = released(&[Role::Both]);
+    cluster.launch_with(0, &["--set=authorizer.class.name=standard", "--set=super.users=User:ANONYMOUS"]);
+    cluster.wait_ready(0);
+    finalize_queues(&cluster);
+    let changes = ["user add-group alice interns", "acl deny Group:interns read --topic t"];
+    for change in changes {
+        assert_contains(&exits(1, &cluster, change), &["metadata.version", "8"]);
+    }
+    exits(0, &cluster, "acl allow Group:ops read --topic t");
+    exits(1, &cluster, "acl check alice read --topic t --member-of ops");
+
+    run_json(&cluster, 0, "cluster finalize-upgrade --yes");
+    cluster.until("the level applies", || (metadata_version(&cluster) == 8).then_some(()));
+    exits(0, &cluster, "acl check alice read --topic t --member-of ops");
+    for change in changes {
+        exits(0, &cluster, change);
+    }
+    exits(1, &cluster, "acl check alice read --topic t --member-of ops");
+}

@@ -43,7 +43,7 @@ pub struct EffectiveAccess {
     is_super_user: bool,
     /// Whether `allow.everyone.if.no.acl.found` also opens resources that have no ACL.
     allows_without_acl: bool,
-    /// A page of the patterns in the ACLs of the principal, its groups and `User:*`, by type and name.
+    /// A page of the patterns in the ACLs that apply to the principal, by type and name.
     resources: Vec<ResourceAccess>,
     /// The number of patterns on all pages.
     total: usize,

@@ -16,6 +16,7 @@ const CRATES: &[&str] = &[
     "cli",
     "client",
     "coordinator",
+    "declare",
     "gossip",
     "mirror",
     "peer",

@@ -54,7 +54,7 @@ enum UserCommand {
     Create(NewPassword),
     /// Change the password of a user
     SetPassword(NewPassword),
-    /// Delete a user, its delegation tokens and memberships, and close its connections; its ACLs and quotas stay
+    /// Delete a user with its tokens, memberships and connections; its ACLs and quotas stay
     Delete {
         /// User name
         name: String,

@@ -324,9 +324,9 @@ mod tests {
         }
         let first = leader.search(1, Group, None).await;
         assert!(matches!(first.oldest, Oldest::Record(OldestRecord { offset: 1, timestamp: 2, .. })));
-        assert!(first.cost > DISK_READ_COST);
+        assert_eq!(first.reads, 1);
         let second = leader.search(1, Group, Some(first.oldest)).await;
-        assert_eq!((second.oldest, second.cost), (first.oldest, 0));
+        assert_eq!((second.oldest, second.reads), (first.oldest, 0));
         let compacted = Search::begin(leader.replica(), 1, Group, Some(first.oldest), true).unwrap();
         assert_eq!(compacted.oldest, Oldest::Unknown { next: 1 });
     }

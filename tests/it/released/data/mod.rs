@@ -11,6 +11,7 @@ mod deleted_topics;
 mod exactly_once;
 mod extents;
 mod generator;
+mod memberships;
 mod mirrors;
 mod queues;
 mod retained_offsets;

@@ -1,6 +1,5 @@
 //! A data directory with the mirror fields of `metadata.version` 8: reserved epochs, `--users` and
 //! the marks of copied users. One mirror is in the metadata snapshot, and one in the log after it.
-//! So are the stored groups of their users.
 //!
 //! Unlike those of `mirrors`, its nodes have the real time, at which the source's certificate is
 //! valid. It has nothing that expires.
@@ -45,7 +44,6 @@ fn generate() {
         run(&target, &format!("mirror create {name} --source {address} --topics {name} --users"));
         run(&target, &format!("mirror status {name} --wait"));
         await_text(&target, "user list", name);
-        run(&target, &format!("user add-group {name} group-{name}"));
         // Otherwise the first mirror could copy the user of the second.
         run(&target, &format!("mirror pause {name}"));
         if name == MIRRORS[0] {
@@ -68,7 +66,6 @@ fn stored_mirrors_keep_their_users_and_reserved_epochs() {
     cluster.wait_ready(0);
     for name in MIRRORS {
         assert_eq!(command(&cluster, &format!("mirror status {name} --http"))["settings"]["users"], true);
-        assert_contains(&run(&cluster, &format!("user groups {name}")), &[&format!("group-{name}")]);
         let refusal = exits(1, &cluster, &format!("user delete {name} --yes"));
         assert_contains(&refusal, &[&format!("mirror {name} would copy this user again")]);
         assert_eq!(cluster.consume(name), expected(3));
