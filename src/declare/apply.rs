@@ -16,6 +16,7 @@ use rookery_protocol::messages::{
     AlterClientQuotasRequest, AlterUserScramCredentialsRequest, CreatePartitionsRequest, CreateTopicsRequest,
     DeleteTopicsRequest, IncrementalAlterConfigsRequest,
 };
+use rookery_raft::topic_rules;
 use serde_json::json;
 use std::collections::BTreeMap;
 use uuid::Uuid;
@@ -59,12 +60,16 @@ fn all_batches(changes: &[Change]) -> Vec<&[Change]> {
     changes.chunk_by(|a, b| a.phase() == b.phase()).flat_map(|phase| batches(phase, BATCH_WEIGHT, weight)).collect()
 }
 
+/// Whether the topics will meet other rules than the present ones, which a dry run applies.
+pub fn changes_rules(changes: &[Change]) -> bool {
+    changes.iter().filter(|change| change.phase() != Phase::NewRules).any(|change| {
+        matches!(&change.step, Step::Configure(_, values) if values.keys().any(|name| name.starts_with(topic_rules::PREFIX)))
+    })
+}
+
 /// The changes that the cluster refuses in a dry run.
 pub async fn validate(admin: &mut impl Admin, changes: &[Change]) -> Result<Vec<Problem>, Error> {
-    // The rules for topics are cluster configs, and a dry run sees only the present ones.
-    let changes_rules = changes.iter().any(|change| {
-        matches!(&change.step, Step::Configure(_, values) if values.keys().any(|name| name.starts_with("topic.rules.")))
-    });
+    let changes_rules = changes_rules(changes);
     let mut problems = Vec::new();
     let mut done = 0;
     for batch in all_batches(changes) {

@@ -1,6 +1,6 @@
 //! One change of a plan: what is sent, and how it is shown.
 
-use crate::ownership::Mark;
+use crate::ownership::{ConfigKey, Mark};
 use crate::{Place, Problem};
 use rookery_api::{AclBinding, SchemaBody};
 use rookery_client::queue_setup::Configs;
@@ -90,6 +90,8 @@ pub(crate) enum Phase {
     /// A shorter default retention waits until topics have their own.
     LossyCluster,
     Queues,
+    /// After the topics, because an export may have topics that are older than its rules.
+    NewRules,
     OldQueues,
     OldSubjects,
     OldTopics,
@@ -117,9 +119,31 @@ impl Change {
         self
     }
 
+    /// Moves the selected configs, which this change sets, into a change of their own. `base` is
+    /// the mark from which their claims derive.
+    pub(crate) fn take_configs(&mut self, base: Mark, is_taken: impl Fn(&str) -> bool) -> Self {
+        let mut taken = BTreeMap::new();
+        let mut details = Vec::new();
+        let mut resource = ConfigResource::cluster();
+        if let Step::Configure(own, values) = &mut self.step {
+            resource = own.clone();
+            for ((name, value), detail) in std::mem::take(values).into_iter().zip(std::mem::take(&mut self.details)) {
+                let (values, details) =
+                    if is_taken(&name) { (&mut taken, &mut details) } else { (&mut *values, &mut self.details) };
+                values.insert(name, value);
+                details.push(detail);
+            }
+        }
+        let marks = Vec::from_iter(taken.keys().map(|name| base.config(ConfigKey::of(name))));
+        let claims = self.claims.extract_if(.., |mark| marks.contains(mark)).collect();
+        let step = Step::Configure(resource, taken);
+        Self { details, claims, ..Self::new(self.action, self.kind, &self.name, step, self.place.as_ref()) }
+    }
+
     pub(crate) fn phase(&self) -> Phase {
         match &self.step {
             Step::Configure(resource, _) if resource.kind != ConfigResourceType::Broker => Phase::Configs,
+            Step::Configure(..) if self.action == Action::Create => Phase::NewRules,
             Step::Configure(..) if self.losses.is_empty() => Phase::Cluster,
             Step::Configure(..) => Phase::LossyCluster,
             Step::CreateTopic(_) => Phase::NewTopics,

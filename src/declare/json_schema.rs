@@ -36,7 +36,7 @@ fn property(key: &str, configs: &str) -> Value {
         "cluster" => (object(CLUSTER, &[], "cluster"), "Dynamic settings for all brokers"),
         "topics" => (list(TOPIC, &["name"], "topic"), "Topics"),
         "queues" => (list(QUEUE, &["name"], "group"), "Share groups with a topic and a dead-letter topic"),
-        "groups" if configs == "user" => (one_or_many(text), "All of its stored groups, for ACLs on Group:NAME"),
+        "groups" if configs == "user" => (one_or_many(text), "Groups that it joins, for ACLs on Group:NAME"),
         "groups" => (list(GROUP, &["name"], "group"), "The configs of groups"),
         "users" => (list(USER, &["name"], "user"), "SCRAM users, and the groups of any user"),
         "acls" => {

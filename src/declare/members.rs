@@ -34,7 +34,7 @@ pub async fn alter(admin: &mut impl Admin, user: &str, change: Value) -> Result<
 }
 
 impl Planner<'_> {
-    /// The owner has created a user's groups if that user had none.
+    /// Each membership is a resource of its own, so one that an operator has added stays.
     pub async fn members(&mut self, admin: &mut impl Admin) -> Result<(), Error> {
         let declared = &self.declared.members;
         if declared.is_empty() && !self.ownership.has_any(Kind::Member) {
@@ -42,28 +42,29 @@ impl Planner<'_> {
         }
         let live = read(admin).await.map_err(Error::cannot("list the groups of users"))?;
         for (name, groups) in &live {
-            let mark = Mark::named(Kind::Member, name);
-            if self.prunes(mark, declared.contains_key(name)) {
-                let step = Step::LeaveGroups(groups.clone());
-                self.changes.push(Change::new(Action::Delete, "member", name, step, None).marked(mark));
-            }
+            let is_declared = |group: &str| declared.get(name).is_some_and(|wanted| wanted.value.contains(group));
+            let left = groups.names().filter(|group| self.prunes(Mark::member(name, group), is_declared(group)));
+            let left = UserGroups::stored(left);
+            let change = Change::new(Action::Delete, "member", name, Step::LeaveGroups(left.clone()), None);
+            self.changes.extend(for_groups(change, "leaves", &left));
         }
         for (name, wanted) in declared {
-            let present = live.get(name).cloned().unwrap_or_default();
-            let joined = UserGroups::stored(wanted.value.names().filter(|group| !present.contains(group)));
-            let left = UserGroups::stored(present.names().filter(|group| !wanted.value.contains(group)));
-            let action = if present.is_empty() { Action::Create } else { Action::Update };
-            let mut push = |verb: &str, groups: &UserGroups, step: fn(UserGroups) -> Step| {
-                let mut change = Change::new(action, "member", name, step(groups.clone()), Some(&wanted.place));
-                change.details.extend(groups.names().map(|group| format!("{verb} {group}")));
-                self.changes.extend((!groups.is_empty()).then(|| change.marked(Mark::named(Kind::Member, name))));
-            };
-            push("joins", &joined, Step::JoinGroups);
-            // A start deletes nothing: an operator may have added the user to a group with a Deny.
-            if !self.declared.is_partial {
-                push("leaves", &left, Step::LeaveGroups);
-            }
+            let is_missing = |group: &&str| !live.get(name).is_some_and(|present| present.contains(group));
+            let joined = UserGroups::stored(wanted.value.names().filter(is_missing));
+            let step = Step::JoinGroups(joined.clone());
+            let change = Change::new(Action::Create, "member", name, step, Some(&wanted.place));
+            self.changes.extend(for_groups(change, "joins", &joined));
         }
         Ok(())
     }
+}
+
+/// Adds the details and the marks. `None` without groups.
+fn for_groups(mut change: Change, verb: &str, groups: &UserGroups) -> Option<Change> {
+    for group in groups.names() {
+        change.details.push(format!("{verb} {group}"));
+        let mark = Mark::member(&change.name, group);
+        change = change.marked(mark);
+    }
+    (!groups.is_empty()).then_some(change)
 }

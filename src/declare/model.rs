@@ -93,6 +93,9 @@ pub fn is_internal(topic: &str) -> bool {
     is_reserved(topic) || topic == SCHEMAS_TOPIC
 }
 
+/// Topic configs of Kafka 3 that only concern the old record formats.
+const OBSOLETE_CONFIGS: [&str; 2] = ["message.format.version", "message.downconversion.enable"];
+
 pub fn definitions(kind: ConfigResourceType) -> Vec<&'static ConfigDef> {
     let all: Vec<_> = match kind {
         ConfigResourceType::Topic => config_def::TOPIC_CONFIGS.iter().collect(),
@@ -154,6 +157,10 @@ impl Declarations {
         let configs = self.configs.entry(resource.clone()).or_default();
         for field in config.entries()?.iter() {
             let Some(def) = config_def::definition(resource.kind, field.key) else {
+                if resource.kind == ConfigResourceType::Topic && OBSOLETE_CONFIGS.contains(&field.key) {
+                    self.warnings.push(format!("{}: skipped {}, which has no effect", field.place(), field.key));
+                    continue;
+                }
                 let hint = nearest(field.key, definitions(resource.kind).into_iter().map(|def| def.name));
                 let hint = hint.map(|meant| format!("; did you mean `{meant}`?")).unwrap_or_default();
                 return Err(field.place().problem(format_args!("unknown config {}{hint}", quoted(field.key))));

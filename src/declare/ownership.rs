@@ -73,6 +73,10 @@ impl Mark {
         Self::of(kind, &[topic.as_bytes()])
     }
 
+    pub fn member(user: &str, group: &str) -> Self {
+        Self::of(Kind::Member, &[user.as_bytes(), group.as_bytes()])
+    }
+
     pub fn acl(acl: &AclBinding) -> Self {
         let AclBinding { resource_type, resource_name, pattern_type, principal, host, operation, permission } = acl;
         let parts = [resource_type, resource_name, pattern_type, principal, host, operation, permission];

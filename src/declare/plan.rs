@@ -72,6 +72,7 @@ pub async fn plan(admin: &mut impl Admin, declared: &Declarations, options: Opti
     planner.cluster(admin, &metadata).await?;
     planner.topics(admin, &metadata).await?;
     planner.groups(admin, &metadata).await?;
+    planner.spare_queue_topics(admin, &metadata).await?;
     planner.members(admin).await?;
     planner.users(admin).await?;
     planner.acls(admin).await?;

@@ -4,6 +4,7 @@
 //! default is no change.
 
 use crate::admin::{Admin, ask, unless};
+use crate::apply::changes_rules;
 use crate::change::{Action, Change, Step, resource_kind};
 use crate::model::{At, Configs, Topic, definitions, is_internal};
 use crate::ownership::{ConfigKey, Kind, Mark};
@@ -14,7 +15,7 @@ use rookery_api::segment;
 use rookery_client::configs::of_group;
 use rookery_client::queue_setup::{DELAY_HEADER_ENABLE, QueueAdmin, check_names};
 use rookery_client::retry::Repeat;
-use rookery_client::share_groups::DEAD_LETTER_TOPIC;
+use rookery_client::share_groups::{CURSOR_PREFIX, DEAD_LETTER_TOPIC};
 use rookery_client::{check, retention};
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::error::ErrorCode;
@@ -26,6 +27,7 @@ use rookery_raft::ids::NodeId;
 use rookery_raft::image::config_def::{self, ConfigDef, ConfigType, OFFSET_RESET};
 use rookery_raft::mirror::GROWTH_REMEDY;
 use rookery_raft::record::{ConfigResource, ConfigResourceType};
+use rookery_raft::topic_rules;
 use std::collections::{BTreeMap, BTreeSet};
 
 const CLEANUP_POLICY: &str = "cleanup.policy";
@@ -155,7 +157,10 @@ impl<'a> Planner<'a> {
             }
         }
         change.losses = losses.into_iter().collect();
-        self.changes.push(change);
+        let is_set = |name: &str| live.values().flatten().any(|config| config.name == name && is_own(&cluster, config));
+        let mut rules = change.take_configs(base, |name| name.starts_with(topic_rules::PREFIX) && !is_set(name));
+        rules.action = Action::Create;
+        self.changes.extend([change, rules].into_iter().filter(|change| !change.details.is_empty()));
         Ok(())
     }
 
@@ -307,6 +312,40 @@ impl<'a> Planner<'a> {
         Ok(())
     }
 
+    /// Refuses to delete a topic that a remaining queue needs, also one of another owner. It sees
+    /// only the queues that the caller may describe.
+    pub async fn spare_queue_topics<A: Admin>(&mut self, admin: &mut A, metadata: &Metadata) -> Result<(), Error> {
+        let deleted = |kind: &str| -> BTreeSet<String> {
+            let deletions = self.changes.iter().filter(|change| change.action == Action::Delete && change.kind == kind);
+            deletions.map(|change| change.name.clone()).collect()
+        };
+        let [topics, queues] = ["topic", "queue"].map(deleted);
+        if topics.is_empty() {
+            return Ok(());
+        }
+        let mut live = state::groups(admin, metadata).await?;
+        live.retain(|id, kind| state::is_queue(kind) && !queues.contains(id) && !id.starts_with(CURSOR_PREFIX));
+        for id in live.keys() {
+            let group = of_group(id);
+            let configs = admin.queues().configs(&group).await.map_err(A::queue_error);
+            let configs = unless(ErrorCode::GroupAuthorizationFailed, configs);
+            let configs =
+                configs.map_err(Error::cannot(format!("read the configs of queue {id}")))?.unwrap_or_default();
+            let present = configs.into_iter().find(|config| config.name == DEAD_LETTER_TOPIC).and_then(|it| it.value);
+            let wanted = self.configs_of(&group).get(DEAD_LETTER_TOPIC).map(|config| config.value.clone());
+            let mut needed = Vec::from_iter(wanted.or(present.map(String::from)));
+            // The files declare the topic of each of their own queues.
+            if !self.declared.queues.contains_key(id) {
+                needed.extend(state::queue_topics(admin, id).await?.unwrap_or_default());
+            }
+            for topic in needed.iter().filter(|topic| topics.contains(*topic)) {
+                let remedy = "declare the topic again, keep it with --disown, or delete that queue first";
+                self.problems.push(Problem(format!("topic {topic}: queue {id} still uses it; {remedy}")));
+            }
+        }
+        Ok(())
+    }
+
     /// `configure` has the difference in the configs of the queue's group.
     async fn queue<A: Admin>(
         &mut self,
@@ -334,7 +373,13 @@ impl<'a> Planner<'a> {
         {
             self.problems.push(queue.place.problem(format_args!("queue {name}: {why}")));
         }
-        let mut details = Vec::from_iter((!consumed.contains(topic)).then(|| format!("topic {topic}")));
+        if let Some(letters) = dead_letters.filter(|_| !changes_rules(&self.changes))
+            && let Some(why) = state::name_refusal(admin, &letters).await?
+        {
+            self.problems.push(queue.place.problem(format_args!("queue {name}: {why}")));
+        }
+        let verb = if consumed.is_empty() { "" } else { "also consumes " };
+        let mut details = Vec::from_iter((!consumed.contains(topic)).then(|| format!("{verb}topic {topic}")));
         let mut claims = Vec::new();
         let mut configs = BTreeMap::new();
         if let Some(mut configure) = configure

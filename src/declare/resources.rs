@@ -118,7 +118,7 @@ fn user(reader: &mut Reader, item: Field<'_>) -> Result<(), Problem> {
     let names = field.items().map(Field::name).collect::<Result<Vec<_>, _>>()?;
     let groups = UserGroups::new(names.into_iter().map(|name| name.strip_prefix(UserGroups::PREFIX).unwrap_or(name)));
     let groups = groups.map_err(|why| field.problem(why))?;
-    if name == "*" || name.starts_with("User:") {
+    if name == "*" || name.starts_with("User:") || name.starts_with(UserGroups::PREFIX) {
         return Err(field.problem("only one user can have them, whose name is without `User:`"));
     }
     declare(&mut reader.found.members, name.to_owned(), field.place(), groups, format_args!("user {name}"))
@@ -147,8 +147,11 @@ fn acl(reader: &mut Reader, item: Field<'_>) -> Result<(), Problem> {
         permission: operations.key.to_ascii_uppercase(),
     };
     // Not an error, because a cluster can have such an ACL, and its export must be valid.
-    if principal.split_once(':').is_some_and(|(kind, _)| kind != "User" && kind.trim().eq_ignore_ascii_case("user")) {
-        let warning = format!("{}: the principal {} matches no user; write `User:`", fields.place, quoted(principal));
+    if let Some((kind, _)) = principal.split_once(':')
+        && let Some(meant) = ["User", "Group"].iter().find(|it| **it != kind && it.eq_ignore_ascii_case(kind.trim()))
+    {
+        let warning =
+            format!("{}: the principal {} matches no user; write `{meant}:`", fields.place, quoted(principal));
         reader.found.warnings.push(warning);
     }
     for name in names {

@@ -10,10 +10,11 @@ use rookery_client::users::Credentials;
 use rookery_client::{ClientError, acls, check, quotas, users};
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::error::ErrorCode;
+use rookery_protocol::messages::create_topics::CreatableTopic;
 use rookery_protocol::messages::describe_configs::{DescribeConfigsResource, DescribeConfigsResourceResult};
 use rookery_protocol::messages::{
-    DescribeConfigsRequest, ListConfigResourcesRequest, ListGroupsRequest, ListPartitionReassignmentsRequest,
-    MetadataRequest,
+    CreateTopicsRequest, DescribeConfigsRequest, ListConfigResourcesRequest, ListGroupsRequest,
+    ListPartitionReassignmentsRequest, MetadataRequest,
 };
 use rookery_raft::record::{ConfigResource, ConfigResourceType};
 use std::collections::{BTreeMap, BTreeSet};
@@ -126,6 +127,15 @@ pub async fn groups(admin: &mut impl Admin, metadata: &Metadata) -> Result<BTree
 
 pub fn is_queue(group_type: &SmolStr) -> bool {
     group_type.eq_ignore_ascii_case(SHARE)
+}
+
+/// Why the rules for topics refuse this name for a new topic, if they do.
+pub async fn name_refusal(admin: &mut impl Admin, name: &str) -> Result<Option<SmolStr>, Error> {
+    let topic = CreatableTopic { name: name.into(), num_partitions: 1, replication_factor: -1, ..Default::default() };
+    let request = CreateTopicsRequest { topics: vec![topic], timeout_ms: 15_000, validate_only: true };
+    let response = ask(admin, None, &request, Ok).await.map_err(Error::cannot(format!("check the name {name}")))?;
+    let mut messages = response.topics.into_iter().filter_map(|topic| topic.error_message);
+    Ok(messages.find(|message| message.contains("topic.rules.name.pattern")))
 }
 
 /// From the coordinator. `None` if the queue does not exist.

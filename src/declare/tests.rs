@@ -87,6 +87,7 @@ fn an_error_names_the_file_the_line_and_the_cause() {
         ("topics:\n- name: a\n  config:\n    retention_ms: 1", "f.yaml:4: unknown config `retention_ms`; did you mean"),
         ("topics:\n- name: a\n  config:\n    retention.ms: 1M", "f.yaml:4: Invalid value 1M"),
         ("topics:\n- name: a\n  config:\n    retention.ms:", "f.yaml:4: retention.ms: expected a value"),
+        ("acls:\n- topic: *\n  allow: read", "write the wildcard in quotes"),
         ("topics:\n\t- name: a", "indent YAML with spaces, not tabs"),
         ("topics:\n- name: \"a\n", "f.yaml:2: "),
         ("topics: []\n\0acls: []", "line 2 has a zero byte"),

@@ -58,8 +58,14 @@ pub fn parse(file: &Arc<str>, text: &str) -> Result<Vec<Node>, Problem> {
     for next in Parser::new_from_str(text) {
         let (event, span) = next.map_err(|error| {
             let line = error.marker().line();
-            let has_tab = text.lines().nth(line.saturating_sub(1)).is_some_and(|line| line.starts_with('\t'));
-            let hint = if has_tab { "; indent YAML with spaces, not tabs" } else { "" };
+            let source = text.lines().nth(line.saturating_sub(1)).unwrap_or_default();
+            let hint = if source.starts_with('\t') {
+                "; indent YAML with spaces, not tabs"
+            } else if error.info().contains("alias") && source.contains('*') {
+                "; write the wildcard in quotes, as '*'"
+            } else {
+                ""
+            };
             at(line).problem(format_args!("{}{hint}", error.info()))
         })?;
         let mut place = at(span.start.line());

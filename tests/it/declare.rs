@@ -248,9 +248,33 @@ fn the_groups_of_a_user_are_applied_exported_and_pruned() {
     run(&cluster, "acl check CN=app read --topic t");
     assert_eq!(apply(0, &cluster, "", &file("[dev, 'Group:ops']")), NO_CHANGES);
     assert_eq!(apply(0, &cluster, "", &run(&cluster, "export")), NO_CHANGES);
-    assert_contains(&apply(0, &cluster, "", &file("dev")), &["leaves ops"]);
+    run(&cluster, "user add-group CN=app suspended");
+    assert_contains(&apply(0, &cluster, "", &file("dev")), &[NO_CHANGES, "--prune deletes them"]);
+    assert_contains(&apply(0, &cluster, "--prune", &file("dev")), &["leaves ops"]);
     exits(1, &cluster, "acl check CN=app read --topic t");
     apply(0, &cluster, "--prune", "owner: shop");
     let members = run(&cluster, "user groups");
-    assert!(members.contains("other") && !members.contains("CN=app"), "{members}");
+    assert!(members.contains("other") && members.contains("suspended") && !members.contains("dev"), "{members}");
+}
+
+#[test]
+fn a_topic_that_a_remaining_queue_uses_is_not_pruned() {
+    let cluster = start(&[]);
+    apply(0, &cluster, "", "{owner: shop, topics: [{name: dlq.jobs}, {name: shared}], queues: [{name: jobs}]}");
+    apply(0, &cluster, "", "{owner: other, queues: [{name: theirs, topic: shared}]}");
+    let refusal = apply(1, &cluster, PRUNE, "{owner: shop, queues: [{name: jobs}]}");
+    assert_contains(&refusal, &["dlq.jobs: queue jobs still uses it", "shared: queue theirs", "nothing was changed"]);
+    assert_contains(&apply(0, &cluster, PRUNE, "{owner: shop, topics: [{name: shared}]}"), &["- topic dlq.jobs"]);
+}
+
+#[test]
+fn new_rules_follow_the_topics_of_their_file_and_hold_for_the_next_one() {
+    let cluster = start(&[]);
+    let rules = "cluster: {config: {topic.rules.name.pattern: 'shop[.].*', log.retention.ms: 9d}}";
+    let file = format!("owner: shop\n{rules}\ntopics: {{name: older, config: {{message.format.version: 3.0-IV1}}}}");
+    assert_contains(&apply(0, &cluster, "", &file), &["made 3 changes", "skipped message.format.version"]);
+    let queue = format!("{rules}\nqueues: {{name: work, topic: shop.work}}");
+    assert_contains(&apply(1, &cluster, "", &queue), &["refuses topic dlq.work", "nothing was changed"]);
+    apply(0, &cluster, "", &queue.replace("shop[.]", "(shop|dlq)[.]"));
+    assert_contains(&apply(5, &cluster, "--prune --dry-run", "owner: shop"), &["topic.rules.name.pattern"]);
 }

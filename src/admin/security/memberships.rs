@@ -57,6 +57,9 @@ pub async fn alter_user_groups(
     let Path(user) = user?;
     let Json(UserGroupChanges { add, remove }) = body?;
     let user = user.strip_prefix("User:").unwrap_or(&user);
+    if user.starts_with(UserGroups::PREFIX) {
+        return Err(Problem::bad_request("groups do not nest: only a user can be a member"));
+    }
     let add = names(&add)?;
     let remove = names(&remove)?;
     if add.is_empty() && remove.is_empty() {
