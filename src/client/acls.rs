@@ -90,7 +90,7 @@ pub fn binding(entry: &AccessControlEntry) -> AclBinding {
 }
 
 /// Selects ACLs. `None` matches every value.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 pub struct Filter<'a> {
     pub resource_type: Option<&'a str>,
     pub resource_name: Option<&'a str>,

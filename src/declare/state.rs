@@ -153,16 +153,7 @@ pub async fn configured_groups(admin: &mut impl Admin) -> Result<BTreeSet<String
 
 /// `None` if the cluster has no authorizer.
 pub async fn acls(admin: &mut impl Admin) -> Result<Option<Vec<AclBinding>>, Error> {
-    let all = acls::Filter {
-        resource_type: None,
-        resource_name: None,
-        pattern_type: None,
-        principal: None,
-        host: None,
-        operation: None,
-        permission: None,
-    };
-    let request = acls::describe(all).expect("a filter without values is valid");
+    let request = acls::describe(acls::Filter::default()).expect("a filter without values is valid");
     let listed = ask(admin, None, &request, |response| acls::described(&response)).await;
     unless(ErrorCode::SecurityDisabled, listed).map_err(Error::cannot("list the ACLs"))
 }

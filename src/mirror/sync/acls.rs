@@ -30,15 +30,6 @@ use tokio::time::Instant;
 /// After this time, a retriable failure of the copy needs an operator too.
 const RETRY_PATIENCE: Duration = Duration::from_secs(30);
 const ACLS_PER_REQUEST: usize = 200;
-const EVERY_ACL: Filter<'static> = Filter {
-    resource_type: None,
-    resource_name: None,
-    pattern_type: None,
-    principal: None,
-    host: None,
-    operation: None,
-    permission: None,
-};
 
 pub type Acls = BTreeSet<AclBinding>;
 
@@ -71,7 +62,7 @@ impl AclChanges {
 
 /// `None` if the source has no authorizer.
 pub async fn read(source: &Remote) -> Result<Option<Acls>, MirrorError> {
-    let request = acls::describe(EVERY_ACL)?;
+    let request = acls::describe(Filter::default())?;
     match acls::described(&source.any(&request).await?) {
         Ok(found) => Ok(Some(found.into_iter().collect())),
         Err(error) if error.kafka() == Some(ErrorCode::SecurityDisabled) => Ok(None),

@@ -85,7 +85,8 @@ impl ShareManager {
                 wanted.entry(*start).or_insert_with(|| samples.remove(start).flatten());
             }
             samples = router.measure_backlogs(ReaderKind::Group, wanted, Duration::MAX).await;
-            *self.context.monitor.group_lags.lock() = plan.lags(&samples, self.context.now().wall_ms);
+            let lags = plan.lags(&samples, self.context.now().wall_ms);
+            *self.context.monitor.group_lags.lock() = lags;
         }
     }
 }

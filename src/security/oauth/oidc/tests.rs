@@ -61,6 +61,7 @@ async fn client(user_claim: &str, changes: &Value) -> Arc<OidcClient> {
         (CLIENT_ID, "console"),
         ("http.oidc.client.secret", "a&b"),
         ("http.oidc.user.claim", user_claim),
+        (GROUPS_CLAIM, "groups"),
     ]);
     let client = OidcClient::new(&settings.node()).unwrap().unwrap();
     tokio::spawn(client.clone().run(CancellationToken::new()));
@@ -100,6 +101,20 @@ async fn only_an_id_token_for_this_client_and_this_attempt_logs_in() {
             let token = id_token(&client, &json!({claim: value}));
             assert_eq!(finish(&client, ATTEMPT, &token).await, None, "{claim}: {value}");
         }
+    }
+}
+
+#[tokio::test]
+async fn an_id_token_names_all_groups_of_its_user_or_is_refused() {
+    let client = client("sub", &json!({})).await;
+    let code = id_token(&client, &json!({"groups": ["ops", "dev"]}));
+    let state = derive(ATTEMPT, "state");
+    let from = [127, 0, 0, 1].into();
+    let callback = Callback { attempt: ATTEMPT, state: &state, code: &code, redirect_uri: "", from };
+    let identity = client.finish(&callback).await.unwrap();
+    assert!(identity.principal.claimed_groups().names().eq(["dev", "ops"]));
+    for incomplete in [json!({"_claim_names": {"groups": "elsewhere"}}), json!({"groups": ["ops", 7]})] {
+        assert_eq!(finish(&client, ATTEMPT, &id_token(&client, &incomplete)).await, None, "{incomplete}");
     }
 }
 
