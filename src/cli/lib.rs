@@ -35,6 +35,7 @@ mod member;
 mod mirror;
 mod operator_pool;
 mod output;
+mod overview;
 mod produce;
 mod producer;
 mod queue;
@@ -164,7 +165,7 @@ const CONFIG_VARIABLE: &str = "ROOKERY_COMMAND_CONFIG";
 
 /// An offline restore ignores the client's variables, which may name files of the lost node.
 fn parse_arguments() -> Arguments {
-    let mut command = Arguments::command();
+    let mut command = overview::grouped(Arguments::command());
     let mut words = std::env::args_os().skip(1);
     let is_restore = words.next().is_some_and(|word| word == "restore");
     if is_restore && !words.any(|word| word.to_string_lossy().starts_with("--topic")) {
