@@ -1,7 +1,41 @@
 //! Divides `memory.budget` into shares for the node's buffers and caches.
 //!
-//! `docs/operate/memory.md` lists the shares, what happens when one is exhausted, and the memory
-//! outside the budget. [`crate::memory`] counts their usage.
+//! [`crate::memory`] counts their usage, and `docs/operate/memory.md` has sizing and remedies. The
+//! fixed overhead covers the idle node, the journal's buffer (2 MiB), RocksDB's caches (4 MiB) and
+//! the first connections.
+//!
+//! | share | when it is exhausted |
+//! |---|---|
+//! | `requests`, `peers` | sockets are not read; a client's request that waits 30 s is disconnected |
+//! | `produces`, `write_buffers`, `unpacking` | appends wait |
+//! | `fetches`, `other_requests` | new requests wait, and long polls end early |
+//! | `answers`, `replication` | fetch responses shrink; then consumers wait |
+//! | `coordinators` | loads wait; writes get COORDINATOR_NOT_AVAILABLE, the largest backlog first |
+//! | `commit_queue` | writers get REQUEST_TIMED_OUT at once |
+//! | `http` | status 503 |
+//!
+//! # The ceiling
+//!
+//! The budget does not limit the process, because other limits overlap the shares. The manual's
+//! total is this sum, for a budget of B MiB and S = B - 64. Update both when a limit changes.
+//!
+//! | use | MiB |
+//! |---|---|
+//! | the shares and the fixed overhead | B |
+//! | the four state limits, each with 3/8 more for its margin and reserves | 1.26 S |
+//! | cleaner, share sessions, history, transaction records | 0.12 S |
+//! | state of produces that are written in parts, HTTP reads of records | 0.19 S |
+//! | mirrors, and as much again for their group offsets | 0.25 S |
+//! | schemas (S/6), their cache (S/16), one large parse (S/4), validation (S/16) | 0.54 S |
+//! | free buffers for batches; at least 24 | B / 16 |
+//! | metadata log (36), a merge's plan (20), TLS read buffers (6), ACL decisions (4) | 66 |
+//!
+//! A TLS connection that is sending adds 128 KiB. Validation has at least 13 MiB.
+//!
+//! Besides what the manual lists, these are not counted: connections to other nodes, lag samples,
+//! quota buckets, queued audit entries, login frames, RocksDB's memory per table, the buffers of
+//! further log directories, 100 bytes per batch that is being sorted or relocated, small schemas
+//! that are parsed beside a large one, and copies of a share-partition's state during its load.
 
 use super::sources::{Settings, Source};
 use super::{ConfigError, SecurityProtocol, definitions, size};
