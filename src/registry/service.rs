@@ -1,4 +1,7 @@
 //! [`Registry`]: the schema registry on one node.
+//!
+//! A tenant is a principal, or an address without a login. A broker without an authorizer counts
+//! the producers of each validated topic as one tenant.
 
 use crate::barrier::{self, Barrier};
 use crate::catalog::Catalog;

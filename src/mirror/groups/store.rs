@@ -2,6 +2,8 @@
 //!
 //! It sends all offsets, and the coordinators write those that differ. So nothing here can get out
 //! of step with a failover, or with an operator who deletes local offsets.
+//!
+//! Once a group has committed here, for any topic, offsets that the source deletes or expires stay.
 
 use super::moved::NEVER_COPIED;
 use super::snapshot::Snapshot;

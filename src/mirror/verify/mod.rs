@@ -6,6 +6,8 @@
 //!    intervals, so a difference counts only if it persists.
 //!
 //! A verification changes nothing. It lives in memory, and ends when the coordinator moves.
+//!
+//! It fails if it has no topic, or none of the source's records, to compare.
 
 mod records;
 

@@ -2,6 +2,9 @@
 //!
 //! Searches run as tasks, so that other topics keep returning. Each round reads the groups again,
 //! and a partition's search starts over if they have changed.
+//!
+//! A search reads part of a group's lag from both clusters: about a quarter at most, if the lag is
+//! large, because `checkpoint` spaces its anchors by that fraction.
 
 use super::checkpoint::{Checkpoint, Lookup, Span, Translation};
 use super::offsets::LocalGroups;

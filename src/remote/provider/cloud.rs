@@ -3,6 +3,8 @@
 //! Each builder of `object_store` falls back to the instance metadata service if it gets no
 //! complete credentials. Unless the source is `instance`, it therefore gets a complete set or is
 //! not built. `from_env` is never used: other variables could redirect requests.
+//!
+//! A credentials file has `NAME=VALUE` lines, of which the first for a name counts.
 
 use crate::bucket::Store;
 use crate::error::printable;
