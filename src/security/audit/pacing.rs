@@ -1,5 +1,8 @@
 //! Slows down a principal that repeats changes, so that it cannot flood the log. Dropping its
 //! entries instead would let it hide a change behind others.
+//!
+//! The limit is 100 changes a second. It covers OffsetDelete, AlterShareGroupOffsets,
+//! DeleteShareGroupOffsets, and HTTP operations such as a redrive.
 
 use super::{Audit, CHANGE_TEXT_BYTES_MAX};
 use parking_lot::Mutex;

@@ -1,4 +1,7 @@
 //! Requests to an OAuth provider. They follow no redirect, and their time and size are bounded.
+//!
+//! A login module's stores and revocation lists are read for each request, which fails if one is
+//! unusable.
 
 use crate::tls::ClientTls;
 use rookery_base::config::{ConfigError, Scope};

@@ -13,6 +13,9 @@
 //! | `credentials.rs` | the users and delegation tokens in the metadata |
 //! | `cpu_queue.rs` | bounds and shares the CPU time of logins |
 //!
+//! Unlike in Kafka, SCRAM accepts names outside ASCII, and an invalid bearer token fails at once,
+//! without the extra round trip of RFC 7628.
+//!
 //! # Invariants
 //!
 //! 1. A login succeeds only against a credential that is current when the login completes.

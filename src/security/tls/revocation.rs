@@ -8,6 +8,7 @@
 //! The file is the operator's configuration, so every list in it applies. One that has a trusted
 //! CA's name but not its signature may be damaged, and does not replace that CA's previous lists.
 //! A list covers all certificates with its issuer's name, including those of the CA's earlier keys.
+//! A list whose issuer is not in the truststore applies without a check of its signature.
 
 use super::store::Store;
 use super::subject::distinguished_name;

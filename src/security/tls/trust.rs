@@ -5,6 +5,10 @@
 //! 1. Only a CA vouches for other certificates. Any other entry admits exactly itself.
 //! 2. AWS-LC validates every path. The checks in this file can only refuse more.
 //!
+//! A CA has `CA:TRUE`, and `keyCertSign` if it has a key usage, or is a self-signed version 1
+//! certificate. A trusted CA's own dates are ignored, SHA-1 signatures are accepted, and a server
+//! without alternative DNS names is identified by its CN.
+//!
 //! The rules are Java's, with two stricter ones, because public CAs also issue to strangers. An
 //! intermediate CA's extended key usage limits its server certificates. With the system's CAs,
 //! neither SHA-1 nor a host name in the CN is accepted.
