@@ -1,4 +1,7 @@
 //! The values of `format` that can be checked, each in linear time. All drafts have all of them.
+//!
+//! Dates and times follow RFC 3339, and URIs and IRIs RFC 3986 and 3987. An email address or a host
+//! name is ASCII without a final dot. An IP address has no prefix length or zone.
 
 use std::net::{Ipv4Addr, Ipv6Addr};
 

@@ -7,6 +7,19 @@
 //!
 //! Invariant: a [`ProtobufSchema`] is built from its canonical text. So that text parses, and a
 //! schema behaves the same before and after it is stored.
+//!
+//! # Limits
+//!
+//! A schema has the same id as text and as a descriptor, unless it sets an option with source
+//! retention, which generated code lacks. These are refused although `protoc` accepts them:
+//!
+//! | refused | alternative |
+//! |---|---|
+//! | `export`, `local` and `import option` of edition 2024 | no keyword, and a plain import |
+//! | a custom option whose message has the encoding `DELIMITED` | `LENGTH_PREFIXED` |
+//! | a reserved or `MessageSet` number above 536,870,911 | a lower number |
+//! | in text, a type called `map`, or a relative extension name in an option value | the full name |
+//! | in text, the option `feature_support` | a descriptor |
 
 mod bundled;
 mod compatibility;

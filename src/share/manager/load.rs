@@ -1,4 +1,11 @@
 //! Loads a share-partition's state from the coordinator, and reconciles it with the local log.
+//!
+//! Key hashes are not stored. With key order, the leader reads the unfinished records again in
+//! offset order, and can deliver each once it has read it. A backoff is stored as a wall-clock
+//! time. A load caps its remainder at the maximum backoff, so a wrong clock strands no record.
+//!
+//! A slot lasts through consecutive leader epochs of one broker. If the broker skips an epoch,
+//! another may have led, so it loads the state again.
 
 use super::memory::{OUT_OF_MEMORY, out_of_memory};
 use super::slot::{Active, Slot, isolation};

@@ -1,4 +1,8 @@
 //! The share-partitions of one group. Each change is made in memory and written in the same event.
+//!
+//! Writes also apply at `group.state.max.bytes`, or a full queue could not drain. The response
+//! reports the shortage, and the leader then reads new records only into small share-partitions.
+//! A write is refused if it would take the group a quarter beyond its own limit.
 
 mod saved;
 
