@@ -6,6 +6,10 @@
 //!
 //! A receiver keeps the full rate while it repairs a partition that has one in-sync replica left,
 //! or fewer than `min.insync.replicas`.
+//!
+//! A copy whose log end does not advance for `balancer.stuck.timeout.ms` is cancelled, and its
+//! receiver gets nothing for as long again. If a failed broker returns, repairs that are less than
+//! half done are cancelled.
 
 use super::RunningMove;
 use super::admission::{FIRST_FETCH_BYTES, receivers};

@@ -20,7 +20,8 @@
 //! # Invariants
 //!
 //! - Running moves, applied plans and overrides are in the metadata log. All other state is rebuilt
-//!   after a controller change, which restarts the timers and repeats no move.
+//!   after a controller change, which restarts the timers and repeats no move. The hourly budget,
+//!   back-off and cooldowns other than overrides are forgotten.
 //! - No move starts from a plan that is older than the last change of a broker's state.
 //! - A broker receives at most `balancer.copies.per.broker` copies at once, and they are throttled.
 //! - A broker is replaced only after this controller has seen it down for `balancer.heal.delay.ms`.

@@ -1,4 +1,7 @@
 //! The controller's load poll, and a broker's report. A broker has no timer for it.
+//!
+//! A broker reports strain if one of its ISRs has lost an active follower, or if its mean produce
+//! latency is both 50% and 2 ms above the level before the moves.
 
 use super::planner::DiskLoad;
 use parking_lot::Mutex;

@@ -8,6 +8,14 @@
 //! lock. On saturated cores, commits would then wait for seconds, and an unprivileged process
 //! cannot raise the priority again.
 //!
+//! In a model of a request with four hand-offs and three background threads, the p99 is 0.4 ms
+//! alone, 5.7 ms beside them, 0.5 ms if they yield, and 0.3 ms under `SCHED_IDLE`. With four more
+//! busy threads and a lock that background work holds for 5% of its time, the longest request takes
+//! 14 ms if it yields, and 3.1 s under `SCHED_IDLE`.
+//!
+//! Flushes never yield. Urgent work is retention and reclaim on a disk that is short of space, a
+//! copy that restores min ISR, and a cleaner that falls behind its producers.
+//!
 //! # Invariants
 //!
 //! 1. **A thread that yields holds no lock that a commit or its completions take.**

@@ -13,6 +13,9 @@
 //! The count drops by one every [`FORGOTTEN_AFTER`]. A term that ends without a silence was a
 //! leadership transfer, and does not count.
 //!
+//! The election timeout is 250 to 350 ms. In simulation, 100 to 200 ms elects 270 ms sooner, but
+//! 100 ms of jitter then causes needless elections.
+//!
 //! # Invariants
 //!
 //! 1. Only this voter's own pre-vote requests are delayed. Its votes and the lease are unaffected,

@@ -19,6 +19,8 @@
 //! - Its image lacks the stamp of its broker's store, so the broker cannot have registered, and a
 //!   voter has that stamp. The observer reloads from the start, and publishes one delta when it
 //!   reaches the stamp. Only then can the offset of its image fall.
+//!
+//! Brokers are observers and not Raft learners, because many learners would slow the leader.
 
 use super::divergence::{Divergence, Fork, Source};
 use super::feature_poll::poll_voters;

@@ -9,6 +9,9 @@
 //!
 //! After a crash it starts again at step 1, or at step 4 if the truncation is on disk. So no
 //! replica leads or fetches with those records. `replica_manager/diverged.rs` drives the steps.
+//!
+//! If compaction has relied on one of the removed records, the replica saves and empties its whole
+//! log.
 
 use super::hold::tail_header;
 use super::{Partition, Role};

@@ -6,6 +6,11 @@
 //!
 //! An operator's limits, such as `log.cleaner.io.max.bytes.per.second`, apply in addition. Index
 //! flushes and file deletions have deadlines, and set their own rates (`flush_pace`, `trash`).
+//!
+//! Index scans and compactions do not wait either, nor does urgent work: urgent reclaim, a copy
+//! that restores min ISR or a second in-sync replica, a move between directories that falls behind,
+//! and the cleaner on a growing log with twice the dirty bytes that make a pass due. Only the
+//! leader paces a copy between brokers, because it knows how fast the log grows.
 
 mod pacer;
 #[cfg(test)]

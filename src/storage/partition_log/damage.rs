@@ -18,6 +18,9 @@
 //! Loading and truncation rebuild the producer state and the time index from batch headers. A
 //! damaged batch does not fail the log then, if its header can be recovered
 //! ([`LogState::salvaged_header`]). It is noted like damage that a later read finds.
+//!
+//! A log with transactions fails instead if it must replay a batch with more than one damaged bit,
+//! because it cannot guess that header. Only batches after the last producer snapshot are replayed.
 
 use super::super::checksum::{self, BATCH_PREFIX};
 use super::super::error::StorageError;

@@ -1,13 +1,16 @@
 //! Batches that a mirror copies from another cluster, at the source's offsets.
 //!
+//! A mirrored leader epoch accepts gaps in the offsets under any cleanup policy. An empty batch or
+//! an unknown control type is stored, and neither opens nor ends a transaction.
+//!
 //! # Invariants
 //!
 //! 1. A mirrored batch keeps every byte except its leader epoch, which is the local one.
 //! 2. A log stores which leader epochs are mirrored before it takes a batch of one. So leaders,
 //!    followers and replays all treat a batch alike.
-//! 3. Both clusters issue the same producer ids. A mirrored batch therefore only opens or ends a
-//!    transaction, and leaves no sequence, producer epoch or coordinator epoch behind. Its marker
-//!    also ends a local transaction that was open when the log was adopted.
+//! 3. Versions before 0.4.0 issued the same producer ids as the source. A mirrored batch therefore
+//!    only opens or ends a transaction, and leaves no sequence, producer epoch or coordinator epoch
+//!    behind. Its marker also ends a local transaction that was open when the log was adopted.
 //! 4. A leader epoch starts at the same offset on all replicas. Followers take that offset from the
 //!    first batch, so a leader that would start with a gap writes an empty batch there.
 //! 5. No transaction outlasts a switch. If an unclean election or a quorum recovery has lost the

@@ -4,6 +4,10 @@
 //! and then deletes every table that the new manifest does not name. So a directory is opened only
 //! after this inspection has found it complete. A refused start leaves every file as it was, and
 //! putting the missing file back is a full recovery.
+//!
+//! A missing manifest, table or segment that replay needs refuses the start. If all of `log/` or
+//! `sync.mark` is missing, the node starts and reports a loss. A missing older segment shows as
+//! damaged batches when it is read.
 
 use super::super::error::StorageError;
 use super::database::{Database, family_names};

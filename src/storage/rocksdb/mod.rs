@@ -22,7 +22,21 @@
 //! DIR/quorum/          the metadata quorum's log, with its own sync.mark
 //! DIR/voters.json      the voters' node ids, as last known (see `quorum_rebuild`)
 //! DIR/log/             segments (`*.journal`, `*.moved`) and RocksDB's files (see `keys`)
+//! DIR/log/catalog      a second copy of the logs' metadata (see `catalog`)
 //! DIR/log.old-N/       a store that a salvage has replaced
+//! DIR/log.partial/     the new store of a salvage; `log.new/` once it is complete
+//! DIR/log.salvaged     present after an operator has accepted a salvage's loss
+//! DIR/log.replicated   present while every log has another replica in sync
+//! DIR/.directory.json  a copy with a checksum, which restores a damaged `directory.json`
+//! DIR/addresses.json   where the node last ran, and the addresses confirmed since a move
+//! DIR/moves.json       unfinished moves between log directories
+//! DIR/scrub.json       the scrub's position
+//! DIR/audit/           the audit log, unless `audit.log.dir` is set
+//! DIR/saved-tails/     records that a follower has removed from the end of a log
+//! DIR/backup.pins/     hard links to the files that a running backup has yet to copy
+//! DIR/restore.partial  present while a restore is unfinished
+//! DIR/restored.json    present until a restored node has caught up
+//! DIR/reserve          space to release when the disk is full
 //! ```
 //!
 //! | module | job |

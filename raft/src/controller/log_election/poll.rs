@@ -1,4 +1,11 @@
 //! Decides when an election has waited long enough for log reports.
+//!
+//! An unclean election does not wait for a replica that is down if an operator has requested it, or
+//! if the topic enables it and the winner has been in the ISR since it started. Without either, it
+//! happens only where the loss was accepted in advance: the last member of a `durability=os`
+//! partition has lost records, or the ELR is empty during a quorum recovery or after a restore. It
+//! then waits for all replicas without limit after a restore, and if the best log is empty and may
+//! have been wiped.
 
 use super::rules::{Comparison, Replica};
 use crate::controller::cluster_control::ClusterControl;

@@ -5,6 +5,9 @@
 //! that are committed meanwhile go into further tables on top of it: the **deltas**. One edit of
 //! RocksDB's manifest then replaces the old tables with these.
 //!
+//! A rebuild needs twice the size of the live keys as free space. Commits wait only for one
+//! checkpoint and the replacement.
+//!
 //! # Invariants
 //!
 //! 1. **The deltas have every change since before the base was read, in order.** So it does not

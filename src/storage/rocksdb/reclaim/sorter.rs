@@ -8,6 +8,9 @@
 //! With many logs, a chunk holds little of each. **Merging** rewrites up to [`MERGED_MAX`] files
 //! whose runs are short and of similar length.
 //!
+//! Batches of 64 KiB or more become extents only when they are relocated. Those below 512 bytes
+//! stay in the index until their log has 64 KiB of them.
+//!
 //! # Invariants
 //!
 //! 1. **The work ends.** A sorted batch is not sorted again, and a merge at least halves its runs.

@@ -3,6 +3,9 @@
 //!
 //! Damage leaves a [`Doubt`]. Invariant: **a version that is not marked as suspect is the key's
 //! last one**, and a key that no doubt covers is returned if it is live.
+//!
+//! A doubt is a range of keys and of sequence numbers in which anything may have been written or
+//! deleted. An older key in that range is suspect.
 
 use super::table;
 use crate::error::StorageError;

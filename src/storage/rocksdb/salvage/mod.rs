@@ -20,6 +20,9 @@
 //! Either way, a log with a loss counts as unreadable, so a replica copies it again if another is
 //! in sync. An accepted loss stops counting once the old stores are deleted.
 //!
+//! Segments do not list their contents: such a list could not say which batches are live, and
+//! released stores would lack it. So the batches of a lost block stay unattributed.
+//!
 //! # Invariants
 //!
 //! 1. **Only the trash of the old store is changed**, and it is deleted only by [`discard`].
