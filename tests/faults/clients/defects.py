@@ -4,6 +4,19 @@
 
 The brokers must run on this host: `duplicate` pauses one for a moment, and `send-offsets` stops one.
 --control leaves out the step that triggers the defect. The exit code is 0 if the defect shows, and 3 if not.
+
+librdkafka 2.16.0 shows all four on Kafka 4.3.1, and all but `recreated` on Rookery.
+
+duplicate     A batch is written, but its request times out. Before the retry, another partition refuses a batch with
+              INVALID_TIMESTAMP. The producer raises its epoch, and the retry is written again. A fault test fails with
+              `duplicate`, and the producer's .err file logs the epoch bump. Both brokers check timestamps before
+              sequence numbers, so they also refuse the retry of a written batch whose timestamp has become invalid.
+send-offsets  The group's cached coordinator leaves the metadata, and send_offsets_to_transaction blocks beyond its
+              timeout (librdkafka issues 5456 and 5511). A fault test reports that, and restarts the pipeline.
+close         A topic is deleted while its assigned partitions wait for the group's offsets. close leaves the group,
+              and blocks in rd_kafka_destroy (compare issue 4362). A fault test reports that if the group is empty.
+recreated     The group's leader computes an assignment while a topic is deleted, or recreated with fewer partitions
+              (`regrown`). The topic regains its size, and the leader sees no change. Rookery starts a rebalance.
 """
 
 import argparse

@@ -12,6 +12,10 @@
 //! 2. A request that fails, with whatever error, may take effect at any later time.
 //! 3. A topic is deleted by its id, so a late request cannot delete its successor.
 //! 4. Every partition keeps two replicas or more, and no election is unclean.
+//!
+//! After a coordinator change it reads stable offsets, because a deposed coordinator may serve
+//! other requests stale ones. In Kafka 4.3.1 it serves stale offsets to both kinds of request.
+//! Its topics are never tiered.
 
 pub mod coverage;
 mod event;

@@ -6,6 +6,8 @@
 //!
 //! Seen by: after the power loss, a journal has the commit that begins the conversion, but not the
 //! one that ends it.
+//!
+//! The stores are small, so the power fails before they have stored any progress.
 
 use super::filler::{self, Filler};
 use super::sorting::{SORTED, while_filling};

@@ -2,6 +2,9 @@
 //! own synced writes, made the way the node makes them, take as long as the limit implies.
 //!
 //! Needs cgroup v1 with `blkio`, or cgroup v2 where the root group already delegates `io`.
+//!
+//! Only a node's first slow-disk mark has to end by itself. The harness ends later ones, which can
+//! last 16 minutes.
 
 use super::{Active, Kind, Need, Target, World, insist};
 use crate::cluster::Cluster;

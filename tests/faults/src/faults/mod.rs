@@ -131,6 +131,21 @@ pub enum Need {
     Bucket,
 }
 
+/// What a run of the `chosen` faults sets up. A combined run adds tiering and a second log
+/// directory wherever all of its faults allow them.
+pub fn needs(chosen: &[&Kind], is_combined: bool) -> Vec<Need> {
+    let mut needs: Vec<Need> = chosen.iter().map(|kind| kind.need).collect();
+    // The released binary has no tiered storage.
+    if is_combined && !needs.contains(&Need::OldCluster) {
+        needs.push(Need::Bucket);
+    }
+    // With two directories, sync errors would spare the first one, which has the metadata.
+    if is_combined && !chosen.iter().any(|kind| kind.assumes_one_directory() || kind.need == Need::Syncs) {
+        needs.push(Need::SecondDisks);
+    }
+    needs
+}
+
 impl World {
     /// Set up what these faults need, as far as this machine has it. Before the nodes start.
     pub fn prepare(&mut self, needs: &[Need]) -> Result<()> {
@@ -327,6 +342,21 @@ pub fn catalogue() -> Vec<Kind> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_combined_run_adds_what_its_faults_allow() {
+        let all = catalogue();
+        let added = |group: &str, is_combined| {
+            let chosen: Vec<&Kind> = all.iter().filter(|kind| kind.group == group).collect();
+            needs(&chosen, is_combined).split_off(chosen.len())
+        };
+        assert_eq!(added("kill", false), []);
+        assert_eq!(added("kill", true), [Need::Bucket, Need::SecondDisks]);
+        assert_eq!(added("power", true), [Need::Bucket, Need::SecondDisks]);
+        assert_eq!(added("damage", true), [Need::Bucket]);
+        assert_eq!(added("fsync-error", true), [Need::Bucket]);
+        assert_eq!(added("conversion", true), [Need::SecondDisks]);
+    }
 
     #[test]
     fn what_loses_a_disk_for_ever_is_of_one_group_so_that_no_mixture_loses_two() {

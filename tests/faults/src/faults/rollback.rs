@@ -2,6 +2,8 @@
 //! after the snapshot.
 //!
 //! Each injection takes a snapshot, and restores either that one or the node's first of the run.
+//!
+//! Recovery faults are never combined with another, which could make a rollback undetectable.
 
 use super::{Active, Kind, Need, Target, World, wiped};
 use crate::cluster::Cluster;

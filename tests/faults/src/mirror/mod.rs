@@ -13,6 +13,9 @@
 //! 3. One thread commits the offsets of [`GROUP`], only on the source, and they only grow. It
 //!    commits none for a set whose promotion may have begun, because a fence does not stop commits.
 //! 4. No network fault cuts the source off, so a deposed coordinator can still set a fence.
+//!
+//! The source is killed during every other fault. The workload has no failover, return, group
+//! member or compacted topic.
 
 pub mod coverage;
 mod event;

@@ -15,6 +15,10 @@
 //! 4. After an error, the transactional producer raises its epoch. That fences its requests in
 //!    flight, so a delayed EndTxn cannot end a later transaction.
 //! 5. A redrive request names the offsets at which it ends, so a delayed one reaches no further.
+//!
+//! A renewal is checked only within one leader epoch, and Java's only between faults, because a
+//! member's locks end with its connection. No group combines redrives with key order. The HTTP
+//! receivers stop pausing for the final drain, because a last attempt takes one request per record.
 
 pub mod admin;
 pub mod coverage;

@@ -60,6 +60,9 @@ pub struct RunArguments {
     /// Continue past the seconds until each chosen fault has come, and fail if one is not available
     #[arg(long, env = "EACH", value_parser = clap::builder::BoolishValueParser::new())]
     each: bool,
+    /// Also use tiering and two log directories, each unless a chosen fault rules it out
+    #[arg(long, env = "COMBINED", value_parser = clap::builder::BoolishValueParser::new())]
+    combined: bool,
     /// Where the schedule comes from; a new one if not said
     #[arg(long, env = "SEED")]
     seed: Option<u64>,
@@ -140,7 +143,8 @@ pub fn run(arguments: &RunArguments, stop: Stop) -> Result<ExitCode> {
         false => Schedule::new(&kinds, &arguments.faults)?,
     };
     let chosen: Vec<&Kind> = kinds.iter().filter(|kind| schedule.has(kind)).collect();
-    let is_tiered = chosen.iter().any(|kind| kind.need == Need::Bucket);
+    let needs = crate::faults::needs(&chosen, arguments.combined);
+    let is_tiered = needs.contains(&Need::Bucket);
     let arguments = &mut arguments.clone();
     if is_tiered {
         Bucket::install()?;
@@ -187,8 +191,13 @@ pub fn run(arguments: &RunArguments, stop: Stop) -> Result<ExitCode> {
     History::write_header(&dir, &header)?;
     let length =
         if arguments.once { format!("{} faults", schedule.round()) } else { format!("{} s", arguments.seconds) };
-    let secured = if arguments.place.secure { "secured, " } else { "" };
-    report::say(&format!("seed {seed}, {secured}{length}, in {}", dir.display()));
+    let features = [
+        (arguments.place.secure, "secured, "),
+        (is_tiered, "tiered, "),
+        (needs.contains(&Need::SecondDisks), "two log directories, "),
+    ];
+    let features: String = features.into_iter().filter_map(|(is_on, name)| is_on.then_some(name)).collect();
+    report::say(&format!("seed {seed}, {features}{length}, in {}", dir.display()));
     let journal = Journal::create(&dir, "faults")?;
     let world = World {
         lab,
@@ -222,6 +231,7 @@ pub fn run(arguments: &RunArguments, stop: Stop) -> Result<ExitCode> {
         schema: None,
         injected: 0,
     };
+    run.world.prepare(&needs)?;
     run.start(arguments, &chosen, seed)?;
     run.faults(arguments, &mut schedule, &chosen)?;
     run.settle(is_tiered)?;
@@ -273,8 +283,6 @@ struct Run {
 
 impl Run {
     fn start(&mut self, arguments: &RunArguments, chosen: &[&Kind], seed: u64) -> Result<()> {
-        let needs: Vec<Need> = chosen.iter().map(|k| k.need).collect();
-        self.world.prepare(&needs)?;
         if arguments.each
             && let Some((kind, why)) = chosen.iter().find_map(|kind| Some((kind, self.world.missing(kind.need)?)))
         {

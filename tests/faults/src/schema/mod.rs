@@ -11,6 +11,8 @@
 //! 3. Registrations are repeated only in the shared subjects, which have no deletions.
 //! 4. A permanent deletion frees its version number. So a client leaves its own subject after a
 //!    failed request, which could otherwise delete a later version.
+//!
+//! The workload has only Avro, without references or contexts.
 
 pub mod client;
 pub mod coverage;
