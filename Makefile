@@ -3,7 +3,7 @@
 ifeq ($(PROFILE),quick)
 export ROOKERY ?= $(abspath $(or $(CARGO_TARGET_DIR),target))/quick/rookery
 endif
-.PHONY: help root setup build package test-package cluster cluster-stop cluster-status cluster-logs cluster-clean test test-long sim test-console test-examples test-clients test-mirroring test-upgrade faults faults-gaps faults-latency faults-rolling faults-calm faults-campaign faults-table faults-check verify fix bench bench-micro growth scale soak clean
+.PHONY: help root setup build package test-package cluster cluster-stop cluster-status cluster-logs cluster-clean test test-long sim test-console test-examples test-clients test-mirroring test-upgrade faults faults-gaps faults-latency faults-rolling faults-calm faults-campaign faults-table faults-check docs verify fix bench bench-micro growth scale soak clean
 
 help: ## List the targets
 	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:[^#]*## /\t/' | expand -t 18
@@ -47,7 +47,7 @@ test-mirroring: build ## Move topics and an exactly-once application from a real
 	@scripts/setup clients && CLIENTS=kafka ONLY=mirroring tests/clients/run
 root:
 	@[ "$$(id -u)" = 0 ] || { echo "These tests need root, for network namespaces: sudo make $(MAKECMDGOALS)" >&2; exit 1; }
-faults: root build ## Inject faults into a cluster and check its history; needs root (SECONDS= ONCE= EACH= SEED= FAULTS= CLIENTS= WORKLOADS=mirror,schema,... RATE= RECORD_BYTES= CONFIGS= SECURE=1)
+faults: root build ## Inject faults into a cluster and check its history; needs root (SECONDS= ONCE= EACH= SEED= FAULTS= CLIENTS= WORKLOADS=mirror,schema,... RATE= RECORD_BYTES= CONFIGS= SECURE=1 COMBINED=1)
 	@scripts/setup clients faults && FAULTS_SECONDS="$(or $(SECONDS),300)" tests/faults/run run
 faults-gaps: root build ## Measure the write outage when a node is killed, paused or isolated; needs root (TIMES= ACTIONS= VICTIMS= BROKERS=rookery,kafka)
 	@scripts/setup clients faults && tests/faults/run gaps
@@ -57,18 +57,21 @@ faults-rolling: root build ## Measure the effect of a rolling restart on clients
 	@scripts/setup clients faults && tests/faults/run rolling
 faults-calm: root build ## Count needless fencings and elections under CPU, network or disk load; needs root (SECONDS= CONDITIONS=cpu,jitter,disk,cpu+disk)
 	@scripts/setup clients faults && FAULTS_SECONDS="$(or $(SECONDS),3600)" tests/faults/run calm
-faults-campaign: root build ## Run every fault group once, half of them secured, resuming an interrupted campaign; needs root (MINUTES= SECONDS= SEEDS= JOBS= OUT= SECURE=)
+faults-campaign: root build ## Run every fault group once, half of them secured, resuming an interrupted campaign; needs root (MINUTES= SECONDS= SEEDS= JOBS= OUT= SECURE= COMBINED=1)
 	@scripts/setup clients faults && FAULTS_SECONDS="$(or $(SECONDS),300)" tests/faults/campaign
 faults-table: ## Print the results of saved measurements (RUN="DIR ...")
 	@tests/faults/run table $(RUN)
 faults-check: ## Check a saved run for anomalies (RUN=)
 	@tests/faults/run check "$(RUN)"
+docs: ## Build the manual as a site with search into target/docs, and fail on a broken link (SERVE=1)
+	@scripts/docs/site
 verify: setup ## Check formatting, lints, layers, licences and alert rules
 	@scripts/verify
 fix: setup ## Format the code, apply the linters' fixes and regenerate the generated docs and types
 	@cargo clippy --workspace --all-targets --fix --allow-dirty --allow-staged && cargo fmt --all
 	@ROOKERY_FIX_DOCS=1 cargo test --locked --workspace --lib -- compatibility catalogue json_schema_for_editors
 	@cargo build --locked --bin rookery && scripts/console types && scripts/console fix
+	@scripts/docs/reference.py $(or $(CARGO_TARGET_DIR),target)/debug/rookery && scripts/docs/chart.py
 bench: build ## Compare with Apache Kafka and write a report (SUITES= RUNS=; PEER_CLUSTER= for Rookery alone)
 	@scripts/setup clients && scripts/bench
 bench-micro: ## Run the single-core benchmarks of the codec, the log and metadata deltas
