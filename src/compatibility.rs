@@ -109,9 +109,8 @@ above the start offset, if they precede the timely ones. | One delayed record ca
 |---|---|
 | Heartbeats are more frequent after a change ([timing](../develop/groups.md#timing)). | Rebalances finish sooner. |
 | Only the built-in assignors are available. | There is no JVM to load others. |
-| [Regular expressions](../develop/groups.md#regular-expressions) have size limits and no Unicode classes. \
-| Matching must be cheap, and topic names are ASCII. |
-| A new partition is not revoked until the member reports it, for up to 5 s. \
+| [Regular expressions](../develop/groups.md#regular-expressions) have size limits. | Matching must be cheap. |
+| A new partition is not revoked until the member reports it, for up to 5 s, or 10 s after a lost response. \
 | An earlier report could be mistaken for the revocation. |
 | The assignment data of librdkafka's `cooperative-sticky` does not block a migration. \
 | Such groups can migrate online. |

@@ -69,4 +69,6 @@ jobs:
       - name: Create the release
         env:
           GH_TOKEN: ${{ github.token }}
-        run: gh release create "$GITHUB_REF_NAME" --verify-tag --notes-file docs/changelog.md target/dist/*
+        run: |
+          notes="[Release notes]($GITHUB_SERVER_URL/$GITHUB_REPOSITORY/blob/$GITHUB_REF_NAME/docs/changelog.md)"
+          gh release create "$GITHUB_REF_NAME" --verify-tag --notes "$notes" target/dist/*

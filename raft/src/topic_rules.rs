@@ -15,6 +15,10 @@
 //! Internal topics are exempt from the rules. So are the logs that a quorum recovery adopts, which
 //! hold records already. A refusal never quotes a topic's configs, because the status of a mirror
 //! shows it to users who may not describe them.
+//!
+//! A topic that is restored from the bucket gets at least the minimum replication factor. Restoring
+//! a cluster and quorum recovery ignore the rules. A queue's dead-letter topic gets the longest
+//! retention that they allow.
 
 use crate::controller::ControllerError;
 use crate::image::retention_defaults::{self, limit};

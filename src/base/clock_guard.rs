@@ -16,6 +16,8 @@
 //! 1. The clock is trusted only within [`TOLERANCE_MS`] of the confirmed offset. Each call checks
 //!    that itself, so a jump deletes nothing before the monitor notices it.
 //! 2. One witness can pause this node's expiry, but never moves its timestamps.
+//!
+//! Waking a suspended machine counts as a jump.
 
 use crate::clock;
 use crate::planted::planted;

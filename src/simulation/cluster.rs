@@ -25,6 +25,18 @@
 //! | `cloning` | a run in which a node exists twice |
 //! | `watch` | the invariants |
 //! | `tests` | the runs |
+//!
+//! Random corruption spares the last eligible replica, and some variants leave out more:
+//!
+//! | variant | not covered |
+//! |---|---|
+//! | transactions | corruption, unclean elections, groups other than classic, and delays beyond the limits of protocol version 1 |
+//! | queues | HTTP receivers, clock jumps, corruption and unclean elections |
+//! | administration | corruption, compaction and reads from followers; its consumers are models of the real clients |
+//! | mirroring | Kafka as the source, faults other than crashes and a cut between the clusters, retention, compaction, group members, ACLs and quotas |
+//! | schemas | HTTP, references, contexts, an unclaimed `_schemas`, expired tombstones and corruption |
+//! | tiering | corruption, manifest pages, retention by time, rehearsals, two clusters on one prefix, switching tiering off, `_schemas`, mirrors, and restoring queues |
+//! | rollback, recovery | corruption, transactions, retention and compaction; only tests of real processes run the data directory, the peer handshake and the commands |
 
 mod administration;
 pub(super) mod balancing;

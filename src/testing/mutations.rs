@@ -15,6 +15,9 @@
 //! the first `TRIES` seeds and fails only if all miss. `ROOKERY_FIX_DOCS=1` records the seeds
 //! that it found. `ROOKERY_SIM_SEARCH=n` searches `n` seeds, also for rows without a seed.
 //! `ROOKERY_SIM_ONLY=a,b` runs only the rows of these simulations.
+//!
+//! To watch a mutation, name it in `ROOKERY_SIM_MUTATIONS` and replay its seed. If one needs a high
+//! seed in a cluster simulation, give it a short schedule in `src/simulation/cluster/directed.rs`.
 
 use super::invariants::Violation;
 use super::{every_seed, number};

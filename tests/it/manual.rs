@@ -7,6 +7,7 @@ use std::path::Path;
 use std::process::Command;
 
 const ROOT: &str = env!("CARGO_MANIFEST_DIR");
+const SYSTEM_PATH: &str = "/usr/sbin:/usr/bin:/sbin:/bin";
 
 /// The pages use the default ports, so they get their own network. Processes end with the shell.
 const NAMESPACES: [&str; 6] = ["--map-root-user", "--net", "--pid", "--fork", "--kill-child", "--mount-proc"];
@@ -32,9 +33,21 @@ make() {
 trap 'echo "failed: $BASH_COMMAND" >&2' ERR
 "#;
 
-/// Runs the `sh` blocks of `page` in one shell. Each must succeed, and each of `expected` must
-/// begin a line of their output.
+/// Runs the `sh` blocks of `page` in one shell. Each must succeed, and lines of their output must
+/// begin with each of `expected`, in that order.
 fn follow(page: &str, expected: &[&str]) {
+    follow_with(page, &[], expected);
+}
+
+/// The `python` blocks of `text`, each with the file name under which the reader must save it.
+fn programs(text: &str) -> impl Iterator<Item = (&str, &str)> {
+    text.split("Save this as `").skip(1).map(|rest| {
+        let (name, rest) = rest.split_once('`').unwrap();
+        (name, rest.split("```").nth(1).unwrap().strip_prefix("python\n").unwrap())
+    })
+}
+
+fn follow_with(page: &str, variables: &[(&str, &str)], expected: &[&str]) {
     if !Command::new("unshare").args(NAMESPACES).arg("true").status().unwrap().success() {
         return skip("user namespaces");
     }
@@ -50,6 +63,9 @@ fn follow(page: &str, expected: &[&str]) {
         symlink(Path::new(ROOT).join(file), clone.path().join(file)).unwrap();
     }
     symlink(env!("CARGO_BIN_EXE_rookery"), clone.path().join("target/release/rookery")).unwrap();
+    for (name, program) in programs(&text) {
+        fs::write(clone.path().join(name), program).unwrap();
+    }
 
     let output = Command::new("timeout")
         .args(["--signal=KILL", "300", "unshare"])
@@ -57,13 +73,15 @@ fn follow(page: &str, expected: &[&str]) {
         .args(["bash", "-c", &format!("{PRELUDE}{commands}")])
         .current_dir(clone.path())
         .env_clear()
-        .env("PATH", "/usr/sbin:/usr/bin:/sbin:/bin")
+        .env("PATH", SYSTEM_PATH)
+        .envs(variables.iter().copied())
         .output()
         .unwrap();
     let printed = String::from_utf8_lossy(&output.stdout);
     assert!(output.status.success(), "{page}: {printed}\n{}", String::from_utf8_lossy(&output.stderr));
+    let mut lines = printed.lines();
     for start in expected {
-        assert!(printed.lines().any(|line| line.starts_with(start)), "{page}: no {start:?} in:\n{printed}");
+        assert!(lines.any(|line| line.starts_with(start)), "{page}: no {start:?} in:\n{printed}");
     }
 }
 
@@ -74,7 +92,20 @@ fn the_commands_of_the_readme_work() {
 
 #[test]
 fn the_commands_of_getting_started_work() {
-    follow("docs/start/getting-started.md", &["book", "lamp", "broker 3"]);
+    // The page has no network, so its `pip install` must find the client already installed.
+    let setup = Command::new(Path::new(ROOT).join("tests/clients/setup")).arg("confluent").output().unwrap();
+    if setup.status.code() == Some(3) {
+        return skip("Python with its venv module");
+    }
+    assert!(setup.status.success(), "{}", String::from_utf8_lossy(&setup.stderr));
+    let venv = Path::new(String::from_utf8(setup.stdout).unwrap().trim()).join("venv");
+    let packages = fs::read_dir(venv.join("lib")).unwrap().next().unwrap().unwrap().path().join("site-packages");
+    let path = format!("{}/bin:{SYSTEM_PATH}", venv.display());
+    let variables =
+        [("PATH", &*path), ("PYTHONPATH", packages.to_str().unwrap()), ("PIP_DISABLE_PIP_VERSION_CHECK", "1")];
+
+    let round = ["100 orders acknowledged", "100 orders read"];
+    follow_with("docs/start/getting-started.md", &variables, &[&round[..], &round, &["broker 3"]].concat());
 }
 
 #[test]

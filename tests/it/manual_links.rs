@@ -8,7 +8,7 @@ const SOURCE_FOLDERS: [&str; 6] = ["console/", "protocol/", "raft/", "scripts/",
 
 /// The project's own text files, with their content.
 fn files() -> Vec<(PathBuf, String)> {
-    let roots = SOURCE_FOLDERS.iter().chain(&["README.md", "docs"]);
+    let roots = SOURCE_FOLDERS.iter().chain(&["README.md", "SECURITY.md", "docs"]);
     let mut pending: Vec<_> = roots.map(|name| Path::new(ROOT).join(name)).collect();
     let mut files = Vec::new();
     while let Some(path) = pending.pop() {

@@ -3,6 +3,9 @@
 //!
 //! A variable overrides the config file, and yields to flags and `ROOKERY_*` variables. An image's
 //! defaults apply only to settings that are not set. No default password is taken over.
+//!
+//! With any of Bitnami's variables, including `KAFKA_CFG_*`, SASL listeners offer PLAIN and SCRAM
+//! by default. A `KAFKA_TLS_CLIENT_AUTH` that weakens a file's `ssl.client.auth` stops the start.
 
 use super::jaas::{self, LoginModule};
 use super::{ConfigError, Secret, Settings, Source, read_text, unenforced};

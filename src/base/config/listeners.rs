@@ -1,4 +1,7 @@
 //! Named listeners, as in Kafka: `NAME://HOST:PORT`.
+//!
+//! In Kafka's files and variables, `0.0.0.0` includes IPv6. A file that advertises only `PLAINTEXT`
+//! listens on port 9092.
 
 use super::{ConfigError, Settings, Source, host, security};
 use std::fmt;

@@ -6,6 +6,9 @@
 //!
 //! Invariant: earlier reads are used only if no batch has been removed from the log since.
 //! Otherwise they are repeated, so no lock is held between the two steps.
+//!
+//! To keep producers' sequence numbers, a deletion may first read about 4 MiB of the log. Appends
+//! continue meanwhile.
 
 use super::state_lock::StateGuard;
 use super::version::LogVersion;

@@ -1,4 +1,4 @@
-//! Prints the figures of `docs/operate/large-clusters.md`: `make scale`.
+//! Simulates the cluster of `docs/operate/large-clusters.md`: `make scale`.
 //!
 //! `SCALE_BROKERS` (1,000) and `SCALE_PARTITIONS` (1,000,000) set the size. A tenth of it follows
 //! twice: without and with a planner that runs during the failover.

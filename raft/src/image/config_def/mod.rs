@@ -13,6 +13,9 @@
 //! `min.insync.replicas` is 2, because one copy does not make a write durable. Values are validated
 //! before they enter the log, but not when it is read: a string that an earlier release stored may
 //! break the rules of `syntax`.
+//!
+//! An invalid value that an earlier release stored still loads, and blocks no other change. An
+//! invalid `share.auto.offset.reset` acts as `earliest`.
 
 mod balancer;
 mod broker;

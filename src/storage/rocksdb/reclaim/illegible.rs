@@ -9,6 +9,9 @@
 //! and the value is an empty `Location` for the newest segment of each kind. It is in the index so
 //! that it is checksummed and cannot outlive the numbering of the tables. Earlier versions ignore
 //! it. If it is lost, the next discovery pins more; so does a segment number that is used again.
+//!
+//! A block that may span several partitions can pin segments until all but the last of them are
+//! deleted.
 
 use super::super::super::error::StorageError;
 use super::Pass;

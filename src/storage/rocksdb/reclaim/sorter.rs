@@ -16,6 +16,9 @@
 //! 1. **The work ends.** A sorted batch is not sorted again, and a merge at least halves its runs.
 //! 2. **Neither causes a refused write.** Both pause below twice the watermark, and skip files with
 //!    another hard link, whose space would not return.
+//!
+//! With chunks of 64 MiB, small batches are copied once for up to about 300 busy logs, twice for
+//! 2,500 and three times for 20,000. A chunk gets two thirds of the directory's write buffers.
 
 use super::rewrite::{Entry, Rewrite};
 use super::runs::{self, Run, Usage};
