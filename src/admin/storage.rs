@@ -162,6 +162,8 @@ impl FromStr for Place {
 }
 
 /// Get each broker's disk usage and the largest replicas
+///
+/// Replicas are sorted by size, so paging can miss one that grows.
 #[utoipa::path(
     get,
     path = "/admin/v1/storage",

@@ -58,7 +58,9 @@ struct TieringQuery {
 
 /// Get the upload lag, sizes, requests and problems of tiered storage
 ///
-/// Lists only the topics that the caller may describe. Sums cover all topics.
+/// Lists only the topics that the caller may describe. Sums cover all topics. A node without
+/// `remote.storage.url` returns 409 on all `tiering` routes. A change on these routes continues if
+/// the client disconnects, and may have taken effect after a 503.
 #[utoipa::path(get, path = "/admin/v1/tiering", params(TieringQuery), responses((status = 200, body = TieringStatus)))]
 async fn tiering_status(caller: Caller, Query(query): Query<TieringQuery>) -> Result<Json<TieringStatus>, Problem> {
     if let Some(topic) = &query.topic {
@@ -111,7 +113,8 @@ async fn release_bucket(caller: Caller, _: NoQuery) -> Result<StatusCode, Proble
 
 /// Begin to restore a topic from the bucket, and return the plan
 ///
-/// `points.topic_restore` in the status shows the progress and the result.
+/// `points.topic_restore` in the status shows the progress and the result. A controller failover
+/// abandons the restore and clears that field: repeat the request unless the topic exists.
 #[utoipa::path(
     post,
     path = "/admin/v1/tiering/topic-restores",

@@ -19,6 +19,7 @@ pub fn routes() -> OpenApiRouter<Api> {
 /// Add a voter to the metadata quorum
 ///
 /// The node first catches up with the metadata log. Also restores a voter whose disk was replaced.
+/// A majority of the new voters must respond.
 #[utoipa::path(
     post,
     path = "/admin/v1/quorum/add",
@@ -34,7 +35,7 @@ async fn add_voter(
 
 /// Remove a voter from the metadata quorum
 ///
-/// If the node is running, it becomes an observer.
+/// If the node is running, it becomes an observer. A majority of the remaining voters must respond.
 #[utoipa::path(
     post,
     path = "/admin/v1/quorum/remove",

@@ -13,8 +13,10 @@ use utoipa::ToSchema;
 pub struct MirrorSettings {
     /// The source's bootstrap addresses. The setting `mirror.sources` must allow them.
     pub source: Vec<String>,
+    /// Unlike on the command line, there is no default: the pattern `.*` selects all.
     pub topics: Vec<String>,
     pub exclude_topics: Vec<String>,
+    /// The groups whose offsets are copied. There is no default either.
     pub groups: Vec<String>,
     pub exclude_groups: Vec<String>,
     pub acls: bool,

@@ -35,6 +35,13 @@ are not UTF-8 appear in key_base64 or value_base64. `rookery produce --input jso
 
 Keys and values go to a pipe or a file unchanged. On a terminal, control characters are escaped.
 
+With --group, the command shares partitions with clients of the classic protocol that use the range or roundrobin \
+assignor. It commits records once they are written to standard output. Records in a pipe count as written, so limit \
+them with -n, not with `head`. --partition, --offset, --last and --until ignore a group.id in the properties file.
+
+If a topic is recreated, the command warns and continues at the start of the new topic. With an end position it \
+stops reading that partition instead, and with auto.offset.reset=none it fails.
+
   rookery consume orders --from-beginning --max-messages 10 --details
   rookery consume orders --last 5 --format '%p@%o %k %h %v\\n'
   rookery consume orders --offset 2h --until 1h --output json

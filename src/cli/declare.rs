@@ -24,6 +24,8 @@ use std::path::{Path, PathBuf};
 The files are YAML or JSON, in Rookery's format or as Strimzi's KafkaTopic and KafkaUser.
 All of them are checked before the first change. After a failure, run the command again.
 
+The command never prompts. It exits with 2 if a file is invalid, and with 1 if the cluster cannot match the files.
+
   rookery apply shop.yaml --dry-run      print the difference; exit code 5 if there is one
   rookery apply shop.yaml
   rookery apply kafka/ --owner shop --prune --accept-data-loss")]

@@ -51,6 +51,10 @@ const CLOCKS_MAX: usize = 10;
 Takes the settings of `rookery server` and checks that a node could run with them.
 --http also takes the URL of a running node; http.listener then stays as configured.
 
+With --config, ROOKERY_BOOTSTRAP is ignored. Unlike in other commands, the addresses in the client properties file \
+always take precedence over ROOKERY_HTTP. The anonymous clients and would-be denials that it lists are those of the \
+last ten minutes, and a node forgets them when it restarts.
+
   rookery doctor --config server.toml
   rookery doctor --data-dir /data --http 127.0.0.1:8090
   rookery doctor --config server.toml --http https://n2:8090")]

@@ -14,6 +14,8 @@ use serde::Deserialize;
 #[command(after_help = "\
 Exits with 0 if the check passes, 1 if it fails, and 4 if the node does not respond. Warnings do not fail the check.
 
+Without --cluster it checks one node, so it refuses a list in --bootstrap and ignores one in ROOKERY_BOOTSTRAP.
+
   rookery health
   rookery health --http n2:8090 --output json
   until rookery health 2>/dev/null; do sleep 1; done    wait until a node serves

@@ -104,6 +104,9 @@ enum Command {
     #[command(after_help = "\
 Needs only --bootstrap. A run fails if records are missing, duplicated or corrupt.
 
+Producers fill one batch per partition in turn, with records of one size. With --rate, latency includes the tool's \
+own delay (late_ms). --broker-pids measures from the end of the warm-up to the end of the load.
+
   rookery bench produce --records 1000000 --partitions 12    measure maximum throughput
   rookery bench produce --rate 1000 --duration 60s           measure latency at a fixed rate
   rookery bench consume --verify                             verify offsets and checksums

@@ -22,8 +22,16 @@ use tokio::io::{AsyncRead, AsyncReadExt};
 #[command(after_help = "\
 The command exits once all records are acknowledged. A failure names the line and the number of records written.
 
+If a line is too large or invalid, exactly the lines before it are written. After other failures, later lines may \
+be written to other partitions, and a batch that timed out may be written too.
+
 Lines may hold any bytes and end with LF, CRLF or CR. A UTF-8 byte-order mark is dropped. Separators take the escapes \
 \\t, \\n, \\r, \\0, \\\\, \\001, \\x1f and \\u001f.
+
+CR ends a line only if the input has no LF, and a byte-order mark of UTF-16 or UTF-32 is an error. An empty line is \
+an empty value, and a line without the key separator gets a null key and a warning. With --schema, blank lines are \
+skipped unless you pass --tombstone, and an unqualified subject is in the topic's context if you have \
+DescribeConfigs on the topic.
 
 Keys map to partitions as in Kafka's Java producer. Batches of records without a key rotate over the partitions.
 

@@ -18,7 +18,8 @@ const PAGE_RECORDS_MAX: usize = 1000;
 /// Find records by text, regular expression or JSON fields, newest first
 #[derive(Args)]
 #[command(after_help = "\
-Searches keys, values and headers. Prints the partition, offset, timestamp, key and value; binary data is base64.
+Searches keys, values and headers. Prints the partition, offset, timestamp, key and value; binary data is base64. \
+The command stops with an error if a partition cannot be read.
 
   rookery topic search logs timeout --ignore-case
   rookery topic search orders --fields \"status = 'paid' and (total >= 20 or customer.tier = gold)\"")]

@@ -84,7 +84,8 @@ async fn whoami(caller: Caller) -> Json<WhoAmI> {
 /// Exchange the credentials in the Authorization header for a session cookie
 ///
 /// The session ends after `http.session.timeout.ms`, when the bearer token expires, or when the
-/// password changes. A cookie cannot be exchanged for a new one.
+/// password changes. A cookie cannot be exchanged for a new one. The cookie is `HttpOnly`,
+/// `SameSite=Strict`, and `Secure` over HTTPS.
 #[utoipa::path(post, path = "/admin/v1/login", responses((status = 200, body = WhoAmI)))]
 async fn login(caller: Caller) -> Result<Response, Problem> {
     let authenticator =
@@ -103,7 +104,9 @@ async fn login(caller: Caller) -> Result<Response, Problem> {
 
 /// Clear the session cookie, and end the caller's sessions on all nodes
 ///
-/// Without a quorum the response is 503, and the sessions end only on this node.
+/// Without a quorum the response is 503, and the sessions end only on this node. Log in and out
+/// again later. The metadata keeps the last logout of 10,000 users, and any session that is older
+/// than a dropped logout ends too.
 #[utoipa::path(post, path = "/admin/v1/logout", responses((status = 204, description = "Logged out")))]
 async fn logout(caller: Caller) -> Response {
     let identity = caller.identity();

@@ -152,6 +152,8 @@ struct BrokerSeries {
 }
 
 /// Get the last hour of throughput, produce latency and lag, of the cluster and of each broker
+///
+/// Percentiles are estimated from a histogram, and leave out requests with `acks=0`.
 #[utoipa::path(get, path = "/admin/v1/history", params(ClusterQuery), responses((status = 200, body = ClusterHistory)))]
 async fn cluster_history(
     State(api): State<Api>,
@@ -265,7 +267,8 @@ struct GroupSeries {
 
 /// Get the last hour of lag of groups
 ///
-/// A group is left out unless it has been sampled, and the caller may describe it and its topics.
+/// A group is left out unless it has been sampled, and the caller may describe it and its topics. A
+/// group whose id exceeds 255 bytes has no series.
 #[utoipa::path(get, path = "/admin/v1/history/groups", params(NamesQuery), responses((status = 200, body = GroupHistory)))]
 async fn group_history(
     State(api): State<Api>,

@@ -139,6 +139,8 @@ async fn reverse_mirror(caller: Caller, target: ActionTarget) -> Result<StatusCo
 }
 
 /// Make switched topics follow the source again, removing the records since the switch
+///
+/// An obstacle causes 409.
 #[utoipa::path(
     post,
     path = "/admin/v1/mirrors/{mirror}/attach",
@@ -166,6 +168,9 @@ async fn verify_mirror(caller: Caller, target: ActionTarget) -> Result<Json<Mirr
 }
 
 /// Get the last comparison; 404 if the mirror's current coordinator has run none
+///
+/// A comparison is lost when the coordinator changes. Start again after a 404, or if `id` has
+/// changed.
 #[utoipa::path(
     get,
     path = "/admin/v1/mirrors/{mirror}/verification",

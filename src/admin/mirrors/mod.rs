@@ -54,6 +54,8 @@ async fn list_mirrors(caller: Caller) -> Result<Json<MirrorList>, Problem> {
 }
 
 /// Create a mirror, or only list what it would and would not copy
+///
+/// A source that refuses a request, such as the login, causes 502. An unreachable one causes 503.
 #[utoipa::path(
     post,
     path = "/admin/v1/mirrors",

@@ -82,6 +82,8 @@ async fn list_moves(caller: Caller, Query(query): Query<PageQuery>) -> Result<Js
 }
 
 /// Start reassignments from a plan, or balance replicas and preferred leaders across all brokers
+///
+/// An empty `partitions` list changes nothing. A `null` list or a query parameter is an error.
 #[utoipa::path(
     post,
     path = "/admin/v1/reassignments",
@@ -105,6 +107,8 @@ async fn begin_moves(
 }
 
 /// Raise the replication factor of all topics, or raise or lower that of the named topics
+///
+/// An empty `topics` list changes nothing. A `null` list or a query parameter is an error.
 #[utoipa::path(
     post,
     path = "/admin/v1/reassignments/replication-factor",

@@ -73,6 +73,8 @@ async fn skip_schema_ids(caller: Caller, _: NoQuery) -> Result<StatusCode, Probl
 }
 
 /// Store versions with their ids, and settings; repeating the request changes nothing
+///
+/// The registry need not be in IMPORT mode. Conflicts are refused. The body can have 3 MiB.
 #[utoipa::path(
     post,
     path = "/admin/v1/schemas/import",

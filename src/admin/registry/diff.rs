@@ -45,6 +45,8 @@ impl DiffQuery {
 }
 
 /// Compare two versions of a subject
+///
+/// A version can have up to 50,000 lines.
 #[utoipa::path(
     get,
     path = "/admin/v1/schemas/subjects/{subject}/diff",

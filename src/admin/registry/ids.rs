@@ -139,6 +139,10 @@ struct SchemaById {
 }
 
 /// Get a schema by its id
+///
+/// A node serves a known id from memory, unless `subject` lacks that id. Otherwise it first catches
+/// up with the leader of `_schemas`. If that fails it returns 503, except for a known id in the
+/// only context. An unknown id is 404 for every caller.
 #[utoipa::path(
     get,
     path = "/schemas/ids/{id}",

@@ -175,6 +175,10 @@ async fn list_subject_versions(
 }
 
 /// Register a schema, or get the version that already has it
+///
+/// The body can have 2 MiB, and 32 levels and about 6,000 objects outside the text of the schema.
+/// If a referenced subject already has the schema, the right to read it is enough. Only a
+/// registration that changes the subject is audited, without the text of the schema.
 #[utoipa::path(
     post,
     path = "/subjects/{subject}/versions",

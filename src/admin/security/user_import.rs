@@ -16,6 +16,8 @@ use std::time::Duration;
 const TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Create the users that do not exist yet, from their salted keys
+///
+/// It never changes an existing user, and needs TLS or a loopback client.
 #[utoipa::path(
     post,
     path = "/admin/v1/user-imports",

@@ -56,6 +56,8 @@ pub struct TopicSummaryPage {
 }
 
 /// List topics with their health, size and traffic
+///
+/// Shows the topics that the caller may describe.
 #[utoipa::path(
     get,
     path = "/admin/v1/topics",

@@ -77,7 +77,8 @@ impl From<Result<WrittenRecord, Problem>> for ProduceResponse {
 ///
 /// The response has one JSON object per record, in request order. Its `error_code` is 200 once all
 /// in-sync replicas have the record. The HTTP status is 200 even if records fail, so check each
-/// `error_code`. A stream is closed after 30 seconds without a record.
+/// `error_code`. A stream is closed after 30 seconds without a record. A record can have 32,768
+/// headers.
 #[utoipa::path(
     post,
     path = "/v3/clusters/{cluster_id}/topics/{topic_name}/records",

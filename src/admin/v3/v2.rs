@@ -95,7 +95,18 @@ async fn list_topics_v2(scope: Scope, headers: HeaderMap) -> Response {
 /// Produce records (API v2)
 ///
 /// The content type selects the format: `application/vnd.kafka.json.v2+json` (or
-/// `application/json`), or `application/vnd.kafka.binary.v2+json`. Check each `error_code`.
+/// `application/json`), or `application/vnd.kafka.binary.v2+json`. Check each `error_code`. The
+/// topic must exist. JSON keys are stored without whitespace and optional escapes, and values as
+/// written.
+///
+/// A malformed request gets 4xx and writes nothing. If the topic refuses some records, the status
+/// is 200 and their `offsets` have an `error`; it is 4xx if the topic refuses all of them, or
+/// 1,000. An unavailable partition causes 503 and a quota 429, where Confluent's proxy can return
+/// 200, and a retry then duplicates the records that were written.
+///
+/// Fluent Bit sends its records again if a response exceeds 4 KiB, so its `User-Agent` gets only
+/// five `offsets`, errors first. It does not report those errors. This follows its source code; the
+/// program itself is not tested.
 #[utoipa::path(
     post,
     path = "/topics/{topic_name}",

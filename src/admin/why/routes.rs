@@ -39,6 +39,8 @@ pub fn routes() -> OpenApiRouter<Api> {
 }
 
 /// List recent cluster events and their causes
+///
+/// A page has up to 1,000 events. `next` is never null, so a client can poll with it.
 #[utoipa::path(get, path = "/admin/v1/events", params(EventQuery), responses((status = 200, body = EventPage)))]
 async fn event_page(caller: Caller, Query(query): Query<EventQuery>) -> Result<Json<EventPage>, Problem> {
     events::page(&visible_events(&caller, &caller.image()), &query).map(Json)

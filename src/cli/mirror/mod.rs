@@ -63,6 +63,8 @@ pub struct MirrorArguments {
 #[derive(Subcommand)]
 enum MirrorCommand {
     /// Create a mirror; by default it copies all topics and the offsets of all groups
+    #[command(after_help = "\
+The command returns once the topics exist, or after a minute.")]
     Create {
         /// Mirror name
         name: String,
@@ -76,6 +78,8 @@ enum MirrorCommand {
         dry_run: bool,
     },
     /// Change settings of a mirror; its other settings stay
+    #[command(after_help = "\
+A pattern flag replaces its whole list. --groups '', --acls=false and --throttle none turn a setting off.")]
     Alter {
         /// Mirror name
         name: String,
@@ -88,6 +92,9 @@ enum MirrorCommand {
     /// List the mirrors
     List,
     /// Show progress, lag, the time remaining, and what is not copied
+    #[command(after_help = "\
+--wait then waits up to 10 s more for the first group offsets. It exits with 1 if a topic is stopped, paused or not \
+created.")]
     Status {
         #[command(flatten)]
         scope: MirrorScope,
@@ -99,6 +106,8 @@ enum MirrorCommand {
         wait: bool,
     },
     /// Compare both clusters; exits with 1 and the first difference
+    #[command(after_help = "\
+The comparison starts again if the mirror's coordinator changes.")]
     Verify(MirrorScope),
     /// Stop copying until `resume`, or cancel a `reverse`
     Pause(MirrorScope),
@@ -112,6 +121,9 @@ enum MirrorCommand {
         confirm: Confirm,
     },
     /// Make topics writable, all or none, once the source is quiet and everything is copied
+    #[command(after_help = "\
+The command returns once the topics are writable. It exits with 1 if a topic stops, or if `resume` cancels the \
+promotion.")]
     Promote {
         #[command(flatten)]
         scope: MirrorScope,
@@ -132,7 +144,16 @@ enum MirrorCommand {
         #[command(flatten)]
         confirm: Confirm,
     },
+    #[command(after_help = "\
+--finish exits with 1 if `pause` cancels the return.
+
+--to-http checks both cluster ids, and creates a mirror of the same name on the source, whose mirror.sources must \
+allow this cluster. It never sends this cluster's credentials there. Unless you name topics, it then deletes the \
+mirror here.")]
     Reverse(reverse::ReverseArguments),
+    #[command(after_help = "\
+The command returns once the topics refuse writes and their resync has begun. It exits with 1 if there is an \
+obstacle.")]
     Attach(attach::AttachArguments),
     /// Delete a mirror after its promotion, failover or return; the topics stay
     Delete {

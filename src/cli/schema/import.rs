@@ -29,9 +29,17 @@ const STREAM_BYTES_MAX: u64 = 1 << 30;
 /// Copy another registry or an exported file, with the same ids and versions
 #[derive(Args)]
 #[command(after_help = "\
-Repeat the command to copy what was added since. A version whose number is taken here gets a new number, and is
-soft-deleted. An id that has another schema here is an error, and the other versions are still copied. A version
-that is copied but will not work is a warning.
+Repeat the command to copy what was added since. A version whose number is taken here gets a new number, and is \
+soft-deleted. A version that is copied but will not work is a warning.
+
+A version is refused if its id has another schema here, or if it is invalid Avro or JSON. So is a version that \
+references a refused one, unless that number has the same text here. The command then copies the other versions but \
+no configs or modes. It lists all refusals at the end, and exits with 1.
+
+--dry-run needs Alter on the cluster, and does not test the ACLs for changing a subject's config or mode. It cannot \
+check a version that exceeds 3 MiB together with its references.
+
+The source never gets this cluster's credentials. Pass an export of over 1 GiB as a file, not through a pipe.
 
   rookery schema import http://registry:8081 --dry-run
   rookery schema import http://registry:8081

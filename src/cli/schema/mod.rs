@@ -69,6 +69,8 @@ enum SchemaCommand {
     List(subjects::ListArguments),
     Get(subjects::GetArguments),
     /// Add a version to a subject, unless the subject already has the schema
+    #[command(after_help = "\
+The file may be UTF-8, UTF-16 or UTF-32, with any line ends.")]
     Register {
         #[command(flatten)]
         arguments: register::RegisterArguments,
@@ -82,6 +84,8 @@ enum SchemaCommand {
     Config(settings::ConfigArguments),
     Import(import::ImportArguments),
     /// Print all versions, configs and modes as the JSON that `import` reads
+    #[command(after_help = "\
+An export fits into a new registry if its source was within the same schema.registry.max.bytes.")]
     Export,
     /// Take over a _schemas topic that another registry or a mirror has written
     Adopt(Confirm),

@@ -64,7 +64,7 @@ pub struct DeleteArguments {
     /// A number or `latest` [default: all versions]
     #[arg(long, value_parser = version)]
     version: Option<String>,
-    /// Also remove the schemas, so that their ids no longer resolve
+    /// Also remove the schemas, so that their ids no longer resolve; includes the soft deletion
     #[arg(long)]
     permanent: bool,
     #[command(flatten)]

@@ -15,7 +15,9 @@ const FILE_BYTES_MAX: u64 = 1 << 30;
 
 #[derive(Args)]
 #[command(after_help = "\
-An existing user is never changed. Dump the newest snapshot and the log segments of a Kafka controller:
+An existing user is never changed. If a user is refused, the command still creates the others, and exits with 1.
+
+Dump the newest snapshot and the log segments of a Kafka controller:
 
   cd KAFKA_LOG_DIR/__cluster_metadata-0
   kafka-dump-log --cluster-metadata-decoder --files $(ls *.checkpoint *.log | paste -sd,) > ~/metadata.txt")]

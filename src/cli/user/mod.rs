@@ -51,6 +51,8 @@ enum UserCommand {
     /// List the users
     List,
     /// Create a user
+    #[command(after_help = "\
+The command hashes the password locally, and sends only the result to the cluster.")]
     Create(NewPassword),
     /// Change the password of a user
     SetPassword(NewPassword),

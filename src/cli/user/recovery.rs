@@ -30,7 +30,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 #[derive(Args)]
 #[command(after_help = "\
 Sets the user's password and allows it every operation on every resource. Deletes the ACLs that deny it, or `User:*`,
-Alter or Describe on the cluster.")]
+Alter or Describe on the cluster. The audit log shows these changes under Node:internal.")]
 pub struct RecoverArguments {
     #[command(flatten)]
     user: NewPassword,

@@ -52,6 +52,8 @@ struct RecordDeletionResult {
 /// Delete the oldest records of partitions (not part of Confluent's API)
 ///
 /// Each partition succeeds or fails on its own, so check `errors`. The request is safe to repeat.
+/// Kafka's DeleteRecords has no topic id, so `topic_id` is checked only against this node's
+/// metadata.
 #[utoipa::path(
     post,
     path = "/v3/clusters/{cluster_id}/topics/{topic_name}/records:delete",

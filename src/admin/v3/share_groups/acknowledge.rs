@@ -73,7 +73,7 @@ impl Acknowledgement {
 /// Accept, release, reject or renew received records
 ///
 /// Responds once the changes are durable. If every acknowledgement fails for the same reason, the
-/// response is that problem.
+/// response is that problem. Also needs Read on each topic.
 #[utoipa::path(
     post,
     path = "/v3/clusters/{cluster_id}/share-groups/{share_group_id}/acknowledge",

@@ -61,7 +61,9 @@ pub struct QueueResponse {
 
 /// Create a queue with its topic and dead-letter topic
 ///
-/// Completes and updates a queue that exists, so it is safe to repeat after a failure.
+/// Completes and updates a queue that exists, so it is safe to repeat after a failure. Also needs
+/// Describe and DescribeConfigs on its topics, Create on missing ones, and Write on the dead-letter
+/// topic. A new queue also needs Read on the group and on each topic.
 #[utoipa::path(
     put,
     path = "/v3/clusters/{cluster_id}/share-groups/{share_group_id}",
@@ -78,7 +80,8 @@ pub async fn create_queue(
 
 /// Change the settings of a queue
 ///
-/// Creates its dead-letter topic if that is missing.
+/// Creates its dead-letter topic if that is missing. Also needs Describe and DescribeConfigs on its
+/// topics, Create on missing ones, and Write on the dead-letter topic.
 #[utoipa::path(
     patch,
     path = "/v3/clusters/{cluster_id}/share-groups/{share_group_id}",

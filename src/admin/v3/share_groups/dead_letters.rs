@@ -100,7 +100,8 @@ impl FromStr for PageStart {
 
 /// List a share group's dead letters that were not redriven
 ///
-/// A page has at most 500 records, and may be empty: continue until `metadata.next` is null.
+/// A page has at most 500 records, and may be empty: continue until `metadata.next` is null. Also
+/// needs Read on the dead-letter topic.
 #[utoipa::path(
     get,
     path = "/v3/clusters/{cluster_id}/share-groups/{share_group_id}/dead-letters",

@@ -55,7 +55,7 @@ pub struct DeleteQueueRequest {
 /// Discard the unfinished records of a queue
 ///
 /// Its consumers may keep running, but lose their locks. The records stay in the topic for other
-/// groups, and the dead letters stay too.
+/// groups, and the dead letters stay too. Also needs Read on each topic.
 #[utoipa::path(
     post,
     path = "/v3/clusters/{cluster_id}/share-groups/{share_group_id}/purge",
@@ -93,7 +93,8 @@ pub async fn purge_queue(scope: Scope, _: NoQuery, _: JsonBody<PurgeRequest>) ->
 /// Delete a queue that has no members, with its configs and its own topics
 ///
 /// Its own topics are `QUEUE` and `dlq.QUEUE`, unless another group uses them. If its topic stays,
-/// stop its HTTP receivers first: a receive creates the queue again.
+/// stop its HTTP receivers first: a receive creates the queue again. Also needs Delete on the
+/// topics that it deletes.
 #[utoipa::path(
     post,
     path = "/v3/clusters/{cluster_id}/share-groups/{share_group_id}/delete",

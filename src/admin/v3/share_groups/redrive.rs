@@ -62,7 +62,8 @@ pub struct RedriveRequest {
 /// Deliver a share group's dead letters again
 ///
 /// Repeat the request with the `until` of the response, up to `done` or `blocked`. The cluster
-/// stores the progress. Other groups are not affected, even if they share the topics.
+/// stores the progress. Other groups are not affected, even if they share the topics. Also needs
+/// Read on the dead-letter topic and the source topics, and Write on `republish_to`.
 #[utoipa::path(
     post,
     path = "/v3/clusters/{cluster_id}/share-groups/{share_group_id}/redrive",

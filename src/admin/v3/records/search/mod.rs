@@ -117,7 +117,18 @@ struct SearchedPartition {
 /// Browse, search or tail a topic (not part of Confluent's API)
 ///
 /// Each partition is read in offset order, and partitions are merged by timestamp. A page that
-/// reaches a limit may be short or empty: repeat the request with `cursor` until that is null.
+/// reaches a limit may be short or empty: repeat the request with `cursor` until that is null. Any
+/// node can continue a search, and no record is skipped or repeated. A search covers up to 10,000
+/// partitions, and a page ends after about 1 MiB.
+///
+/// Check `errors`, and pause before the next page tries those partitions again. A search never
+/// passes over what it cannot read: seek past a batch that cannot be decoded, and start again after
+/// an unclean election has truncated the log.
+///
+/// A node runs filters on at most two cores, on which principals take turns, and does not interrupt
+/// a filter inside a record. One client's waiting tails take at most an eighth of a node's
+/// connections, and further ones get 429. A partition that is added or becomes available during a
+/// tail starts at the timestamp at which the tail began.
 #[utoipa::path(
     post,
     path = "/v3/clusters/{cluster_id}/topics/{topic_name}/records:search",
