@@ -86,9 +86,9 @@ def draw() -> str:
     if unknown := [row.name for row in ROWS if row.name not in rows]:
         sys.exit(f"chart: {PAGE.name} has no rows {unknown}")
     bottom = TOP + STEP * len(ROWS)
+    size = f'viewBox="0 0 {WIDTH} {bottom + 22}" width="{WIDTH}"'
     parts = [
-        f'<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 {WIDTH} {bottom + 22}" width="{WIDTH}"'
-        ' font-family="sans-serif" font-size="14">',
+        f'<svg xmlns="http://www.w3.org/2000/svg" {size} font-family="sans-serif" font-size="14">',
         '<rect width="100%" height="100%" fill="white"/>',
         text(AXIS - 12, 30, "← Kafka is better", "end", WORSE),
         text(AXIS + 12, 30, "Rookery is better →", colour=BETTER),

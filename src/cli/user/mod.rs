@@ -26,7 +26,7 @@ use rookery_protocol::messages::AlterUserScramCredentialsRequest;
 use serde_json::json;
 use std::collections::BTreeMap;
 
-/// Create, list and delete users
+/// Create, import, list and delete users, set their groups, and recover from a lockout
 #[derive(Args)]
 #[command(after_help = "\
 A user can log in with SCRAM-SHA-256, SCRAM-SHA-512, PLAIN and HTTP Basic. `rookery acl` grants it access.

@@ -148,10 +148,13 @@ impl Interface {
         let help = String::from_utf8(run(binary, &[words, &["-h"]].concat(), "").stdout).unwrap();
         let subject = [&["command rookery"], words].concat().join(" ");
         for (heading, section) in help.split("\n\n").filter_map(|section| section.split_once(":\n")) {
+            // The top-level help lists its commands under several headings.
+            let lists_commands =
+                heading == "Commands" || (words.is_empty() && !["Options", "Exit codes"].contains(&heading));
             // Continuation lines are indented further than any entry.
             for (position, entry) in section.replace("\n       ", " ").lines().enumerate() {
                 let entry: Vec<&str> = entry.split_whitespace().map(|word| word.trim_end_matches(',')).collect();
-                if heading == "Commands" && entry[0] != "help" {
+                if lists_commands && entry[0] != "help" {
                     self.add_command(binary, &[words, &entry[..1]].concat());
                 } else if heading == "Arguments" {
                     self.add_argument(&subject, &format!("${}", position + 1), &entry.join(" "));
