@@ -2,8 +2,9 @@
 //! (`clients/sectors.c`). Seen by: the node counts the sector, and repairs a batch. The sector
 //! stays unreadable until then, and the node is not restarted.
 
-use super::{Active, Kind, Need, Target, World, damage, journal, shim};
-use crate::{http, nodes};
+use super::{Active, Kind, Need, Target, World, damage, insist, journal, shim};
+use crate::run::TOPIC;
+use crate::{bucket, http, nodes};
 use anyhow::{Result, bail};
 use std::fs::{File, OpenOptions};
 use std::os::unix::ffi::OsStrExt;
@@ -42,6 +43,8 @@ fn inject(world: &mut World, _: &str) -> Result<Box<dyn Active>> {
     let node = world.target(Target::Leader)?;
     let control = world.sectors.file(node)?;
     let before = counts(node)?;
+    // Local retention would delete the damaged batches before the scrub finds them.
+    set_local_retention(world, "local.retention.ms=600000")?;
     let data = world.nodes.data_of(node);
     let end = Instant::now() + PATIENCE;
     let (segment, sector) = loop {
@@ -60,6 +63,13 @@ fn inject(world: &mut World, _: &str) -> Result<Box<dyn Active>> {
     http::post(nodes::admin(node), "/admin/v1/scrub", "{}", PATIENCE)?;
     let detail = format!("{}: sector {sector} of {}", world.role(node), damage::named(&segment));
     Ok(Box::new(BadSector { node, control, before, detail }))
+}
+
+fn set_local_retention(world: &World, config: &str) -> Result<()> {
+    if !world.bucket.is_used() {
+        return Ok(());
+    }
+    insist(&world.nodes.ids(), &world.stop, |_| world.nodes.configure(TOPIC, config))
 }
 
 /// The newest segment, and a sector in the middle of its largest commit's batches.
@@ -100,7 +110,8 @@ impl Active for BadSector {
         Ok(None)
     }
 
-    fn heal(self: Box<Self>, _: &mut World) -> Result<()> {
-        shim::command(&self.control, 0)
+    fn heal(self: Box<Self>, world: &mut World) -> Result<()> {
+        shim::command(&self.control, 0)?;
+        set_local_retention(world, bucket::LOCAL_RETENTION)
     }
 }
