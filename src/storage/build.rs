@@ -5,7 +5,7 @@ mod rpath;
 use std::env;
 
 fn main() {
-    let sources = ["delete_pace", "flush_pace", "tables", "unwrapped"].map(|name| format!("rocksdb/ffi/{name}.cc"));
+    let sources = ["delete_pace", "rate_limiter", "tables", "unwrapped"].map(|name| format!("rocksdb/ffi/{name}.cc"));
     sources.iter().for_each(|source| println!("cargo:rerun-if-changed={source}"));
     println!("cargo:rerun-if-changed=rocksdb/ffi/c_handles.h");
     println!("cargo:rerun-if-env-changed=ROCKSDB_INCLUDE_DIR");

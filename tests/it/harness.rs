@@ -2,6 +2,7 @@
 
 mod ports;
 pub mod secured;
+mod shifted_clock;
 
 pub use ports::free_ports;
 

@@ -77,6 +77,8 @@ mod brokers;
 #[cfg(feature = "rocksdb")]
 mod client_text;
 #[cfg(feature = "rocksdb")]
+mod clock_steps;
+#[cfg(feature = "rocksdb")]
 mod cluster;
 #[cfg(feature = "rocksdb")]
 mod command_line;

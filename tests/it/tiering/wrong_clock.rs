@@ -4,28 +4,15 @@ use super::{TestBucket, await_partition, create_tiered, offload};
 use crate::group_offsets::{commit, topics_with_offsets};
 use crate::harness::{Cluster, Role, expected};
 use crate::mirroring::run;
-use std::fs::{self, File};
-use std::io::Write;
+use std::fs;
 use std::process::Command;
-
-/// Shifts the time that one process sees.
-fn set_clock(cluster: &Cluster, i: usize, days_ahead: i64) {
-    // The process maps the file, so it must not shrink.
-    let file = File::options().create(true).write(true).truncate(false).open(cluster.log(i).with_extension("clock"));
-    file.unwrap().write_all(&[days_ahead * 86_400_000_000_000, 0].map(i64::to_ne_bytes).concat()).unwrap();
-}
 
 #[test]
 fn nothing_expires_by_a_wrong_clock_until_the_peers_agree_with_it() {
     let bucket = TestBucket::new(&["offsets.retention.check.interval.ms=100", "offsets.topic.replication.factor=1"]);
     let mut cluster = Cluster::planned(&[Role::Broker, Role::Controller]);
-    let shim = cluster.log(0).with_extension("so");
-    let source = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/faults/clients/clock.c");
-    assert!(Command::new("cc").args(["-shared", "-fPIC", source, "-o"]).arg(&shim).status().unwrap().success());
     let launch = |cluster: &mut Cluster, i, days_ahead| {
-        set_clock(cluster, i, days_ahead);
-        let mut command = Command::new(&cluster.binary);
-        command.env("LD_PRELOAD", &shim).env("FAULTS_CLOCK", cluster.log(i).with_extension("clock"));
+        let command = cluster.with_clock(i, days_ahead, Command::new(&cluster.binary));
         cluster.launch_by(i, &["--config", &bucket.config()], command);
     };
     let is_paused = |cluster: &Cluster| {
@@ -52,9 +39,9 @@ fn nothing_expires_by_a_wrong_clock_until_the_peers_agree_with_it() {
     offload(&cluster, "tiered");
 
     // The commit must not count as a month old afterwards.
-    set_clock(&cluster, 0, -30);
+    cluster.set_clock(0, -30);
     commit(&cluster, "local");
-    set_clock(&cluster, 0, 0);
+    cluster.set_clock(0, 0);
     run(&cluster, "topic create short --partitions 1 --config retention.ms=500");
     cluster.produce("short", 0..1000);
     let await_deletion = |cluster: &Cluster, topic: &str| {
@@ -63,7 +50,7 @@ fn nothing_expires_by_a_wrong_clock_until_the_peers_agree_with_it() {
     };
     await_deletion(&cluster, "short");
 
-    set_clock(&cluster, 0, 30);
+    cluster.set_clock(0, 30);
     run(&cluster, "config set topic sized retention.bytes=0");
     assert_paused(&cluster);
     await_deletion(&cluster, "sized");
@@ -72,7 +59,7 @@ fn nothing_expires_by_a_wrong_clock_until_the_peers_agree_with_it() {
     cluster.wait_ready(0);
     assert_paused(&cluster);
 
-    set_clock(&cluster, 1, 30);
+    cluster.set_clock(1, 30);
     await_partition(&cluster, "tiered", "the uploaded records expire", |partition| partition.log_start >= 1000);
     await_deletion(&cluster, "tiered");
     cluster.until("the offset expires", || topics_with_offsets(&cluster).is_empty().then_some(()));

@@ -4,10 +4,7 @@
 #include <rocksdb/c.h>
 #include <rocksdb/db.h>
 #include <rocksdb/options.h>
-#include <rocksdb/rate_limiter.h>
 #include <rocksdb/version.h>
-
-#include <memory>
 
 // A changed layout would still compile and link, and would corrupt memory at run time.
 static_assert(ROCKSDB_MAJOR == 11 && ROCKSDB_MINOR == 8 && ROCKSDB_PATCH == 1,
@@ -24,8 +21,4 @@ struct rocksdb_column_family_handle_t {
 
 struct rocksdb_options_t {
   rocksdb::Options rep;
-};
-
-struct rocksdb_ratelimiter_t {
-  std::shared_ptr<rocksdb::RateLimiter> rep;
 };

@@ -8,6 +8,10 @@
 //! what a crash has left. On a file system without a journal, a crash can restore the old name of a
 //! truncated WAL file. The manifest marks that file obsolete, so it is neither replayed nor
 //! mistaken for a hole (`wal_scan`). `journal/trash` deletes segments in the same way.
+//!
+//! That thread sleeps until a time of day, so it can pause if the wall clock is set back. No
+//! commit waits for it, but trash up to [`DELETED_PER_LIVE`] then stays until the pause ends or the
+//! database is reopened.
 #![allow(unsafe_code)]
 
 use crate::fs::{PIECE, RATE};

@@ -3,7 +3,8 @@
 //! | file | job |
 //! |---|---|
 //! | `delete_pace` | makes RocksDB delete files in pieces |
-//! | `flush_pace` | adjusts the rate limiter of flushes and compactions |
+//! | `flush_pace` | chooses the rate of flushes and compactions |
+//! | `rate_limiter` | enforces that rate |
 //! | `unwrapped` | disables automatic error recovery, the flush at close, and manual compactions |
 //! | `tables` | iterates over chosen tables, compacts or replaces them, and computes block checksums |
 //! | `exit` | ends the process without running RocksDB's static destructors |
@@ -17,5 +18,6 @@
 pub mod delete_pace;
 pub mod exit;
 pub mod flush_pace;
+mod rate_limiter;
 pub mod tables;
 pub mod unwrapped;

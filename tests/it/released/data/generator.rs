@@ -3,7 +3,7 @@
 use super::contents::{self, BATCHES_PER_RUN, CONFIGS, LOG_START, RUNS, SETTINGS, TOPIC};
 use super::{access, deleted_topics, exactly_once, extents, move_log_start, queues, retained_offsets, security};
 use crate::harness::{Cluster, Role, ask_on, free_ports, run};
-use crate::released::{command, fixtures, metadata_version, path_from};
+use crate::released::{command, metadata_version, path_from};
 use rookery_protocol::ErrorCode;
 use rookery_protocol::messages::IncrementalAlterConfigsRequest;
 use rookery_protocol::messages::incremental_alter_configs::{AlterConfigsResource, AlterableConfig};
@@ -74,13 +74,7 @@ pub fn neutral_command(binary: &Path) -> Command {
 /// Launches a node whose clock is a century ahead, so that the stored producers and offsets never
 /// expire in a test.
 pub fn launch(cluster: &mut Cluster, i: usize, more: &[String]) {
-    const CENTURY_NS: i64 = 100 * 365 * 86_400 * 1_000_000_000;
-    let [shim, offset] = ["so", "clock"].map(|extension| cluster.log(i).with_extension(extension));
-    let source = fixtures().join("../faults/clients/clock.c");
-    assert!(Command::new("cc").args(["-shared", "-fPIC", "-o"]).args([&shim, &source]).status().unwrap().success());
-    fs::write(&offset, [CENTURY_NS, 0].map(i64::to_ne_bytes).concat()).unwrap();
-    let mut command = neutral_command(&cluster.binary);
-    command.env("LD_PRELOAD", shim).env("FAULTS_CLOCK", offset);
+    let command = cluster.with_clock(i, 100 * 365, neutral_command(&cluster.binary));
     let arguments: Vec<&str> = more.iter().map(String::as_str).chain(SETTINGS.iter().copied()).collect();
     cluster.launch_by(i, &arguments, command);
 }
