@@ -24,6 +24,10 @@
 //!   stale). It must not be lagging, or it would leave again at once. The metadata must show its
 //!   broker epoch as unfenced and not shutting down (KIP-841, KIP-903). A follower with a slow
 //!   disk is eligible only while the ISR needs it.
+//! * **A rejected follower blocks no other.** Only the controller knows that a disk is stalled or
+//!   full, so it can reject one follower again and again. After a rejection, the followers that may
+//!   join take turns, lagging members can still be removed, and the high watermark does not wait
+//!   for the rejected follower until it catches up again.
 //! * **Deleted records do not return to the ISR.** A follower joins only once its log start has
 //!   reached every deletion that may have been confirmed. Further confirmations wait for a follower
 //!   that lacks nothing else, so a series of deletions cannot keep it out.
@@ -198,8 +202,12 @@ pub struct LeaderState {
     min_insync_replicas: usize,
     recovering: bool,
     lag_max: Duration,
-    /// The end of the backoff after a rejected proposal.
-    propose_not_before: Duration,
+    /// The end of the backoff after any rejected proposal.
+    expand_not_before: Duration,
+    /// The end of the backoff after a rejected shrink.
+    shrink_not_before: Duration,
+    /// The follower that the controller last refused to add to the ISR.
+    last_refused: Option<NodeId>,
 }
 
 impl LeaderState {
@@ -232,7 +240,9 @@ impl LeaderState {
             min_insync_replicas: state.min_insync_replicas,
             recovering: state.recovering,
             lag_max,
-            propose_not_before: Duration::ZERO,
+            expand_not_before: Duration::ZERO,
+            shrink_not_before: Duration::ZERO,
+            last_refused: None,
         }
     }
 
@@ -429,25 +439,26 @@ impl LeaderState {
         synced.is_some_and(|synced| high_watermark.advance(synced))
     }
 
-    /// Proposes the end of leader recovery, or else adds the caught-up follower with the lowest id.
-    /// The returned proposal is now pending.
+    /// Proposes the end of leader recovery, or else adds the next caught-up follower in the order
+    /// of ids, starting after the last refused one. The returned proposal is now pending.
     pub fn propose_expand(
         &mut self,
         high_watermark: HighWatermark,
         log_end: i64,
         now: Duration,
     ) -> Option<IsrProposal> {
-        if self.isr.is_pending() || now < self.propose_not_before {
+        if self.isr.is_pending() || now < self.expand_not_before {
             return None;
         }
         if self.recovering {
             self.isr = IsrState::PendingRecovery { isr: self.isr.committed().clone() };
             return self.proposal();
         }
-        let (adding, life) = self.joining(high_watermark, log_end, now).find_map(|(id, follower)| {
+        let candidates = self.joining(high_watermark, log_end, now).filter_map(|(id, follower)| {
             let has_deleted = self.confirmed_log_start.is_none_or(|start| follower.log_start >= start);
             (has_deleted || planted!(RejoinBeforeLogStart)).then_some((*id, follower.broker_epoch))
-        })?;
+        });
+        let (adding, life) = candidates.min_by_key(|(id, _)| (Some(*id) <= self.last_refused, *id))?;
         self.isr = IsrState::PendingExpand { isr: self.isr.committed().clone(), adding, life };
         self.proposal()
     }
@@ -474,7 +485,7 @@ impl LeaderState {
     pub fn propose_shrink(&mut self, log_end: i64, now: Duration) -> Option<IsrProposal> {
         self.refresh_caught_up(log_end, now);
         let members = self.isr.committed();
-        if self.isr.is_pending() || now < self.propose_not_before {
+        if self.isr.is_pending() || now < self.shrink_not_before {
             return None;
         }
         let removing: BTreeSet<NodeId> = self
@@ -531,8 +542,16 @@ impl LeaderState {
     /// one waits for a backoff, because the cause has not yet reached this broker's metadata.
     pub fn proposal_refused(&mut self, leader_epoch: LeaderEpoch, partition_epoch: PartitionEpoch, now: Duration) {
         if self.leader_epoch == leader_epoch && self.partition_epoch == partition_epoch {
+            if let IsrState::PendingExpand { adding, .. } = self.isr {
+                self.last_refused = Some(adding);
+                if let Some(follower) = self.followers.get_mut(&adding) {
+                    follower.last_caught_up = None;
+                }
+            } else {
+                self.shrink_not_before = now + REFUSED_PAUSE;
+            }
             self.isr.roll_back();
-            self.propose_not_before = now + REFUSED_PAUSE;
+            self.expand_not_before = now + REFUSED_PAUSE;
         }
     }
 
@@ -680,6 +699,43 @@ mod tests {
         leader.follower_fetched(NodeId(3), 5, 5, 5, at(3));
         assert!(leader.advance(&mut hw, 5, 5, at(3)));
         assert_eq!(hw.offset(), 5);
+    }
+
+    #[test]
+    fn followers_take_turns_while_the_controller_refuses_them() {
+        let mut leader = leader(&[1], 2);
+        [2, 3].into_iter().for_each(|id| leader.follower_fetched(NodeId(id), 0, 0, 0, at(1)));
+        let proposed = [1, 2, 3, 4].map(|second| {
+            let proposal = leader.propose_expand(HighWatermark::default(), 0, at(second)).expect("both are caught up");
+            leader.proposal_refused(proposal.leader_epoch, proposal.partition_epoch, at(second));
+            proposal.isr[1].0.0
+        });
+        assert_eq!(proposed, [2, 3, 2, 3]);
+    }
+
+    /// Broker 2 is in the ISR, and the controller has just refused to add broker 3.
+    fn leader_after_a_refusal(now: Duration) -> LeaderState {
+        let mut leader = leader(&[1, 2], 2);
+        leader.follower_fetched(NodeId(3), 0, 0, 0, now);
+        let proposal = leader.propose_expand(HighWatermark::default(), 0, now).expect("3 is caught up");
+        leader.proposal_refused(proposal.leader_epoch, proposal.partition_epoch, now);
+        leader
+    }
+
+    #[test]
+    fn a_refused_follower_does_not_delay_the_removal_of_a_lagging_one() {
+        assert_eq!(leader_after_a_refusal(at(20)).propose_shrink(5, at(20)).expect("2 lags").isr, [ME]);
+    }
+
+    #[test]
+    fn the_high_watermark_waits_for_a_refused_follower_only_after_it_catches_up_again() {
+        let mut leader = leader_after_a_refusal(at(1));
+        let mut hw = HighWatermark::default();
+        leader.follower_fetched(NodeId(2), 5, 5, 5, at(2));
+        assert!(leader.advance(&mut hw, 5, 5, at(2)));
+        leader.follower_fetched(NodeId(3), 5, 5, 5, at(3));
+        leader.follower_fetched(NodeId(2), 9, 9, 9, at(3));
+        assert!(!leader.advance(&mut hw, 9, 9, at(3)));
     }
 
     /// Otherwise a check just after an append to an idle partition finds every follower lagging,
