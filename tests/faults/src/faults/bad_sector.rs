@@ -105,6 +105,8 @@ impl Active for BadSector {
             {
                 return Ok(Some(format!("{} batches repaired", repaired - self.before.1)));
             }
+            // A scrub that was already running may have passed the sector before it failed.
+            let _ = http::post(nodes::admin(self.node), "/admin/v1/scrub", "{}", POLL_INTERVAL * 5);
             world.stop.sleep(POLL_INTERVAL)?;
         }
         Ok(None)
