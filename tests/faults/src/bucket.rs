@@ -15,9 +15,7 @@ use std::time::{Duration, Instant};
 /// The nodes' `remote.storage.url`.
 pub const URL: &str = "s3://faults/cluster";
 /// Records leave the disks within most faults, so a node that returns needs the bucket.
-pub const LOCAL_RETENTION: &str = "local.retention.ms=3000";
-/// The configs of the workloads' topics.
-pub const TOPIC_CONFIGS: [&str; 2] = ["remote.storage.enable=true", LOCAL_RETENTION];
+pub const TOPIC_CONFIGS: [&str; 2] = ["remote.storage.enable=true", "local.retention.ms=3000"];
 
 const SCRIPT: &str = "scripts/seaweedfs";
 const HOST: Port = Port::Clients(2);
@@ -63,11 +61,6 @@ impl Bucket {
             "remote.storage.segment.bytes=262144".to_owned(),
             "log.retention.check.interval.ms=1000".to_owned(),
         ]
-    }
-
-    /// Whether this run has tiered topics.
-    pub fn is_used(&self) -> bool {
-        self.dir.exists()
     }
 
     /// Returns once the bucket exists and accepts writes.

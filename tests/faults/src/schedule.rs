@@ -136,7 +136,7 @@ fn named<'a>(all: &'a [Kind], word: &str) -> Result<Vec<&'a Kind>> {
 /// Each of the first with each of the second that goes with it.
 fn pairs<'a>(first: &[&'a Kind], second: &[&'a Kind]) -> Card<'a> {
     let all = first.iter().flat_map(|a| second.iter().map(move |b| (*a, *b)));
-    all.filter(|(a, b)| a.goes_with(b)).map(|(a, b)| if b.comes_first() { vec![b, a] } else { vec![a, b] }).collect()
+    all.filter(|(a, b)| a.goes_with(b)).map(|(a, b)| if b.precedes(a) { vec![b, a] } else { vec![a, b] }).collect()
 }
 
 #[cfg(test)]
@@ -205,6 +205,14 @@ mod tests {
             assert_eq!(names.len(), 2);
             assert_ne!(group(names[0]), group(names[1]));
         }
+    }
+
+    #[test]
+    fn a_bad_sector_follows_an_operator_and_precedes_other_faults() {
+        let position = |wanted| dealt(1, &[wanted], 1)[0].0.iter().position(|name| *name == "bad-sector");
+        assert_eq!(position("kill+bad-sector"), Some(0));
+        assert_eq!(position("reassign+bad-sector"), Some(1));
+        assert_eq!(position("bad-sector+reassign"), Some(1));
     }
 
     #[test]

@@ -2,18 +2,21 @@
 //! (`clients/sectors.c`). Seen by: the node counts the sector, and repairs a batch. The sector
 //! stays unreadable until then, and the node is not restarted.
 
-use super::{Active, Kind, Need, Target, World, damage, insist, journal, shim};
-use crate::run::TOPIC;
-use crate::{bucket, http, nodes};
+use super::irreversible::{Ledger, NO_DAMAGE};
+use super::{Active, Kind, Need, Target, World, damage, shim};
+use crate::history::Value;
+use crate::{http, nodes};
 use anyhow::{Result, bail};
-use std::fs::{File, OpenOptions};
+use std::fs::{self, OpenOptions};
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 const SECTOR: u64 = 4096;
-/// The wait for a batch in the journal, and for its repair.
+/// Such a record contains the whole sector after the one in which it begins.
+const RECORD_BYTES: usize = 2 * SECTOR as usize;
+/// The wait for the repair.
 const PATIENCE: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 const UNREADABLE: &str = "rookery_storage_unreadable_sectors_total";
@@ -23,6 +26,7 @@ const DAMAGED: &str = "rookery_storage_damaged_batches";
 struct BadSector {
     node: i32,
     control: PathBuf,
+    ledger: Ledger,
     /// The node's counts of unreadable sectors and of repaired batches before the fault.
     before: (u64, u64),
     detail: String,
@@ -39,21 +43,16 @@ pub fn kinds() -> Vec<Kind> {
     }]
 }
 
-fn inject(world: &mut World, _: &str) -> Result<Box<dyn Active>> {
+fn inject(world: &mut World, tag: &str) -> Result<Box<dyn Active>> {
     let node = world.target(Target::Leader)?;
     let control = world.sectors.file(node)?;
     let before = counts(node)?;
-    // Local retention would delete the damaged batches before the scrub finds them.
-    set_local_retention(world, "local.retention.ms=600000")?;
-    let data = world.nodes.data_of(node);
-    let end = Instant::now() + PATIENCE;
-    let (segment, sector) = loop {
-        match sector_with_batches(&data)? {
-            Some(found) => break found,
-            None if Instant::now() > end => bail!("node {node} has no batch in its journal"),
-            None => world.stop.sleep(POLL_INTERVAL)?,
-        }
-    };
+    // The workloads' batches are either small enough for the index, or may be deleted at any time.
+    let mut replicas = world.free();
+    replicas.sort_by_key(|replica| *replica != node);
+    let mut ledger = Ledger::create(world, tag, &replicas, &["retention.ms=-1"])?;
+    ledger.write(world, 3, RECORD_BYTES)?;
+    let (segment, sector) = sector_within(&world.nodes.data_of(node), ledger.acknowledged[1].1)?;
     let range = [sector, sector + 1, 1].map(u64::to_ne_bytes).concat();
     let settings = [&range, segment.as_os_str().as_bytes(), &[0]].concat();
     OpenOptions::new().write(true).open(&control)?.write_all_at(&settings, 16)?;
@@ -62,23 +61,20 @@ fn inject(world: &mut World, _: &str) -> Result<Box<dyn Active>> {
     // Consumers may never read the batch from disk.
     http::post(nodes::admin(node), "/admin/v1/scrub", "{}", PATIENCE)?;
     let detail = format!("{}: sector {sector} of {}", world.role(node), damage::named(&segment));
-    Ok(Box::new(BadSector { node, control, before, detail }))
+    Ok(Box::new(BadSector { node, control, ledger, before, detail }))
 }
 
-fn set_local_retention(world: &World, config: &str) -> Result<()> {
-    if !world.bucket.is_used() {
-        return Ok(());
+/// The segment that holds the record with this value, and a sector inside that record.
+fn sector_within(data: &Path, value: Value) -> Result<(PathBuf, u64)> {
+    let pattern = format!("{value}.");
+    for segment in damage::paths(&data.join("log"), &["journal"])?.into_iter().rev() {
+        // The node may remove a segment meanwhile.
+        let Ok(content) = fs::read(&segment) else { continue };
+        if let Some(position) = content.windows(pattern.len()).position(|bytes| bytes == pattern.as_bytes()) {
+            return Ok((segment, u64::try_from(position)? / SECTOR + 1));
+        }
     }
-    insist(&world.nodes.ids(), &world.stop, |_| world.nodes.configure(TOPIC, config))
-}
-
-/// The newest segment, and a sector in the middle of its largest commit's batches.
-fn sector_with_batches(data: &Path) -> Result<Option<(PathBuf, u64)>> {
-    let Some(segment) = damage::paths(&data.join("log"), &["journal"])?.pop() else { return Ok(None) };
-    let commits = journal::commits(&File::open(&segment)?, 0);
-    let batches = commits.iter().map(journal::Commit::batches).filter(|batches| !batches.is_empty());
-    let largest = batches.max_by_key(|batches| batches.end - batches.start);
-    Ok(largest.map(|batches| (segment, batches.start.midpoint(batches.end) / SECTOR)))
+    bail!("no journal segment in {} has the record {value}", data.display())
 }
 
 fn counts(node: i32) -> Result<(u64, u64)> {
@@ -114,6 +110,7 @@ impl Active for BadSector {
 
     fn heal(self: Box<Self>, world: &mut World) -> Result<()> {
         shim::command(&self.control, 0)?;
-        set_local_retention(world, bucket::LOCAL_RETENTION)
+        self.ledger.account(world, NO_DAMAGE)?;
+        self.ledger.delete(world)
     }
 }

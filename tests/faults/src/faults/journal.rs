@@ -20,13 +20,6 @@ pub struct Commit {
     pub changes: Range<u64>,
 }
 
-impl Commit {
-    /// The positions of its batches.
-    pub fn batches(&self) -> Range<u64> {
-        self.begin + HEADER as u64..self.changes.start
-    }
-}
-
 fn big_endian(bytes: &[u8]) -> u64 {
     bytes.iter().fold(0, |number, byte| number << 8 | u64::from(*byte))
 }

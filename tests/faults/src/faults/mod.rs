@@ -283,9 +283,11 @@ impl Kind {
         !["rolling", recycled::GROUP, sorting::GROUP].contains(&self.group) && !self.name.ends_with("-all")
     }
 
-    /// Whether it is an [operator]'s, who begins while all is well.
-    pub fn comes_first(&self) -> bool {
-        [voters::GROUP, reassign::GROUP, balancer::GROUP].contains(&self.group)
+    /// Whether it must begin before `other` in a mixture. An [operator] needs a healthy cluster,
+    /// and `bad-sector` needs every node to create its topic.
+    pub fn precedes(&self, other: &Kind) -> bool {
+        let is_operator = |kind: &Kind| [voters::GROUP, reassign::GROUP, balancer::GROUP].contains(&kind.group);
+        is_operator(self) || (self.need == Need::Sectors && !is_operator(other))
     }
 }
 

@@ -6,7 +6,7 @@
 mod ledger;
 mod tiered;
 
-pub use ledger::Account;
+pub use ledger::{Account, Ledger};
 pub use tiered::{OLD_BACKUP, restore_old_backups};
 
 use super::{Active, Kind, Need, Target, World, damage, insist, shim, wiped};
@@ -16,7 +16,6 @@ use crate::nodes::{admin_url, operate};
 use crate::reader::Leader;
 use crate::run::NODES;
 use anyhow::{Result, bail, ensure};
-use ledger::Ledger;
 use rand::RngExt;
 use rustix::process::Signal;
 use std::fs::{self, OpenOptions};
@@ -31,7 +30,8 @@ pub const GROUP: &str = "irreversible";
 const RECORD_BYTES: usize = 400;
 /// More of those records than a block of the index holds.
 const BLOCK_RECORDS: Offset = 12;
-const NO_DAMAGE: Range<Offset> = 0..0;
+/// For [`Ledger::account`], if every record must survive.
+pub const NO_DAMAGE: Range<Offset> = 0..0;
 const HOUR_NANOS: i64 = 3_600_000_000_000;
 /// Longer than the default `log.retention.check.interval.ms`.
 const RETENTION_PASS: Duration = Duration::from_secs(12);
