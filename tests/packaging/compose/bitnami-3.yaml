@@ -41,7 +41,10 @@ services:
       KAFKA_CFG_ADVERTISED_LISTENERS: PLAINTEXT://:9092,EXTERNAL://localhost:9094
   topics:
     image: localhost/rookery:0.4.0-kafka
-    depends_on: {kafka-0: {condition: service_healthy}}
+    depends_on:
+      kafka-0: {condition: service_healthy}
+      kafka-1: {condition: service_healthy}
+      kafka-2: {condition: service_healthy}
     command: >
       kafka-topics.sh --bootstrap-server kafka-0:9092 --create --if-not-exists --topic orders --partitions 6
       --replication-factor 3

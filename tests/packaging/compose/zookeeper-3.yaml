@@ -32,7 +32,8 @@ services:
   topics:
     image: localhost/rookery:0.4.0-kafka
     command: >
-      kafka-topics --bootstrap-server kafka-1:29092 --create --if-not-exists --topic orders --replication-factor 3
+      bash -c 'cub kafka-ready -b kafka-1:29092 3 120 && kafka-topics --bootstrap-server kafka-1:29092 --create
+      --if-not-exists --topic orders --replication-factor 3'
 volumes:
   data-1:
   data-2:
