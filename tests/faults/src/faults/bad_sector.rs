@@ -4,13 +4,12 @@
 
 use super::irreversible::{Ledger, NO_DAMAGE};
 use super::{Active, Kind, Need, Target, World, damage, shim};
-use crate::history::Value;
 use crate::{http, nodes};
-use anyhow::{Result, bail};
-use std::fs::{self, OpenOptions};
+use anyhow::Result;
+use std::fs::OpenOptions;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::FileExt;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 const SECTOR: u64 = 4096;
@@ -52,7 +51,8 @@ fn inject(world: &mut World, tag: &str) -> Result<Box<dyn Active>> {
     replicas.sort_by_key(|replica| *replica != node);
     let mut ledger = Ledger::create(world, tag, &replicas, &["retention.ms=-1"])?;
     ledger.write(world, 3, RECORD_BYTES)?;
-    let (segment, sector) = sector_within(&world.nodes.data_of(node), ledger.acknowledged[1].1)?;
+    let (segment, position) = Ledger::locate(&world.nodes.data_of(node), "journal", ledger.acknowledged[1].1)?;
+    let sector = position / SECTOR + 1;
     let range = [sector, sector + 1, 1].map(u64::to_ne_bytes).concat();
     let settings = [&range, segment.as_os_str().as_bytes(), &[0]].concat();
     OpenOptions::new().write(true).open(&control)?.write_all_at(&settings, 16)?;
@@ -62,19 +62,6 @@ fn inject(world: &mut World, tag: &str) -> Result<Box<dyn Active>> {
     http::post(nodes::admin(node), "/admin/v1/scrub", "{}", PATIENCE)?;
     let detail = format!("{}: sector {sector} of {}", world.role(node), damage::named(&segment));
     Ok(Box::new(BadSector { node, control, ledger, before, detail }))
-}
-
-/// The segment that holds the record with this value, and a sector inside that record.
-fn sector_within(data: &Path, value: Value) -> Result<(PathBuf, u64)> {
-    let pattern = format!("{value}.");
-    for segment in damage::paths(&data.join("log"), &["journal"])?.into_iter().rev() {
-        // The node may remove a segment meanwhile.
-        let Ok(content) = fs::read(&segment) else { continue };
-        if let Some(position) = content.windows(pattern.len()).position(|bytes| bytes == pattern.as_bytes()) {
-            return Ok((segment, u64::try_from(position)? / SECTOR + 1));
-        }
-    }
-    bail!("no journal segment in {} has the record {value}", data.display())
 }
 
 fn counts(node: i32) -> Result<(u64, u64)> {

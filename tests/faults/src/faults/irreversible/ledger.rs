@@ -13,7 +13,9 @@ use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::metadata::MetadataResponsePartition;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
+use std::io::ErrorKind;
 use std::ops::Range;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
 /// Where the records of a topic were found.
@@ -132,6 +134,22 @@ impl Ledger {
             *remaining -= 1;
         }
         Ok(())
+    }
+
+    /// The newest file with this extension that has a record's value, and the value's position.
+    pub fn locate(data: &Path, extension: &str, value: Value) -> Result<(PathBuf, u64)> {
+        let pattern = format!("{value}.");
+        for file in damage::paths(&data.join("log"), &[extension])?.into_iter().rev() {
+            let content = match std::fs::read(&file) {
+                // A running node may have removed it.
+                Err(error) if error.kind() == ErrorKind::NotFound => continue,
+                content => content?,
+            };
+            if let Some(position) = content.windows(pattern.len()).position(|bytes| bytes == pattern.as_bytes()) {
+                return Ok((file, u64::try_from(position)?));
+            }
+        }
+        bail!("no .{extension} file in {} has the record {value}", data.display())
     }
 
     /// Starts a reassignment.

@@ -15,10 +15,10 @@ use crate::history::{Offset, Value};
 use crate::nodes::{admin_url, operate};
 use crate::reader::Leader;
 use crate::run::NODES;
-use anyhow::{Result, bail, ensure};
+use anyhow::{Result, ensure};
 use rand::RngExt;
 use rustix::process::Signal;
-use std::fs::{self, OpenOptions};
+use std::fs::OpenOptions;
 use std::ops::Range;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
@@ -156,15 +156,9 @@ fn last_copy(world: &mut World, tag: &str) -> Result<Box<dyn Active>> {
 
 /// Zeroes 512 bytes of the index from the record with this value on, which include the next key.
 fn zero_sector(data: &Path, value: Value) -> Result<String> {
-    let pattern = format!("{value}.");
-    for table in damage::paths(&data.join("log"), &["sst"])?.into_iter().rev() {
-        let content = fs::read(&table)?;
-        if let Some(position) = content.windows(pattern.len()).position(|bytes| bytes == pattern.as_bytes()) {
-            OpenOptions::new().write(true).open(&table)?.write_all_at(&[0; 512], u64::try_from(position)?)?;
-            return Ok(format!("{} is zeroed at byte {position}", damage::named(&table)));
-        }
-    }
-    bail!("no table in {} has the record", data.display())
+    let (table, position) = Ledger::locate(data, "sst", value)?;
+    OpenOptions::new().write(true).open(&table)?.write_all_at(&[0; 512], position)?;
+    Ok(format!("{} is zeroed at byte {position}", damage::named(&table)))
 }
 
 fn wrong_clock(world: &mut World, tag: &str) -> Result<Box<dyn Active>> {
