@@ -30,7 +30,7 @@ ROWS = [
     Row("launch to the first consumed record, s", "Start to first record", "s"),
     Row("commits/s, 16 producers", "Transactions", "/s", True),
     Row("end-to-end p99, ms", "p99 of single records (noisy host)", "ms"),
-    Row("thousands of records/s", "Queue throughput", "k/s", True),
+    Row("thousands of records/s", "Queue throughput (noisy host)", "k/s", True),
     Row("CPU to produce, s/GB", "CPU to produce", "s/GB"),
     Row("produce until all is on disk, 12 partitions", "Produce until all is on disk", "MB/s", True),
     Row("consume recent records, 12 partitions", "Consume", "MB/s", True),
