@@ -59,7 +59,6 @@ pub enum Ancestry {
 
 /// The last time that an operator rewrote the metadata, as `rookery quorum recover` does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Recovery {
     /// Counts the recoveries of the cluster, from 1.
     pub generation: u32,

@@ -28,28 +28,19 @@
 //! a C++ compiler.
 #![warn(missing_docs)]
 
-#[doc(hidden)]
 pub mod blocking_pool;
-#[doc(hidden)]
 pub mod control_runtime;
 pub mod controller;
 pub mod delta;
-#[doc(hidden)]
 pub mod history;
 pub mod ids;
 pub mod image;
-#[doc(hidden)]
 pub mod limits;
-#[doc(hidden)]
 pub mod mirror;
 pub mod planted;
 pub mod quorum;
 pub mod record;
-#[doc(hidden)]
 pub mod schemas;
-#[doc(hidden)]
 pub mod shell;
-#[doc(hidden)]
 pub mod tiering;
-#[doc(hidden)]
 pub mod topic_rules;

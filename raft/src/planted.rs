@@ -96,7 +96,6 @@ mod switch {
 
     mistakes! {
         /// Further mutations. [`Mistake`] was released as an exhaustive enum, so it cannot grow.
-        #[non_exhaustive]
         Mutation:
         /// The first ELR member that reports its log is elected.
         ElectionDoesNotWait,

@@ -143,7 +143,6 @@ pub trait NodeView: Send + Sync + 'static {
     /// What an operator should look at, in words, though clients are served.
     fn warnings(&self) -> Vec<String>;
     /// Further warnings in the node's own health. They do not put the cluster at risk.
-    #[doc(hidden)]
     fn performance_warnings(&self) -> Vec<String> {
         Vec::new()
     }
@@ -161,7 +160,6 @@ pub trait NodeView: Send + Sync + 'static {
     /// What it knows when it is asked why; voters are asked how they are.
     fn scene(&self) -> BoxFuture<'_, Scene>;
     /// The peer addresses of the other nodes that gossip considers alive.
-    #[doc(hidden)]
     fn live_peers(&self) -> Vec<(NodeId, std::net::SocketAddr)> {
         Vec::new()
     }

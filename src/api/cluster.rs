@@ -29,7 +29,6 @@ pub struct ClusterView {
 
 /// The cluster as one node sees it, with the nodes that it cannot reach.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
-#[non_exhaustive]
 pub struct ClusterStatus {
     /// The state according to the node's metadata, which cannot change without a controller.
     #[serde(flatten)]
@@ -41,7 +40,6 @@ pub struct ClusterStatus {
 }
 
 impl ClusterStatus {
-    #[doc(hidden)]
     pub fn new(view: ClusterView, unreachable: Vec<i32>) -> Self {
         Self { view, unreachable }
     }

@@ -1,4 +1,4 @@
-//! Deserializes `&'static str` fields: those of released types, and those built for every record.
+//! Deserializes `&'static str` fields, such as those that are built for every record.
 //!
 //! Each distinct value stays allocated until the process ends, so a node must never deserialize
 //! these types. The fields are spelled `primitive::str`, or serde would borrow them from the input.

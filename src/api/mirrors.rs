@@ -244,7 +244,6 @@ pub struct MirrorActionRequest {
 
 /// The result of a promotion's dry run.
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
-#[non_exhaustive]
 pub struct MirrorPromotionPreview {
     /// The topics that would switch together.
     pub topics: Vec<String>,
@@ -261,7 +260,6 @@ impl MirrorPromotionPreview {
 /// A request that promoted, failed-over or returned topics follow the source again.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
 #[serde(default, deny_unknown_fields)]
-#[non_exhaustive]
 pub struct AttachMirror {
     /// Empty for the whole mirror.
     pub topics: Vec<String>,
@@ -279,7 +277,6 @@ impl AttachMirror {
 
 /// What attaching a mirror again removes here.
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
-#[non_exhaustive]
 pub struct MirrorAttachPlan {
     pub topics: Vec<AttachedMirrorTopic>,
     /// Whether the mirror was closed, and copies new topics and its other entries again.
@@ -296,7 +293,6 @@ impl MirrorAttachPlan {
 
 /// A topic that follows the source again.
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
-#[non_exhaustive]
 pub struct AttachedMirrorTopic {
     pub name: String,
     /// Its state before: `promoted`, `failed_over` or `returned`.

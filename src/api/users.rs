@@ -15,7 +15,6 @@ pub const IMPORTED_USERS_MAX: usize = 100;
 
 /// A user with its salted keys.
 #[derive(Clone, Default, Serialize, Deserialize, ToSchema)]
-#[non_exhaustive]
 pub struct UserCredentials {
     pub name: String,
     pub scram_sha_256: Option<SaltedKeys>,
@@ -27,7 +26,6 @@ pub struct UserCredentials {
 
 /// What a server stores for one SCRAM mechanism (RFC 5802). The salt and the keys are Base64.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[non_exhaustive]
 pub struct SaltedKeys {
     pub salt: String,
     #[serde(alias = "storedKey")]
@@ -86,7 +84,6 @@ impl UserCredentials {
 /// A request to create users from their salted keys.
 #[derive(Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-#[non_exhaustive]
 pub struct ImportUsers {
     /// At most 100.
     pub users: Vec<UserCredentials>,
@@ -103,7 +100,6 @@ impl ImportUsers {
 
 /// The result of an import of users.
 #[derive(Serialize, Deserialize, ToSchema)]
-#[non_exhaustive]
 pub struct ImportedUsers {
     /// In the order of the request.
     pub users: Vec<ImportedUser>,
@@ -117,7 +113,6 @@ impl ImportedUsers {
 
 /// What an import did with one user.
 #[derive(Serialize, Deserialize, ToSchema)]
-#[non_exhaustive]
 pub struct ImportedUser {
     pub name: String,
     /// `created`, `unchanged`, `kept` if it exists with other credentials, or `refused`.

@@ -23,7 +23,6 @@ pub struct BenchmarkBalancer {
 }
 
 /// The result of one round.
-#[non_exhaustive]
 pub struct BenchmarkRound {
     /// The time to merge the reports and plan.
     pub took: Duration,

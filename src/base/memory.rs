@@ -19,7 +19,6 @@
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -52,11 +51,6 @@ pub struct Held {
     listed_in: Option<Holdings>,
 }
 
-// Part of the released API. No caller's code runs under these locks, so none can panic there.
-impl RefUnwindSafe for Shared {}
-impl RefUnwindSafe for Held {}
-impl UnwindSafe for Held {}
-
 /// The pool of each non-empty [`Held`] that one task has taken.
 type Holdings = Arc<Mutex<Vec<Pool>>>;
 
@@ -65,13 +59,11 @@ tokio::task_local! {
 }
 
 /// Runs `work` and attributes to it all bytes that it takes from any pool, until they are released.
-#[doc(hidden)]
 pub fn track_holdings<F: Future>(work: F) -> impl Future<Output = F::Output> {
     HOLDINGS.scope(Holdings::default(), work)
 }
 
 /// Whether the caller holds bytes of a pool that has a waiter. False outside [`track_holdings`].
-#[doc(hidden)]
 pub fn holdings_are_awaited() -> bool {
     HOLDINGS.try_with(|pools| pools.lock().iter().any(Pool::is_awaited)).unwrap_or(false)
 }
@@ -130,7 +122,6 @@ impl Pool {
 
     /// Records that a caller made do with less because this pool was full. For a few seconds that
     /// counts like a waiter.
-    #[doc(hidden)]
     pub fn note_missed(&self) {
         *self.0.missed_at.lock() = Some(Instant::now());
     }

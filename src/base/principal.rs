@@ -28,32 +28,27 @@ impl Principal {
     }
 
     /// The principal `User:NAME`. Names are case-sensitive.
-    #[doc(hidden)]
     pub fn user(name: &str) -> Self {
         Self { text: [USER_PREFIX, name].concat().into(), initiator: None, claimed_groups: UserGroups::NONE }
     }
 
     /// A node of this cluster, which passes every ACL check. No login yields it, and
     /// [`parse`](Self::parse) refuses it, because its type is not `User`.
-    #[doc(hidden)]
     pub fn node() -> Self {
         Self { text: NODE.into(), initiator: None, claimed_groups: UserGroups::NONE }
     }
 
     /// A [`node`](Self::node) that performs a step of an operation that `initiator` may request.
-    #[doc(hidden)]
     pub fn node_for(initiator: Self) -> Self {
         Self { initiator: Some(Arc::new(initiator)), ..Self::node() }
     }
 
     /// The same user, with the groups that a verified token has named.
-    #[doc(hidden)]
     pub fn claiming(self, claimed_groups: UserGroups) -> Self {
         Self { claimed_groups, ..self }
     }
 
     /// Without the groups that the metadata stores for the user.
-    #[doc(hidden)]
     pub fn claimed_groups(&self) -> &UserGroups {
         &self.claimed_groups
     }
@@ -62,35 +57,29 @@ impl Principal {
         (&self.text, self.initiator())
     }
 
-    #[doc(hidden)]
     pub fn initiator(&self) -> Option<&Self> {
         self.initiator.as_deref()
     }
 
-    #[doc(hidden)]
     pub fn is_node(&self) -> bool {
         &*self.text == NODE
     }
 
     /// Parses `User:NAME`. Returns `None` for another type or an empty name.
-    #[doc(hidden)]
     pub fn parse(text: &str) -> Option<Self> {
         text.strip_prefix(USER_PREFIX).filter(|name| !name.is_empty()).map(Self::user)
     }
 
     /// The name, without `User:`.
-    #[doc(hidden)]
     pub fn name(&self) -> &str {
         self.text.strip_prefix(USER_PREFIX).unwrap_or(&self.text)
     }
 
     /// `User:NAME`.
-    #[doc(hidden)]
     pub fn as_str(&self) -> &str {
         &self.text
     }
 
-    #[doc(hidden)]
     pub fn is_anonymous(&self) -> bool {
         self.name() == ANONYMOUS
     }

@@ -8,7 +8,6 @@ use zeroize::Zeroizing;
 /// A password, key or token. It cannot be displayed or serialized, and is zeroed when dropped.
 #[derive(Clone, Default, serde::Deserialize)]
 #[serde(from = "String")]
-#[doc(hidden)]
 pub struct Secret(Zeroizing<String>);
 
 impl Secret {

@@ -31,7 +31,6 @@
 
 mod holders;
 
-#[doc(hidden)]
 pub use holders::{Holder, Ranking};
 
 use holders::Holdings;
@@ -50,7 +49,6 @@ const UNCOUNTED_TRACKING_BYTES: usize = 64 << 10;
 
 /// The kinds of state. Each has its own limit, so that one cannot crowd out the other.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum StateKind {
     /// Groups, their members and their committed offsets.
     Groups,
@@ -94,7 +92,6 @@ impl StateKind {
 
 /// What a request would add.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Growth {
     /// A new group or transactional id, or a producer that is new to this broker.
     New,
@@ -106,7 +103,6 @@ pub enum Growth {
 
 /// An amount of state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-#[non_exhaustive]
 pub struct StateUsage {
     /// Estimated heap memory.
     pub bytes: usize,
@@ -117,7 +113,6 @@ pub struct StateUsage {
 }
 
 impl StateUsage {
-    #[doc(hidden)]
     pub fn new(bytes: usize, entries: usize, offsets: usize) -> Self {
         Self { bytes, entries, offsets }
     }
@@ -132,9 +127,6 @@ struct Shared {
     kind: StateKind,
     totals: Mutex<Totals>,
 }
-
-// Keeps `GroupShard` unwind safe, as released. The lock guards only counters.
-impl std::panic::RefUnwindSafe for Shared {}
 
 #[derive(Debug, Default)]
 struct Totals {
@@ -209,7 +201,6 @@ impl StateBudget {
     }
 
     /// Opens an empty account whose whole usage belongs to `holder`.
-    #[doc(hidden)]
     pub fn account_of(&self, holder: Holder) -> StateAccount {
         let mut account = self.account();
         account.sole_holder = Some(holder);
@@ -222,19 +213,16 @@ impl StateBudget {
     }
 
     /// What this budget limits.
-    #[doc(hidden)]
     pub fn kind(&self) -> StateKind {
         self.0.kind
     }
 
     /// The current limit, in bytes.
-    #[doc(hidden)]
     pub fn limit(&self) -> usize {
         self.0.totals.lock().limit
     }
 
     /// Changes the limit. State above it is treated like loaded state: the reserves stay free.
-    #[doc(hidden)]
     pub fn set_limit(&self, limit: usize) {
         if limit != self.limit() {
             self.update(true, |totals| totals.limit = limit);
@@ -242,13 +230,11 @@ impl StateBudget {
     }
 
     /// The bytes that all accounts attribute to `holder`.
-    #[doc(hidden)]
     pub fn held_by(&self, holder: &Holder) -> usize {
         self.0.totals.lock().holders.of(holder)
     }
 
     /// The `count` largest holders and their bytes, the largest first.
-    #[doc(hidden)]
     pub fn heaviest(&self, count: usize) -> Vec<(Holder, usize)> {
         self.0.totals.lock().holders.heaviest(count)
     }
@@ -260,7 +246,6 @@ impl StateBudget {
     }
 
     /// Like [`admit`](Self::admit), with higher thresholds the less `holder` holds.
-    #[doc(hidden)]
     pub fn admit_for(&self, holder: &Holder, growth: Growth, bytes: usize, subject: &dyn std::fmt::Display) -> bool {
         bytes == 0 || bytes <= self.headroom_for(holder, growth) || self.refuse(growth, subject)
     }
@@ -278,13 +263,11 @@ impl StateBudget {
     }
 
     /// The bytes that [`admit`](Self::admit) would accept now.
-    #[doc(hidden)]
     pub fn headroom(&self, growth: Growth) -> usize {
         self.0.totals.lock().headroom(None, growth)
     }
 
     /// The bytes that [`admit_for`](Self::admit_for) would accept now.
-    #[doc(hidden)]
     pub fn headroom_for(&self, holder: &Holder, growth: Growth) -> usize {
         self.0.totals.lock().headroom(Some(holder), growth)
     }
@@ -380,7 +363,6 @@ impl StateAccount {
 
     /// Records that some state of `holder` has changed from `old_bytes` to `new_bytes`. The owner
     /// still reports the sum with [`set`](Self::set).
-    #[doc(hidden)]
     pub fn attribute(&mut self, holder: &Holder, old_bytes: usize, new_bytes: usize) {
         if old_bytes != new_bytes {
             let (before, after) = self.holdings.replace(holder, old_bytes, new_bytes);
@@ -424,13 +406,11 @@ impl Drop for StateAccount {
 }
 
 /// How far the usage of a shared `limit` may exceed it for an application that holds `held` of it.
-#[doc(hidden)]
 pub const fn margin(limit: usize, held: usize) -> usize {
     limit.saturating_sub(held) / 8
 }
 
 /// The memory that glibc's allocator uses for an allocation of `bytes`.
-#[doc(hidden)]
 pub const fn allocation_bytes(bytes: usize) -> usize {
     match bytes {
         0 => 0,
@@ -440,13 +420,11 @@ pub const fn allocation_bytes(bytes: usize) -> usize {
 }
 
 /// The memory of an `Arc<str>` with this text.
-#[doc(hidden)]
 pub const fn shared_text_bytes(text: &str) -> usize {
     allocation_bytes(2 * size_of::<usize>() + text.len())
 }
 
 /// The memory of one entry of a large `BTreeMap<K, V>`. Ascending keys fill 6 of a node's 11 slots.
-#[doc(hidden)]
 pub const fn map_entry_bytes<K, V>() -> usize {
     (size_of::<K>() + size_of::<V>()) * 11 / 6 + 8
 }

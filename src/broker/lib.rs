@@ -187,7 +187,6 @@ impl Broker {
     }
 
     /// See [`ControllerChannel::catch_up`].
-    #[doc(hidden)]
     pub async fn catch_up(&self, timeout: Duration) -> bool {
         self.channel.catch_up(timeout).await
     }

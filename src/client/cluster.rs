@@ -55,7 +55,6 @@ impl Cluster {
         Self::over(bootstrap, Connections::new(config))
     }
 
-    #[doc(hidden)]
     pub fn over(bootstrap: Bootstrap, connections: Connections) -> Self {
         Self { bootstrap, brokers: BTreeMap::new(), connections }
     }

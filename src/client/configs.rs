@@ -42,7 +42,6 @@ impl Change {
 }
 
 /// The resource that holds the configs of a group.
-#[doc(hidden)]
 pub fn of_group(id: &str) -> ConfigResource {
     ConfigResource { kind: ConfigResourceType::Group, name: id.to_owned() }
 }

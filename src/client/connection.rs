@@ -66,7 +66,6 @@ impl Connection<TcpStream> {
 impl Connection<Stream> {
     /// Connects, requests the broker's API versions and authenticates. The command line, the load
     /// tool and the HTTP API make all their connections here.
-    #[doc(hidden)]
     pub async fn connect(
         address: &str,
         client_id: &'static str,
@@ -76,7 +75,6 @@ impl Connection<Stream> {
     }
 
     /// Like [`Self::connect`], optionally over another transport and with counted responses.
-    #[doc(hidden)]
     pub async fn connect_with(
         address: &str,
         client_id: &'static str,
@@ -95,13 +93,11 @@ impl Connection<Stream> {
     }
 
     /// Changes how later responses are counted.
-    #[doc(hidden)]
     pub fn count_responses(&mut self, memory: FrameMemory) {
         self.framed.memory = Some(memory);
     }
 
     /// Sends a request for the HTTP API. After an error the connection must be dropped.
-    #[doc(hidden)]
     pub async fn tunnel(&mut self, request: &TunnelRequest) -> Result<TunnelResponse, ClientError> {
         let (_, id) = self.next_request();
         let frame = self.round_trip(request.encode(id)).await?;
@@ -109,13 +105,11 @@ impl Connection<Stream> {
     }
 
     /// The highest version of `R` that both sides support, at most `version_max`.
-    #[doc(hidden)]
     pub fn version<R: Request>(&self, version_max: i16) -> Result<i16, ClientError> {
         self.offered.version::<R>(version_max)
     }
 
     /// Sends a request and returns its correlation id. Call [`Self::receive`] before the next one.
-    #[doc(hidden)]
     pub async fn send<R: Request>(&mut self, request: &R, version: i16) -> Result<i32, ClientError> {
         let frame = self.frame(request, version)?;
         self.authenticate_if_due().await?;
@@ -124,13 +118,11 @@ impl Connection<Stream> {
     }
 
     /// The response to [`Self::send`], without its length prefix. Cancel-safe.
-    #[doc(hidden)]
     pub async fn receive(&mut self) -> io::Result<Bytes> {
         self.framed.next().await
     }
 
     /// Splits the connection, so that several requests can be in flight.
-    #[doc(hidden)]
     pub fn pipeline(self) -> (Requests, Responses) {
         pipeline::split(self.framed, self.sasl)
     }

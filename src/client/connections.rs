@@ -72,17 +72,14 @@ impl Connections {
         Self::secured(config, ClientSecurity::default())
     }
 
-    #[doc(hidden)]
     pub fn secured(config: ClientConfig, security: ClientSecurity) -> Self {
         Self::with_connector(config, Arc::new(security))
     }
 
-    #[doc(hidden)]
     pub fn with_connector(config: ClientConfig, connector: Arc<dyn Connector>) -> Self {
         Self { config, connector, relay: None, places: Mutex::default() }
     }
 
-    #[doc(hidden)]
     pub fn relayed(config: ClientConfig, relay: Box<dyn Relay>) -> Self {
         Self { relay: Some(relay), ..Self::new(config) }
     }
@@ -105,7 +102,6 @@ impl Connections {
     }
 
     /// The highest version of `R` that both sides support, as a connection has negotiated it.
-    #[doc(hidden)]
     pub async fn version<R: Request>(&self, address: &str) -> Result<Option<i16>, ClientError> {
         let mut call = self.begin(address).await?;
         let version = call.link.next_request().0.version::<R>(i16::MAX).ok();

@@ -52,7 +52,6 @@ pub struct GroupDescription {
 
 impl Connections {
     /// Describes those of the groups that exist, in no particular order.
-    #[doc(hidden)]
     pub async fn describe_groups(
         &self,
         coordinator: &str,

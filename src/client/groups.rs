@@ -34,7 +34,6 @@ pub fn committed(response: OffsetFetchResponse) -> Result<BTreeMap<TopicPartitio
 }
 
 /// The attempts to delete one group.
-#[doc(hidden)]
 #[derive(Default)]
 pub struct GroupDeletion {
     may_be_applied: AtomicBool,

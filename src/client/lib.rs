@@ -48,15 +48,12 @@ mod partition;
 mod partitioner;
 mod pipeline;
 pub mod properties;
-#[doc(hidden)]
 pub mod queue_setup;
 pub mod quotas;
 pub mod reassignment;
 pub mod recovery;
 mod relay;
-#[doc(hidden)]
 pub mod retention;
-#[doc(hidden)]
 pub mod retry;
 mod sasl;
 mod security;

@@ -33,7 +33,6 @@ impl Connections {
     }
 
     /// Appends one batch. `acks` is -1 or 1, because the call waits for the response.
-    #[doc(hidden)]
     pub async fn produce_with_acks(
         &self,
         leader: &str,
@@ -63,7 +62,6 @@ impl Connections {
     }
 
     /// Under `read_committed`, the partition ends at its last stable offset.
-    #[doc(hidden)]
     pub async fn list_offset_with_isolation(
         &self,
         leader: &str,
@@ -76,7 +74,6 @@ impl Connections {
     }
 
     /// The same for several partitions of one leader. The result has an offset for each of them.
-    #[doc(hidden)]
     pub async fn list_offsets(
         &self,
         leader: &str,

@@ -21,7 +21,6 @@ pub type Attempt<'a, T> = dyn Fn() -> BoxFuture<'a, Result<T, ClientError>> + Sy
 
 /// After which errors a request is sent again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Repeat {
     /// After every retriable error: the request reads, or has the same result when applied twice.
     Idempotent,

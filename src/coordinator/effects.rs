@@ -10,7 +10,6 @@
 use super::{CoordinatorShard, Now, ShardOutput};
 use futures_util::future::BoxFuture;
 use std::fmt;
-use std::sync::{Mutex, PoisonError};
 
 /// The event that delivers an effect's result.
 pub type Completion<S> = Box<dyn FnOnce(&mut S, Now, &mut ShardOutput<S>) + Send>;
@@ -25,7 +24,7 @@ pub enum Effect<S: CoordinatorShard> {
 }
 
 /// The effects that a shard has requested in the current event. The shard bounds their number.
-pub struct Effects<S: CoordinatorShard>(Vec<Exclusive<Effect<S>>>);
+pub struct Effects<S: CoordinatorShard>(Vec<Effect<S>>);
 
 impl<S: CoordinatorShard> Effects<S> {
     /// Starts `work` once every record written so far, this event's included, is committed, and
@@ -35,7 +34,7 @@ impl<S: CoordinatorShard> Effects<S> {
         work: impl Future<Output = T> + Send + 'static,
         then: impl FnOnce(&mut S, Now, T, &mut ShardOutput<S>) + Send + 'static,
     ) {
-        self.0.push(Exclusive::new(Effect::Io(Box::pin(async move { completion(work.await, then) }))));
+        self.0.push(Effect::Io(Box::pin(async move { completion(work.await, then) })));
     }
 
     /// Runs `work` on a blocking thread and passes its result to `then`, which must check that the
@@ -45,11 +44,11 @@ impl<S: CoordinatorShard> Effects<S> {
         work: impl FnOnce() -> T + Send + 'static,
         then: impl FnOnce(&mut S, Now, T, &mut ShardOutput<S>) + Send + 'static,
     ) {
-        self.0.push(Exclusive::new(Effect::Compute(Box::new(move || completion(work(), then)))));
+        self.0.push(Effect::Compute(Box::new(move || completion(work(), then))));
     }
 
     pub(super) fn drain(&mut self) -> impl Iterator<Item = Effect<S>> {
-        self.0.drain(..).map(Exclusive::into_inner)
+        self.0.drain(..)
     }
 }
 
@@ -69,19 +68,5 @@ impl<S: CoordinatorShard> Default for Effects<S> {
 impl<S: CoordinatorShard> fmt::Debug for Effects<S> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_tuple("Effects").field(&self.0.len()).finish()
-    }
-}
-
-/// Holds a closure or future in a public type that must stay `Sync` and unwind safe. The mutex is
-/// never locked.
-pub(super) struct Exclusive<T>(Mutex<T>);
-
-impl<T> Exclusive<T> {
-    pub fn new(value: T) -> Self {
-        Self(Mutex::new(value))
-    }
-
-    pub fn into_inner(self) -> T {
-        self.0.into_inner().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -51,7 +51,7 @@ pub(super) use direct_write::{DirectAppend, DirectAppendError, DirectWrite};
 pub use rewrite::Rewriting;
 
 use super::batch::RECORD_BYTES_MAX;
-use super::effects::{Effect, Exclusive};
+use super::effects::Effect;
 use super::live_keys::RewriteLimits;
 use super::shard::{When, Written};
 use super::{
@@ -129,7 +129,7 @@ type FinishCall = Box<dyn FnOnce(Result<(), CoordinatorError>) + Send>;
 /// A response that waits for a commit.
 enum Waiter<R> {
     Request(Answer<R>),
-    Call(Exclusive<FinishCall>),
+    Call(FinishCall),
 }
 
 struct Deferred<R> {
@@ -169,9 +169,9 @@ pub struct EventLoop<S: CoordinatorShard> {
     /// When the shard's timers were stopped.
     stopped_at: Option<Duration>,
     coordinator_epoch: i32,
-    computations: Vec<Exclusive<Effect<S>>>,
+    computations: Vec<Effect<S>>,
     /// Effects, each with the sequence that must be committed before it starts.
-    after_commit: VecDeque<(u64, Exclusive<Effect<S>>)>,
+    after_commit: VecDeque<(u64, Effect<S>)>,
     /// The size of the next event, if no batch can hold it.
     oversized_event: Option<usize>,
 }
@@ -470,7 +470,7 @@ impl<S: CoordinatorShard> EventLoop<S> {
     fn finish(&mut self, waiter: Waiter<S::Response>, outcome: Result<(), CoordinatorError>) {
         match waiter {
             Waiter::Request(response) => self.answer(response.request, outcome.and(response.result)),
-            Waiter::Call(finish) => finish.into_inner()(outcome),
+            Waiter::Call(finish) => finish(outcome),
         }
     }
 

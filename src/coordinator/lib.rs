@@ -33,7 +33,7 @@
 //!    [`CoordinatorRuntime::partition_count`] and call [`CoordinatorRuntime::request`]. See
 //!    `group/group_coordinator.rs`.
 //! 3. **Topic.** Add a constructor to `InternalTopic` in `broker/topics.rs`. The name must satisfy
-//!    [`rookery_protocol::topics::is_internal`]. `handlers/{metadata,create_topics}.rs` and
+//!    [`rookery_protocol::topics::is_internal`]. `kafka/handlers/{metadata,create_topics}.rs` and
 //!    `compatibility.rs` list the internal topics that a request can create.
 //! 4. **Wiring.** In `BrokerRole::start` (`server/broker_role.rs`), build the coordinator, pass it
 //!    to `start_coordinator`, and add the result to the publishers. This covers elections and
@@ -41,7 +41,7 @@
 //!    topic should gain replicas as brokers join; then also add it to `COORDINATOR_TOPICS` in
 //!    `raft/src/image/mod.rs`, so that an operator's reassignment suspends its growth.
 //! 5. **Requests.** Give the coordinator to `Handlers` and add its
-//!    APIs. Add its key type to `handlers/find_coordinator.rs`, and create the topic there on first
+//!    APIs. Add its key type to `kafka/handlers/find_coordinator.rs`, and create the topic there on first
 //!    use with `Broker::ensure_internal_topic`. If an older broker cannot read what it writes,
 //!    require a finalized feature level first.
 //! 6. **Memory.** Each runtime has its own pools, so divide the coordinators' share of memory
@@ -76,7 +76,6 @@
 //!
 //! One task owns each shard. Every append carries the leader epoch, so a deposed leader cannot
 //! append, and the end of an old epoch does not affect the shard of a newer one.
-#![cfg_attr(test, allow(deprecated, reason = "the tests keep the functions of `released` working"))]
 
 mod batch;
 mod effects;
@@ -92,7 +91,6 @@ mod memory_log;
 mod mutations;
 mod packed_map;
 mod pending_writes;
-mod released;
 mod replica_log;
 mod runtime;
 mod shard;

@@ -352,7 +352,7 @@ mod tests {
         let identity = GossipIdentity { node_id: NodeId(id), generation: 1, incarnation, address };
         let config = GossipConfig { socket, identity, cluster_id, profile: GossipProfile::LAN, seed: id as u64 };
         let (sender, events) = mpsc::channel(1024);
-        let gossip = Gossip::start(config, seeds.subscribe(), sender).expect("binds");
+        let gossip = Gossip::start_signed(config, Signatures::OFF, seeds.subscribe(), sender).expect("binds");
         Node { gossip, seeds, events, incarnation }
     }
 

@@ -71,7 +71,6 @@
 //! (see `signature`). Datagrams with any other flag are dropped. Without `peer.security=require`,
 //! unsigned datagrams are accepted, so the gossip port belongs on a private network. Forged
 //! datagrams can slow the cluster down, but cannot make it lose data or diverge.
-#![cfg_attr(test, allow(deprecated, reason = "the tests keep the functions of `released` working"))]
 
 mod codec;
 mod driver;
@@ -81,7 +80,6 @@ mod leaving;
 mod membership;
 mod packet;
 mod profile;
-mod released;
 mod report;
 mod signature;
 #[cfg(test)]

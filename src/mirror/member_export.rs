@@ -1,7 +1,7 @@
 //! The memberships that a Rookery source sends to a mirror. Their JSON is a wire format.
 //!
 //! The request has no body, and travels like one for the admin API on a Kafka listener
-//! (`security/tunnel.rs`). `handlers/member_export.rs` decides who gets a response.
+//! (`security/tunnel.rs`). `kafka/handlers/member_export.rs` decides who gets a response.
 
 use rookery_raft::image::MetadataImage;
 use rookery_raft::record::UserGroups;

@@ -1,7 +1,7 @@
 //! The pages in which a Rookery source sends its users. Their JSON is a format between clusters.
 //!
 //! A request travels like one for the admin API on a Kafka listener (`security/tunnel.rs`), where
-//! an older Rookery responds with 404. `handlers/user_export.rs` decides who gets a page.
+//! an older Rookery responds with 404. `kafka/handlers/user_export.rs` decides who gets a page.
 
 use rookery_api::UserCredentials;
 use rookery_raft::controller::security_control::ScramUser;

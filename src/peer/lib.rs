@@ -53,7 +53,6 @@
 //!    Services need not be cancel-safe.
 //!
 //! Without `peer.security=require`, any process that reaches this port is trusted as a node.
-#![cfg_attr(test, allow(deprecated, reason = "the tests keep the functions of `released` working"))]
 
 mod address_book;
 mod budget;
@@ -71,7 +70,6 @@ pub mod message;
 mod metrics;
 mod pool;
 mod probe;
-mod released;
 mod retry;
 pub mod rpc;
 mod secure;

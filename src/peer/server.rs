@@ -292,9 +292,15 @@ mod tests {
     async fn accept_errors_are_a_stall_while_they_recur() {
         let events = PeerEvents::new();
         let stalls = events.stalls().clone();
-        let server =
-            PeerServer::bind(loopback(), identity(1, None), PeerServices::new(), PeerConfig::default(), events)
-                .unwrap();
+        let server = PeerServer::bind_secured(
+            loopback(),
+            identity(1, None),
+            PeerServices::new(),
+            PeerConfig::default(),
+            events,
+            None,
+        )
+        .unwrap();
         let listener = socket::listen(loopback()).unwrap();
         // On Linux, every accept now fails with EINVAL.
         socket2::SockRef::from(&listener).shutdown(std::net::Shutdown::Read).unwrap();

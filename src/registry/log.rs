@@ -12,7 +12,7 @@ use rookery_peer::{Lane, PeerError, kind};
 use rookery_protocol::batch::{RecordBatch, RecordBatches};
 use rookery_protocol::messages::fetch::AbortedTransaction;
 use rookery_raft::ids::LeaderEpoch;
-use rookery_replica::consumer_read::ReadOutcome;
+use rookery_replica::partition::consumer_read::ReadOutcome;
 use rookery_replica::{ConsumerFetch, IsolationLevel, Partition, ReplicaError};
 use rookery_storage::{ReadLimit, blocking};
 use serde::{Deserialize, Serialize};

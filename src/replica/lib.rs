@@ -23,14 +23,13 @@
 //!
 //! | to | open |
 //! |---|---|
-//! | bound a consumer's read by offset | `upper_bound` in [`partition/consumer_read.rs`](consumer_read) |
+//! | bound a consumer's read by offset | `upper_bound` in [`partition/consumer_read.rs`](partition::consumer_read) |
 //! | bound a consumer's fetch by bytes or time | [`consumer/fetch.rs`](consumer::fetch) |
 //! | change what ListOffsets returns | `partition/offset_lookup.rs` |
 //! | change when an append is accepted | [`partition/leader_ops.rs`](partition::leader_ops) |
 //! | change the rules for the ISR or the high watermark | [`leader/state.rs`](leader::state) |
 //! | react to a metadata change | `replica_manager/reconcile.rs` |
 //! | add periodic work | `replica_manager/maintenance.rs` |
-#![cfg_attr(test, allow(deprecated, reason = "the tests keep the functions of `released` working"))]
 
 mod activity;
 pub mod consumer;
@@ -46,7 +45,6 @@ mod mutations;
 pub mod named_topic;
 pub mod partition;
 mod producer_admission;
-mod released;
 mod replica_lane;
 pub mod replica_manager;
 mod replicas;
@@ -58,30 +56,23 @@ pub mod testing;
 pub mod traffic;
 mod unpackers;
 
-// These module paths are part of the released API.
-pub use consumer::{answer_budget, fetch_session, read_ahead, readers};
-pub use follower::{fetch_task, fetcher};
-pub use leader::{high_watermark, isr, isr_task, replica_service, replica_session};
-pub use partition::{consumer_read, leader_ops as partition_leader, purgatory};
-
-pub use answer_budget::AnswerBudget;
-pub use consumer::fetch::PartitionResult;
-pub use consumer::fetch::{ConsumerFetchAnswer, FetchBounds, PartitionRead};
+pub use consumer::answer_budget::AnswerBudget;
+pub use consumer::fetch::{FetchBounds, PartitionResult};
+pub use consumer::fetch_session::{ConsumerFetch, FetchContext, FetchNews, FetchSessionCache};
 pub use consumer::replica_selector::ClientLocation;
-pub use consumer_read::{ConsumerRead, FoundOffset, OffsetSpec};
-pub use consumer_read::{IsolatedRead, IsolationLevel, VisibleOffsets};
 pub use error::ReplicaError;
-pub use fetch_session::{ConsumerFetch, FetchContext, FetchNews, FetchSessionCache};
-pub use fetch_task::{KIND_FETCH, KIND_PROGRESS};
-pub use isr_task::IsrChannel;
+pub use follower::fetch_task::{KIND_FETCH, KIND_PROGRESS};
+pub use leader::isr_task::IsrChannel;
 pub use load::{CopyProgress, LeaderLoad, ProduceLatency};
 pub use named_topic::{NamedPartition, NamedTopic};
+pub use partition::consumer_read::{ConsumerRead, FoundOffset, OffsetSpec};
+pub use partition::consumer_read::{IsolatedRead, IsolationLevel, VisibleOffsets};
+pub use partition::leader_ops::{AppendOutcome, AppendRequest, RequiredAcks};
 pub use partition::mirrored::MirrorPosition;
 pub use partition::offset_spec::TierBoundary;
 pub use partition::tiered::TieredLeader;
 pub use partition::write_mode::{WriteRefusal, is_mirrored};
 pub use partition::{Clock, Partition, ReplicaConfig, Role};
-pub use partition_leader::{AppendOutcome, AppendRequest, RequiredAcks};
 pub use producer_admission::ProducerAdmission;
 pub use replica_lane::ReplicaLane;
 pub use replica_manager::cleaner::CompactionProblem;

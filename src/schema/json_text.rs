@@ -39,7 +39,6 @@ pub fn check_brackets(text: &str, max: usize) -> Result<(), String> {
 }
 
 /// The content of a JSON string.
-#[non_exhaustive]
 pub struct Unquoted<'a> {
     pub text: Cow<'a, str>,
     /// Whether U+FFFD has replaced an unpaired surrogate, which JSON allows and `str` does not.

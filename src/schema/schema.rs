@@ -65,7 +65,6 @@ pub enum Policy {
 
 /// Whether a validation checks JSON Schema's keyword `format`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum StringFormats {
     Unchecked,
     Checked,

@@ -1,7 +1,7 @@
 //! Carries requests for the HTTP API over an authenticated Kafka connection.
 //!
 //! An admin's commands then need only the login, certificates and port that Kafka's tools use.
-//! `client/tunnel.rs` sends a request, `handlers/tunnel.rs` admits it, and `admin/access/tunnel.rs`
+//! `client/tunnel.rs` sends a request, `kafka/handlers/tunnel.rs` admits it, and `admin/access/tunnel.rs`
 //! runs it. ApiVersions does not list the key, and an older broker closes the connection.
 //!
 //! ```text
@@ -14,7 +14,7 @@
 //! 1. Only a super user passes, or a principal to which an enforced ACL gives Alter on the cluster.
 //!    A lack of ACLs admits no client, because the HTTP port may be hidden from Kafka's clients.
 //!    Anonymous clients and delegation tokens never pass. A mirror's request for memberships is no
-//!    part of the HTTP API, and has its own rule (`handlers/member_export.rs`).
+//!    part of the HTTP API, and has its own rule (`kafka/handlers/member_export.rs`).
 //! 2. The request is authorized and audited as that principal, like one from the HTTP port.
 
 use bytes::Bytes;

@@ -17,8 +17,6 @@ use super::settings;
 use super::state_limits::StateLimits;
 use super::store_keeper::StoreKeeper;
 use super::tasks::{CLOSE_MAX, TaskGroup};
-use crate::handlers::Handlers;
-use crate::net::{Admission, ConnectionBounds, RequestBudget};
 use parking_lot::Mutex;
 use rand::RngExt;
 use rand::rngs::StdRng;
@@ -32,6 +30,8 @@ use rookery_broker::{
 use rookery_coordinator::group::GroupCoordinator;
 use rookery_coordinator::transaction::{MarkerWriter, TransactionConfig, TransactionCoordinator};
 use rookery_coordinator::{Coordinator, Elections, ReplicaLog};
+use rookery_kafka::handlers::Handlers;
+use rookery_kafka::net::{Admission, ConnectionBounds, RequestBudget};
 use rookery_raft::controller::ControllerError;
 use rookery_raft::delta::MetadataPublisher;
 use rookery_raft::ids::ClusterId;

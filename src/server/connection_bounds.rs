@@ -1,8 +1,8 @@
 //! Applies the connection limits of the broker configs to the listeners whenever they change. The
 //! limit on open files caps those settings.
 
-use crate::net::{Admission, ConnectionBounds};
 use rookery_base::config::ServerConfig;
+use rookery_kafka::net::{Admission, ConnectionBounds};
 use rookery_raft::delta::{MetadataDelta, MetadataPublisher};
 use rookery_raft::image::MetadataImage;
 use rookery_raft::image::broker_configs::BrokerConfigs;

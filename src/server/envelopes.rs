@@ -1,12 +1,12 @@
 //! Passes the requests of [`rookery_client::envelope`] to the Kafka handlers, each in a session of
 //! its own.
 
-use crate::handlers::Handlers;
-use crate::net::{ConnectionInfo, Handled, LoginKind, Reply, RequestBudget, RequestHandler, Session};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use rookery_base::memory::track_holdings;
 use rookery_client::envelope::{Dispatched, Dispatcher, HTTP_LISTENER, Origin};
+use rookery_kafka::handlers::Handlers;
+use rookery_kafka::net::{ConnectionInfo, Handled, LoginKind, Reply, RequestBudget, RequestHandler, Session};
 use rookery_peer::{PeerError, message};
 use std::sync::{Arc, Weak};
 use std::time::Duration;

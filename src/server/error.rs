@@ -1,6 +1,6 @@
 //! The errors that prevent a node from starting, or stop it.
 
-use crate::net::ListenerError;
+use rookery_kafka::net::ListenerError;
 
 /// Why a node cannot start or continue. Each error prints as one line.
 #[derive(Debug, Clone, thiserror::Error)]

@@ -99,7 +99,7 @@ mod address_exchange;
 mod cluster_status;
 mod controller_watch;
 mod copy_check;
-pub(crate) mod data_runtime;
+pub mod data_runtime;
 mod declared;
 mod dedicated_controller;
 mod discovery;
@@ -125,8 +125,7 @@ mod view;
 
 pub use clock::NodeClock;
 pub use error::StartError;
-pub(crate) use node::Launch;
-pub use node::Node;
+pub use node::{Launch, Node};
 pub use publishers::LatePublishers;
 
 /// The wiring that the cluster simulation starts.

@@ -37,7 +37,7 @@ const EPHEMERAL_STOP_MAX: Duration = Duration::from_secs(2);
 const READY_POLL: Duration = Duration::from_millis(2);
 
 /// What the command line adds to a start.
-pub(crate) struct Launch {
+pub struct Launch {
     /// Called once the node holds its ports and its data directory, before it waits for any other
     /// node.
     pub on_bound: fn(),
@@ -64,20 +64,8 @@ impl Node {
     /// Runs a node until `stop` resolves or the node fails, then shuts it down.
     ///
     /// Clients and replication use the caller's runtime. `control` is a second runtime, for gossip,
-    /// heartbeats and the metadata quorum.
+    /// heartbeats and the metadata quorum. The caller runs [`Security::keep_reloading`].
     pub async fn run(
-        config: ServerConfig,
-        control: Handle,
-        prometheus: PrometheusHandle,
-        stop: impl Future<Output = ()>,
-    ) -> Result<(), StartError> {
-        let security = Security::new(&config).map_err(|error| StartError::Refused(error.to_string()))?;
-        let _reloading = AbortOnDropHandle::new(tokio::spawn(security.clone().keep_reloading(Arc::default())));
-        Self::run_with(config, security, control, prometheus, stop, Launch { on_bound: || (), ephemeral: None }).await
-    }
-
-    /// Like [`Node::run`], but the caller runs [`Security::keep_reloading`].
-    pub(crate) async fn run_with(
         mut config: ServerConfig,
         security: Arc<Security>,
         control: Handle,

@@ -12,7 +12,7 @@ use rookery_raft::image::{MetadataImage, config_def, retention_defaults, support
 use rookery_raft::quorum::{QuorumConfig, QuorumNode};
 use rookery_raft::record::{Address, ConfigResourceType, FeatureLevel, Listener};
 use rookery_raft::shell;
-use rookery_replica::fetcher::FetcherConfig;
+use rookery_replica::follower::fetcher::FetcherConfig;
 use rookery_replica::{AnswerBudget, ReplicaConfig, ReplicaManagerConfig, ScrubConfig, Unpackers};
 use rookery_storage::LogConfig;
 use rookery_storage::tail_cache::TailCache;

@@ -6,9 +6,9 @@
 //! For port 0, the kernel chooses one.
 
 use super::error::StartError;
-use crate::net::{BoundListener, ListenerError, listen};
 use rookery_base::config::listeners::HostPort;
 use rookery_base::config::{ServerConfig, Settings};
+use rookery_kafka::net::{BoundListener, ListenerError, listen};
 use socket2::{Domain, Socket, Type};
 use std::io;
 use std::net::{SocketAddr, UdpSocket};

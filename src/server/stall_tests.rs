@@ -302,7 +302,6 @@ async fn a_leader_and_an_observer_report_a_metadata_entry_until_it_is_replicated
     stalls.repeat_until_listed(&[], &mut update).await;
 }
 
-#[cfg(feature = "rocksdb")]
 #[tokio::test(start_paused = true)]
 async fn a_voters_file_that_cannot_be_written_is_reported_until_it_is() {
     let (_voters, leader) = Voters::form().await;

@@ -76,7 +76,7 @@ use rookery_coordinator::REWRITE_EAGERLY;
 use rookery_raft::ids::{ClusterId, DirectoryId, LeaderEpoch, NodeId, TopicId, TopicIdPartition};
 use rookery_raft::quorum::seeded_runtime::seed_thread;
 use rookery_remote::testing::FaultyBucket;
-use rookery_replica::purgatory::DelayedProduce;
+use rookery_replica::partition::purgatory::DelayedProduce;
 use rookery_storage::{LogStore, Loss, MemoryStore, inline};
 use rookery_testing::invariants::{FencedLeader, OneCluster, OneHistory, PartitionInvariants, Violation, stuck};
 use std::collections::{BTreeMap, BTreeSet};
@@ -485,7 +485,7 @@ impl World {
             }
         }
         process.tick(self.now);
-        if let Some(report) = crate::net::UNLISTED_REPORT.take() {
+        if let Some(report) = rookery_kafka::net::UNLISTED_REPORT.take() {
             panic!("{report}");
         }
         if let Some(why) = process.failure().filter(|_| process.is_at(self.now)) {

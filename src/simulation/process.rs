@@ -4,7 +4,6 @@
 //! Dropping the process ends all its tasks. Only the disks outlive it.
 
 use super::network::{Arrived, Dialed, Outbox, Sent, SimulatedCarrier, SimulatedSocket, address, dialer};
-use crate::handlers::Handlers;
 use crate::server::settings;
 use crate::server::simulated::{
     BrokerParts, BrokerRole, FreeSpace, MetadataRole, NodeContext, VoterParts, drain, peer_services,
@@ -18,6 +17,7 @@ use rookery_base::clock::SIMULATED_UNIX_MS;
 use rookery_base::config::{ServerConfig, Settings, Source};
 use rookery_broker::{Metadata, MetadataQuorum, VoterChange};
 use rookery_gossip::{Gossip, GossipConfig, GossipIdentity, GossipProfile, Signatures};
+use rookery_kafka::handlers::Handlers;
 use rookery_peer::{PeerIdentity, PeerPool, PeerServices};
 use rookery_raft::controller::DiskSpace;
 use rookery_raft::ids::{BrokerEpoch, ClusterId, DirectoryId, IncarnationId, NodeId};

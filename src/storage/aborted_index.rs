@@ -22,7 +22,6 @@ pub(super) fn cached_entries() -> usize {
 
 /// One entry of the index.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub struct AbortedTransaction {
     /// The producer whose batches between the two offsets are aborted.
     pub producer_id: i64,

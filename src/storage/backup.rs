@@ -1,12 +1,8 @@
 //! Backup and restore of a data directory: requests and results. `rocksdb/backup` does the work.
-#![cfg_attr(not(feature = "rocksdb"), allow(dead_code))]
 
-#[cfg(feature = "rocksdb")]
 pub use super::rocksdb::backup::{
     check_seed_target, create, make_new_cluster, release_pins, restore, stage_seed, verify,
 };
-#[cfg(not(feature = "rocksdb"))]
-pub use super::without_rocksdb::no_backup::*;
 use rookery_raft::ids::{ClusterId, NodeId};
 use rookery_raft::image::MetadataImage;
 use rookery_raft::quorum::recovery::BucketRestore;

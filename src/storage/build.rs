@@ -9,9 +9,6 @@ fn main() {
     sources.iter().for_each(|source| println!("cargo:rerun-if-changed={source}"));
     println!("cargo:rerun-if-changed=rocksdb/ffi/c_handles.h");
     println!("cargo:rerun-if-env-changed=ROCKSDB_INCLUDE_DIR");
-    if env::var_os("CARGO_FEATURE_ROCKSDB").is_none() {
-        return;
-    }
     rpath::main();
     // Where `make setup` has built RocksDB, or else where cargo has.
     let built = env::var("ROCKSDB_INCLUDE_DIR");

@@ -38,7 +38,6 @@ pub fn space_of(path: &Path) -> io::Result<FileSystemSpace> {
 }
 
 /// Makes the next [`space_of`] scan the data directory that contains `path`. Blocks.
-#[cfg(feature = "rocksdb")]
 pub(crate) fn discard_scan(path: &Path) -> io::Result<()> {
     if let Some(quota) = quota_of(path)? {
         *quota.scanned.lock() = None;
@@ -84,7 +83,7 @@ impl DiskQuota {
     }
 
     /// Scans the directory, and keeps the result as if the scan had been very slow.
-    #[cfg(all(test, feature = "rocksdb"))]
+    #[cfg(test)]
     pub fn scan_slowly(&self) {
         *self.scanned.lock() = Some((allocated_bytes(&self.directory), Instant::now() + Duration::from_secs(3600)));
     }

@@ -68,19 +68,9 @@ pub mod disk_quota;
 pub mod disk_reserve;
 pub mod disk_space;
 pub mod error;
-#[cfg_attr(not(feature = "rocksdb"), allow(dead_code, reason = "the stores use most of it"))]
 mod fs;
-#[cfg_attr(not(feature = "rocksdb"), allow(dead_code, reason = "only a real store records I/O"))]
 mod io_budget;
-#[cfg(feature = "rocksdb")]
 mod journal;
-#[cfg(not(feature = "rocksdb"))]
-#[allow(dead_code, reason = "only tiered storage uses extents then")]
-mod journal {
-    pub mod extent;
-    mod location;
-    mod segment_id;
-}
 pub mod leader_epoch_cache;
 pub mod log_class;
 mod log_config;
@@ -90,7 +80,7 @@ pub mod memory_store;
 mod mirror_meta;
 #[cfg(test)]
 mod model_test;
-#[cfg(all(test, feature = "rocksdb"))]
+#[cfg(test)]
 mod mutations;
 pub mod open_files;
 pub mod partition_log;
@@ -98,9 +88,7 @@ mod partition_meta;
 pub mod privacy;
 pub mod process;
 pub mod producer_state;
-mod released;
 pub mod restore_marker;
-#[cfg(feature = "rocksdb")]
 pub mod rocksdb;
 pub mod salvage;
 pub mod saved_tails;
@@ -111,15 +99,9 @@ pub mod tail_cache;
 pub mod tiered;
 pub mod time_index;
 mod verification;
-#[cfg(not(feature = "rocksdb"))]
-mod without_rocksdb;
 
-#[cfg(feature = "rocksdb")]
 pub use self::rocksdb::{DataDirectory, QuorumLog, RocksDbStore, SyncedCommit};
-#[cfg(feature = "rocksdb")]
 pub use self::rocksdb::{commit_on_this_thread, commit_together, exit_process, quorum_rebuild, quorum_recover};
-#[cfg(not(feature = "rocksdb"))]
-pub use self::without_rocksdb::*;
 pub use aborted_index::AbortedTransaction;
 pub use background::{in_background, yield_cpu};
 #[cfg(any(test, feature = "testing"))]

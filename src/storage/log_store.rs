@@ -136,21 +136,18 @@ impl StoreWrite {
 
 /// A [`StoreWrite`] with operations for which [`StoreOp`] has no variant. All of it is atomic.
 #[derive(Debug, Clone)]
-#[non_exhaustive]
 pub struct ExtendedWrite {
     /// The partition, the durability and the first operations.
     pub write: StoreWrite,
     /// Applied in order, after those of `write`.
     pub ops: Vec<ExtendedOp>,
     /// Every batch is known to match its CRC, so the store need not read it for a checksum.
-    #[cfg_attr(not(feature = "rocksdb"), allow(dead_code, reason = "only the journal has checksums"))]
     pub(crate) has_checked_batches: bool,
 }
 
 /// One operation of an [`ExtendedWrite`]. New operations go here, because [`StoreOp`] is
 /// exhaustive. A store must refuse a write with one that it does not know.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum ExtendedOp {
     /// The write holds data of `metadata.version` 3. Before it is committed, the store durably
     /// takes a format that older releases refuse to open.
@@ -185,7 +182,6 @@ pub enum ExtendedOp {
 
 /// A batch that is on disk, but not part of any log yet.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct StagedBatch {
     pub(super) location: [u8; 16],
     /// The store does not reclaim the batch's space while this is held.
@@ -417,14 +413,12 @@ pub trait LogStore: Send + Sync + 'static {
     }
 
     /// What a salvage could not restore of a log, while that needs attention.
-    #[doc(hidden)]
     fn salvage_loss(&self, _partition: LocalPartitionId) -> Option<LogLoss> {
         None
     }
 
     /// Takes the store offline, and makes the next [`reopen`](Self::reopen) rebuild its index.
     /// Fails without effect if that would be refused. Blocks.
-    #[doc(hidden)]
     fn request_salvage(&self) -> Result<(), StorageError> {
         Ok(())
     }

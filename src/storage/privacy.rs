@@ -40,7 +40,6 @@ fn chmod_keeps_setgid(directory: &Metadata) -> io::Result<bool> {
 }
 
 /// Whether the mode of `directory` is another account's choice, as for a Kubernetes volume.
-#[cfg(feature = "rocksdb")]
 pub(crate) fn has_another_owner(directory: &Path) -> bool {
     fs::metadata(directory).is_ok_and(|found| found.uid() != geteuid().as_raw())
 }

@@ -1,9 +1,6 @@
 //! Salvage of a store with a damaged index: its results. `rocksdb/salvage` does the work.
 
-#[cfg(feature = "rocksdb")]
 pub use super::rocksdb::salvage::{discard, note_replicated, old_stores, salvage};
-#[cfg(not(feature = "rocksdb"))]
-pub use super::without_rocksdb::no_salvage::*;
 use rookery_raft::ids::TopicIdPartition;
 use serde::{Deserialize, Serialize};
 use std::ops::Range;
@@ -11,7 +8,6 @@ use std::path::PathBuf;
 
 /// What a salvage has found. It is stored as JSON in the old store.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct SalvageReport {
     /// The node ran it, so no operator has accepted its losses.
     pub is_automatic: bool,
@@ -32,7 +28,6 @@ impl SalvageReport {
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct SalvagedLog {
     pub partition: TopicIdPartition,
     /// From the local start to the log end.
@@ -42,7 +37,6 @@ pub struct SalvagedLog {
 
 /// What a salvage could not restore of one log. Its JSON is part of the disk format (`keys`).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct LogLoss {
     /// The offsets at which empty batches stand in for records, ascending.
     pub lost: Vec<Range<i64>>,
@@ -53,7 +47,6 @@ pub struct LogLoss {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum Uncertainty {
     End,
     Metadata,
@@ -83,7 +76,6 @@ impl LogLoss {
     }
 
     /// The value has passed its block's checksum, so an error means a format that is unknown here.
-    #[cfg(feature = "rocksdb")]
     pub(crate) fn decode(json: &[u8]) -> Result<Self, crate::StorageError> {
         let unknown =
             |error| crate::StorageError::Offline(format!("a newer version has salvaged a log: {error}").into());
@@ -91,12 +83,10 @@ impl LogLoss {
     }
 
     /// Whether clients get errors until an operator runs `rookery salvage`.
-    #[cfg(feature = "rocksdb")]
     pub(crate) fn needs_acceptance(&self) -> bool {
         self.keeps_offline() || !(self.is_accepted || self.lost.is_empty())
     }
 
-    #[cfg(feature = "rocksdb")]
     pub(crate) fn doubt(&mut self, uncertainty: Uncertainty) {
         if !self.uncertain.contains(&uncertainty) {
             self.uncertain.push(uncertainty);
@@ -118,7 +108,6 @@ impl LogLoss {
 
 /// A store that a salvage has replaced.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct OldStore {
     pub path: PathBuf,
     /// `None` if it cannot be read.
@@ -126,7 +115,6 @@ pub struct OldStore {
 }
 
 /// A new store that is ready, but has not replaced the old one.
-#[non_exhaustive]
 pub struct PreparedSalvage {
     pub report: SalvageReport,
     /// Calling it replaces the store, and returns the path of the old one. Dropping it removes the

@@ -8,11 +8,11 @@
 use bytes::Bytes;
 use divan::counter::BytesCount;
 use divan::{Bencher, black_box};
-use rookery::storage::{
-    AppendOrigin, LeaderAppend, LogClass, LogConfig, LogDirectory, MemoryStore, PartitionLog, ReadLimit, TimestampType,
-};
 use rookery_protocol::batch::RecordBatchBuilder;
 use rookery_raft::ids::{ClusterId, DirectoryId, LeaderEpoch, TopicId, TopicIdPartition};
+use rookery_storage::{
+    AppendOrigin, LeaderAppend, LogClass, LogConfig, LogDirectory, MemoryStore, PartitionLog, ReadLimit, TimestampType,
+};
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -5,12 +5,12 @@ use crate::harness::{Cluster, Role, ask, expected};
 use crate::settings::{TOPIC, alter};
 use crate::small_disk::{SmallDisk, Throttle};
 use bytes::Bytes;
-use rookery::storage::{DataDirectory, QuorumLog};
 use rookery_protocol::batch::RecordBatchBuilder;
 use rookery_protocol::messages::ProduceRequest;
 use rookery_protocol::messages::produce::{PartitionProduceData, TopicProduceData};
 use rookery_raft::ids::NodeId;
 use rookery_raft::quorum::{Durability, LogWrite, QuorumStorage, QuorumStorageError};
+use rookery_storage::{DataDirectory, QuorumLog};
 use std::time::Duration;
 
 /// Records of four kilobytes; no watermark is as small as a few thousand of them.
@@ -51,7 +51,7 @@ fn retention_frees_space_on_a_full_follower() {
 #[test]
 fn growing_a_full_volume_makes_the_cluster_healthy_without_a_restart() {
     let Some(disk) = SmallDisk::growable(192) else { return };
-    let mut cluster = Cluster::planned(&[Role::Both; 3]);
+    let mut cluster = Cluster::planned(&[Role::Both; 3]).with_real_defaults();
     disk.place(&cluster.data_dir(0));
     cluster.launch_all();
     cluster.rookery(&["topic", "create", "big", "--partitions", "3"], "");
@@ -66,7 +66,7 @@ fn growing_a_full_volume_makes_the_cluster_healthy_without_a_restart() {
 /// `makes_room`.
 fn fills_up_until(makes_room: &[&str]) {
     let Some(disk) = SmallDisk::new(192) else { return };
-    let mut cluster = Cluster::planned(&[Role::Both; 3]);
+    let mut cluster = Cluster::planned(&[Role::Both; 3]).with_real_defaults();
     disk.place(&cluster.data_dir(0));
     (0..3).for_each(|i| cluster.launch_with(i, &["--set", "log.retention.check.interval.ms=1000"]));
     (0..3).for_each(|i| cluster.wait_ready(i));
@@ -105,7 +105,7 @@ fn fills_up_until(makes_room: &[&str]) {
 #[test]
 fn a_node_alone_with_a_disk_nearly_full_refuses_records_and_does_everything_else() {
     let Some(disk) = SmallDisk::new(192) else { return };
-    let mut cluster = Cluster::planned(&[Role::Both]);
+    let mut cluster = Cluster::planned(&[Role::Both]).with_real_defaults();
     disk.place(&cluster.data_dir(0));
     cluster.launch_all();
     for topic in ["kept", "big"] {
@@ -140,7 +140,7 @@ fn a_node_alone_with_a_disk_nearly_full_refuses_records_and_does_everything_else
 #[test]
 fn a_store_that_met_the_end_of_the_disk_is_opened_again_in_the_process_when_there_is_space() {
     let Some(disk) = SmallDisk::new(256) else { return };
-    let mut cluster = Cluster::planned(&[Role::Both]);
+    let mut cluster = Cluster::planned(&[Role::Both]).with_real_defaults();
     disk.place(&cluster.data_dir(0));
     disk.ballast(96);
     cluster.launch_with(0, &[NO_WATERMARKS, &["--set", "log.dirs.reserve.bytes=0"]].concat());
@@ -166,7 +166,7 @@ fn a_store_that_met_the_end_of_the_disk_is_opened_again_in_the_process_when_ther
 #[test]
 fn a_node_starts_on_a_disk_that_is_full_to_the_last_byte() {
     let Some(disk) = SmallDisk::new(256) else { return };
-    let mut cluster = Cluster::planned(&[Role::Both]);
+    let mut cluster = Cluster::planned(&[Role::Both]).with_real_defaults();
     disk.place(&cluster.data_dir(0));
     cluster.launch_all();
     for topic in ["kept", "big"] {
@@ -196,7 +196,7 @@ fn a_node_starts_on_a_disk_that_is_full_to_the_last_byte() {
 #[test]
 fn a_node_without_space_to_start_waits_for_it() {
     let Some(disk) = SmallDisk::new(256) else { return };
-    let mut cluster = Cluster::planned(&[Role::Both]);
+    let mut cluster = Cluster::planned(&[Role::Both]).with_real_defaults();
     disk.place(&cluster.data_dir(0));
     let nothing_kept_back = [NO_WATERMARKS, &["--set", "log.dirs.reserve.bytes=0"]].concat();
     cluster.launch_with(0, &nothing_kept_back);
@@ -219,7 +219,7 @@ fn a_node_without_space_to_start_waits_for_it() {
 #[test]
 fn a_store_on_a_full_disk_releases_its_reserve_and_serves() {
     let Some(disk) = SmallDisk::new(256) else { return };
-    let mut cluster = Cluster::planned(&[Role::Both]);
+    let mut cluster = Cluster::planned(&[Role::Both]).with_real_defaults();
     disk.place(&cluster.data_dir(0));
     disk.ballast(64);
     cluster.launch_with(0, NO_WATERMARKS);
@@ -263,7 +263,7 @@ fn a_store_on_a_full_disk_releases_its_reserve_and_serves() {
 #[test]
 fn a_node_works_on_sectors_of_16_kib() {
     let Some(disk) = SmallDisk::with_sectors(512, Some(16 << 10)) else { return };
-    let mut cluster = Cluster::planned(&[Role::Both]);
+    let mut cluster = Cluster::planned(&[Role::Both]).with_real_defaults();
     disk.place(&cluster.data_dir(0));
     cluster.launch_all();
     cluster.rookery(&["topic", "create", "t", "--partitions", "1"], "");
@@ -321,7 +321,7 @@ fn a_single_node_recovers_when_metadata_changes_fill_its_disk() {
 /// The disk of the first node fills up, and one of its `stores` fails. The last node is the broker.
 fn metadata_changes_fill_the_disk(roles: &[Role], stores: &[&str]) {
     let Some(disk) = SmallDisk::new(256) else { return };
-    let mut cluster = Cluster::planned(roles);
+    let mut cluster = Cluster::planned(roles).with_real_defaults();
     let broker = cluster.nodes[roles.len() - 1].kafka;
     disk.place(&cluster.data_dir(0));
     (0..roles.len()).for_each(|i| cluster.launch_with(i, NO_WATERMARKS));
@@ -370,7 +370,7 @@ fn a_node_whose_disk_hangs_gives_everything_away_and_comes_back_when_it_moves() 
     if disks.len() < 3 {
         return;
     }
-    let mut cluster = Cluster::planned(&[Role::Both; 3]);
+    let mut cluster = Cluster::planned(&[Role::Both; 3]).with_real_defaults();
     (0..3).for_each(|i| disks[i].place(&cluster.data_dir(i)));
     cluster.launch_all();
     cluster.rookery(&["topic", "create", "t", "--partitions", "3"], "");
@@ -417,7 +417,7 @@ fn a_slow_disk_leaves_the_isr_until_it_is_needed_or_detection_is_off() {
     let Some(throttle) = Throttle::new(&disk) else { return };
     // In memory, so that other tests cannot make these disks slow too.
     let fast = [SmallDisk::growable(512), SmallDisk::growable(512)].map(Option::unwrap);
-    let mut cluster = Cluster::planned(&[Role::Both; 3]);
+    let mut cluster = Cluster::planned(&[Role::Both; 3]).with_real_defaults();
     disk.place(&cluster.data_dir(0));
     cluster.launch_by(0, &[], throttle.command(env!("CARGO_BIN_EXE_rookery")));
     for (i, disk) in (1..).zip(&fast) {
@@ -449,7 +449,7 @@ fn a_slow_disk_leaves_the_isr_until_it_is_needed_or_detection_is_off() {
 #[test]
 fn a_node_whose_disk_breaks_down_says_so_and_others_lead() {
     let Some(disk) = SmallDisk::new(512) else { return };
-    let mut cluster = Cluster::planned(&[Role::Both; 3]);
+    let mut cluster = Cluster::planned(&[Role::Both; 3]).with_real_defaults();
     disk.place(&cluster.data_dir(0));
     cluster.launch_all();
     cluster.rookery(&["topic", "create", "t", "--partitions", "3"], "");
@@ -481,7 +481,7 @@ fn a_node_whose_disk_breaks_down_says_so_and_others_lead() {
 #[test]
 fn a_full_quota_is_a_full_disk() {
     let Some(disk) = SmallDisk::with_quota(4096, 256) else { return };
-    let mut cluster = Cluster::planned(&[Role::Both]);
+    let mut cluster = Cluster::planned(&[Role::Both]).with_real_defaults();
     disk.place(&cluster.data_dir(0));
     let settings = ["--set", "log.dirs.reserve.bytes=67108864"];
     cluster.launch_with(0, &settings);

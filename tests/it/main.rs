@@ -43,7 +43,7 @@
 //! | `post_mortem` | reports about a dead node: the event log, and `why` for a partition, a broker and a group |
 //! | `reclaim` | a deletion frees space on a full disk (root), and leaves a hard-linked backup intact |
 //! | `record_search` | browsing, tailing, downloading and deleting records over HTTP |
-//! | `released` | released data directories open; the released interface and Rust API still exist |
+//! | `released` | released data directories open; the released interface still exists |
 //! | `retention` | a trickle of records expires; a backfill stays, also after a restart or a failover |
 //! | `scrub` | flipped bits, in segments and in tables, are detected, and repaired or copied again from another replica |
 //! | `slow_clients` | slow readers and idle connections do not stall other clients or the store |
@@ -54,173 +54,90 @@
 //! | `without_gossip` | failures are found with gossip switched off |
 #![allow(clippy::unwrap_used)] // a test that cannot go on stops
 
-#[cfg(feature = "rocksdb")]
 mod audit;
-#[cfg(feature = "rocksdb")]
 mod authentication;
-#[cfg(feature = "rocksdb")]
 mod authorization;
-#[cfg(feature = "rocksdb")]
 mod backup;
-#[cfg(feature = "rocksdb")]
 mod bad_frames;
-#[cfg(feature = "rocksdb")]
 mod bad_input;
-#[cfg(feature = "rocksdb")]
 mod balancing;
-#[cfg(feature = "rocksdb")]
 mod bench;
-#[cfg(feature = "rocksdb")]
 mod bootstrap;
-#[cfg(feature = "rocksdb")]
 mod brokers;
-#[cfg(feature = "rocksdb")]
 mod client_text;
-#[cfg(feature = "rocksdb")]
 mod clock_steps;
-#[cfg(feature = "rocksdb")]
 mod cluster;
-#[cfg(feature = "rocksdb")]
 mod command_line;
-#[cfg(feature = "rocksdb")]
 mod compaction;
-#[cfg(feature = "rocksdb")]
 mod confirmations;
-#[cfg(feature = "rocksdb")]
 mod conflicts;
-#[cfg(feature = "rocksdb")]
 mod containers;
-#[cfg(feature = "rocksdb")]
 mod copies;
-#[cfg(feature = "rocksdb")]
 mod declare;
-#[cfg(feature = "rocksdb")]
 mod delayed_end_txn;
-#[cfg(feature = "rocksdb")]
 mod disks;
-#[cfg(feature = "rocksdb")]
 mod divergence;
-#[cfg(feature = "rocksdb")]
 mod ephemeral;
-#[cfg(feature = "rocksdb")]
 mod exactly_once_admin;
-#[cfg(feature = "rocksdb")]
 mod fetch_sessions;
-#[cfg(feature = "rocksdb")]
 mod group_lag;
-#[cfg(feature = "rocksdb")]
 mod group_offsets;
-#[cfg(feature = "rocksdb")]
 mod harness;
-#[cfg(feature = "rocksdb")]
 mod health;
-#[cfg(feature = "rocksdb")]
 mod history;
-#[cfg(feature = "rocksdb")]
 mod http;
-#[cfg(feature = "rocksdb")]
 mod http_security;
-#[cfg(feature = "rocksdb")]
 mod http_tools;
-#[cfg(feature = "rocksdb")]
 mod kafka_requests;
-#[cfg(feature = "rocksdb")]
 mod kafka_settings;
-#[cfg(feature = "rocksdb")]
 mod listeners;
-#[cfg(feature = "rocksdb")]
 mod log_dirs;
-#[cfg(feature = "rocksdb")]
 mod log_elections;
-#[cfg(feature = "rocksdb")]
 mod manual;
 mod manual_links;
-#[cfg(feature = "rocksdb")]
 mod memory;
-#[cfg(feature = "rocksdb")]
 mod metrics;
-#[cfg(feature = "rocksdb")]
 mod mirroring;
-#[cfg(feature = "rocksdb")]
 mod no_quorum;
-#[cfg(feature = "rocksdb")]
 mod older_metadata;
-#[cfg(feature = "rocksdb")]
 mod post_mortem;
-#[cfg(feature = "rocksdb")]
 mod produce_input;
-#[cfg(feature = "rocksdb")]
 mod queues;
-#[cfg(feature = "rocksdb")]
 mod quorum;
-#[cfg(feature = "rocksdb")]
 mod quorum_rebuild;
-#[cfg(feature = "rocksdb")]
 mod quorum_recover;
-#[cfg(feature = "rocksdb")]
 mod quotas;
-#[cfg(feature = "rocksdb")]
 mod raw_clients;
-#[cfg(feature = "rocksdb")]
 mod reassign_checks;
-#[cfg(feature = "rocksdb")]
 mod reclaim;
-#[cfg(feature = "rocksdb")]
 mod record_commands;
-#[cfg(feature = "rocksdb")]
 mod record_search;
-#[cfg(feature = "rocksdb")]
 mod refusals;
-#[cfg(feature = "rocksdb")]
 mod released;
-#[cfg(feature = "rocksdb")]
 mod retention;
-#[cfg(feature = "rocksdb")]
 mod roles;
-#[cfg(feature = "rocksdb")]
 mod salvage;
 mod scale;
-#[cfg(feature = "rocksdb")]
 mod scaling;
-#[cfg(feature = "rocksdb")]
 mod schemas;
-#[cfg(feature = "rocksdb")]
 mod scrub;
-#[cfg(feature = "rocksdb")]
 mod security;
-#[cfg(feature = "rocksdb")]
 mod service;
-#[cfg(feature = "rocksdb")]
 mod settings;
-#[cfg(feature = "rocksdb")]
 mod share_groups;
-#[cfg(feature = "rocksdb")]
 mod shutdown;
-#[cfg(feature = "rocksdb")]
 mod skip;
-#[cfg(feature = "rocksdb")]
 mod slow_clients;
-#[cfg(feature = "rocksdb")]
 mod small_disk;
-#[cfg(feature = "rocksdb")]
 mod stalls;
-#[cfg(feature = "rocksdb")]
 mod state_limits;
-#[cfg(feature = "rocksdb")]
 mod storage_kill;
-#[cfg(feature = "rocksdb")]
 mod suggested_commands;
-#[cfg(feature = "rocksdb")]
 mod terminal;
-#[cfg(feature = "rocksdb")]
 mod tiering;
-#[cfg(feature = "rocksdb")]
 mod topic_summaries;
-#[cfg(feature = "rocksdb")]
 mod unclean;
-#[cfg(feature = "rocksdb")]
 mod upgrade;
-#[cfg(feature = "rocksdb")]
 mod without_gossip;
 
 /// The binary links the same library as this test, so a dev-dependency could put the simulation
@@ -231,5 +148,5 @@ fn the_tested_binary_has_the_production_runtime() {
     use std::any::{TypeId, type_name};
     let runtime = type_name::<TokioRuntime>();
     assert!(runtime.starts_with("openraft_rt_tokio::"), "{runtime}");
-    assert_eq!(TypeId::of::<rookery::broker::MetadataQuorum>(), TypeId::of::<MetadataQuorum<TokioRuntime>>());
+    assert_eq!(TypeId::of::<rookery_broker::MetadataQuorum>(), TypeId::of::<MetadataQuorum<TokioRuntime>>());
 }

@@ -1,7 +1,6 @@
 //! `memory.budget`: what a node holds for its clients is bounded, whatever they do.
 
 use crate::harness::{Cluster, Role, ask};
-use rookery::storage::open_files;
 use rookery_base::clock;
 use rookery_protocol::batch::{HEADER_BYTES, RecordBatchBuilder, RecordBatchHeader};
 use rookery_protocol::codec::Records;
@@ -17,6 +16,7 @@ use rookery_protocol::messages::{
     ApiVersionsRequest, DescribeGroupsRequest, FetchRequest, FindCoordinatorRequest, ListOffsetsRequest,
     MetadataRequest, OffsetCommitRequest, OffsetFetchRequest, ProduceRequest, Request, request_frame,
 };
+use rookery_storage::open_files;
 use socket2::{Domain, Socket, Type};
 use std::io::{Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
@@ -70,7 +70,7 @@ fn node_with_the_least_budget() -> Cluster {
 
 fn node_with_the_least_budget_and(more: &[&str]) -> Cluster {
     open_files::allow_most().unwrap();
-    let mut cluster = Cluster::planned(&[Role::Both]);
+    let mut cluster = Cluster::planned(&[Role::Both]).with_real_defaults();
     cluster.launch_with(0, &[&["--set", &format!("memory.budget={BUDGET}")], more].concat());
     cluster.wait_ready(0);
     cluster

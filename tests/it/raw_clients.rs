@@ -71,7 +71,7 @@ impl<'a> Producer<'a> {
 
     pub fn produce_request(&self, topic: &str, value: &str) -> ProduceRequest {
         let mut batch = RecordBatchBuilder::new().producer(self.id, self.epoch, self.sequence).transactional(true);
-        batch.push(rookery::client::now_ms(), None, Some(value.as_bytes()), &[]);
+        batch.push(rookery_client::now_ms(), None, Some(value.as_bytes()), &[]);
         let partition_data =
             vec![PartitionProduceData { index: 0, records: Some(batch.build().unwrap().into_bytes().into()) }];
         let topic_data = vec![TopicProduceData { name: topic.into(), partition_data, ..Default::default() }];

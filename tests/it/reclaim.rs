@@ -2,7 +2,7 @@
 
 use crate::harness::{Cluster, Role};
 use crate::small_disk::SmallDisk;
-use rookery::storage::disk_space::FileSystemSpace;
+use rookery_storage::disk_space::FileSystemSpace;
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::os::unix::fs::MetadataExt;
@@ -21,7 +21,7 @@ fn lines(records: Range<usize>) -> Vec<String> {
 fn deleting_a_small_topic_on_a_full_disk_frees_its_space_and_writes_resume() {
     let Some(disk) = SmallDisk::new(128) else { return };
     let free_mib = || FileSystemSpace::of(&disk.data()).unwrap().available >> 20;
-    let mut cluster = Cluster::planned(&[Role::Both]);
+    let mut cluster = Cluster::planned(&[Role::Both]).with_real_defaults();
     disk.place(&cluster.data_dir(0));
     let watermarks = ["--set", "log.dirs.free.bytes.soft=16777216", "--set", "log.dirs.free.bytes.hard=8388608"];
     cluster.launch_with(0, &[&watermarks[..], &FREQUENT_PASSES].concat());
@@ -68,7 +68,7 @@ fn a_hard_linked_backup_is_unchanged_by_a_deletion_and_can_be_restored() {
         cluster.launch_with(0, &settings);
         cluster.wait_ready(0);
     };
-    let mut cluster = Cluster::planned(&[Role::Both]);
+    let mut cluster = Cluster::planned(&[Role::Both]).with_real_defaults();
     start(&mut cluster);
     cluster.rookery(&["topic", "create", "t", "--partitions", "1"], "");
     assert!(cluster.try_produce("t", &lines(0..64)));

@@ -1,8 +1,8 @@
 //! Brokers and controllers in processes of their own (`process.roles`).
 
 use crate::harness::{Cluster, Role, expected, metadata};
-use rookery::storage::DataDirectory;
 use rookery_raft::ids::NodeId;
+use rookery_storage::DataDirectory;
 
 /// A client must only ever hear of brokers.
 fn assert_only_brokers(cluster: &Cluster, told_by: usize, brokers: &[i32]) {

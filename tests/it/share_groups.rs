@@ -8,7 +8,7 @@ mod refusals;
 
 use crate::harness::{Cluster, Role, ask};
 use crate::raw_clients::share::{ShareConsumer, configure_group};
-use rookery::client::now_ms;
+use rookery_client::now_ms;
 use rookery_protocol::batch::RecordBatchBuilder;
 use rookery_protocol::compression::Compression;
 use rookery_protocol::messages::describe_share_group_offsets::DescribeShareGroupOffsetsRequestGroup;

@@ -89,7 +89,7 @@ fn idle_connections_on_all_listeners_leave_descriptors_for_the_store() {
     let mut producer = TcpStream::connect(("127.0.0.1", node.kafka)).unwrap();
     ask_on(&mut producer, 0, &ApiVersionsRequest::default());
 
-    rookery::storage::open_files::allow_most().unwrap();
+    rookery_storage::open_files::allow_most().unwrap();
     let mut idle = Vec::new();
     for port in [node.kafka, node.http, node.peer] {
         let address = SocketAddr::from((Ipv4Addr::LOCALHOST, port));

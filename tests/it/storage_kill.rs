@@ -3,11 +3,11 @@
 //! The child is this test binary, running the ignored test [`child`].
 
 use bytes::{BufMut, Bytes, BytesMut};
-use rookery::storage::{
+use rookery_raft::ids::{ClusterId, LeaderEpoch, NodeId, TopicId, TopicIdPartition};
+use rookery_storage::{
     AppendOrigin, DataDirectory, LeaderAppend, LogClass, LogConfig, LogDirectory, LogStore, PartitionLog, ReadLimit,
     RocksDbConfig, RocksDbStore, TimestampType,
 };
-use rookery_raft::ids::{ClusterId, LeaderEpoch, NodeId, TopicId, TopicIdPartition};
 use std::io::{BufRead, BufReader, Write};
 use std::path::Path;
 use std::process::{Command, Stdio};

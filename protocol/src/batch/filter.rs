@@ -17,7 +17,6 @@ use crate::compression::{Compression, CompressionError, DecompressionLimits};
 
 /// What compaction needs to know of a record.
 #[derive(Clone, Copy, Debug)]
-#[non_exhaustive]
 pub struct KeyedRecord<H> {
     /// Its offset in the log.
     pub offset: i64,

@@ -220,7 +220,6 @@ impl RecordBatchHeader {
     }
 
     /// Whether Kafka's cleaner has replaced the base timestamp (KIP-534).
-    #[doc(hidden)]
     pub fn has_delete_horizon(&self) -> bool {
         self.attributes & DELETE_HORIZON != 0
     }

@@ -12,7 +12,6 @@ use crate::compression::Compression;
 
 /// The content of a commit or abort marker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct TransactionMarker {
     /// The producer whose transaction ends.
     pub producer_id: i64,

@@ -52,7 +52,6 @@ pub use header::{HEADER_BYTES, NO_PRODUCER_EPOCH, NO_PRODUCER_ID, NO_SEQUENCE, R
 pub use marker::TransactionMarker;
 pub use record::{ControlRecordType, Record, RecordHeader, RecordHeaders, RecordIter, RecordRef, RecordRefs};
 pub use record_batch::{RecordBatch, RecordBatches};
-#[doc(hidden)]
 pub use scan::RecordInspector;
 pub use scan::ScannedRecord;
 pub use validation::{InvalidRecords, ProduceRules, RECORD_ERRORS_MAX, ValidatedBatch};

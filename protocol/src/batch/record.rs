@@ -43,7 +43,6 @@ pub struct RecordHeaders<'a> {
 
 impl<'a> RecordHeaders<'a> {
     /// The value of the last header with this name, unless that is null.
-    #[doc(hidden)]
     #[inline]
     pub fn last_value(mut self, name: &str) -> Option<&'a [u8]> {
         let mut last = None;

@@ -11,7 +11,6 @@ const TOO_LARGE: &str = "it is larger than max.decompressed.message.bytes";
 
 /// A well-formed record, without its key, value and headers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct ScannedRecord {
     /// Its position in the batch, from 0.
     pub index: usize,
@@ -51,7 +50,6 @@ impl RecordBatch {
     }
 
     /// Passes every record to `inspector`.
-    #[doc(hidden)]
     pub fn inspect_records(
         &self,
         limits: DecompressionLimits,

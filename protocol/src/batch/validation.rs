@@ -51,7 +51,6 @@ impl Default for ProduceRules {
 /// Why [`RecordBatch::validate_records`] refuses a batch.
 #[derive(Debug, Error)]
 #[error("{error}")]
-#[non_exhaustive]
 pub struct InvalidRecords {
     /// The error that decides the error code. As in Kafka, an invalid timestamp outranks a missing
     /// key.
@@ -173,7 +172,6 @@ impl RecordBatch {
     }
 
     /// [`Self::validate_records`], which also passes the records to `inspector`.
-    #[doc(hidden)]
     pub fn validate_and_inspect(
         self,
         rules: &ProduceRules,

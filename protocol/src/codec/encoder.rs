@@ -229,7 +229,6 @@ impl Segments {
     }
 
     /// The distinct error codes in the message, at any depth, without 0.
-    #[doc(hidden)]
     pub fn error_codes(&self) -> &[i16] {
         &self.error_codes
     }

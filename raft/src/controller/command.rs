@@ -24,81 +24,61 @@ const SUPER_USERS_BYTES_MAX: usize = 256 << 10;
 
 /// An operation for the active controller.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum ControllerCommand {
     /// Changes credentials, ACLs, quotas or audit anchors.
     Security(SecurityCommand),
     /// Changes automatic reassignments or maintenance mode.
     Balancer(BalancerCommand),
     /// A broker's request, which the controller takes only if its history has the broker's stamps.
-    #[doc(hidden)]
     Stamped(Box<StampedRequest>),
     /// Reports that a voter has no broker role.
-    #[doc(hidden)]
     DedicatedController(NodeId),
     /// Adopts logs after a quorum recovery, or finishes it.
-    #[doc(hidden)]
     Recovery(RecoveryCommand),
     /// Reports logs for an election, or chooses a leader.
-    #[doc(hidden)]
     Election(ElectionCommand),
     /// Publishes what a node demands of its clients, if anything.
-    #[doc(hidden)]
     Policy { node: NodeId, settings: Option<NodePolicy> },
     /// AlterConfigs or IncrementalAlterConfigs, with the client that sent it.
-    #[doc(hidden)]
     Configs { client: DeadLetterOwner, request: Box<ControllerRequest> },
     /// Reports that a broker's disk is much slower than its peers', or that it has recovered.
-    #[doc(hidden)]
     SlowDisk { broker: NodeId, epoch: BrokerEpoch, is_slow: bool },
     /// Assigns a broker's replicas to its log directories.
-    #[doc(hidden)]
     AssignDirectories { broker: NodeId, epoch: BrokerEpoch, assignments: Vec<DirectoryAssignment> },
     /// Changes a mirror.
-    #[doc(hidden)]
     Mirror(MirrorCommand),
     /// Changes the schema registry's claim on its topic.
-    #[doc(hidden)]
     Schemas(SchemasCommand),
     /// Changes the bucket claim or pointers, or restores a topic.
-    #[doc(hidden)]
     Tiering(TieringCommand),
 }
 
 /// The result of the [`ControllerCommand`] with the same name.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum CommandResponse {
     /// The result of a security command.
     Security(SecurityResponse),
     /// The result of a balancer command.
     Balancer(BalancerResponse),
     /// The response to a stamped request.
-    #[doc(hidden)]
     Stamped(Box<ControllerResponse>),
     /// The response to a config change.
-    #[doc(hidden)]
     Configs(Box<ControllerResponse>),
     /// The result of a command that returns nothing.
-    #[doc(hidden)]
     Done,
     /// The refused items of a mirror command.
-    #[doc(hidden)]
     Mirror(Refusals),
     /// The result of a tiering command.
-    #[doc(hidden)]
     Tiering(TieringResponse),
 }
 
 impl ControllerCommand {
     /// The request inside a stamped one.
-    #[doc(hidden)]
     pub fn request(&self) -> Option<&ControllerRequest> {
         if let Self::Stamped(stamped) = self { Some(&stamped.request) } else { None }
     }
 
     /// The only node that may send the command, if it is about that node.
-    #[doc(hidden)]
     pub fn speaker(&self) -> Option<NodeId> {
         match self {
             Self::Stamped(stamped) => stamped.request.speaker(),

@@ -44,7 +44,6 @@ pub struct VoterFeatures(pub(crate) BTreeMap<QuorumNodeId, Option<SupportedFeatu
 
 /// The nodes that prevent a finalization.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct UpgradeBlockers {
     /// Brokers and voters that do not support a level.
     pub outdated: BTreeSet<NodeId>,

@@ -13,7 +13,6 @@ const STARTING_EXPIRES: Duration = Duration::from_secs(4);
 
 /// One replica of a partition without a leader.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct LogReport {
     /// The partition.
     pub partition: TopicIdPartition,

@@ -49,7 +49,6 @@ mod cluster_control;
 mod command;
 mod config;
 mod config_control;
-#[doc(hidden)]
 pub mod directory_control;
 mod election;
 mod error;
@@ -57,7 +56,6 @@ pub mod failure_watcher;
 mod feature_control;
 pub mod internal_growth;
 pub mod leader_watch;
-#[doc(hidden)]
 pub mod log_election;
 mod log_reports;
 mod log_summary;
@@ -70,7 +68,6 @@ mod producer_id_control;
 mod reassignment;
 mod reassignment_control;
 pub mod reassignment_plan;
-#[doc(hidden)]
 pub mod recovery_control;
 mod request;
 mod schemas_control;

@@ -23,7 +23,6 @@ use rand::{RngExt, SeedableRng};
 /// How many ids a broker gets at a time.
 pub const PRODUCER_ID_BLOCK: i32 = 1000;
 /// Other clusters may have issued the ids below this one.
-#[doc(hidden)]
 pub const PRODUCER_ID_MIN: i64 = 1 << 48;
 const START_MAX: i64 = 1 << 52;
 const SKIP_MAX: i64 = 1 << 36;
@@ -33,7 +32,6 @@ const RECENT_IDS: i64 = 1 << 44;
 impl MetadataImage {
     /// Whether another cluster has probably issued this producer id. The result is rarely wrong, in
     /// either direction, so no record's safety may depend on it.
-    #[doc(hidden)]
     pub fn is_foreign_producer(&self, producer_id: i64) -> bool {
         let recent = self.next_producer_id.saturating_sub(RECENT_IDS).max(PRODUCER_ID_MIN)..self.next_producer_id;
         producer_id >= 0 && !recent.contains(&producer_id)

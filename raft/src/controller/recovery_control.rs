@@ -18,7 +18,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// A step of a quorum recovery.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum RecoveryCommand {
     /// Adds a topic, or further partitions of one, for logs that the metadata lacks.
     Adopt {
@@ -32,7 +31,6 @@ pub enum RecoveryCommand {
     /// Resumes stray deletion, retention, compaction and the balancer. Can be repeated.
     Finish,
     /// Tiers these topics again, because only the bucket has their older records.
-    #[doc(hidden)]
     ResumeTiering(BTreeSet<TopicId>),
 }
 

@@ -23,9 +23,7 @@ use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
 /// A broker's request about itself, with the metadata that the broker has seen.
-#[doc(hidden)]
 #[derive(Clone, Debug, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct StampedRequest {
     /// A request with a [`speaker`](ControllerRequest::speaker).
     pub request: ControllerRequest,

@@ -17,14 +17,6 @@ pub struct ReplicaChange {
     pub new: Arc<PartitionRegistration>,
 }
 
-impl ReplicaChange {
-    /// Whether the partition is new, or its leader epoch changed.
-    #[deprecated(note = "compare the leader epochs of `old` and `new`")]
-    pub fn is_new_leader_epoch(&self) -> bool {
-        self.old.as_ref().is_none_or(|old| old.leader_epoch != self.new.leader_epoch)
-    }
-}
-
 /// What one broker has to do about a delta.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct LocalReplicaChanges {

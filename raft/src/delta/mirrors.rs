@@ -10,13 +10,11 @@ use std::collections::BTreeSet;
 impl MetadataDelta {
     /// The topics whose write mode, retention mode or mirror history may have changed. It omits
     /// deleted topics, and may omit new ones.
-    #[doc(hidden)]
     pub fn mirror_changes(&self) -> impl Iterator<Item = TopicId> {
         self.mirror_changes.iter().copied().filter(|id| self.topics.name_of(*id).is_some())
     }
 
     /// [`Self::replay`] for a record of a mirror.
-    #[doc(hidden)]
     pub fn replay_mirror(&mut self, index: MetadataOffset, record: &MirrorRecord) -> Result<(), ReplayError> {
         self.enter(index)?;
         self.note_mirror_change(record).map_err(|why| ReplayError { index, why })?;

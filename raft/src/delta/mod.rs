@@ -198,11 +198,6 @@ impl MetadataDelta {
     pub fn acls_changed(&self) -> bool {
         self.acls_changed
     }
-    /// Whether any quota changed.
-    #[deprecated(note = "compare the quotas of both images")]
-    pub fn quotas_changed(&self) -> bool {
-        self.quotas != self.base.quotas
-    }
     /// Whether any SCRAM credential changed.
     pub fn scram_changed(&self) -> bool {
         self.scram.credentials != self.base.scram.credentials

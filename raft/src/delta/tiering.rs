@@ -28,19 +28,16 @@ impl TieringChanges {
 
 impl MetadataDelta {
     /// The partitions whose pointer was set or removed.
-    #[doc(hidden)]
     pub fn pointer_changes(&self) -> impl Iterator<Item = TopicIdPartition> {
         self.tiering.pointers.iter().copied()
     }
 
     /// The topics whose tiering began or ended, also by their creation or deletion.
-    #[doc(hidden)]
     pub fn tiering_changes(&self) -> impl Iterator<Item = TopicId> {
         self.tiering.topics.iter().copied()
     }
 
     /// [`Self::replay`] for a record of tiered storage.
-    #[doc(hidden)]
     pub fn replay_tiering(&mut self, index: MetadataOffset, record: &TieringRecord) -> Result<(), ReplayError> {
         self.enter(index)?;
         if let TieringRecord::Pointer { id, .. } = *record {

@@ -58,14 +58,12 @@ impl AclsImage {
     }
 
     /// The stored groups of a user, whose name has no prefix.
-    #[doc(hidden)]
     pub fn groups_of(&self, user: &str) -> &UserGroups {
         static NONE: UserGroups = UserGroups::NONE;
         self.members.get(user).unwrap_or(&NONE)
     }
 
     /// The users that have stored groups, sorted by name.
-    #[doc(hidden)]
     pub fn members(&self) -> impl Iterator<Item = (&str, &UserGroups)> {
         self.members.iter().map(|(user, groups)| (user.as_str(), groups))
     }
@@ -126,7 +124,6 @@ impl AclsImage {
     }
 
     /// Like [`Self::applying_to`], for the ACLs of all groups.
-    #[doc(hidden)]
     pub fn applying_to_groups(&self, resource_type: ResourceType, name: &str) -> Vec<&Arc<AccessControlEntry>> {
         self.applying_in(Holder::Groups, resource_type, name)
     }

@@ -64,7 +64,6 @@ pub struct ClusterImage {
 
 impl ClusterImage {
     /// The controller decisions that produced this image.
-    #[doc(hidden)]
     pub fn history(&self) -> &History {
         &self.history
     }
@@ -101,13 +100,11 @@ impl ClusterImage {
         self.broker(id).is_some_and(|b| b.is_active())
     }
     /// Whether the broker's disk is marked as much slower than those of its peers.
-    #[doc(hidden)]
     pub fn has_slow_disk(&self, id: NodeId) -> bool {
         self.slow_disks.contains(&id)
     }
     /// Whether `replica` belongs outside `isr` because its disk is slow. It does not if a
     /// reassignment may wait for it, or if fewer than `min_isr` or two other members would remain.
-    #[doc(hidden)]
     pub fn excludes_slow_replica(
         &self,
         partition: &PartitionRegistration,
@@ -130,17 +127,14 @@ impl ClusterImage {
         self.len().max(voters.len()).max(1)
     }
     /// Whether `node` is a registered broker or a voter.
-    #[doc(hidden)]
     pub fn is_member(&self, node: NodeId) -> bool {
         self.brokers.contains_key(&node) || self.voters.iter().any(|voter| voter.id.node_id == node)
     }
     /// The members that enforce ACLs, with their settings.
-    #[doc(hidden)]
     pub fn authorizers(&self) -> impl Iterator<Item = (NodeId, &AuthorizerSettings)> {
         self.policies().filter_map(|(node, policy)| Some((node, policy.authorizer.as_ref()?)))
     }
     /// All that the listeners of any registered broker demand, fenced or not.
-    #[doc(hidden)]
     pub fn login_demands(&self) -> LoginDemands {
         self.policies().map(|(_, policy)| policy.logins).fold(LoginDemands::default(), LoginDemands::union)
     }
@@ -148,18 +142,15 @@ impl ClusterImage {
         self.policies.iter().map(|(node, policy)| (*node, policy)).filter(|(node, _)| self.is_member(*node))
     }
     /// Whether `node` is a member whose stored policy differs from `policy`.
-    #[doc(hidden)]
     pub fn is_policy_outdated(&self, node: NodeId, policy: Option<&NodePolicy>) -> bool {
         self.is_member(node) && self.policies.get(&node) != policy
     }
     /// `None` if the group's dead-letter topic was set while no node enforced ACLs or before
     /// `metadata.version` 7, or if another principal has turned copying on since.
-    #[doc(hidden)]
     pub fn dead_letter_owner(&self, group: &str) -> Option<&DeadLetterOwner> {
         self.dead_letter_owners.get(group)
     }
     /// Whether `node` is a voter that counts for [`Self::expected_brokers`].
-    #[doc(hidden)]
     pub fn expects_broker_on(&self, node: NodeId) -> bool {
         self.voters.iter().any(|voter| voter.id.node_id == node) && !self.dedicated.contains(&node)
     }

@@ -19,7 +19,6 @@ pub mod events;
 mod features;
 mod logouts;
 mod replica_index;
-#[doc(hidden)]
 pub mod retention_defaults;
 mod security;
 mod snapshot;
@@ -36,7 +35,6 @@ pub(crate) use epoch_floors::EpochFloors;
 pub use events::EventsImage;
 pub use features::{FeaturesImage, supported_features};
 pub(crate) use features::{SupportedFeatures, first_release_features, supports};
-#[doc(hidden)]
 pub use logouts::Logouts;
 pub use security::{ClientQuotasImage, ScramImage};
 pub use snapshot::{SnapshotError, read_snapshot, write_snapshot};
@@ -148,7 +146,6 @@ impl MetadataImage {
     }
 
     /// Whether the broker is cordoned and has no replicas, so that no partition needs it.
-    #[doc(hidden)]
     pub fn is_drained(&self, broker: NodeId) -> bool {
         self.is_cordoned(broker) && self.topics.hosted_by(&[broker]).is_empty()
     }

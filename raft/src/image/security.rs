@@ -44,7 +44,6 @@ pub struct ScramImage {
 
 impl ScramImage {
     /// The ended HTTP sessions of all users, with or without a credential.
-    #[doc(hidden)]
     pub fn logouts(&self) -> &Logouts {
         &self.logouts
     }

@@ -76,7 +76,6 @@ impl TopicConfigs {
     }
 
     /// [`Self::values`] without the retention defaults of other brokers.
-    #[doc(hidden)]
     pub fn own_values<'a>(
         &'a self,
         image: &'a MetadataImage,

@@ -50,12 +50,10 @@ pub struct TopicsImage {
 impl TopicsImage {
     /// The last leader epoch of a partition whose leader may have lacked committed records.
     /// If the ISR was not full when `metadata.version` 7 was finalized, that epoch counts too.
-    #[doc(hidden)]
     pub fn unclean_epoch(&self, id: TopicIdPartition) -> Option<LeaderEpoch> {
         self.unclean_epochs.get(&id).copied()
     }
     /// True only if both have the same topic names and ids. Takes constant time.
-    #[doc(hidden)]
     pub fn shares_names_with(&self, other: &Self) -> bool {
         self.by_name.ptr_eq(&other.by_name)
     }

@@ -173,13 +173,11 @@ impl MirrorsImage {
 }
 
 impl MetadataImage {
-    #[doc(hidden)]
     pub fn mirrors(&self) -> &MirrorsImage {
         &self.topics.mirrors
     }
 
     /// Who may write to a partition. `Writable` if it does not exist.
-    #[doc(hidden)]
     pub fn write_mode(&self, id: TopicIdPartition) -> WriteMode {
         match self.mirrors().topic(id.topic_id).map(|topic| &topic.state) {
             Some(state) if state.is_mirrored() => {
@@ -196,7 +194,6 @@ impl MetadataImage {
     }
 
     /// Why a topic of a mirror cannot follow its source again, whatever the source has.
-    #[doc(hidden)]
     pub fn check_attachable(&self, topic_id: TopicId) -> Result<(), String> {
         match self.mirrors().topic(topic_id).map(|topic| &topic.state) {
             Some(state) if state.is_finished() => {}

@@ -69,5 +69,4 @@ pub const READ_ONLY: &str = "read.only";
 
 /// Ends the refusal of CreatePartitions for a mirrored topic, except for the source's cluster id,
 /// which follows since 0.4. Other clusters parse that message before an attach.
-#[doc(hidden)]
 pub const GROWTH_REMEDY: &str = "add the partitions in the source cluster";

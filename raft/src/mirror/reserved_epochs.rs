@@ -30,7 +30,6 @@ const SOURCE_EPOCH_MAX: i32 = i32::MAX / 2;
 
 impl MetadataImage {
     /// Whether a partition's leader must report the source's leader epoch before it copies records.
-    #[doc(hidden)]
     pub fn must_reserve_epochs(&self, id: TopicIdPartition, source_epoch: i32) -> bool {
         let reserved_end = self.mirrors().history(id).and_then(|history| history.reserved_epochs.last()?.end);
         self.features.is_finalized(FeatureLevel::METADATA_8)

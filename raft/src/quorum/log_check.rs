@@ -8,7 +8,6 @@ use super::types::{LogIndexId, VoteValue};
 use std::io;
 
 /// Verifies every checksum. Damage is `Corrupt` or `Lost`. Changes nothing, and blocks.
-#[doc(hidden)]
 pub fn check_log(log: &mut dyn QuorumStorage, snapshots: &dyn SnapshotStore) -> Result<(), QuorumStorageError> {
     let saved = log.load()?;
     meta::<Standing>(&saved, MetaKey::Formation)?;

@@ -93,7 +93,6 @@ impl MemoryDisk {
     }
 
     /// A separate disk with the synced contents of this one.
-    #[doc(hidden)]
     pub fn durable_copy(&self) -> Self {
         let synced = self.disk.lock().synced.clone();
         Self { disk: Arc::new(Mutex::new(Disk { synced, ..Disk::default() })) }

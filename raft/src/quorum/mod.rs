@@ -82,7 +82,6 @@ mod publication;
 #[allow(clippy::module_inception)] // `quorum` defines the handle
 mod quorum;
 mod raft_handle;
-#[doc(hidden)]
 pub mod recovery;
 mod restart_poll;
 mod rollback_guard;
@@ -110,7 +109,6 @@ pub use config::QuorumConfig;
 pub use error::{LeaderHint, QuorumError};
 pub use formation::{FirstVoters, Formation, Refusal, Report, Standing, Step};
 pub use formation_task::FormationStatus;
-#[doc(hidden)]
 pub use log_check::check_log;
 pub use memory_storage::{MemoryDisk, MemoryStorage};
 pub use observer::{MetadataObserver, ObserverConfig, ObserverStatus};

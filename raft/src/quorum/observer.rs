@@ -249,14 +249,12 @@ impl<Rt: AsyncRuntime> MetadataObserver<Rt> {
     }
 
     /// Both positions and the remedy, if the voters' history lacks this observer's metadata.
-    #[doc(hidden)]
     pub fn exclusion(&self) -> Option<String> {
         self.divergence.confirmed().map(|fork| fork.to_string())
     }
 
     /// Reports the stamp with which this node's broker opened its store. The observer leaves a
     /// history that lacks it as soon as a voter has it.
-    #[doc(hidden)]
     pub fn note_store(&self, stamp: Stamp) {
         self.stored.get_or_init(|| stamp);
     }

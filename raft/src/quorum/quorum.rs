@@ -354,21 +354,18 @@ impl<Rt: AsyncRuntime> MetadataQuorum<Rt> {
 
     /// Why this node stays out of the quorum after a rollback of its own or another voter's disk,
     /// and the remedy.
-    #[doc(hidden)]
     pub fn exclusion(&self) -> Option<String> {
         self.run().service.guard.exclusion()
     }
 
     /// Reports that this voter's disk is an older copy. If its restart poll has not ended, it then
     /// waits for all voters or an active controller, without a timeout.
-    #[doc(hidden)]
     pub fn note_rollback(&self) {
         self.inner.surroundings.poll.lock().note_rollback();
     }
 
     /// Reports the stamp with which this node's broker opened its store. If a polled voter knows
     /// of a later one, that has the effect of [`Self::note_rollback`].
-    #[doc(hidden)]
     pub fn note_store(&self, incarnation: IncarnationId, directory: DirectoryId, stamp: Stamp) {
         self.inner.surroundings.poll.lock().note_store(OpenedStore { incarnation, directory, offset: stamp.offset });
     }

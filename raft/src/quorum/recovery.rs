@@ -24,7 +24,6 @@
 
 mod from_bucket;
 
-#[doc(hidden)]
 pub use from_bucket::BucketRestore;
 
 use super::codec::Encode;
@@ -58,7 +57,6 @@ const PRODUCER_ID_STEP: u64 = 1_000_000_000_000;
 
 /// Why metadata could not be read or rewritten.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum RecoveryError {
     /// The log cannot be read or written.
     #[error(transparent)]
@@ -76,7 +74,6 @@ pub enum RecoveryError {
 
 /// The metadata in a log on which no quorum is running.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct StoredMetadata {
     /// The result of all entries. The empty image if the log has none.
     pub image: Arc<MetadataImage>,
@@ -88,7 +85,6 @@ pub struct StoredMetadata {
 
 impl StoredMetadata {
     /// An image without its log. Its term is unknown, so it can only become a new cluster.
-    #[doc(hidden)]
     pub fn of_image(image: Arc<MetadataImage>) -> Self {
         Self { image, term: 0, uncommitted: 0 }
     }
@@ -135,7 +131,6 @@ fn replay(delta: &mut MetadataDelta, entry: &LogEntry) -> Result<(), QuorumStora
 
 /// The quorum that a rewritten log belongs to.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct Rewrite {
     /// Each needs a directory id that no log has had. All must rewrite the same source.
     pub voters: Vec<Voter>,
@@ -144,7 +139,6 @@ pub struct Rewrite {
     /// Makes the result another cluster. It drops the brokers' registrations, with their addresses.
     pub new_cluster_id: Option<ClusterId>,
     /// Set if the source is a restore point. It needs `new_cluster_id`.
-    #[doc(hidden)]
     pub from_bucket: Option<BucketRestore>,
 }
 

@@ -33,7 +33,6 @@ pub(crate) enum Transfer {
 
 /// A transfer of metadata that keeps failing. Its `Display` names what, where and why.
 #[derive(Clone, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub struct ReplicationStall {
     /// The voter that the leader sends to, or that the observer last fetched from.
     pub peer: NodeId,

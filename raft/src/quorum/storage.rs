@@ -54,12 +54,6 @@ impl MetaKey {
     pub fn as_u8(self) -> u8 {
         self as u8
     }
-
-    /// The key of a number found on disk, if this version knows it.
-    #[deprecated(note = "search `MetaKey::ALL`")]
-    pub fn from_u8(number: u8) -> Option<MetaKey> {
-        Self::ALL.into_iter().find(|key| key.as_u8() == number)
-    }
 }
 
 /// One change of the storage. A batch of them is applied in order and as a whole.

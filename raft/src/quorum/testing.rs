@@ -66,7 +66,6 @@ where
 }
 
 /// [`conformance`] with the empty snapshot store that `open` returns, instead of one in memory.
-#[doc(hidden)]
 pub fn conformance_with_snapshots<G, F>(open: F)
 where
     G: Send + Sync,

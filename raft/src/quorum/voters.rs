@@ -98,7 +98,6 @@ impl<Rt: AsyncRuntime> MetadataQuorum<Rt> {
     }
 
     /// Like [`Self::add_voter`], but fails unless the node id still votes when the change is made.
-    #[doc(hidden)]
     pub async fn replace_voter(&self, new: QuorumNodeId, node: QuorumNode) -> Result<bool, QuorumError> {
         let still_votes = |raft: &Raft<Rt>| match intended(raft).0.iter().any(|id| id.node_id == new.node_id) {
             true => Ok(()),

@@ -5,9 +5,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
 /// What a node demands of its clients. Other nodes read it so that they demand no less.
-#[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct NodePolicy {
     /// `None` unless the node enforces ACLs.
     pub authorizer: Option<AuthorizerSettings>,
@@ -35,9 +33,7 @@ impl NodePolicy {
 }
 
 /// What a login on a broker's Kafka listeners needs, where a password is not enough.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct LoginDemands {
     /// Every login needs a client certificate.
     pub certificate: bool,
@@ -58,9 +54,7 @@ impl LoginDemands {
 }
 
 /// The settings with which a node enforces the ACLs.
-#[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct AuthorizerSettings {
     /// `super.users`, each as `User:NAME`.
     pub super_users: BTreeSet<String>,
@@ -84,9 +78,7 @@ impl AuthorizerSettings {
 }
 
 /// The client that made a share group copy records to its dead-letter topic.
-#[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct DeadLetterOwner {
     /// `User:NAME`.
     pub principal: String,

@@ -10,7 +10,6 @@ use serde::{Deserialize, Serialize};
 /// The goal that a move serves, most urgent first. Names and numbers are stored in the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum MoveReason {
     /// Replaces a replica on a failed broker.
     Repair = 0,

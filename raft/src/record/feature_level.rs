@@ -25,7 +25,6 @@ pub const METADATA_VERSION_FEATURE: &str = "metadata.version";
 ///
 /// Registration, ApiVersions, cluster formation and finalization all follow from the table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct FeatureLevel {
     /// The feature's name in ApiVersions and UpdateFeatures.
     pub name: &'static str,

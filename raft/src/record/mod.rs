@@ -59,7 +59,6 @@ pub use security::{
     UserScramCredential,
 };
 pub use state_table::StateTable;
-#[doc(hidden)]
 pub use user_groups::UserGroups;
 pub use version::MetadataVersion;
 

@@ -12,7 +12,6 @@ use super::{ConfigResource, ConfigResourceType, MetadataRecord};
 /// A table. Read it with [`ConfigsImage::table`](crate::image::ConfigsImage::table). The module
 /// that writes a table defines its keys and values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub enum StateTable {
     /// Delegation tokens, without their HMACs.
     DelegationTokens,

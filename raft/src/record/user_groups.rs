@@ -18,7 +18,6 @@ const NAME_BYTES_MAX: usize = 512;
 const TOTAL_BYTES_MAX: usize = 16 << 10;
 
 /// A set of groups, which is cheap to clone. It serializes as a list of names.
-#[doc(hidden)]
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct UserGroups(Option<Arc<[Box<str>]>>);
 

@@ -43,7 +43,6 @@ pub(crate) const PINNED_CONFIGS: [(&str, &str); 5] = [
 
 impl MetadataImage {
     /// The context of a topic's schemas, without a leading dot. Empty for the default context.
-    #[doc(hidden)]
     pub fn schema_context(&self, topic: &str) -> &str {
         let name = self.configs.topic(topic, CONTEXT_NAME).filter(|name| *name != "default").unwrap_or_default();
         let name = name.trim_matches(':');

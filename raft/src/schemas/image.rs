@@ -59,7 +59,6 @@ impl RegistryImage {
 
 impl MetadataImage {
     /// `None` if `_schemas` does not exist, or is an ordinary topic.
-    #[doc(hidden)]
     pub fn schema_registry(&self) -> Option<&RegistryClaim> {
         self.topics.registry.claim()
     }

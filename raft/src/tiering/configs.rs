@@ -53,7 +53,6 @@ impl TieringConfig {
 
 impl TopicConfigs {
     /// `None` unless the topic is tiered.
-    #[doc(hidden)]
     pub fn tiering(&self, image: &MetadataImage, id: TopicId) -> Option<TieringConfig> {
         let topic: &str = &image.topics.by_id(id).filter(|_| image.is_tiered(id))?.name;
         // A restore point needs all schemas.
@@ -86,7 +85,6 @@ fn capped(value: i64, limit: i64) -> i64 {
 
 impl MetadataImage {
     /// [`TopicConfigs::tiering`] without any broker's own defaults for retention and copy lag.
-    #[doc(hidden)]
     pub fn tiering_config(&self, id: TopicId) -> Option<TieringConfig> {
         TopicConfigs::new(NodeId::NONE, []).tiering(self, id)
     }

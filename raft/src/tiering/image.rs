@@ -62,47 +62,39 @@ impl TieringImage {
 }
 
 impl MetadataImage {
-    #[doc(hidden)]
     pub fn bucket_claim(&self) -> Option<&BucketClaim> {
         self.topics.tiering.claim.as_ref()
     }
 
     /// The id of the bucket that an operator has released, until the next claim.
-    #[doc(hidden)]
     pub fn released_bucket(&self) -> Option<Uuid> {
         self.topics.tiering.released
     }
 
-    #[doc(hidden)]
     pub fn is_tiered(&self, id: TopicId) -> bool {
         self.tiered_since(id).is_some()
     }
 
     /// The offset from which a topic has been tiered without interruption.
-    #[doc(hidden)]
     pub fn tiered_since(&self, id: TopicId) -> Option<MetadataOffset> {
         self.topics.tiering.since(id)
     }
 
     /// Sorted by id.
-    #[doc(hidden)]
     pub fn tiered_topics(&self) -> impl Iterator<Item = TopicId> {
         self.topics.tiering.topics.keys().copied()
     }
 
-    #[doc(hidden)]
     pub fn remote_pointer(&self, id: TopicIdPartition) -> Option<&RemotePointer> {
         self.topics.tiering.pointers.get(&id)
     }
 
     /// Sorted by partition.
-    #[doc(hidden)]
     pub fn remote_pointers(&self) -> impl Iterator<Item = (TopicIdPartition, &RemotePointer)> {
         self.topics.tiering.pointers.iter().map(|(id, pointer)| (*id, pointer))
     }
 
     /// Replaces an existing pointer in the image of a restore point, before it is restored.
-    #[doc(hidden)]
     pub fn replace_remote_pointer(&mut self, id: TopicIdPartition, pointer: RemotePointer) {
         if self.remote_pointer(id).is_some() {
             self.topics.tiering.apply(TieringRecord::Pointer { id, pointer });
@@ -110,7 +102,6 @@ impl MetadataImage {
     }
 
     /// The generation of the objects whose writer has read the partition's pointer in this image.
-    #[doc(hidden)]
     pub fn next_generation(&self, id: TopicIdPartition) -> u64 {
         let current = self.remote_pointer(id).map_or(0, |pointer| pointer.manifest.generation);
         current.max(self.offset.0.max(0).cast_unsigned()).saturating_add(1)

@@ -49,12 +49,10 @@ pub struct Scene {
 
 impl Scene {
     /// Whether gossip or a probe indicates that a node is down.
-    #[doc(hidden)]
     pub fn is_unreachable(&self, id: NodeId) -> bool {
         self.accused(id).is_some()
     }
 
-    #[doc(hidden)]
     pub fn has_lost_majority(&self) -> bool {
         VoterState::has_majority(&self.voters) == Some(false)
     }

@@ -15,7 +15,6 @@ pub fn limit(controller: &str, v2_file: &str, v1_file: &str) -> Option<u64> {
 
 /// The limit and the unused bytes of each group that limits this process's memory. Inactive page
 /// cache counts as unused.
-#[doc(hidden)]
 pub fn memory_limits() -> Vec<(u64, u64)> {
     let groups = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
     memory_limits_in(&groups, |path| fs::read_to_string(path).ok())

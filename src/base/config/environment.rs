@@ -11,7 +11,6 @@ const CREATE_TOPICS_SEPARATOR: &str = "KAFKA_CREATE_TOPICS_SEPARATOR";
 
 impl Settings {
     /// The value of `KAFKA_CREATE_TOPICS`, and the separator of its items.
-    #[doc(hidden)]
     pub fn topics_to_create(&self) -> Option<(&str, &str)> {
         let variable = |name: &str| Some(self.variables.get(name)?.expose());
         Some((variable(CREATE_TOPICS)?, variable(CREATE_TOPICS_SEPARATOR).unwrap_or(",")))

@@ -22,7 +22,6 @@ pub(super) struct ConfigFile {
 }
 
 /// The text of a small file.
-#[doc(hidden)]
 pub fn read_text(path: &Path) -> Result<String, String> {
     let mut bytes = Vec::new();
     let read = File::open(path).and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes));

@@ -136,45 +136,38 @@ impl MemoryShares {
     /// Bytes for the transaction coordinator's records, and the same again for other brokers'
     /// requests. They overlap the shares: groups keep all of `coordinators`, which limits an
     /// OffsetCommit.
-    #[doc(hidden)]
     pub fn transaction_coordinator(&self) -> usize {
         self.coordinators / 8
     }
 
     /// Bytes for share sessions, their long polls and other brokers' share requests. Like the
     /// cleaner's, they overlap the shares.
-    #[doc(hidden)]
     pub fn share_groups(&self) -> usize {
         usize::try_from(self.budget.saturating_sub(OVERHEAD) / 32).unwrap_or(usize::MAX)
     }
 
     /// Bytes for the responses that mirrors read, and for what they keep. They overlap the shares.
-    #[doc(hidden)]
     pub fn mirrors(&self) -> usize {
         usize::try_from(self.budget.saturating_sub(OVERHEAD) / 8).unwrap_or(usize::MAX)
     }
 
     /// Bytes for the bucket's read cache. With a bucket, the shares shrink to leave them free.
-    #[doc(hidden)]
     pub fn remote_cache(&self) -> usize {
         remote_share(self.budget)
     }
 
     /// Bytes for segments on their way to the bucket. The shares leave them free too.
-    #[doc(hidden)]
     pub fn remote_uploads(&self) -> usize {
         self.remote_cache()
     }
 
     /// Bytes for the last hour of throughput and lag. They also overlap the shares.
-    #[doc(hidden)]
     pub fn history(&self) -> usize {
         usize::try_from(self.budget.saturating_sub(OVERHEAD) / 64).unwrap_or(usize::MAX)
     }
 
     /// Bytes for the log cleaner's key maps and buffers. They come from the part of the budget that
     /// the default state limits leave.
-    #[doc(hidden)]
     pub fn cleaner(&self) -> usize {
         usize::try_from(self.budget.saturating_sub(OVERHEAD) / 16).unwrap_or(usize::MAX)
     }
@@ -190,13 +183,11 @@ impl MemoryShares {
 
     /// The limit for the schema registry's state: its setting, or a sixth of the budget minus the
     /// fixed overhead.
-    #[doc(hidden)]
     pub fn schemas(&self, s: &Settings) -> Result<usize, ConfigError> {
         self.limit(s, SCHEMAS, 6)
     }
 
     /// Bytes for parsed schemas. They overlap the shares.
-    #[doc(hidden)]
     pub fn schema_cache(&self) -> usize {
         usize::try_from(self.budget.saturating_sub(OVERHEAD) / 16).unwrap_or(usize::MAX)
     }

@@ -25,7 +25,6 @@
 //! tables, and every error here has to name its source.
 
 mod adjustments;
-#[doc(hidden)]
 pub mod control_group;
 pub mod definitions;
 mod environment;
@@ -34,19 +33,14 @@ mod formerly_ignored;
 mod group_protocols;
 mod host;
 mod images;
-#[doc(hidden)]
 pub mod jaas;
-#[doc(hidden)]
 pub mod jvm;
 pub mod listeners;
 pub mod memory;
-#[doc(hidden)]
 pub mod mirror_sources;
 pub mod properties;
-#[doc(hidden)]
 pub mod providers;
 mod quorum;
-#[doc(hidden)]
 pub mod remote;
 mod renewable;
 mod scope;
@@ -57,21 +51,14 @@ pub mod sources;
 #[cfg(test)]
 mod tests;
 pub mod text;
-#[doc(hidden)]
 pub mod unenforced;
 
-#[doc(hidden)]
 pub use crate::secret::Secret;
-#[doc(hidden)]
 pub use file::read_text;
 pub use listeners::Listener;
-#[doc(hidden)]
 pub use renewable::RenewableSettings;
-#[doc(hidden)]
 pub use rookery_raft::record::SecurityProtocol;
-#[doc(hidden)]
 pub use scope::Scope;
-#[doc(hidden)]
 pub use security::PeerMode;
 pub use server::{ServerConfig, Voter};
 pub use sources::{Settings, Source};

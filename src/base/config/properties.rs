@@ -8,7 +8,6 @@ pub fn parse(text: &str) -> Vec<(String, String)> {
 }
 
 /// Like [`parse`], with the number of the line on which each pair starts.
-#[doc(hidden)]
 pub fn parse_numbered(text: &str) -> Vec<(usize, String, String)> {
     let mut pairs = Vec::new();
     let mut lines = text.lines().map(str::trim_start).zip(1..);

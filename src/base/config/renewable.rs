@@ -18,7 +18,6 @@ pub(super) fn keep_references(s: &mut Settings) {
     s.references.extend(found);
 }
 
-#[doc(hidden)]
 pub struct RenewableSettings {
     /// For the options of the providers.
     settings: Settings,

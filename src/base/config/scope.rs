@@ -50,19 +50,16 @@ pub(super) fn overridden(key: &str) -> Option<&'static ConfigDef> {
 
 impl Settings {
     /// The settings without a prefix, passwords included.
-    #[doc(hidden)]
     pub fn node(&self) -> Scope<'_> {
         Scope { settings: self, prefixes: Vec::new() }
     }
 
     /// The settings of a Kafka listener.
-    #[doc(hidden)]
     pub fn listener(&self, name: &str) -> Scope<'_> {
         Scope { settings: self, prefixes: vec![format!("{LISTENER_PREFIX}{}.", name.to_lowercase())] }
     }
 
     /// The settings of the HTTP API, whose prefix is `http.`.
-    #[doc(hidden)]
     pub fn http(&self) -> Scope<'_> {
         Scope { settings: self, prefixes: vec![HTTP_PREFIX.to_owned()] }
     }
@@ -95,7 +92,6 @@ impl Settings {
 
 /// The settings as one listener or mechanism sees them. Every name must have a definition.
 #[derive(Clone)]
-#[doc(hidden)]
 pub struct Scope<'a> {
     pub(super) settings: &'a Settings,
     /// The most specific one is last.

@@ -22,7 +22,6 @@ const CONDITIONAL: &[&str] = &[
 /// How a node protects its peer connections and gossip (`peer.security`). Nodes in adjacent modes
 /// work together, so a running cluster can move one step per rolling restart, in either direction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-#[doc(hidden)]
 pub enum PeerMode {
     /// There is no cluster secret.
     Off,
@@ -36,12 +35,10 @@ pub enum PeerMode {
 
 impl Settings {
     /// The protocol of a listener. Settings that [`apply`] refuses give the strictest one.
-    #[doc(hidden)]
     pub fn security_protocol(&self, listener: &str) -> SecurityProtocol {
         protocol(self, listener).unwrap_or(SecurityProtocol::SaslSsl)
     }
 
-    #[doc(hidden)]
     pub fn peer_mode(&self) -> Result<PeerMode, ConfigError> {
         let has_secret = !self.text("cluster.secret.file").is_empty();
         match self.text(PEER_SECURITY) {
@@ -90,7 +87,6 @@ impl Settings {
     }
 
     /// Whether the node encrypts, authenticates or authorizes any client traffic.
-    #[doc(hidden)]
     pub fn secures_clients(&self) -> bool {
         let is_on = |name: &&str| self.is_set(name) && !["", "false", "none"].contains(&self.text(name));
         self.listener_protocols().any(|protocol| protocol != SecurityProtocol::Plaintext)

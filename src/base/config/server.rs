@@ -228,7 +228,6 @@ impl ServerConfig {
     }
 
     /// The absolute paths of `log.dirs`. A node without the broker role uses only the first.
-    #[doc(hidden)]
     pub fn log_dirs(&self) -> Vec<PathBuf> {
         let others = self.settings.list("log.dirs").skip(1).filter(|_| self.is_broker).map(PathBuf::from);
         let paths = std::iter::once(self.data_dir.clone()).chain(others);
@@ -236,7 +235,6 @@ impl ServerConfig {
     }
 
     /// `log.dirs.allow.empty`.
-    #[doc(hidden)]
     pub fn allows_empty_log_dirs(&self) -> bool {
         boolean(&self.settings, "log.dirs.allow.empty") == Ok(true)
     }
@@ -247,13 +245,11 @@ impl ServerConfig {
     }
 
     /// The settings of tiered storage, if `remote.storage.url` is set.
-    #[doc(hidden)]
     pub fn remote(&self) -> Option<RemoteSettings> {
         RemoteSettings::new(&self.settings).ok().flatten()
     }
 
     /// `schema.registry.listener`, if it is set.
-    #[doc(hidden)]
     pub fn schema_registry_listener(&self) -> Option<HostPort> {
         schema_registry_listener(&self.settings).ok().flatten()
     }

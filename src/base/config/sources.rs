@@ -144,7 +144,6 @@ impl Settings {
     }
 
     /// Changes a value and keeps its source.
-    #[doc(hidden)]
     pub fn replace(&mut self, name: &str, value: &str) {
         if let (Some(definition), Some(entry)) = (definitions::find(name), self.values.get_mut(name)) {
             entry.0 = definition.normalize(value);
@@ -239,7 +238,6 @@ impl Settings {
 
     /// Applies the rules of `ROOKERY_DEFAULT_CONFIG`, after all sources have been read. `is_read`
     /// is false if `--config` has named another file.
-    #[doc(hidden)]
     pub fn apply_default_file(&mut self, path: &Path, is_read: bool) -> Result<(), ConfigError> {
         let is_from_file = |settings: &Self, name| is_read && matches!(settings.source(name), Source::File(_));
         // The file's advertised addresses are those of its own listeners. A variable keeps them, as
@@ -316,7 +314,6 @@ impl Settings {
         HostPort::parse(self.text(name)).ok_or_else(|| self.invalid(name, "HOST:PORT"))
     }
 
-    #[doc(hidden)]
     pub fn is_set(&self, name: &str) -> bool {
         self.values.get(name).is_some_and(|(_, source)| *source != Source::Default)
     }
@@ -412,7 +409,6 @@ fn describe_unknown(name: &str) -> Option<String> {
 #[cfg(any(test, feature = "testing"))]
 impl Settings {
     /// The defaults, with `pairs` set as flags.
-    #[doc(hidden)]
     pub fn of(pairs: &[(&str, &str)]) -> Self {
         let mut settings = Self::default();
         for (name, value) in pairs {

@@ -1,7 +1,7 @@
 //! Client quotas (KIP-13, KIP-55, KIP-124, KIP-599, KIP-612). Each broker counts on its own.
 //!
 //! In: the quotas in the metadata image, and what clients use. Out: how long a client must wait.
-//! `handlers/throttling/` charges requests and pauses connections.
+//! `kafka/handlers/throttling/` charges requests and pauses connections.
 //!
 //! | file | job |
 //! |---|---|

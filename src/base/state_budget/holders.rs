@@ -13,7 +13,6 @@ const ID_BYTES_MAX: usize = 200;
 
 /// An application, as far as names reveal it: a topic, a queue, or a family of generated ids.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
-#[doc(hidden)]
 pub struct Holder(Arc<str>);
 
 impl Holder {
@@ -105,7 +104,6 @@ impl Holdings {
 
 /// The bytes of each holder, or any other amount such as its sessions, ordered by size.
 #[derive(Debug, Default)]
-#[doc(hidden)]
 pub struct Ranking {
     holdings: Holdings,
     by_bytes: BTreeSet<(usize, Holder)>,

@@ -118,7 +118,6 @@ fn replacing<S: 'static>(
 ///
 /// A handle that is first used before the recorder is installed never records. The server installs
 /// the recorder before it starts a node.
-#[doc(hidden)]
 #[macro_export]
 macro_rules! cached {
     ($kind:ident, $register:expr) => {{
@@ -126,7 +125,6 @@ macro_rules! cached {
         &*HANDLE
     }};
 }
-#[doc(hidden)]
 pub use cached;
 
 /// Bucket bounds in seconds, from a cache hit to a wait that a user would abandon.
@@ -145,7 +143,6 @@ fn exporter() -> PrometheusBuilder {
 }
 
 /// Collects the server's metrics for [`render_metrics`]. Needs no background task.
-#[doc(hidden)]
 pub fn init_server_metrics() -> Result<PrometheusHandle, TelemetryError> {
     let recorder = SplitRecorder { exporter: exporter().build_recorder(), histograms: &HISTOGRAMS };
     let handle = recorder.exporter.handle();
@@ -156,29 +153,8 @@ pub fn init_server_metrics() -> Result<PrometheusHandle, TelemetryError> {
 }
 
 /// The body of `GET /metrics`.
-#[doc(hidden)]
 pub fn render_metrics(handle: &PrometheusHandle) -> String {
     let mut text = handle.render();
     HISTOGRAMS.render(&mut text);
     text
-}
-
-/// Collects the metrics of a program that embeds this crate. The handle renders all of them, and
-/// needs [`keep_metrics`] beside it.
-#[deprecated(note = "install any `metrics` recorder, then call `catalogue::describe`")]
-pub fn init_metrics() -> Result<PrometheusHandle, TelemetryError> {
-    let handle = exporter().install_recorder().map_err(|e| TelemetryError::Twice(e.to_string()))?;
-    catalogue::describe();
-    Ok(handle)
-}
-
-/// Periodically folds histogram samples into their distributions. Never returns. Rendering also
-/// folds them, but without scrapes of `/metrics` every sample would stay in memory.
-#[deprecated(note = "call `PrometheusHandle::run_upkeep` periodically")]
-pub async fn keep_metrics(handle: PrometheusHandle) {
-    let mut ticks = tokio::time::interval(Duration::from_secs(5));
-    loop {
-        ticks.tick().await;
-        handle.run_upkeep();
-    }
 }

@@ -30,8 +30,8 @@ const CRATES: &[&str] = &[
     "tiering",
 ];
 const ROOT: &str = "rookery::";
-/// The modules of this crate appear directly below the root.
-const BASE: &str = "rookery_base::";
+/// The modules of these crates appear directly below the root.
+const FLATTENED: [&str; 2] = ["rookery_base::", "rookery_kafka::"];
 
 /// The public name of `target`, if it differs.
 fn public(target: &str) -> Option<String> {
@@ -39,7 +39,7 @@ fn public(target: &str) -> Option<String> {
         let path = target.strip_prefix("rookery")?.strip_prefix('_')?;
         CRATES.contains(&path.split("::").next()?).then_some(path)
     };
-    target.strip_prefix(BASE).or_else(of_crate).map(|path| format!("{ROOT}{path}"))
+    FLATTENED.iter().find_map(|name| target.strip_prefix(name)).or_else(of_crate).map(|path| format!("{ROOT}{path}"))
 }
 
 /// `directive`, and the directives that apply it to the internal crates.
@@ -49,12 +49,12 @@ pub fn with_internal(directive: &str) -> Vec<String> {
     let mut all = vec![directive.to_owned()];
     let Some(rest) = directive.strip_prefix(ROOT) else { return all };
     let (path, conditions) = rest.split_at(rest.find(['=', '[']).unwrap_or(rest.len()));
-    all.push(format!("{BASE}{rest}"));
+    all.extend(FLATTENED.map(|name| format!("{name}{rest}")));
     for name in CRATES {
         if path.starts_with(name) {
             all.push(format!("rookery_{rest}"));
         } else if name.starts_with(path) {
-            // Three letters exclude the public crates, and leave a longer directive its precedence.
+            // Three letters exclude `rookery_raft`, and leave a longer directive its precedence.
             all.push(format!("rookery_{}{conditions}", &name[..path.len().max(3)]));
         }
     }
@@ -97,7 +97,7 @@ mod tests {
             tracing::debug!(target: "rookery_replica::leader", "");
             tracing::debug!(target: "rookery_replica::follower", "");
             tracing::debug!(target: "rookery_base::memory", "");
-            tracing::debug!(target: "rookery::net", "");
+            tracing::debug!(target: "rookery_kafka::net", "");
             tracing::debug!(target: "rookery_raft::quorum", "");
         });
         let log = std::fs::read_to_string(file.path()).unwrap();
@@ -117,6 +117,7 @@ mod tests {
         assert_eq!(logged("rookery::=debug"), all[..4]);
         assert_eq!(logged("info,rookery::replica=debug"), all[..2]);
         assert_eq!(logged("rookery::replica::leader"), all[..1]);
+        assert_eq!(logged("info,rookery::net=debug"), all[3..4]);
         assert_eq!(logged("rookery::replica=debug,rookery::replica::follower=off"), all[..1]);
         assert_eq!(logged("rookery::replica=off,rookery::=debug"), all[2..4]);
         assert_eq!(logged("rookery=debug,rookery::replica=info,rookery::memory=off"), all[3..]);

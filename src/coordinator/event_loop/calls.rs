@@ -1,7 +1,7 @@
 //! Events that are closures: calls with a result type of their own, and the results of effects.
 
 use super::{EventLoop, Waiter};
-use crate::effects::{Completion, Effect, Exclusive};
+use crate::effects::{Completion, Effect};
 use crate::{CoordinatorError, CoordinatorShard, Now, ShardOutput};
 use rookery_base::planted::planted;
 use tokio::sync::oneshot;
@@ -66,7 +66,7 @@ impl<S: CoordinatorShard> EventLoop<S> {
             // The caller is gone if its connection has closed.
             let _ = reply.send(outcome.map(|()| result));
         };
-        self.defer(now, Waiter::Call(Exclusive::new(Box::new(finish))));
+        self.defer(now, Waiter::Call(Box::new(finish)));
     }
 
     /// Moves the effects that the last event requested into the queues.
@@ -74,8 +74,8 @@ impl<S: CoordinatorShard> EventLoop<S> {
         let Some(effects) = self.shard.effects() else { return };
         for effect in effects.drain() {
             match effect {
-                Effect::Compute(_) => self.computations.push(Exclusive::new(effect)),
-                Effect::Io(_) => self.after_commit.push_back((self.next_sequence, Exclusive::new(effect))),
+                Effect::Compute(_) => self.computations.push(effect),
+                Effect::Io(_) => self.after_commit.push_back((self.next_sequence, effect)),
             }
         }
     }
@@ -85,7 +85,7 @@ impl<S: CoordinatorShard> EventLoop<S> {
         let is_due = |sequence: u64| self.is_settled() && sequence <= self.committed_sequence;
         let due = self.after_commit.partition_point(|(sequence, _)| is_due(*sequence) || planted!(EffectBeforeCommit));
         let due = self.after_commit.drain(..due).map(|(_, effect)| effect);
-        self.computations.drain(..).chain(due).map(Exclusive::into_inner).collect()
+        self.computations.drain(..).chain(due).collect()
     }
 
     /// Delivers the result of an effect.

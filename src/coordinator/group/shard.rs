@@ -19,7 +19,6 @@ use rookery_base::clock_guard::ClockGuard;
 use rookery_base::state_budget::{StateAccount, StateBudget, StateKind};
 use rookery_raft::image::MetadataImage;
 use std::collections::BTreeSet;
-use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -50,11 +49,6 @@ pub struct GroupShard {
     pub(super) disposable: BTreeSet<GroupId>,
     pub(super) account: StateAccount,
 }
-
-// Released versions have these traits. Modern groups are trait objects, but have no interior
-// mutability.
-impl UnwindSafe for GroupShard {}
-impl RefUnwindSafe for GroupShard {}
 
 impl GroupShard {
     /// Creates an empty shard. `random` generates member ids.

@@ -255,7 +255,7 @@ async fn a_sync_group_during_a_load_is_sent_to_rejoin() {
     let unknown = CoordinatorRecord { key: Bytes::from_static(&[127, 0]), value: None };
     log.append(0, LeaderEpoch(1), encode_batch([&unknown], 0)).await.unwrap();
     let groups = GroupCoordinator::new(GroupConfig::default(), || 1);
-    groups.set_partitions(Some(1));
+    groups.runtime.set_partition_count(Some(1));
     groups.elected(&log, 0, LeaderEpoch(1));
     assert_eq!(groups.sync_group(sync(&"m".into())).await, Err(CoordinatorError::RebalanceInProgress));
 }

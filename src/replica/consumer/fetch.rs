@@ -46,17 +46,6 @@ pub struct FetchBounds {
 
 /// One partition's part of a fetch response.
 #[derive(Debug)]
-pub struct PartitionRead {
-    /// The requested partition and position.
-    pub asked: Asked,
-    /// The partition's id, if its topic is known.
-    pub id: Option<TopicIdPartition>,
-    /// The result of the read.
-    pub read: Result<ConsumerRead, ReplicaError>,
-}
-
-/// A [`PartitionRead`] with what transactions add to it.
-#[derive(Debug)]
 pub struct PartitionResult {
     pub asked: Asked,
     pub id: Option<TopicIdPartition>,
@@ -83,29 +72,11 @@ impl PartitionResult {
 
 /// The result of a fetch.
 #[derive(Debug)]
-pub struct ConsumerFetchAnswer {
+pub struct FetchResult {
     /// The partitions, in the order in which they were read.
-    pub reads: Vec<PartitionRead>,
+    pub reads: Vec<PartitionResult>,
     /// The memory reservation. Keep it until the records have been sent.
     pub memory: Held,
-}
-
-/// A [`ConsumerFetchAnswer`] with what transactions add to it.
-#[derive(Debug)]
-pub struct FetchResult {
-    pub reads: Vec<PartitionResult>,
-    pub memory: Held,
-}
-
-impl From<FetchResult> for ConsumerFetchAnswer {
-    fn from(FetchResult { reads, memory }: FetchResult) -> Self {
-        let plain = |PartitionResult { asked, id, result, .. }| PartitionRead {
-            asked,
-            id,
-            read: result.map(|result| result.read),
-        };
-        Self { reads: reads.into_iter().map(plain).collect(), memory }
-    }
 }
 
 /// What all partitions share in one pass over them.

@@ -430,7 +430,8 @@ impl FetchSessionCache {
 mod tests {
     use super::*;
     use crate::consumer::readers::Readers;
-    use crate::error::ReplicaError;
+    use crate::error::ErrorCode;
+    use crate::testing::anonymous_client;
     use crate::testing::named;
 
     const PARTITIONS_MAX: usize = 20_000;
@@ -451,7 +452,9 @@ mod tests {
         let fetches = names.iter().map(|name| (named(name), fetch(0))).collect();
         let mut draws = [0, id].into_iter().cycle();
         let now = Duration::from_secs(at);
-        cache.begin((0, INITIAL_EPOCH), fetches, &[], now, || draws.next().expect("cycles")).expect("full")
+        cache
+            .begin_as(anonymous_client(), (0, INITIAL_EPOCH), fetches, &[], now, || draws.next().expect("cycles"))
+            .expect("full")
     }
 
     fn next(
@@ -459,10 +462,10 @@ mod tests {
         turn: (i32, i32),
         named_now: &[(&str, i64)],
         forgotten: &[&str],
-    ) -> Result<FetchContext, ReplicaError> {
+    ) -> Result<FetchContext, ErrorCode> {
         let fetches = named_now.iter().map(|(name, offset)| (named(name), fetch(*offset))).collect();
         let forgotten: Vec<NamedPartition> = forgotten.iter().map(|name| named(name)).collect();
-        cache.begin(turn, fetches, &forgotten, Duration::from_secs(1), || 0)
+        cache.begin_as(anonymous_client(), turn, fetches, &forgotten, Duration::from_secs(1), || 0)
     }
 
     fn names(asked: &[Asked]) -> Vec<&str> {
@@ -483,7 +486,10 @@ mod tests {
             let seen: Vec<_> =
                 asked.iter().map(|asked| (asked.slot, self.0.entry(asked.slot).or_default().look())).collect();
             context.watch(seen.iter().map(|(slot, seen)| (*slot, seen)));
-            asked.iter().map(|a| (a.slot, context.must_mention(a.slot, quiet(high_watermark)))).collect()
+            asked
+                .iter()
+                .map(|a| (a.slot, context.must_mention_isolated(a.slot, quiet(high_watermark), high_watermark)))
+                .collect()
         }
     }
 
@@ -516,7 +522,10 @@ mod tests {
         let context = next(&mut cache, (5, 1), &[], &[]).expect("in turn");
         let read = |news: FetchNews| {
             let asked = context.asked(false).unwrap();
-            asked.iter().map(|asked| context.must_mention(asked.slot, news)).collect::<Vec<_>>()
+            asked
+                .iter()
+                .map(|asked| context.must_mention_isolated(asked.slot, news, news.high_watermark))
+                .collect::<Vec<_>>()
         };
         let failed = FetchNews { must_say: true, ..quiet(-1) };
         assert_eq!(read(failed), [true, true]);
@@ -546,14 +555,25 @@ mod tests {
             let of = |partition| NamedPartition { partition: partition as i32, ..named("a") };
             numbers.map(|partition| (of(partition), fetch(0))).collect::<Vec<_>>()
         };
-        let mut more = |epoch, partitions| cache.begin((5, epoch), partitions, &[], Duration::ZERO, || 6).map(|_| ());
+        let mut more = |epoch, partitions| {
+            cache.begin_as(anonymous_client(), (5, epoch), partitions, &[], Duration::ZERO, || 6).map(|_| ())
+        };
         assert_eq!(more(1, many(0..PARTITIONS_MAX)), Ok(()));
-        assert_eq!(more(2, many(PARTITIONS_MAX..PARTITIONS_MAX + 1)), Err(ReplicaError::FetchSessionNotFound));
-        let again = cache.begin((5, INITIAL_EPOCH), many(0..PARTITIONS_MAX + 1), &[], Duration::ZERO, || 6);
+        assert_eq!(more(2, many(PARTITIONS_MAX..PARTITIONS_MAX + 1)), Err(ErrorCode::FetchSessionIdNotFound));
+        let again = cache.begin_as(
+            anonymous_client(),
+            (5, INITIAL_EPOCH),
+            many(0..PARTITIONS_MAX + 1),
+            &[],
+            Duration::ZERO,
+            || 6,
+        );
         assert_eq!((again.expect("it is served").session_id, cache.len()), (0, 0));
 
         // Crashed clients leave their sessions behind. Those are evicted once they are idle.
-        cache.begin((0, INITIAL_EPOCH), many(0..PARTITIONS_MAX), &[], Duration::ZERO, || 7).expect("full");
+        cache
+            .begin_as(anonymous_client(), (0, INITIAL_EPOCH), many(0..PARTITIONS_MAX), &[], Duration::ZERO, || 7)
+            .expect("full");
         assert_eq!(open_at(&mut cache, 8, &["a"], 120).session_id, 0);
         assert_eq!((open_at(&mut cache, 8, &["a"], 121).session_id, cache.len()), (8, 1));
     }
@@ -564,7 +584,7 @@ mod tests {
         open_at(&mut cache, 5, &["a", "b", "c"], 0);
         let first = next(&mut cache, (5, 1), &[], &[]).expect("in turn");
         assert_eq!(names(&first.asked(false).unwrap()), ["a", "b", "c"]);
-        first.must_mention(0, FetchNews { has_records: true, ..quiet(5) });
+        first.must_mention_isolated(0, FetchNews { has_records: true, ..quiet(5) }, 5);
         let second = next(&mut cache, (5, 2), &[("a", 5)], &[]).expect("in turn");
         assert_eq!(names(&second.asked(false).unwrap()), ["b", "c", "a"]);
     }
@@ -580,17 +600,17 @@ mod tests {
         let readers: Arc<Readers> = Arc::default();
         overtaken.watch([(0, &readers.look())].into_iter());
         assert_eq!(readers.watching(), 0);
-        overtaken.must_mention(0, quiet(0));
+        overtaken.must_mention_isolated(0, quiet(0), 0);
         assert_eq!(latest.asked(false).unwrap().len(), 1);
-        assert!(latest.must_mention(0, quiet(0)));
+        assert!(latest.must_mention_isolated(0, quiet(0), 0));
     }
 
     #[test]
     fn turns_are_checked_and_sessions_close() {
         let mut cache = cache(1);
         open_at(&mut cache, 5, &["a"], 0);
-        assert_eq!(next(&mut cache, (5, 2), &[], &[]).err(), Some(ReplicaError::InvalidFetchSessionEpoch));
-        assert_eq!(next(&mut cache, (6, 1), &[], &[]).err(), Some(ReplicaError::FetchSessionNotFound));
+        assert_eq!(next(&mut cache, (5, 2), &[], &[]).err(), Some(ErrorCode::InvalidFetchSessionEpoch));
+        assert_eq!(next(&mut cache, (6, 1), &[], &[]).err(), Some(ErrorCode::FetchSessionIdNotFound));
         let closing = next(&mut cache, (5, FINAL_EPOCH), &[("a", 1)], &[]).expect("sessionless");
         assert_eq!((closing.session_id, closing.asked(false).unwrap().len(), cache.len()), (0, 1, 0));
 

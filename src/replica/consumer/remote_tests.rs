@@ -2,8 +2,9 @@
 
 use super::fetch_session::INITIAL_EPOCH;
 use super::remote_wait::FAILURE_DELAY;
-use crate::consumer_read::ReadOutcome;
+use crate::IsolationLevel::ReadUncommitted;
 use crate::error::KAFKA_STORAGE_ERROR;
+use crate::partition::consumer_read::ReadOutcome;
 use crate::testing::*;
 use crate::{
     ConsumerFetch, FetchBounds, FetchNews, FetchSessionCache, IsolationLevel, OffsetSpec, ReplicaManager, TierBoundary,
@@ -62,7 +63,8 @@ impl Leader {
     async fn fetch(&self, positions: &[(&str, i64)], max_wait: Duration) -> Vec<Fetched> {
         let fetches = positions.iter().map(|(name, offset)| (named(name), at(*offset))).collect();
         let mut sessions = FetchSessionCache::new(1, usize::MAX, Duration::ZERO);
-        let context = sessions.begin((0, INITIAL_EPOCH), fetches, &[], Duration::ZERO, || 7).unwrap();
+        let context =
+            sessions.begin_as(anonymous_client(), (0, INITIAL_EPOCH), fetches, &[], Duration::ZERO, || 7).unwrap();
         let bounds = FetchBounds { max_wait, min_bytes: usize::from(!max_wait.is_zero()), max_bytes: 1 << 20 };
         let response = self.manager.fetch_isolated(&context, bounds, IsolationLevel::ReadCommitted, None).await;
         let base_offset = |batch: &Bytes| RecordBatchHeader::parse(batch).unwrap().base_offset;
@@ -147,7 +149,11 @@ async fn searches_by_time_cover_both_tiers_from_the_log_start() {
     {
         leader.manager.partition(P).unwrap().log().advance_log_start(log_start).unwrap();
         leader.store.commit();
-        let found = leader.manager.find_offset(P, ANY, OffsetSpec::from_wire(timestamp).unwrap()).await.unwrap();
+        let found = leader
+            .manager
+            .find_offset_isolated(P, ANY, OffsetSpec::from_wire(timestamp).unwrap(), ReadUncommitted)
+            .await
+            .unwrap();
         assert_eq!(found.offset, offset, "{timestamp} from {log_start}");
     }
 }
@@ -163,7 +169,7 @@ async fn only_searches_for_uploaded_times_need_the_bucket() {
         let found = leader.manager.partition(id).unwrap().tier_boundary(ANY, boundary).unwrap();
         assert_eq!((found.offset, found.leader_epoch.0), (offset, epoch), "{boundary:?} of {id}");
     }
-    let find = |spec| leader.manager.find_offset(P, ANY, spec);
+    let find = |spec| leader.manager.find_offset_isolated(P, ANY, spec, ReadUncommitted);
     assert_eq!(find(OffsetSpec::Earliest).await.unwrap().offset, 0);
     assert_eq!(find(OffsetSpec::Timestamp(0)).await.unwrap_err().kafka_code(), KAFKA_STORAGE_ERROR);
     leader.manager.partition(P).unwrap().append_as_leader(batch(&[9500]), acks_of_leader(ANY)).unwrap();
@@ -186,13 +192,15 @@ async fn a_busy_partition_and_a_remote_one_share_an_incremental_session() {
         for epoch in 0..20 {
             leader.manager.partition(Q).unwrap().append_as_leader(batch(&[1]), acks_of_leader(ANY)).unwrap();
             leader.store.commit();
-            let context = sessions.begin((7, epoch), std::mem::take(&mut changed), &[], Duration::ZERO, || 7).unwrap();
+            let context = sessions
+                .begin_as(anonymous_client(), (7, epoch), std::mem::take(&mut changed), &[], Duration::ZERO, || 7)
+                .unwrap();
             let fetch = leader.manager.fetch_isolated(&context, bounds, IsolationLevel::ReadUncommitted, None);
             for of in timeout(MOMENT, fetch).await.expect("no fetch waits for the bucket").reads {
                 let Ok(read) = of.result.map(|result| result.read) else { continue };
                 let high_watermark = read.high_watermark;
                 let news = FetchNews { high_watermark, log_start: 0, has_records: read.size > 0, must_say: false };
-                context.must_mention(of.asked.slot, news);
+                context.must_mention_isolated(of.asked.slot, news, news.high_watermark);
                 if let Some(last) = read.batches.last() {
                     positions[of.asked.slot] = RecordBatchHeader::parse(last).unwrap().next_offset();
                     changed.push((of.asked.name, at(positions[of.asked.slot])));

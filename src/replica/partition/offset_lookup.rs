@@ -152,6 +152,7 @@ fn found_at(log: &PartitionLog, offset: i64) -> FoundOffset {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::IsolationLevel::ReadUncommitted;
     use crate::message::FetchPartition;
     use crate::testing::*;
     use crate::{AppendOutcome, ConsumerFetch, ReplicaManager};
@@ -197,7 +198,7 @@ mod tests {
     #[tokio::test]
     async fn list_offsets_finds_both_ends_and_records_by_time() {
         let (store, _log, manager) = five_records();
-        let find = |spec| manager.find_offset(P, ANY, spec);
+        let find = |spec| manager.find_offset_isolated(P, ANY, spec, ReadUncommitted);
         assert_eq!(find(OffsetSpec::Earliest).await, found(0, -1, 0));
         assert_eq!(find(OffsetSpec::Latest).await, found(5, -1, 0));
         assert_eq!(find(OffsetSpec::Timestamp(0)).await, found(0, 1000, 0));
@@ -222,7 +223,7 @@ mod tests {
         let (store, _log, manager) = five_records();
         manager.partition(P).expect("a replica").delete_records(2).unwrap();
         store.commit();
-        let find = |spec| manager.find_offset(P, ANY, spec);
+        let find = |spec| manager.find_offset_isolated(P, ANY, spec, ReadUncommitted);
         assert_eq!(find(OffsetSpec::Earliest).await, found(2, -1, 0));
         assert_eq!(find(OffsetSpec::Timestamp(0)).await, found(2, 2000, 0));
         assert_eq!(find(OffsetSpec::Timestamp(2600)).await, found(3, 4000, 0), "3000 is deleted");
@@ -239,7 +240,7 @@ mod tests {
         append_at(&manager, &[1000]);
         store.commit();
         log.tell(&manager, &[change_of(1, ME)]);
-        let find = |spec| manager.find_offset(P, ANY, spec);
+        let find = |spec| manager.find_offset_isolated(P, ANY, spec, ReadUncommitted);
         // Its only record may be uncommitted.
         for spec in [OffsetSpec::Latest, OffsetSpec::Timestamp(0), OffsetSpec::MaxTimestamp] {
             assert_eq!(find(spec).await, Err(ReplicaError::OffsetNotAvailable), "{spec:?}");
@@ -263,7 +264,7 @@ mod tests {
             store.commit();
             manager.partition(P).unwrap().follower_fetch(OTHER, BrokerEpoch(2), &follower_at(2, 0)).unwrap();
             log.tell(&manager, &[change_of(1, ME)]);
-            let find = |spec| manager.find_offset(P, ANY, spec);
+            let find = |spec| manager.find_offset_isolated(P, ANY, spec, ReadUncommitted);
             assert_eq!(find(OffsetSpec::Timestamp(1500)).await, found(1, 3000, 0));
             assert_eq!(find(OffsetSpec::Timestamp(3500)).await, Err(ReplicaError::OffsetNotAvailable));
             assert_eq!(find(OffsetSpec::MaxTimestamp).await, largest);
@@ -296,13 +297,13 @@ mod tests {
     async fn list_offsets_holds_the_leader_epoch_that_it_is_asked_with() {
         let (_store, mut log, manager) = five_records();
         log.tell(&manager, &[change_of(1, ME)]);
-        let find = |epoch| manager.find_offset(P, LeaderEpoch(epoch), OffsetSpec::Earliest);
+        let find = |epoch| manager.find_offset_isolated(P, LeaderEpoch(epoch), OffsetSpec::Earliest, ReadUncommitted);
         assert_eq!(find(1).await, found(0, -1, 0));
         assert_eq!(find(0).await, Err(ReplicaError::FencedLeaderEpoch));
         assert_eq!(find(2).await, Err(ReplicaError::UnknownLeaderEpoch));
         log.tell(&manager, &[change_of(2, rookery_raft::ids::NodeId::NONE)]);
         assert_eq!(find(2).await, Err(ReplicaError::NotLeaderOrFollower));
-        let nowhere = manager.find_offset(Q, ANY, OffsetSpec::Earliest);
+        let nowhere = manager.find_offset_isolated(Q, ANY, OffsetSpec::Earliest, ReadUncommitted);
         assert_eq!(nowhere.await, Err(ReplicaError::NotLeaderOrFollower));
     }
 }

@@ -15,7 +15,6 @@ use crate::error::ReplicaError;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::future::Future;
-use std::panic::AssertUnwindSafe;
 use std::pin::Pin;
 use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll};
@@ -27,14 +26,13 @@ pub struct PurgatoryLimit {
     permits: Arc<Semaphore>,
     kind: &'static str,
     max: usize,
-    /// Shared and wrapped, so that this type stays `Clone` and unwind-safe.
-    gauge: Arc<AssertUnwindSafe<OnceLock<metrics::Gauge>>>,
+    gauge: OnceLock<metrics::Gauge>,
 }
 
 impl PurgatoryLimit {
     /// At most `max` waiting requests; `kind` labels the metric.
     pub fn new(kind: &'static str, max: usize) -> Self {
-        Self { permits: Arc::new(Semaphore::new(max)), kind, max, gauge: Arc::default() }
+        Self { permits: Arc::new(Semaphore::new(max)), kind, max, gauge: OnceLock::new() }
     }
 
     /// A permit to wait, or `None` at the limit.

@@ -80,6 +80,7 @@ pub(crate) fn record_in(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::IsolationLevel::ReadUncommitted;
     use crate::testing::*;
     use rookery_protocol::batch::{HEADER_BYTES, RecordBatchBuilder, RecordBatchHeader};
     use rookery_protocol::compression::Compression;
@@ -113,7 +114,7 @@ mod tests {
         store.commit();
         let mut found = Vec::new();
         for spec in specs {
-            found.push(manager.find_offset(P, LeaderEpoch::NONE, spec).await.unwrap().offset);
+            found.push(manager.find_offset_isolated(P, LeaderEpoch::NONE, spec, ReadUncommitted).await.unwrap().offset);
         }
         found
     }

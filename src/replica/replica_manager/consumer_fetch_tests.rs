@@ -1,8 +1,10 @@
 //! Consumers' fetches over partitions whose leaders, records and topics change meanwhile.
 
-use super::consumer_fetch::{ConsumerFetchAnswer, FetchBounds};
 use super::*;
+use crate::IsolatedRead;
+use crate::IsolationLevel::ReadUncommitted;
 use crate::consumer::answer_budget;
+use crate::consumer::fetch::{FetchBounds, FetchResult};
 use crate::consumer::fetch_session::{
     ConsumerFetch, FINAL_EPOCH, FetchContext, FetchNews, FetchSessionCache, INITIAL_EPOCH,
 };
@@ -26,7 +28,7 @@ fn within(max_wait: Duration) -> FetchBounds {
 
 fn begin(cache: &mut FetchSessionCache, turn: (i32, i32), asked: &[(&str, i64)]) -> FetchContext {
     let fetches = asked.iter().map(|(name, offset)| (named(name), from(*offset))).collect();
-    cache.begin(turn, fetches, &[], Duration::ZERO, || 7).expect("in turn")
+    cache.begin_as(anonymous_client(), turn, fetches, &[], Duration::ZERO, || 7).expect("in turn")
 }
 
 fn sessions() -> FetchSessionCache {
@@ -41,12 +43,12 @@ fn once(asked: &[(&str, i64)]) -> FetchContext {
 type Told = Result<(i64, i64), i16>;
 
 /// The partitions that the Fetch handler would include in its response.
-fn heard(context: &FetchContext, answer: &ConsumerFetchAnswer) -> Vec<(NamedPartition, Told, Option<i64>)> {
+fn heard(context: &FetchContext, answer: &FetchResult) -> Vec<(NamedPartition, Told, Option<i64>)> {
     let mut heard = Vec::new();
     for read in &answer.reads {
-        let (told, end, must_say) = match &read.read {
+        let (told, end, must_say) = match &read.result {
             Err(error) => (Err(error.kafka_code()), None, true),
-            Ok(found) => {
+            Ok(IsolatedRead { read: found, .. }) => {
                 let last = found.batches.last().map(|batch| RecordBatchHeader::parse(batch).expect("a batch"));
                 let end = last.map(|last| last.last_offset() + 1);
                 (Ok((found.high_watermark, found.log_start)), end, false)
@@ -54,7 +56,7 @@ fn heard(context: &FetchContext, answer: &ConsumerFetchAnswer) -> Vec<(NamedPart
         };
         let (high_watermark, log_start) = told.unwrap_or((-1, -1));
         let news = FetchNews { high_watermark, log_start, has_records: end.is_some(), must_say };
-        if context.must_mention(read.asked.slot, news) {
+        if context.must_mention_isolated(read.asked.slot, news, news.high_watermark) {
             heard.push((read.asked.name.clone(), told, end));
         }
     }
@@ -71,8 +73,9 @@ async fn an_idle_session_receives_a_new_log_start() {
     append(&manager, P, 0).unwrap();
     store.commit();
     let mut cache = sessions();
-    let response =
-        async |context: FetchContext| heard(&context, &manager.consumer_fetch(&context, within(Duration::ZERO)).await);
+    let response = async |context: FetchContext| {
+        heard(&context, &manager.fetch_isolated(&context, within(Duration::ZERO), ReadUncommitted, None).await)
+    };
     assert_eq!(response(begin(&mut cache, (0, INITIAL_EPOCH), &[("t", 1)])).await, [(named("t"), Ok((1, 0)), None)]);
     assert!(response(begin(&mut cache, (7, 1), &[])).await.is_empty());
     manager.partition(P).unwrap().delete_records(1).unwrap();
@@ -90,9 +93,9 @@ async fn answers_wait_for_memory_and_a_fetch_that_waits_for_records_holds_none()
     let fetch = |offset, max_wait| {
         let context = once(&[("t", offset)]);
         let manager = manager.clone();
-        async move { manager.consumer_fetch(&context, within(max_wait)).await }
+        async move { manager.fetch_isolated(&context, within(max_wait), ReadUncommitted, None).await }
     };
-    let size_of = |answer: &ConsumerFetchAnswer| answer.reads[0].read.as_ref().unwrap().size;
+    let size_of = |answer: &FetchResult| answer.reads[0].result.as_ref().unwrap().read.size;
 
     let waiting = tokio::spawn(fetch(0, Duration::from_secs(3600)));
     while manager.context.config.fetch_purgatory.waiting() == 0 {
@@ -151,11 +154,13 @@ async fn a_fetch_waits_for_min_bytes_only_at_the_end_of_its_partitions() {
             for (offset, expected_wait) in [(0, Duration::ZERO), (2, Duration::ZERO), (3, max_wait)] {
                 let backlog = ConsumerFetch { max_bytes: partition_max, ..from(offset) };
                 let asked = vec![(named("u"), from(0)), (named("t"), backlog)];
-                let context = sessions().begin((0, FINAL_EPOCH), asked, &[], Duration::ZERO, || 7).unwrap();
+                let context = sessions()
+                    .begin_as(anonymous_client(), (0, FINAL_EPOCH), asked, &[], Duration::ZERO, || 7)
+                    .unwrap();
                 let began = tokio::time::Instant::now();
                 let bounds = FetchBounds { max_wait, min_bytes, max_bytes: response_max };
-                let answer = manager.consumer_fetch(&context, bounds).await;
-                assert_eq!(answer.reads[1].read.as_ref().unwrap().batches.len(), 2);
+                let answer = manager.fetch_isolated(&context, bounds, ReadUncommitted, None).await;
+                assert_eq!(answer.reads[1].result.as_ref().unwrap().read.batches.len(), 2);
                 assert_eq!(began.elapsed(), expected_wait, "{bounds:?} from offset {offset}");
             }
         }
@@ -171,14 +176,14 @@ async fn an_idle_session_reads_nothing_until_a_partition_calls() {
     log.tell(&manager, &alone("u", OTHER_TOPIC));
     let mut cache = sessions();
     let first = begin(&mut cache, (0, INITIAL_EPOCH), &[("t", 0), ("u", 0)]);
-    let answer = manager.consumer_fetch(&first, within(Duration::ZERO)).await;
+    let answer = manager.fetch_isolated(&first, within(Duration::ZERO), ReadUncommitted, None).await;
     assert_eq!(heard(&first, &answer).len(), 2);
 
     let idle = begin(&mut cache, (first.session_id, 1), &[]);
     assert!(idle.asked(false).expect("its turn").is_empty());
     let of = manager.clone();
     let waiting = tokio::spawn(async move {
-        let answer = of.consumer_fetch(&idle, within(Duration::from_secs(3600))).await;
+        let answer = of.fetch_isolated(&idle, within(Duration::from_secs(3600)), ReadUncommitted, None).await;
         heard(&idle, &answer)
     });
     while manager.context.config.fetch_purgatory.waiting() == 0 {
@@ -201,7 +206,7 @@ async fn a_leader_that_nobody_confirms_says_so_of_partitions_without_news() {
     let mut next = async |asked: &[(&str, i64)]| {
         let context = begin(&mut cache, turn, asked);
         turn = (context.session_id, turn.1 + 1);
-        let answer = manager.consumer_fetch(&context, within(Duration::ZERO)).await;
+        let answer = manager.fetch_isolated(&context, within(Duration::ZERO), ReadUncommitted, None).await;
         heard(&context, &answer)
     };
     assert_eq!(next(&[("t", 0)]).await, [(named("t"), Ok((0, 0)), None)]);
@@ -295,7 +300,7 @@ impl World {
         self.turn = (context.session_id, self.turn.1 + 1);
         self.changed.clear();
         let bounds = FetchBounds { max_bytes, ..within(Duration::ZERO) };
-        let answer = self.manager.consumer_fetch(&context, bounds).await;
+        let answer = self.manager.fetch_isolated(&context, bounds, ReadUncommitted, None).await;
         let mut is_news = false;
         for (name, told, end) in heard(&context, &answer) {
             let name = *TOPICS.iter().find(|topic| named(topic) == name).expect("asked for");
@@ -327,7 +332,7 @@ impl World {
         while self.fetch(200, true).await || self.fetch(200, true).await {}
         let asked: Vec<(&str, i64)> = self.consumer.iter().map(|(name, (offset, _))| (*name, *offset)).collect();
         let all = once(&asked);
-        let answer = self.manager.consumer_fetch(&all, within(Duration::ZERO)).await;
+        let answer = self.manager.fetch_isolated(&all, within(Duration::ZERO), ReadUncommitted, None).await;
         for (name, told, end) in heard(&all, &answer) {
             let (_, last) = self.consumer.iter().find(|(topic, _)| named(topic) == name).expect("asked for").1;
             // A new log start is reported only with the partition's next change.
@@ -361,8 +366,10 @@ async fn a_full_response_reads_no_further_partitions() {
     store.commit();
     for (first, expected) in [("large", [true, false, false]), ("small", [true, false, true])] {
         let bounds = FetchBounds { max_bytes: 10_000, ..within(Duration::ZERO) };
-        let answer = manager.consumer_fetch(&once(&[(first, 0), ("larger", 0), ("last", 0)]), bounds).await;
-        let have_records: Vec<bool> = answer.reads.iter().map(|of| of.read.as_ref().unwrap().size > 0).collect();
+        let answer = manager
+            .fetch_isolated(&once(&[(first, 0), ("larger", 0), ("last", 0)]), bounds, ReadUncommitted, None)
+            .await;
+        let have_records: Vec<bool> = answer.reads.iter().map(|of| of.result.as_ref().unwrap().read.size > 0).collect();
         assert_eq!(have_records, expected, "behind a {first} batch");
     }
 }
@@ -377,7 +384,7 @@ async fn a_load_poll_reports_each_produced_and_consumed_byte_once() {
     append(&manager, P, 0).unwrap();
     store.commit();
     for _ in 0..2 {
-        manager.consumer_fetch(&once(&[("t", 0)]), within(Duration::ZERO)).await;
+        manager.fetch_isolated(&once(&[("t", 0)]), within(Duration::ZERO), ReadUncommitted, None).await;
     }
     let size = manager.take_load(false).live_bytes;
     assert!(size > 0);
@@ -402,8 +409,9 @@ async fn only_a_reader_of_a_coordinator_topic_continues_at_the_log_start() {
         manager.partition(P).unwrap().delete_records(2).unwrap();
         store.commit();
         for (offset, expected) in [(1, below_start), (3, Ok(3)), (-1, out_of_range), (5, out_of_range)] {
-            let answer = manager.consumer_fetch(&once(&[(name, offset)]), within(Duration::ZERO)).await;
-            let read = answer.reads[0].read.as_ref().map_err(|error| error.kafka_code());
+            let answer =
+                manager.fetch_isolated(&once(&[(name, offset)]), within(Duration::ZERO), ReadUncommitted, None).await;
+            let read = answer.reads[0].result.as_ref().map(|found| &found.read).map_err(|error| error.kafka_code());
             let first = read.map(|read| RecordBatchHeader::parse(&read.batches[0]).unwrap().base_offset);
             assert_eq!(first, expected, "{name} at {offset}");
         }

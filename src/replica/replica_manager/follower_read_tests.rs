@@ -72,7 +72,9 @@ fn at(offset: i64) -> ConsumerFetch {
 
 fn session(fetch: ConsumerFetch) -> (FetchSessionCache, FetchContext) {
     let mut cache = FetchSessionCache::new(1, usize::MAX, Duration::ZERO);
-    let first = cache.begin((0, INITIAL_EPOCH), vec![(named("t"), fetch)], &[], Duration::ZERO, || 7).unwrap();
+    let first = cache
+        .begin_as(anonymous_client(), (0, INITIAL_EPOCH), vec![(named("t"), fetch)], &[], Duration::ZERO, || 7)
+        .unwrap();
     (cache, first)
 }
 
@@ -98,7 +100,7 @@ async fn an_idle_session_counts_as_a_consumer_and_wakes_with_the_aborted_transac
     );
     follower.clock.advance(Duration::from_secs(60));
     follower.manager.heartbeat_answered(follower.clock.now());
-    let next = cache.begin((7, 1), vec![], &[], Duration::ZERO, || 7).unwrap();
+    let next = cache.begin_as(anonymous_client(), (7, 1), vec![], &[], Duration::ZERO, || 7).unwrap();
     let mut waiting = Box::pin(follower.fetch(&next, ReadCommitted, Duration::from_hours(1)));
     assert!((&mut waiting).now_or_never().is_none() && follower.partition.has_follower_consumers());
     follower.receive(&[], 3);

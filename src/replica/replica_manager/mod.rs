@@ -97,8 +97,6 @@ mod transaction_tests;
 mod uploaded;
 
 pub use super::activity::ReplicaCounts;
-pub use super::consumer::fetch as consumer_fetch;
-pub use super::traffic;
 
 use super::consumer::answer_budget::AnswerBudget;
 use super::consumer::fetch::{ConsumerFetches, FetchBounds, FetchResult};

@@ -1,8 +1,9 @@
 //! Consumers that catch up on a broker without a tail cache. Failing all disk reads reveals which
 //! records were read ahead.
 
-use super::consumer_fetch::FetchBounds;
 use super::*;
+use crate::IsolationLevel::ReadUncommitted;
+use crate::consumer::fetch::FetchBounds;
 use crate::consumer::fetch_session::{ConsumerFetch, FINAL_EPOCH, FetchSessionCache};
 use crate::consumer::read_ahead::KEPT;
 use crate::testing::*;
@@ -43,9 +44,16 @@ impl Behind {
         let asked = ConsumerFetch { offset, current_leader_epoch: -1, last_fetched_epoch: -1, max_bytes };
         let asked = vec![(named("t"), asked)];
         let mut sessions = FetchSessionCache::new(1, usize::MAX, Duration::ZERO);
-        let fetch = sessions.begin((0, FINAL_EPOCH), asked, &[], Duration::ZERO, || 7).unwrap();
+        let fetch = sessions.begin_as(anonymous_client(), (0, FINAL_EPOCH), asked, &[], Duration::ZERO, || 7).unwrap();
         let bounds = FetchBounds { max_wait: KEPT / 2, min_bytes, max_bytes: 1 << 20 };
-        let read = self.manager.consumer_fetch(&fetch, bounds).await.reads.remove(0).read;
+        let read = self
+            .manager
+            .fetch_isolated(&fetch, bounds, ReadUncommitted, None)
+            .await
+            .reads
+            .remove(0)
+            .result
+            .map(|found| found.read);
         // A paused clock advances only when no blocking task is running.
         tokio::time::sleep(Duration::from_millis(1)).await;
         Ok(read?.batches.iter().map(|batch| RecordBatchHeader::parse(batch).unwrap().last_offset()).collect())

@@ -171,14 +171,14 @@ async fn a_log_start_is_reported_once_it_is_on_disk() {
     pair.until(|| follower.high_watermark() == 3).await;
     let (_, leader_epoch) = follower.role();
     // The writes of an earlier leader's stream, which this stream does not know.
-    follower.follow_log_start(leader_epoch, 1).unwrap();
-    follower.follow_log_start(leader_epoch, 2).unwrap();
+    follower.follow_log_start_with(leader_epoch, 1, Default::default()).unwrap();
+    follower.follow_log_start_with(leader_epoch, 2, Default::default()).unwrap();
     let reported = || follower.follower_position(leader_epoch).unwrap().log_start;
     assert_eq!(reported(), 0);
     let planted = plant(Mistake::ReportUnsyncedLogStart);
     assert_eq!(reported(), 2);
     drop(planted);
-    let deletion = pair.leader.partition(P).unwrap().delete_records_as_leader(2).unwrap();
+    let deletion = pair.leader.partition(P).unwrap().begin_deletion(2, Default::default()).unwrap();
     pair.until(|| !deletion.is_awaited()).await;
 }
 

@@ -1,4 +1,5 @@
 use super::*;
+use crate::IsolationLevel::ReadUncommitted;
 use crate::leader::replica_service::Collected;
 use crate::message::{FetchPartition, ReplicaFetchRequest, SessionTurn};
 use crate::partition::leader_ops::{AckWait, AppendRequest, RequiredAcks};
@@ -324,7 +325,8 @@ async fn a_disk_short_of_space_takes_no_records_of_clients_and_everything_else()
         manager.set_disk_space(space);
         let refused = append(&manager, P, 0).unwrap_err();
         assert_eq!((refused.clone(), refused.kafka_code()), (ReplicaError::ShortOfSpace, 56), "clients try again");
-        let read = manager.find_offset(P, LeaderEpoch::NONE, OffsetSpec::Latest).await.unwrap();
+        let read =
+            manager.find_offset_isolated(P, LeaderEpoch::NONE, OffsetSpec::Latest, ReadUncommitted).await.unwrap();
         assert!(read.offset > 0, "it is read");
     }
     let partition = manager.partition(P).unwrap();

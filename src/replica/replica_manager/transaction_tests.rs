@@ -64,7 +64,7 @@ fn sessions() -> FetchSessionCache {
 
 fn full_fetch(sessions: &mut FetchSessionCache, epoch: i32, offset: i64, max_bytes: usize) -> FetchContext {
     let fetch = ConsumerFetch { offset, current_leader_epoch: -1, last_fetched_epoch: -1, max_bytes };
-    sessions.begin((0, epoch), vec![(named("t"), fetch)], &[], Duration::ZERO, || 7).unwrap()
+    sessions.begin_as(anonymous_client(), (0, epoch), vec![(named("t"), fetch)], &[], Duration::ZERO, || 7).unwrap()
 }
 
 #[tokio::test]
@@ -93,7 +93,8 @@ async fn a_session_rests_at_the_last_stable_offset_until_its_isolation_level_cha
         FetchNews { high_watermark: 1, log_start: 0, has_records: false, must_say: false },
         0,
     );
-    let mut next = |epoch| sessions.begin((7, epoch), vec![], &[], Duration::ZERO, || 7).unwrap();
+    let mut next =
+        |epoch| sessions.begin_as(anonymous_client(), (7, epoch), vec![], &[], Duration::ZERO, || 7).unwrap();
     assert!(leader.fetch(&next(1), ReadCommitted, Duration::ZERO).await.is_none());
     let result = leader.fetch(&next(2), ReadUncommitted, Duration::ZERO).await.unwrap();
     assert_eq!((result.read.batches.len(), result.last_stable_offset), (1, 0));

@@ -28,7 +28,7 @@ fn leader() -> Lone {
         leader.append(batch(7, sequence, 0));
     }
     leader.store.commit();
-    assert!(!leader.partition.delete_records_as_leader(1).unwrap().is_awaited());
+    assert!(!leader.partition.begin_deletion(1, Default::default()).unwrap().is_awaited());
     leader
 }
 
@@ -63,7 +63,7 @@ fn a_follower_cannot_rejoin_with_deleted_records() {
 fn further_deletions_do_not_keep_a_follower_out() {
     let leader = leader();
     assert!(!joins(&leader, 0));
-    let deletion = leader.partition.delete_records_as_leader(2).unwrap();
+    let deletion = leader.partition.begin_deletion(2, Default::default()).unwrap();
     leader.partition.delete_records(3).unwrap();
     assert!(joins(&leader, 1) && deletion.is_awaited());
     assert!(joins(&leader, 2) && !deletion.is_awaited());

@@ -8,6 +8,7 @@ mod offload;
 pub use no_gap::no_gap;
 pub use offload::offload;
 
+use super::consumer::fetch_session::SessionClient;
 use super::error::ReplicaError;
 use super::follower::fetcher::FetcherConfig;
 use super::named_topic::{NamedPartition, NamedTopic};
@@ -19,6 +20,7 @@ use super::replica_manager::{ReplicaManager, ReplicaManagerConfig};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
+use rookery_base::principal::Principal;
 use rookery_peer::{
     AddressBook, Carrier, Lane, LocalIdentity, PeerConfig, PeerError, PeerEvents, PeerIdentity, PeerPool, PeerService,
     ProbeOutcome, kind,
@@ -39,8 +41,8 @@ use rookery_raft::record::{
 use rookery_storage::tail_cache::TailCache;
 use rookery_storage::{AppendOrigin, CleanerPolicy, LogConfig, LogDirectory, MemoryStore, TimestampType};
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 use uuid::Uuid;
 
@@ -62,6 +64,12 @@ pub const EAGER_POLICY: CleanerPolicy = CleanerPolicy {
     load_factor: 0.9,
     batch_bytes_max: usize::MAX,
 };
+
+/// A consumer that has not logged in, and that names topics.
+pub fn anonymous_client() -> SessionClient<'static> {
+    static PRINCIPAL: LazyLock<Principal> = LazyLock::new(Principal::anonymous);
+    SessionClient { principal: &PRINCIPAL, client_id: "", uses_topic_ids: false }
+}
 
 /// The first partition of a topic, as a consumer names it.
 pub fn named(name: &str) -> NamedPartition {

@@ -26,7 +26,6 @@ use std::sync::Arc;
 
 /// What a principal with a wide grant lacks.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum SchemasNeed {
     /// With a Deny that hides a subject, if there is one.
     EverySubject(Option<Arc<AccessControlEntry>>),

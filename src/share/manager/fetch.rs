@@ -11,7 +11,7 @@ use bytes::Bytes;
 use rookery_base::memory::Held;
 use rookery_coordinator::group::share::FencingToken;
 use rookery_raft::ids::TopicIdPartition;
-use rookery_replica::answer_budget;
+use rookery_replica::consumer::answer_budget;
 use std::sync::Arc;
 use std::time::Duration;
 

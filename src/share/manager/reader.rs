@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 use rookery_base::memory::Held;
 use rookery_base::planted::planted;
 use rookery_protocol::batch::RecordBatch;
-use rookery_replica::consumer_read::ReadOutcome;
+use rookery_replica::partition::consumer_read::ReadOutcome;
 use rookery_replica::{ConsumerFetch, IsolatedRead, IsolationLevel, ReplicaError};
 use rookery_storage::{self as storage, AbortedTransaction, ReadLimit, StorageError};
 use std::collections::{BTreeMap, VecDeque};

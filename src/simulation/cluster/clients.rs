@@ -6,7 +6,7 @@ use super::{NODES, PRODUCERS, ProducerState, World, life_of};
 use crate::simulation::process::SESSION;
 use rand::RngExt;
 use rookery_raft::ids::{LeaderEpoch, NodeId, TopicIdPartition};
-use rookery_replica::partition_leader::AckWait;
+use rookery_replica::partition::leader_ops::AckWait;
 use rookery_replica::testing::batches::batch;
 use rookery_replica::testing::no_gap;
 use rookery_replica::{AppendRequest, ReplicaError, RequiredAcks};

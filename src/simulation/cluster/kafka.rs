@@ -1,9 +1,9 @@
 //! Sends encoded Kafka requests to a node's handlers, in place of a client connection.
 
 use super::{Violation, World};
-use crate::net::{ConnectionInfo, Handled, RequestBudget, RequestHandler};
 use bytes::Bytes;
 use futures_util::FutureExt;
+use rookery_kafka::net::{ConnectionInfo, Handled, RequestBudget, RequestHandler};
 use rookery_protocol::messages::header::read_response;
 use rookery_protocol::messages::{Request, request_frame};
 use std::sync::Arc;

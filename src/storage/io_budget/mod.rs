@@ -24,7 +24,6 @@ use std::time::{Duration, Instant};
 
 /// A kind of background work.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub enum IoClass {
     Reclaim,
     Cleaner,

@@ -156,7 +156,6 @@ pub use mirrored::gap_batch;
 pub use peer_repair::{PeerBatch, Repaired};
 pub use producer_memory::ProducerAges;
 pub use read::{LogRead, ReadLimit};
-#[cfg(feature = "rocksdb")]
 pub(crate) use rebuild::replay_batch;
 pub use recheck::Rechecked;
 pub use rookery_protocol::batch::TimestampType;

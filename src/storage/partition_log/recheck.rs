@@ -22,7 +22,6 @@ const RECHECK_NOTED_MAX: usize = 2 * NOTED_MAX;
 
 /// The result of [`PartitionLog::recheck`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Rechecked {
     /// The last offsets of the damaged batches that need a repair, ascending. They are noted.
     pub damaged: Vec<i64>,

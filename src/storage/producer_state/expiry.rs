@@ -11,7 +11,6 @@ use std::collections::BTreeSet;
 
 /// What a producer without an open transaction loses when it is shrunk.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub enum ProducerClass {
     /// All but its last batch. A retry of an older one is refused, never stored twice.
     SeveralBatches,

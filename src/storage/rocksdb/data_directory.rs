@@ -25,9 +25,8 @@ pub const FORMAT_VERSION: u32 = STAMP_FORMAT;
 pub(super) const STAMP_FORMAT: u32 = 4;
 /// Adds transactions and compaction.
 pub(super) const COMPACTION_FORMAT: u32 = 3;
-/// The format of a new directory, and the least of an open one. Format 1 has no journal and keeps
-/// batches in RocksDB's blob files, from which they are read until they are deleted.
-pub(super) const JOURNAL_FORMAT: u32 = 2;
+/// The format of a new directory, and the oldest that a release wrote.
+const JOURNAL_FORMAT: u32 = 2;
 pub(super) const PROPERTIES: &str = "directory.json";
 const ADDRESSES: &str = "addresses.json";
 pub(super) const LOCK: &str = "directory.lock";
@@ -51,6 +50,9 @@ pub enum DirectoryError {
         /// The parse error.
         reason: String,
     },
+    /// It has format 1, which has no journal.
+    #[error("{0} has format version 1, which no release of Rookery wrote and this version cannot read")]
+    Unreleased(PathBuf),
     /// A newer version wrote it.
     #[error("{path} has format version {found}; this version reads up to {FORMAT_VERSION}")]
     TooNew {
@@ -155,7 +157,6 @@ impl DataDirectory {
     /// The first of a node's `log.dirs` that is missing or empty, and so would be formatted. Skips
     /// those that the first directory has recorded: they stay offline instead. Creates nothing.
     /// Blocks.
-    #[doc(hidden)]
     pub fn find_empty(paths: &[PathBuf]) -> Result<Option<&Path>, DirectoryError> {
         let recorded = paths.first().map(|first| Self::other_paths(first)).unwrap_or_default();
         for path in paths.iter().filter(|path| !recorded.contains(path)) {
@@ -168,7 +169,6 @@ impl DataDirectory {
     }
 
     /// Whether a process has the directory open. Creates nothing. Blocks.
-    #[doc(hidden)]
     pub fn is_locked(path: &Path) -> io::Result<bool> {
         let Some(lock) = if_present(File::options().write(true).open(path.join(LOCK)))? else { return Ok(false) };
         match lock.try_lock() {
@@ -221,6 +221,9 @@ impl DataDirectory {
         // The version first: the rest of a newer format need not be readable.
         let json: serde_json::Value = serde_json::from_slice(&text).map_err(|e| damaged(e.to_string()))?;
         let found = json.get("format_version").and_then(serde_json::Value::as_u64).unwrap_or(0);
+        if found == 1 {
+            return Err(DirectoryError::Unreleased(path.to_owned()));
+        }
         if found > u64::from(FORMAT_VERSION) {
             return Err(DirectoryError::TooNew {
                 path: path.to_owned(),
@@ -441,6 +444,8 @@ mod tests {
         let file = temp.path().join(PROPERTIES);
         fs::write(&file, b"{\"format_version\": 99}").unwrap();
         assert!(refusal(temp.path(), NODE).contains("format version 99"));
+        fs::write(&file, b"{\"format_version\": 1}").unwrap();
+        assert!(refusal(temp.path(), NODE).contains("format version 1, which no release"));
         fs::write(&file, b"{\"format").unwrap();
         let line = refusal(temp.path(), NODE);
         assert!(line.contains("damaged") && !line.contains('\n'), "{line}");

@@ -68,7 +68,7 @@ pub fn block_cache() -> Cache {
     Cache::new_lru_cache(2 * MIB)
 }
 
-pub fn index_family(cache: &Cache, hook: Arc<tables::CompactionHook>, path: &Path) -> Options {
+pub fn index_family(cache: &Cache, hook: Arc<tables::CompactionHook>) -> Options {
     let mut options = column_family(cache);
     let mut blocks = BlockBasedOptions::default();
     blocks.set_block_cache(cache);
@@ -77,7 +77,7 @@ pub fn index_family(cache: &Cache, hook: Arc<tables::CompactionHook>, path: &Pat
     options.set_block_based_table_factory(&blocks);
     // Never reached, so RocksDB starts no flush by itself.
     options.set_write_buffer_size(1024 * MIB);
-    tables::install_compaction_filter(&mut options, hook, path);
+    tables::install_compaction_filter(&mut options, hook);
     options
 }
 

@@ -136,7 +136,7 @@ impl Processes {
         Ok(String::from_utf8_lossy(&text).into_owned())
     }
 
-    /// Fails if a node has sent an error code that `src/net/error_codes.rs` lacks.
+    /// Fails if a node has sent an error code that `src/kafka/net/error_codes.rs` lacks.
     pub fn check_error_codes(&self) -> Result<()> {
         for node in self.0.iter().filter(|node| node.log.exists()) {
             let log = fs::read(&node.log)?;

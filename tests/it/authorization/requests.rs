@@ -31,7 +31,7 @@ pub fn produce(topics: &[Topic], is_transactional: bool) -> ProduceRequest {
         if is_transactional {
             batch = batch.producer(999_999, 0, 0).transactional(true);
         }
-        batch.push(rookery::client::now_ms(), None, Some(b"value".as_slice()), &[]);
+        batch.push(rookery_client::now_ms(), None, Some(b"value".as_slice()), &[]);
         let records = Some(batch.build().unwrap().into_bytes().into());
         produce::TopicProduceData {
             name,

@@ -37,7 +37,7 @@ pub fn provider() -> (tempfile::NamedTempFile, Vec<String>) {
 }
 
 fn token_with(seed: u8, lifetime_s: i64, more: Value) -> String {
-    let expiry = rookery::client::now_ms() / 1000 + lifetime_s;
+    let expiry = rookery_client::now_ms() / 1000 + lifetime_s;
     let mut claims = json!({ "iss": "provider", "aud": "kafka", "sub": "admin", "iat": expiry - 600, "exp": expiry });
     claims.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
     let message = [json!({ "alg": "EdDSA", "kid": "1" }), claims].map(|part| BASE64.encode(part.to_string())).join(".");

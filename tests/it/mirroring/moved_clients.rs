@@ -84,7 +84,7 @@ fn request(sequence: i32, timestamp: i64, compression: Compression) -> ProduceRe
 
 #[test]
 fn a_running_producer_waits_for_the_promotion_and_its_retries_are_stored_once() {
-    let now = rookery::client::now_ms();
+    let now = rookery_client::now_ms();
     let write_as = |cluster: &Cluster, sequence, compression| {
         let request = request(sequence, now + i64::from(sequence), compression);
         let response = send(cluster, 9, &request, |r| r.responses[0].partition_responses[0].error_code);

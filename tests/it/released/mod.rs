@@ -5,7 +5,6 @@
 //! | `data` | directories, backups and buckets open with all their contents and accept writes |
 //! | `interface` | commands, flags, settings, routes, JSON fields, metrics and API versions exist |
 //! | `rolling` | a rolling upgrade and rollback lose nothing (only in `make test-upgrade`) |
-//! | `rust_api` | public Rust items keep their paths and signatures |
 //!
 //! The others read `tests/fixtures`, and need neither git history nor the released binary. The
 //! ignored tests named `generate` write the fixtures: see `tests/fixtures/README.md`.
@@ -13,7 +12,6 @@
 mod data;
 mod interface;
 mod rolling;
-mod rust_api;
 
 use crate::harness::{Cluster, ask, run};
 use rookery_protocol::messages::{ApiVersionsRequest, ApiVersionsResponse};

@@ -23,7 +23,6 @@ pub const MAINTENANCE_MAX: Duration = Duration::from_secs(30 * 24 * 3600);
 
 /// What would break if a broker stopped together with all brokers that are in maintenance.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct StopCheck {
     /// The first 100 partitions that would be below `min.insync.replicas`.
     pub partitions: Vec<BlockedPartition>,
@@ -35,7 +34,6 @@ pub struct StopCheck {
 
 /// A partition that needs the broker.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct BlockedPartition {
     /// The partition.
     pub partition: TopicPartition,

@@ -15,7 +15,6 @@ const TABLE: StateTable = StateTable::AutomaticMoves;
 
 /// The state of a [`MoveMark`]. [`super`] lists the transitions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum MarkState {
     /// Part of a plan that an operator applied, and not started yet.
     Queued,
@@ -42,7 +41,6 @@ impl MarkState {
 
 /// The durable record of one of the balancer's moves.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct MoveMark {
     /// The state.
     pub state: MarkState,

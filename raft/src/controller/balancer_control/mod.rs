@@ -59,7 +59,6 @@ pub struct ProposedMove {
 
 /// An operation of the balancer, or of an operator on it.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum BalancerCommand {
     /// Starts each valid move. Returns `Results`.
     Start(Vec<ProposedMove>),
@@ -96,7 +95,6 @@ pub enum BalancerCommand {
 
 /// The result of a [`BalancerCommand`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum BalancerResponse {
     /// The command took effect.
     Done,

@@ -46,7 +46,6 @@ pub const REPORTS_MAX: usize = 1000;
 
 /// An input to elections from outside the ISR.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum ElectionCommand {
     /// This broker is opening its store, and will report afterwards.
     Starting(NodeId),
@@ -80,7 +79,6 @@ impl ElectionCommand {
 
 impl Controller {
     /// Makes elections from outside the ISR wait for log reports, which the brokers must send.
-    #[doc(hidden)]
     #[must_use]
     pub fn comparing_logs(mut self) -> Self {
         self.cluster.log_reports.is_enabled = true;

@@ -4,7 +4,6 @@ use serde::{Deserialize, Serialize};
 
 /// A refused item. The text is the message for the client.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum SecurityError {
     /// INVALID_REQUEST.
     #[error("{0}")]
@@ -34,11 +33,9 @@ pub enum SecurityError {
     #[error("{0}")]
     UnacceptableCredential(String),
     /// DUPLICATE_RESOURCE.
-    #[doc(hidden)]
     #[error("the user exists, with other credentials")]
     UserExists,
     /// POLICY_VIOLATION, with the name of the mirror.
-    #[doc(hidden)]
     #[error(
         "mirror {0} would copy this user again: delete it on the source, or lock it out here with `rookery acl deny` \
          or `rookery user set-password`"

@@ -18,9 +18,7 @@ use std::collections::BTreeSet;
 const MEMBERSHIPS_MAX: usize = 1_000_000;
 
 /// A change to the stored groups of one user. Names have no prefix.
-#[doc(hidden)]
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct MembershipChange {
     pub user: String,
     pub add: Vec<String>,

@@ -24,7 +24,6 @@ pub use acls::CLUSTER_RESOURCE_NAME;
 pub use audit_anchors::AuditAnchor;
 pub use error::SecurityError;
 pub use first_admin::first_admin;
-#[doc(hidden)]
 pub use memberships::MembershipChange;
 pub use quotas::{ENTITY_CLIENT_ID, ENTITY_IP, ENTITY_USER, QuotaChange, QuotaKind};
 pub use scram::{SCRAM_ITERATIONS, ScramChange, has_scram_pair};
@@ -49,7 +48,6 @@ const ITEMS_MAX: usize = 10_000;
 
 /// A change to the cluster's security metadata.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum SecurityCommand {
     /// Creates the ACLs that do not exist yet. Their ids are ignored. Returns `Results`.
     CreateAcls(Vec<AccessControlEntry>),
@@ -99,7 +97,6 @@ pub enum SecurityCommand {
     /// had a [`first_admin()`]. Returns `FirstAdminCreated` or `Done`.
     CreateFirstAdmin(Vec<UserScramCredential>),
     /// Ends a user's HTTP sessions (`metadata.version` 7). Returns `Done`.
-    #[doc(hidden)]
     EndSessions {
         /// The user name, without `User:`.
         user: String,
@@ -109,19 +106,15 @@ pub enum SecurityCommand {
         with_tokens: bool,
     },
     /// Creates the users that do not exist (`metadata.version` 8). Returns `Results`.
-    #[doc(hidden)]
     ImportUsers(Vec<ScramUser>),
     /// Changes the stored groups of a user (`metadata.version` 8). Returns `Groups`.
-    #[doc(hidden)]
     AlterMemberships(MembershipChange),
     /// Like `CreateToken`, with the groups that its owner has claimed (`metadata.version` 8).
-    #[doc(hidden)]
     CreateTokenInGroups(NewToken, UserGroups),
 }
 
 /// The result of a [`SecurityCommand`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum SecurityResponse {
     /// There is nothing to report.
     Done,
@@ -136,7 +129,6 @@ pub enum SecurityResponse {
     /// This command created the first admin.
     FirstAdminCreated,
     /// The user's stored groups after the change.
-    #[doc(hidden)]
     Groups(Result<UserGroups, SecurityError>),
 }
 

@@ -111,7 +111,6 @@ impl SecurityControl<'_> {
 }
 
 /// Whether the user's two credentials count as one password.
-#[doc(hidden)]
 pub fn has_scram_pair(image: &MetadataImage, user: &str) -> bool {
     let both =
         [ScramMechanism::Sha256, ScramMechanism::Sha512].map(|mechanism| image.scram.credential(user, mechanism));

@@ -69,7 +69,6 @@ impl DelegationToken {
     }
 
     /// The groups that the owner's bearer token claimed when it created this token.
-    #[doc(hidden)]
     pub fn groups(&self, image: &MetadataImage) -> UserGroups {
         let lines = image.configs.table(TABLE).get(&self.token_id).unwrap_or_default().split('\n');
         UserGroups::stored(lines.filter_map(|line| line.strip_prefix(UserGroups::PREFIX)))

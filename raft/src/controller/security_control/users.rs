@@ -12,7 +12,6 @@ use std::collections::BTreeSet;
 const MECHANISMS: [ScramMechanism; 2] = [ScramMechanism::Sha256, ScramMechanism::Sha512];
 
 /// All credentials of one user. A user without any does not exist.
-#[doc(hidden)]
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct ScramUser {
     pub name: String,

@@ -23,7 +23,6 @@ const RELEASED: &str = "the bucket was released: run `rookery tiering take-over`
 
 impl Controller {
     /// With `Some`, topics can be tiered before the bucket is claimed.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_bucket(mut self, bucket: Option<BucketSettings>) -> Self {
         self.cluster.bucket = bucket;

@@ -31,15 +31,11 @@ mod topic_rules;
 pub mod units;
 
 pub(crate) use balancer::BALANCER_PREFIX;
-#[doc(hidden)]
 pub use group::{APPLY_CREATED, APPLY_GROUP_PREFIX};
 pub use group::{CLIENT_METRICS_CONFIGS, GROUP_CONFIGS};
 pub use kind::{ConfigType, address_counts, is_listed_replica};
-#[doc(hidden)]
 pub use offset_reset::{OFFSET_RESET, OffsetReset};
-#[doc(hidden)]
 pub use saved_tails::SAVED_TAIL_RETENTION;
-#[doc(hidden)]
 pub use slow_disk::SLOW_DISK_THRESHOLD;
 pub use topic::TOPIC_CONFIGS;
 

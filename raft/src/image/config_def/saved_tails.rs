@@ -5,7 +5,6 @@ use super::ConfigType::Long;
 use super::Effect::Does;
 use super::broker::live;
 
-#[doc(hidden)]
 pub const SAVED_TAIL_RETENTION: &str = "log.saved.tail.retention.ms";
 
 #[rustfmt::skip]

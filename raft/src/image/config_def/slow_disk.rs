@@ -5,7 +5,6 @@ use super::ConfigType::Int;
 use super::Effect::Does;
 use super::broker::live;
 
-#[doc(hidden)]
 pub const SLOW_DISK_THRESHOLD: &str = "slow.disk.threshold.ms";
 
 #[rustfmt::skip]

@@ -63,7 +63,6 @@ impl EventsImage {
     }
 
     /// The same events, with config values only for the resources that `is_visible` accepts.
-    #[doc(hidden)]
     pub fn with_configs_of(&self, is_visible: impl Fn(&ConfigResource) -> bool) -> Self {
         let mut events = self.events.clone();
         for (number, event) in self.iter() {
@@ -382,7 +381,6 @@ impl ConfigTransition {
     /// The mirror, if this is a change of its state rather than of a config. [`Happening`] was
     /// released as an exhaustive enum, so it has no variant for that. The values are the states of
     /// a topic, or the mirror's phases if the resource is the cluster.
-    #[doc(hidden)]
     pub fn mirror(&self) -> Option<&str> {
         self.name.strip_prefix(MIRROR_PREFIX)
     }
@@ -462,7 +460,6 @@ impl Happening {
     }
 
     /// The mirror it is about, if it is about one.
-    #[doc(hidden)]
     pub fn mirror(&self) -> Option<&str> {
         let Self::ConfigsChanged(configs) = self else { return None };
         configs.listed.first()?.mirror()

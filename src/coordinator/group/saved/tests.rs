@@ -158,7 +158,7 @@ async fn coordinator(image: &Arc<MetadataImage>) -> (GroupCoordinator<MemoryLog>
     let log = Arc::new(MemoryLog::new());
     log.lead(0, LeaderEpoch(1));
     let coordinator = GroupCoordinator::new(GroupConfig::default(), || 1);
-    coordinator.set_partitions(Some(1));
+    coordinator.runtime.set_partition_count(Some(1));
     coordinator.runtime.set_image(image);
     coordinator.elected(&log, 0, LeaderEpoch(1));
     while coordinator.runtime.import(0, |_, _, _| ()).await.is_err() {

@@ -399,7 +399,7 @@ async fn an_empty_log_forgets_an_open_transaction_only_if_its_marker_may_be_gone
         open.push(0, Some(b"a"), None, &[]);
         partition.append_as_follower(EPOCH, log.end(), &[open.build().unwrap().into_bytes()], 1).unwrap();
         broker.store.commit();
-        partition.follow_log_start(EPOCH, 1).unwrap();
+        partition.follow_log_start_with(EPOCH, 1, Default::default()).unwrap();
 
         let leader = CompactionState { horizon, basis_offset: 3, ..CompactionState::default() };
         partition.append_fetched(EPOCH, log.end(), &[keyed(b'b', 2, 0)], 3, leader).unwrap();

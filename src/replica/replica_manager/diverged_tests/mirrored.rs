@@ -100,7 +100,10 @@ async fn clients_write_only_after_the_switch() {
     let epoch = pair.mirror(TopicState::Mirroring, None);
     leader.append_mirrored(from_source(2, "X"), epoch, 2).unwrap();
     assert_eq!(leader.write_refusal().unwrap().code, ErrorCode::PolicyViolation);
-    assert_eq!(leader.delete_records_as_leader(1).unwrap_err().kafka_code(), ErrorCode::PolicyViolation.code());
+    assert_eq!(
+        leader.begin_deletion(1, Default::default()).unwrap_err().kafka_code(),
+        ErrorCode::PolicyViolation.code()
+    );
     assert!(leader.append_marker(TransactionMarker::new(7, 0, 0, false), MarkerRules::default(), epoch).is_err());
     assert!(leader.abort_mirrored_transactions(epoch).is_err());
     assert!(leader.follows_source_retention());

@@ -5,8 +5,8 @@ use super::{STALL_MAX_MS, TOPIC, Violation, World, require};
 use rookery_protocol::messages::MetadataRequest;
 use rookery_protocol::messages::metadata::MetadataRequestTopic;
 use rookery_raft::ids::{LeaderEpoch, TopicIdPartition};
-use rookery_replica::partition_leader::AckWait;
-use rookery_replica::purgatory::DelayedProduce;
+use rookery_replica::partition::leader_ops::AckWait;
+use rookery_replica::partition::purgatory::DelayedProduce;
 use rookery_replica::testing::{acks_of_leader, batch};
 use rookery_replica::{AppendRequest, RequiredAcks, Role};
 

@@ -11,10 +11,9 @@ use parking_lot::Mutex;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::ffi::{CStr, CString, c_char, c_int, c_void};
-use std::fs::DirEntry;
 use std::marker::PhantomData;
 use std::os::unix::ffi::OsStrExt;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 use std::{ptr, slice};
 
@@ -46,8 +45,7 @@ pub struct Scope<'a> {
     pub tables: TableFilter<'a>,
     /// Exclusive upper bound.
     pub end: Option<&'a [u8]>,
-    /// Also returns keys that a range tombstone covers, and therefore reads every block. Values in
-    /// blob files are not read, and appear empty.
+    /// Also returns keys that a range tombstone covers, and therefore reads every block.
     pub includes_deleted: bool,
 }
 
@@ -69,7 +67,6 @@ impl<'a> Cursor<'a> {
             let options = sys::rocksdb_readoptions_create();
             sys::rocksdb_readoptions_set_fill_cache(options, 0);
             sys::rocksdb_readoptions_set_ignore_range_deletions(options, scope.includes_deleted.into());
-            sys::rocksdb_readoptions_set_allow_unprepared_value(options, scope.includes_deleted.into());
             if let Some(end) = scope.end {
                 sys::rocksdb_readoptions_set_iterate_upper_bound(options, end.as_ptr().cast(), end.len());
             }
@@ -165,25 +162,9 @@ thread_local! {
 /// [`compact_tables`] leaves it alone.
 pub type CompactionHook = Mutex<Option<Box<dyn FnOnce() + Send>>>;
 
-/// The state of a filter factory.
-struct Factory {
-    hook: Arc<CompactionHook>,
-    directory: PathBuf,
-}
-
-impl Factory {
-    fn may_have_blobs(&self) -> bool {
-        let is_blob = |file: DirEntry| file.path().extension().is_some_and(|extension| extension == "blob");
-        std::fs::read_dir(&self.directory).map_or(true, |mut files| files.any(|file| file.map_or(true, is_blob)))
-    }
-}
-
 /// Lets [`compact_tables`] drop keys of a column family, and makes compactions yield the CPU.
-///
-/// With a filter, RocksDB reads the value of every key, which in format 1 is a whole batch in a
-/// blob file. So while `directory` has such files, only compactions that drop keys get a filter.
-pub fn install_compaction_filter(options: &mut Options, hook: Arc<CompactionHook>, directory: &Path) {
-    let state = Box::into_raw(Box::new(Factory { hook, directory: directory.to_owned() })).cast();
+pub fn install_compaction_filter(options: &mut Options, hook: Arc<CompactionHook>) {
+    let state = Box::into_raw(Box::new(hook)).cast();
     // SAFETY: `options` is live and takes ownership of the factory, which owns `state`.
     unsafe {
         let factory =
@@ -202,7 +183,7 @@ extern "C" fn name(_: *mut c_void) -> *const c_char {
 
 unsafe extern "C" fn drop_state(state: *mut c_void) {
     // SAFETY: the factory's destructor passes the pointer from `Box::into_raw`, once.
-    drop(unsafe { Box::from_raw(state.cast::<Factory>()) });
+    drop(unsafe { Box::from_raw(state.cast::<Arc<CompactionHook>>()) });
 }
 
 unsafe extern "C" fn new_filter(
@@ -210,17 +191,14 @@ unsafe extern "C" fn new_filter(
     context: *mut sys::rocksdb_compactionfiltercontext_t,
 ) -> *mut sys::rocksdb_compactionfilter_t {
     // SAFETY: the factory keeps its state alive.
-    let factory = unsafe { &*state.cast::<Factory>() };
+    let hook = unsafe { &*state.cast::<Arc<CompactionHook>>() };
     // SAFETY: RocksDB passes a context that is valid during the call.
     let is_manual = unsafe { sys::rocksdb_compactionfiltercontext_is_manual_compaction(context) } != 0;
     if is_manual
         && !COMPACTS_TABLES.get()
-        && let Some(hook) = factory.hook.lock().take()
+        && let Some(hook) = hook.lock().take()
     {
         hook();
-    }
-    if DROP_KEY.with_borrow(Option::is_none) && factory.may_have_blobs() {
-        return ptr::null_mut();
     }
     // SAFETY: the callbacks use no state. RocksDB takes ownership of the filter.
     unsafe { sys::rocksdb_compactionfilter_create(ptr::null_mut(), Some(no_state), Some(drops_key), Some(name)) }

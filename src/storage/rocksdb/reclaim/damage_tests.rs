@@ -214,32 +214,6 @@ fn a_restart_does_not_extend_the_pin_of_an_illegible_block() {
 }
 
 #[test]
-fn a_damaged_blob_of_format_1_starts_no_compaction_and_fails_none() {
-    let temp = tempfile::tempdir().unwrap();
-    let store = open(temp.path());
-    let db = store.with_engine(|engine| Ok(engine.index.current()?.clone())).unwrap();
-    let family = class_family(&db, CLASS);
-    db.set_options_cf(&family, &[("enable_blob_files", "true")]).unwrap();
-    let directory = logs(&store);
-    let both = [(); 2].map(|()| directory.get_or_create(new_partition(), CLASS).unwrap());
-    // Two tables that overlap, so a compaction has to rewrite them.
-    for _ in 0..2 {
-        both.iter().for_each(|log| append(log, 10, 400));
-        store.with_engine(Engine::checkpoint).unwrap();
-    }
-    let blob = files_ending(temp.path(), "blob").pop_first().unwrap();
-    fs::File::options().write(true).open(blob).unwrap().write_all_at(b"rot", 200).unwrap();
-
-    store.reclaim().unwrap();
-    assert_eq!(tables(&store, CLASS).len(), 2, "keys that the walk did not reach are not deleted");
-    db.compact_range_cf(&family, None::<&[u8]>, None::<&[u8]>);
-    assert_eq!(tables(&store, CLASS).len(), 1);
-    append(&both[1], 1, 400);
-    store.with_engine(|engine| engine.index.current()?.flush_cf(&family).map_err(store_error)).unwrap();
-    assert_eq!((store.health(), store.damaged_tables()), (StoreHealth::Online, 0));
-}
-
-#[test]
 fn a_class_with_a_damaged_table_frees_small_batches_and_keeps_few_tables() {
     let indexed = Indexed::new();
     indexed.flip(FIRST_KEY);

@@ -263,10 +263,7 @@ impl Job {
     /// Compacts the column family unless a table is damaged, which would take the store offline.
     /// So would a disk that has filled up meanwhile, and cannot take the `output_bytes`.
     pub fn check_and_compact(&self, output_bytes: u64) -> Result<Outcome, StorageError> {
-        // Damage in a blob file of format 1 fails no compaction.
-        if let Some(what) = self.scan(&mut all_keys(), true, &mut |_, _| Ok(()))?
-            && table_number(&what).is_some()
-        {
+        if let Some(what) = self.scan(&mut all_keys(), true, &mut |_, _| Ok(()))? {
             return Ok(Outcome::FoundDamage(what));
         }
         if output_bytes > self.usable()? / 2 {

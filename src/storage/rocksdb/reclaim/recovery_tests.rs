@@ -358,30 +358,3 @@ fn lists_that_cannot_be_decoded_are_derived_again() {
     node.assert_is_normal();
     assert_eq!(node.read(&log).unwrap().len(), 20);
 }
-
-#[test]
-fn a_recovery_that_restarts_interrupt_keeps_batches_in_blob_files_of_format_1() {
-    let mut node = Node::new();
-    let set_blobs = |node: &Node, is_enabled| {
-        let db = node.store.with_engine(|engine| engine.index.current().cloned()).unwrap();
-        db.set_options_cf(&db.cf_handle(CLASS.column_family()).unwrap(), &[("enable_blob_files", is_enabled)]).unwrap();
-    };
-    let [kept, hit] = [(); 2].map(|()| node.log(CLASS));
-    set_blobs(&node, "true");
-    write(&kept, 100, 400);
-    node.compact(CLASS.column_family());
-    set_blobs(&node, "false");
-    write(&hit, 200, 100);
-    node.checkpoint();
-    let written = node.read(&kept).unwrap();
-    overwrite(&node.largest_table(CLASS.column_family()), 20_000, &SECTOR);
-    node.find_damage(CLASS.column_family());
-    node.delete(&hit);
-    for _ in 0..3 {
-        node.store.with_reclaimer(|reclaimer| reclaimer.history.lock().jobs.wait = Duration::ZERO);
-        node.store.reclaim().unwrap();
-        node.restart();
-    }
-    node.assert_is_normal();
-    assert!(node.read(&kept).unwrap() == written);
-}

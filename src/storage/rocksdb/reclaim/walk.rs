@@ -53,7 +53,7 @@ pub(super) struct LiveKeys {
     pub count: u64,
     /// An upper bound on their size in a table.
     pub bytes: u64,
-    /// Whether damage outside the tables, such as in a blob file of format 1, ended the walk.
+    /// Whether damage that names no table ended the walk.
     pub is_partial: bool,
     /// Whether the bytes come from the runs, and there is no count.
     pub is_estimate: bool,

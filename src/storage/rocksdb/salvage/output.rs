@@ -147,7 +147,7 @@ impl Output {
         let path = store.path();
         let buffers = WriteBufferManager::new_write_buffer_manager(WRITE_BUFFER_BYTES, false);
         let cache = options::block_cache();
-        let family = |name| ColumnFamilyDescriptor::new(name, options::index_family(&cache, Default::default(), &path));
+        let family = |name| ColumnFamilyDescriptor::new(name, options::index_family(&cache, Default::default()));
         let db = Database::open_cf_descriptors(&options::database(&path, &buffers), &path, family_names().map(family));
         Ok(Self { db: Some(db.map_err(store_error)?), batch: WriteBatch::default() })
     }

@@ -7,7 +7,7 @@ use crate::journal::{Segments, bad_sectors};
 use crate::log_store::{LogStore, Loss, StoreGeneration};
 use crate::rocksdb::catalog::Catalog;
 use crate::rocksdb::commit::{CommitQueue, CommitThread};
-use crate::rocksdb::data_directory::{JOURNAL_FORMAT, Part};
+use crate::rocksdb::data_directory::Part;
 use crate::rocksdb::database::{Database, family_names};
 use crate::rocksdb::errors::{damaged, directory_error, store_error};
 use crate::rocksdb::ffi::flush_pace::FlushPace;
@@ -63,9 +63,8 @@ impl RocksDbStore {
             // Record the loss first, because the next steps destroy the evidence.
             self.flag_loss()?;
         }
-        // Both must be durable before the first commit.
+        // This must be durable before the first commit.
         directory.keep_part(Part::PartitionLogs).map_err(directory_error)?;
-        directory.raise_format(JOURNAL_FORMAT).map_err(directory_error)?;
         let last_commit = witnessed.last_commit();
         let Witnessed { db, mark, .. } = witnessed;
         let in_doubt = self.open_mark.begin(self.generation().0 > 0).map_err(io_error)?;
@@ -184,7 +183,7 @@ fn open_database(
     let names = Database::list_cf(&database_options, path).unwrap_or_default();
     let marker = names.iter().any(|name| name == SALVAGED_FAMILY).then_some(SALVAGED_FAMILY);
     let families = family_names().chain(marker).map(|name| {
-        let mut options = options::index_family(&cache, compaction_hook.clone(), path);
+        let mut options = options::index_family(&cache, compaction_hook.clone());
         options.set_disable_auto_compactions(damaged_families.contains(name));
         ColumnFamilyDescriptor::new(name, options)
     });

@@ -26,13 +26,11 @@ pub fn check_index(database: &Path) -> Result<(), StorageError> {
 
 impl RocksDbStore {
     /// Lets every open salvage an index that is provably corrupt, instead of failing.
-    #[doc(hidden)]
     pub fn enable_salvage(&self) {
         self.may_salvage.store(true, Ordering::Release);
     }
 
     /// [`check_complete`](Self::check_complete), without the errors that a salvage ends. Blocks.
-    #[doc(hidden)]
     pub fn check_startable(directory: &DataDirectory) -> Result<(), StorageError> {
         match Self::check_complete(directory) {
             Err(StorageError::Corrupt(what)) if inspection::is_damage(&directory.path().join("log"), &what) => Ok(()),

@@ -4,7 +4,7 @@ use super::{CONTROLLER, RACKS, Size, fails, incarnation};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
-use rookery::gossip::{GossipEvent, Liveness};
+use rookery_gossip::{GossipEvent, Liveness};
 use rookery_raft::controller::failure_watcher::{Evidence, FailureWatcher, FailureWatcherConfig, Verdict};
 use rookery_raft::controller::{
     BrokerHeartbeatRequest, Controller, ControllerConfig, ControllerRequest, ControllerResponse, CreateTopicsRequest,

@@ -1,7 +1,7 @@
 //! The gossip of every node, on virtual time. A datagram takes one millisecond.
 
 use super::{CONTROLLER, fails, incarnation};
-use rookery::gossip::{GossipEvent, GossipIdentity, GossipProfile, Swim, SwimConfig};
+use rookery_gossip::{GossipEvent, GossipIdentity, GossipProfile, Swim, SwimConfig};
 use rookery_raft::ids::{ClusterId, NodeId};
 use std::collections::BTreeSet;
 use std::net::SocketAddr;

@@ -9,7 +9,7 @@ mod cluster;
 mod gossip;
 
 use cluster::Cluster;
-use rookery::{BenchmarkBalancer, BenchmarkRound};
+use rookery_balancer::benchmark::{BenchmarkBalancer, BenchmarkRound};
 use rookery_raft::controller::balancer_control::BalancerResponse;
 use rookery_raft::controller::{CommandResponse, ControllerCommand};
 use rookery_raft::ids::{IncarnationId, NodeId};

@@ -27,7 +27,7 @@ pub fn post(cluster: &Cluster, route: &str, user: &str) -> String {
 fn has_logged_out(cluster: &Cluster, user: &str) -> bool {
     let cookie = post(cluster, "login", user);
     let claims = BASE64_URL_SAFE_NO_PAD.decode(cookie.split(['=', '.']).nth(1).unwrap()).unwrap();
-    serde_json::from_slice::<Value>(&claims).unwrap()["issued_ms"].as_i64().unwrap() > rookery::client::now_ms()
+    serde_json::from_slice::<Value>(&claims).unwrap()["issued_ms"].as_i64().unwrap() > rookery_client::now_ms()
 }
 
 #[test]

@@ -58,7 +58,7 @@ fn produce_colliding(cluster: &Cluster, topic: &str) {
     let records = fetch(cluster, topic, 0, 0).records.unwrap().into_bytes();
     let copied = RecordBatches::new(records).next().unwrap().unwrap();
     let mut batch = RecordBatchBuilder::new().producer(copied.header().producer_id, copied.header().producer_epoch, 0);
-    batch.push(rookery::client::now_ms(), None, Some(b"record-000001"), &[]);
+    batch.push(rookery_client::now_ms(), None, Some(b"record-000001"), &[]);
     let records = Some(batch.build().unwrap().into_bytes().into());
     let partition_data = vec![PartitionProduceData { index: 0, records }];
     let topic_data = vec![TopicProduceData { name: topic.into(), partition_data, ..Default::default() }];
