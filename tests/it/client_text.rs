@@ -19,7 +19,7 @@ fn assert_printable(output: &str) {
 fn start(log_format: &str) -> Cluster {
     let mut cluster = Cluster::planned(&[Role::Both]);
     let format = format!("log.format={log_format}");
-    cluster.launch_with(0, &["--set", &format, "--set", "group.initial.rebalance.delay.ms=0"]);
+    cluster.launch_with(0, &["--set", &format]);
     cluster.wait_ready(0);
     cluster.rookery(&["topic", "create", "t", "--partitions", "1"], "");
     cluster.produce("t", 0..1);

@@ -1,11 +1,12 @@
 //! Real node processes, driven through the command line: records survive kill -9 of a leader, and a
 //! killed node recovers from its disk.
 
-use crate::harness::{Cluster, expected};
+use crate::harness::{Cluster, Role, expected};
 
 #[test]
 fn acknowledged_records_survive_kill_9_of_every_node_in_turn() {
-    let mut cluster = Cluster::start(3);
+    let mut cluster = Cluster::planned(&[Role::Both; 3]).with_real_defaults();
+    cluster.launch_all();
     cluster.rookery(&["topic", "create", "t", "--partitions", "3"], "");
     cluster.produce("t", 0..1000);
     assert_eq!(cluster.consume("t"), expected(1000));
@@ -26,7 +27,8 @@ fn acknowledged_records_survive_kill_9_of_every_node_in_turn() {
 
 #[test]
 fn a_node_alone_is_a_cluster_and_leaves_in_order() {
-    let mut cluster = Cluster::start(1);
+    let mut cluster = Cluster::planned(&[Role::Both; 1]).with_real_defaults();
+    cluster.launch_all();
     cluster.rookery(&["topic", "create", "t"], "");
     cluster.produce("t", 0..100);
     let status = cluster.terminate(0);

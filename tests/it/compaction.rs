@@ -7,7 +7,7 @@ use std::path::Path;
 const TOPIC: &str = "table";
 
 fn launch(cluster: &mut Cluster, i: usize) {
-    let settings = ["log.cleaner.backoff.ms=100", "log.retention.check.interval.ms=200", "log.dirs.reserve.bytes=0"];
+    let settings = ["log.cleaner.backoff.ms=100", "log.retention.check.interval.ms=200"];
     cluster.launch_with(i, settings.map(|setting| ["--set", setting]).as_flattened());
 }
 
@@ -42,7 +42,7 @@ fn disk_bytes(path: &Path) -> u64 {
 #[test]
 fn compaction_keeps_the_latest_values_frees_the_disk_and_survives_a_crash() {
     let mut cluster = Cluster::planned(&[Role::Both]);
-    cluster.launch_with(0, &["--set", "log.cleaner.enable=false", "--set", "log.dirs.reserve.bytes=0"]);
+    cluster.launch_with(0, &["--set", "log.cleaner.enable=false"]);
     cluster.wait_ready(0);
     create_topic(&cluster);
     let value = "x".repeat(64 << 10);

@@ -8,10 +8,9 @@ use std::ops::Range;
 use std::process::Command;
 
 const REMEDY: &str = "rookery restore --new-cluster";
-const NO_RESERVE: &str = "--set=log.dirs.reserve.bytes=0";
 
 fn launch(cluster: &mut Cluster, nodes: Range<usize>) {
-    nodes.clone().for_each(|i| cluster.launch_with(i, &[NO_RESERVE]));
+    nodes.clone().for_each(|i| cluster.launch(i));
     for i in nodes {
         cluster.wait_ready(i);
         let address = format!("\"peer\": \"127.0.0.1:{}\"", cluster.nodes[i].peer);
@@ -88,7 +87,7 @@ fn a_copy_with_the_originals_voter_list_does_not_replace_its_stopped_original() 
 
     // Another name for the same port is no copy.
     let alias = format!("--set=advertised.peer.listener=localhost:{}", original.nodes[2].peer);
-    original.launch_with(2, &[NO_RESERVE, &alias]);
+    original.launch_with(2, &[&alias]);
     original.wait_ready(2);
     assert_eq!(original.consume("t"), expected(100));
 }

@@ -46,6 +46,18 @@ const SLOW_FAILOVER: [&str; 5] = [
     "--set=broker.session.timeout.ms=15000",
 ];
 
+/// The defaults of `--ephemeral` that spare a test disk space and waiting. Internal topics have
+/// three partitions, so that each of three brokers coordinates something.
+const LIGHT_DEFAULTS: [&str; 7] = [
+    "--set=log.dirs.reserve.bytes=0",
+    "--set=log.dirs.free.bytes.soft=16777216",
+    "--set=log.dirs.free.bytes.hard=8388608",
+    "--set=group.initial.rebalance.delay.ms=0",
+    "--set=group.streams.initial.rebalance.delay.ms=0",
+    "--set=offsets.topic.num.partitions=3",
+    "--set=transaction.state.log.num.partitions=3",
+];
+
 /// What a node is (`process.roles`).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Role {
@@ -96,12 +108,14 @@ pub struct Cluster {
     pub is_secured: bool,
     /// Whether subsequent launches use [`SLOW_FAILOVER`].
     pub fails_over_slowly: bool,
+    /// Whether subsequent launches omit [`LIGHT_DEFAULTS`], which override a config file.
+    pub has_real_defaults: bool,
     /// After those who use it.
     dir: tempfile::TempDir,
 }
 
 impl Drop for Cluster {
-    /// Fails the test if a node has sent an error code that `src/net/error_codes.rs` lacks.
+    /// Fails the test if a node has sent an error code that `src/kafka/net/error_codes.rs` lacks.
     fn drop(&mut self) {
         for i in 0..self.nodes.len() {
             let log = std::fs::read(self.log(i)).unwrap_or_default();
@@ -142,7 +156,14 @@ impl Cluster {
             binary: BINARY.into(),
             is_secured: false,
             fails_over_slowly: false,
+            has_real_defaults: false,
         }
+    }
+
+    /// Gives the nodes of a planned cluster the defaults that users get.
+    pub fn with_real_defaults(mut self) -> Cluster {
+        self.has_real_defaults = true;
+        self
     }
 
     /// Launches every node and waits until all are ready.
@@ -181,6 +202,9 @@ impl Cluster {
         if self.is_secured {
             args.push(format!("--config={}", self.security_file("server.properties").display()));
             args.push(format!("--set=listeners=SASL_SSL://127.0.0.1:{}", node.kafka));
+        }
+        if !self.has_real_defaults {
+            args.extend(LIGHT_DEFAULTS.map(str::to_owned));
         }
         if self.fails_over_slowly {
             args.extend(SLOW_FAILOVER.map(str::to_owned));

@@ -31,7 +31,7 @@ fn error(code: i16) -> ErrorCode {
 /// A node whose `__consumer_offsets` was created by a client.
 fn coordinator(setting: &str) -> Cluster {
     let mut cluster = Cluster::planned(&[Role::Both]);
-    cluster.launch_with(0, &["--set", "group.initial.rebalance.delay.ms=0", "--set", setting]);
+    cluster.launch_with(0, &["--set", setting]);
     cluster.wait_ready(0);
     let topic = CreatableTopic {
         name: GROUP_METADATA_TOPIC.into(),

@@ -9,7 +9,7 @@ use tempfile::NamedTempFile;
 /// One node with the topics `t` and `u`, of two partitions each.
 fn start() -> Cluster {
     let mut cluster = Cluster::planned(&[Role::Both]);
-    cluster.launch_with(0, &["--set", "group.initial.rebalance.delay.ms=0"]);
+    cluster.launch(0);
     cluster.wait_ready(0);
     for topic in ["t", "u"] {
         run(&cluster, &format!("topic create {topic} --partitions 2 --config retention.ms=-1"), "");

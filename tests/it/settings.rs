@@ -62,7 +62,7 @@ fn is_let_in(port: u16, address: [u8; 4]) -> bool {
 
 #[test]
 fn an_address_that_leaks_connections_does_not_lock_out_another() {
-    let mut cluster = Cluster::planned(&[Role::Both]);
+    let mut cluster = Cluster::planned(&[Role::Both]).with_real_defaults();
     cluster.launch_with(0, &["--set", "max.connections=20"]);
     cluster.wait_ready(0);
     let port = cluster.nodes[0].kafka;
@@ -72,7 +72,7 @@ fn an_address_that_leaks_connections_does_not_lock_out_another() {
 
 #[test]
 fn settings_of_a_node_are_the_defaults_of_its_topics() {
-    let mut cluster = Cluster::planned(&[Role::Both]);
+    let mut cluster = Cluster::planned(&[Role::Both]).with_real_defaults();
     let set = ["--set", "message.max.bytes=3000", "--set", "log.retention.hours=1", "--set", "min.insync.replicas=1"];
     cluster.launch_with(0, &[&set[..], &["--set", "memory.budget=128MiB"]].concat());
     cluster.wait_ready(0);
@@ -125,7 +125,7 @@ fn a_topic_whose_retention_changes_its_class_reads_on_without_a_gap() {
 
 #[test]
 fn what_the_cluster_decides_is_taken_from_its_formation_and_changed_for_all() {
-    let mut cluster = Cluster::planned(&[Role::Both; 3]);
+    let mut cluster = Cluster::planned(&[Role::Both; 3]).with_real_defaults();
     (0..3).for_each(|i| cluster.launch_with(i, &["--set", "min.insync.replicas=3"]));
     (0..3).for_each(|i| cluster.wait_ready(i));
     cluster.rookery(&["topic", "create", "t"], "");

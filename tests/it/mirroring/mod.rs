@@ -26,8 +26,7 @@ use rookery_protocol::messages::{DeleteRecordsRequest, FetchRequest};
 use serde_json::Value;
 use std::process::Output;
 
-const SETTINGS: [&str; 4] = [
-    "--set=log.dirs.reserve.bytes=0",
+const SETTINGS: [&str; 3] = [
     "--set=offsets.topic.num.partitions=1",
     "--set=transaction.state.log.num.partitions=1",
     "--set=log.cleaner.backoff.ms=100",

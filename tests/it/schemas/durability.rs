@@ -12,7 +12,7 @@ const STATUS: &str = "/admin/v1/schemas";
 const SKIPPED: i64 = 100_000;
 
 fn start(cluster: &mut Cluster, settings: &[&str]) -> Client {
-    cluster.launch_with(0, &[settings, &["--set=log.dirs.reserve.bytes=0"]].concat());
+    cluster.launch_with(0, settings);
     cluster.wait_ready(0);
     let client = Client::plain(cluster, 0);
     cluster.until("the registry responds", || cluster.get(0, "/subjects"));

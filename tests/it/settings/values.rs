@@ -13,7 +13,7 @@ const BROKER: (i8, &str) = (4, "1");
 const GROUP: (i8, &str) = (32, "g");
 
 fn start(flags: &[&str]) -> (Cluster, u16) {
-    let mut cluster = Cluster::planned(&[Role::Both]);
+    let mut cluster = Cluster::planned(&[Role::Both]).with_real_defaults();
     cluster.launch_with(0, flags);
     cluster.wait_ready(0);
     let port = cluster.nodes[0].kafka;

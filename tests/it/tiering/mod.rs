@@ -21,10 +21,7 @@ use std::path::{Path, PathBuf};
 /// With the default upload interval, only [`flush`] uploads a segment that is not full.
 const SETTINGS: &str = "\
 remote.storage.restore.key=only-for-tests-0123456789abcdef0123
-log.retention.check.interval.ms=100
-log.dirs.reserve.bytes=0
-offsets.topic.num.partitions=1
-transaction.state.log.num.partitions=1";
+log.retention.check.interval.ms=100";
 /// Keeps records in the bucket only, although local retention names them.
 const NO_BACKFILL: &str = "remote.log.manager.fetch.max.bytes.per.second=1";
 const SHORT_INTERVAL: &str = "remote.storage.upload.interval.ms=500";
