@@ -3,8 +3,8 @@
 //! Each `interface.txt` in `tests/fixtures` is the same list, taken from a released binary. Each
 //! line is `subject: name name ...`. Additions pass, and help texts are free to change.
 
-use super::{api_versions, bucket, bucket_arguments, command, fixtures, path_from, release_folder};
-use crate::harness::{BINARY, Cluster, Role, run};
+use super::{api_versions, bucket, bucket_arguments, command, fixtures, path_from, planned, release_folder};
+use crate::harness::{BINARY, Cluster, run};
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
@@ -12,7 +12,8 @@ use std::fs;
 use std::path::Path;
 
 /// Commands whose JSON output is listed, run in this order on one node. `$DIR` is a temporary
-/// directory, `$DATA` the data directory, and `$SOURCE` a cluster with the topic `m`.
+/// directory, `$DATA` the data directory, `$FIXTURES` is `tests/fixtures`, and `$SOURCE` a cluster
+/// with the topic `m`.
 const SCRIPT: &[&str] = &[
     "topic create t --partitions 1 --bootstrap",
     "produce t --bootstrap",
@@ -53,6 +54,10 @@ const SCRIPT: &[&str] = &[
     "cluster finalize-upgrade --dry-run --http",
     "user create u --bootstrap",
     "user list --bootstrap",
+    "user add-group u dev ops --bootstrap",
+    "user groups --bootstrap",
+    "user remove-group u dev --bootstrap",
+    "user import $FIXTURES/kafka-metadata-dump.txt --bootstrap",
     "user delete u --bootstrap",
     "quota set --user u producer_byte_rate=1000 --bootstrap",
     "quota list --bootstrap",
@@ -82,7 +87,9 @@ const SCRIPT: &[&str] = &[
     "mirror alter m --throttle 5MB --http",
     "mirror pause m --http",
     "mirror resume m --http",
+    "mirror promote m --dry-run --http",
     "mirror failover m --http",
+    "mirror attach m --discard --dry-run --http",
     "mirror delete m --http",
     "config set topic m remote.storage.enable=true --bootstrap",
     "tiering flush --http",
@@ -92,11 +99,29 @@ const SCRIPT: &[&str] = &[
     "backup --data-dir $DATA --to $DIR/backup",
     "restore --from $DIR/backup --dry-run",
     "restore --from $DIR/backup --data-dir $DIR/restored",
+    "salvage --data-dir $DIR/restored --dry-run",
+    "apply $DIR/declared.yaml --bootstrap",
+    "export --bootstrap",
 ];
 
+/// The file for `rookery apply`, which also gives `rookery export` its sections.
+const DECLARED: &str = r#"
+owner: shop
+cluster: {config: {log.retention.ms: 14d}}
+topics: [{name: orders, partitions: 1, config: {retention.ms: 30d}}]
+queues: [{name: emails, partitions: 1}]
+groups: [{name: app, config: {consumer.session.timeout.ms: 50s}}]
+quotas: [{user: billing, consumer_byte_rate: 1MiB}]
+schemas: [{subject: orders-value, file: long.avsc, compatibility: full}]
+"#;
+
 /// Each release's list, and the entries of it that this build lacks on purpose.
-const RELEASES: &[(&str, &[&str])] =
-    &[("interface.txt", WITHDRAWN), ("2dd6ccb2/interface.txt", &[]), ("717520e3/interface.txt", &[])];
+const RELEASES: &[(&str, &[&str])] = &[
+    ("interface.txt", WITHDRAWN),
+    ("2dd6ccb2/interface.txt", &[]),
+    ("717520e3/interface.txt", &[]),
+    ("607bdeed/interface.txt", &[]),
+];
 
 const WITHDRAWN: &[&str] = &[
     // Refused, so that a client with an unset plan does not rebalance the whole cluster.
@@ -113,7 +138,7 @@ struct Interface(BTreeMap<String, BTreeSet<String>>);
 impl Interface {
     /// The interface of a binary that was built from the checkout `source`.
     fn of(binary: &Path, source: &Path) -> Self {
-        let mut cluster = Cluster::planned(&[Role::Both]);
+        let mut cluster = planned(1);
         cluster.binary = binary.into();
         let mirrored = Cluster::start(1);
         command(&mirrored, "topic create m --partitions 1 --bootstrap");
@@ -179,8 +204,10 @@ impl Interface {
         for schema in ["int", "long"] {
             fs::write(directory.path().join(format!("{schema}.avsc")), format!("\"{schema}\"")).unwrap();
         }
+        fs::write(directory.path().join("declared.yaml"), DECLARED).unwrap();
         for line in SCRIPT {
             let expanded = line
+                .replace("$FIXTURES", fixtures().to_str().unwrap())
                 .replace("$DIR", directory.path().to_str().unwrap())
                 .replace("$DATA", cluster.data_dir(0).to_str().unwrap())
                 .replace("$SOURCE", &mirrored.bootstrap());
@@ -253,9 +280,7 @@ impl Interface {
     /// Adds each metric's kind and labels. A node exports many only after some event, so they come
     /// from the generated page, which the tests of `telemetry::catalogue` compare with the code.
     fn add_metrics(&mut self, source: &Path) {
-        // Releases up to 2dd6ccb2 have the page at the second path.
-        let paths = ["docs/reference/metrics.md", "docs/metrics.md"];
-        let page = paths.iter().find_map(|path| fs::read_to_string(source.join(path)).ok()).unwrap();
+        let page = fs::read_to_string(source.join("docs/reference/metrics.md")).unwrap();
         for row in page.lines().filter(|line| line.starts_with("| `rookery_")) {
             let cells: Vec<&str> = row.split('|').map(|cell| cell.trim_matches([' ', '`'])).collect();
             self.add(&format!("metric {}", cells[1]), cells[3].split_terminator(", ").chain([cells[2]]));

@@ -1,25 +1,37 @@
-//! Compatibility with the released commits, f83a2cd (0.1.0), 2dd6ccb2 (0.2.0) and 717520e3 (0.3.0).
+//! Compatibility with the released commits: f83a2cd (0.1.0), 2dd6ccb2 (0.2.0), 717520e3 (0.3.0) and
+//! 607bdeed (0.4.0).
 //!
 //! | file | what it checks |
 //! |---|---|
 //! | `data` | directories, backups and buckets open with all their contents and accept writes |
 //! | `interface` | commands, flags, settings, routes, JSON fields, metrics and API versions exist |
-//! | `rolling` | a rolling upgrade and rollback lose nothing (only in `make test-upgrade`) |
+//! | `upgrade` | upgrades of three nodes under load lose nothing (only in `make test-upgrade`) |
 //!
 //! The others read `tests/fixtures`, and need neither git history nor the released binary. The
 //! ignored tests named `generate` write the fixtures: see `tests/fixtures/README.md`.
 
 mod data;
 mod interface;
-mod rolling;
+mod upgrade;
 
-use crate::harness::{Cluster, ask, run};
+use crate::harness::{Cluster, Role, ask, run};
 use rookery_protocol::messages::{ApiVersionsRequest, ApiVersionsResponse};
 use serde_json::Value;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 fn fixtures() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures")
+}
+
+/// Nodes that are broker and controller, with the defaults that users get.
+fn planned(count: usize) -> Cluster {
+    Cluster::planned(&vec![Role::Both; count]).with_real_defaults()
+}
+
+fn extract_to(archive: &Path, directory: &Path) {
+    std::fs::create_dir(directory).unwrap();
+    assert!(Command::new("tar").arg("-xzf").arg(archive).current_dir(directory).status().unwrap().success());
 }
 
 /// The path in a required environment variable.
@@ -50,8 +62,13 @@ fn bucket_arguments(cluster: &Cluster) -> [String; 2] {
 /// Runs a command with `--output json` and returns its first value, or its error message.
 /// `--http` and `--bootstrap` get the cluster's addresses. Standard input is one record.
 fn try_command(cluster: &Cluster, line: &str) -> Result<Value, String> {
+    try_command_at(cluster, 0, line)
+}
+
+/// Like [`try_command`], with the HTTP address of node `i`.
+fn try_command_at(cluster: &Cluster, i: usize, line: &str) -> Result<Value, String> {
     let line = line
-        .replace("--http", &format!("--http 127.0.0.1:{}", cluster.nodes[0].http))
+        .replace("--http", &format!("--http 127.0.0.1:{}", cluster.nodes[i].http))
         .replace("--bootstrap", &format!("--bootstrap {}", cluster.bootstrap()));
     let args: Vec<&str> = line.split(' ').chain(["--output", "json"]).collect();
     let output = run(&cluster.binary, &args, "record\n");

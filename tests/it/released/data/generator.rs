@@ -84,7 +84,7 @@ pub fn launch(cluster: &mut Cluster, i: usize, more: &[String]) {
 fn form_cluster(binary: &Path) -> Cluster {
     let rebuilds = run(binary, &["quorum", "rebuild", "-h"], "").status.success();
     let count = if rebuilds { 3 } else { 1 };
-    let mut cluster = Cluster::planned(&[Role::Both, Role::Controller, Role::Controller][..count]);
+    let mut cluster = Cluster::planned(&[Role::Both, Role::Controller, Role::Controller][..count]).with_real_defaults();
     cluster.binary = binary.into();
     (0..count).for_each(|i| launch(&mut cluster, i, &[]));
     (0..count).for_each(|i| cluster.wait_ready(i));

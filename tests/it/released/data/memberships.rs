@@ -3,9 +3,9 @@
 
 use super::contents::{SETTINGS, TOPIC};
 use super::{extract, generator};
-use crate::harness::{Cluster, Role};
+use crate::harness::Cluster;
 use crate::mirroring::{assert_contains, run};
-use crate::released::{fixtures, path_from};
+use crate::released::{fixtures, path_from, planned};
 
 const FIXTURE: &str = "memberships-metadata-8.tar.gz";
 const USERS: [&str; 2] = ["in-snapshot", "in-log"];
@@ -13,7 +13,7 @@ const USERS: [&str; 2] = ["in-snapshot", "in-log"];
 #[test]
 #[ignore = "writes a fixture"]
 fn generate() {
-    let mut cluster = Cluster::planned(&[Role::Both]);
+    let mut cluster = planned(1);
     cluster.binary = path_from("FIXTURE_BINARY");
     let start = |cluster: &mut Cluster| {
         let binary = generator::neutral_command(&cluster.binary);

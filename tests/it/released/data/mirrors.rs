@@ -3,9 +3,9 @@
 
 use super::contents::{SETTINGS, TOPIC};
 use super::{extract, fetch, generator};
-use crate::harness::{Cluster, Role, expected};
+use crate::harness::{Cluster, expected};
 use crate::raw_clients::{Producer, send};
-use crate::released::{command, committed_offset, fixtures, path_from, release_folder};
+use crate::released::{command, committed_offset, fixtures, path_from, planned, release_folder};
 use rookery_protocol::batch::{RecordBatchBuilder, RecordBatches};
 use rookery_protocol::messages::ProduceRequest;
 use rookery_protocol::messages::produce::{PartitionProduceData, TopicProduceData};
@@ -20,9 +20,10 @@ fn topics(mirror: &str) -> [String; 2] {
 #[test]
 #[ignore = "writes a fixture"]
 fn generate() {
-    let mut source = Cluster::planned(&[Role::Both]);
-    let mut target = Cluster::planned(&[Role::Both]);
+    let mut source = planned(1);
+    let mut target = planned(1);
     target.binary = path_from("FIXTURE_BINARY");
+    source.binary = target.binary.clone();
     let address = source.bootstrap();
     generator::launch(&mut source, 0, &[]);
     let arguments = [format!("--set=mirror.sources={address}")];
@@ -74,6 +75,11 @@ fn stored_mirrors_keep_their_states_offsets_and_open_transactions() {
 #[test]
 fn the_mirrors_of_717520e3_keep_their_states_offsets_and_open_transactions() {
     check("717520e3/mirrors.tar.gz");
+}
+
+#[test]
+fn the_mirrors_of_607bdeed_keep_their_states_offsets_and_open_transactions() {
+    check("607bdeed/mirrors.tar.gz");
 }
 
 fn check(fixture: &str) {

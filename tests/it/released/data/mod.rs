@@ -2,11 +2,12 @@
 //!
 //! A fixture is one node's directory after three runs, the last ended by kill -9. Its data is
 //! spread over RocksDB tables, a journal tail, a metadata snapshot and the metadata log after it.
-//! `generator` writes that data, and the other modules define it. `mirrors`, `standby` and
-//! `tiered` have fixtures of their own.
+//! `generator` writes that data, and the other modules define it. `memberships`, `mirrors`,
+//! `standby` and `tiered` have fixtures of their own.
 
 mod access;
 mod contents;
+mod declared;
 mod deleted_topics;
 mod exactly_once;
 mod extents;
@@ -20,7 +21,7 @@ mod security;
 mod standby;
 mod tiered;
 
-use super::{command, committed_offset, fixtures, metadata_version};
+use super::{command, committed_offset, extract_to, fixtures, metadata_version, planned};
 use crate::harness::{Cluster, Role, ask, expected, refused, server_args};
 use crate::raw_clients::Producer;
 use contents::{BATCHES_PER_RUN, CONFIGS, LOG_START, RECORDS_PER_BATCH, RECORDS_PER_RUN, RUNS, SETTINGS, TOPIC};
@@ -33,7 +34,6 @@ use rookery_protocol::messages::offset_for_leader_epoch::{OffsetForLeaderPartiti
 use rookery_protocol::messages::{DeleteRecordsRequest, FetchRequest, ListOffsetsRequest, OffsetForLeaderEpochRequest};
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
 const MAX_BYTES: usize = 1 << 20;
 
@@ -42,14 +42,9 @@ fn archives() -> Vec<PathBuf> {
 }
 
 fn extract(archive: &Path) -> Cluster {
-    let cluster = Cluster::planned(&[Role::Both]);
+    let cluster = planned(1);
     extract_to(archive, &cluster.data_dir(0));
     cluster
-}
-
-fn extract_to(archive: &Path, directory: &Path) {
-    fs::create_dir(directory).unwrap();
-    assert!(Command::new("tar").arg("-xzf").arg(archive).current_dir(directory).status().unwrap().success());
 }
 
 #[test]
@@ -97,11 +92,17 @@ test_archives! {
     metadata_8: "directory-4-metadata-8.tar.gz",
     release_2dd6ccb2: "2dd6ccb2-directory-3-metadata-5.tar.gz",
     release_717520e3: "717520e3-directory-4-metadata-7.tar.gz",
+    release_607bdeed: "607bdeed-directory-4-metadata-8.tar.gz",
 }
 
 #[test]
-fn a_released_directory_keeps_all_its_contents_through_a_salvage() {
+fn the_directory_of_717520e3_keeps_all_its_contents_through_a_salvage() {
     check_archive("717520e3-directory-4-metadata-7.tar.gz", |cluster| crate::salvage::damage_manifest(cluster, 0));
+}
+
+#[test]
+fn the_directory_of_607bdeed_keeps_all_its_contents_through_a_salvage() {
+    check_archive("607bdeed-directory-4-metadata-8.tar.gz", |cluster| crate::salvage::damage_manifest(cluster, 0));
 }
 
 fn check_archive(file: &str, prepare: fn(&Cluster)) {

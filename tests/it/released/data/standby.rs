@@ -6,10 +6,11 @@
 
 use super::contents::{SETTINGS, TOPIC};
 use super::{end_of_epoch, extract, generator};
-use crate::harness::{Cluster, Role, expected};
+use crate::harness::{Cluster, expected};
 use crate::mirroring::{assert_contains, await_text, exits, run};
-use crate::released::{command, fixtures, path_from, release_folder};
+use crate::released::{command, fixtures, path_from, planned, release_folder};
 use std::fs;
+use std::path::Path;
 
 const FIXTURE: &str = "standby-metadata-8.tar.gz";
 /// Each has a topic and a user of the same name.
@@ -18,9 +19,10 @@ const MIRRORS: [&str; 2] = ["in-snapshot", "in-log"];
 #[test]
 #[ignore = "writes a fixture"]
 fn generate() {
-    let mut source = Cluster::planned(&[Role::Both]);
-    let mut target = Cluster::planned(&[Role::Both]);
+    let mut source = planned(1);
+    let mut target = planned(1);
     target.binary = path_from("FIXTURE_BINARY");
+    source.binary = target.binary.clone();
     source.secure();
     source.launch_with(0, SETTINGS);
     let address = source.bootstrap();
@@ -60,8 +62,17 @@ fn generate() {
 
 #[test]
 fn stored_mirrors_keep_their_users_and_reserved_epochs() {
+    check(&fixtures().join(FIXTURE));
+}
+
+#[test]
+fn the_mirrors_of_607bdeed_keep_their_users_and_reserved_epochs() {
+    check(&fixtures().join("607bdeed").join(FIXTURE));
+}
+
+fn check(fixture: &Path) {
     // Without `mirror.sources`, the node does not contact the stored address.
-    let mut cluster = extract(&fixtures().join(FIXTURE));
+    let mut cluster = extract(fixture);
     cluster.launch_with(0, SETTINGS);
     cluster.wait_ready(0);
     for name in MIRRORS {

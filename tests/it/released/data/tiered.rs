@@ -1,20 +1,22 @@
-//! A released node with two log directories, tiered topics and schemas. Its contents are read in
-//! three ways: from its directories, from their backups, and from its bucket alone.
+//! A released node with two log directories, tiered topics, schemas and declared resources. Its
+//! contents are read in three ways: from its directories, their backups, and its bucket alone.
 //!
 //! The generator publishes a restore point, adds records, takes the backups, begins a move between
 //! the directories, and kills the node.
 
 use super::contents::{self, BATCHES_PER_RUN, LOG_START, RECORDS_PER_RUN, SETTINGS, TOPIC};
+use super::declared::{self, OWNERS, SaslListener};
 use super::{check_batches, extract_to, generator, move_log_start, offset_at, queues, schemas};
-use crate::harness::{Cluster, Role, ask, expected};
+use crate::harness::{Cluster, ask, expected};
 use crate::raw_clients::Producer;
-use crate::released::{bucket, bucket_arguments, command, committed_offset, fixtures, path_from, release_folder};
+use crate::released::{
+    bucket, bucket_arguments, command, committed_offset, fixtures, path_from, planned, release_folder,
+};
 use rookery_protocol::messages::alter_replica_log_dirs::{AlterReplicaLogDir, AlterReplicaLogDirTopic};
 use rookery_protocol::messages::{AlterReplicaLogDirsRequest, DescribeLogDirsRequest};
 use std::fs;
 use std::path::PathBuf;
 
-const RELEASE: &str = "717520e3";
 /// Each log directory has an archive, a backup and an untiered topic of this name.
 const DIRECTORIES: [&str; 2] = ["first", "second"];
 /// The batches of [`TOPIC`] that are only in the bucket. The later ones are only on a disk.
@@ -101,20 +103,24 @@ fn write_topics(cluster: &Cluster) {
 #[test]
 #[ignore = "writes a fixture"]
 fn generate() {
-    let mut cluster = Cluster::planned(&[Role::Both]);
+    let mut cluster = planned(1);
     cluster.binary = path_from("FIXTURE_BINARY");
     fs::create_dir(bucket(&cluster)).unwrap();
-    let arguments = arguments(&cluster);
-    generator::launch(&mut cluster, 0, &arguments);
+    let listener = SaslListener::new();
+    let first_run = [arguments(&cluster), listener.arguments(&cluster, &OWNERS[..1])].concat();
+    generator::launch(&mut cluster, 0, &first_run);
     wait_for_bucket(&mut cluster);
     write_topics(&cluster);
+    declared::write(&cluster, &listener, OWNERS[0]);
     let producer_id = contents::new_producer_id(&cluster);
     (0..UPLOADED_BATCHES / 2).for_each(|number| contents::produce(&cluster, number, producer_id));
     move_log_start(&cluster, TOPIC, LOG_START);
     offload(&cluster, TOPIC);
     generator::force_metadata_snapshot(&cluster);
-    generator::restart(&mut cluster, &arguments);
+    let second_run = [arguments(&cluster), listener.arguments(&cluster, &OWNERS)].concat();
+    generator::restart(&mut cluster, &second_run);
     wait_for_bucket(&mut cluster);
+    declared::write(&cluster, &listener, OWNERS[1]);
     check_batches(&cluster, UPLOADED_BATCHES / 2);
     assert_eq!(committed_offset(&cluster, "group"), 3);
     (UPLOADED_BATCHES / 2..UPLOADED_BATCHES).for_each(|number| contents::produce(&cluster, number, producer_id));
@@ -145,34 +151,75 @@ fn generate() {
     fs::write(folder.join("schemas.json"), export).unwrap();
 }
 
-fn fixture(name: &str) -> PathBuf {
-    fixtures().join(RELEASE).join(name)
+/// The fixture of one release.
+struct Release {
+    commit: &'static str,
+    /// Present if the fixture has the contents of [`declared`].
+    listener: Option<SaslListener>,
+}
+
+impl Release {
+    fn file(&self, name: &str) -> PathBuf {
+        fixtures().join(self.commit).join(name)
+    }
+}
+
+/// Gives each release its own tests, so that they run in parallel.
+macro_rules! test_releases {
+    ($($test:ident),*) => {
+        $(mod $test {
+            use super::{Release, SaslListener};
+
+            #[test]
+            fn release_717520e3() {
+                super::$test(&Release { commit: "717520e3", listener: None });
+            }
+
+            #[test]
+            fn release_607bdeed() {
+                super::$test(&Release { commit: "607bdeed", listener: Some(SaslListener::new()) });
+            }
+        })*
+    };
+}
+
+test_releases! {
+    two_log_directories_open_with_their_bucket_and_finish_a_move,
+    the_backups_of_both_log_directories_are_restored,
+    a_cluster_is_restored_from_the_bucket_alone,
+    the_export_of_the_schemas_is_imported
 }
 
 /// A node without log directories.
-fn planned_with_bucket() -> Cluster {
-    let cluster = Cluster::planned(&[Role::Both]);
-    extract_to(&fixture("bucket.tar.gz"), &bucket(&cluster));
+fn planned_with_bucket(release: &Release) -> Cluster {
+    let cluster = planned(1);
+    extract_to(&release.file("bucket.tar.gz"), &bucket(&cluster));
     cluster
 }
 
-fn start(cluster: &mut Cluster) {
-    let more = arguments(cluster);
+fn start(cluster: &mut Cluster, release: &Release) {
+    let mut more = arguments(cluster);
+    if let Some(listener) = &release.listener {
+        more.extend(listener.arguments(cluster, &[OWNERS[0], OWNERS[1], "new"]));
+    }
     cluster.launch_with(0, &more.iter().map(String::as_str).chain(SETTINGS.iter().copied()).collect::<Vec<_>>());
     wait_for_bucket(cluster);
 }
 
 /// Checks all that the restore point has, given that [`TOPIC`] has received `count` batches. Then
 /// continues that topic in the bucket.
-fn check_tiered(cluster: &Cluster, count: i64) {
+fn check_tiered(cluster: &Cluster, release: &Release, count: i64) {
     let producer_id = check_batches(cluster, count)[0].header().producer_id;
     assert_eq!(offset_at(cluster, contents::timestamp(RECORDS_PER_RUN / 2)), RECORDS_PER_RUN / 2);
     assert_eq!(cluster.consume("transactions"), ["committed"]);
     assert_eq!(cluster.consume("compacted"), ["1", "2"]);
     assert_eq!(committed_offset(cluster, "group"), 3);
     queues::check(cluster, 0);
-    schemas::check(cluster, &fixture("schemas.json"));
+    schemas::check(cluster, &release.file("schemas.json"));
     schemas::check_record(cluster);
+    if let Some(listener) = &release.listener {
+        declared::check(cluster, listener);
+    }
 
     // The first is a retry, which gets its original offset only with the producer's state.
     (count - 1..BATCHES_PER_RUN).for_each(|number| contents::produce(cluster, number, producer_id));
@@ -181,45 +228,44 @@ fn check_tiered(cluster: &Cluster, count: i64) {
     check_batches(cluster, BATCHES_PER_RUN + 1);
 }
 
-#[test]
-fn two_log_directories_open_with_their_bucket_and_finish_a_move() {
-    let mut cluster = planned_with_bucket();
+fn two_log_directories_open_with_their_bucket_and_finish_a_move(release: &Release) {
+    let mut cluster = planned_with_bucket(release);
     for (name, path) in DIRECTORIES.into_iter().zip(log_dirs(&cluster)) {
-        extract_to(&fixture(&format!("{name}.tar.gz")), &path);
+        extract_to(&release.file(&format!("{name}.tar.gz")), &path);
     }
-    start(&mut cluster);
+    start(&mut cluster, release);
     wait_for_placement(&cluster, "first", &[0, 1]);
     command(&cluster, &format!("config unset broker all {MOVE_THROTTLE} --bootstrap"));
     for topic in DIRECTORIES {
         wait_for_placement(&cluster, topic, &[1]);
         assert_eq!(cluster.consume(topic), expected(100));
     }
-    check_tiered(&cluster, BATCHES_PER_RUN);
+    release.listener.iter().for_each(declared::check_tokens);
+    check_tiered(&cluster, release, BATCHES_PER_RUN);
 }
 
-#[test]
-fn the_backups_of_both_log_directories_are_restored() {
-    let mut cluster = planned_with_bucket();
-    extract_to(&fixture("backups.tar.gz"), &backups(&cluster));
+fn the_backups_of_both_log_directories_are_restored(release: &Release) {
+    let mut cluster = planned_with_bucket(release);
+    extract_to(&release.file("backups.tar.gz"), &backups(&cluster));
     for (name, path) in DIRECTORIES.into_iter().zip(log_dirs(&cluster)) {
         let backup = backups(&cluster).join(name);
         command(&cluster, &format!("restore --from {} --data-dir {}", backup.display(), path.display()));
     }
-    start(&mut cluster);
+    start(&mut cluster, release);
     for (directory, topic) in DIRECTORIES.into_iter().enumerate() {
         wait_for_placement(&cluster, topic, &[directory]);
         assert_eq!(cluster.consume(topic), expected(100));
     }
-    check_tiered(&cluster, BATCHES_PER_RUN);
+    release.listener.iter().for_each(declared::check_tokens);
+    check_tiered(&cluster, release, BATCHES_PER_RUN);
 }
 
-#[test]
-fn a_cluster_is_restored_from_the_bucket_alone() {
-    let mut cluster = planned_with_bucket();
+fn a_cluster_is_restored_from_the_bucket_alone(release: &Release) {
+    let mut cluster = planned_with_bucket(release);
     let source = format!("--from file://{} {}", bucket(&cluster).display(), bucket_arguments(&cluster).join(" "));
     let node = format!("--data-dir {} --peer 127.0.0.1:{}", cluster.data_dir(0).display(), cluster.nodes[0].peer);
     command(&cluster, &format!("restore {source} --node-id 1 {node} --yes"));
-    start(&mut cluster);
+    start(&mut cluster, release);
     cluster.wait_in_sync(0);
     cluster.until("the recovery ends", || {
         cluster.quorum(&["recover", "--finish", "--yes"], 0).status.success().then_some(())
@@ -227,13 +273,12 @@ fn a_cluster_is_restored_from_the_bucket_alone() {
     for topic in DIRECTORIES {
         assert_eq!(cluster.consume(topic), expected(0));
     }
-    check_tiered(&cluster, UPLOADED_BATCHES);
+    check_tiered(&cluster, release, UPLOADED_BATCHES);
 }
 
-#[test]
-fn the_export_of_the_schemas_is_imported() {
+fn the_export_of_the_schemas_is_imported(release: &Release) {
     let cluster = Cluster::start(1);
-    let export = fixture("schemas.json");
+    let export = release.file("schemas.json");
     cluster.rookery(&["schema", "import", export.to_str().unwrap()], "");
     schemas::check(&cluster, &export);
 }
