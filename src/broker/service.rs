@@ -7,9 +7,10 @@
 
 use super::Metadata;
 use bytes::Bytes;
-use rookery_peer::{PeerIdentity, PeerService, ServiceFuture, kind, message};
+use rookery_peer::{PeerIdentity, PeerService, ServiceFuture, UPGRADE_PATHS, kind, message};
 use rookery_raft::control_runtime::blocking;
 use rookery_raft::controller::{ControllerCommand, ControllerError, ControllerRequest};
+use rookery_raft::record::FeatureLevel;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::sync::Arc;
@@ -45,6 +46,9 @@ impl PeerService for ControllerService {
             if kind == KIND_COMMAND {
                 let response = match decode_request::<ControllerCommand>(&body) {
                     Ok(command) if command.speaker().is_some_and(is_another) => Err(wrong_sender(&from)),
+                    Ok(ControllerCommand::Stamped(stamped)) if registers_older_release(&stamped.request) => {
+                        Err(older_release(&from))
+                    }
                     Ok(command) => self.metadata.submit_command(command).await,
                     // The decoder's message could quote a credential.
                     Err(_) => Err(ControllerError::InvalidRequest("malformed command".to_owned())),
@@ -53,6 +57,7 @@ impl PeerService for ControllerService {
             }
             let answer = match decode_request::<ControllerRequest>(&body) {
                 Ok(request) if request.speaker().is_some_and(is_another) => Err(wrong_sender(&from)),
+                Ok(request) if registers_older_release(&request) => Err(older_release(&from)),
                 Ok(request) if is_from_outside(&request) => self.metadata.submit(request).await,
                 Ok(_) => Err(ControllerError::InvalidRequest("this request is internal to the controller".to_owned())),
                 Err(error) => {
@@ -68,6 +73,20 @@ impl PeerService for ControllerService {
 fn wrong_sender(from: &PeerIdentity) -> ControllerError {
     tracing::warn!(node = from.node_id.0, "rejected a request sent on behalf of another broker");
     ControllerError::InvalidRequest(format!("node {} may not send requests on behalf of another broker", from.node_id))
+}
+
+/// Whether a broker registers with the levels of a release before 0.4.0. The peer server cannot
+/// check a new broker, because it does not know its address yet.
+fn registers_older_release(request: &ControllerRequest) -> bool {
+    let ControllerRequest::RegisterBroker(request) = request else { return false };
+    let FeatureLevel { name, level, .. } = FeatureLevel::METADATA_8;
+    request.features.get(name).is_some_and(|range| range.max < level)
+}
+
+fn older_release(from: &PeerIdentity) -> ControllerError {
+    let message = format!("broker {} cannot register with a release before 0.4.0: {UPGRADE_PATHS}", from.node_id);
+    tracing::warn!("{message}");
+    ControllerError::UnsupportedVersion(message)
 }
 
 /// Whether other nodes may send this request.
@@ -89,10 +108,12 @@ mod tests {
     use futures_util::FutureExt;
     use futures_util::future::{BoxFuture, pending, ready};
     use rookery_raft::controller::{
-        AlterPartitionRequest, BrokerHeartbeatRequest, ControllerResponse, DiskSpace, UpdateDirectoriesRequest,
+        AlterPartitionRequest, BrokerHeartbeatRequest, CommandResponse, ControllerResponse, DiskSpace,
+        RegisterBrokerRequest, StampedRequest, UpdateDirectoriesRequest,
     };
     use rookery_raft::ids::{BrokerEpoch, ClusterId, DirectoryId, IncarnationId, MetadataOffset, NodeId};
     use rookery_raft::image::MetadataImage;
+    use rookery_raft::record::{Address, FeatureRange};
     use std::time::Duration;
     use tokio::sync::watch;
 
@@ -126,6 +147,10 @@ mod tests {
     }
 
     async fn ask(from: i32, request: &ControllerRequest) -> Result<ControllerResponse, ControllerError> {
+        send(from, KIND_CONTROLLER, request).await
+    }
+
+    async fn send<Q: Serialize, R: DeserializeOwned>(from: i32, kind: u16, request: &Q) -> Answer<R> {
         let from = PeerIdentity {
             cluster_id: None,
             node_id: NodeId(from),
@@ -134,8 +159,34 @@ mod tests {
             broker_epoch: BrokerEpoch(1),
         };
         let service = ControllerService::new(Arc::new(Willing));
-        let answer = service.call(from, KIND_CONTROLLER, message::to_bytes(request)).await.expect("a response");
+        let answer = service.call(from, kind, message::to_bytes(request)).await.expect("a response");
         message::decode::<(MetadataOffset, _)>(&answer[0]).expect("readable").1
+    }
+
+    #[tokio::test]
+    async fn a_broker_of_a_release_before_0_4_0_cannot_register() {
+        for (max, is_accepted) in [(1, false), (7, false), (8, true)] {
+            let request = ControllerRequest::RegisterBroker(RegisterBrokerRequest {
+                cluster_id: ClusterId::NONE,
+                id: NodeId(2),
+                incarnation: IncarnationId::NONE,
+                previous_epoch: BrokerEpoch::UNKNOWN,
+                listeners: Vec::new(),
+                peer_address: Address { host: "node2".into(), port: 9192 },
+                gossip_address: None,
+                rack: None,
+                features: [(FeatureLevel::METADATA_8.name.to_owned(), FeatureRange { min: 1, max })].into(),
+                directories: Vec::new(),
+                in_doubt: Vec::new(),
+                is_controller: false,
+            });
+            let stamped = StampedRequest { request: request.clone(), applied: None, stored: Vec::new() };
+            let stamped =
+                send::<_, CommandResponse>(2, KIND_COMMAND, &ControllerCommand::Stamped(stamped.into())).await;
+            for error in [ask(2, &request).await.err(), stamped.err()] {
+                assert_eq!(error.is_some_and(|error| error.to_string().contains(UPGRADE_PATHS)), !is_accepted, "{max}");
+            }
+        }
     }
 
     #[tokio::test]

@@ -1,6 +1,6 @@
 //! Limits and timeouts of inter-broker connections.
 
-use super::Lane;
+use super::{Lane, VERSION_MAX};
 use rookery_raft::image::config_def::MESSAGE_BYTES_MAX;
 use rookery_raft::limits::{FORWARDED_FRAME_BYTES, QUORUM_FRAME_BYTES};
 use std::time::Duration;
@@ -27,6 +27,8 @@ pub struct LaneLimits {
 /// Limits and timeouts. The defaults suit a single data centre.
 #[derive(Clone, Debug)]
 pub struct PeerConfig {
+    /// The newest version in a handshake. Tests lower it to stand in for an earlier release.
+    pub version_max: u16,
     /// Timeout of the TCP connect.
     pub connect_timeout: Duration,
     /// Maximum time from the connect to the end of the handshake. Both ends enforce it.
@@ -93,6 +95,7 @@ impl Default for PeerConfig {
         const KIB: usize = 1024;
         let lane = |frame_bytes_max, in_flight_max| LaneLimits { frame_bytes_max, in_flight_max };
         Self {
+            version_max: VERSION_MAX,
             connect_timeout: Duration::from_secs(1),
             handshake_timeout: Duration::from_secs(2),
             body_timeout: Duration::from_secs(20),

@@ -8,11 +8,12 @@
 
 use super::frame::{self, FrameError, FrameHeader, Outbound, Role};
 use super::metrics::ConnectionMetrics;
+use super::release::{self, ReleaseCheck, UNAMBIGUOUS_VERSION};
 use super::secure::{PeerSecurity, PeerStream};
 use super::service::KIND_GOODBYE;
 use super::writer::write_frames;
 use super::{ClosedReason, Direction, Lane, LaneLimits, PeerAddress, PeerConfig, PeerError, PeerEvent, PeerEvents};
-use super::{PeerIdentity, hello, socket};
+use super::{PeerIdentity, hello, probe, socket};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use rookery_base::scheduling::Gated;
@@ -31,6 +32,13 @@ use tokio_util::task::TaskTracker;
 
 const READ_BUFFER: usize = 32 * 1024;
 
+/// A connection whose handshake has succeeded.
+pub(super) struct Dialed {
+    pub stream: PeerStream,
+    pub peer: PeerIdentity,
+    pub version: u16,
+}
+
 /// Connects and performs the handshake, each with its own timeout. Tries the fallback address if
 /// the first one fails. `local` is the identity sent in the hello.
 pub(super) async fn dial(
@@ -40,8 +48,9 @@ pub(super) async fn dial(
     local: &PeerIdentity,
     config: &PeerConfig,
     security: Option<&PeerSecurity>,
-) -> Result<(PeerStream, PeerIdentity), PeerError> {
-    let greeting = hello::Hello::new(*local, lane, node, entry.directory_id);
+) -> Result<Dialed, PeerError> {
+    let mut greeting = hello::Hello::new(*local, lane, node, entry.directory_id);
+    greeting.version_max = config.version_max;
     let first = dial_at(node, &entry.address, &greeting, local, config, security).await;
     match &entry.other {
         Some(other) if first.is_err() => {
@@ -62,7 +71,7 @@ async fn dial_at(
     local: &PeerIdentity,
     config: &PeerConfig,
     security: Option<&PeerSecurity>,
-) -> Result<(PeerStream, PeerIdentity), PeerError> {
+) -> Result<Dialed, PeerError> {
     let refused = |kind| PeerError::Connect { node, address: address.clone(), kind };
     let mut stream = timeout(config.connect_timeout, TcpStream::connect(&**address))
         .await
@@ -80,7 +89,7 @@ async fn dial_at(
         .await
         .map_err(|_| failed("the request timed out".to_owned()))?
         .map_err(|error| failed(error.to_string()))?;
-    Ok((stream, hello::check_reply(&reply, local, node)?))
+    Ok(Dialed { stream, peer: reply.identity, version: hello::check_reply(&reply, local, node)? })
 }
 
 /// An open connection to one node on one lane. Dropping the last handle sends a goodbye frame and
@@ -102,6 +111,7 @@ pub(super) struct Connection {
 pub(super) struct ConnectionContext<'a> {
     pub config: &'a PeerConfig,
     pub security: Option<&'a PeerSecurity>,
+    pub releases: &'a ReleaseCheck,
     pub events: &'a PeerEvents,
     pub tracker: &'a TaskTracker,
     pub abort: &'a CancellationToken,
@@ -116,7 +126,12 @@ impl Connection {
         local: Arc<PeerIdentity>,
         context: ConnectionContext<'_>,
     ) -> Result<Arc<Self>, PeerError> {
-        let (stream, peer) = dial(node, lane, &entry, &local, context.config, context.security).await?;
+        let Dialed { mut stream, peer, version } =
+            dial(node, lane, &entry, &local, context.config, context.security).await?;
+        if version < UNAMBIGUOUS_VERSION && context.releases.is_older(&peer, &entry).await == Some(true) {
+            probe::say_goodbye(&mut stream).await;
+            return Err(PeerError::Handshake { node, detail: release::refusal(node).into() });
+        }
         let limits = context.config.lane(lane);
         let metrics = ConnectionMetrics::new(lane, Direction::Outbound);
         let (queue, outbound) = mpsc::channel(limits.in_flight_max);

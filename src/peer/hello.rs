@@ -23,8 +23,9 @@ use uuid::Uuid;
 
 /// Oldest version of the inter-broker protocol that this build supports.
 pub const VERSION_MIN: u16 = 1;
-/// Newest version of the inter-broker protocol that this build supports.
-pub const VERSION_MAX: u16 = 1;
+/// Newest version of the inter-broker protocol that this build supports. Version 2 has the messages
+/// of version 1, and shows that its sender is newer than 0.4.0 (see `release`).
+pub const VERSION_MAX: u16 = 2;
 
 /// The target of a hello that only requests the responder's identity, which every refusal carries.
 pub(super) const ANY_NODE: NodeId = NodeId(-1);
@@ -206,11 +207,11 @@ pub(super) async fn refuse_unauthenticated<S: AsyncWrite + Unpin>(stream: &mut S
     stream.write_all(&message(&(Refusal::Authentication as u16).to_be_bytes())).await
 }
 
-/// Validates the reply on the client, and returns the server's identity.
-pub(super) fn check_reply(reply: &HelloReply, local: &PeerIdentity, target: NodeId) -> Result<PeerIdentity, PeerError> {
+/// Validates the reply on the client, and returns the negotiated version.
+pub(super) fn check_reply(reply: &HelloReply, local: &PeerIdentity, target: NodeId) -> Result<u16, PeerError> {
     let answered = reply.identity;
     let refused = |refusal| PeerError::Refused { node: target, refusal, answered };
-    reply.outcome.map_err(refused)?;
+    let version = reply.outcome.map_err(refused)?;
     // The server has already checked this. The client checks again what it can, so that neither end
     // depends on the checks in the other's version.
     if answered.node_id != target {
@@ -218,7 +219,7 @@ pub(super) fn check_reply(reply: &HelloReply, local: &PeerIdentity, target: Node
     }
     match (answered.cluster_id, local.cluster_id) {
         (Some(theirs), Some(ours)) if theirs != ours => Err(refused(Refusal::Cluster)),
-        _ => Ok(answered),
+        _ => Ok(version),
     }
 }
 
@@ -304,17 +305,18 @@ mod tests {
         let cluster = ClusterId::random();
         let local = identity(1, Some(cluster));
         let good = Hello::new(identity(2, Some(cluster)), Lane::Control, NodeId(1), Some(local.directory_id));
-        assert_eq!(good.validate(&local), Ok((1, Lane::Control)));
+        assert_eq!(good.validate(&local), Ok((2, Lane::Control)));
         let with = |edit: fn(&mut Hello)| {
             let mut hello = good;
             edit(&mut hello);
             hello.validate(&local)
         };
-        assert_eq!(with(|h| (h.version_min, h.version_max) = (2, 9)), Err(Refusal::Version));
+        assert_eq!(with(|h| (h.version_min, h.version_max) = (3, 9)), Err(Refusal::Version));
+        assert_eq!(with(|h| h.version_max = 1), Ok((1, Lane::Control)));
         assert_eq!(with(|h| (h.version_min, h.version_max) = (0, 0)), Err(Refusal::Version));
-        assert_eq!(with(|h| h.version_max = 9), Ok((1, Lane::Control)));
+        assert_eq!(with(|h| h.version_max = 9), Ok((2, Lane::Control)));
         assert_eq!(with(|h| h.identity.cluster_id = Some(ClusterId::random())), Err(Refusal::Cluster));
-        assert_eq!(with(|h| h.identity.cluster_id = None), Ok((1, Lane::Control)));
+        assert_eq!(with(|h| h.identity.cluster_id = None), Ok((2, Lane::Control)));
         assert_eq!(with(|h| h.target_node = NodeId(3)), Err(Refusal::Target));
         assert_eq!(with(|h| h.target_directory = Some(DirectoryId::random())), Err(Refusal::Target));
         assert_eq!(with(|h| h.identity.node_id = NodeId(1)), Err(Refusal::DuplicateNodeId));

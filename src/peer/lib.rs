@@ -5,6 +5,7 @@
 //! | [`identity`](LocalIdentity) | the identity a node sends on every connection; changes on cluster formation and registration |
 //! | [`lane`](Lane) | separate TCP connections, so that bulk data never delays control traffic |
 //! | `hello` | the handshake: magic, versions, cluster, identity, target; typed [`Refusal`]s |
+//! | `release` | refuses nodes of releases before 0.4.0 |
 //! | `secure` | authentication with the cluster secret, and TLS |
 //! | `frame` | the frame header, its checksums, and size-limited reads |
 //! | `writer` | writes a connection's frames with vectored I/O, without copying their segments |
@@ -70,6 +71,7 @@ pub mod message;
 mod metrics;
 mod pool;
 mod probe;
+mod release;
 mod retry;
 pub mod rpc;
 mod secure;
@@ -93,6 +95,7 @@ pub use lane::Lane;
 pub use pool::Carrier;
 pub use pool::{Jitter, PeerPool};
 pub use probe::ProbeOutcome;
+pub use release::UPGRADE_PATHS;
 pub use retry::Retry;
 pub use secure::PeerSecurity;
 pub use server::PeerOverload;

@@ -18,6 +18,7 @@
 use super::connection::{Connection, ConnectionContext};
 use super::metrics;
 use super::probe::{self, ProbeOutcome};
+use super::release::ReleaseCheck;
 use super::service::KIND_PING;
 use super::threads::PeerThreads;
 use super::{AddressBook, Lane, LocalIdentity, PeerAddress, PeerConfig, PeerError, PeerEvents, PeerSecurity};
@@ -63,6 +64,7 @@ struct Inner {
     events: PeerEvents,
     jitter: Jitter,
     security: Option<PeerSecurity>,
+    releases: ReleaseCheck,
     slots: Mutex<BTreeMap<(NodeId, Lane, Purpose), Arc<Slot>>>,
     // `closing` refuses new calls, `abort` ends connections that do not end by themselves.
     closing: CancellationToken,
@@ -119,6 +121,7 @@ impl PeerPool {
     ) -> Self {
         Self(
             Arc::new(Inner {
+                releases: ReleaseCheck::new(config.clone(), security.clone(), events.stalls().clone()),
                 identity,
                 book,
                 config,
@@ -235,6 +238,14 @@ impl PeerPool {
         }
     }
 
+    /// Whether a node of a release before 0.4.0 responds at `address`. Ignores other clusters.
+    pub async fn finds_older_release(&self, address: &str, timeout: Duration) -> bool {
+        let Some(peer) = self.identify(address, timeout).await else { return false };
+        let is_foreign = peer.cluster_id.zip(self.0.identity.current().cluster_id).is_some_and(|(a, b)| a != b);
+        let entry = PeerAddress { address: address.into(), other: None, directory_id: None };
+        !is_foreign && self.0.releases.is_older(&peer, &entry).await == Some(true)
+    }
+
     /// The pool's address book.
     pub fn book(&self) -> &AddressBook {
         &self.0.book
@@ -349,6 +360,7 @@ impl PeerPool {
             let context = ConnectionContext {
                 config: &pool.0.config,
                 security: pool.0.security.as_ref(),
+                releases: &pool.0.releases,
                 events: &pool.0.events,
                 tracker: &pool.0.tracker,
                 abort: &pool.0.abort,

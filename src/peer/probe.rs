@@ -1,10 +1,11 @@
 //! Checks on a new connection whether a node's process is alive.
 
-use super::connection::{dial, goodbye};
+use super::connection::{Dialed, dial, goodbye};
 use super::frame::{self, Coverage, Outbound, Role};
 use super::secure::{PeerSecurity, PeerStream};
 use super::service::KIND_PING;
 use super::{Lane, PeerAddress, PeerConfig, PeerError, PeerIdentity, Refusal};
+use bytes::Bytes;
 use rookery_raft::ids::NodeId;
 use std::io;
 use std::time::Duration;
@@ -52,11 +53,11 @@ pub(super) async fn probe(
     let within = timeout.saturating_mul(2);
     let config = PeerConfig { connect_timeout: within, handshake_timeout: within, ..config.clone() };
     let asked = async {
-        let (mut stream, identity) = dial(node, Lane::Probe, entry, local, &config, security).await?;
+        let Dialed { mut stream, peer, .. } = dial(node, Lane::Probe, entry, local, &config, security).await?;
         ping(&mut stream, config.lane(Lane::Probe).frame_bytes_max)
             .await
             .map_err(|error| PeerError::Handshake { node, detail: error.to_string().into() })?;
-        Ok(identity)
+        Ok(peer)
     };
     match tokio::time::timeout(timeout, asked).await {
         Ok(Ok(identity)) => ProbeOutcome::Answered { identity, elapsed: started.elapsed() },
@@ -68,17 +69,34 @@ pub(super) async fn probe(
 }
 
 async fn ping(stream: &mut PeerStream, limit: usize) -> Result<(), frame::FrameError> {
+    match call_once(stream, KIND_PING, limit).await? {
+        (Role::Response, _) => Ok(()),
+        _ => Err(frame::FrameError::Role),
+    }
+}
+
+/// Sends an empty request, the only one of this connection. Returns the response or error frame.
+pub(super) async fn call_once(
+    stream: &mut PeerStream,
+    kind: u16,
+    limit: usize,
+) -> Result<(Role, Bytes), frame::FrameError> {
     let Outbound { header, .. } =
-        frame::encode(KIND_PING, Role::Request, 1, Vec::new(), Coverage::All, 0).expect("an empty body always fits");
+        frame::encode(kind, Role::Request, 1, Vec::new(), Coverage::All, 0).expect("an empty body always fits");
     let (mut read, mut write) = stream.split();
     write.write_all(&header).await?;
     write.flush().await?;
     let response = frame::read_header(&mut read, limit).await?.ok_or(frame::FrameError::Truncated)?;
-    frame::read_body(&mut read, &response).await?;
-    if (response.kind, response.role, response.correlation) != (KIND_PING, Role::Response, 1) {
+    let body = frame::read_body(&mut read, &response).await?;
+    if (response.kind, response.correlation) != (kind, 1) || response.role == Role::Request {
         return Err(frame::FrameError::Role);
     }
-    // Best effort: the response has already arrived.
-    let _ = write.write_all(&goodbye().header).await;
-    Ok(())
+    drop((read, write));
+    say_goodbye(stream).await;
+    Ok((response.role, body))
+}
+
+/// Announces the close of a connection that has no task. A failure does not matter.
+pub(super) async fn say_goodbye(stream: &mut PeerStream) {
+    let _ = stream.split().1.write_all(&goodbye().header).await;
 }

@@ -8,15 +8,18 @@
 use super::budget::PeerBudget;
 use super::hello::{self, Hello, HelloError, HelloReply};
 use super::metrics::{self, ConnectionMetrics};
+use super::release::{ReleaseCheck, UNAMBIGUOUS_VERSION};
 use super::secure::{AUTH_SECRET, PeerSecurity, PeerStream};
 use super::session::Session;
 use super::{
-    Direction, Lane, LocalIdentity, PeerConfig, PeerEvent, PeerEvents, PeerIdentity, PeerServices, Refusal, socket,
+    AddressBook, Direction, Lane, LocalIdentity, PeerConfig, PeerEvent, PeerEvents, PeerIdentity, PeerServices,
+    Refusal, socket,
 };
 use rookery_base::scheduling::chained;
 use rookery_base::stalls::{Kind, Work};
 use rookery_security::PeerMode;
 use rookery_security::pending::{LoginCut, PendingLogin, PendingLogins};
+use std::future::pending;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -31,6 +34,8 @@ use tokio_util::task::TaskTracker;
 
 // The pause after a failed accept, for example when the process is out of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
+/// Between the attempts to learn the release of a connected peer.
+const RELEASE_RETRY: Duration = Duration::from_secs(1);
 
 /// Serves the peers of this node until it is shut down or dropped.
 pub struct PeerServer {
@@ -53,6 +58,28 @@ pub(super) struct ServerShared {
     overload: PeerOverload,
     handshakes: Arc<PendingLogins>,
     security: Option<PeerSecurity>,
+    book: AddressBook,
+    releases: ReleaseCheck,
+}
+
+impl ServerShared {
+    /// As [`ReleaseCheck::is_older`]. `None` also while the peer has no address.
+    async fn is_older(&self, peer: &PeerIdentity) -> Option<bool> {
+        let entry = self.book.get(peer.node_id)?;
+        self.releases.is_older(peer, &entry).await
+    }
+
+    /// Resolves once the peer turns out to be older than 0.4.0.
+    async fn until_older(&self, peer: &PeerIdentity) {
+        loop {
+            tokio::time::sleep(RELEASE_RETRY).await;
+            match self.is_older(peer).await {
+                Some(true) => return,
+                Some(false) => return pending().await,
+                None => {}
+            }
+        }
+    }
 }
 
 /// When the listener last refused a node because it had reached its connection limit.
@@ -70,13 +97,14 @@ impl PeerOverload {
 
 impl PeerServer {
     /// Listens on `address` (port 0 picks a free port) and starts serving. Must be called inside a
-    /// tokio runtime.
+    /// tokio runtime. `book` has the addresses at which the release of a caller is checked.
     ///
     /// # Errors
     /// Fails if the address cannot be bound. A port in use gives [`io::ErrorKind::AddrInUse`].
     pub fn bind_secured(
         address: SocketAddr,
         identity: LocalIdentity,
+        book: AddressBook,
         services: PeerServices,
         config: PeerConfig,
         events: PeerEvents,
@@ -90,7 +118,9 @@ impl PeerServer {
             connections: Arc::new(Semaphore::new(config.connections_max)),
             overload: PeerOverload::default(),
             handshakes: PendingLogins::new(config.handshakes_max, config.handshake_timeout),
+            releases: ReleaseCheck::new(config.clone(), security.clone(), events.stalls().clone()),
             security,
+            book,
             budget: PeerBudget::new(config.memory_bytes),
             identity,
             services,
@@ -176,6 +206,8 @@ struct Handshake {
 struct Admitted {
     peer: PeerIdentity,
     lane: Lane,
+    /// Whether the peer may still turn out to be older than 0.4.0.
+    is_release_unknown: bool,
     _permit: OwnedSemaphorePermit,
 }
 
@@ -240,7 +272,17 @@ impl Handshake {
 
     async fn reply(&self, stream: &mut (impl AsyncWrite + Unpin), hello: &Hello) -> Option<Admitted> {
         let local = *self.shared.identity.current();
-        let validated = hello.validate(&local).and_then(|(version, lane)| {
+        let version_max = hello.version_max.min(self.shared.config.version_max);
+        let validated = Hello { version_max, ..*hello }.validate(&local);
+        let is_older = match validated {
+            // A probe must not wait, and only shows that this process is alive.
+            Ok((..UNAMBIGUOUS_VERSION, lane)) if lane != Lane::Probe => self.shared.is_older(&hello.identity).await,
+            _ => Some(false),
+        };
+        let validated = validated.and_then(|(version, lane)| {
+            if is_older == Some(true) {
+                return Err(Refusal::Version);
+            }
             if self.shared.stopping.is_cancelled() {
                 return Err(Refusal::ShuttingDown);
             }
@@ -248,7 +290,10 @@ impl Handshake {
                 *self.shared.overload.0.lock() = Some(Instant::now());
                 Refusal::Overloaded
             })?;
-            Ok((version, Admitted { peer: hello.identity, lane, _permit: permit }))
+            Ok((
+                version,
+                Admitted { peer: hello.identity, lane, is_release_unknown: is_older.is_none(), _permit: permit },
+            ))
         });
         let outcome = validated.as_ref().map(|(version, _)| *version).map_err(|refusal| *refusal);
         self.step(async { Ok(hello::write_reply(stream, &HelloReply { outcome, identity: local }).await?) }).await?;
@@ -256,7 +301,11 @@ impl Handshake {
             && hello.target_node != hello::ANY_NODE
         {
             metrics::handshake_failed("server");
-            tracing::warn!(remote = %self.remote, node = hello.identity.node_id.0, %reason, "peer connection refused");
+            // The release check has logged its refusal, once for all attempts.
+            if is_older != Some(true) {
+                let node = hello.identity.node_id.0;
+                tracing::warn!(remote = %self.remote, node, %reason, "peer connection refused");
+            }
         }
         validated.ok().map(|(_, admitted)| admitted)
     }
@@ -270,14 +319,15 @@ impl Handshake {
     }
 
     async fn serve(self, stream: PeerStream, admitted: Admitted) {
-        let Self { shared, remote, pending, socket } = self;
-        drop((pending, socket));
-        let Admitted { peer, lane, .. } = admitted;
+        let Self { shared, remote, pending: login, socket } = self;
+        drop((login, socket));
+        let Admitted { peer, lane, is_release_unknown, .. } = admitted;
         let direction = Direction::Inbound;
         tracing::debug!(%remote, node = peer.node_id.0, %lane, "peer connected");
         shared.events.send(PeerEvent::Opened { peer, lane, direction });
         let metrics = ConnectionMetrics::new(lane, direction);
-        let reason = chained(Session::new(shared.clone(), peer, lane, remote, metrics).run(stream)).await;
+        let refused = async { if is_release_unknown { shared.until_older(&peer).await } else { pending().await } };
+        let reason = chained(Session::new(shared.clone(), peer, lane, remote, metrics).run(stream, refused)).await;
         tracing::debug!(%remote, node = peer.node_id.0, %lane, ?reason, "peer disconnected");
         shared.events.send(PeerEvent::Closed { peer, lane, direction, reason, at: Instant::now() });
     }
@@ -295,6 +345,7 @@ mod tests {
         let server = PeerServer::bind_secured(
             loopback(),
             identity(1, None),
+            AddressBook::new(),
             PeerServices::new(),
             PeerConfig::default(),
             events,

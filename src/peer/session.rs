@@ -59,10 +59,11 @@ impl Session {
         Self { shared, peer, lane, remote, limits, in_flight, inline, metrics, request_bytes }
     }
 
-    /// Serves requests until either end closes the connection.
-    pub async fn run(self, mut stream: PeerStream) -> ClosedReason {
+    /// Serves requests until either end closes the connection, or `refused` resolves.
+    pub async fn run(self, mut stream: PeerStream, refused: impl Future<Output = ()>) -> ClosedReason {
         let _open = self.metrics.count_open();
         let revoked = pin!(stream.revoked());
+        let refused = pin!(refused);
         let (read, write) = stream.split();
         let (queue, outbound) = mpsc::channel(self.limits.in_flight_max);
         let writer = write_frames(write, outbound, goodbye(), self.metrics.bytes_sent.clone());
@@ -73,6 +74,7 @@ impl Session {
             tokio::select! {
                 biased;
                 () = Gated::new(revoked) => ClosedReason::Lost,
+                () = Gated::new(refused) => ClosedReason::Protocol,
                 () = Gated::new(stopping) => ClosedReason::LocalShutdown,
                 ended = pipeline(self.inline.run_with(reader), writer.as_mut()) => match ended {
                     Either::Left(reason) => reason,

@@ -1,6 +1,7 @@
 //! Tests of a client and a server over real loopback sockets.
 
 mod inline;
+mod releases;
 mod secured;
 
 use super::frame::{self, Coverage, Role};
@@ -107,7 +108,11 @@ fn server(
     let services = Lane::ALL.into_iter().fold(PeerServices::new(), |services, lane| {
         services.with(lane, 1..=9, service.clone() as Arc<dyn PeerService>)
     });
-    (PeerServer::bind_secured(address, identity.clone(), services, config, events, None).expect("binds"), receiver)
+    (
+        PeerServer::bind_secured(address, identity.clone(), AddressBook::new(), services, config, events, None)
+            .expect("binds"),
+        receiver,
+    )
 }
 
 // Node 1 serves, node 2 calls.
@@ -405,8 +410,16 @@ fn with_reader(reader: &Arc<Reader>) -> (PeerServer, PeerPool) {
     let cluster = Some(ClusterId::random());
     let services = PeerServices::new().with(Lane::Control, ECHO..=FAIL, reader.clone());
     let config = PeerConfig { memory_bytes: 1 << 20, ..PeerConfig::default() };
-    let server = PeerServer::bind_secured(loopback(), identity(1, cluster), services, config, PeerEvents::new(), None)
-        .expect("binds");
+    let server = PeerServer::bind_secured(
+        loopback(),
+        identity(1, cluster),
+        AddressBook::new(),
+        services,
+        config,
+        PeerEvents::new(),
+        None,
+    )
+    .expect("binds");
     let (pool, _events) = pool(&identity(2, cluster), PeerConfig::default());
     pool.book().set(NodeId(1), server.local_addr().to_string(), None);
     (server, pool)

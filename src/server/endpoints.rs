@@ -53,7 +53,15 @@ pub fn serve_peers(
     security: Option<PeerSecurity>,
 ) -> Result<PeerServer, StartError> {
     let events = node.peer_events.clone();
-    let bound = PeerServer::bind_secured(address, node.identity.clone(), peer_services(node), config, events, security);
+    let bound = PeerServer::bind_secured(
+        address,
+        node.identity.clone(),
+        node.pool.book().clone(),
+        peer_services(node),
+        config,
+        events,
+        security,
+    );
     let server = bound.map_err(|e| {
         let reason = match e.kind() {
             io::ErrorKind::AddrInUse => "the port is in use by another process".to_owned(),

@@ -14,6 +14,7 @@
 //! | `peer_services` | routes the requests of other nodes | yes |
 //! | `addresses`, `voter_admission` | which addresses and processes the node trusts | yes |
 //! | `address_exchange`, `copy_check` | detect a moved or copied directory | no |
+//! | `release_check` | stops a node whose cluster runs a release before 0.4.0 | no |
 //! | `quorum_membership`, `voter_healing` | restore the vote of an empty metadata log | yes |
 //! | `log_repair` | rebuilds a damaged metadata log | no |
 //! | `drain` | hands leaderships over before a shutdown | yes |
@@ -31,7 +32,7 @@
 //! # Start
 //!
 //! 1. The node resolves its own names, binds its ports, and locks and identifies the data
-//!    directory. An error here ends the process with one line.
+//!    directory. It checks the voters' release. An error here ends the process with one line.
 //! 2. The peer listener and the HTTP API serve; the node is live but not ready, and reports why. If
 //!    the settings name bootstrap servers, the node finds the voters there (`discovery`).
 //! 3. The metadata role starts. Voters form the cluster if there is none. The node checks its
@@ -116,6 +117,7 @@ mod node_metrics;
 mod process_metrics;
 mod quorum_keeper;
 mod quorum_membership;
+mod release_check;
 mod security_tasks;
 mod sockets;
 mod space_watch;

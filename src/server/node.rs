@@ -13,7 +13,7 @@ use super::metadata_role::MetadataRole;
 use super::sockets::{EarlyPorts, Sockets};
 use super::tasks::CLOSE_MAX;
 use super::view::View;
-use super::{endpoints, first_admin, recovery_guard, security_tasks, sockets};
+use super::{endpoints, first_admin, recovery_guard, release_check, security_tasks, sockets};
 use metrics_exporter_prometheus::PrometheusHandle;
 use rookery_admin::NodeView;
 use rookery_base::config::ServerConfig;
@@ -145,6 +145,7 @@ impl Node {
             let bucket = Bucket::open(&settings).map_err(|error| StartError::Refused(error.to_string()))?;
             context.attach_bucket(settings, bucket);
         }
+        release_check::check(&context).await?;
         let exchange = check_addresses(&context, directory).await?;
         let connections = context.peer_events.subscribe();
         let peers = endpoints::serve_peers(&context, ports.peer, peer_config, peer_security)?;

@@ -2,6 +2,8 @@
 //! an error code, and changes nothing.
 
 use crate::harness::{Cluster, Role, expected, free_ports, refused, server_args};
+use rookery_peer::{AddressBook, LocalIdentity, PeerConfig, PeerEvents, PeerIdentity, PeerServer, PeerServices};
+use rookery_raft::ids::{BrokerEpoch, DirectoryId, IncarnationId, NodeId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
@@ -247,4 +249,45 @@ fn a_node_id_that_is_used_twice() {
     }
     let noticed = std::fs::read_to_string(cluster.log(3)).unwrap();
     assert!(!noticed.contains("registering again"), "{noticed}");
+}
+
+/// Like a node of 0.3.0, it has version 1 of the handshake and lacks the requests of 0.4.0.
+fn older_node(id: i32) -> PeerServer {
+    let identity = LocalIdentity::new(PeerIdentity {
+        cluster_id: None,
+        node_id: NodeId(id),
+        directory_id: DirectoryId::random(),
+        incarnation: IncarnationId::random(),
+        broker_epoch: BrokerEpoch::UNKNOWN,
+    });
+    let address = "127.0.0.1:0".parse().unwrap();
+    let config = PeerConfig { version_max: 1, ..PeerConfig::default() };
+    PeerServer::bind_secured(
+        address,
+        identity,
+        AddressBook::new(),
+        PeerServices::new(),
+        config,
+        PeerEvents::new(),
+        None,
+    )
+    .unwrap()
+}
+
+#[test]
+fn voters_of_a_release_before_0_4_0() {
+    let mut cluster = Cluster::start(1);
+    cluster.kill(0);
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    let _entered = runtime.enter();
+    let older = [older_node(2), older_node(3)];
+    let [second, third] = older.each_ref().map(PeerServer::local_addr);
+    let node = &cluster.nodes[0];
+    let voters = format!("{},2@{second},3@{third}", cluster.voters());
+    let data = cluster.data_dir(0);
+    let before = snapshot(&data);
+    let args = server_args(1, Role::Both, &data, [node.kafka, node.peer, node.http], &voters);
+    let remedy = "upgrade every node to 0.4.0 first, or stop all nodes";
+    assert_refused(&args, &format!("the voters at {second}, {third} run a release before 0.4.0: {remedy}"), 1);
+    assert!(snapshot(&data) == before, "the data directory has changed");
 }

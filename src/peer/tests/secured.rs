@@ -15,8 +15,15 @@ fn serve(mode: PeerMode, secret: &Arc<ClusterSecret>) -> (PeerServer, broadcast:
     let receiver = events.subscribe();
     let services = PeerServices::new().with(Lane::Replication, 1..=9, Arc::new(Service::default()));
     let config = PeerConfig { handshakes_max: 4, handshake_timeout: LONG, ..PeerConfig::default() };
-    let server =
-        PeerServer::bind_secured(loopback(), identity(1, None), services, config, events, security(mode, secret));
+    let server = PeerServer::bind_secured(
+        loopback(),
+        identity(1, None),
+        AddressBook::new(),
+        services,
+        config,
+        events,
+        security(mode, secret),
+    );
     (server.unwrap(), receiver)
 }
 
