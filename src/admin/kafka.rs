@@ -3,8 +3,7 @@
 //! Routes send ordinary Kafka requests, so each check and each error exists once, in the handlers.
 //! They name a broker, a partition or a group; addresses and connections stay in this file. Leaders
 //! and coordinators come from this node's metadata. Requests travel in envelopes, with the caller's
-//! principal. Until `metadata.version` 5 is finalized, other brokers may not know envelopes, so the
-//! client connects to their first PLAINTEXT listener, where it is anonymous.
+//! principal.
 //!
 //! [`Kafka::ask_once`], [`Kafka::describe_groups`] and [`Kafka::log_dirs`] make one attempt at a
 //! given broker. The other requests are retried until the client's retry timeout. Requests for
@@ -31,7 +30,7 @@ use rookery_protocol::messages::{
 use rookery_protocol::topics::{CLUSTER_METADATA_TOPIC, GROUP_METADATA_TOPIC};
 use rookery_raft::ids::NodeId;
 use rookery_raft::image::{BrokerRegistration, MetadataImage};
-use rookery_raft::record::{ConfigResource, ConfigResourceType, FeatureLevel, Listener, SecurityProtocol};
+use rookery_raft::record::{ConfigResource, ConfigResourceType, Listener, SecurityProtocol};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
@@ -58,6 +57,7 @@ const CONFIG: ClientConfig =
 pub struct Brokers {
     node: NodeId,
     view: Arc<dyn NodeView>,
+    /// `None` in tests without a node, which reach their mock broker through `anonymous`.
     envelopes: Option<Arc<EnvelopeSender>>,
     anonymous: Arc<Connections>,
 }
@@ -179,19 +179,15 @@ impl Kafka {
             .cluster
             .broker(id)
             .ok_or_else(|| ClientError::Unreachable(format!("broker {id} is not registered")))?;
-        let knows_envelopes = id == self.brokers.node || image.features.is_finalized(FeatureLevel::METADATA_5);
-        if let Some(envelopes) = self.brokers.envelopes.as_ref().filter(|_| knows_envelopes) {
+        if let Some(envelopes) = &self.brokers.envelopes {
             let relay = envelopes.relay(self.origin.clone(), id, broker.epoch());
             return Ok(Route {
                 connections: Arc::new(Connections::relayed(CONFIG, relay)),
                 address: format!("broker {id}"),
             });
         }
-        let listener = plaintext_listener(broker).ok_or_else(|| {
-            ClientError::Unreachable(format!(
-                "broker {id} has no PLAINTEXT listener: run `rookery cluster finalize-upgrade`"
-            ))
-        })?;
+        let listener = plaintext_listener(broker)
+            .ok_or_else(|| ClientError::Unreachable(format!("broker {id} has no PLAINTEXT listener")))?;
         Ok(Route { connections: self.brokers.anonymous.clone(), address: address(&listener.host, listener.port) })
     }
 

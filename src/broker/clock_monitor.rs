@@ -2,8 +2,7 @@
 //! [`ClockGuard`](rookery_base::clock_guard::ClockGuard), and reports while expiry is paused.
 //!
 //! The witnesses are the next `WITNESSES_MAX` unfenced members by node id, so the traffic per
-//! node does not grow with the cluster. Before `metadata.version` 8 is finalized, they are the
-//! brokers that have registered support for it.
+//! node does not grow with the cluster.
 
 use crate::{Metadata, MetadataCell};
 use futures_util::future::join_all;
@@ -15,14 +14,12 @@ use rookery_peer::{Lane, PeerPool, PeerServices, kind};
 use rookery_raft::control_runtime::until_tick;
 use rookery_raft::ids::NodeId;
 use rookery_raft::image::MetadataImage;
-use rookery_raft::record::FeatureLevel;
 use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 /// Returns the responder's uncorrected time, in milliseconds since 1970.
 const WALL_CLOCK: Rpc<Raw, i64> = Rpc::new(Lane::Probe, kind::WALL_CLOCK);
-const LEVEL: FeatureLevel = FeatureLevel::METADATA_8;
 const WITNESSES_MAX: usize = 6;
 /// Far below the guard's tolerance, so the round trip needs no correction.
 const TIMEOUT: Duration = Duration::from_secs(2);
@@ -70,15 +67,11 @@ async fn read_offset(pool: &PeerPool, node: NodeId) -> Option<i64> {
     Some(pool.stalls().clock().offset_of(unix_ms))
 }
 
-/// `None` if no other member, fenced or not, serves the request.
+/// `None` if the cluster has no other member, fenced or not.
 fn choose_witnesses(image: &MetadataImage, me: NodeId) -> Option<Vec<NodeId>> {
     let cluster = &image.cluster;
-    let serves = |id: NodeId| {
-        let range = cluster.broker(id).and_then(|broker| broker.record.features.get(LEVEL.name));
-        image.features.is_finalized(LEVEL) || range.is_some_and(|range| range.max >= LEVEL.level)
-    };
     let members = cluster.brokers().map(|broker| broker.id()).chain(cluster.voters().iter().map(|it| it.id.node_id));
-    let peers: BTreeSet<NodeId> = members.filter(|id| *id != me && serves(*id)).collect();
+    let peers: BTreeSet<NodeId> = members.filter(|id| *id != me).collect();
     let ring = peers.range(me..).chain(peers.range(..me)).copied();
     let unfenced = ring.filter(|id| cluster.broker(*id).is_none_or(|broker| !broker.fenced));
     (!peers.is_empty()).then(|| unfenced.take(WITNESSES_MAX).collect())

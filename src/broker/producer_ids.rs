@@ -2,18 +2,15 @@
 //!
 //! The broker keeps a block in reserve from its registration on. So after a loss of the quorum,
 //! producers can still start until a whole block is used up.
-//!
-//! During an upgrade, an older controller allocates ids that other clusters also issue. The broker
-//! uses them only until it gets a block from an upgraded controller.
 
 use super::{ChannelError, ControllerChannel, Registration};
 use rookery_base::stalls::{Kind, Work};
-use rookery_raft::controller::{ControllerRequest, ControllerResponse, PRODUCER_ID_MIN};
+use rookery_raft::controller::{ControllerRequest, ControllerResponse};
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Mutex, Notify, watch};
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
 /// Gives out producer ids, each once.
@@ -32,21 +29,6 @@ struct Stock {
     reserve: Range<i64>,
 }
 
-impl Stock {
-    fn has_shared_ids(&self) -> bool {
-        [&self.block, &self.reserve].iter().any(|ids| !ids.is_empty() && ids.start < PRODUCER_ID_MIN)
-    }
-
-    fn refill(&mut self, ids: Range<i64>) {
-        if ids.start >= PRODUCER_ID_MIN && self.block.start < PRODUCER_ID_MIN {
-            self.block = Range::default();
-        }
-        self.reserve = ids;
-    }
-}
-
-/// Between requests for a block that replaces the ids of an older controller.
-const REPLACE_INTERVAL: Duration = Duration::from_secs(30);
 const TIMEOUT: Duration = Duration::from_secs(10);
 const RETRY: Duration = Duration::from_secs(1);
 
@@ -79,12 +61,11 @@ impl ProducerIds {
                 return;
             }
             let mut stall = self.channel.stalls().guard(Work::new(Kind::Metadata, "reserve producer ids"));
-            let mut should_replace = false;
             loop {
-                if should_replace || self.stock.lock().await.reserve.is_empty() {
+                if self.stock.lock().await.reserve.is_empty() {
                     match self.fetch().await {
                         // The lock is free during the request, so producers keep getting ids.
-                        Ok(block) => self.stock.lock().await.refill(block),
+                        Ok(block) => self.stock.lock().await.reserve = block,
                         Err(error) => {
                             tracing::debug!(%error, "cannot prefetch producer ids");
                             stall.failed(error);
@@ -94,12 +75,7 @@ impl ProducerIds {
                     }
                 }
                 stall.succeeded();
-                should_replace = self.stock.lock().await.has_shared_ids();
-                if should_replace {
-                    let _ = timeout(REPLACE_INTERVAL, self.taken.notified()).await;
-                } else {
-                    self.taken.notified().await;
-                }
+                self.taken.notified().await;
             }
         };
         stop.run_until_cancelled(keeping).await;
@@ -117,19 +93,5 @@ impl ProducerIds {
                 Err(ChannelError::TimedOut(format!("unexpected response to a request for producer ids: {other:?}")))
             }
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_ids_of_an_older_controller_are_used_until_an_upgraded_one_allocates() {
-        let mut stock = Stock { block: 5..1000, reserve: 1000..2000 };
-        stock.refill(2000..3000);
-        assert!(stock.has_shared_ids() && stock.block == (5..1000));
-        stock.refill(PRODUCER_ID_MIN..PRODUCER_ID_MIN + 1000);
-        assert!(!stock.has_shared_ids() && stock.block.is_empty());
     }
 }

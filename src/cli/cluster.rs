@@ -119,7 +119,7 @@ pub fn run(arguments: &ClusterArguments) -> Result<()> {
 fn show(address: &HttpAddress, output: OutputArgument) -> Result<()> {
     let Typed { body: cluster, mut json } = address.get::<ClusterStatus>("/admin/v1/cluster")?;
     let mut summary = summary(&cluster.view);
-    // An older node has no upgrade status, and neither has a node without metadata.
+    // A node without metadata has no upgrade status.
     if let Ok(status) = upgrade::status(address) {
         if status.state != UpgradeState::Finalized {
             summary += &format!("\nupgrade      {}", upgrade::describe(&status));

@@ -70,11 +70,8 @@ pub fn run(arguments: &SearchArguments) -> Result<()> {
     let mut wanted = max_records.unwrap_or(usize::MAX);
     let mut cursor: Option<String> = None;
     while wanted > 0 {
-        let mut request = json!({ "filter": filter, "cursor": cursor, "limit": wanted.min(PAGE_RECORDS_MAX) });
-        // Older nodes refuse the field.
-        if *decode {
-            request["decode"] = true.into();
-        }
+        let request =
+            json!({ "filter": filter, "cursor": cursor, "limit": wanted.min(PAGE_RECORDS_MAX), "decode": decode });
         let page: SearchPage = serde_json::from_value(address.post(&path, &request, CHANGE_MAX)?)?;
         for record in &page.records {
             let line = if output.is_json() { escape(&record.to_string()).into_owned() } else { line(name, record) };

@@ -1,6 +1,6 @@
 //! The peer requests with which a quorum recovery reads a running node's metadata.
 //!
-//! None changes anything or needs a controller. An older node responds with an error.
+//! None changes anything or needs a controller.
 
 use rookery_peer::message::refusal;
 use rookery_peer::rpc::{NO_BODY, Raw, Rpc};

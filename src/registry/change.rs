@@ -15,44 +15,15 @@ use uuid::Uuid;
 /// `WriteMarker` only stores a pending skip of ids. Its outcome is that of an empty import.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Change {
-    Register {
-        subject: Subject,
-        schema: Box<SchemaBody>,
-        normalize: bool,
-    },
-    Import {
-        schemas: Vec<SchemaBody>,
-        /// Version 0.3.0 ignores them, and does not count them in its outcome.
-        #[serde(default)]
-        settings: Vec<ScopeSettings>,
-    },
-    DeleteVersion {
-        subject: Subject,
-        version: Version,
-        permanent: bool,
-    },
-    DeleteSubject {
-        subject: Subject,
-        permanent: bool,
-    },
-    DeleteContext {
-        context: String,
-    },
-    SetConfig {
-        scope: Subject,
-        config: Box<SchemaConfig>,
-    },
-    DeleteConfig {
-        scope: Subject,
-    },
-    SetMode {
-        scope: Subject,
-        mode: Mode,
-        force: bool,
-    },
-    DeleteMode {
-        scope: Subject,
-    },
+    Register { subject: Subject, schema: Box<SchemaBody>, normalize: bool },
+    Import { schemas: Vec<SchemaBody>, settings: Vec<ScopeSettings> },
+    DeleteVersion { subject: Subject, version: Version, permanent: bool },
+    DeleteSubject { subject: Subject, permanent: bool },
+    DeleteContext { context: String },
+    SetConfig { scope: Subject, config: Box<SchemaConfig> },
+    DeleteConfig { scope: Subject },
+    SetMode { scope: Subject, mode: Mode, force: bool },
+    DeleteMode { scope: Subject },
     WriteMarker,
 }
 

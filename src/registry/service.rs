@@ -28,7 +28,7 @@ const COMMAND_TIMEOUT: Duration = Duration::from_secs(10);
 const THREAD_WAIT_MAX: Duration = Duration::from_secs(10);
 const SCHEMA_THREADS: usize = 3;
 const RECORD_THREADS: usize = 4;
-/// One tenant's changes in flight from this node. A leader of 0.3.0 does not distinguish tenants.
+/// One tenant's changes in flight from this node.
 const FORWARDS_PER_TENANT: usize = 4;
 
 /// Each kind has its own threads. So do the writer, the reader and decompression.

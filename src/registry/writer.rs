@@ -47,8 +47,6 @@ const BATCH_BYTES: usize = 1_000_000;
 pub(crate) struct WriteChange {
     pub route: Route,
     pub change: Arc<Change>,
-    /// Release 0.3.0 ignores this field, and does not send it.
-    #[serde(default)]
     pub tenant: Tenant,
 }
 

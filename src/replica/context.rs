@@ -215,18 +215,8 @@ impl ReplicaContext {
             && !self.image.load().cluster.history().is_recovering()
     }
 
-    /// Whether followers can read `message/producer_ages.rs`.
-    pub(super) fn sends_producer_ages(&self) -> bool {
-        self.image.load().features.is_finalized(FeatureLevel::METADATA_7)
-    }
-
     /// Whether no broker can roll back to a release that does not know early producer expiry.
     pub(super) fn may_expire_producers_early(&self) -> bool {
-        self.image.load().features.is_finalized(FeatureLevel::METADATA_7)
-    }
-
-    /// Whether all brokers send and serve copy requests, and follow `partition/clean_prefix.rs`.
-    pub(super) fn has_copy_streams(&self) -> bool {
         self.image.load().features.is_finalized(FeatureLevel::METADATA_7)
     }
 

@@ -12,7 +12,7 @@ use rookery_base::config::ServerConfig;
 use rookery_base::stalls::{Kind, Work};
 use rookery_broker::{LocalMetadata, Metadata, MetadataCell};
 use rookery_peer::rpc::Rpc;
-use rookery_peer::{Lane, PeerError, PeerPool, PeerServices, kind, message};
+use rookery_peer::{Lane, PeerPool, PeerServices, kind, message};
 use rookery_raft::ids::NodeId;
 use rookery_storage::{DataDirectory, blocking};
 use serde::{Deserialize, Serialize};
@@ -194,10 +194,7 @@ impl AddressExchange {
         let request = AddressRequest { address: self.configured.peer.clone() };
         match ADDRESSES.call(&self.pool, voter, &request, RESPONSE_MAX).await {
             Ok(AddressResponse { confirmed: Some(addresses) }) => self.addresses.confirm(addresses),
-            // An earlier release always trusts the metadata.
-            Ok(AddressResponse { confirmed: None }) | Err(PeerError::UnknownKind(_)) => {
-                self.addresses.set_trust(Trust::Metadata);
-            }
+            Ok(AddressResponse { confirmed: None }) => self.addresses.set_trust(Trust::Metadata),
             Err(error) => {
                 tracing::debug!(%error, "cannot confirm addresses with a voter");
                 return false;

@@ -58,8 +58,7 @@ fn service<C: Call>(tiering: &Arc<Tiering>) -> PeerServices {
 #[derive(Serialize, Deserialize)]
 pub struct Flush {
     pub partitions: Vec<TopicIdPartition>,
-    /// Overrides `remote.copy.lag.*`. Version 0.3.0 ignores it, so its partitions stay incomplete.
-    #[serde(default)]
+    /// Overrides `remote.copy.lag.*`.
     pub is_requested: bool,
 }
 

@@ -172,7 +172,7 @@ impl Tiering {
             timeout(C::TIMEOUT, serving).await.map_err(|error| error.to_string())
         } else {
             rpc::rpc::<C>().call(&self.pool, node, &call, C::TIMEOUT).await.map_err(|error| match error {
-                PeerError::UnknownKind(_) => "it has no remote.storage.url, or runs an older version".to_owned(),
+                PeerError::UnknownKind(_) => "it has no remote.storage.url".to_owned(),
                 error => error.to_string(),
             })
         };

@@ -1,5 +1,5 @@
 //! Finalizing an upgrade, starting from a data directory of the first release.
-//! `make test-upgrade` covers clusters in which that release's binary is running.
+//! `make test-upgrade` covers clusters in which the previous release's binary is running.
 
 use crate::harness::{Cluster, Role, agent, ask, expected, rookery};
 use crate::http::Api;

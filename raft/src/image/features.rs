@@ -22,7 +22,8 @@ pub(crate) fn supports(supported: &SupportedFeatures, name: &str, level: i16) ->
     supported.get(name).map_or(level == 0, |range| (range.min..=range.max).contains(&level))
 }
 
-/// What the first release supports. Its voters cannot report that themselves.
+/// What the first release supports.
+#[cfg(test)]
 pub(crate) fn first_release_features() -> SupportedFeatures {
     let FeatureLevel { name, level, .. } = FeatureLevel::METADATA_1;
     BTreeMap::from([(name.to_owned(), FeatureRange { min: level, max: level })])

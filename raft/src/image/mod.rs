@@ -33,8 +33,10 @@ pub use cluster::{BrokerRegistration, ClusterImage};
 pub use configs::ConfigsImage;
 pub(crate) use epoch_floors::EpochFloors;
 pub use events::EventsImage;
+#[cfg(test)]
+pub(crate) use features::first_release_features;
 pub use features::{FeaturesImage, supported_features};
-pub(crate) use features::{SupportedFeatures, first_release_features, supports};
+pub(crate) use features::{SupportedFeatures, supports};
 pub use logouts::Logouts;
 pub use security::{ClientQuotasImage, ScramImage};
 pub use snapshot::{SnapshotError, read_snapshot, write_snapshot};

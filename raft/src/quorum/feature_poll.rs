@@ -1,8 +1,6 @@
 //! Polls voters for the feature levels that they support, for the controller's upgrade gate.
 //!
-//! Reports are never cached, because a voter can be rolled back at any time. The first release does
-//! not know the request. It responds with [`Refused::Unreadable`] and changes nothing, and that
-//! response counts as its report.
+//! Reports are never cached, because a voter can be rolled back at any time.
 //!
 //! # Invariant
 //!
@@ -11,13 +9,13 @@
 //! checks a learner under the same lock before it promotes it. So learners need not be polled.
 
 use super::membership;
-use super::network::{CallError, Peers};
+use super::network::Peers;
 use super::raft_handle::Raft;
 use super::types::QuorumNode;
-use super::wire::{Refused, Reply, Request};
+use super::wire::{Reply, Request};
 use crate::controller::VoterFeatures;
 use crate::ids::QuorumNodeId;
-use crate::image::{SupportedFeatures, first_release_features, supported_features};
+use crate::image::{SupportedFeatures, supported_features};
 use crate::record::Voter;
 use futures_util::future::join_all;
 use openraft::AsyncRuntime;
@@ -68,7 +66,6 @@ pub(super) async fn poll_node<Rt: AsyncRuntime>(
     }
     match peers.call::<Rt>(id, node, &Request::Features, TIMEOUT).await {
         Ok(Reply::Features(features)) => Some(features.into_iter().collect()),
-        Err(CallError::Refused(Refused::Unreadable(_))) => Some(first_release_features()),
         Ok(_) | Err(_) => None,
     }
 }

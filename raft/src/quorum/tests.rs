@@ -60,7 +60,7 @@ struct Hub {
     running: Mutex<BTreeMap<NodeId, Voter>>,
     cut: Mutex<BTreeSet<(NodeId, NodeId)>>,
     weather: Mutex<Weather>,
-    /// Nodes that respond to a feature poll as the first release does.
+    /// Nodes that support only the first level.
     outdated: Mutex<BTreeSet<NodeId>>,
     /// The number of vote requests that each node has sent.
     asked_for_votes: Mutex<BTreeMap<NodeId, usize>>,
@@ -141,7 +141,7 @@ impl QuorumTransport for Wire {
             let voter = self.hub.running.lock().get(&to).cloned();
             let voter = voter.ok_or_else(|| TransportError::Unreachable("connection refused".into()))?;
             let reply = if asks == Ok(Request::Features) && self.hub.outdated.lock().contains(&to) {
-                Reply::Refused(Refused::Unreadable("request kind has the invalid value 9".into())).seal()
+                Reply::Features(crate::image::first_release_features().into_iter().collect()).seal()
             } else {
                 voter.handle(request).await
             };

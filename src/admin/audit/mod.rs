@@ -12,7 +12,6 @@ use rookery_api::{
 };
 use rookery_raft::controller::security_control::AuditAnchor;
 use rookery_raft::ids::NodeId;
-use rookery_raft::record::FeatureLevel;
 use rookery_security::audit::{AuditEntry, AuditEvent, AuditKind, AuditOutcome, AuditQuery, AuditReport, SearchResult};
 use rpc::NodeAudit;
 use serde::Deserialize;
@@ -113,9 +112,6 @@ fn logs(caller: &Caller, selected: Option<i32>) -> Result<Vec<(NodeId, NodeAudit
     nodes.retain(|node| selected.is_none_or(|selected| node.0 == selected));
     if nodes.is_empty() {
         return Err(Problem::not_found("the cluster has no such node"));
-    }
-    if nodes.iter().any(|node| *node != local) && !image.features.is_finalized(FeatureLevel::METADATA_5) {
-        return Err(Problem::conflict("to read the logs of other nodes, run `rookery cluster finalize-upgrade`"));
     }
     let peers = caller.peers()?;
     let log = |node| if node == local { NodeAudit::Local(audit) } else { NodeAudit::Remote(peers, node) };

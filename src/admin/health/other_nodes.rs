@@ -1,7 +1,7 @@
 //! Reports the states that need attention on other nodes. The `node` check covers the responding
 //! one, so every node arrives at the same status.
 
-use super::{HealthCheck, HealthStatus, list};
+use super::{HealthCheck, HealthStatus};
 use crate::stalls::ClusterStalls;
 use rookery_api::NodeFinding;
 use rookery_base::findings::{Code, Severity};
@@ -22,15 +22,7 @@ pub fn checks(stalls: &ClusterStalls, own_id: NodeId) -> Vec<HealthCheck> {
         finding.node_id != own_id.0 && !is_notice && !has_code(finding, Code::QueueStalled)
     });
     let (memory, others): (Vec<_>, Vec<_>) = shown.partition(|finding| has_code(finding, Code::StateNearLimit));
-    let mut others = summarize(NAME, &others);
-    if !stalls.without_states.is_empty() {
-        let unchecked = format!("not checked, because they run an older version: {}", list(&stalls.without_states));
-        others = Some(match others {
-            Some(check) => HealthCheck { found: format!("{}; {unchecked}", check.found), ..check },
-            None => HealthCheck::new(NAME, HealthStatus::Healthy, unchecked),
-        });
-    }
-    summarize("memory", &memory).into_iter().chain(others).collect()
+    summarize("memory", &memory).into_iter().chain(summarize(NAME, &others)).collect()
 }
 
 /// Always `at risk`, so that no state holds up a rolling restart.

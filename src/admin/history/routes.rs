@@ -95,7 +95,7 @@ struct HistoryWindow {
     step_ms: i32,
     /// The length of every series. The last point can still change if a broker is late.
     points: usize,
-    /// The brokers that are fenced, did not respond or run an older version.
+    /// The brokers that are fenced or did not respond.
     missing_nodes: Vec<i32>,
     /// Whether a limit has cut data of the requested kind.
     truncated: bool,

@@ -11,7 +11,6 @@ use rookery_coordinator::group::GroupId;
 use rookery_peer::{Lane, PeerError, PeerIdentity, PeerService, ServiceFuture, kind, message};
 use rookery_raft::ids::{NodeId, TopicId, TopicIdPartition};
 use rookery_raft::image::MetadataImage;
-use rookery_raft::record::FeatureLevel;
 use rookery_replica::Role;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -59,20 +58,17 @@ fn respond(value: impl Serialize, is_truncated: bool) -> Vec<Bytes> {
 }
 
 impl History {
-    /// The response and its size; `None` if the broker does not respond, or runs an older version.
+    /// The response and its size; `None` if the broker does not respond.
     pub(super) async fn request<T: DeserializeOwned + Send + 'static>(
         &self,
-        image: &MetadataImage,
         broker: NodeId,
         request: Request,
     ) -> Option<(Response<T>, usize)> {
         let body = if broker == self.node {
             let history = self.clone();
             spawn_blocking(move || history.serve(request)).await.ok()?.pop()?
-        } else if image.features.is_finalized(FeatureLevel::METADATA_5) {
-            self.peers.call(broker, Lane::Replication, kind::HISTORY, message::encode(&request), TIMEOUT).await.ok()?
         } else {
-            return None;
+            self.peers.call(broker, Lane::Replication, kind::HISTORY, message::encode(&request), TIMEOUT).await.ok()?
         };
         spawn_blocking(move || Some((message::decode::<Response<T>>(&body).ok()?, body.len()))).await.ok()?
     }
@@ -152,7 +148,7 @@ impl Gathering {
     ) -> Result<BTreeMap<NodeId, T>, Problem> {
         let mut calls = FuturesUnordered::new();
         for broker in self.image.cluster.brokers().map(|broker| broker.id()).filter(|id| !self.missing.contains(id)) {
-            let call = self.history.request::<T>(&self.image, broker, request.clone());
+            let call = self.history.request::<T>(broker, request.clone());
             calls.push(async move { (broker, call.await) });
         }
         let mut values = BTreeMap::new();

@@ -111,7 +111,7 @@ impl History {
         let mut calls = Vec::new();
         for (leader, ids) in &by_leader {
             let request = Request::HighWatermarks(ids.iter().map(|id| (id.topic_id, id.partition)).collect());
-            calls.push(self.request::<Vec<Option<i64>>>(image, *leader, request));
+            calls.push(self.request::<Vec<Option<i64>>>(*leader, request));
         }
         let mut ends = BTreeMap::new();
         for (response, ids) in join_all(calls).await.into_iter().zip(by_leader.into_values()) {
@@ -132,7 +132,7 @@ impl History {
             // The spans overlap, because the neighbor's last sample may have been late.
             let span = Span { first: copied.get(&neighbor).map_or(0, |slot| slot - 1), last: now_ms() / STEP_MS };
             let request = Request::Totals { others: vec![self.node], span };
-            let response = self.request::<BTreeMap<NodeId, Rows<TOTALS>>>(image, neighbor, request).await;
+            let response = self.request::<BTreeMap<NodeId, Rows<TOTALS>>>(neighbor, request).await;
             let Some((response, _)) = response else { continue };
             let store = self.store.clone();
             let copy = move || response.value.iter().for_each(|(id, rows)| store.lock().copy_totals(*id, span, rows));

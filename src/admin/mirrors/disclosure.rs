@@ -1,7 +1,7 @@
 //! Reads the status of mirrors, without the configs and quotas that the caller may not describe.
 //!
-//! Describe on the cluster opens the rest. The node that responds decides, so the rule also holds
-//! for the report of an older coordinator. No finding is dropped: health is the same for everyone.
+//! Describe on the cluster opens the rest. The node that responds decides. No finding is dropped:
+//! health is the same for everyone.
 
 use crate::{Caller, Problem};
 use rookery_api::{MirrorFinding, MirrorStatus};

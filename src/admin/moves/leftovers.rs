@@ -69,10 +69,7 @@ impl Leftovers {
         }
         let saved = listing.saved_tails.iter().map(|tail| tail.map_or_else(|| "unknown partitions".to_owned(), name));
         let saved: Vec<String> = saved.collect();
-        if saved.is_empty() {
-            // An older broker reports them only with its stalls.
-            warnings.extend(stalls.saved_tail_sentences(1));
-        } else {
+        if !saved.is_empty() {
             warnings.push(format!(
                 "broker {id} has saved tails of {}, which the leaders lack: run `rookery saved-tails list --data-dir \
                  DIR` before you discard its disks",

@@ -95,27 +95,7 @@ impl ReplicationFactorChange {
     }
 }
 
-/// The exact body that `rookery reassign balance` of version 0.1.0 sends.
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct ReleasedBalance {
-    partitions: (),
-    dry_run: bool,
-    #[serde(deserialize_with = "Option::deserialize")]
-    bytes_per_second: Option<u64>,
-}
-
 impl MovesToBegin {
-    /// Accepts `"partitions": null` only from the released command line, known by its HTTP library.
-    pub(super) fn parse(body: &str, user_agent: &[u8]) -> Result<Self, Problem> {
-        if user_agent.starts_with(b"ureq/")
-            && let Ok(ReleasedBalance { partitions: (), dry_run, bytes_per_second }) = serde_json::from_str(body)
-        {
-            return Ok(Self { partitions: None, version: None, dry_run, bytes_per_second });
-        }
-        Ok(axum::Json::from_bytes(body.as_bytes())?.0)
-    }
-
     pub(super) fn plan(&self, image: &MetadataImage) -> Result<Vec<PartitionReassignment>, Problem> {
         if let Some(version) = self.version.filter(|version| *version != 1) {
             return Err(Problem::bad_request(format!("version: the plan format has version 1, not {version}")));

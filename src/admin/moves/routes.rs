@@ -9,7 +9,7 @@ use crate::routing::routes;
 use crate::stalls::ClusterStalls;
 use crate::{Api, Caller, Problem, named};
 use axum::Json;
-use axum::http::{HeaderMap, StatusCode, header};
+use axum::http::StatusCode;
 use rookery_api::{Move, MovePage, Moves};
 use rookery_client::reassignment::{ExecutionError, Executor, Moving, OnFailure, ReplicaChange, moving, throttle_rate};
 use rookery_protocol::error::ErrorCode;
@@ -18,7 +18,6 @@ use rookery_raft::ids::{TopicIdPartition, TopicPartition};
 use rookery_raft::image::MetadataImage;
 use rookery_raft::topic_rules;
 use serde::Deserialize;
-use serde_json::value::RawValue;
 use std::sync::Arc;
 use utoipa::ToSchema;
 use utoipa_axum::router::OpenApiRouter;
@@ -92,12 +91,9 @@ async fn list_moves(caller: Caller, Query(query): Query<PageQuery>) -> Result<Js
 )]
 async fn begin_moves(
     caller: Caller,
-    headers: HeaderMap,
     _: NoQuery,
-    JsonBody(body): JsonBody<Box<RawValue>>,
+    JsonBody(request): JsonBody<MovesToBegin>,
 ) -> Result<Json<Moves>, Problem> {
-    let request =
-        MovesToBegin::parse(body.get(), headers.get(header::USER_AGENT).map_or(&[], |agent| agent.as_bytes()))?;
     let image = caller.image();
     let (request, planned) = plan_blocking(&image, request, MovesToBegin::plan).await?;
     request.check_log_dirs(caller.kafka()).await?;

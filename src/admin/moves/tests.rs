@@ -1,7 +1,6 @@
 //! The reassignment routes, up to the point where they change the cluster.
 
 use super::super::tests::{Fake, ask_of, get_of, post_of};
-use super::requests::MovesToBegin;
 use crate::Problem;
 use crate::pages::PageQuery;
 use rookery_client::check;
@@ -80,15 +79,6 @@ async fn post(scenario: &Scenario, suffix: &str, request: &Value) -> Value {
     let path = format!("/admin/v1/reassignments{suffix}");
     let request = post_of(&path, "content-type: application/json\r\n", &request.to_string());
     body(&ask_of(fake(scenario), &request).await)
-}
-
-#[test]
-fn only_the_released_command_line_may_balance_with_null_partitions() {
-    let released = r#"{"bytes_per_second": 7, "dry_run": true, "partitions": null}"#;
-    let request = MovesToBegin::parse(released, b"ureq/3.1.0").unwrap();
-    assert!(request.partitions.is_none() && request.dry_run && request.bytes_per_second == Some(7));
-    assert!(MovesToBegin::parse(released, b"Go-http-client/1.1").is_err());
-    assert!(MovesToBegin::parse(r#"{"partitions": null}"#, b"ureq/3.1.0").is_err());
 }
 
 #[tokio::test]

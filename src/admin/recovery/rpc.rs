@@ -1,7 +1,7 @@
 //! What a quorum recovery reads from running nodes: their state, metadata and unknown logs. A drain
 //! reads the same listing of logs.
 //!
-//! No request changes anything or needs a controller. An older node responds with an error.
+//! No request changes anything or needs a controller.
 
 use crate::Caller;
 use bytes::Bytes;
@@ -30,20 +30,16 @@ pub(crate) struct UnknownLog {
     pub bytes: u64,
 }
 
-/// Version 0.3.0 sends only the first two fields, and ignores the others.
 #[derive(Default, Serialize, Deserialize)]
 pub(crate) struct LogListing {
     pub unknown: Vec<UnknownLog>,
     /// The topics that are not tiered, although only the bucket has the start of a log.
     pub offloaded: BTreeSet<TopicId>,
     /// Whether a log directory is offline, so that its logs are missing here.
-    #[serde(default)]
     pub is_partial: bool,
     /// The number of logs that the broker's own metadata assigns to it.
-    #[serde(default)]
     pub assigned: usize,
     /// The partitions that have saved tails. `None` stands for unreadable files.
-    #[serde(default)]
     pub saved_tails: BTreeSet<Option<TopicIdPartition>>,
 }
 
@@ -53,7 +49,7 @@ pub(crate) async fn list_logs(caller: &Caller, broker: NodeId) -> Option<LogList
         true => timeout(LOGS_TIMEOUT, caller.recovery().ok()?.unknown_logs()).await.ok()?.ok()?,
         false => UNKNOWN_LOGS.call(caller.peers().ok()?, broker, &NO_BODY, LOGS_TIMEOUT).await.ok()?,
     };
-    // An older broker reports offline directories only to the controller.
+    // A directory that the metadata lists as unusable counts too.
     let image = caller.image();
     listing.is_partial |= image.cluster.broker(broker)?.record.directories.iter().any(|it| !it.state.is_usable());
     Some(listing)

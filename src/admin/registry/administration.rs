@@ -15,7 +15,7 @@ use rookery_api::{
     UnusableVersions,
 };
 use rookery_raft::record::AclOperation::Describe;
-use rookery_registry::{Change, Deleted, Outcome, Subject};
+use rookery_registry::{Change, Deleted, Subject};
 use rookery_schema::Format;
 use rookery_security::acl::Action;
 use serde::Deserialize;
@@ -91,14 +91,7 @@ async fn import_schemas(
     subjects.dedup();
     subjects.truncate(AUDITED_SUBJECTS_MAX);
     let detail = format!("versions={} first_subjects={subjects:?} settings={}", schemas.len(), settings.len());
-    let entries = schemas.len() + settings.len();
-    match call.change(&Subject::global(), &detail, Change::Import { schemas, settings }).await? {
-        Outcome::Imported(done) if done.imported + done.unchanged < entries => Err(Problem::new(
-            StatusCode::CONFLICT,
-            "the settings are not imported, because the leader of _schemas runs an older release: upgrade it",
-        )),
-        outcome => Ok(respond(outcome)),
-    }
+    Ok(respond(call.change(&Subject::global(), &detail, Change::Import { schemas, settings }).await?))
 }
 
 /// Check an import without storing anything; it is refused as the import would be

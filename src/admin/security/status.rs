@@ -8,7 +8,7 @@ use rookery_peer::rpc::{NO_BODY, Raw, Rpc};
 use rookery_peer::{Lane, PeerServices, kind};
 use rookery_raft::ids::NodeId;
 use rookery_raft::image::MetadataImage;
-use rookery_raft::record::{DeadLetterOwner, FeatureLevel};
+use rookery_raft::record::DeadLetterOwner;
 use rookery_security::Security;
 use rookery_security::anonymous::RECENT;
 use std::collections::{BTreeMap, BTreeSet};
@@ -51,18 +51,16 @@ pub(super) async fn security_status(caller: Caller) -> Result<Json<SecurityStatu
     let mut others: BTreeSet<NodeId> = scene.image.cluster.brokers().map(|broker| broker.id()).collect();
     others.extend(scene.voters.keys());
     others.remove(&scene.node);
-    if scene.image.features.is_finalized(FeatureLevel::METADATA_5) {
-        let peers = caller.peers()?;
-        // Only gossip knows a controller that does not vote.
-        for (id, address) in caller.view().live_peers() {
-            if others.insert(id) {
-                peers.book().set_if_unknown(id, &address.to_string());
-            }
+    let peers = caller.peers()?;
+    // Only gossip knows a controller that does not vote.
+    for (id, address) in caller.view().live_peers() {
+        if others.insert(id) {
+            peers.book().set_if_unknown(id, &address.to_string());
         }
-        let calls: Vec<_> = others.iter().map(|id| STATUS.call(peers, *id, &NO_BODY, TIMEOUT)).collect();
-        let responses = join_all(calls).await.into_iter().zip(&others);
-        nodes.extend(responses.filter_map(|(response, id)| Some((id.0, response.ok()?))));
     }
+    let calls: Vec<_> = others.iter().map(|id| STATUS.call(peers, *id, &NO_BODY, TIMEOUT)).collect();
+    let responses = join_all(calls).await.into_iter().zip(&others);
+    nodes.extend(responses.filter_map(|(response, id)| Some((id.0, response.ok()?))));
     let unchecked_nodes = others.iter().map(|id| id.0).filter(|id| !nodes.contains_key(id)).collect();
     Ok(Json(SecurityStatus { nodes, unchecked_nodes, unowned_dead_letters: unowned_dead_letters(&scene.image) }))
 }

@@ -4,7 +4,7 @@ use super::rpc::{Report, State};
 use super::{ClusterStalls, LISTED_MAX};
 use crate::why::{Reason, Why};
 use rookery_api::NodeFinding;
-use rookery_base::findings::{Code, Finding, Severity};
+use rookery_base::findings::{Finding, Severity};
 use rookery_base::stalls::Kind;
 use rookery_base::text::escape;
 use rookery_raft::ids::NodeId;
@@ -12,12 +12,7 @@ use rookery_raft::ids::NodeId;
 const FINDINGS_MAX: usize = 1000;
 
 impl ClusterStalls {
-    /// Takes both fields of one response. A node of 0.3.0 has only the second.
-    pub(super) fn add_states(&mut self, node: NodeId, states: Option<Vec<State>>, memory_warnings: Vec<String>) {
-        let states = states.unwrap_or_else(|| {
-            self.without_states.push(node);
-            memory_warnings.into_iter().map(|cause| Finding::new(Code::StateNearLimit, cause).into()).collect()
-        });
+    pub(super) fn add_states(&mut self, node: NodeId, states: &[State]) {
         self.states.extend(states.iter().map(|state| displayed(node, state)));
     }
 

@@ -38,9 +38,7 @@ pub(super) struct ClusterStalls {
     saved_tails: Vec<(NodeId, SavedTailNote)>,
     /// The findings that are not stalls.
     pub states: Vec<NodeFinding>,
-    /// The nodes that report no states but those of their memory limits.
-    pub without_states: Vec<NodeId>,
-    /// The nodes that did not respond, or run an older version.
+    /// The nodes that did not respond.
     pub unchecked: Vec<NodeId>,
 }
 
@@ -125,7 +123,7 @@ impl ClusterStalls {
                 continue;
             };
             stalls.saved_tails.extend(response.saved_tails.into_iter().map(|tail| (node, tail)));
-            stalls.add_states(node, response.states, response.memory_warnings);
+            stalls.add_states(node, &response.states.unwrap_or_default());
             stalls.omitted += usize::from(response.omitted);
             stalls.reports.extend(response.reports.into_iter().map(|report| (node, report)));
         }

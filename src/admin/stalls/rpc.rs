@@ -1,6 +1,6 @@
 //! Reads the findings of another node.
 
-use rookery_base::findings::{Code, Finding};
+use rookery_base::findings::Finding;
 use rookery_base::stalls::{SavedTailNote, Stall, Stalls, shorten};
 use rookery_peer::rpc::Rpc;
 use rookery_peer::{Lane, PeerPool, PeerServices, kind, message};
@@ -33,10 +33,7 @@ pub(super) struct Response {
     /// At most [`SAVED_TAILS_MAX`].
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub saved_tails: Vec<SavedTailNote>,
-    /// Repeats the states with [`Code::StateNearLimit`] for 0.3.0, which knows no others.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub memory_warnings: Vec<String>,
-    /// The other findings, at most [`STATES_MAX`]. `None` from 0.3.0, and if skipped.
+    /// The other findings, at most [`STATES_MAX`]. `None` if skipped.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub states: Option<Vec<State>>,
 }
@@ -92,25 +89,22 @@ pub(super) fn serve(stalls: &Stalls, request: Request) -> Response {
     saved_tails.retain(|tail| request.partition.is_none_or(|wanted| wanted == tail.partition));
     saved_tails.truncate(SAVED_TAILS_MAX);
     let states = (!request.skips_states).then(|| stalls.states());
-    let near_limit = states.iter().flatten().filter(|finding| finding.code == Code::StateNearLimit);
-    let memory_warnings = near_limit.map(|finding| finding.cause.clone()).collect();
     let states = states.map(|states| states.into_iter().take(STATES_MAX).map(State::from).collect());
     let omitted = u16::try_from(wanted.count()).unwrap_or(u16::MAX);
-    Response { reports, omitted, saved_tails, memory_warnings, states }
+    Response { reports, omitted, saved_tails, states }
 }
 
-/// `None` if the node does not respond, or runs a version without this request.
+/// `None` if the node does not respond.
 pub(super) async fn read(peers: &PeerPool, node: NodeId, request: Request) -> Option<Response> {
     STALLS.call(peers, node, &request, TIMEOUT).await.ok().map(bounded)
 }
 
 /// Limits the number of items that a peer has sent, and the length of each text.
 pub(super) fn bounded(mut response: Response) -> Response {
-    let Response { reports, omitted: _, saved_tails, memory_warnings, states } = &mut response;
+    let Response { reports, omitted: _, saved_tails, states } = &mut response;
     reports.truncate(REPORTS_MAX);
     saved_tails.truncate(SAVED_TAILS_MAX);
-    memory_warnings.truncate(STATES_MAX);
-    let mut texts: Vec<&mut String> = memory_warnings.iter_mut().collect();
+    let mut texts: Vec<&mut String> = Vec::new();
     for Report { kind, action, cause, .. } in reports {
         texts.extend([kind, action, cause]);
     }

@@ -4,7 +4,6 @@ use crate::tests::AsScene;
 use crate::why;
 use rookery_base::findings::{Code, Finding, Source};
 use rookery_base::stalls::{SHOWN_AFTER, Stalls, Work};
-use rookery_peer::message;
 use rookery_testing::scenario::Scenario;
 
 /// The responses of nodes that have each failed at some work for the shortest time that is shown.
@@ -77,7 +76,7 @@ fn the_texts_of_a_peer_are_shortened() {
     let finding = |cause| Finding { code: Code::StateNearLimit, subject: Some("é".repeat(100_000)), cause };
     let response = rpc::bounded(response_with(vec![finding("x".repeat(100_000)), finding("y is large".to_owned())]));
     let states = response.states.unwrap();
-    for text in [&states[0].cause, states[0].subject.as_ref().unwrap(), &response.memory_warnings[0]] {
+    for text in [&states[0].cause, states[0].subject.as_ref().unwrap()] {
         assert!(text.len() <= 4000 && text.ends_with('…'), "{} bytes", text.len());
     }
     assert_eq!(states[1].cause, "y is large");
@@ -104,24 +103,6 @@ async fn a_state_puts_the_cluster_at_risk_on_the_other_nodes_and_a_notice_does_n
     let why = stalls.explain_states(why::broker(&scenario.scene(&[]), NodeId(2)).unwrap());
     assert!(why.healthy && why.summary.ends_with(r"needs attention: it\nexpires"), "{}", why.summary);
     assert_eq!(why.what_to_do.as_deref(), Some(Code::CertificateExpires.entry().remedy));
-}
-
-#[tokio::test]
-async fn nodes_of_0_3_0_exchange_memory_warnings_and_are_named_as_not_checked() {
-    #[derive(serde::Serialize, serde::Deserialize)]
-    struct Released {
-        reports: Vec<Report>,
-        omitted: u16,
-        memory_warnings: Vec<String>,
-    }
-    let findings = vec![Finding::new(Code::StateNearLimit, "full"), Finding::new(Code::AuditLogFailing, "no space")];
-    let released: Released = message::decode(&message::to_bytes(&response_with(findings))).unwrap();
-    assert_eq!(released.memory_warnings, ["full"]);
-
-    let response = message::decode(&message::to_bytes(&released)).unwrap();
-    let stalls = ClusterStalls::new(Arc::default(), vec![(NodeId(2), Some(response))]);
-    let unchecked = "other nodes: Healthy: not checked, because they run an older version: 2";
-    assert_eq!(checks_on(1, &stalls), ["memory: AtRisk: on node 2, full", unchecked]);
 }
 
 #[tokio::test(start_paused = true)]

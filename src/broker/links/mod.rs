@@ -107,7 +107,7 @@ impl LinkMonitor {
         let is_confirmed = unconfirmed_for <= self.suspect_after;
         let image = self.broker.image();
         self.check_isolation(&image, is_confirmed);
-        self.check_followers(&image, is_confirmed);
+        self.check_followers(is_confirmed);
         self.replicas.fail_requests_without_lease();
     }
 
@@ -120,7 +120,7 @@ impl LinkMonitor {
             self.isolation = IsolationDetector::default();
             Connectivity::Connected
         } else {
-            witnesses.for_each(|node| self.prober.start(node, image));
+            witnesses.for_each(|node| self.prober.start(node));
             self.isolation.tick(image.offset)
         };
         if std::mem::replace(&mut *self.broker.connectivity.lock(), connectivity) == connectivity {
@@ -137,10 +137,10 @@ impl LinkMonitor {
         tracing::warn!("this broker is isolated: {cause}; sending clients to other brokers");
     }
 
-    fn check_followers(&mut self, image: &MetadataImage, is_confirmed: bool) {
+    fn check_followers(&mut self, is_confirmed: bool) {
         let may_remove = is_confirmed || planted!(ShrinkWhileUnconfirmed);
         let silent = if may_remove { self.replicas.silent_followers(self.suspect_after) } else { Vec::new() };
-        silent.iter().for_each(|node| self.prober.start(*node, image));
+        silent.iter().for_each(|node| self.prober.start(*node));
         let unreachable = self.followers.tick(&silent);
         metrics::gauge!("rookery_broker_unreachable_followers").set(unreachable.len() as f64);
         if !unreachable.is_empty() && !planted!(KeepUnreachableFollower) {

@@ -1,7 +1,7 @@
 //! The probe with which a broker tests a link, and learns whether it has been fenced.
 //!
-//! The request is empty, because the connection identifies the broker. Before `metadata.version` 5
-//! it is a plain ping. It uses the probe lane, where no other traffic can delay it.
+//! The request is empty, because the connection identifies the broker. It uses the probe lane,
+//! where no other traffic can delay it.
 
 use crate::{Metadata, MetadataCell};
 use futures_util::future::BoxFuture;
@@ -10,8 +10,6 @@ use futures_util::{FutureExt, StreamExt};
 use rookery_peer::rpc::{NO_BODY, Raw, Rpc};
 use rookery_peer::{Lane, PeerError, PeerPool, PeerServices, kind};
 use rookery_raft::ids::{MetadataOffset, NodeId};
-use rookery_raft::image::MetadataImage;
-use rookery_raft::record::FeatureLevel;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::future::pending;
@@ -70,9 +68,9 @@ impl Prober {
         Self { pool, nodes: BTreeSet::new(), in_flight: FuturesUnordered::new() }
     }
 
-    pub fn start(&mut self, node: NodeId, image: &MetadataImage) {
+    pub fn start(&mut self, node: NodeId) {
         if self.nodes.insert(node) {
-            let probed = probe(self.pool.clone(), node, image.features.is_finalized(FeatureLevel::METADATA_5));
+            let probed = probe(self.pool.clone(), node);
             self.in_flight.push(probed.map(move |result| (node, result.unwrap_or_else(Probed::from))).boxed());
         }
     }
@@ -85,10 +83,7 @@ impl Prober {
     }
 }
 
-async fn probe(pool: PeerPool, node: NodeId, with_status: bool) -> Result<Probed, PeerError> {
-    if !with_status {
-        return pool.ping(node, Lane::Probe, TIMEOUT).await.map(|()| Probed::Responded { fenced_at: None });
-    }
+async fn probe(pool: PeerPool, node: NodeId) -> Result<Probed, PeerError> {
     let FencingStatus { fenced_at } = FENCING_STATUS.call(&pool, node, &NO_BODY, TIMEOUT).await?;
     Ok(Probed::Responded { fenced_at })
 }

@@ -2,7 +2,6 @@
 
 use super::{Finding, Verdict};
 use crate::confirm::abridged;
-use crate::exit::Failure;
 use crate::http::HttpAddress;
 use rookery_api::{NodeSecurity, SecurityStatus};
 use std::collections::{BTreeMap, BTreeSet};
@@ -10,8 +9,6 @@ use std::collections::{BTreeMap, BTreeSet};
 pub(super) fn check(http: &HttpAddress) -> Vec<Finding> {
     match http.get::<SecurityStatus>("/admin/v1/security") {
         Ok(status) => findings(&status).into_iter().chain(certificates(&status)).collect(),
-        // An older version.
-        Err(error) if Failure::of(&error) == Failure::Unknown => Vec::new(),
         Err(error) => vec![finding("security", false, format!("not checked: {error:#}"))],
     }
 }

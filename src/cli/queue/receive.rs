@@ -79,17 +79,14 @@ pub fn receive(arguments: &ReceiveArguments, address: &DualAddress, output: Outp
     let response = loop {
         let wait_ms = remaining_ms.min(POLL_MAX_MS);
         remaining_ms -= wait_ms;
-        let mut request = json!({
+        let request = json!({
             "topics": arguments.topics,
             "max_records": arguments.max_records,
             "wait_ms": wait_ms,
             "lock_ms": arguments.lock,
             "consumer": arguments.consumer,
+            "decode": arguments.decode,
         });
-        // Older nodes refuse the field.
-        if arguments.decode {
-            request["decode"] = true.into();
-        }
         let response = address.http.post(&format!("{path}/receive"), &request, CHANGE_MAX)?;
         let response = Typed::<ReceiveResponse>::parse(response)?;
         if !response.records.is_empty() || remaining_ms == 0 {

@@ -165,8 +165,7 @@ fn check_newest(survey: &Survey, me: NodeId, image: &MetadataImage) -> Result<()
 async fn copy_image(survey: &Survey, node: NodeId) -> Result<Arc<MetadataImage>> {
     let running = survey.running.get(&node);
     let running = running.with_context(|| format!("node {node} does not respond; --nodes adds its peer address"))?;
-    let state = running.state.as_ref().with_context(|| format!("node {node} runs an older version"))?;
-    let image = recovery::image(&survey.pool, node, state.offset).await;
+    let image = recovery::image(&survey.pool, node, running.state.offset).await;
     image.map(Arc::new).with_context(|| format!("cannot copy the metadata of node {node}"))
 }
 

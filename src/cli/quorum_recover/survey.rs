@@ -5,7 +5,7 @@ use crate::operator_pool::operator_pool;
 use anyhow::{Result, bail};
 use futures_util::{StreamExt, stream};
 use rookery_client::recovery::{self, MetadataState};
-use rookery_peer::{PeerError, PeerIdentity, PeerPool};
+use rookery_peer::{PeerIdentity, PeerPool};
 use rookery_raft::ids::{ClusterId, NodeId, QuorumNodeId};
 use rookery_raft::image::MetadataImage;
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,8 +18,7 @@ const CONCURRENT_POLLS: usize = 128;
 
 pub struct RunningNode {
     pub id: QuorumNodeId,
-    /// `None` if it runs an older version.
-    pub state: Option<MetadataState>,
+    pub state: MetadataState,
 }
 
 pub struct Survey {
@@ -46,7 +45,7 @@ impl Survey {
     }
 
     pub fn states(&self) -> impl Iterator<Item = (NodeId, &MetadataState)> {
-        self.running.iter().filter_map(|(id, node)| Some((*id, node.state.as_ref()?)))
+        self.running.iter().map(|(id, node)| (*id, &node.state))
     }
 
     async fn poll(&mut self, cluster_id: ClusterId, addresses: &BTreeSet<String>) -> Result<()> {
@@ -64,8 +63,7 @@ impl Survey {
                 Some(_) => pool.book().set(node_id, address.as_str(), None),
             }
             let state = match recovery::state(pool, node_id, TIMEOUT).await {
-                Ok(state) => Some(state),
-                Err(PeerError::UnknownKind(_)) => None,
+                Ok(state) => state,
                 Err(error) => bail!("node {node_id} is running, but does not report its state: {error}"),
             };
             self.running.insert(node_id, RunningNode { id: QuorumNodeId { node_id, directory_id }, state });

@@ -37,9 +37,8 @@ pub(super) struct MarkerRequest {
     pub generation: Generation,
     pub marker: Marker,
     pub partitions: Vec<(TopicIdPartition, LeaderEpoch)>,
-    /// The sender's partition of `__transaction_state`. Release 0.2.0 omits and ignores it.
-    #[serde(default)]
-    pub shard: Option<i32>,
+    /// The sender's partition of `__transaction_state`.
+    pub shard: i32,
 }
 
 /// Serves other brokers, once this node's broker role has started.
@@ -72,7 +71,7 @@ impl TransactionService {
         request: MarkerRequest,
     ) -> Vec<i16> {
         let MarkerRequest { generation, marker, partitions, shard } = request;
-        let current_epoch = shard.and_then(|shard| coordinator_epoch(&coordinator.broker.image(), shard));
+        let current_epoch = coordinator_epoch(&coordinator.broker.image(), shard);
         if current_epoch > Some(marker.coordinator_epoch) {
             return vec![ErrorCode::TransactionCoordinatorFenced.code(); partitions.len()];
         }

@@ -13,8 +13,7 @@ const LISTED_BYTES: usize = 160;
 
 /// Selects ids by state and position.
 ///
-/// ListTransactions has no pages, so the admin API sends the position as one more state filter. An
-/// older broker ignores that filter and returns all ids in the named states.
+/// ListTransactions has no pages, so the admin API sends the position as one more state filter.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ListQuery {
     pub states: Vec<TransactionState>,

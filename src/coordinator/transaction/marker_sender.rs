@@ -129,8 +129,7 @@ impl MarkerSender {
         let broker_epoch = self.broker.image().cluster.broker(me)?.epoch();
         let call = self.generations.begin(broker_epoch, leader);
         let marker = if planted!(RemoteMarkersAbort) { Marker { commit: false, ..marker } } else { marker };
-        let request =
-            MarkerRequest { generation: call.generation, marker, partitions: targets.to_vec(), shard: Some(shard) };
+        let request = MarkerRequest { generation: call.generation, marker, partitions: targets.to_vec(), shard };
         let response = MARKER.call(&self.pool, leader, &request, CALL_TIMEOUT).await;
         if matches!(response, Ok(_) | Err(PeerError::Overloaded)) {
             call.finish();

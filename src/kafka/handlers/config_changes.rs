@@ -25,8 +25,7 @@ const TIMEOUT_MS: i32 = 15_000;
 
 pub type Refusal = (ErrorCode, String);
 
-/// The offsets topic always has this policy. Under another one, a broker of version 0.1.0 deletes
-/// current offsets by retention. The handlers enforce it, because the controller may be that old.
+/// The offsets topic always has this policy. The handlers enforce it.
 pub const OFFSETS_POLICY: (&str, &str) = ("cleanup.policy", "compact");
 
 pub fn is_offsets_topic(resource_type: i8, name: &str) -> bool {

@@ -132,6 +132,7 @@ fn client_location(handlers: &Handlers, context: &RequestContext, rack: &SmolStr
     let broker = &handlers.broker;
     let is_rack_aware = !rack.is_empty()
         && matches!(broker.config.settings.text("replica.selector.class").trim(), "" | RACK_AWARE_SELECTOR)
+        // Below this level, a follower of 0.4.0 refuses the consumers that are sent to it.
         && broker.image().features.is_finalized(FeatureLevel::METADATA_5);
     is_rack_aware.then(|| ClientLocation { rack: rack.clone(), listener: SmolStr::new(&context.connection.listener) })
 }

@@ -1,7 +1,7 @@
 //! Reports replicas on running brokers that stay outside the ISR without progress.
 //!
 //! A follower reports its own errors. This check on the leader needs no cooperation, so it also
-//! finds a follower that sees no error, does not fetch, or runs an older version.
+//! finds a follower that sees no error or does not fetch.
 //!
 //! 1. A replica is watched while this broker leads its partition, its own broker is active, and it
 //!    is outside the ISR, not being removed and not throttled. A throttle may pause it for minutes.

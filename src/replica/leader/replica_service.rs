@@ -459,7 +459,7 @@ impl ReplicaService {
     pub(crate) fn producers_of(&self, response: &ReplicaFetchResponse) -> FetchedProducers {
         let ages_in = |fetched: &FetchedPartition| {
             let headers = || fetched.batches.iter().filter_map(|batch| RecordBatchHeader::parse(batch).ok());
-            if headers().next()?.base_offset >= fetched.high_watermark || !self.context.sends_producer_ages() {
+            if headers().next()?.base_offset >= fetched.high_watermark {
                 return None;
             }
             let replica = self.replicas.replica(fetched.id)?;

@@ -1,8 +1,7 @@
 //! Fetch version 2: the partitions that consumers read from the follower, then a fetch of version 0
 //! or 1.
 //!
-//! A fetch that lists none is sent without this prefix. Followers serve no consumer before
-//! `metadata.version` 5 is finalized, so an older node never receives it.
+//! A fetch that lists none is sent without this prefix.
 
 use super::{MessageError, PARTITION_LEN, Reader, count, put_id};
 use bytes::{BufMut, Bytes, BytesMut};

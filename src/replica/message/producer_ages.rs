@@ -2,8 +2,7 @@
 //! then a response of version 0 or 1.
 //!
 //! A replica that copies old batches cannot tell from their timestamps whether their producers have
-//! expired. A response that lists none is sent without this prefix, as is every response before
-//! `metadata.version` 7 is finalized.
+//! expired. A response that lists none is sent without this prefix.
 
 use super::{MessageError, PARTITION_LEN, Reader, count, put_id};
 use bytes::{BufMut, Bytes, BytesMut};

@@ -7,8 +7,7 @@
 //!
 //! 1. The log was empty when the prefix began, and one leader sent all of it in one leader epoch.
 //! 2. It ends at or below the clean offset that this leader had *before* each read. So each of its
-//!    records has survived a pass that mapped all later records of the prefix. Only from
-//!    `metadata.version` 7 do responses carry that offset, and not the one after the read.
+//!    records has survived a pass that mapped all later records of the prefix.
 //! 3. It counts only while the log's [`LogVersion`] is unchanged.
 
 use rookery_base::planted::planted;
@@ -56,7 +55,6 @@ mod tests {
     use rookery_base::planted::{Mistake, plant};
     use rookery_protocol::batch::RecordBatchBuilder;
     use rookery_protocol::compression::DecompressionLimits;
-    use rookery_raft::record::{FeatureLevel, MetadataRecord};
     use rookery_storage::CompactionState;
 
     /// Fetches one record per key from a leader with this clean offset.
@@ -72,14 +70,13 @@ mod tests {
     }
 
     /// A follower's clean offset after `copy`, and one pass whose map holds one key.
-    fn cleaned_after(level: FeatureLevel, copy: fn(&Partition)) -> i64 {
+    fn cleaned_after(copy: fn(&Partition)) -> i64 {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         let _entered = runtime.enter();
         let store = store();
         let manager = start(&store);
         let mut log = Log::new();
         log.register(&manager, 1);
-        log.tell(&manager, &[MetadataRecord::FeatureLevel { name: level.name.into(), level: level.level }]);
         log.tell(&manager, &topic("t", TOPIC, OTHER));
         let partition = manager.partition(P).unwrap();
         copy(&partition);
@@ -97,9 +94,8 @@ mod tests {
             fetch(partition, "abc", 5);
             fetch(partition, "defgh", 8);
         };
-        assert_eq!(cleaned_after(FeatureLevel::METADATA_7, copy), 6);
-        assert_eq!(cleaned_after(FeatureLevel::METADATA_6, copy), 1);
-        assert_eq!(cleaned_after(FeatureLevel::METADATA_7, |partition| fetch(partition, "abc", 3)), 3);
+        assert_eq!(cleaned_after(copy), 6);
+        assert_eq!(cleaned_after(|partition| fetch(partition, "abc", 3)), 3);
     }
 
     #[test]
@@ -112,9 +108,9 @@ mod tests {
             fetch(partition, "abcd", 4);
             partition.log().truncate_to(3, partition.log().end(), 0).unwrap();
         };
-        assert_eq!(cleaned_after(FeatureLevel::METADATA_7, continued), 1);
-        assert_eq!(cleaned_after(FeatureLevel::METADATA_7, truncated), 1);
+        assert_eq!(cleaned_after(continued), 1);
+        assert_eq!(cleaned_after(truncated), 1);
         let _planted = plant(Mistake::InheritAfterChange);
-        assert_eq!(cleaned_after(FeatureLevel::METADATA_7, truncated), 3);
+        assert_eq!(cleaned_after(truncated), 3);
     }
 }

@@ -183,7 +183,6 @@ impl Partition {
             }
             compaction.leader_clean_offset = leader.clean_offset;
             if asked.offset < leader.clean_offset
-                && self.context.has_copy_streams()
                 && let Some(prefix) = CleanPrefix::begin(&role.log, leader_epoch, leader.clean_offset)
             {
                 compaction.clean_prefix = Some(Box::new(prefix));

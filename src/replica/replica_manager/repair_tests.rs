@@ -228,21 +228,10 @@ async fn stalled_commits_limit_the_queued_repairs() {
 }
 
 #[tokio::test]
-async fn a_released_version_serves_a_run_with_one_request_per_batch() {
-    let mut pair = Pair::with_batches(150);
-    pair.wire.refuse_runs();
-    (0..150).for_each(|offset| pair.leader.corrupt(offset));
-    pair.follower.corrupt(120);
-    assert_eq!(pair.leader.consume(0), Err(KAFKA_STORAGE_ERROR));
-    assert_eq!((pair.leader.mend().await, pair.wire.requests()), (2, 150));
-    assert_eq!([0, 120, 121].map(|offset| pair.leader.consume(offset)), [Ok(120), Err(CORRUPT_MESSAGE), Ok(29)]);
-}
-
-#[tokio::test]
 async fn a_round_leaves_the_rest_of_a_slow_repair_to_the_next() {
     const BATCHES: i64 = 10_100;
     let mut pair = Pair::with_batches(BATCHES);
-    pair.wire.refuse_runs();
+    pair.wire.shorten_runs();
     (0..BATCHES).for_each(|offset| pair.leader.corrupt(offset));
     assert_eq!(pair.leader.consume(0), Err(KAFKA_STORAGE_ERROR));
     assert_eq!(pair.leader.round().await, Some(Duration::ZERO));

@@ -11,7 +11,7 @@ use futures_util::future::BoxFuture;
 use rookery_base::planted::{Mistake, plant};
 use rookery_peer::{AddressBook, Carrier, Lane, PeerError, PeerEvents, PeerService, ProbeOutcome, kind};
 use rookery_protocol::batch::RecordBatchBuilder;
-use rookery_raft::record::{FeatureLevel, MetadataRecord};
+use rookery_raft::record::MetadataRecord;
 use rookery_storage::tail_cache::EvictTail;
 use rookery_storage::{LogOffsets, MemoryStore};
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -51,7 +51,7 @@ struct Pair {
 
 impl Pair {
     /// The leader has three records of [`P`] on disk. Nothing replicates until a test awaits.
-    fn new(level: FeatureLevel, topic_of_p: Vec<MetadataRecord>) -> Self {
+    fn new(topic_of_p: Vec<MetadataRecord>) -> Self {
         let stores = [store(), store()];
         let link = Arc::new(Link::default());
         let pool = PeerPool::carried_by(identity(OTHER), AddressBook::new(), PeerEvents::new(), link.clone());
@@ -66,7 +66,6 @@ impl Pair {
                 manager,
                 &[registration(OTHER, 1), MetadataRecord::UnfenceBroker { id: OTHER, epoch: BrokerEpoch(1) }],
             );
-            log.tell(manager, &[MetadataRecord::FeatureLevel { name: level.name.into(), level: level.level }]);
             log.tell(manager, &topic_of_p);
             log.tell(manager, &topic("q", OTHER_TOPIC, ME));
         }
@@ -113,7 +112,7 @@ impl Pair {
 
 #[tokio::test]
 async fn a_copy_does_not_delay_in_sync_partitions() {
-    let pair = Pair::new(FeatureLevel::METADATA_7, alone_of_two("p", TOPIC));
+    let pair = Pair::new(alone_of_two("p", TOPIC));
     let read = pair.commit_during_read(&pair.stores[0]).await;
     assert_eq!(pair.copy().log_end, 0);
     drop(read);
@@ -122,19 +121,15 @@ async fn a_copy_does_not_delay_in_sync_partitions() {
 }
 
 #[tokio::test]
-async fn the_fetch_stream_serves_in_sync_replicas_and_all_replicas_before_finalization() {
-    let cases =
-        [(FeatureLevel::METADATA_7, topic("p", TOPIC, ME)), (FeatureLevel::METADATA_6, alone_of_two("p", TOPIC))];
-    for (level, topic) in cases {
-        let pair = Pair::new(level, topic);
-        pair.until(|| pair.copy().synced_end == 3).await;
-        assert!(!pair.has_used_copy_stream());
-    }
+async fn the_fetch_stream_serves_in_sync_replicas() {
+    let pair = Pair::new(topic("p", TOPIC, ME));
+    pair.until(|| pair.copy().synced_end == 3).await;
+    assert!(!pair.has_used_copy_stream());
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_follower_fetches_one_large_response_ahead_of_its_disk() {
-    let pair = Pair::new(FeatureLevel::METADATA_7, topic("p", TOPIC, ME));
+    let pair = Pair::new(topic("p", TOPIC, ME));
     let mut batch = RecordBatchBuilder::new();
     batch.push(1000, None, Some(&vec![7; 600_000]), &[]);
     let batch = batch.build().unwrap().into_bytes();
@@ -152,7 +147,7 @@ async fn a_follower_fetches_one_large_response_ahead_of_its_disk() {
 
 #[tokio::test]
 async fn a_log_start_delays_only_its_delete_records_request() {
-    let pair = Pair::new(FeatureLevel::METADATA_6, topic("p", TOPIC, ME));
+    let pair = Pair::new(topic("p", TOPIC, ME));
     pair.until(|| pair.leader.partition(P).unwrap().high_watermark() == 3).await;
     let leader = pair.leader.clone();
     let deletion = tokio::spawn(async move { leader.delete_records(vec![(P, 2)], Duration::from_secs(60)).await });
@@ -166,7 +161,7 @@ async fn a_log_start_delays_only_its_delete_records_request() {
 
 #[tokio::test]
 async fn a_log_start_is_reported_once_it_is_on_disk() {
-    let pair = Pair::new(FeatureLevel::METADATA_6, topic("p", TOPIC, ME));
+    let pair = Pair::new(topic("p", TOPIC, ME));
     let follower = pair.follower.partition(P).unwrap();
     pair.until(|| follower.high_watermark() == 3).await;
     let (_, leader_epoch) = follower.role();
@@ -197,7 +192,7 @@ impl Replicas for SlowLookup {
 
 #[tokio::test]
 async fn a_slow_fetch_of_a_replaced_session_makes_the_follower_report_its_positions_again() {
-    let pair = Pair::new(FeatureLevel::METADATA_7, alone_of_two("p", TOPIC));
+    let pair = Pair::new(alone_of_two("p", TOPIC));
     let (gate, waiting) = mpsc::sync_channel(0);
     let replicas = Arc::new(SlowLookup(pair.leader.partition(P).unwrap(), Some(gate).into()));
     let service = ReplicaService::new(ClusterId::NONE, pair.leader.context.clone(), replicas, 1, (Duration::ZERO, 1));

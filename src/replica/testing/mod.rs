@@ -17,6 +17,7 @@ use super::partition::{Clock, ReplicaConfig};
 use super::replica_lane::ReplicaLane;
 use super::replica_manager::scrub::ScrubConfig;
 use super::replica_manager::{ReplicaManager, ReplicaManagerConfig};
+use crate::message::{CompactionStates, RunRequest};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
@@ -31,11 +32,11 @@ use rookery_raft::ids::{
     BrokerEpoch, ClusterId, DirectoryId, IncarnationId, LeaderEpoch, MetadataOffset, NodeId, PartitionEpoch, TopicId,
     TopicIdPartition,
 };
-use rookery_raft::image::MetadataImage;
 use rookery_raft::image::broker_configs::BrokerConfigs;
 use rookery_raft::image::topic_configs::TopicConfigs;
+use rookery_raft::image::{MetadataImage, supported_features};
 use rookery_raft::record::{
-    Address, Formation, Listener, MetadataRecord, PartitionChange, PartitionRegistration, RegisterBroker,
+    Address, FeatureLevel, Formation, Listener, MetadataRecord, PartitionChange, PartitionRegistration, RegisterBroker,
     SecurityProtocol,
 };
 use rookery_storage::tail_cache::TailCache;
@@ -134,7 +135,7 @@ pub fn peer(node_id: NodeId) -> PeerIdentity {
 pub struct Wire {
     lanes: Arc<Mutex<BTreeMap<NodeId, ReplicaLane>>>,
     requests: Arc<AtomicU64>,
-    refuses_runs: Arc<AtomicBool>,
+    shortens_runs: Arc<AtomicBool>,
 }
 
 struct End(NodeId, Wire);
@@ -142,8 +143,9 @@ struct End(NodeId, Wire);
 impl Carrier for End {
     fn call(&self, node: NodeId, _: Lane, kind: u16, body: Bytes) -> BoxFuture<'static, Result<Bytes, PeerError>> {
         let (from, lane) = (peer(self.0), self.1.lanes.lock().get(&node).cloned());
-        let is_run = kind == kind::BATCH_RUN && !self.1.refuses_runs.load(Ordering::Relaxed);
-        let is_supported = is_run || kind == kind::BATCH;
+        let is_supported = matches!(kind, kind::BATCH_RUN | kind::BATCH);
+        let is_shortened = kind == kind::BATCH_RUN && self.1.shortens_runs.load(Ordering::Relaxed);
+        let body = if is_shortened { shortened_run(body) } else { body };
         self.1.requests.fetch_add(u64::from(is_supported), Ordering::Relaxed);
         Box::pin(async move {
             match lane {
@@ -157,6 +159,12 @@ impl Carrier for End {
     fn probe(&self, _: NodeId) -> BoxFuture<'static, ProbeOutcome> {
         Box::pin(std::future::pending())
     }
+}
+
+fn shortened_run(body: Bytes) -> Bytes {
+    let (mut request, states) = CompactionStates::decode(body, RunRequest::decode).expect("a run request");
+    request.last_offsets.truncate(100);
+    states.encode(vec![request.encode()]).concat().into()
 }
 
 impl Wire {
@@ -183,9 +191,9 @@ impl Wire {
         self.lanes.lock().remove(&node);
     }
 
-    /// Makes all brokers serve only single batches, as released versions do.
-    pub fn refuse_runs(&self) {
-        self.refuses_runs.store(true, Ordering::Relaxed);
+    /// Makes all brokers return only the first 100 batches of a run.
+    pub fn shorten_runs(&self) {
+        self.shortens_runs.store(true, Ordering::Relaxed);
     }
 
     /// The number of supported requests so far.
@@ -214,12 +222,12 @@ pub fn manager_config(node: NodeId) -> ReplicaManagerConfig {
 pub struct Log(pub Arc<MetadataImage>);
 
 impl Log {
+    /// A new cluster, with the newest level of every feature.
     pub fn new() -> Self {
         let mut log = Log(MetadataImage::empty());
-        log.entry(&[MetadataRecord::Formation(Formation {
-            cluster_id: ClusterId(Uuid::from_u128(3)),
-            voters: vec![],
-        })]);
+        let formation = Formation { cluster_id: ClusterId(Uuid::from_u128(3)), voters: vec![] };
+        let levels = FeatureLevel::latest().map(FeatureLevel::record);
+        log.entry(&Vec::from_iter([MetadataRecord::Formation(formation)].into_iter().chain(levels)));
         log
     }
 
@@ -262,7 +270,7 @@ pub fn registration(id: NodeId, epoch: i64) -> MetadataRecord {
         peer_address: Address { host: "h".into(), port: 1 },
         gossip_address: None,
         rack: None,
-        features: Default::default(),
+        features: supported_features(),
         directories: vec![],
         is_controller: false,
     })

@@ -165,7 +165,6 @@ mod tests {
 
     #[test]
     fn an_unknown_partition_withholds_a_lag_of_zero_and_no_other() {
-        // An older leader sends a sample without a search result.
         assert_eq!(lags(&[vec![Some(AT_END), None], vec![Some(AT_END.aged())]]), (vec![], 2));
         assert_eq!(lags(&[vec![Some(appended_at(300).aged())]]), (vec![700], 0));
         assert_eq!(lags(&[vec![Some(appended_at(300)), None]]), (vec![700], 1));

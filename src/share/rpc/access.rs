@@ -24,16 +24,16 @@ impl LocalBroker {
     }
 
     /// Checks Read on the group and on the partitions' topics, because the sender's ACLs may be
-    /// outdated. A node of an earlier release names no client.
+    /// outdated.
     pub(super) fn authorize(
         &self,
-        client: Option<&Origin>,
+        client: &Origin,
         request: &str,
         group: &str,
         partitions: impl IntoIterator<Item = TopicIdPartition>,
     ) -> Result<(), RpcError> {
         let image = self.broker.image();
-        let Some((client, authorizer)) = client.zip(self.authorizer(&image)) else { return Ok(()) };
+        let Some(authorizer) = self.authorizer(&image) else { return Ok(()) };
         let access = Access::new(authorizer, client.principal.clone(), client.address, client.listener.clone());
         // The sender records what is allowed.
         let may = |action: Action<'_>| {

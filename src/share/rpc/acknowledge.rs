@@ -47,7 +47,7 @@ impl From<Disposition> for AckKind {
 
 #[derive(Clone, Serialize, Deserialize)]
 pub(super) struct Acknowledge {
-    client: Option<Origin>,
+    client: Origin,
     group: Arc<str>,
     acks: Vec<(Receipt, Disposition)>,
 }
@@ -66,9 +66,7 @@ impl ShareRouter {
         let mut calls = Vec::new();
         for (leader, indexes) in &leaders {
             let acks = indexes.iter().map(|index| acks[*index].clone()).collect();
-            calls.push(
-                self.acknowledge_at(*leader, Acknowledge { client: Some(client.clone()), group: group.into(), acks }),
-            );
+            calls.push(self.acknowledge_at(*leader, Acknowledge { client: client.clone(), group: group.into(), acks }));
         }
         let responses = join_all(calls).await;
         for (indexes, response) in leaders.into_values().zip(responses) {
@@ -96,7 +94,7 @@ impl Call for Acknowledge {
 
     async fn serve(self, local: &LocalBroker) -> Result<Self::Response, RpcError> {
         let partitions: Vec<_> = self.acks.iter().map(|(receipt, _)| receipt.partition).collect();
-        local.authorize(self.client.as_ref(), "acknowledge", &self.group, partitions)?;
+        local.authorize(&self.client, "acknowledge", &self.group, partitions)?;
         let manager = local.manager()?;
         let mut confirmations = Vec::with_capacity(self.acks.len());
         for (Receipt { partition, offset, token, acquisition }, disposition) in self.acks {

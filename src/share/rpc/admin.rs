@@ -36,7 +36,7 @@ pub(super) struct Inspect {
 
 #[derive(Clone, Serialize, Deserialize)]
 pub(super) struct Revive {
-    client: Option<Origin>,
+    client: Origin,
     group: Arc<str>,
     partition: TopicIdPartition,
     offsets: Vec<i64>,
@@ -103,7 +103,7 @@ impl ShareRouter {
         partition: TopicIdPartition,
         offsets: Vec<i64>,
     ) -> Result<Vec<Revival>, RpcError> {
-        let call = Revive { client: Some(client.clone()), group: group.into(), partition, offsets };
+        let call = Revive { client: client.clone(), group: group.into(), partition, offsets };
         self.call_once(Target::Leader(partition), &call).await
     }
 
@@ -162,7 +162,7 @@ impl Call for Revive {
     type Response = Vec<Revival>;
 
     async fn serve(self, local: &LocalBroker) -> Result<Vec<Revival>, RpcError> {
-        local.authorize(self.client.as_ref(), "redrive", &self.group, [self.partition])?;
+        local.authorize(&self.client, "redrive", &self.group, [self.partition])?;
         local.manager()?.revive(&self.group, self.partition, &self.offsets).await
     }
 }
@@ -173,7 +173,7 @@ impl Call for Purge {
     type Response = i64;
 
     async fn serve(self, local: &LocalBroker) -> Result<i64, RpcError> {
-        local.authorize(Some(&self.client), "purge", &self.key.group_id, [self.key.partition])?;
+        local.authorize(&self.client, "purge", &self.key.group_id, [self.key.partition])?;
         Ok(local.groups.purge_share_state(self.key, self.end).await?)
     }
 }

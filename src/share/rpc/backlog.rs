@@ -8,7 +8,6 @@ use crate::manager::RetentionRisk;
 use futures_util::future::join_all;
 use rookery_protocol::error::ErrorCode;
 use rookery_raft::ids::{NodeId, TopicIdPartition};
-use rookery_raft::record::FeatureLevel;
 use rookery_replica::Partition;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -54,11 +53,8 @@ pub(crate) struct LogSample {
     pub retention_bytes: i64,
     /// Measured only if `retention_bytes` is set.
     pub bytes: u64,
-    /// A node of 0.3.0 sends neither this field nor the next.
-    #[serde(default)]
     pub oldest: Option<Oldest>,
     /// What the leader's reads for this sample cost, in bytes.
-    #[serde(default)]
     pub cost: usize,
 }
 
@@ -82,8 +78,6 @@ type Probe = (BacklogStart, Option<LogSample>);
 #[derive(Clone, Serialize, Deserialize)]
 pub(super) struct MeasureBacklogs {
     probes: Vec<Probe>,
-    /// `Group` needs `metadata.version` 8.
-    #[serde(default)]
     reader: ReaderKind,
 }
 
@@ -93,9 +87,9 @@ pub(super) struct ListRetentionRisks {
 }
 
 impl ShareRouter {
-    /// Whether every node serves these calls.
+    /// Whether the nodes serve these calls.
     pub(crate) fn measures_backlogs(&self) -> bool {
-        self.metadata.image().features.is_finalized(FeatureLevel::METADATA_7)
+        Self::check_enabled(&self.metadata.image()).is_ok()
     }
 
     /// Replaces the samples of the partitions whose leaders respond within `patience`.
@@ -111,12 +105,10 @@ impl ShareRouter {
             let unsearched = Some(Oldest::Unknown { next: start.offset });
             sample.take_if(|old| reader == ReaderKind::Group && old.oldest == unsearched);
         }
-        let image = self.metadata.image();
-        let level = if reader == ReaderKind::Queue { FeatureLevel::METADATA_7 } else { FeatureLevel::METADATA_8 };
-        if !image.features.is_finalized(level) {
+        if !self.measures_backlogs() {
             return samples;
         }
-        let mut leaders = by_leader(&image, samples, |probe| probe.0.partition);
+        let mut leaders = by_leader(&self.metadata.image(), samples, |probe| probe.0.partition);
         let mut calls = Vec::new();
         for (leader, probes) in &mut leaders {
             if let Ok(leader) = leader {
@@ -274,23 +266,8 @@ impl Call for ListRetentionRisks {
 mod tests {
     use super::*;
     use crate::rpc::OldestRecord;
-    use rookery_peer::message::{decode, to_bytes};
+    use rookery_peer::message::to_bytes;
     use rookery_replica::testing::P;
-
-    #[derive(Serialize, Deserialize)]
-    struct ReleasedSample {
-        log_start: i64,
-        high_watermark: i64,
-        timestamp: Option<i64>,
-        retention_ms: i64,
-        retention_bytes: i64,
-        bytes: u64,
-    }
-
-    #[derive(Serialize, Deserialize)]
-    struct ReleasedCall {
-        probes: Vec<(BacklogStart, Option<ReleasedSample>)>,
-    }
 
     #[test]
     fn only_an_unfinished_search_is_repeated_and_its_costs_add_up() {
@@ -305,7 +282,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_call_fits_its_limit_and_an_older_node_measures_only_queues() {
+    fn a_full_call_fits_its_limit() {
         let big = i64::MAX;
         let oldest = Oldest::Record(OldestRecord { offset: big, timestamp: big, appended_ms: big, is_stable: true });
         let sample = LogSample {
@@ -321,9 +298,5 @@ mod tests {
         let probes = vec![(BacklogStart { partition: P, offset: big }, Some(sample)); PROBES_PER_CALL];
         let sent = to_bytes(&MeasureBacklogs { probes, reader: ReaderKind::Queue });
         assert!(sent.len() <= MeasureBacklogs::BYTES_MAX);
-        let returned: MeasureBacklogs = decode(&to_bytes(&decode::<ReleasedCall>(&sent).unwrap())).unwrap();
-        assert_eq!(returned.reader, ReaderKind::Queue);
-        let sample = returned.probes[0].1.unwrap();
-        assert_eq!([ReaderKind::Queue, ReaderKind::Group].map(|reader| sample.age_ms(reader, big)), [Some(5), None]);
     }
 }

@@ -84,7 +84,7 @@ pub struct OwnedRecord {
 
 #[derive(Clone, Serialize, Deserialize)]
 pub(super) struct Acquire {
-    client: Option<Origin>,
+    client: Origin,
     group: Arc<str>,
     partitions: Arc<[TopicIdPartition]>,
     consumer: Arc<str>,
@@ -207,7 +207,7 @@ impl ShareRouter {
             RpcError::new(ErrorCode::RequestTimedOut, message)
         })?;
         let call = Acquire {
-            client: Some(request.client.clone()),
+            client: request.client.clone(),
             group: source.group.clone(),
             partitions: source.partitions.clone(),
             consumer: request.consumer.clone(),
@@ -288,7 +288,7 @@ impl Call for Acquire {
 
     /// Reports a partition's error only if no other partition has records.
     async fn serve(self, local: &LocalBroker) -> Result<Vec<Delivery>, RpcError> {
-        local.authorize(self.client.as_ref(), "receive", &self.group, self.partitions.iter().copied())?;
+        local.authorize(&self.client, "receive", &self.group, self.partitions.iter().copied())?;
         let manager = local.manager()?;
         let fetch = ShareFetch {
             group: &self.group,

@@ -4,13 +4,11 @@
 //! abandoned attempt may arrive late; the fencing token and the sequence number make it harmless.
 
 use super::{Call, LocalBroker, RpcError, ShareRouter, Target, Traffic, kind};
-use futures_util::future::try_join_all;
 use rookery_coordinator::group::share::{
     FencingToken, LoadState, LoadedState, RANGES_MAX, SharePartitionKey, StateMemory, WriteState,
 };
 use rookery_protocol::error::ErrorCode;
 use rookery_raft::ids::TopicIdPartition;
-use rookery_raft::record::FeatureLevel;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,7 +24,7 @@ pub(super) struct CheckStates {
     tokens: Vec<(TopicIdPartition, FencingToken)>,
 }
 
-/// Replaced by [`CheckStates`] from `metadata.version` 7 on.
+/// What a node of 0.4.0 sends instead of [`CheckStates`] below `metadata.version` 7.
 #[derive(Clone, Serialize, Deserialize)]
 pub(super) struct CheckState {
     key: SharePartitionKey,
@@ -50,23 +48,7 @@ impl ShareRouter {
         group: Arc<str>,
         tokens: Vec<(TopicIdPartition, FencingToken)>,
     ) -> Result<Vec<Option<StateMemory>>, RpcError> {
-        if self.metadata.image().features.is_finalized(FeatureLevel::METADATA_7) {
-            return self.call_coordinator(&group, &CheckStates { group: group.clone(), tokens }).await;
-        }
-        let mut checks = Vec::new();
-        for (partition, token) in tokens {
-            checks.push(
-                self.check_state(CheckState { key: SharePartitionKey { group_id: group.clone(), partition }, token }),
-            );
-        }
-        try_join_all(checks).await
-    }
-
-    async fn check_state(&self, request: CheckState) -> Result<Option<StateMemory>, RpcError> {
-        match self.call_coordinator(&request.key.group_id, &request).await {
-            Err(error) if error.code == ErrorCode::FencedStateEpoch => Ok(None),
-            checked => checked.map(Some),
-        }
+        self.call_coordinator(&group, &CheckStates { group: group.clone(), tokens }).await
     }
 
     async fn call_coordinator<C: Call>(&self, group: &str, call: &C) -> Result<C::Response, RpcError> {

@@ -31,8 +31,7 @@ pub struct ShardOffsets {
     pub ticket: Option<u64>,
     pub groups: Vec<CopiedGroup>,
     /// Like `groups`, but these offsets may be ahead of the copied output. They only set a
-    /// missing, adopted or lower offset to the log start. Version 0.3.0 ignores the field.
-    #[serde(default)]
+    /// missing, adopted or lower offset to the log start.
     pub held: Vec<CopiedGroup>,
 }
 

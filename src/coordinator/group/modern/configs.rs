@@ -3,8 +3,7 @@
 //! A group config such as `consumer.session.timeout.ms` defaults to the broker's
 //! `group.consumer.session.timeout.ms`. The broker's `group.consumer.min.session.timeout.ms` and
 //! `group.consumer.max.session.timeout.ms` bound it: a new value outside them is refused, and a
-//! stored one is clamped, because the bounds can change with a restart. Release 0.1.0 ignored these
-//! bounds, so a value that it accepted is still accepted, and clamped.
+//! stored one is clamped, because the bounds can change with a restart.
 
 use super::{GroupError, GroupType};
 use rookery_protocol::error::ErrorCode;
@@ -107,15 +106,14 @@ impl ProtocolConfigs {
         changes: &[(&str, Option<&str>)],
     ) -> Result<(), String> {
         let mut numbers = BTreeMap::new();
-        let mut is_all_released = true;
+        let mut has_new_value = false;
         for &(name, value) in changes {
             let Some(def) = config_def::definition(ConfigResourceType::Group, name) else { continue };
             let text = def.normalize(value.unwrap_or_else(|| self.group_default(image, name)));
             let (config_def::Effect::Does(_), Ok(number)) = (def.effect, text.parse::<i64>()) else { continue };
             let bounds = self.bounds(image, name);
-            let is_released = value.is_none() || released_range(name).is_some_and(|range| range.contains(&number));
-            is_all_released &= is_released;
-            if !is_released && !bounds.contains(&number) {
+            has_new_value |= value.is_some();
+            if value.is_some() && !bounds.contains(&number) {
                 return Err(format!("{name} must be between {} and {}", bounds.start(), bounds.end()));
             }
             numbers.insert(name, number);
@@ -126,7 +124,7 @@ impl ProtocolConfigs {
             let value =
                 |name: &str| numbers.get(name).copied().unwrap_or_else(|| self.group_number(image, group_id, name));
             let is_changed = numbers.contains_key(&*heartbeat) || numbers.contains_key(&*session);
-            if is_changed && !is_all_released && value(&heartbeat) >= value(&session) {
+            if is_changed && has_new_value && value(&heartbeat) >= value(&session) {
                 return Err(format!("{session} must be greater than {heartbeat}"));
             }
         }
@@ -157,21 +155,6 @@ impl ProtocolConfigs {
     }
 }
 
-/// The values of a group config that release 0.1.0 accepted, whatever the broker's bounds.
-fn released_range(name: &str) -> Option<RangeInclusive<i64>> {
-    Some(match name.split_once('.')?.1 {
-        "assignment.interval.ms" => 0..=15_000,
-        "heartbeat.interval.ms" => 5_000..=15_000,
-        "session.timeout.ms" => 45_000..=60_000,
-        "delivery.count.limit" => 2..=10,
-        "partition.max.record.locks" => 100..=4_000,
-        "record.lock.duration.ms" => 15_000..=60_000,
-        "initial.rebalance.delay.ms" => 0..=i32::MAX.into(),
-        "num.standby.replicas" => 0..=2,
-        _ => return None,
-    })
-}
-
 fn definition(name: &str) -> Option<&'static ConfigDef> {
     config_def::definition(ConfigResourceType::Broker, name)
 }
@@ -188,7 +171,7 @@ mod tests {
     use rookery_testing::scenario::Scenario;
 
     #[test]
-    fn values_that_the_first_release_accepted_are_accepted_and_clamped() {
+    fn a_value_outside_the_bounds_is_refused_but_clamped_if_it_is_stored() {
         let settings = [
             ("group.consumer.session.timeout.ms", "6000"),
             ("group.share.max.delivery.count.limit", "5"),
@@ -201,10 +184,11 @@ mod tests {
             ("share.delivery.count.limit", "10", 5),
             ("streams.num.standby.replicas", "2", 1),
         ] {
-            assert_eq!(configs.validate_changes(&cluster.image, "g", &[(name, Some(value))]), Ok(()));
+            assert!(configs.validate_changes(&cluster.image, "g", &[(name, Some(value))]).is_err(), "{name}");
             let resource = ConfigResource { kind: ConfigResourceType::Group, name: "g".into() };
             cluster.replay(&[MetadataRecord::Config { resource, name: name.into(), value: Some(value.into()) }]);
             assert_eq!(configs.group_number(&cluster.image, "g", name), effective, "{name}");
+            assert_eq!(configs.validate_changes(&cluster.image, "g", &[(name, None)]), Ok(()));
         }
         assert_eq!(configs.validate_changes(&cluster.image, "g", &[("streams.assignor.name", Some("other"))]), Ok(()));
     }

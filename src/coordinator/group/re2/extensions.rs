@@ -1,4 +1,4 @@
-//! The syntax beyond RE2's that version 0.2.0 accepts, such as `(?x)` and `a*+`, with its limits.
+//! The syntax beyond RE2's that stored subscriptions can have, such as `(?x)` and `a*+`.
 
 use regex_lite::{Regex, RegexBuilder};
 

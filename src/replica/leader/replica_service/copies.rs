@@ -38,9 +38,7 @@ impl ReplicaService {
             let lags = caught_up.is_none_or(|at| now.saturating_sub(at) > self.context.config.lag_max);
             !leading.isr().in_maximal(slot.broker) && (lacks_committed || lags)
         };
-        slot.has_copy_stream.load(Ordering::Relaxed)
-            && self.context.has_copy_streams()
-            && replica.with_leader(is_far_behind) == Some(true)
+        slot.has_copy_stream.load(Ordering::Relaxed) && replica.with_leader(is_far_behind) == Some(true)
     }
 
     /// Serves one copy request.

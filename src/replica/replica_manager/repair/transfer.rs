@@ -1,8 +1,6 @@
 //! Fetches copies of damaged batches from another replica or the bucket, and serves such requests.
 //!
-//! A source may return only the first of the requested batches. Released versions support only the
-//! request for one batch, and respond to a run with `UnknownKind`. The requester then collects a
-//! short run with one request per batch. This broker serves both kinds.
+//! A source may return only the first of the requested batches.
 
 use super::{KIND_BATCH, Repair};
 use crate::error::{CORRUPT_MESSAGE, OFFSET_OUT_OF_RANGE, ReplicaError};
@@ -20,9 +18,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 const TIMEOUT: Duration = Duration::from_secs(5);
-/// A run from a released version ends after this number of batches, or after this time.
-const SINGLE_REQUESTS_MAX: usize = 100;
-const SINGLE_REQUESTS_TIME_MAX: Duration = Duration::from_secs(1);
 
 /// What one source has of a run.
 pub(super) struct Copies {
@@ -44,12 +39,7 @@ impl Repair {
         let id = partition.id();
         let (cluster, broker, broker_epoch) = self.requester()?;
         let request = RunRequest { cluster, broker, broker_epoch, id, leader_epoch, last_offsets: last_offsets.into() };
-        let body = match self.call(source, partition, kind::BATCH_RUN, request.encode()).await {
-            Err(PeerError::UnknownKind(_)) => {
-                return self.fetch_singly(source, partition, leader_epoch, last_offsets).await;
-            }
-            body => body.ok()?,
-        };
+        let body = self.call(source, partition, kind::BATCH_RUN, request.encode()).await.ok()?;
         match CompactionStates::decode(body, RunResponse::decode) {
             Ok((RunResponse { error, batches }, states)) => {
                 let is_usable = error == 0 && (1..=last_offsets.len()).contains(&batches.len());
@@ -60,34 +50,6 @@ impl Repair {
                 None
             }
         }
-    }
-
-    /// [`fetch_run`](Self::fetch_run) with one request per batch.
-    async fn fetch_singly(
-        &self,
-        source: NodeId,
-        partition: &Partition,
-        leader_epoch: LeaderEpoch,
-        last_offsets: &[i64],
-    ) -> Option<Copies> {
-        let deadline = self.context.clock.now() + SINGLE_REQUESTS_TIME_MAX;
-        let mut batches = Vec::new();
-        let mut state = None;
-        let mut bytes = 0;
-        for &last_offset in last_offsets.iter().take(SINGLE_REQUESTS_MAX) {
-            match self.fetch_batch(source, partition, leader_epoch, last_offset).await {
-                Some(Ok(peer)) if *state.get_or_insert(peer.state) == peer.state => {
-                    bytes += peer.batch.as_ref().map_or(0, Bytes::len);
-                    batches.push(Ok(peer.batch));
-                }
-                Some(Err(error @ (CORRUPT_MESSAGE | OFFSET_OUT_OF_RANGE))) => batches.push(Err(error)),
-                _ => break,
-            }
-            if bytes >= RUN_BYTES_MAX || self.context.clock.now() >= deadline {
-                break;
-            }
-        }
-        (!batches.is_empty()).then(|| Copies { batches, state: Some(state.unwrap_or_default()) })
     }
 
     pub(in crate::replica_manager) async fn fetch_batch(
@@ -124,9 +86,7 @@ impl Repair {
     async fn call(&self, source: NodeId, partition: &Partition, kind: u16, request: Bytes) -> Result<Bytes, PeerError> {
         let body = CompactionStates::from_iter([(partition.id(), partition.compaction_state())]).encode(vec![request]);
         self.pool.call(source, Lane::Replication, kind, body, TIMEOUT).await.inspect_err(|error| {
-            if !matches!(error, PeerError::UnknownKind(_)) {
-                tracing::info!(source = source.0, %error, "cannot fetch another replica's copy of a damaged batch");
-            }
+            tracing::info!(source = source.0, %error, "cannot fetch another replica's copy of a damaged batch");
         })
     }
 
