@@ -1,5 +1,6 @@
 //! The feature levels that this build supports (KIP-584), and the rules for adding one.
 
+use super::MetadataRecord;
 use std::fmt;
 
 /// The feature whose levels version everything that nodes store and send to each other.
@@ -15,7 +16,8 @@ pub const METADATA_VERSION_FEATURE: &str = "metadata.version";
 ///
 /// 1. Declare the next `metadata.version` level and append it to [`Self::ALL`]. Never attach a
 ///    format to an existing level: binaries that report that level cannot read the format, and
-///    clusters have already finalized it.
+///    clusters have already finalized it. Release 0.4.0 has level 8, so whatever the next release
+///    stores in a new format goes into level 9, with a data fixture of its own.
 /// 2. For a named feature such as `transaction.version`, also declare its level, and make it
 ///    require the `metadata.version` of step 1. An older controller-only node never registers, so
 ///    only an unknown `metadata.version` stops it.
@@ -24,6 +26,14 @@ pub const METADATA_VERSION_FEATURE: &str = "metadata.version";
 /// 4. Always read both formats. Old data stays, and a peer may apply the finalization first.
 ///
 /// Registration, ApiVersions, cluster formation and finalization all follow from the table.
+///
+/// # When to check a level
+///
+/// A node runs only beside its own and the previous release, but opens the data of every level. So
+/// a check stays only where it decides which bytes are stored, how old records replay, or what a
+/// node of the previous release understands. If both releases have a mechanism and it stores
+/// nothing, use it at every level. Keep serving an older request as long as the previous release
+/// sends it at some level.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FeatureLevel {
     /// The feature's name in ApiVersions and UpdateFeatures.
@@ -85,6 +95,20 @@ impl FeatureLevel {
     /// The highest supported level of each feature.
     pub fn latest() -> impl Iterator<Item = Self> {
         Self::ALL.iter().copied().filter(|feature| !Self::exists(feature.name, feature.level + 1))
+    }
+
+    /// The record that finalizes this level.
+    pub fn record(self) -> MetadataRecord {
+        MetadataRecord::FeatureLevel { name: self.name.to_owned(), level: self.level }
+    }
+
+    /// The records that give a test's cluster this level and those before it in [`Self::ALL`], and
+    /// turn all later ones off.
+    #[cfg(any(test, feature = "testing"))]
+    pub fn as_newest(self) -> Vec<MetadataRecord> {
+        let end = Self::ALL.iter().position(|feature| *feature == self).expect("every level is in the table");
+        let lower = |latest: Self| Self::ALL[..=end].iter().copied().rfind(|feature| feature.name == latest.name);
+        Self::latest().map(|latest| lower(latest).unwrap_or(Self { level: 0, ..latest }).record()).collect()
     }
 
     pub(crate) fn exists(name: &str, level: i16) -> bool {
