@@ -24,8 +24,8 @@ impl Node {
         let version_max = if release == Release::Current { VERSION_MAX } else { 1 };
         let config = PeerConfig { version_max, ..PeerConfig::default() };
         let mut services = PeerServices::new().with(Lane::Control, ECHO..=ECHO, Arc::new(Service::default()));
-        // A current node must be accepted on its handshake alone.
-        if release == Release::Previous {
+        // The stand-ins check node 1 too. A current node 2 must pass on its handshake alone.
+        if release == Release::Previous || id == 1 {
             let clock = Rpc::<Raw, i64>::new(Lane::Probe, kind::WALL_CLOCK);
             services = services.and(clock.serve((), |(), _, _| async { Ok(0) }));
         }
