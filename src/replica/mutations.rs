@@ -7,7 +7,6 @@ const SIMULATIONS: &[(&str, Simulation)] = &[
     ("newcomers", |seed| crate::simulation::newcomers::run(seed).map(drop)),
     ("compacted", |seed| crate::simulation::compacted::run(seed).map(drop)),
     ("diverged", |seed| crate::simulation::rollback::run(seed).map(drop)),
-    ("copies", |seed| crate::simulation::run_copies(seed).map(drop)),
     ("lives", crate::simulation::run_lives),
     ("slow_disks", crate::simulation::run_slow_disks),
 ];

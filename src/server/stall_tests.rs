@@ -22,7 +22,7 @@ use rookery_raft::quorum::{
     MemoryDisk, MemorySnapshots, ObserverConfig, QuorumConfig, QuorumNode, QuorumParts, QuorumTransport,
     StorageExecution, TransportError,
 };
-use rookery_raft::record::{Address, ConfigResource, ConfigResourceType, Directory, FeatureLevel, MetadataRecord};
+use rookery_raft::record::{Address, ConfigResource, ConfigResourceType, Directory};
 use rookery_replica::testing::{Log, ME, identity};
 use rookery_security::audit::Audit;
 use rookery_security::secret::ClusterSecret;
@@ -57,10 +57,7 @@ impl BusyController {
 
 impl Metadata for BusyController {
     fn image(&self) -> Arc<MetadataImage> {
-        let feature = FeatureLevel::METADATA_5;
-        let mut log = Log::new();
-        log.entry(&[MetadataRecord::FeatureLevel { name: feature.name.into(), level: feature.level }]);
-        log.0
+        Log::new().0
     }
     fn images(&self) -> watch::Receiver<Arc<MetadataImage>> {
         watch::channel(self.image()).1

@@ -111,11 +111,9 @@ mod tests {
     use rookery_raft::record::MetadataRecord;
     use rookery_testing::scenario::Scenario;
 
-    fn cluster_at(levels: &[FeatureLevel]) -> Scenario {
+    fn cluster_at(level: FeatureLevel) -> Scenario {
         let mut cluster = Scenario::with_brokers(1);
-        for feature in levels {
-            cluster.replay(&[MetadataRecord::FeatureLevel { name: feature.name.into(), level: feature.level }]);
-        }
+        cluster.replay(&level.as_newest());
         cluster
     }
 
@@ -131,7 +129,7 @@ mod tests {
 
     #[test]
     fn a_policy_combines_group_configs_with_the_defaults_and_bounds_of_the_broker() {
-        let mut cluster = cluster_at(&[FeatureLevel::METADATA_4, FeatureLevel::SHARE_2]);
+        let mut cluster = Scenario::with_brokers(1);
         let set = [
             ("errors.deadletterqueue.topic.name", "dlq.g"),
             ("rookery.share.delay.header.enable", "TRUE"),
@@ -150,7 +148,7 @@ mod tests {
             lock_duration_ms: 15_000,
             max_lock_duration_ms: 43_200_000,
             max_locks: 2_000,
-            max_waiting: 200_000,
+            max_waiting: 12_000_000,
             delivery_limit: 7,
             renew_enabled: true,
             read_committed: false,
@@ -171,7 +169,7 @@ mod tests {
                 .map(|(bound, value)| (format!("group.share.{bound}{name}"), value.to_string()));
             let settings = settings.iter().map(|(name, value)| (name.as_str(), value.as_str()));
             let broker = ProtocolConfigs::new(NodeId(1), settings);
-            let mut cluster = cluster_at(&[FeatureLevel::METADATA_4, FeatureLevel::SHARE_2]);
+            let mut cluster = Scenario::with_brokers(1);
             assert_eq!(value_of(SharePolicy::resolve(&broker, &cluster.image, "g")), default, "{name}");
             for (set, expected) in [(min - 1, min), (max + 1, max)] {
                 configure(&mut cluster, &[(&format!("share.{name}"), &set.to_string())]).unwrap();
@@ -185,7 +183,7 @@ mod tests {
 
     #[test]
     fn queue_configs_are_refused_until_the_upgrade_is_finalized() {
-        let mut cluster = cluster_at(&[FeatureLevel::METADATA_3]);
+        let mut cluster = cluster_at(FeatureLevel::METADATA_3);
         let error = configure(&mut cluster, &[("rookery.share.ordering", "key")]).unwrap_err();
         assert!(error.contains("finalize-upgrade"), "{error}");
         assert_eq!(configure(&mut cluster, &[(OFFSET_RESET, "earliest")]), Ok(()));
@@ -193,7 +191,7 @@ mod tests {
 
     #[test]
     fn millions_of_records_may_wait_once_every_broker_can_load_them() {
-        let resolve = |level| SharePolicy::resolve(&ProtocolConfigs::default(), &cluster_at(&[level]).image, "g");
+        let resolve = |level| SharePolicy::resolve(&ProtocolConfigs::default(), &cluster_at(level).image, "g");
         assert_eq!(resolve(FeatureLevel::METADATA_4).max_waiting, 200_000);
         assert_eq!(resolve(FeatureLevel::METADATA_7).max_waiting, 12_000_000);
     }

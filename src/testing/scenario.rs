@@ -1,5 +1,5 @@
-//! A cluster for tests: a controller without a quorum, and the metadata image it produces. Its
-//! clock stays at the time of each request.
+//! A cluster for tests: a controller without a quorum, and the metadata image it produces. It has
+//! the feature levels of a new cluster. Its clock stays at the time of each request.
 
 use rookery_raft::controller::{
     AlterPartitionRequest, Author, Batch, BrokerHeartbeatRequest, CommandResponse, Controller, ControllerCommand,
@@ -10,10 +10,9 @@ use rookery_raft::delta::MetadataDelta;
 use rookery_raft::ids::{
     BrokerEpoch, ClusterId, DirectoryId, IncarnationId, MetadataOffset, NodeId, QuorumNodeId, TopicIdPartition,
 };
-use rookery_raft::image::MetadataImage;
+use rookery_raft::image::{MetadataImage, supported_features};
 use rookery_raft::record::{
-    Address, Conviction, Directory, DirectoryState, FeatureRange, LeaderRecoveryState, Listener,
-    METADATA_VERSION_FEATURE, MetadataRecord, SecurityProtocol,
+    Address, Conviction, Directory, DirectoryState, LeaderRecoveryState, Listener, MetadataRecord, SecurityProtocol,
 };
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -104,7 +103,7 @@ impl Scenario {
             peer_address: Address { host: format!("node{id}"), port: 9192 },
             gossip_address: None,
             rack: None,
-            features: BTreeMap::from([(METADATA_VERSION_FEATURE.to_owned(), FeatureRange { min: 1, max: 1 })]),
+            features: supported_features(),
             directories: vec![directory(id, state)],
             in_doubt: Vec::new(),
             is_controller: true,

@@ -5,10 +5,7 @@ use rookery_raft::ids::{
     BrokerEpoch, ClusterId, DirectoryId, IncarnationId, LeaderEpoch, MetadataOffset, NodeId, PartitionEpoch, TopicId,
 };
 use rookery_raft::image::MetadataImage;
-use rookery_raft::record::{
-    Address, Formation, METADATA_VERSION_FEATURE, MetadataRecord, MetadataVersion, PartitionRegistration,
-    RegisterBroker,
-};
+use rookery_raft::record::{Address, FeatureLevel, Formation, MetadataRecord, PartitionRegistration, RegisterBroker};
 use std::sync::Arc;
 use uuid::Uuid;
 
@@ -44,11 +41,8 @@ impl Log {
 
 fn formation() -> Vec<MetadataRecord> {
     let formation = Formation { cluster_id: ClusterId(Uuid::from_u128(1)), voters: vec![] };
-    let level = MetadataVersion::LATEST.level();
-    let mut records = vec![
-        MetadataRecord::Formation(formation),
-        MetadataRecord::FeatureLevel { name: METADATA_VERSION_FEATURE.into(), level },
-    ];
+    let mut records = vec![MetadataRecord::Formation(formation)];
+    records.extend(FeatureLevel::latest().map(FeatureLevel::record));
     for id in 1..=BROKERS {
         let (id, epoch) = (NodeId(id), EPOCH);
         records.push(MetadataRecord::RegisterBroker(RegisterBroker {

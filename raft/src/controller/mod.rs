@@ -228,10 +228,12 @@ impl Controller {
 
     /// Decides one request on top of the batch's earlier ones. A refusal adds no records.
     ///
-    /// No voter is polled here, so a cluster forms at `metadata.version` 1, and any voter in the
-    /// image blocks finalization. [`crate::quorum::MetadataQuorum`] polls them.
+    /// No voter is polled here: the first voters of a cluster count as nodes of this build, and any
+    /// voter in the image blocks finalization. [`crate::quorum::MetadataQuorum`] polls them.
     pub fn handle(&mut self, batch: &mut Batch, request: &ControllerRequest, now: Duration) -> Answer {
-        self.handle_polled(batch, request, &VoterFeatures::default(), now)
+        let first_voters = if let ControllerRequest::Form(form) = request { form.voters.as_slice() } else { &[] };
+        let reports = first_voters.iter().map(|voter| (*voter, Some(crate::image::supported_features())));
+        self.handle_polled(batch, request, &VoterFeatures(reports.collect()), now)
     }
 
     /// [`Self::handle`], with the features that the voters reported for this request.

@@ -32,8 +32,8 @@ use crate::image::config_def::{DURABILITY, DURABILITY_OS, MIN_INSYNC_REPLICAS, U
 use crate::image::events::{Happening, PartitionChangeKind};
 use crate::image::supported_features;
 use crate::record::{
-    Address, ConfigResource, Conviction, Directory, DirectoryState, FeatureRange, LeaderRecoveryState, Listener,
-    METADATA_VERSION_FEATURE, PartitionChange, PartitionRegistration, ReplicaList, SecurityProtocol,
+    Address, ConfigResource, Conviction, Directory, DirectoryState, FeatureLevel, FeatureRange, LeaderRecoveryState,
+    Listener, METADATA_VERSION_FEATURE, PartitionChange, PartitionRegistration, ReplicaList, SecurityProtocol,
 };
 use std::collections::BTreeMap;
 use uuid::Uuid;
@@ -85,6 +85,18 @@ impl Cluster {
             cluster.start(id);
         }
         cluster
+    }
+
+    /// Like [`Self::with_brokers`], for a cluster whose upgrade is not finalized beyond `level`.
+    fn at_level(level: FeatureLevel, brokers: i32) -> Self {
+        let mut cluster = Self::formed(brokers);
+        cluster.commit(level.as_newest());
+        (1..=brokers).for_each(|id| cluster.start(id));
+        cluster
+    }
+
+    fn finalize(&mut self) {
+        self.commit(FeatureLevel::latest().map(FeatureLevel::record).collect());
     }
 
     fn ask(&mut self, request: ControllerRequest) -> Answer {

@@ -12,7 +12,7 @@ use rookery_raft::controller::{
 use rookery_raft::ids::{NodeId, TopicIdPartition, TopicPartition};
 use rookery_raft::image::PartitionRegistration;
 use rookery_raft::image::broker_configs::BrokerConfigs;
-use rookery_raft::record::{ConfigResource, METADATA_VERSION_FEATURE, MetadataRecord};
+use rookery_raft::record::{ConfigResource, MetadataRecord};
 use rookery_replica::{CopyProgress, LeaderLoad};
 use rookery_testing::scenario::Scenario;
 use std::collections::{BTreeMap, BTreeSet};
@@ -56,7 +56,6 @@ impl Cluster {
     /// Every partition starts on brokers 1, 2 and 3.
     pub fn new(brokers: i32, partitions: usize) -> Self {
         let mut scenario = Scenario::with_brokers(brokers);
-        scenario.replay(&[MetadataRecord::FeatureLevel { name: METADATA_VERSION_FEATURE.into(), level: 5 }]);
         (0..partitions).for_each(|n| scenario.create(&format!("t{n}"), &[1, 2, 3]));
         let mut cluster = Self {
             engine: engine(&scenario),

@@ -16,10 +16,6 @@ impl Fixture {
         self.cluster.image.topics.id_of(topic).unwrap()
     }
 
-    fn finalize(&mut self, feature: FeatureLevel) {
-        self.publish(&[MetadataRecord::FeatureLevel { name: feature.name.into(), level: feature.level }]);
-    }
-
     fn commit_request(&self, topic: &str, offset: i64) -> OffsetCommitRequest {
         let mut request = bench::commit("g", -1, "", topic, offset);
         request.topics[0].topic_id = self.topic_id(topic);
@@ -136,7 +132,6 @@ fn an_offset_with_its_own_retention_is_dropped_when_its_name_is_gone_or_changes_
     // Released versions stored no topic id with it.
     for (has_id, recreates, fails_over) in [(false, false, true), (false, true, false), (true, true, true)] {
         let mut f = Fixture::new(&[]);
-        f.finalize(FeatureLevel::METADATA_6);
         let mut request = OffsetCommitRequest { retention_ms: Some(1 << 40), ..f.commit_request("a", 5) };
         if !has_id {
             request.topics[0].topic_id = rookery_raft::ids::TopicId::NONE;
@@ -163,7 +158,7 @@ fn an_offset_with_its_own_retention_stores_no_topic_id_until_the_upgrade_is_fina
         (FeatureLevel::METADATA_6, Some(1 << 40), true),
     ] {
         let mut f = Fixture::new(&[]);
-        f.finalize(level);
+        f.publish(&level.as_newest());
         let request = OffsetCommitRequest { retention_ms, ..f.commit_request("a", 5) };
         f.bench.ask(GroupRequest::CommitOffsets(request)).unwrap();
         f.bench.fail_over(false);

@@ -46,7 +46,7 @@ pub(super) async fn every_version() -> Vec<(i16, i16)> {
 
 #[tokio::test]
 async fn a_consumer_group_heartbeat_before_finalization_names_the_command() {
-    let refused = Fixture::start().ask_both(1, &join("g", "m")).await;
+    let refused = Fixture::unfinalized().ask_both(1, &join("g", "m")).await;
     assert_eq!(refused.error_code, ErrorCode::UnsupportedVersion.code());
     assert!(refused.error_message.unwrap().contains("rookery cluster finalize-upgrade"));
 }

@@ -33,7 +33,7 @@ fn log_end(f: &Fixture) -> i64 {
 
 #[tokio::test]
 async fn a_transactional_batch_is_refused_until_the_upgrade_is_finalized() {
-    let f = Fixture::start();
+    let f = Fixture::unfinalized();
     let mut response = f.ask(9, &request(Some("x"), vec![transactional_batch(1, 0, 0)])).await.unwrap();
     let refusal = response.responses[0].partition_responses.remove(0);
     assert_eq!((refusal.error_code, log_end(&f)), (ErrorCode::InvalidTxnState.code(), 0));

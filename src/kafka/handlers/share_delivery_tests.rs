@@ -7,7 +7,6 @@ use rookery_peer::kind;
 use rookery_peer::message::{decode, encode};
 use rookery_peer::{PeerError, PeerService};
 use rookery_raft::ids::TopicIdPartition;
-use rookery_raft::record::FeatureLevel;
 use rookery_share::dead_letter::{DeadLetter, DeadLetters};
 use rookery_share::manager::{ShareManager, ShareManagerParts};
 use rookery_share::rpc::{Disposition, Receive, RpcError, ShareRouter};
@@ -30,10 +29,7 @@ const PEER: PeerIdentity = PeerIdentity {
 
 /// A broker on which the group `g` has started at the beginning of the empty topic `t`.
 async fn start_sharing() -> (Fixture, Arc<ShareRouter>) {
-    let finalize =
-        |feature: FeatureLevel| MetadataRecord::FeatureLevel { name: feature.name.into(), level: feature.level };
-    let mut records: Vec<_> = FeatureLevel::latest().map(finalize).collect();
-    records.push(registration(OTHER, 2));
+    let mut records = vec![registration(OTHER, 2)];
     records.extend(topic("away", AWAY, OTHER));
     records.extend(topic("dlq.t", UNREPLICATED, ME));
     let mut f = Fixture::start_with(records);
@@ -123,7 +119,7 @@ pub(super) async fn every_version() -> Vec<(i16, i16)> {
 
 #[tokio::test]
 async fn requests_before_finalization_name_the_command() {
-    let f = Fixture::start();
+    let f = Fixture::unfinalized();
     let fetch = f.ask_both(2, &share_fetch(TOPIC, 0)).await;
     let acknowledge = f.ask_both(2, &accept(TOPIC, 0, 0)).await;
     assert_eq!([fetch.error_code, acknowledge.error_code], [ErrorCode::UnsupportedVersion.code(); 2]);

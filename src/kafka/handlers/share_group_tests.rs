@@ -70,7 +70,7 @@ pub(super) async fn every_version() -> Vec<(i16, i16)> {
 
 #[tokio::test]
 async fn share_group_requests_before_finalization_name_the_command() {
-    let f = Fixture::start();
+    let f = Fixture::unfinalized();
     for message in [
         f.ask_both(1, &heartbeat(0)).await.error_message,
         f.ask_both(1, &describe()).await.groups.remove(0).error_message,

@@ -63,7 +63,7 @@ use rookery_raft::ids::{
     BrokerEpoch, ClusterId, DirectoryId, IncarnationId, LeaderEpoch, MetadataOffset, NodeId, TopicId, TopicPartition,
 };
 use rookery_raft::image::MetadataImage;
-use rookery_raft::record::{Address, ConfigResource, MetadataRecord};
+use rookery_raft::record::{Address, ConfigResource, FeatureLevel, MetadataRecord};
 use rookery_replica::testing::*;
 use rookery_storage::MemoryStore;
 use std::collections::{BTreeMap, BTreeSet};
@@ -213,6 +213,11 @@ struct Fixture {
 impl Fixture {
     fn start() -> Self {
         Self::start_with(vec![])
+    }
+
+    /// A cluster that has finalized neither transactions nor the newer kinds of groups.
+    fn unfinalized() -> Self {
+        Self::start_with(FeatureLevel::METADATA_3.as_newest())
     }
 
     /// Starts with additional metadata records.
@@ -695,8 +700,10 @@ async fn data(f: &Fixture, key: ApiKey, version: i16) {
             let answer = f.ask_both(version, &request).await;
             assert!(answer.error_code == OK && answer.producer_id >= 7);
             let request = InitProducerIdRequest { transactional_id: Some("tx".into()), ..Default::default() };
+            assert_eq!(f.ask_both(version, &request).await.error_code, ErrorCode::InvalidTransactionTimeout.code());
+            let refused = Fixture::unfinalized().ask_both(version, &request).await;
             let code = ErrorCode::TransactionalIdAuthorizationFailed.code();
-            assert_eq!(f.ask_both(version, &request).await.error_code, code, "a client asks again, in vain");
+            assert_eq!(refused.error_code, code, "a client would retry any other error");
         }
         ApiKey::OffsetForLeaderEpoch => {
             let asked = |partition| wire::offset_for_leader_epoch::OffsetForLeaderPartition {

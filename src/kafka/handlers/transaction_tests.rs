@@ -7,7 +7,6 @@ use super::*;
 use rookery_coordinator::transaction::Producer;
 use rookery_raft::delta::MetadataDelta;
 use rookery_raft::mirror::{MirrorRecord, MirroredTopic, TopicState};
-use rookery_raft::record::FeatureLevel;
 use wire::add_partitions_to_txn::{AddPartitionsToTxnTopic, AddPartitionsToTxnTransaction};
 use wire::write_txn_markers::{WritableTxnMarker, WritableTxnMarkerTopic};
 
@@ -16,10 +15,7 @@ const ID: &str = "x";
 impl Fixture {
     /// With transactions enabled and their coordinator loaded. The topic `away` is unreachable.
     pub(super) async fn with_transactions() -> Self {
-        let finalize =
-            |feature: FeatureLevel| MetadataRecord::FeatureLevel { name: feature.name.into(), level: feature.level };
-        let mut more: Vec<_> = FeatureLevel::latest().map(finalize).collect();
-        more.extend(alone("__transaction_state", TopicId(Uuid::from_u128(20))));
+        let mut more = alone("__transaction_state", TopicId(Uuid::from_u128(20)));
         more.push(registration(OTHER, 2));
         more.extend(topic("away", TopicId(Uuid::from_u128(21)), OTHER));
         let f = Self::start_with(more);
@@ -259,8 +255,9 @@ async fn list_transactions_applies_each_filter() {
 
 #[tokio::test]
 async fn internal_topics_are_fsynced_once_transactions_are_enabled() {
-    let share = Fixture::start_with(vec![MetadataRecord::FeatureLevel { name: "share.version".into(), level: 1 }]);
-    for (f, expected) in [(Fixture::start(), "os"), (share, "fsync"), (Fixture::with_transactions().await, "fsync")] {
+    let with = |more: &[MetadataRecord]| Fixture::start_with([&FeatureLevel::METADATA_3.as_newest(), more].concat());
+    let [share, transactions] = [FeatureLevel::SHARE_1, FeatureLevel::TRANSACTION_1].map(|on| with(&[on.record()]));
+    for (f, expected) in [(with(&[]), "os"), (share, "fsync"), (transactions, "fsync")] {
         f.set_config(ConfigResource::topic("__consumer_offsets"), "durability", Some("os"));
         assert_eq!(f.metadata.image().durability("__consumer_offsets"), expected);
     }

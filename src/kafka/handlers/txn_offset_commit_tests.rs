@@ -101,5 +101,6 @@ async fn fencing_and_an_operators_abort_drop_pending_offsets() {
 #[tokio::test]
 async fn offsets_are_refused_before_transactions_are_finalized() {
     let commit = request(Producer { id: 1, epoch: 0 }, 1);
-    assert_eq!(send(&Fixture::start(), 3, &commit).await, ErrorCode::TransactionalIdAuthorizationFailed);
+    let f = Fixture::unfinalized();
+    assert_eq!(send(&f, 3, &commit).await, ErrorCode::TransactionalIdAuthorizationFailed);
 }

@@ -110,11 +110,16 @@ fn values(batches: Vec<Bytes>) -> String {
 
 impl Pair {
     /// Both have `ab`, and [`ME`] leads.
-    async fn new(level: FeatureLevel) -> Self {
+    async fn new() -> Self {
+        Self::after(&[]).await
+    }
+
+    /// Like [`Self::new`], in a cluster whose metadata begins with `first`.
+    async fn after(first: &[MetadataRecord]) -> Self {
         inline::turn_on();
         let time = Arc::new(Time { start: Instant::now(), wall_ms: AtomicI64::new(0) });
         let mut pair = Self { metadata: Log::new(), time, lanes: Lanes::default(), brokers: BTreeMap::new() };
-        pair.finalize(level);
+        pair.apply(first);
         pair.start(ME, store());
         pair.start(OTHER, store());
         pair.apply(&alone_of_two("t", TOPIC));
@@ -126,16 +131,12 @@ impl Pair {
 
     /// [`ME`] holds `abcd`, and [`OTHER`] leads with `abX`.
     async fn holding() -> Self {
-        let mut pair = Self::new(FeatureLevel::METADATA_7).await;
+        let mut pair = Self::new().await;
         pair.produce(ME, "cd", 1);
         pair.elect(OTHER, LeaderRecoveryState::Recovered);
         pair.produce(OTHER, "X", 1);
         pair.until(Self::reports_hold).await;
         pair
-    }
-
-    fn finalize(&mut self, level: FeatureLevel) {
-        self.apply(&[MetadataRecord::FeatureLevel { name: level.name.into(), level: level.level }]);
     }
 
     fn start(&mut self, node: NodeId, store: Arc<MemoryStore>) {
@@ -259,7 +260,7 @@ impl Pair {
 
 #[tokio::test(start_paused = true)]
 async fn a_hold_reports_what_the_leader_has_written_in_its_place() {
-    let mut pair = Pair::new(FeatureLevel::METADATA_7).await;
+    let mut pair = Pair::new().await;
     pair.produce(ME, "cd", 1);
     pair.elect(OTHER, LeaderRecoveryState::Recovered);
     for (letters, text) in [("", "has written nothing"), ("XYZ", "other records up to offset 4")] {
@@ -339,7 +340,7 @@ async fn an_unassigned_log_stays_held_until_a_side_is_chosen_or_its_topic_is_del
 #[tokio::test(start_paused = true)]
 async fn a_log_that_was_unassigned_while_its_broker_was_down_is_compared_before_it_is_deleted() {
     for (tail, is_checkpointed) in [("", true), ("cd", false), ("cd", true)] {
-        let mut pair = Pair::new(FeatureLevel::METADATA_7).await;
+        let mut pair = Pair::new().await;
         pair.produce(ME, tail, 1);
         if is_checkpointed {
             pair.manager(ME).checkpoint();
@@ -364,7 +365,7 @@ async fn a_log_that_was_unassigned_while_its_broker_was_down_is_compared_before_
 #[tokio::test(start_paused = true)]
 async fn the_readable_part_of_a_damaged_tail_is_saved() {
     for (replicas, log) in [(&[OTHER][..], "deleted"), (&[OTHER, ME], "ab")] {
-        let mut pair = Pair::new(FeatureLevel::METADATA_7).await;
+        let mut pair = Pair::new().await;
         pair.produce(ME, "cdefghijklm", 1);
         pair.elect(OTHER, LeaderRecoveryState::Recovered);
         pair.until(Pair::reports_hold).await;
@@ -383,7 +384,7 @@ async fn the_readable_part_of_a_damaged_tail_is_saved() {
 
 #[tokio::test(start_paused = true)]
 async fn a_compacted_log_holds_instead_of_restarting_and_is_not_cleaned() {
-    let mut pair = Pair::new(FeatureLevel::METADATA_7).await;
+    let mut pair = Pair::new().await;
     pair.produce(ME, "ac", 1);
     pair.time.wall_ms.store(1_000_000, Ordering::Relaxed);
     let mut pass = pair.partition(ME).begin_cleaning(&EAGER_POLICY, 4096).unwrap().unwrap();
@@ -403,7 +404,7 @@ async fn a_compacted_log_holds_instead_of_restarting_and_is_not_cleaned() {
 #[tokio::test(start_paused = true)]
 async fn a_nearly_full_disk_saves_a_short_tail_and_keeps_a_long_one_until_there_is_space() {
     for bytes in [1, 3 << 20] {
-        let mut pair = Pair::new(FeatureLevel::METADATA_7).await;
+        let mut pair = Pair::new().await;
         pair.produce(ME, "cde", bytes);
         pair.manager(ME).set_disk_space(DiskSpace::Reserve);
         pair.elect(OTHER, LeaderRecoveryState::Recovering);
@@ -420,11 +421,11 @@ async fn a_nearly_full_disk_saves_a_short_tail_and_keeps_a_long_one_until_there_
 #[tokio::test(start_paused = true)]
 async fn an_unclean_election_before_the_upgrade_causes_no_hold() {
     for (level, saved) in [(FeatureLevel::METADATA_6, ""), (FeatureLevel::METADATA_7, "cd")] {
-        let mut pair = Pair::new(FeatureLevel::METADATA_6).await;
+        let mut pair = Pair::after(&FeatureLevel::METADATA_6.as_newest()).await;
         pair.produce(ME, "cd", 1);
         pair.elect(OTHER, LeaderRecoveryState::Recovering);
         pair.elect(OTHER, LeaderRecoveryState::Recovered);
-        pair.finalize(level);
+        pair.apply(&[level.record()]);
         pair.until(|pair| pair.log(ME) == "ab").await;
         assert_eq!(pair.saved(ME), saved);
     }
@@ -432,7 +433,7 @@ async fn an_unclean_election_before_the_upgrade_causes_no_hold() {
 
 #[tokio::test(start_paused = true)]
 async fn a_member_of_the_isr_truncates_without_a_file() {
-    let mut pair = Pair::new(FeatureLevel::METADATA_7).await;
+    let mut pair = Pair::new().await;
     pair.change(|change| change.isr = Some([ME, OTHER].into_iter().collect()));
     assert_eq!(append(pair.manager(ME), P, 1), Ok(2));
     pair.change(|change| change.leader = Some(OTHER));
@@ -443,7 +444,7 @@ async fn a_member_of_the_isr_truncates_without_a_file() {
 #[tokio::test(start_paused = true)]
 async fn a_recovery_finds_different_records_in_one_epoch_and_suspends_retention_and_compaction() {
     for (own, leaders, saved) in [("cd", "XY", "cd"), ("c", "XY", "c"), ("cd", "", "cd"), ("X", "XY", "")] {
-        let mut pair = Pair::new(FeatureLevel::METADATA_7).await;
+        let mut pair = Pair::new().await;
         let fork = pair.metadata.0.clone();
         let before = [(ME, own), (OTHER, leaders)].map(|(node, letters)| (node, letters, pair.crash(node)));
         let after = before.map(|(node, letters, store)| {

@@ -325,7 +325,8 @@ async fn a_damaged_log_is_replaced_in_its_directory() {
         lead_elsewhere(change);
         change.directories.as_mut().unwrap()[0] = DirectoryId::LOST;
     });
-    broker.manager.maintenance.repair.mend(&mut Default::default()).await;
+    let failed = broker.replica().log();
+    assert_eq!(broker.manager.reconciler.delete_retired(&failed, retired::Proof::Replicated(failed.end())), Ok(true));
     assert!(broker.manager.log_news().is_empty());
     assert_eq!(broker.assign(), [(B, AssignmentKind::Rebuilt)]);
     assert!(matches!(broker.replica().role().0, Role::Follower(_)));

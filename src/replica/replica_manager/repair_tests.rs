@@ -10,7 +10,7 @@ use crate::replica_manager::repair::{DamageCounts, LogNews};
 use crate::testing::*;
 use bytes::Bytes;
 use rookery_raft::ids::DirectoryId;
-use rookery_raft::record::{MetadataRecord, PartitionChange};
+use rookery_raft::record::{FeatureLevel, MetadataRecord, PartitionChange};
 use rookery_storage::{LocalPartitionId, LogClass, LogStore, MemoryStore, ReadLimit};
 
 const EPOCHS: [i64; 2] = [5, 6];
@@ -58,9 +58,10 @@ impl Broker {
         self.manager.scrub_status().found.damaged
     }
 
-    /// Runs a round, and returns the number of its writes.
+    /// Runs a round, compares a failed log with the leader's, and returns the number of writes.
     async fn mend(&mut self) -> usize {
         self.round().await;
+        self.manager.maintenance.diverged.retire_once(P).await;
         self.store.commit()
     }
 
@@ -520,6 +521,19 @@ async fn a_log_is_not_replaced_in_the_term_in_which_it_took_part() {
 }
 
 #[tokio::test]
+async fn a_failed_log_waits_for_a_comparison_with_the_leader_from_level_7() {
+    for (level, is_kept) in [(FeatureLevel::METADATA_6, false), (FeatureLevel::METADATA_7, true)] {
+        let mut pair = Pair::new();
+        pair.tell(&level.as_newest());
+        pair.wire.cut(ME);
+        pair.follower.partition().give_up("as told");
+        pair.tell(&[lost(1, ME, OTHER)]);
+        pair.follower.mend().await;
+        assert_eq!(!stored(&pair.follower.store).is_empty(), is_kept, "{level}");
+    }
+}
+
+#[tokio::test]
 async fn a_leader_whose_uncommitted_batch_is_damaged_gives_its_log_up_after_a_while() {
     let mut pair = Pair::new();
     append(&pair.leader.manager, P, 0).unwrap();
@@ -541,6 +555,13 @@ async fn a_leader_whose_uncommitted_batch_is_damaged_gives_its_log_up_after_a_wh
 async fn a_replica_recovers_from_read_errors_in_a_truncation_without_a_restart() {
     let mut pair = Pair::new();
     let store = pair.follower.store.clone();
+    // Only uncommitted records are truncated at once.
+    for offset in [3, 4] {
+        append(&pair.leader.manager, P, 0).unwrap();
+        pair.leader.store.commit();
+        pair.follower.bring(LeaderEpoch(0), &stored(&pair.leader.store)[offset..], 3);
+        store.commit();
+    }
     pair.tell(&[isr(1, ME, &[ME, OTHER])]);
     let truncate = |partition: &Partition, epoch: i32, end_offset: i64| {
         let diverging = DivergingEpoch { epoch: LeaderEpoch(0), end_offset };
@@ -548,19 +569,19 @@ async fn a_replica_recovers_from_read_errors_in_a_truncation_without_a_restart()
     };
     let partition = pair.follower.partition();
     store.set_reads_left(Some(1));
-    let error = truncate(&partition, 1, 2).unwrap_err();
+    let error = truncate(&partition, 1, 4).unwrap_err();
     assert!(!partition.give_up_unreadable(&error, Duration::from_secs(1)), "it may come round");
-    assert_eq!(partition.follower_position(LeaderEpoch(1)).unwrap().wanted, 3);
+    assert_eq!(partition.follower_position(LeaderEpoch(1)).unwrap().wanted, 5);
 
     // If it is elected meanwhile, it still has every record that it has reported.
     pair.tell(&[isr(2, OTHER, &[ME, OTHER])]);
     assert_eq!(partition.role(), (Role::Leader, LeaderEpoch(2)));
     pair.tell(&[isr(3, ME, &[ME, OTHER])]);
     store.set_reads_left(None);
-    assert_eq!(truncate(&partition, 3, 2).unwrap().wanted, 2, "by itself");
+    assert_eq!(truncate(&partition, 3, 4).unwrap().wanted, 4, "by itself");
 
     store.set_reads_left(Some(1));
-    let error = truncate(&partition, 3, 1).unwrap_err();
+    let error = truncate(&partition, 3, 3).unwrap_err();
     let long = Duration::from_secs(60);
     assert!(!partition.give_up_unreadable(&StorageError::QueueFull { queued_bytes: 1 }.into(), long), "a busy disk");
     assert!(partition.give_up_unreadable(&error, long));

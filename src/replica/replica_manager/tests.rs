@@ -41,16 +41,35 @@ async fn the_log_of_a_replica_reassigned_during_downtime_is_removed() {
     assert_eq!(on_disk(&store), [P]);
     drop(first_life);
 
-    let moved = PartitionChange {
+    log.entry(&[moved_away(1)]);
+    let second_life = start(&store);
+    log.register(&second_life, 5);
+    assert_eq!(on_disk(&store), [P], "it has not been compared yet");
+    second_life.maintenance.diverged.retire_once(P).await;
+    assert_eq!(on_disk(&store), []);
+}
+
+#[tokio::test]
+async fn before_level_7_the_log_of_a_reassigned_replica_is_removed_without_a_comparison() {
+    let (store, mut log) = (store(), Log::new());
+    log.entry(&rookery_raft::record::FeatureLevel::METADATA_6.as_newest());
+    let manager = start(&store);
+    log.register(&manager, 1);
+    log.tell(&manager, &topic("t", TOPIC, ME));
+    assert_eq!((append(&manager, P, 0), on_disk(&store)), (Ok(0), vec![P]));
+    log.tell(&manager, &[moved_away(1)]);
+    assert_eq!(on_disk(&store), []);
+}
+
+/// Leaves [`OTHER`] as the only replica.
+fn moved_away(n: i32) -> MetadataRecord {
+    MetadataRecord::PartitionChange(PartitionChange {
         replicas: Some([OTHER].into_iter().collect()),
         directories: Some([DirectoryId::NONE].into_iter().collect()),
         isr: Some([OTHER].into_iter().collect()),
-        ..change(1)
-    };
-    log.entry(&[MetadataRecord::PartitionChange(moved)]);
-    let second_life = start(&store);
-    log.register(&second_life, 5);
-    assert_eq!(on_disk(&store), []);
+        leader: Some(OTHER),
+        ..change(n)
+    })
 }
 
 /// After a restart, the replay yields images that predate the topic and this incarnation.
@@ -190,15 +209,11 @@ async fn a_replica_follows_the_metadata_from_its_first_registration_to_its_end()
     assert_eq!(append(&manager, P, 2), Ok(1), "behind what it had");
     assert_eq!(append(&manager, P, 1), Err(ReplicaError::FencedLeaderEpoch));
 
-    let moved = PartitionChange {
-        replicas: Some([OTHER].into_iter().collect()),
-        directories: Some([DirectoryId::NONE].into_iter().collect()),
-        isr: Some([OTHER].into_iter().collect()),
-        leader: Some(OTHER),
-        ..change(3)
-    };
-    log.tell(&manager, &[MetadataRecord::PartitionChange(moved)]);
+    let removed = manager.partition(P).unwrap().log();
+    log.tell(&manager, &[moved_away(3)]);
     assert_eq!((role(), manager.led(TOPIC)), (None, BTreeMap::new()));
+    assert_eq!(on_disk(&store), [P], "it has not been compared yet");
+    assert_eq!(manager.reconciler.delete_retired(&removed, retired::Proof::Replicated(removed.end())), Ok(true));
     assert_eq!(on_disk(&store), []);
 
     log.tell(&manager, &topic("u", OTHER_TOPIC, ME));

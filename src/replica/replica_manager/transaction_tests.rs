@@ -8,7 +8,7 @@ use IsolationLevel::{ReadCommitted, ReadUncommitted};
 use futures_util::FutureExt;
 use rookery_protocol::batch::{RecordBatchHeader, TransactionMarker};
 use rookery_protocol::compression::DecompressionLimits;
-use rookery_raft::record::{FeatureLevel, LeaderRecoveryState, MetadataRecord, PartitionChange};
+use rookery_raft::record::{LeaderRecoveryState, MetadataRecord, PartitionChange};
 use rookery_storage::{CheckedAppendError, MarkerRules, MemoryStore, TransactionCheck};
 
 /// The only replica of `t`. It caches no batches, so reads go to the store.
@@ -218,8 +218,6 @@ async fn a_transaction_whose_marker_may_be_lost_does_not_join_the_next_one() {
         (Recovering, 1, true, true),
     ] {
         let mut leader = Leader::start();
-        let FeatureLevel { name, level, .. } = FeatureLevel::METADATA_7;
-        leader.metadata.tell(&leader.manager, &[MetadataRecord::FeatureLevel { name: name.into(), level }]);
         leader.write(1, 0);
         let elected = PartitionChange { leader: Some(ME), recovery_state: Some(election), ..change(1) };
         leader.metadata.tell(&leader.manager, &[MetadataRecord::PartitionChange(elected)]);

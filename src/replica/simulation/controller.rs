@@ -1,9 +1,11 @@
-//! The metadata log. Each decision of the production controller becomes its next entry.
+//! The metadata log of a new cluster. Each decision of the production controller becomes its next
+//! entry.
 
 use super::world::PARTITION;
 use crate::leader::isr_task::{Consequence, consequence};
 use crate::leader::state::{BrokerView, IsrProposal, PartitionState};
 use crate::replica_manager::reconcile::{broker_views, partition_state};
+use rookery_raft::controller::log_election::{ElectionCommand, LogReport};
 use rookery_raft::controller::{
     AlterPartitionReassignmentsRequest, AlterPartitionRequest, Author, Batch, BrokerHeartbeatRequest,
     Controller as Decider, ControllerCommand, ControllerConfig, ControllerError, ControllerRequest, ControllerResponse,
@@ -13,13 +15,12 @@ use rookery_raft::controller::{
 use rookery_raft::delta::MetadataDelta;
 use rookery_raft::ids::{
     BrokerEpoch, ClusterId, DirectoryId, IncarnationId, LeaderEpoch, MetadataOffset, NodeId, PartitionEpoch,
-    TopicPartition,
+    QuorumNodeId, TopicPartition,
 };
-use rookery_raft::image::MetadataImage;
+use rookery_raft::image::{MetadataImage, supported_features};
 use rookery_raft::record::{
-    Address, Conviction, Directory, DirectoryState, FeatureRange, LeaderRecoveryState, Listener,
-    METADATA_VERSION_FEATURE, MetadataRecord, MetadataVersion, PartitionChange, PartitionRegistration,
-    SecurityProtocol,
+    Address, Conviction, Directory, DirectoryState, LeaderRecoveryState, Listener, MetadataRecord, PartitionChange,
+    PartitionRegistration, SecurityProtocol,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -42,22 +43,28 @@ pub struct Controller {
     pub log: Vec<Entry>,
     decider: Decider,
     image: Arc<MetadataImage>,
-    /// For each entry, the same metadata with `metadata.version` 7 finalized. The controller stays
-    /// at the lowest level and compares no logs, which is the worst case for the followers.
+    /// The image after each entry.
     pub images: Vec<Arc<MetadataImage>>,
-    finalized: Arc<MetadataImage>,
     now: Duration,
 }
 
 impl Controller {
     /// These brokers are registered and unfenced, and all replicas are in sync.
     pub fn new(nodes: &[NodeId]) -> Self {
-        let mut decider = Decider::new(ControllerConfig::default(), [7; 32]);
+        Self::with(decider().comparing_logs(), nodes)
+    }
+
+    /// Like [`Self::new`], but the first ELR member that returns is elected, whatever its log has.
+    pub fn trusting_the_elr(nodes: &[NodeId]) -> Self {
+        Self::with(decider(), nodes)
+    }
+
+    fn with(mut decider: Decider, nodes: &[NodeId]) -> Self {
         let image = MetadataImage::empty();
         decider.activate(1, &image, Duration::ZERO);
-        let mut controller =
-            Self { log: Vec::new(), decider, images: Vec::new(), finalized: image.clone(), image, now: Duration::ZERO };
-        let form = FormRequest { cluster_id: CLUSTER, voters: Vec::new() };
+        let mut controller = Self { log: Vec::new(), decider, images: Vec::new(), image, now: Duration::ZERO };
+        let voter = QuorumNodeId { node_id: NodeId(0), directory_id: DirectoryId::NONE };
+        let form = FormRequest { cluster_id: CLUSTER, voters: vec![voter] };
         controller.ask(ControllerRequest::Form(form)).expect("formed");
         // Their epochs are 1, 2, 3.
         let epochs: Vec<BrokerEpoch> =
@@ -104,23 +111,16 @@ impl Controller {
             return;
         }
         let index = MetadataOffset(self.image.offset.0 + 1);
-        let replay = |image: &Arc<MetadataImage>, last: Option<MetadataRecord>| {
-            let mut delta = MetadataDelta::new(image.clone());
-            for record in records.iter().chain(&last) {
-                delta.replay(index, record).expect("a decision can be applied");
-            }
-            Arc::new(delta.apply())
-        };
-        let level = MetadataRecord::FeatureLevel { name: METADATA_VERSION_FEATURE.to_owned(), level: 7 };
-        self.image = replay(&self.image, None);
-        self.finalized = replay(&self.finalized, Some(level));
+        let mut delta = MetadataDelta::new(self.image.clone());
+        records.iter().for_each(|record| delta.replay(index, record).expect("a decision can be applied"));
+        self.image = Arc::new(delta.apply());
         if let Some(registration) = self.image.partition(PARTITION) {
             let state = partition_state(&self.image, PARTITION, registration);
             // Includes brokers whose replica is not assigned at the moment.
             let replicas = self.image.cluster.brokers().map(|broker| broker.id()).collect();
-            let brokers = broker_views(&self.finalized, registration, &PartitionState { replicas, ..state.clone() });
+            let brokers = broker_views(&self.image, registration, &PartitionState { replicas, ..state.clone() });
             let elr = registration.elr.iter().copied().collect();
-            self.images.push(self.finalized.clone());
+            self.images.push(self.image.clone());
             self.log.push(Entry { state, elr, brokers, offset: index });
         }
     }
@@ -137,14 +137,22 @@ impl Controller {
         self.ask(ControllerRequest::FenceBroker { id, epoch, why }).expect("fenced, or not unfenced");
     }
 
-    /// Only the leaders see the mark afterwards, so proposals that predate it are still accepted.
-    pub fn mark_slow_disk(&mut self, broker: NodeId, is_slow: bool) {
-        let command = ControllerCommand::SlowDisk { broker, epoch: self.now().brokers[&broker].epoch, is_slow };
-        let mut batch = Batch::new(Author { controller: NodeId::NONE, term: 1, unix_ms: 0 }, self.finalized.clone());
+    /// A refusal changes nothing, and the broker repeats its command.
+    fn command(&mut self, command: ControllerCommand) {
+        let mut batch = Batch::new(Author { controller: NodeId::NONE, term: 1, unix_ms: 0 }, self.image.clone());
         if self.decider.handle_command(&mut batch, command, self.now).is_ok() {
-            Arc::make_mut(&mut self.finalized).cluster = batch.image().cluster.clone();
+            // Only the batch's image has the internal records, such as the mark of a slow disk.
+            Arc::make_mut(&mut self.image).cluster = batch.image().cluster.clone();
             self.write(batch.records());
         }
+    }
+
+    pub fn mark_slow_disk(&mut self, broker: NodeId, is_slow: bool) {
+        self.command(ControllerCommand::SlowDisk { broker, epoch: self.now().brokers[&broker].epoch, is_slow });
+    }
+
+    pub fn report_log(&mut self, broker: NodeId, epoch: BrokerEpoch, report: LogReport) {
+        self.command(ControllerCommand::Election(ElectionCommand::Report { broker, epoch, logs: vec![report] }));
     }
 
     pub fn reassign(&mut self, replicas: &[NodeId]) {
@@ -176,7 +184,7 @@ impl Controller {
     }
 
     pub fn last_unclean_epoch(&self) -> LeaderEpoch {
-        self.finalized.topics.unclean_epoch(PARTITION).unwrap_or(LeaderEpoch::NONE)
+        self.image.topics.unclean_epoch(PARTITION).unwrap_or(LeaderEpoch::NONE)
     }
 
     /// A heartbeat of a broker that has applied this many entries.
@@ -214,7 +222,7 @@ impl Controller {
             peer_address: Address { host: "h".into(), port: 1 },
             gossip_address: None,
             rack: None,
-            features: BTreeMap::from([(METADATA_VERSION_FEATURE.to_owned(), supported())]),
+            features: supported_features(),
             directories: vec![Directory { id: directory, state }],
             in_doubt: Vec::new(),
             is_controller: false,
@@ -264,6 +272,6 @@ pub fn directory(id: NodeId, n: u32) -> DirectoryId {
     DirectoryId(Uuid::from_u128(1000 * u128::from(n) + 10 + id.0.unsigned_abs() as u128))
 }
 
-fn supported() -> FeatureRange {
-    FeatureRange { min: MetadataVersion::MINIMUM as i16, max: MetadataVersion::LATEST as i16 }
+fn decider() -> Decider {
+    Decider::new(ControllerConfig::default(), [7; 32])
 }

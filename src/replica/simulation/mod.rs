@@ -44,11 +44,6 @@ pub(crate) fn run_slow_disks(seed: u64) -> Result<(), Violation> {
     run_with(seed, World::change_slow_disk).map(drop)
 }
 
-/// Like [`run`], but replicas outside the ISR use the copy stream.
-pub(crate) fn run_copies(seed: u64) -> Result<world::Seen, Violation> {
-    run_with(seed, |world| world.has_copy_streams = true)
-}
-
 fn run_with(seed: u64, also: fn(&mut World)) -> Result<world::Seen, Violation> {
     let mut world = World::new(seed);
     for _ in 0..2500 {
@@ -76,10 +71,4 @@ fn a_proposal_holds_for_one_life_of_its_members() {
 #[test]
 fn slow_disk_marks_lose_no_record_and_stop_no_producer() {
     every_seed(seeds(40, 2), run_slow_disks);
-}
-
-#[test]
-fn replicas_catch_up_through_the_copy_stream() {
-    let runs = every_seed(seeds(40, 2), run_copies);
-    assert!(std::env::var("ROOKERY_SIM_SEED").is_ok() || runs.iter().any(|seen| seen.copies > 0));
 }

@@ -97,7 +97,7 @@ impl Metadata {
             match event {
                 FetchEvent::Records { asked, batches, high_watermark, log_start, .. } => partition
                     .append_fetched(epoch, asked, &batches, high_watermark, Default::default())
-                    .and_then(|_| partition.follow_log_start_with(epoch, log_start, Default::default())),
+                    .and_then(|_| partition.follow_log_start_with(epoch, log_start, Default::default()).map(drop)),
                 FetchEvent::Diverged { asked, diverging, .. } => {
                     partition.resolve_divergence(epoch, asked, diverging, Default::default()).map(drop)
                 }

@@ -242,7 +242,8 @@ pub struct Seen {
     truncations: u64,
     lost_packets: u64,
     lost_disks: u64,
-    pub copies: u64,
+    copies: u64,
+    log_elections: u64,
 }
 
 impl Seen {
@@ -258,6 +259,7 @@ impl Seen {
         self.lost_packets += other.lost_packets;
         self.lost_disks += other.lost_disks;
         self.copies += other.copies;
+        self.log_elections += other.log_elections;
     }
 
     pub fn saw_everything(&self) -> bool {
@@ -272,6 +274,8 @@ impl Seen {
             self.truncations,
             self.lost_packets,
             self.lost_disks,
+            self.copies,
+            self.log_elections,
         ];
         counts.iter().all(|count| *count > 0)
     }
@@ -298,8 +302,9 @@ pub struct World {
     /// The workload and the checks of records are those of [`compacted`] or [`rollback`].
     has_own_workload: bool,
     has_rolled_back: bool,
-    /// Leaders cache no records, and followers use the copy stream.
-    pub has_copy_streams: bool,
+    /// The percentage of fetches that find the leader's cache empty. A follower outside the ISR
+    /// then needs the copy stream.
+    evictions: u32,
 }
 
 fn open(
@@ -397,6 +402,10 @@ fn by_client() -> AppendRequest {
 
 impl World {
     pub fn new(seed: u64) -> Self {
+        Self::with(seed, Controller::new)
+    }
+
+    fn with(seed: u64, controller: fn(&[NodeId]) -> Controller) -> Self {
         let clock = Arc::new(SimClock(AtomicU64::new(1000)));
         let ids = [1, 2, 3].map(NodeId);
         let nodes = ids.map(|id| {
@@ -435,7 +444,7 @@ impl World {
             aside: StdRng::seed_from_u64(!seed),
             clock,
             nodes: nodes.into(),
-            controller: Controller::new(&ids),
+            controller: controller(&ids),
             network: Vec::new(),
             late: Vec::new(),
             producers: producers.collect(),
@@ -449,7 +458,7 @@ impl World {
             healing: false,
             has_own_workload: false,
             has_rolled_back: false,
-            has_copy_streams: false,
+            evictions: [100, 30, 100, 10, 0][(seed % 5) as usize],
         };
         for at in 0..3 {
             world.apply(at, 1);
@@ -779,8 +788,8 @@ impl World {
         match node.service.begin_with(&asked, &states) {
             Err(error) => self.send_answer(to, from, request, &ReplicaFetchResponse::refused(&error).encode()),
             Ok(slot) => {
-                if self.has_copy_streams {
-                    slot.set_copy_stream(true);
+                slot.set_copy_stream(true);
+                if self.aside.random_range(0..100) < self.evictions {
                     node.partition.log().evict_tail(i64::MAX);
                 }
                 let (replaced, kept) = std::mem::take(&mut node.parked).into_iter().partition(|p| p.from == from);
@@ -969,7 +978,19 @@ impl World {
         let node = &self.nodes[at];
         if node.up {
             self.controller.heartbeat(node.id, node.broker_epoch, node.applied);
+            self.report_log(at);
         }
+    }
+
+    /// Does the work of the broker's `LogReporter`.
+    fn report_log(&mut self, at: usize) {
+        let node = &self.nodes[at];
+        let known = node.applied.checked_sub(1).map(|last| self.controller.log[last].brokers[&node.id]);
+        let is_active = known.is_some_and(|view| view.eligible && view.epoch == node.broker_epoch);
+        let Some(report) = node.partition.log_report().filter(|_| node.up && is_active) else { return };
+        let before = self.controller.now().state.leader;
+        self.controller.report_log(node.id, node.broker_epoch, report);
+        self.seen.log_elections += u64::from(self.controller.now().state.leader != before);
     }
 
     fn check_lag(&mut self, at: usize) {

@@ -130,7 +130,7 @@ pub fn peer(node_id: NodeId) -> PeerIdentity {
     }
 }
 
-/// A network between brokers that carries only batch requests.
+/// A network between brokers that carries only requests for batches and comparisons of logs.
 #[derive(Clone, Default)]
 pub struct Wire {
     lanes: Arc<Mutex<BTreeMap<NodeId, ReplicaLane>>>,
@@ -143,7 +143,7 @@ struct End(NodeId, Wire);
 impl Carrier for End {
     fn call(&self, node: NodeId, _: Lane, kind: u16, body: Bytes) -> BoxFuture<'static, Result<Bytes, PeerError>> {
         let (from, lane) = (peer(self.0), self.1.lanes.lock().get(&node).cloned());
-        let is_supported = matches!(kind, kind::BATCH_RUN | kind::BATCH);
+        let is_supported = matches!(kind, kind::BATCH_RUN | kind::BATCH | kind::DIVERGENCE);
         let is_shortened = kind == kind::BATCH_RUN && self.1.shortens_runs.load(Ordering::Relaxed);
         let body = if is_shortened { shortened_run(body) } else { body };
         self.1.requests.fetch_add(u64::from(is_supported), Ordering::Relaxed);

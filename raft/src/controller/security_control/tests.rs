@@ -1,5 +1,6 @@
 use super::*;
 use crate::controller::{Author, ControllerConfig};
+use crate::record::FeatureLevel;
 use crate::record::{AclOperation, AclPermission, PatternType, QuotaEntity, ResourceType, ScramMechanism};
 use SecurityCommand::*;
 
@@ -13,8 +14,7 @@ impl Cluster {
     fn new() -> Self {
         let author = Author { controller: NodeId(1), term: 1, unix_ms: 1000 };
         let mut batch = Batch::new(author, MetadataImage::empty());
-        let level = MetadataRecord::FeatureLevel { name: "metadata.version".to_owned(), level: 5 };
-        batch.push(Cause::Formation, vec![level]).unwrap();
+        batch.push(Cause::Formation, FeatureLevel::latest().map(FeatureLevel::record).collect()).unwrap();
         Self { controller: Controller::new(ControllerConfig::default(), [7; 32]), batch }
     }
 

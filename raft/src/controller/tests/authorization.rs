@@ -4,6 +4,7 @@ use crate::controller::config_control::ConfigControl;
 use crate::controller::{AlterConfigsRequest, Author, Batch, Controller, ControllerConfig};
 use crate::ids::NodeId;
 use crate::image::{MetadataImage, read_snapshot, write_snapshot};
+use crate::record::FeatureLevel;
 use crate::record::{
     AuthorizerSettings, Cause, ConfigResource, ConfigResourceType, DeadLetterOwner, InternalRecord, LogRecord,
     LoginDemands, MetadataRecord, NodePolicy, decode_entry,
@@ -14,8 +15,7 @@ const COPY: &str = DeadLetterOwner::COPY_CONFIG;
 
 fn batch() -> Batch {
     let mut batch = Batch::new(Author { controller: NodeId(1), term: 1, unix_ms: 0 }, MetadataImage::empty());
-    let level = MetadataRecord::FeatureLevel { name: "metadata.version".to_owned(), level: 7 };
-    batch.push(Cause::Formation, vec![level]).unwrap();
+    batch.push(Cause::Formation, FeatureLevel::latest().map(FeatureLevel::record).collect()).unwrap();
     batch
 }
 

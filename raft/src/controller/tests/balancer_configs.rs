@@ -4,11 +4,11 @@ use super::*;
 
 #[test]
 fn balancer_configs_need_metadata_version_5_and_apply_to_all_brokers() {
-    let mut cluster = Cluster::with_brokers(1);
+    let mut cluster = Cluster::at_level(FeatureLevel::METADATA_4, 1);
     let full = || ConfigOp::Set("full".into());
     for is_finalized in [false, true] {
         if is_finalized {
-            cluster.commit(vec![MetadataRecord::FeatureLevel { name: METADATA_VERSION_FEATURE.into(), level: 5 }]);
+            cluster.commit(FeatureLevel::METADATA_5.as_newest());
         }
         let configs = BTreeMap::from([("balancer.enable".into(), Some("false".into()))]);
         assert_eq!(cluster.create(NewTopic { configs, ..named("t", 1, 1) }).is_ok(), is_finalized);

@@ -1,6 +1,6 @@
 //! Assignments of replicas to log directories.
 
-use super::stamps::{finalize, submit};
+use super::stamps::submit;
 use super::*;
 use crate::controller::directory_control::{AssignmentKind, DirectoryAssignment};
 
@@ -13,7 +13,6 @@ fn an_assignment_counts_once_and_always_ends_its_partition_epoch() {
     cluster.register(2, &states).unwrap();
     cluster.heartbeat(2);
     let id = cluster.create_on("t", &[1, 2]);
-    finalize(&mut cluster);
     let created = cluster.partition(id);
     let broker = NodeId(2);
     let mut assign = |seen: &PartitionRegistration, directory, kind| {
@@ -53,7 +52,6 @@ fn a_copy_from_before_an_assignment_counts_as_rolled_back_but_a_power_loss_does_
         cluster.register(2, &states).unwrap();
         cluster.heartbeat(2);
         let id = cluster.create_on("t", &[2]);
-        finalize(&mut cluster);
         let broker = NodeId(2);
         let epoch = cluster.epochs[&broker];
         // Any decision starts the history.

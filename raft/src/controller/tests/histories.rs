@@ -2,7 +2,7 @@
 //! entry.
 
 use super::*;
-use crate::image::{first_release_features, read_snapshot, write_snapshot};
+use crate::image::{read_snapshot, write_snapshot};
 use proptest::prelude::*;
 
 const BROKERS: i32 = 4;
@@ -79,12 +79,12 @@ enum Step {
         millis: u16,
     },
     FailOver,
-    /// A broker restarts with the first release.
+    /// A broker restarts with a release that lacks the newest level.
     RollBack {
         broker: i32,
     },
     SetMetadataVersion {
-        level: i16,
+        is_newest: bool,
     },
 }
 
@@ -134,7 +134,7 @@ fn step() -> impl Strategy<Value = Step> {
         4 => (0u16..1200).prop_map(|millis| Step::Time { millis }),
         1 => Just(Step::FailOver),
         2 => broker().prop_map(|broker| Step::RollBack { broker }),
-        2 => (1..=2i16).prop_map(|level| Step::SetMetadataVersion { level }),
+        2 => any::<bool>().prop_map(|is_newest| Step::SetMetadataVersion { is_newest }),
     ]
 }
 
@@ -323,18 +323,20 @@ impl History {
                 self.cluster.controller.heartbeat_connection_closed(NodeId(*broker), epoch);
                 let directories = [(self.directory_of(*broker), DirectoryState::Online)];
                 let mut request = self.cluster.registration(*broker, &directories);
-                request.features = first_release_features();
+                request
+                    .features
+                    .insert(METADATA_VERSION_FEATURE.into(), FeatureRange { min: 1, max: previous_level() });
                 let outcome = self.cluster.ask(ControllerRequest::RegisterBroker(request));
                 if let Ok(ControllerResponse::RegisterBroker { epoch }) = outcome {
                     self.cluster.epochs.insert(NodeId(*broker), epoch);
                 }
-                assert_eq!(outcome.is_ok(), metadata_level(&self.cluster.image) == 1, "{outcome:?}");
+                assert_eq!(outcome.is_ok(), metadata_level(&self.cluster.image) == previous_level(), "{outcome:?}");
                 outcome
             }
-            Step::SetMetadataVersion { level } => {
-                let direction = if *level == 1 { FeatureDirection::UnsafeDowngrade } else { FeatureDirection::Upgrade };
-                let updates =
-                    vec![FeatureUpdate { feature: METADATA_VERSION_FEATURE.into(), level: *level, direction }];
+            Step::SetMetadataVersion { is_newest } => {
+                let level = previous_level() + i16::from(*is_newest);
+                let direction = if *is_newest { FeatureDirection::Upgrade } else { FeatureDirection::UnsafeDowngrade };
+                let updates = vec![FeatureUpdate { feature: METADATA_VERSION_FEATURE.into(), level, direction }];
                 let request = UpdateFeaturesRequest { updates, validate_only: false };
                 self.cluster.ask(ControllerRequest::UpdateFeatures(request))
             }
@@ -449,6 +451,11 @@ impl History {
     }
 }
 
+/// The `metadata.version` before the newest.
+fn previous_level() -> i16 {
+    supported_features()[METADATA_VERSION_FEATURE].max - 1
+}
+
 fn metadata_level(image: &MetadataImage) -> i16 {
     image.features.level(METADATA_VERSION_FEATURE)
 }
@@ -488,8 +495,11 @@ fn replayed_at_once(log: &[Vec<MetadataRecord>]) -> MetadataImage {
 
 proptest! {
     #[test]
-    fn no_history_breaks_an_invariant(steps in prop::collection::vec(step(), 1..80)) {
+    fn no_history_breaks_an_invariant(is_upgrading: bool, steps in prop::collection::vec(step(), 1..80)) {
         let mut history = History::new();
+        if is_upgrading {
+            history.cluster.commit(FeatureLevel { level: previous_level(), ..FeatureLevel::METADATA_1 }.as_newest());
+        }
         for id in 1..=BROKERS {
             history.cluster.start(id);
         }

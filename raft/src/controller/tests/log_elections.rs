@@ -15,16 +15,18 @@ struct Fixture {
 }
 
 impl Fixture {
-    fn new(level: i16, replicas: &[i32]) -> Self {
-        let mut cluster = Cluster::with_brokers(3);
+    fn new(replicas: &[i32]) -> Self {
+        Self::in_cluster(Cluster::with_brokers(3), replicas)
+    }
+
+    fn in_cluster(mut cluster: Cluster, replicas: &[i32]) -> Self {
         cluster.controller = cluster.controller.comparing_logs();
-        cluster.commit(vec![MetadataRecord::FeatureLevel { name: METADATA_VERSION_FEATURE.into(), level }]);
         Self { id: cluster.create_on("t", replicas), cluster }
     }
 
     /// All brokers have crashed, and `returned` have restarted. The ELR is {2, 3}.
     fn after_outage(returned: &[i32]) -> Self {
-        let mut fixture = Self::new(7, &[1, 2, 3]);
+        let mut fixture = Self::new(&[1, 2, 3]);
         (1..=3).for_each(|broker| fixture.cluster.fence(broker));
         returned.iter().for_each(|broker| fixture.cluster.start(*broker));
         assert_eq!((fixture.leader(), fixture.state().elr), (None, list(&[3, 2])));
@@ -173,13 +175,14 @@ fn a_member_that_has_not_restarted_needs_no_wait() {
 
 #[test]
 fn failovers_single_replicas_and_older_clusters_need_no_report() {
-    let mut fixture = Fixture::new(7, &[1, 2, 3]);
+    let mut fixture = Fixture::new(&[1, 2, 3]);
     fixture.cluster.fence(1);
     assert_eq!(fixture.leader(), Some(2));
-    let mut released = Fixture::new(7, &[1, 2, 3]);
+    let mut released = Fixture::new(&[1, 2, 3]);
     released.cluster.controller = Controller::new(ControllerConfig::default(), [8; 32]);
     released.cluster.controller.activate(2, &released.cluster.image, Duration::ZERO);
-    for mut fixture in [Fixture::new(7, &[3]), Fixture::new(6, &[1, 2, 3]), released] {
+    let older = Fixture::in_cluster(Cluster::at_level(FeatureLevel::METADATA_6, 3), &[1, 2, 3]);
+    for mut fixture in [Fixture::new(&[3]), older, released] {
         (1..=3).for_each(|broker| fixture.cluster.fence(broker));
         fixture.cluster.start(3);
         assert_eq!(fixture.leader(), Some(3));
@@ -258,7 +261,7 @@ fn a_recovery_elects_a_sole_survivor_unless_it_is_restored_or_wiped() {
 fn an_empty_log_leads_without_the_other_replicas_only_after_a_restore_from_the_bucket() {
     let replicas = &[1, 2, 3];
     for (has_bucket, is_new_cluster, leader) in [(true, true, Some(1)), (true, false, None), (false, true, None)] {
-        let mut fixture = Fixture::new(7, replicas);
+        let mut fixture = Fixture::new(replicas);
         (1..=3).for_each(|broker| fixture.cluster.fence(broker));
         let mut change = PartitionChange::new(fixture.id.topic_id, 0, fixture.state().partition_epoch.next());
         change.directories = Some(replicas.iter().map(|_| DirectoryId::NONE).collect());
@@ -297,7 +300,7 @@ fn a_power_loss_without_syncs_elects_the_best_log_without_an_operator() {
 #[test]
 fn an_operator_can_choose_any_available_replica() {
     for chosen in [1, 2] {
-        let mut fixture = Fixture::new(7, &[1, 2, 3]);
+        let mut fixture = Fixture::new(&[1, 2, 3]);
         fixture.cluster.fence(3);
         assert_eq!(fixture.choose(3), Err(ControllerError::EligibleLeadersNotAvailable));
         assert!(matches!(fixture.choose(4), Err(ControllerError::InvalidRequest(_))));

@@ -8,7 +8,7 @@ mod reserved_epochs;
 mod topic_rules;
 mod users;
 
-use super::stamps::{finalize, submit};
+use super::stamps::submit;
 use super::*;
 use crate::controller::recovery_control::RecoveryCommand;
 use crate::ids::TopicId;
@@ -52,9 +52,19 @@ fn resynced(partitions: usize, truncate_to: Option<i64>) -> TopicChange {
 impl Cluster {
     /// Three brokers, and the mirror `m` with the topic `t`.
     fn mirroring(partitions: i32) -> (Self, TopicIdPartition) {
-        let mut cluster = Self::with_brokers(3);
+        Self::with_brokers(3).with_mirror(partitions)
+    }
+
+    /// Like [`Self::mirroring`], at the first level that has mirrors.
+    fn mirroring_at_level_7() -> (Self, TopicIdPartition) {
+        let mut cluster = Self::at_level(FeatureLevel::METADATA_6, 3);
         assert!(cluster.send(creation(&[])).unwrap_err().contains("finalize-upgrade"));
-        finalize(&mut cluster);
+        cluster.commit(FeatureLevel::METADATA_7.as_newest());
+        cluster.with_mirror(1)
+    }
+
+    fn with_mirror(self, partitions: i32) -> (Self, TopicIdPartition) {
+        let mut cluster = self;
         cluster.send(creation(&[])).unwrap();
         cluster.send(cluster.claim(1)).unwrap();
         let id = cluster.copy_topic("t", partitions);
@@ -212,14 +222,14 @@ fn an_adoption_is_atomic_needs_no_leader_and_cannot_skip_its_comparison() {
 
 #[test]
 fn read_only_needs_level_7_spares_internal_topics_and_reaches_the_replicas() {
-    let mut cluster = Cluster::with_brokers(1);
+    let mut cluster = Cluster::at_level(FeatureLevel::METADATA_6, 1);
     let id = cluster.create_on("t", &[1]);
     cluster.create_on("__consumer_offsets", &[1]);
     let set = |cluster: &mut Cluster, topic: &str| {
         cluster.set_config(ConfigResource::topic(topic), READ_ONLY, ConfigOp::Set("true".into()))
     };
     set(&mut cluster, "t").unwrap_err();
-    finalize(&mut cluster);
+    cluster.finalize();
     set(&mut cluster, "__consumer_offsets").unwrap_err();
     let mut delta = MetadataDelta::new(cluster.image.clone());
     set(&mut cluster, "t").unwrap();

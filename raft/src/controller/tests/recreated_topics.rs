@@ -4,9 +4,7 @@ use super::*;
 use crate::image::{read_snapshot, write_snapshot};
 
 /// A cluster that has deleted "t", whose second partition was in leader epoch 2.
-fn after_a_deletion(level: i16) -> Cluster {
-    let mut cluster = Cluster::with_brokers(2);
-    cluster.commit(vec![MetadataRecord::FeatureLevel { name: METADATA_VERSION_FEATURE.into(), level }]);
+fn after_a_deletion(mut cluster: Cluster) -> Cluster {
     cluster.create_on("t", &[1]);
     add_partition(&mut cluster);
     cluster.fence(2);
@@ -28,8 +26,8 @@ fn epochs(cluster: &Cluster, topic: &str) -> Vec<i32> {
 
 #[test]
 fn new_and_added_partitions_start_above_the_deleted_topic_once_finalized() {
-    for (level, first) in [(5, 0), (6, 3)] {
-        let mut cluster = after_a_deletion(level);
+    for (level, first) in [(FeatureLevel::METADATA_5, 0), (FeatureLevel::METADATA_6, 3)] {
+        let mut cluster = after_a_deletion(Cluster::at_level(level, 2));
         cluster.create_on("t", &[1]);
         add_partition(&mut cluster);
         assert_eq!(epochs(&cluster, "t"), [first, first]);
@@ -40,7 +38,7 @@ fn new_and_added_partitions_start_above_the_deleted_topic_once_finalized() {
 
 #[test]
 fn a_snapshot_and_a_replay_in_one_delta_give_the_same_first_epoch() {
-    let cluster = after_a_deletion(6);
+    let cluster = after_a_deletion(Cluster::with_brokers(2));
     let mut file = Vec::new();
     write_snapshot(&cluster.image, &mut file).unwrap();
     let installed = MetadataDelta::between(MetadataImage::empty(), &read_snapshot(&file[..]).unwrap());

@@ -1,13 +1,13 @@
 //! The schema registry's claim. Every command passes through the log's encoding and a snapshot.
 
 use super::pinned::{assert_frame, assert_snapshot_item};
-use super::stamps::{finalize, submit};
+use super::stamps::submit;
 use super::*;
 use crate::controller::log_election::{ElectionCommand, LogReport, LogSummary};
 use crate::history::Stamp;
 use crate::ids::TopicId;
 use crate::mirror::{READ_ONLY, WriteMode};
-use crate::record::{FeatureLevel, InternalRecord};
+use crate::record::InternalRecord;
 use crate::schemas::SchemasCommand::{self, Adopt, Release, SkipIds};
 use crate::schemas::{FORMAT_VALIDATION, PAYLOAD_VALIDATION, PINNED_CONFIGS, RegistryClaim, VALUE_VALIDATION};
 
@@ -15,7 +15,6 @@ const CREATE: SchemasCommand = SchemasCommand::Create { replication_factor: 3 };
 
 fn finalized(brokers: i32) -> Cluster {
     let mut cluster = Cluster::with_brokers(brokers);
-    finalize(&mut cluster);
     // Any decision starts the history.
     restart(&mut cluster, 1, DirectoryState::Online);
     cluster
@@ -48,7 +47,8 @@ fn restart(cluster: &mut Cluster, broker: i32, state: DirectoryState) {
 
 #[test]
 fn creation_waits_for_brokers_instead_of_using_one_replica() {
-    assert!(send(&mut Cluster::with_brokers(1), CREATE).unwrap_err().contains("finalize-upgrade"));
+    let mut unfinalized = Cluster::at_level(FeatureLevel::METADATA_6, 1);
+    assert!(send(&mut unfinalized, CREATE).unwrap_err().contains("finalize-upgrade"));
     let mut cluster = finalized(3);
     cluster.fence(2);
     cluster.fence(3);
@@ -141,14 +141,13 @@ fn two_restores_of_one_backup_get_different_id_epochs() {
 
 #[test]
 fn validation_needs_a_finalized_upgrade_and_an_ordinary_topic() {
-    let mut cluster = Cluster::with_brokers(1);
+    let mut cluster = Cluster::at_level(FeatureLevel::METADATA_6, 1);
     cluster.create_on("t", &[1]);
     assert!(set(&mut cluster, "t", VALUE_VALIDATION, "true").is_err());
-    finalize(&mut cluster);
+    cluster.commit(FeatureLevel::METADATA_7.as_newest());
     set(&mut cluster, "t", VALUE_VALIDATION, "true").unwrap();
     assert!(set(&mut cluster, "t", FORMAT_VALIDATION, "true").is_err());
-    let FeatureLevel { name, level, .. } = FeatureLevel::METADATA_8;
-    cluster.commit(vec![MetadataRecord::FeatureLevel { name: name.into(), level }]);
+    cluster.finalize();
     set(&mut cluster, "t", FORMAT_VALIDATION, "true").unwrap();
     for topic in [SCHEMAS_TOPIC, "__consumer_offsets"] {
         cluster.create_on(topic, &[1]);

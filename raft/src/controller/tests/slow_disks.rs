@@ -1,6 +1,6 @@
 //! Brokers whose disks are marked as slow.
 
-use super::stamps::{finalize, submit};
+use super::stamps::submit;
 use super::*;
 
 fn mark(cluster: &mut Cluster, id: i32, is_slow: bool) -> Result<(), ControllerError> {
@@ -15,10 +15,10 @@ fn tick(cluster: &mut Cluster) {
 }
 
 fn with_slow_leader() -> (Cluster, TopicIdPartition) {
-    let mut cluster = Cluster::with_brokers(3);
+    let mut cluster = Cluster::at_level(FeatureLevel::METADATA_6, 3);
     let id = cluster.create_on("t", &[1, 2, 3]);
     assert!(matches!(mark(&mut cluster, 1, true), Err(ControllerError::UnsupportedVersion(_))));
-    finalize(&mut cluster);
+    cluster.finalize();
     mark(&mut cluster, 1, true).unwrap();
     assert_eq!((cluster.partition(id).leader, cluster.partition(id).isr), (NodeId(2), list(&[2, 3])));
     (cluster, id)

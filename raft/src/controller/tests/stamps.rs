@@ -6,10 +6,6 @@ use crate::history::{Stamp, TermId};
 use crate::image::{read_snapshot, write_snapshot};
 use crate::record::{Voter, decode_entry};
 
-pub(super) fn finalize(cluster: &mut Cluster) {
-    cluster.commit(vec![MetadataRecord::FeatureLevel { name: METADATA_VERSION_FEATURE.into(), level: 7 }]);
-}
-
 /// Decides as the controller task does. The result passes through the log and a snapshot.
 pub(super) fn submit(cluster: &mut Cluster, command: ControllerCommand) -> Result<CommandResponse, ControllerError> {
     let mut batch = Batch::new(Author { controller: NodeId(1), term: 1, unix_ms: 0 }, cluster.image.clone());
@@ -56,7 +52,6 @@ fn heartbeat(cluster: &mut Cluster, seen: Option<Stamp>) -> Result<(), Controlle
 #[test]
 fn older_metadata_admits_no_broker_until_a_recovery() {
     let mut cluster = Cluster::with_brokers(1);
-    finalize(&mut cluster);
     restart(&mut cluster, None).unwrap();
     let backup = cluster.image.clone();
     restart(&mut cluster, None).unwrap();
@@ -83,7 +78,6 @@ fn older_metadata_admits_no_broker_until_a_recovery() {
 #[test]
 fn only_a_disk_that_lacks_a_synced_stamp_counts_as_lost() {
     let mut cluster = Cluster::with_brokers(1);
-    finalize(&mut cluster);
     let id = cluster.create_on("t", &[1]);
     restart(&mut cluster, None).unwrap();
     let first = stamp(&cluster);
@@ -109,10 +103,10 @@ fn only_a_disk_that_lacks_a_synced_stamp_counts_as_lost() {
 
 #[test]
 fn finalization_assumes_an_unclean_epoch_only_where_a_replica_is_out_of_sync() {
-    let mut cluster = Cluster::with_brokers(3);
+    let mut cluster = Cluster::at_level(FeatureLevel::METADATA_6, 3);
     let (full, short) = (cluster.create_on("full", &[1, 2]), cluster.create_on("short", &[3, 2]));
     cluster.fence(3);
-    finalize(&mut cluster);
+    cluster.finalize();
     restart(&mut cluster, None).unwrap();
     assert_eq!([full, short].map(|id| cluster.image.topics.unclean_epoch(id)), [None, Some(LeaderEpoch(1))]);
     cluster.commit(vec![MetadataRecord::RemoveTopic { topic_id: short.topic_id }]);
@@ -122,7 +116,6 @@ fn finalization_assumes_an_unclean_epoch_only_where_a_replica_is_out_of_sync() {
 #[test]
 fn only_current_voters_with_the_broker_role_are_expected() {
     let mut cluster = Cluster::formed(3);
-    finalize(&mut cluster);
     let voters = |count| {
         let id = |n| QuorumNodeId { node_id: NodeId(n), directory_id: directory(n, 9) };
         vec![MetadataRecord::Voters((1..=count).map(|n| Voter { id: id(n), address: String::new() }).collect())]

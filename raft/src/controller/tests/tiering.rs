@@ -3,7 +3,7 @@
 mod configs;
 mod formats;
 
-use super::stamps::{finalize, submit};
+use super::stamps::submit;
 use super::*;
 use crate::ids::TopicId;
 use crate::mirror::{EpochRange, MirrorHistory, WriteMode};
@@ -20,7 +20,6 @@ const OFF: &str = "remote.storage.enable=false remote.log.delete.on.disable=true
 /// One broker, a claim, and the tiered topic `t`.
 fn tiered() -> (Cluster, TopicIdPartition) {
     let mut cluster = Cluster::with_brokers(1);
-    finalize(&mut cluster);
     send(&mut cluster, CLAIM).unwrap();
     let id = cluster.create_on("t", &[1]);
     set(&mut cluster, "t", ON).unwrap();

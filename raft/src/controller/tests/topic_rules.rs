@@ -9,13 +9,8 @@ use crate::topic_rules::*;
 pub(super) const PROTECTED: &str = "deletion.protection.enable=true";
 const RETENTION: &str = "topic.rules.min.retention.ms=1h topic.rules.max.retention.ms=30d";
 
-pub(super) fn finalize(cluster: &mut Cluster) {
-    cluster.commit(vec![MetadataRecord::FeatureLevel { name: METADATA_VERSION_FEATURE.into(), level: 8 }]);
-}
-
 fn with_rules(rules: &str) -> Cluster {
     let mut cluster = Cluster::with_brokers(3);
-    finalize(&mut cluster);
     set(&mut cluster, "", rules).unwrap();
     cluster
 }
@@ -227,8 +222,7 @@ fn invalid_and_contradictory_rules_are_refused() {
 
 #[test]
 fn rules_and_protection_need_a_level_that_every_controller_enforces() {
-    let mut cluster = Cluster::with_brokers(1);
-    stamps::finalize(&mut cluster);
+    let mut cluster = Cluster::at_level(FeatureLevel::METADATA_7, 1);
     cluster.create_on("t", &[1]);
     let created = cluster.create(NewTopic { replication_factor: 1, ..configured("u", PROTECTED) });
     assert!(created.unwrap_err().to_string().contains("finalize-upgrade"));
@@ -236,7 +230,7 @@ fn rules_and_protection_need_a_level_that_every_controller_enforces() {
     for (topic, change) in changes {
         assert!(set(&mut cluster, topic, change).unwrap_err().contains("finalize-upgrade"), "{change}");
     }
-    finalize(&mut cluster);
+    cluster.finalize();
     changes.into_iter().for_each(|(topic, change)| set(&mut cluster, topic, change).unwrap());
 
     cluster.controller = Controller::new(ControllerConfig::default(), [8; 32]);

@@ -11,7 +11,6 @@ use rookery_raft::ids::{NodeId, TopicIdPartition};
 use rookery_raft::mirror::{
     Adoption, CoordinatorChange, MirrorAction, MirrorCommand, MirrorSpec, ResyncPosition, TopicChange,
 };
-use rookery_raft::record::{FeatureLevel, MetadataRecord};
 use std::time::Duration;
 
 const MIRROR: &str = "old";
@@ -28,9 +27,6 @@ impl Mirrored {
     fn before_adoption() -> Self {
         let mut fixture = Fixture::new(&[]);
         fixture.grow(TOPIC, 1);
-        for feature in [FeatureLevel::METADATA_7, FeatureLevel::SHARE_1] {
-            fixture.publish(&[MetadataRecord::FeatureLevel { name: feature.name.into(), level: feature.level }]);
-        }
         let topic_id = fixture.cluster.image.topics.id_of(TOPIC).unwrap();
         Self { fixture, partition: TopicIdPartition { topic_id, partition: 0 } }
     }

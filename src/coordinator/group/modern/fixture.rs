@@ -5,7 +5,7 @@ use crate::LoopLimits;
 use crate::group::GroupConfig;
 use crate::group::bench::Bench;
 use rookery_raft::ids::{NodeId, TopicIdPartition};
-use rookery_raft::record::{ConfigResource, ConfigResourceType, FeatureLevel, MetadataRecord};
+use rookery_raft::record::{ConfigResource, ConfigResourceType, MetadataRecord};
 use rookery_testing::scenario::Scenario;
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,7 +24,6 @@ impl Fixture {
         let mut fixture =
             Self { bench: Bench::with(config, LoopLimits::default(), 1), cluster: Scenario::with_brokers(1) };
         fixture.restart_with(settings);
-        fixture.set_group_version(FeatureLevel::GROUP_1.level);
         fixture.grow("a", 4);
         fixture
     }
@@ -37,10 +36,6 @@ impl Fixture {
     pub fn publish(&mut self, records: &[MetadataRecord]) {
         self.cluster.replay(records);
         self.bench.set_image(&self.cluster.image);
-    }
-
-    pub fn set_group_version(&mut self, level: i16) {
-        self.publish(&[MetadataRecord::FeatureLevel { name: FeatureLevel::GROUP_1.name.into(), level }]);
     }
 
     pub fn configure(&mut self, name: &str, value: &str) {

@@ -9,7 +9,7 @@ use crate::group::{GroupConfig, GroupRequest};
 use rookery_base::planted::{Mistake, plant};
 use rookery_raft::delta::MetadataDelta;
 use rookery_raft::ids::{LeaderEpoch, MetadataOffset, TopicIdPartition};
-use rookery_raft::record::{ConfigResource, FeatureLevel, MetadataRecord};
+use rookery_raft::record::{ConfigResource, MetadataRecord};
 use rookery_raft::tiering::{BucketClaim, REMOTE_STORAGE_ENABLE, RemotePointer, TieringRecord};
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,9 +19,6 @@ const POINT: &str = "point";
 
 fn source() -> Bench {
     let mut fixture = Fixture::new(&[]);
-    for feature in [FeatureLevel::METADATA_7, FeatureLevel::SHARE_1] {
-        fixture.publish(&[MetadataRecord::FeatureLevel { name: feature.name.into(), level: feature.level }]);
-    }
     let resource = ConfigResource::topic("a");
     let value = Some("true".into());
     fixture.publish(&[MetadataRecord::Config { resource, name: REMOTE_STORAGE_ENABLE.into(), value }]);

@@ -24,7 +24,7 @@ struct Broker {
 }
 
 impl Broker {
-    fn unfinalized(wire: &Wire, node: NodeId, topics: &[MetadataRecord]) -> Self {
+    fn start(wire: &Wire, node: NodeId, topics: &[MetadataRecord]) -> Self {
         let store = store();
         let clock = Arc::new(TestClock::default());
         let manager = wire.start(node, &store, clock.clone());
@@ -40,13 +40,7 @@ impl Broker {
     }
 
     fn new(topics: &[MetadataRecord]) -> Self {
-        Self::unfinalized(&Wire::default(), ME, topics).finalized()
-    }
-
-    fn finalized(mut self) -> Self {
-        let FeatureLevel { name, level, .. } = FeatureLevel::METADATA_3;
-        self.apply(&[MetadataRecord::FeatureLevel { name: name.into(), level }]);
-        self
+        Self::start(&Wire::default(), ME, topics)
     }
 
     fn apply(&mut self, records: &[MetadataRecord]) {
@@ -131,7 +125,7 @@ fn position(leader_epoch: LeaderEpoch, wanted: i64) -> FetchPartition {
 /// A leader and a follower that have committed the same batches.
 fn pair(keys: &str) -> [Broker; 2] {
     let wire = Wire::default();
-    let [leader, follower] = [ME, OTHER].map(|id| Broker::unfinalized(&wire, id, &topic("t", TOPIC, ME)).finalized());
+    let [leader, follower] = [ME, OTHER].map(|id| Broker::start(&wire, id, &topic("t", TOPIC, ME)));
     leader.produce(P, keys);
     let batches: Vec<_> = keys.bytes().zip(0..).map(|(key, offset)| keyed(key, offset, 0)).collect();
     let partition = follower.partition();
@@ -151,12 +145,12 @@ fn exchange(leader: &Broker, follower: &Broker) {
 
 #[tokio::test(start_paused = true)]
 async fn nothing_is_cleaned_or_sent_in_a_new_format_before_finalization() {
-    let broker = Broker::unfinalized(&Wire::default(), ME, &alone("t", TOPIC));
+    let mut broker = Broker::new(&[FeatureLevel::METADATA_2.as_newest(), alone("t", TOPIC)].concat());
     broker.produce(P, "abab");
     broker.partition().delete_records(1).unwrap();
     assert_eq!(broker.due(), []);
     assert_eq!(broker.partition().compaction_state(), CompactionState::default());
-    let broker = broker.finalized();
+    broker.apply(&[FeatureLevel::METADATA_3.record()]);
     broker.wait();
     assert_eq!(broker.due(), [P]);
 }

@@ -78,6 +78,14 @@ impl DivergedLogs {
         has_retired
     }
 
+    /// One attempt, for tests that do not run the background task.
+    #[cfg(test)]
+    pub async fn retire_once(&self, id: TopicIdPartition) {
+        use rookery_base::stalls::{Kind, Work};
+        let guard = |action: &'static str| self.context.stalls.guard(Work::new(Kind::Storage, action).on(id));
+        self.retire_logs(id, &mut Retirement::new(guard("check")), &mut guard("save")).await;
+    }
+
     /// Returns whether the log is deleted.
     async fn retire(&self, log: &Arc<PartitionLog>, why: &Retired) -> Result<bool, ComparisonError> {
         let Some(proof) = self.prove(log, why).await? else { return Ok(false) };

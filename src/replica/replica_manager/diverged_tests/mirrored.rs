@@ -10,7 +10,7 @@ use rookery_storage::{AppendOrigin, LeaderAppend, MarkerRules, TimestampType};
 impl Pair {
     /// Both have `abX`, with `X` in an open transaction. Also returns the image without the mirror.
     async fn with_source_transaction() -> (Self, Arc<MetadataImage>) {
-        let mut pair = Self::new(FeatureLevel::METADATA_7).await;
+        let mut pair = Self::new().await;
         let before = pair.metadata.0.clone();
         let epoch = pair.mirror(TopicState::Mirroring, None);
         pair.leader().append_mirrored(from_source(2, "X"), epoch, 2).unwrap();
@@ -65,7 +65,7 @@ fn from_source(base_offset: i64, letters: &str) -> Bytes {
 
 #[tokio::test(start_paused = true)]
 async fn every_replica_saves_and_truncates_once_even_if_it_was_down() {
-    let mut pair = Pair::new(FeatureLevel::METADATA_7).await;
+    let mut pair = Pair::new().await;
     pair.run_for(Duration::from_secs(10)).await;
     let down = pair.crash(OTHER);
     let epoch = pair.mirror(TopicState::Mirroring, Some(1));
@@ -83,7 +83,7 @@ async fn every_replica_saves_and_truncates_once_even_if_it_was_down() {
 
 #[tokio::test(start_paused = true)]
 async fn a_follower_restarts_with_its_leader_inside_a_batch_of_the_source() {
-    let mut pair = Pair::new(FeatureLevel::METADATA_7).await;
+    let mut pair = Pair::new().await;
     let epoch = pair.mirror(TopicState::Mirroring, None);
     pair.run_for(Duration::from_secs(1)).await;
     pair.leader().follow_source_log_start(11, epoch).unwrap();
@@ -95,7 +95,7 @@ async fn a_follower_restarts_with_its_leader_inside_a_batch_of_the_source() {
 
 #[tokio::test(start_paused = true)]
 async fn clients_write_only_after_the_switch() {
-    let mut pair = Pair::new(FeatureLevel::METADATA_7).await;
+    let mut pair = Pair::new().await;
     let leader = pair.leader();
     let epoch = pair.mirror(TopicState::Mirroring, None);
     leader.append_mirrored(from_source(2, "X"), epoch, 2).unwrap();
@@ -121,7 +121,7 @@ async fn clients_write_only_after_the_switch() {
 
 #[tokio::test(start_paused = true)]
 async fn read_only_applies_with_its_image_and_lets_transactions_end() {
-    let mut pair = Pair::new(FeatureLevel::METADATA_7).await;
+    let mut pair = Pair::new().await;
     let leader = pair.leader();
     pair.apply(&[config("read.only", "true")]);
     assert!(append(pair.manager(ME), P, 0).is_err());

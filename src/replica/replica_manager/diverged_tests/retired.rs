@@ -7,7 +7,7 @@ use LeaderRecoveryState::{Recovered, Recovering};
 impl Pair {
     /// [`ME`] leads with `abcde`, and [`OTHER`] has `ab`.
     async fn ahead(bytes: usize) -> Self {
-        let pair = Self::new(FeatureLevel::METADATA_7).await;
+        let pair = Self::new().await;
         pair.produce(ME, "cde", bytes);
         pair
     }
@@ -43,7 +43,7 @@ async fn a_replica_is_deleted_at_once_only_if_it_was_in_sync_and_a_new_one_repla
     let both = &[ME, OTHER][..];
     let rows = [(both, Some(OTHER), "deleted"), (both, None, "ab"), (&[ME], Some(OTHER), "ab"), (&[OTHER], None, "ab")];
     for (isr, adding, log) in rows {
-        let mut pair = Pair::new(FeatureLevel::METADATA_7).await;
+        let mut pair = Pair::new().await;
         pair.change(|change| {
             change.adding = Some(adding.into_iter().collect());
             change.leader = Some(isr[0]);
@@ -80,7 +80,7 @@ async fn only_an_operator_discards_the_tail_that_a_removed_replica_cannot_save()
 
 #[tokio::test(start_paused = true)]
 async fn a_removed_replica_stays_while_the_leaders_copy_is_damaged() {
-    let mut pair = Pair::new(FeatureLevel::METADATA_7).await;
+    let mut pair = Pair::new().await;
     pair.run_for(Duration::from_secs(1)).await;
     pair.elect(OTHER, Recovered);
     pair.damage_index(OTHER, 0);

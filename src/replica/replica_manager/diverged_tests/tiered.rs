@@ -13,7 +13,7 @@ use rookery_storage::MarkerRules;
 
 impl Pair {
     async fn tiered(policy: &str) -> (Self, FaultyBucket) {
-        let mut pair = Self::new(FeatureLevel::METADATA_7).await;
+        let mut pair = Self::new().await;
         pair.apply(&[config("cleanup.policy", policy), config("remote.storage.enable", "true")]);
         let bucket = FaultyBucket::new(1);
         pair.connect(ME, &bucket);

@@ -53,12 +53,8 @@ struct Compacted {
 }
 
 pub(crate) fn run(seed: u64) -> Result<BTreeSet<&'static str>, Violation> {
-    run_in(World::new(seed), seed)
-}
-
-fn run_in(world: World, seed: u64) -> Result<BTreeSet<&'static str>, Violation> {
     let mut run = Compacted {
-        world: World { has_own_workload: true, ..world },
+        world: World { has_own_workload: true, ..World::new(seed) },
         rng: StdRng::seed_from_u64(seed.rotate_left(32)),
         // Shorter than a pass, or as long as several.
         policy: CleanerPolicy { delete_retention_ms: if seed % 3 == 2 { 800 } else { 20 }, ..EAGER_POLICY },
@@ -253,6 +249,10 @@ impl Compacted {
         self.world.heartbeat(at);
         self.world.fence((at + 1) % 3);
         self.world.fence((at + 2) % 3);
+        if self.world.nodes[at].up && self.world.controller.now().state.leader == NodeId::NONE {
+            self.world.apply(at, self.world.controller.log.len());
+            self.world.report_log(at);
+        }
         self.world.controller.elect_uncleanly();
     }
 
@@ -396,11 +396,6 @@ impl Compacted {
 
 #[test]
 fn compacted_replicas_never_revive_or_lose_a_key_or_serve_an_aborted_record() {
-    let reached: BTreeSet<_> = every_seed(seeds(30, 4), run).into_iter().flatten().collect();
+    let reached: BTreeSet<_> = every_seed(seeds(40, 4), run).into_iter().flatten().collect();
     assert!(std::env::var("ROOKERY_SIM_SEED").is_ok() || reached.len() == 4, "reached only {reached:?}");
-}
-
-#[test]
-fn compacted_replicas_agree_when_they_use_the_copy_stream() {
-    every_seed(seeds(10, 4), |seed| run_in(World { has_copy_streams: true, ..World::new(seed) }, seed));
 }

@@ -14,7 +14,7 @@ impl World {
         let node = &self.nodes[at];
         let sources: Vec<_> = node.fetchers.keys().copied().filter(|source| !node.taken.contains_key(source)).collect();
         for source in sources {
-            while self.has_copy_streams && self.chance(70) {
+            while self.chance(70) {
                 self.advance_copy(at, source);
             }
         }

@@ -10,7 +10,7 @@
 //! | `stored_high_watermark` | it falls only with a truncation |
 //! | `needless_hold` | no replica holds before the first rollback; [`World`] checks that in every run |
 
-use super::{PARTITION, World, by_client};
+use super::{Controller, PARTITION, World, by_client};
 use crate::partition::leader_ops::AckWait;
 use crate::partition::purgatory::DelayedProduce;
 use crate::testing::batches::{batch, read};
@@ -46,7 +46,7 @@ struct Rollback {
 
 pub(crate) fn run(seed: u64) -> Result<BTreeSet<&'static str>, Violation> {
     let mut run = Rollback {
-        world: World { has_own_workload: true, ..World::new(seed) },
+        world: World { has_own_workload: true, ..World::with(seed, Controller::trusting_the_elr) },
         rng: StdRng::seed_from_u64(seed.rotate_left(32)),
         snapshots: Default::default(),
         observed: Default::default(),

@@ -205,7 +205,7 @@ impl World {
 
 fn run(seed: u64) -> Checked {
     let mut world = World {
-        fixture: Fixture::new(7, &[1, 2, 3]),
+        fixture: Fixture::new(&[1, 2, 3]),
         rng: StdRng::seed_from_u64(seed),
         nodes: (1..=3).map(|id| (id, Node::default())).collect(),
         min_isr: [1, 2, 2, 3][seed as usize % 4],

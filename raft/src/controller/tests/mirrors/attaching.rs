@@ -2,14 +2,8 @@
 
 use super::*;
 use crate::mirror::limits::EPOCH_RANGES_MAX;
-use crate::record::FeatureLevel;
 
 impl Cluster {
-    pub(super) fn allow_attaching(&mut self) {
-        let FeatureLevel { name, level, .. } = FeatureLevel::METADATA_8;
-        self.commit(vec![MetadataRecord::FeatureLevel { name: name.into(), level }]);
-    }
-
     pub(super) fn attachment(&self, ids: &[TopicIdPartition]) -> MirrorCommand {
         let revisions = ids.iter().map(|id| (id.topic_id, self.revision(*id))).collect();
         MirrorCommand::Attach { mirror: "m".into(), revisions }
@@ -27,7 +21,7 @@ impl Cluster {
 
 #[test]
 fn attaching_needs_level_8_and_keeps_what_the_resync_and_the_fence_need() {
-    let (mut cluster, id) = Cluster::mirroring(1);
+    let (mut cluster, id) = Cluster::mirroring_at_level_7();
     let source_topic_id = Some(Uuid::from_u128(7));
     let positions = vec![ResyncPosition { truncate_to: None, resume_offset: 0 }];
     cluster.send(action(&["t"], Resync)).unwrap();
@@ -40,7 +34,7 @@ fn attaching_needs_level_8_and_keeps_what_the_resync_and_the_fence_need() {
     cluster.send(cluster.topic_change(id, TopicChange::Switch)).unwrap();
     cluster.send(cluster.leader_report(id, sealed(5, 0))).unwrap();
     assert!(cluster.send(cluster.attachment(&[id])).unwrap_err().contains("finalize-upgrade"));
-    cluster.allow_attaching();
+    cluster.finalize();
     assert!(cluster.send(cluster.attachment(&[id])).unwrap_err().contains("being promoted"));
     cluster.send(cluster.coordinated(CoordinatorChange::Close)).unwrap();
     cluster.set_config(ConfigResource::topic("t"), READ_ONLY, ConfigOp::Set("true".into())).unwrap();
@@ -66,7 +60,6 @@ fn attaching_needs_level_8_and_keeps_what_the_resync_and_the_fence_need() {
 #[test]
 fn a_delayed_attach_does_not_rewind_a_later_switch() {
     let (mut cluster, id) = Cluster::mirroring(1);
-    cluster.allow_attaching();
     cluster.fail_over_at(&[id], 5);
     let delayed = cluster.attachment(&[id]);
     cluster.send(delayed.clone()).unwrap();
@@ -80,7 +73,6 @@ fn a_delayed_attach_does_not_rewind_a_later_switch() {
 fn one_topic_that_cannot_attach_refuses_the_command() {
     let (mut cluster, t) = Cluster::mirroring(1);
     let u = cluster.copy_topic("u", 1);
-    cluster.allow_attaching();
     tiering::send(&mut cluster, tiering::CLAIM).unwrap();
     tiering::set(&mut cluster, "u", tiering::ON).unwrap();
     cluster.fail_over_at(&[t, u], 5);
@@ -98,7 +90,6 @@ fn one_topic_that_cannot_attach_refuses_the_command() {
 #[test]
 fn a_topic_attaches_until_its_history_is_full_and_an_empty_mirror_reopens() {
     let (mut cluster, id) = Cluster::mirroring(1);
-    cluster.allow_attaching();
     for offset in 1..EPOCH_RANGES_MAX as i64 {
         cluster.fail_over_at(&[id], offset);
         cluster.send(cluster.attachment(&[id])).unwrap();

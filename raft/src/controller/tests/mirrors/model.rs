@@ -153,7 +153,6 @@ fn random_histories_keep_the_invariants_after_every_entry() {
     for seed in 0..60 {
         let random = &mut StdRng::seed_from_u64(seed);
         let (mut cluster, _) = Cluster::mirroring(2);
-        cluster.allow_attaching();
         cluster.create_on("u", &[3]);
         let mut model = Model::default();
         let mut sent = Vec::new();

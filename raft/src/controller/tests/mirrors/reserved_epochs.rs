@@ -4,9 +4,9 @@ use super::*;
 
 impl Cluster {
     fn with_reserved_epochs() -> (Self, TopicIdPartition) {
-        let (mut cluster, id) = Self::mirroring(1);
+        let (mut cluster, id) = Self::mirroring_at_level_7();
         assert_eq!(cluster.see_source_epoch(id, 300), 0, "a node of 0.3.0 cannot read the record");
-        cluster.commit(vec![MetadataRecord::FeatureLevel { name: METADATA_VERSION_FEATURE.into(), level: 8 }]);
+        cluster.finalize();
         assert_eq!(cluster.see_source_epoch(id, 300), 100_300);
         (cluster, id)
     }

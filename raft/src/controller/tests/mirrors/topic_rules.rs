@@ -1,13 +1,12 @@
 //! A mirror obeys the rules for topics, and the protection against deletion.
 
-use super::super::topic_rules::{PROTECTED, finalize};
+use super::super::topic_rules::PROTECTED;
 use super::*;
 use crate::topic_rules::{MAX_PARTITIONS, MAX_RETENTION_MS, NAME_PATTERN};
 
 #[test]
 fn a_mirror_cannot_create_grow_or_configure_a_topic_against_a_rule() {
     let (mut cluster, id) = Cluster::mirroring(1);
-    finalize(&mut cluster);
     tiering::set(&mut cluster, "", &format!("{NAME_PATTERN}=t|u {MAX_PARTITIONS}=2 {MAX_RETENTION_MS}=7d")).unwrap();
     let unlimited = TopicChange::Configs([("retention.ms".to_owned(), Some("-1".to_owned()))].into());
     for (command, rule) in [
@@ -25,7 +24,6 @@ fn a_mirror_cannot_create_grow_or_configure_a_topic_against_a_rule() {
 #[test]
 fn a_resync_of_a_protected_topic_succeeds_only_if_it_keeps_every_record() {
     let (mut cluster, id) = Cluster::mirroring(1);
-    finalize(&mut cluster);
     tiering::set(&mut cluster, "t", PROTECTED).unwrap();
     cluster.send(cluster.topic_change(id, stop(StopCause::TopicRecreated))).unwrap();
     cluster.send(action(&["t"], Resync)).unwrap();

@@ -4,7 +4,7 @@ use super::*;
 use crate::controller::security_control::{
     ScramChange, ScramUser, SecurityCommand, SecurityError, SecurityResponse, has_scram_pair,
 };
-use crate::record::{FeatureLevel, ScramMechanism, UserScramCredential};
+use crate::record::{ScramMechanism, UserScramCredential};
 
 /// With both mechanisms, and salts of the form that Kafka's tools produce.
 fn user(name: &str, password: u8) -> ScramUser {
@@ -31,11 +31,10 @@ fn removal(name: &str) -> SecurityCommand {
 
 impl Cluster {
     fn copying_users() -> Self {
-        let (mut cluster, _) = Self::mirroring(1);
+        let (mut cluster, _) = Self::mirroring_at_level_7();
         assert!(cluster.send(setting(true)).unwrap_err().contains("finalize-upgrade"));
         assert!(submit(&mut cluster, ControllerCommand::Security(SecurityCommand::ImportUsers(Vec::new()))).is_err());
-        let FeatureLevel { name, level, .. } = FeatureLevel::METADATA_8;
-        cluster.commit(vec![MetadataRecord::FeatureLevel { name: name.into(), level }]);
+        cluster.finalize();
         cluster.send(setting(true)).unwrap();
         cluster
     }

@@ -12,12 +12,12 @@ fn create(cluster: &mut Cluster, name: &str, configs: &str) -> Result<bool, Stri
 
 #[test]
 fn tiering_needs_a_finalized_upgrade_a_bucket_and_an_ordinary_topic() {
-    let mut cluster = Cluster::with_brokers(1);
+    let mut cluster = Cluster::at_level(FeatureLevel::METADATA_6, 1);
     let topic_configs = Arc::new(TopicConfigs::new(NodeId(1), [("log.retention.ms", "-1".to_owned())]));
     cluster.controller = cluster.controller.with_bucket(Some(BucketSettings { tiers_new_topics: true, topic_configs }));
     assert!(create(&mut cluster, "old", ON).unwrap_err().contains("finalize-upgrade"));
     assert_eq!(create(&mut cluster, "old", ""), Ok(false));
-    finalize(&mut cluster);
+    cluster.finalize();
     for (name, configs, is_tiered) in [
         ("a", "cleanup.policy=compact", true),
         ("b", OFF, false),

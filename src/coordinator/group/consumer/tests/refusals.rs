@@ -2,6 +2,7 @@
 
 use super::*;
 use rookery_base::state_budget::{StateBudget, StateKind};
+use rookery_raft::record::FeatureLevel;
 
 #[test]
 fn an_invalid_heartbeat_gets_kafkas_error_and_changes_nothing() {
@@ -57,7 +58,7 @@ fn the_consumer_protocol_must_be_finalized_and_enabled() {
     let f = &mut Fixture::new(&[("group.coordinator.rebalance.protocols", "classic,streams")]);
     assert_eq!(f.refusal(&join("x", &["a"])), ErrorCode::UnsupportedVersion);
     f.restart_with(&[]);
-    f.set_group_version(0);
+    f.publish(&FeatureLevel::METADATA_3.as_newest());
     assert_eq!(f.refusal(&join("x", &["a"])), ErrorCode::UnsupportedVersion);
 }
 

@@ -18,7 +18,7 @@ fn run(f: &Fixture, subscriptions: &[&[&str]], previous: &[Partitions]) -> Vec<P
 #[test]
 fn any_previous_assignment_becomes_balanced_and_then_stays() {
     let mut random = StdRng::seed_from_u64(1);
-    let mut f = Fixture::sharing(&[]);
+    let mut f = Fixture::new(&[]);
     for partitions in 1..=9 {
         f.grow("b", partitions);
         let all = f.partitions(&["b"]);
@@ -40,7 +40,7 @@ fn any_previous_assignment_becomes_balanced_and_then_stays() {
 
 #[test]
 fn a_new_member_moves_no_partition_between_the_others() {
-    let mut f = Fixture::sharing(&[]);
+    let mut f = Fixture::new(&[]);
     f.grow("b", 8);
     let before = run(&f, &[&["a", "b"][..]; 3], &[]);
     let after = run(&f, &[&["a", "b"][..]; 4], &before);
@@ -50,7 +50,7 @@ fn a_new_member_moves_no_partition_between_the_others() {
 
 #[test]
 fn a_topic_is_divided_among_its_own_subscribers() {
-    let mut f = Fixture::sharing(&[]);
+    let mut f = Fixture::new(&[]);
     f.grow("b", 1);
     let result = run(&f, &[&["a"], &["a", "b"], &["b"], &["missing"]], &[]);
     assert_eq!(result.iter().map(Partitions::len).collect::<Vec<_>>(), [2, 3, 1, 0]);

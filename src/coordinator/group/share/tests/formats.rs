@@ -35,7 +35,7 @@ fn topic_id(f: &Fixture) -> String {
 
 #[test]
 fn state_records_keep_their_bytes() {
-    let mut f = Fixture::sharing(&[]);
+    let mut f = Fixture::new(&[]);
     let topic = topic_id(&f);
     let token = f.load_state(0, 13).token;
     f.write_state(token, 1, 13, ranges()).unwrap();
@@ -59,7 +59,7 @@ fn state_records_keep_their_bytes() {
 
 #[test]
 fn membership_records_have_kafkas_types_and_schemas() {
-    let mut f = Fixture::sharing(&[]);
+    let mut f = Fixture::new(&[]);
     f.share_heartbeat(&join("m")).unwrap();
     let partitions = format!("02 {} 05 00000000 00000001 00000002 00000003 00", topic_id(&f));
     let records = f.bench.records();

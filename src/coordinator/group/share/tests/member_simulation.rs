@@ -70,7 +70,7 @@ impl Client {
 
 pub(crate) fn simulate_members(seed: u64) -> Result<(), Violation> {
     let mut random = StdRng::seed_from_u64(seed);
-    let mut f = Fixture::sharing(&[
+    let mut f = Fixture::new(&[
         ("group.share.session.timeout.ms", "10000"),
         // Above one second, even a small group is assigned in the background.
         ("group.share.assignment.interval.ms", if random.random_bool(0.5) { "1000" } else { "1001" }),

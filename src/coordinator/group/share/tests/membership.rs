@@ -7,7 +7,7 @@ use rookery_protocol::messages::ConsumerGroupHeartbeatRequest;
 
 #[test]
 fn a_join_returns_the_assignment_and_a_steady_heartbeat_writes_nothing() {
-    let mut f = Fixture::sharing(&[]);
+    let mut f = Fixture::new(&[]);
     let joined = f.share_heartbeat(&join("m")).unwrap();
     assert_eq!((joined.member_id.as_deref(), assigned(&joined)), (Some("m"), Some(f.partitions(&["a"]))));
     f.bench.pass(Duration::from_secs(30));
@@ -22,7 +22,7 @@ fn a_join_returns_the_assignment_and_a_steady_heartbeat_writes_nothing() {
 
 #[test]
 fn a_repeated_join_waits_for_the_commit_of_the_first() {
-    let mut f = Fixture::sharing(&[]);
+    let mut f = Fixture::new(&[]);
     f.bench.held = true;
     let mut replies = [(); 2].map(|()| {
         let join = Heartbeat::new(&join("m"), "c".into(), "h".into()).unwrap();
@@ -36,7 +36,7 @@ fn a_repeated_join_waits_for_the_commit_of_the_first() {
 
 #[test]
 fn a_silent_member_is_removed_after_the_groups_session_timeout() {
-    let mut f = Fixture::sharing(&[]);
+    let mut f = Fixture::new(&[]);
     f.configure("share.session.timeout.ms", "50000");
     f.share_heartbeat(&join("m")).unwrap();
     f.bench.pass(Duration::from_secs(49));
@@ -47,7 +47,7 @@ fn a_silent_member_is_removed_after_the_groups_session_timeout() {
 
 #[test]
 fn share_timeouts_follow_the_broker() {
-    let mut f = Fixture::sharing(&[
+    let mut f = Fixture::new(&[
         ("group.share.assignment.interval.ms", "3000"),
         ("group.share.heartbeat.interval.ms", "6000"),
         ("group.share.session.timeout.ms", "55000"),
@@ -70,7 +70,7 @@ fn share_timeouts_follow_the_broker() {
 
 #[test]
 fn a_refused_heartbeat_writes_nothing() {
-    let mut f = Fixture::sharing(&[("group.share.max.size", "1")]);
+    let mut f = Fixture::new(&[("group.share.max.size", "1")]);
     let epoch = f.share_heartbeat(&join("m")).unwrap().member_epoch;
     let end = f.bench.log_end();
     let long = "x".repeat(32_768);
@@ -96,8 +96,8 @@ fn a_refused_heartbeat_writes_nothing() {
 
 #[test]
 fn nothing_is_written_before_finalization() {
-    let mut f = Fixture::sharing(&[]);
-    f.set_share_version(0);
+    let mut f = Fixture::new(&[]);
+    f.publish(&FeatureLevel::METADATA_4.as_newest());
     assert!(f.share_heartbeat(&join("m")).unwrap_err().message.unwrap().contains("finalize-upgrade"));
     assert_eq!(f.try_load(f.load_request(0, 0)), Err(ErrorCode::UnsupportedVersion));
     assert_eq!(f.reset_offset(0, 0), ErrorCode::UnsupportedVersion.code());
@@ -106,7 +106,7 @@ fn nothing_is_written_before_finalization() {
 
 #[test]
 fn other_protocols_cannot_use_or_replace_an_empty_share_group() {
-    let mut f = Fixture::sharing(&[]);
+    let mut f = Fixture::new(&[]);
     f.load_state(0, 7);
     let end = f.bench.log_end();
     assert_eq!(f.bench.ask_join(bench::join(GROUP)).error, Some(CoordinatorError::InconsistentGroupProtocol));
@@ -135,7 +135,7 @@ fn other_protocols_cannot_use_or_replace_an_empty_share_group() {
 
 #[test]
 fn a_share_group_does_not_replace_an_empty_classic_group() {
-    let mut f = Fixture::sharing(&[]);
+    let mut f = Fixture::new(&[]);
     f.bench.ask(GroupRequest::CommitOffsets(bench::commit(GROUP, -1, "", "a", 9))).unwrap();
     assert_eq!(f.share_heartbeat(&join("m")).unwrap_err().code, ErrorCode::GroupIdNotFound);
     assert_eq!(f.try_load(f.load_request(0, 0)), Err(ErrorCode::GroupIdNotFound));
@@ -146,7 +146,7 @@ fn a_share_group_does_not_replace_an_empty_classic_group() {
 
 #[test]
 fn a_group_is_listed_and_can_be_reset_or_deleted_only_when_empty() {
-    let mut f = Fixture::sharing(&[]);
+    let mut f = Fixture::new(&[]);
     f.share_heartbeat(&join("m")).unwrap();
     let token = f.load_state(0, 0).token;
     f.write_state(token, 1, 200, (0..200).map(waiting).collect()).unwrap();
@@ -164,7 +164,7 @@ fn a_group_is_listed_and_can_be_reset_or_deleted_only_when_empty() {
 
 #[test]
 fn a_member_can_load_the_partitions_of_a_topic_that_grows_or_is_recreated() {
-    let mut f = Fixture::sharing(&[]);
+    let mut f = Fixture::new(&[]);
     let mut epoch = f.share_heartbeat(&join("x")).unwrap().member_epoch;
     for (recreates, partitions) in [(false, 5), (true, 5), (true, 2)] {
         if recreates {

@@ -28,24 +28,13 @@ use rookery_protocol::messages::{
     ShareGroupHeartbeatResponse,
 };
 use rookery_raft::ids::{LeaderEpoch, TopicIdPartition};
-use rookery_raft::record::{FeatureLevel, MetadataRecord};
+use rookery_raft::record::FeatureLevel;
 use rookery_testing::invariants::Violation;
 use std::fmt::Debug;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
 impl Fixture {
-    /// With these broker settings, and the topic `a` of 4 partitions.
-    fn sharing(settings: &[(&str, &str)]) -> Self {
-        let mut fixture = Self::new(settings);
-        fixture.set_share_version(FeatureLevel::SHARE_1.level);
-        fixture
-    }
-
-    fn set_share_version(&mut self, level: i16) {
-        self.publish(&[MetadataRecord::FeatureLevel { name: FeatureLevel::SHARE_1.name.into(), level }]);
-    }
-
     fn share_heartbeat(&mut self, request: &ShareGroupHeartbeatRequest) -> HeartbeatResult {
         let heartbeat = Heartbeat::new(request, "client".into(), "/host".into())?;
         let result = self.bench.call(move |shard, now, out| shard.share_heartbeat(now, &heartbeat, out));

@@ -6,7 +6,7 @@ use rookery_base::state_budget::{StateBudget, StateKind};
 
 #[test]
 fn the_first_load_decides_the_start_except_in_partitions_added_later() {
-    let mut f = Fixture::sharing(&[]);
+    let mut f = Fixture::new(&[]);
     f.share_heartbeat(&join("m")).unwrap();
     f.bench.fail_over(false);
     f.grow("a", 5);
@@ -18,7 +18,7 @@ fn the_first_load_decides_the_start_except_in_partitions_added_later() {
 
 #[test]
 fn a_refused_load_or_reset_creates_no_group() {
-    let mut f = Fixture::sharing(&[]);
+    let mut f = Fixture::new(&[]);
     let valid = f.load_request(0, 0);
     let named =
         |id: &str| LoadState { key: SharePartitionKey { group_id: id.into(), ..valid.key.clone() }, ..valid.clone() };
@@ -40,7 +40,7 @@ fn a_refused_load_or_reset_creates_no_group() {
 
 #[test]
 fn a_malformed_write_changes_nothing() {
-    let mut f = Fixture::sharing(&[]);
+    let mut f = Fixture::new(&[]);
     let token = f.load_state(0, 0).token;
     let log_end = f.bench.log_end();
     for (sequence, end, changes) in [
@@ -62,7 +62,7 @@ fn a_malformed_write_changes_nothing() {
 
 #[test]
 fn a_deposed_coordinator_confirms_neither_a_write_nor_its_repetition() {
-    let mut f = Fixture::sharing(&[]);
+    let mut f = Fixture::new(&[]);
     let token = f.load_state(0, 0).token;
     f.bench.held = true;
     let mut replies = Vec::new();
@@ -77,7 +77,7 @@ fn a_deposed_coordinator_confirms_neither_a_write_nor_its_repetition() {
 
 #[test]
 fn a_group_without_members_never_expires() {
-    let mut f = Fixture::sharing(&[]);
+    let mut f = Fixture::new(&[]);
     f.load_state(0, 7);
     f.bench.pass(f.bench.config.offsets_retention * 2);
     assert_eq!(f.share_offset(0).unwrap().start_offset, 7);
@@ -85,7 +85,7 @@ fn a_group_without_members_never_expires() {
 
 #[test]
 fn deleted_offsets_are_not_recreated_by_a_members_late_load() {
-    let mut f = Fixture::sharing(&[]);
+    let mut f = Fixture::new(&[]);
     assert_eq!(f.reset_offset(0, 7), 0);
     assert_eq!(f.delete_topic_offsets("a"), 0);
     f.bench.fail_over(false);
@@ -98,7 +98,7 @@ fn deleted_offsets_are_not_recreated_by_a_members_late_load() {
 
 #[test]
 fn state_is_deleted_with_its_topic_but_not_by_a_coordinator_with_older_metadata() {
-    let mut f = Fixture::sharing(&[]);
+    let mut f = Fixture::new(&[]);
     f.delete_topic("a");
     let older = f.bench.image.clone();
     f.grow("a", 1);
@@ -117,7 +117,7 @@ fn state_is_deleted_with_its_topic_but_not_by_a_coordinator_with_older_metadata(
 
 #[test]
 fn a_partition_is_listed_while_it_has_records_for_the_dead_letter_topic() {
-    let mut f = Fixture::sharing(&[]);
+    let mut f = Fixture::new(&[]);
     let token = f.load_state(0, 0).token;
     let rejected = Unfinished { dead_letter: Some(DeadLetterCause::Rejected), ..Unfinished::default() };
     f.write_state(token, 1, 5, vec![unfinished(2..=2, rejected)]).unwrap();
@@ -129,7 +129,7 @@ fn a_partition_is_listed_while_it_has_records_for_the_dead_letter_topic() {
 
 #[test]
 fn at_the_memory_limit_writes_apply_and_report_it_and_new_partitions_are_refused() {
-    let mut f = Fixture::sharing(&[]);
+    let mut f = Fixture::new(&[]);
     f.bench.budget = StateBudget::new(StateKind::Groups, 20_000);
     f.bench.fail_over(false);
     let token = f.load_state(0, 0).token;
@@ -143,21 +143,15 @@ fn at_the_memory_limit_writes_apply_and_report_it_and_new_partitions_are_refused
     f.bench.check_counts();
 }
 
-fn at_level(feature: FeatureLevel) -> Fixture {
-    let mut f = Fixture::sharing(&[]);
-    f.publish(&[MetadataRecord::FeatureLevel { name: feature.name.into(), level: feature.level }]);
-    f
-}
-
 #[test]
 fn a_share_partition_exceeds_a_million_ranges_only_once_every_broker_can_load_it() {
     const MOST: i64 = RANGES_MAX as i64;
-    let mut f = at_level(FeatureLevel::METADATA_4);
+    let mut f = Fixture::new(&[]);
+    f.publish(&FeatureLevel::SHARE_2.as_newest());
     let token = f.load_state(0, 0).token;
     f.write_state(token, 1, MOST, (0..MOST).map(waiting).collect()).unwrap();
     assert_eq!(f.write_state(token, 2, MOST + 1, vec![waiting(MOST)]), Err(ErrorCode::GroupMaxSizeReached));
-    let FeatureLevel { name, level, .. } = FeatureLevel::METADATA_7;
-    f.publish(&[MetadataRecord::FeatureLevel { name: name.into(), level }]);
+    f.publish(&[FeatureLevel::METADATA_7.record()]);
     assert_eq!(f.write_state(token, 2, MOST + 1, vec![waiting(MOST)]), Ok(StateMemory::Available));
     let sent = rmp_serde::to_vec_named(&f.load_state(0, 0)).unwrap();
     assert_eq!(rmp_serde::from_slice::<LoadedState>(&sent).unwrap().unfinished.offset_count(), MOST as u64 + 1);
@@ -165,7 +159,7 @@ fn a_share_partition_exceeds_a_million_ranges_only_once_every_broker_can_load_it
 
 #[test]
 fn a_write_that_no_batch_could_hold_is_refused() {
-    let mut f = at_level(FeatureLevel::METADATA_7);
+    let mut f = Fixture::new(&[]);
     // The key of every page repeats the group id.
     let key = SharePartitionKey { group_id: "x".repeat(32_767).into(), ..f.state_key(0) };
     let token = f.try_load(LoadState { key: key.clone(), ..f.load_request(0, 0) }).unwrap().token;
@@ -182,7 +176,7 @@ fn scattered_waiting_records_take_little_memory_and_do_not_enlarge_writes() {
     const COUNT: i64 = 100_000;
     const GAP: i64 = 5000;
     const END: i64 = COUNT * GAP;
-    let mut f = Fixture::sharing(&[]);
+    let mut f = Fixture::new(&[]);
     let token = f.load_state(0, 0).token;
     let changes = (0..COUNT).flat_map(|n| [waiting(n * GAP), finished(n * GAP + 1..=(n + 1) * GAP - 1)]);
     f.write_state(token, 1, END, changes.collect()).unwrap();
@@ -201,7 +195,7 @@ fn scattered_waiting_records_take_little_memory_and_do_not_enlarge_writes() {
 
 #[test]
 fn a_queue_that_fills_the_limit_leaves_memory_for_other_groups() {
-    let mut f = Fixture::sharing(&[]);
+    let mut f = Fixture::new(&[]);
     f.bench.budget = StateBudget::new(StateKind::Groups, 100_000);
     f.bench.fail_over(false);
     let token = f.load_state(0, 0).token;

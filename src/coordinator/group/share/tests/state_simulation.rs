@@ -70,7 +70,7 @@ struct World {
 
 /// Returns the highest number of live records.
 pub(crate) fn simulate_state(seed: u64) -> Result<usize, Violation> {
-    let mut fixture = Fixture::sharing(&[]);
+    let mut fixture = Fixture::new(&[]);
     // A batch ends wherever it may.
     fixture.bench.limits.batch_bytes_max = 1;
     fixture.bench.fail_over(false);

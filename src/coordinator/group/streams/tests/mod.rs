@@ -73,7 +73,6 @@ impl Fixture {
         bench.protocol_configs = Arc::new(ProtocolConfigs::new(NodeId(1), settings));
         bench.fail_over(false);
         let mut fixture = Self { bench, cluster: Scenario::with_brokers(1) };
-        fixture.apply(MetadataRecord::FeatureLevel { name: "streams.version".into(), level: 1 });
         fixture.recreate_input(2);
         fixture
     }
