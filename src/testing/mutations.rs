@@ -1,6 +1,7 @@
 //! Mutation tests: a simulation or a unit test must catch each `planted!` mutation.
 //!
 //! Each crate with simulations has a `mutations.tsv`, and each mutation has a row in one of them.
+//! `scripts/sim` runs the rows with a seed, which `make test` leaves out.
 //!
 //! | seed | caught by | meaning |
 //! |---|---|---|

@@ -22,14 +22,14 @@ use pair::ClusterPair;
 use rookery_api::{CreateMirror, MirrorSettings};
 use rookery_raft::ids::NodeId;
 use rookery_raft::mirror::MirrorAction;
-use rookery_testing::seeds;
+use rookery_testing::{every_seed, seeds};
 use std::collections::BTreeMap;
 
 const MIRROR: &str = "mirror";
 /// As many as [`World::create_topics`] creates.
 const PARTITIONS: i32 = 4;
 
-/// A short run without crashes, for the mutations.
+/// A short run without crashes.
 pub(crate) fn plain_failover(seed: u64) -> Result<Seen, Violation> {
     run_world(seed, false, |world| pair::run(world, false, |pair| pair.fail_over())).0
 }
@@ -205,6 +205,11 @@ fn a_promotion_and_a_return_lose_nothing_under_faults() {
 fn a_failover_aborts_open_transactions_and_its_reversal_drops_the_divergent_tail() {
     let expected = ["switching", "failed_over", "divergent_tails", "resyncing", "promoting", "promoted"];
     these_see(seeds(1, 20), |seed| run_world(seed, false, failover_and_reversal).0, &expected);
+}
+
+#[test]
+fn a_failover_without_crashes_loses_no_mirrored_record() {
+    every_seed(seeds(1, 50), plain_failover);
 }
 
 #[test]
