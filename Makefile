@@ -10,7 +10,7 @@ help: ## List the targets
 
 setup: ## Install system packages and RocksDB once, and configure cargo (ROOKERY_ROCKSDB=source or conda)
 	@scripts/setup
-build: setup ## Build the release binary (PROFILE=quick builds faster, for any target that runs it)
+build: setup ## Build the release binary (PROFILE=quick is incremental, for any target that runs it)
 	@cargo build --profile $(or $(filter quick,$(PROFILE)),release) --locked
 package: ## Build the tarball, the .deb, the wheel and the container images into target/dist (ARCHS= PGO=0 ROOKERY=)
 	@scripts/packages package && scripts/packaging/build
@@ -33,7 +33,7 @@ test-long: setup ## Check the Rust docs; run 1,000 simulation seeds, Kafka's too
 	@scripts/test-long
 sim: ## Run the simulations with many seeds in an optimized build (SEEDS=)
 	@ROOKERY_SIM_SEEDS="$(or $(SEEDS),1000)" scripts/sim
-test-upgrade: setup ## Upgrade three nodes from a released commit, roll back, upgrade and finalize, under load (RELEASE= ROOKERY_OLD= ROOKERY=)
+test-upgrade: setup ## Upgrade three nodes under load: roll from the previous release, or stop an older one (RELEASE= ROOKERY_OLD= ROOKERY=)
 	@scripts/test-upgrade
 test-console: setup ## Test the web console in Chromium against real nodes (ROOKERY=)
 	@[ -n "$(ROOKERY)" ] || cargo build --locked --bin rookery

@@ -25,7 +25,6 @@
 //!   size. [`codec`] explains how.
 //! - Record batches are not copied. A decoded batch is a slice of the frame, and an encoded batch
 //!   is a separate segment of the output.
-#![warn(missing_docs)]
 
 pub mod batch;
 pub mod checksum;

@@ -26,7 +26,6 @@
 //!
 //! The crate depends on neither RocksDB nor Kafka's wire protocol, so its simulations build without
 //! a C++ compiler.
-#![warn(missing_docs)]
 
 pub mod blocking_pool;
 pub mod control_runtime;

@@ -1,8 +1,6 @@
 //! Every request kind, by [`Lane`](super::Lane). A number is unique on its lane, and never changes
 //! once it is released. A node that lacks a kind responds with `PeerError::UnknownKind`.
 
-#![allow(missing_docs, reason = "each service documents its messages")]
-
 // `Lane::Control`
 pub const QUORUM: u16 = 1;
 pub const METADATA_STATE: u16 = 0x7c0;

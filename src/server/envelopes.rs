@@ -54,10 +54,9 @@ impl EnvelopeDispatcher {
             listener: HTTP_LISTENER.into(),
         });
         // The login kind matters only for delegation tokens, which envelopes cannot obtain.
-        let mut session = Arc::new(Session {
-            origin_listener: Some(origin.listener),
-            ..Session::new(origin.principal, LoginKind::Anonymous)
-        });
+        let mut session = Session::new(origin.principal, LoginKind::Anonymous);
+        session.origin_listener = Some(origin.listener);
+        let mut session = Arc::new(session);
         let reply = async { reply_of(handlers.handle_in_session(&connection, &mut session, frame, held).await).await };
         let Reply { frame, held } = tokio::select! {
             reply = reply => reply?,

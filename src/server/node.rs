@@ -30,7 +30,6 @@ use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
-use tokio_util::task::AbortOnDropHandle;
 
 /// The limit for an ephemeral node's shutdown, after which its data is deleted anyway.
 const EPHEMERAL_STOP_MAX: Duration = Duration::from_secs(2);

@@ -14,7 +14,6 @@ use histograms::{Histograms, SplitRecorder};
 use metrics_exporter_prometheus::{Matcher, PrometheusBuilder, PrometheusHandle};
 use parking_lot::Mutex;
 use std::sync::OnceLock;
-use std::time::Duration;
 use targets::PublicTarget;
 use tracing_subscriber::{EnvFilter, fmt, reload};
 

@@ -335,7 +335,6 @@ pub struct ListedGroup {
 
 /// A request to one shard.
 #[derive(Debug, Clone)]
-#[expect(missing_docs, reason = "one variant per request type above")]
 pub enum GroupRequest {
     Join(JoinGroupRequest),
     Sync(SyncGroupRequest),
@@ -352,7 +351,6 @@ pub enum GroupRequest {
 
 /// A shard's response: the variant with the same name as the request's.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[expect(missing_docs, reason = "one variant per response type above")]
 pub enum GroupResponse {
     Join(JoinGroupResponse),
     Sync(SyncGroupResponse),

@@ -177,7 +177,7 @@ use std::sync::Arc;
 /// The broker's [`RequestHandler`](crate::net::RequestHandler), with the services that it calls.
 #[derive(Clone)]
 pub struct Handlers {
-    pub(crate) broker: Arc<Broker>,
+    pub broker: Arc<Broker>,
     pub(crate) replicas: Arc<ReplicaManager>,
     pub(crate) groups: Arc<GroupCoordinator<ReplicaLog>>,
     pub(crate) fetch_sessions: Arc<fetch_sessions::FetchSessions>,

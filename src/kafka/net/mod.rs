@@ -68,7 +68,7 @@ pub use admission::{Admission, ConnectionBounds};
 pub use backlog::Backlog;
 pub use budget::RequestBudget;
 pub use listener::{BoundListener, ListenerError, NetConfig, listen};
-pub(crate) use read_pause::ReadPause;
+pub use read_pause::ReadPause;
 pub(crate) use refusal::refuse;
 pub(crate) use request_clock::count_errors;
 #[cfg(any(test, feature = "testing"))]

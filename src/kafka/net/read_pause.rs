@@ -6,7 +6,7 @@ use tokio::time::{Instant, sleep};
 
 /// The end of a connection's pause. Its reader and its requests share it.
 #[derive(Debug, Default)]
-pub(crate) struct ReadPause(Mutex<Option<Instant>>);
+pub struct ReadPause(Mutex<Option<Instant>>);
 
 impl ReadPause {
     /// Makes the pause last for at least `duration` from now.

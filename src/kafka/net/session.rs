@@ -31,11 +31,11 @@ pub struct Session {
     pub(crate) principal: Principal,
     pub(crate) login: LoginKind,
     /// For a request in an envelope, the listener that its client has connected to.
-    pub(crate) origin_listener: Option<Arc<str>>,
+    pub origin_listener: Option<Arc<str>>,
     /// The cached ACL decisions for `principal`. The dispatcher sets it, if there is an authorizer.
     pub(crate) access: Option<Arc<Access>>,
     /// Stops the reading of requests, to enforce a quota.
-    pub(crate) read_pause: Arc<ReadPause>,
+    pub read_pause: Arc<ReadPause>,
     pub(crate) quotas: Arc<QuotaCache>,
     /// `NAME/VERSION` of the client library, from its last valid ApiVersions request (KIP-511).
     pub(crate) client_software: Option<Arc<str>>,

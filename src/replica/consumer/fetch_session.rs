@@ -430,7 +430,6 @@ impl FetchSessionCache {
 mod tests {
     use super::*;
     use crate::consumer::readers::Readers;
-    use crate::error::ErrorCode;
     use crate::testing::anonymous_client;
     use crate::testing::named;
 
@@ -541,7 +540,9 @@ mod tests {
     #[test]
     fn a_partition_that_is_named_twice_is_read_once() {
         let fetches = vec![(named("a"), fetch(3)), (named("a"), fetch(7))];
-        let context = cache(1).begin((0, FINAL_EPOCH), fetches, &[], Duration::ZERO, || 0).expect("sessionless");
+        let context = cache(1)
+            .begin_as(anonymous_client(), (0, FINAL_EPOCH), fetches, &[], Duration::ZERO, || 0)
+            .expect("sessionless");
         let asked = context.asked(false).unwrap();
         assert_eq!(asked.iter().map(|asked| asked.fetch.offset).collect::<Vec<_>>(), [7]);
     }
