@@ -34,7 +34,8 @@
 //!
 //! # The path of a Produce request
 //!
-//! 1. `kafka/net/connection.rs` reads the frame, and `kafka/handlers/dispatch.rs` decodes and authorizes it.
+//! 1. `kafka/net/connection.rs` reads the frame, and `kafka/handlers/dispatch.rs` decodes and
+//!    authorizes it.
 //! 2. `kafka/handlers/produce.rs` validates the batches against the topic's configs.
 //! 3. `replica/partition/leader_ops.rs` appends them under the current leader epoch, and
 //!    `storage/partition_log/append.rs` assigns offsets and queues the write.

@@ -41,9 +41,9 @@
 //!    topic should gain replicas as brokers join; then also add it to `COORDINATOR_TOPICS` in
 //!    `raft/src/image/mod.rs`, so that an operator's reassignment suspends its growth.
 //! 5. **Requests.** Give the coordinator to `Handlers` and add its
-//!    APIs. Add its key type to `kafka/handlers/find_coordinator.rs`, and create the topic there on first
-//!    use with `Broker::ensure_internal_topic`. If an older broker cannot read what it writes,
-//!    require a finalized feature level first.
+//!    APIs. Add its key type to `kafka/handlers/find_coordinator.rs`, and create the topic there on
+//!    first use with `Broker::ensure_internal_topic`. If an older broker cannot read what it
+//!    writes, require a finalized feature level first.
 //! 6. **Memory.** Each runtime has its own pools, so divide the coordinators' share of memory
 //!    (`config/memory.rs`) in `server/settings.rs`. Limit the stored state in `state_budget.rs`.
 //! 7. **Tests.** Test the shard on a [`MemoryLog`], and failover in the cluster simulation. See

@@ -1,8 +1,9 @@
 //! Carries requests for the HTTP API over an authenticated Kafka connection.
 //!
 //! An admin's commands then need only the login, certificates and port that Kafka's tools use.
-//! `client/tunnel.rs` sends a request, `kafka/handlers/tunnel.rs` admits it, and `admin/access/tunnel.rs`
-//! runs it. ApiVersions does not list the key, and an older broker closes the connection.
+//! `client/tunnel.rs` sends a request, `kafka/handlers/tunnel.rs` admits it, and
+//! `admin/access/tunnel.rs` runs it. ApiVersions does not list the key, and an older broker closes
+//! the connection.
 //!
 //! ```text
 //! request  := key:i16  version:i16  correlation_id:i32  length:i32  "METHOD PATH"  body

@@ -9,8 +9,8 @@
 //! | `denials.rs` | counts and logs a node's denials |
 //!
 //! The authorizer holds no ACLs and has no task. The index is part of the image ([`AclsImage`]),
-//! and every check takes the ACLs as an argument. `kafka/handlers/authorization` defines what each Kafka
-//! request needs.
+//! and every check takes the ACLs as an argument. `kafka/handlers/authorization` defines what each
+//! Kafka request needs.
 //!
 //! # Invariants
 //!

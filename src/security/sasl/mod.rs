@@ -1,7 +1,8 @@
 //! SASL mechanisms: PLAIN (RFC 4616), SCRAM (RFC 5802, RFC 7677) and OAUTHBEARER (RFC 7628).
 //!
 //! Messages go in, and an [`Identity`] or an [`AuthError`] comes out. This module never touches a
-//! client's socket: `kafka/net/authenticator.rs` carries the messages, and logs and audits the result.
+//! client's socket: `kafka/net/authenticator.rs` carries the messages, and logs and audits the
+//! result.
 //!
 //! | file | job |
 //! |---|---|

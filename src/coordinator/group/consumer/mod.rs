@@ -39,7 +39,8 @@
 //!
 //! # Deliberate differences from Kafka
 //!
-//! - Heartbeats are more frequent after a change, for the clients that `kafka/handlers/groups.rs` lists.
+//! - Heartbeats are more frequent after a change, for the clients that `kafka/handlers/groups.rs`
+//!   lists.
 //! - Small groups are assigned at once.
 //! - The heartbeat after a lost response need not have all fields.
 //! - A member gets up to 5 s to report a new partition before it can lose it again.
