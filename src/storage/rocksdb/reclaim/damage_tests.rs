@@ -3,13 +3,12 @@
 use super::super::super::partition_log::PartitionLog;
 use super::super::super::{LogDirectory, LogStore, StoreHealth};
 use super::super::RocksDbStore;
-use super::super::tests::{EVERYTHING, append, files_ending, logs, new_partition, newest_journal, open, synced};
+use super::super::tests::{EVERYTHING, append, logs, new_partition, newest_journal, open, synced};
 use super::tables::SMALL_TABLES_MAX;
 use super::tests::{SHORT, seal, tables, with_pass};
 use super::*;
 use crate::LogClass;
 use crate::rocksdb::database::class_family;
-use crate::rocksdb::errors::store_error;
 use bytes::Bytes;
 use std::fs;
 use std::os::unix::fs::FileExt;
