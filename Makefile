@@ -29,7 +29,7 @@ cluster-clean: ## Stop the cluster and delete its data
 	@scripts/cluster clean
 test: setup ## Run the unit, simulation and integration tests
 	@scripts/test
-test-long: setup ## Check the Rust docs; run 1,000 simulation seeds, Kafka's tools and clients, and a fault test (as root)
+test-long: setup ## Check the Rust docs; run 1,000 simulation seeds, the mutations, Kafka's tools and clients, and a fault test (as root)
 	@scripts/test-long
 sim: ## Run the simulations with many seeds in an optimized build (SEEDS=)
 	@ROOKERY_SIM_SEEDS="$(or $(SEEDS),1000)" scripts/sim

@@ -7,6 +7,7 @@ const SIMULATIONS: &[(&str, Simulation)] = &[
     ("newcomers", |seed| crate::simulation::newcomers::run(seed).map(drop)),
     ("compacted", |seed| crate::simulation::compacted::run(seed).map(drop)),
     ("diverged", |seed| crate::simulation::rollback::run(seed).map(drop)),
+    ("uncompared", crate::simulation::run_uncompared),
     ("lives", crate::simulation::run_lives),
     ("slow_disks", crate::simulation::run_slow_disks),
 ];

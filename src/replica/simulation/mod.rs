@@ -44,8 +44,16 @@ pub(crate) fn run_slow_disks(seed: u64) -> Result<(), Violation> {
     run_with(seed, World::change_slow_disk).map(drop)
 }
 
+/// Like [`run`], but elections compare no logs, as before `metadata.version` 7.
+pub(crate) fn run_uncompared(seed: u64) -> Result<(), Violation> {
+    run_in(World::with(seed, controller::Controller::trusting_the_elr), |_| {}).map(drop)
+}
+
 fn run_with(seed: u64, also: fn(&mut World)) -> Result<world::Seen, Violation> {
-    let mut world = World::new(seed);
+    run_in(World::new(seed), also)
+}
+
+fn run_in(mut world: World, also: fn(&mut World)) -> Result<world::Seen, Violation> {
     for _ in 0..2500 {
         world.step();
         also(&mut world);
@@ -66,6 +74,11 @@ fn nothing_acknowledged_is_lost_and_all_replicas_agree() {
 #[test]
 fn a_proposal_holds_for_one_life_of_its_members() {
     every_seed(seeds(40, 2), run_lives);
+}
+
+#[test]
+fn elections_that_compare_no_logs_lose_no_record() {
+    every_seed(seeds(40, 2), run_uncompared);
 }
 
 #[test]

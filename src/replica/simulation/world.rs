@@ -405,7 +405,7 @@ impl World {
         Self::with(seed, Controller::new)
     }
 
-    fn with(seed: u64, controller: fn(&[NodeId]) -> Controller) -> Self {
+    pub fn with(seed: u64, controller: fn(&[NodeId]) -> Controller) -> Self {
         let clock = Arc::new(SimClock(AtomicU64::new(1000)));
         let ids = [1, 2, 3].map(NodeId);
         let nodes = ids.map(|id| {
