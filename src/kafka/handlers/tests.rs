@@ -54,9 +54,11 @@ use rookery_protocol::messages::{
     OffsetFetchRequest, OffsetForLeaderEpochRequest, ProduceRequest, Request, SyncGroupRequest, request_frame,
 };
 use rookery_protocol::versions::{self, APIS};
+use rookery_raft::controller::security_control::{SecurityCommand, SecurityResponse};
 use rookery_raft::controller::{
-    ControllerError, ControllerRequest, ControllerResponse, ElectedLeader, ElectionRequest, LogProgress, NewPartitions,
-    PartitionReassignment, QuorumDescription, TopicCreated, TopicDeleted, TopicRef,
+    CommandResponse, ControllerCommand, ControllerError, ControllerRequest, ControllerResponse, ElectedLeader,
+    ElectionRequest, LogProgress, NewPartitions, PartitionReassignment, QuorumDescription, TopicCreated, TopicDeleted,
+    TopicRef,
 };
 use rookery_raft::delta::MetadataPublisher;
 use rookery_raft::ids::{
@@ -141,6 +143,18 @@ impl Metadata for Standing {
             other => panic!("a handler asked for {other:?}"),
         };
         ready(Ok(answer)).boxed()
+    }
+    fn submit_command(
+        &self,
+        command: ControllerCommand,
+    ) -> BoxFuture<'static, Result<CommandResponse, ControllerError>> {
+        let response = match command {
+            ControllerCommand::Security(SecurityCommand::AlterQuotas { changes, .. }) => {
+                Ok(CommandResponse::Security(SecurityResponse::Results(changes.iter().map(|_| Ok(())).collect())))
+            }
+            _ => Err(ControllerError::NotController),
+        };
+        ready(response).boxed()
     }
 }
 
@@ -968,7 +982,9 @@ async fn data(f: &Fixture, key: ApiKey, version: i16) {
         }
         ApiKey::AlterClientQuotas => {
             let request = wire::AlterClientQuotasRequest { entries: vec![Default::default()], validate_only: false };
-            assert_eq!(f.ask_both(version, &request).await.entries[0].error_code, ErrorCode::UnsupportedVersion.code());
+            assert_eq!(f.ask_both(version, &request).await.entries[0].error_code, OK);
+            let refused = Fixture::unfinalized().ask_both(version, &request).await;
+            assert_eq!(refused.entries[0].error_code, ErrorCode::UnsupportedVersion.code());
         }
         ApiKey::DescribeAcls => {
             let response = f.ask_both(version, &wire::DescribeAclsRequest::default()).await;
@@ -1009,7 +1025,7 @@ async fn group(f: &Fixture, newest: i16) {
     assert_eq!(answer.coordinators.first().map_or(answer.node_id, |c| c.node_id), ME.0);
     if version >= 1 {
         let of_transactions = FindCoordinatorRequest { key_type: 1, ..request };
-        let answer = f.ask_both(version, &of_transactions).await;
+        let answer = Fixture::unfinalized().ask_both(version, &of_transactions).await;
         let code = answer.coordinators.first().map_or(answer.error_code, |c| c.error_code);
         let retriable = ErrorCode::from_code(code).is_none_or(ErrorCode::is_retriable);
         assert!(code != OK && !retriable, "a client asks again, in vain: {code}");
