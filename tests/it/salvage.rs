@@ -159,7 +159,7 @@ fn a_single_node_serves_all_that_is_readable_after_one_command() {
 #[test]
 fn a_disk_without_space_for_a_second_index_keeps_its_store_until_there_is_space() {
     let Some(disk) = SmallDisk::growable(192) else { return };
-    let mut cluster = Cluster::planned(&[Role::Controller, Role::Broker]);
+    let mut cluster = Cluster::planned(&[Role::Controller, Role::Broker]).with_real_defaults();
     disk.place(&cluster.data_dir(1));
     cluster.launch_all();
     cluster.rookery(&["topic", "create", "t", "--partitions", "1", "--replication-factor", "1"], "");
