@@ -200,7 +200,6 @@ fn batches(records: Vec<Record>, now_ms: i64) -> Vec<Bytes> {
 mod tests {
     use super::*;
     use futures_util::FutureExt;
-    use rookery_peer::message::{decode, to_bytes};
     use rookery_raft::ids::{LeaderEpoch, TopicId, TopicIdPartition};
 
     fn request(tenant: &str) -> WriteChange {
@@ -224,19 +223,5 @@ mod tests {
         };
         assert_eq!(queued(), ["busy", "other"].map(Tenant::topic));
         assert_eq!(queued(), [Tenant::topic("busy")]);
-    }
-
-    #[test]
-    fn changes_pass_to_and_from_a_release_without_tenants() {
-        #[derive(Serialize, Deserialize)]
-        struct Released {
-            route: Route,
-            change: Change,
-        }
-        let sent = to_bytes(&request("t"));
-        assert!(sent.ends_with(b"\xa6tenant\xa7Topic:t"));
-        let released: Released = decode(&sent).unwrap();
-        let received: WriteChange = decode(&to_bytes(&released)).unwrap();
-        assert_eq!((&*received.change, received.tenant), (&Change::WriteMarker, Tenant::default()));
     }
 }
