@@ -32,6 +32,8 @@
 //!   ([`Output::is_settled`]).
 //! - A read waits, or is refused, only if the shard says that it depends on an uncommitted record
 //!   ([`Output::await_commit`]). So one record in doubt does not block the other keys.
+//! - The key of every uncommitted plain record is kept, also a loaded one's and a tombstone's. So
+//!   a read-only shard can tell that a read depends on none ([`Output::await_commit_of`]).
 //! - A deferred response returns its result only once `committed_sequence` has reached its
 //!   sequence.
 //! - A request that writes is handled only if there is [memory](LoopLimits::memory) for its records
@@ -383,8 +385,8 @@ impl<S: CoordinatorShard> EventLoop<S> {
     /// Reports that the batch from the last [`next_append`](Self::next_append) is in the log.
     pub fn appended(&mut self, now: Now, appended: Appended) {
         let mut batch = self.appending.take().expect("an append is under way when one ends");
-        for (i, key) in batch.keys.drain(..).enumerate() {
-            self.live.placed(&key, batch.first_sequence + i as u64, appended.base_offset + i as i64);
+        for (i, key) in batch.keys.iter().enumerate() {
+            self.live.placed(key, batch.first_sequence + i as u64, appended.base_offset + i as i64);
         }
         batch.last_offset = appended.last_offset;
         self.end_offset = appended.last_offset + 1;

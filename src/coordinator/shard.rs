@@ -99,6 +99,7 @@ pub struct Output<C, R> {
     pub(super) is_read_only: bool,
     pub(super) coordinator_epoch: i32,
     pub(super) awaits_commit: bool,
+    pub(super) read_prefixes: Vec<Bytes>,
 }
 
 impl<C, R> Default for Output<C, R> {
@@ -110,6 +111,7 @@ impl<C, R> Default for Output<C, R> {
             is_read_only: false,
             coordinator_epoch: 0,
             awaits_commit: false,
+            read_prefixes: Vec::new(),
         }
     }
 }
@@ -172,6 +174,16 @@ impl<C, R> Output<C, R> {
     /// so far is committed. A read-only shard refuses the call instead.
     pub(crate) fn await_commit(&mut self) {
         self.awaits_commit = true;
+    }
+
+    /// Like [`await_commit`](Self::await_commit), for a result that depends only on the keys with
+    /// these prefixes. A read-only shard refuses the call only if such a record is uncommitted.
+    pub(crate) fn await_commit_of(&mut self, key_prefixes: impl IntoIterator<Item = Bytes>) {
+        if self.is_read_only {
+            self.read_prefixes.extend(key_prefixes);
+        } else {
+            self.await_commit();
+        }
     }
 
     /// Whether all records that the log held at the load are known to be committed. Until then, a

@@ -39,7 +39,12 @@ impl<S: CoordinatorShard> EventLoop<S> {
             return;
         }
         let before = self.next_sequence;
-        let (result, awaits_commit) = self.run(now, |shard, out| (operation(shard, now, out), out.awaits_commit));
+        let (result, awaits_commit, prefixes) = self.run(now, |shard, out| {
+            (operation(shard, now, out), out.awaits_commit, std::mem::take(&mut out.read_prefixes))
+        });
+        // Evidence: this log has every committed record. So a key without an uncommitted one has
+        // the value that was acknowledged last.
+        let awaits_commit = awaits_commit || prefixes.iter().any(|prefix| self.has_uncommitted(prefix));
         let is_immediate = match access {
             Access::Read => !awaits_commit,
             Access::Heartbeat => self.is_read_only(),
@@ -56,6 +61,11 @@ impl<S: CoordinatorShard> EventLoop<S> {
         } else {
             self.reply_when_committed(now, result, reply);
         }
+    }
+
+    fn has_uncommitted(&self, key_prefix: &[u8]) -> bool {
+        let written = self.in_flight.iter().chain(&self.appending).flat_map(|batch| &batch.keys);
+        written.chain(self.unwritten.iter().map(|it| &it.record.key)).any(|key| key.starts_with(key_prefix))
     }
 
     pub(super) fn reply_when_committed<T: Send + 'static>(

@@ -20,6 +20,7 @@ impl<S: CoordinatorShard> EventLoop<S> {
     pub(crate) fn replay(&mut self, batch: LogBatch) -> Result<(), DecodeError> {
         self.live.replayed(&batch);
         let mut changes = Vec::new();
+        let mut keys = Vec::new();
         match batch.kind {
             BatchKind::Plain => {
                 for (_, record) in &batch.records {
@@ -29,6 +30,7 @@ impl<S: CoordinatorShard> EventLoop<S> {
                         None => self.unknown_records += u64::from(!self.shard.replay_record(record)?),
                     }
                     changes.push(change);
+                    keys.push(record.key.clone());
                 }
             }
             BatchKind::Transactional { producer_id } => {
@@ -49,7 +51,7 @@ impl<S: CoordinatorShard> EventLoop<S> {
             changes.push(None);
         }
         let last_offset = batch.last_offset;
-        let in_flight = Batch { first_sequence: self.next_sequence, last_offset, bytes: 0, keys: Vec::new(), changes };
+        let in_flight = Batch { first_sequence: self.next_sequence, last_offset, bytes: 0, keys, changes };
         self.next_sequence = in_flight.end_sequence();
         self.end_offset = last_offset + 1;
         self.in_flight.push_back(in_flight);

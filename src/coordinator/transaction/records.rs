@@ -29,10 +29,14 @@ pub struct TransactionChange {
 }
 
 pub(super) fn encode(change: &TransactionChange) -> CoordinatorRecord {
+    CoordinatorRecord { key: encode_key(&change.id), value: change.value.as_ref().map(encode_value) }
+}
+
+pub(super) fn encode_key(id: &str) -> Bytes {
     let mut key = Encoder::new();
     key.i16(RECORD_TYPE);
-    TransactionLogKey { transactional_id: (&*change.id).into() }.encode(0, &mut key).expect(BOUNDED);
-    CoordinatorRecord { key: key.into_bytes(), value: change.value.as_ref().map(encode_value) }
+    TransactionLogKey { transactional_id: id.into() }.encode(0, &mut key).expect(BOUNDED);
+    key.into_bytes()
 }
 
 fn encode_value(metadata: &TransactionMetadata) -> Bytes {

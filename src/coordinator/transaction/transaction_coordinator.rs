@@ -5,7 +5,7 @@ use super::listing::{ListQuery, Listing};
 use super::lost_markers::ClearedPartitions;
 use super::marker_sender::MarkerSender;
 use super::marker_writer::MarkerWriter;
-use super::records::ID_BYTES_MAX;
+use super::records::{ID_BYTES_MAX, encode_key};
 use super::shard::{SendMarkers, TransactionShard, count_forced_abort};
 use super::types::{
     Accepted, Operation, Producer, Refusal, TransactionMetadata, TransactionRequest, TransactionState,
@@ -157,19 +157,25 @@ impl TransactionCoordinator {
         Ok(self.request(id, Operation::End { producer, commit, version, connection, retries }).await?.producer)
     }
 
+    /// The committed state. Below min ISR, it fails at once if a change of the id is in doubt.
     pub async fn describe(&self, id: &str) -> Result<TransactionMetadata, ErrorCode> {
-        self.read(id, Access::StableRead).await
+        self.read(id, true).await
     }
 
     /// Like [`Self::describe`], without waiting for earlier writes to be committed.
     pub async fn peek(&self, id: &str) -> Result<TransactionMetadata, ErrorCode> {
-        self.read(id, Access::Read).await
+        self.read(id, false).await
     }
 
-    async fn read(&self, id: &str, access: Access) -> Result<TransactionMetadata, ErrorCode> {
+    async fn read(&self, id: &str, is_stable: bool) -> Result<TransactionMetadata, ErrorCode> {
         let partition = self.partition_of(id)?;
         let id = id.to_owned();
-        let found = self.runtime.call(partition, access, move |shard, _, _| shard.get(&id));
+        let found = self.runtime.call(partition, Access::Read, move |shard, _, out| {
+            if is_stable {
+                out.await_commit_of([encode_key(&id)]);
+            }
+            shard.get(&id)
+        });
         found.await?.ok_or(ErrorCode::TransactionalIdNotFound)
     }
 

@@ -3,9 +3,12 @@
 use super::*;
 use crate::harness::{agent, ask_on, metadata};
 use crate::raw_clients::share::{ACCEPT, REJECT, RELEASE};
+use rookery_client::share_groups;
 use rookery_protocol::ErrorCode;
-use rookery_protocol::messages::CreateTopicsRequest;
 use rookery_protocol::messages::create_topics::{CreatableReplicaAssignment, CreatableTopic};
+use rookery_protocol::messages::{
+    CreateTopicsRequest, DescribeTransactionsRequest, FindCoordinatorRequest, InitProducerIdRequest,
+};
 use serde_json::{Value, json};
 
 #[test]
@@ -124,4 +127,70 @@ fn calls_reach_other_nodes_and_follow_a_failed_coordinator_and_leader() {
     });
     let mut consumer = ShareConsumer::connect(cluster.nodes[successor].kafka, "g", "a", "t");
     assert_eq!(consumer.take(2), [(1, 2), (3, 1)]);
+}
+
+/// Writes 1 to the keys `idle` and `busy`, and 2 to `busy` once its shard has lost a replica. The
+/// closures get the coordinator's port, and `read` returns `None` after an error.
+fn assert_readable_below_min_isr(
+    cluster: &mut Cluster,
+    topic: &str,
+    write: impl Fn(u16, &str, i32) -> bool,
+    read: impl Fn(u16, &str) -> Option<i64>,
+) {
+    let coordinator = cluster.until("both keys are written", || {
+        (0..2).find(|i| ["idle", "busy"].iter().all(|key| write(cluster.nodes[*i].kafka, key, 1)))
+    });
+    cluster.wait_in_sync(2);
+    assert_eq!(cluster.leader(topic, "0"), coordinator);
+    let port = cluster.nodes[coordinator].kafka;
+    cluster.pause(1 - coordinator);
+    assert!(!write(port, "busy", 2));
+    assert_eq!(cluster.until("the idle key is readable", || read(port, "idle")), 1);
+    assert_ne!(read(port, "busy"), Some(2));
+    cluster.resume(1 - coordinator);
+}
+
+fn start_with_two_replicas(key_type: i8) -> Cluster {
+    let mut cluster = Cluster::planned(&[Role::Broker, Role::Broker, Role::Controller]);
+    let replicas = [
+        "--set=offsets.topic.replication.factor=2",
+        "--set=transaction.state.log.replication.factor=2",
+        "--set=transaction.state.log.min.isr=2",
+        "--set=min.insync.replicas=2",
+    ];
+    (0..3).rev().for_each(|i| cluster.launch_with(i, &[SETTINGS, &replicas].concat()));
+    (0..3).for_each(|i| cluster.wait_ready(i));
+    let find = FindCoordinatorRequest { key: "idle".into(), key_type, ..Default::default() };
+    crate::raw_clients::send(&cluster, 3, &find, |r| r.error_code);
+    cluster
+}
+
+#[test]
+fn share_offsets_that_are_not_in_doubt_stay_readable_below_min_isr() {
+    let mut cluster = start_with_two_replicas(0);
+    run(&cluster, "topic create t --partitions 1");
+    let write = |port, group: &str, offset: i32| {
+        share_groups::altered(&ask(port, 0, &share_groups::alter_offsets(group, "t", &[(0, offset.into())]))).is_ok()
+    };
+    let read = |port, group: &str| {
+        let offsets = share_groups::described(ask(port, 0, &share_groups::describe_offsets(group))).ok()?;
+        offsets.into_values().next()?.ok()?.start_offset
+    };
+    assert_readable_below_min_isr(&mut cluster, "__consumer_offsets", write, read);
+}
+
+#[test]
+fn transactions_that_are_not_in_doubt_stay_readable_below_min_isr() {
+    let mut cluster = start_with_two_replicas(1);
+    let write = |port, id: &str, transaction_timeout_ms| {
+        let request =
+            InitProducerIdRequest { transactional_id: Some(id.into()), transaction_timeout_ms, ..Default::default() };
+        ask(port, 2, &request).error_code == 0
+    };
+    let read = |port, id: &str| {
+        let request = DescribeTransactionsRequest { transactional_ids: vec![id.into()] };
+        let state = ask(port, 0, &request).transaction_states.remove(0);
+        (state.error_code == 0).then_some(i64::from(state.transaction_timeout_ms))
+    };
+    assert_readable_below_min_isr(&mut cluster, "__transaction_state", write, read);
 }

@@ -45,6 +45,11 @@ pub(in crate::group) struct GroupContext<'a> {
     pub(super) effects: &'a mut Effects<GroupShard>,
 }
 
+/// The key of a record without a Kafka schema.
+pub(in crate::group) fn fields_key(record_type: i16, group_id: &str, fields: &[u8]) -> Vec<u8> {
+    [&record_type.to_be_bytes(), &(group_id.len() as u16).to_be_bytes(), group_id.as_bytes(), fields].concat()
+}
+
 impl<'a> GroupContext<'a> {
     /// Writes a record. All its strings must satisfy [`fits_in_key`](super::fits_in_key).
     pub fn put(&mut self, record_type: i16, key: &impl Message, value: &impl Message) {
@@ -57,8 +62,7 @@ impl<'a> GroupContext<'a> {
 
     /// Writes a record without a Kafka schema, or its tombstone. See `ModernRecord::fields`.
     pub fn put_fields(&mut self, record_type: i16, key: &[u8], value: Option<&[u8]>) {
-        let id = self.group_id.as_bytes();
-        let key = [&record_type.to_be_bytes(), &(id.len() as u16).to_be_bytes(), id, key].concat();
+        let key = fields_key(record_type, &self.group_id, key);
         let value = value.map(|value| [&0i16.to_be_bytes(), value].concat().into());
         self.out.write_record(CoordinatorRecord { key: key.into(), value });
     }

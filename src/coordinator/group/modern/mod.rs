@@ -42,7 +42,7 @@ pub(super) mod fixture;
 
 pub(super) use acknowledgement::Acknowledgement;
 pub use configs::ProtocolConfigs;
-pub(super) use context::{DELIVERY_BYTES_MAX, GroupContext};
+pub(super) use context::{DELIVERY_BYTES_MAX, GroupContext, fields_key};
 pub(super) use counts::Counts;
 pub(super) use current_assignment::CurrentAssignment;
 pub(super) use membership_records::{MembershipRecords, group_key, member_key};

@@ -1,7 +1,8 @@
 //! Describes, resets and deletes the start offsets of a share group. Each change is one event.
 
 use super::group::{ShareGroup, check_id};
-use crate::group::modern::{GroupError, ModernGroup};
+use super::state::records::{HEAD, PAGE, TOPIC};
+use crate::group::modern::{GroupError, ModernGroup, fields_key};
 use crate::group::summary::PartitionProgress;
 use crate::group::types::GroupId;
 use crate::group::{GroupCoordinator, GroupShard};
@@ -45,9 +46,10 @@ type ShareOffsets = BTreeMap<TopicIdPartition, Option<ShareOffset>>;
 
 impl<L: CoordinatorLog> GroupCoordinator<L> {
     /// The committed progress. As in Kafka, a missing group or one of another type has none.
+    /// Below min ISR, it fails at once if a change of the group's state is in doubt.
     pub async fn share_offsets(&self, group_id: &str) -> Result<ShareOffsets, GroupError> {
         let id = GroupId::from(group_id);
-        Ok(self.call(group_id, Access::StableRead, move |shard, _, _| shard.share_offsets(&id)).await?)
+        Ok(self.call(group_id, Access::Read, move |shard, _, out| shard.stable_share_offsets(&id, out)).await?)
     }
 
     /// The progress of the share groups in those shards of this broker that respond.
@@ -83,6 +85,11 @@ impl<L: CoordinatorLog> GroupCoordinator<L> {
 impl GroupShard {
     fn all_share_offsets(&self) -> Vec<(GroupId, ShareOffsets)> {
         self.share_groups().map(|group| (group.id.clone(), self.share_offsets(&group.id))).collect()
+    }
+
+    pub(super) fn stable_share_offsets(&self, id: &str, out: &mut Out) -> ShareOffsets {
+        out.await_commit_of([TOPIC, HEAD, PAGE].map(|record_type| fields_key(record_type, id, &[]).into()));
+        self.share_offsets(id)
     }
 
     pub(super) fn share_offsets(&self, id: &str) -> ShareOffsets {

@@ -1,6 +1,7 @@
 //! The start, lifetime, limits and cost of share-partition state.
 
 use super::*;
+use crate::Access;
 use crate::group::share::state::calls::WRITE;
 use rookery_base::state_budget::{StateBudget, StateKind};
 
@@ -206,4 +207,34 @@ fn a_queue_that_fills_the_limit_leaves_memory_for_other_groups() {
     assert!(is_exhausted);
     assert_eq!(f.bench.budget.heaviest(1)[0].0.to_string(), GROUP);
     f.bench.stable("billing", 1);
+}
+
+#[test]
+fn a_read_only_shard_withholds_only_the_offsets_of_a_group_with_an_uncommitted_change() {
+    let mut f = Fixture::new(&[]);
+    let id = f.state_key(0).group_id;
+    let read = |f: &mut Fixture| {
+        f.bench.event_loop.set_read_only(f.bench.now, true);
+        let id = id.clone();
+        let mut reply = f.bench.start_call(Access::Read, move |shard, _, out| shard.stable_share_offsets(&id, out));
+        f.bench.event_loop.set_read_only(f.bench.now, false);
+        reply.try_recv().unwrap().map(|offsets| offsets.into_values().next().flatten().unwrap().start_offset)
+    };
+    f.load_state(0, 7);
+    f.bench.held = true;
+    let other =
+        LoadState { key: SharePartitionKey { group_id: "other".into(), ..f.state_key(0) }, ..f.load_request(0, 0) };
+    drop(f.bench.start_call(WRITE, move |shard, now, out| shard.load_share_state(now, &other, out)));
+    f.bench.settle();
+    assert_eq!(read(&mut f), Ok(7));
+    f.bench.fail_over(false);
+    assert_eq!(read(&mut f), Ok(7));
+
+    // A deletion leaves only tombstones.
+    let deletion = delete_request("a");
+    drop(f.bench.start_call(WRITE, move |shard, now, out| shard.delete_share_offsets(now, &deletion, out)));
+    f.bench.settle();
+    assert_eq!(read(&mut f), Err(CoordinatorError::CoordinatorLoadInProgress));
+    f.bench.fail_over(false);
+    assert_eq!(read(&mut f), Err(CoordinatorError::CoordinatorLoadInProgress));
 }
