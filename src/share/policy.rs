@@ -1,5 +1,6 @@
 //! The configs of a share group that govern delivery, parsed.
 
+use rookery_client::share_groups::DEAD_LETTER_TOPIC;
 use rookery_coordinator::group::ProtocolConfigs;
 use rookery_raft::image::MetadataImage;
 pub use rookery_raft::image::config_def::{OFFSET_RESET, OffsetReset};
@@ -25,6 +26,8 @@ pub struct SharePolicy {
     /// `None` if the group does not set it.
     pub offset_reset: Option<OffsetReset>,
     pub dead_letter: Option<DeadLetterPolicy>,
+    /// Whether the group has chosen to have no dead-letter topic, by setting an empty name.
+    pub discards: bool,
     pub key_ordering: bool,
     pub backoff: Backoff,
     /// The delay of every record, from the timestamp of its batch.
@@ -59,8 +62,9 @@ impl SharePolicy {
         let lock_duration_ms = bounded("share.record.lock.duration.ms");
         let max_lock_duration_ms = configs.broker_number(image, "group.share.max.record.lock.duration.ms");
         let resource = ConfigResource { kind: ConfigResourceType::Group, name: group_id.to_owned() };
-        let offset_reset = image.configs.of(&resource).and_then(|set| set.get(OFFSET_RESET));
-        let topic = text("errors.deadletterqueue.topic.name");
+        let set = image.configs.of(&resource);
+        let offset_reset = set.and_then(|set| set.get(OFFSET_RESET));
+        let topic = text(DEAD_LETTER_TOPIC);
         let max_waiting = number("rookery.share.max.waiting.records");
         let all_can_load = max_waiting <= UNPACKED_WAITING_MAX || image.features.is_finalized(FeatureLevel::METADATA_7);
         Self {
@@ -77,6 +81,7 @@ impl SharePolicy {
                 topic: topic.to_owned(),
                 copy_record: flag("errors.deadletterqueue.copy.record.enable"),
             }),
+            discards: topic.is_empty() && set.is_some_and(|set| set.contains_key(DEAD_LETTER_TOPIC)),
             key_ordering: text("rookery.share.ordering") == "key",
             backoff: Backoff {
                 initial_ms: number("rookery.share.retry.backoff.ms"),
@@ -86,6 +91,12 @@ impl SharePolicy {
             delivery_delay_ms: number("rookery.share.delivery.delay.ms"),
             header_delays: flag("rookery.share.delay.header.enable"),
         }
+    }
+
+    /// Whether a record with a malformed delay is rejected. Otherwise it waits, because no consumer
+    /// has seen it and the user has not agreed to its loss.
+    pub(super) fn rejects_malformed_delays(&self) -> bool {
+        self.dead_letter.is_some() || self.discards
     }
 
     /// Whether a first delivery can be delayed.
@@ -153,6 +164,7 @@ mod tests {
             read_committed: false,
             offset_reset: Some(OffsetReset::Earliest),
             dead_letter: Some(DeadLetterPolicy { topic: "dlq.g".into(), copy_record: true }),
+            discards: false,
             key_ordering: true,
             backoff: Backoff { initial_ms: 2_000, max_ms: 900_000, multiplier: 2.0 },
             delivery_delay_ms: 0,

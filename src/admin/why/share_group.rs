@@ -158,6 +158,12 @@ impl PartitionFacts {
             );
         }
         let mut known = inspection.oldest.iter().chain(inspection.hot_key.as_ref().map(|hot| &hot.head));
+        if let Some(record) = known.clone().find(|record| record.has_malformed_delay()) {
+            let cause = format!("offset {} has a malformed rookery.deliver.at, and is never due", record.offset);
+            let remedy = "run `rookery queue configure` with --dead-letter-topic to move such records there, or with \
+                          --no-dead-letter-topic to discard them";
+            return trouble("stalled", &cause, remedy);
+        }
         if let Some(stuck) = known.find(|record| record.held_ms > Some(OVERDUE_MS)) {
             let cause = format!("offset {} has been locked for over {OVERDUE_MINUTES} minutes", stuck.offset);
             return trouble("lagging", &cause, "check its consumer; stopping that releases the record");
@@ -219,6 +225,7 @@ fn record_state(record: &RecordSummary, group: &GroupDescription) -> String {
             let holder = record.holder.as_ref().map_or("a consumer".to_owned(), |holder| consumer(holder, group));
             format!("has been locked by {holder} for {held} s (delivery {delivery}, {remaining} s left)")
         }
+        RecordState::Delayed if record.has_malformed_delay() => "has a malformed delay".to_owned(),
         RecordState::Delayed => format!("is delayed for another {remaining} s"),
         RecordState::BackingOff => format!("failed delivery {delivery} and is retried in {remaining} s"),
         RecordState::Blocked => "waits for an earlier record of its key".to_owned(),

@@ -103,6 +103,7 @@ fn unfinished(records: &[Typed<UnfinishedRecord>]) -> Option<String> {
         let seconds = record.remaining_ms.unwrap_or(0).max(0).cast_unsigned().div_ceil(1000);
         let state = match record.state.as_str() {
             "locked" => format!("locked by {}, {seconds} s left", or_dash(&record.consumer)),
+            "delayed" if record.remaining_ms.is_none() => "delayed by a malformed header".to_owned(),
             "delayed" => format!("delayed, {seconds} s left"),
             "backing_off" => format!("backing off, {seconds} s left"),
             "blocked" => format!("blocked by offset {}", or_dash(&record.blocked_by)),

@@ -3,7 +3,7 @@
 //! Only hashes of keys are in memory. To name a key, read the record at the reported offset.
 
 use super::records::{Outcome, Record, State};
-use super::{Holder, Now, SharePartition};
+use super::{DUE_MALFORMED, Holder, Now, SharePartition};
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -55,11 +55,17 @@ pub struct RecordSummary {
     pub holder: Option<Holder>,
     /// The time since the acquisition, including renewals.
     pub held_ms: Option<i64>,
-    /// The time until the lock expires, or until the record is due.
+    /// The time until the lock expires, or until the record is due. `None` for a malformed delay.
     pub remaining_ms: Option<i64>,
     pub due_unix_ms: Option<i64>,
     /// The first unfinished record of its key, if that is another one.
     pub blocked_by: Option<i64>,
+}
+
+impl RecordSummary {
+    pub fn has_malformed_delay(&self) -> bool {
+        self.state == RecordState::Delayed && self.remaining_ms.is_none()
+    }
 }
 
 /// The key with the most unfinished records.
@@ -141,6 +147,7 @@ impl SharePartition {
         let state = shown(&record)?;
         let lock = self.locks.get(offset);
         let wait_ms = match state {
+            RecordState::Delayed if record.due_ms == DUE_MALFORMED => None,
             RecordState::Delayed => Some(record.due_ms.saturating_sub(now.wall_ms)),
             RecordState::BackingOff => Some(record.retry_ms.saturating_sub(now.monotonic_ms).max(0)),
             _ => None,

@@ -9,7 +9,8 @@
 //! | from | event | to |
 //! |---|---|---|
 //! | the log | a fetch reads it | Delayed, Blocked or Available |
-//! | the log | the same, with a malformed delay header | Archiving *, or Delayed without end |
+//! | the log | the same, with a malformed delay header | Delayed without end |
+//! | Delayed without end | the group has a dead-letter topic, or has chosen none | Archiving, or finished * |
 //! | Delayed, BackingOff | its due time | Blocked or Available |
 //! | Blocked | the previous record of its key finishes | Available |
 //! | Available | a fetch acquires it | Acquired |
@@ -196,7 +197,13 @@ impl SharePartition {
         }
         self.end_due_ms = None;
         let for_waiting_records = |policy: &SharePolicy| {
-            (policy.key_ordering, policy.has_delays(), policy.backoff.max_ms, policy.dead_letter.is_some())
+            (
+                policy.key_ordering,
+                policy.has_delays(),
+                policy.backoff.max_ms,
+                policy.dead_letter.is_some(),
+                policy.discards,
+            )
         };
         if for_waiting_records(&old) == for_waiting_records(&self.policy) {
             return;

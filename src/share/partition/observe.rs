@@ -1,9 +1,9 @@
 //! Learns from the log which records exist, and their keys and delays.
 
 use super::records::{Outcome, Record, State};
-use super::{DUE_MS_MAX, LogBatch, Now, RecordInfo, SharePartition};
+use super::{DUE_MALFORMED, DUE_MS_MAX, LogBatch, Now, RecordInfo, SharePartition};
 use rookery_base::planted::planted;
-use rookery_coordinator::group::share::{DeadLetterCause, StateEnd};
+use rookery_coordinator::group::share::StateEnd;
 use rookery_raft::ids::LeaderEpoch;
 use std::ops::Range;
 
@@ -163,22 +163,16 @@ impl SharePartition {
     }
 
     /// Returns `false` if a limit is reached.
-    fn admit_record(&mut self, batch: &LogBatch<'_>, info: RecordInfo, mut due_ms: i64, now: Now) -> bool {
+    fn admit_record(&mut self, batch: &LogBatch<'_>, info: RecordInfo, due_ms: i64, now: Now) -> bool {
         if !self.can_admit() {
             return false;
         }
         self.skip_to(batch.end_at(info.offset));
         self.end = batch.end_at(info.offset + 1);
         let mut record = Record { key: info.key.filter(|_| self.policy.key_ordering), ..Record::NEW };
-        if self.policy.header_delays {
-            self.counters.malformed_delays += u64::from(info.deliver_at_ms.is_none());
-            if info.deliver_at_ms.is_none() && self.policy.dead_letter.is_some() {
-                self.archive(info.offset, record, DeadLetterCause::Rejected, None);
-                return true;
-            }
-            // Any time could be too early for a malformed header, and no consumer has rejected it.
-            due_ms = due_ms.max(info.deliver_at_ms.unwrap_or(DUE_MS_MAX));
-        }
+        let header_ms = if self.policy.header_delays { info.deliver_at_ms } else { Some(0) };
+        self.counters.malformed_delays += u64::from(header_ms.is_none());
+        let due_ms = header_ms.map_or(DUE_MALFORMED, |header_ms| header_ms.max(due_ms).min(DUE_MS_MAX));
         if due_ms > now.wall_ms {
             // Stored, so that the next leader does not have to read the delayed records.
             record.due_ms = due_ms;

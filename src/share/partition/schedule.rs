@@ -1,9 +1,10 @@
 //! Decides when a record without a lock becomes available: due times first, then key order.
 
 use super::records::{Outcome, Record, State};
-use super::{Now, SharePartition};
+use super::{DUE_MALFORMED, Now, SharePartition};
 use rand::RngExt;
 use rookery_base::planted::planted;
+use rookery_coordinator::group::share::DeadLetterCause;
 use std::time::Duration;
 
 /// Millions of records can be due at once. Beyond this many blocks, they wait for the next tick.
@@ -41,7 +42,11 @@ impl SharePartition {
         if is_in_log && record.retry_ms > now.monotonic_ms {
             self.records.put(offset, Record { state: State::BackingOff, ..record });
         } else if is_in_log && record.delivery_count == 0 && record.due_ms > now.wall_ms && self.policy.has_delays() {
-            self.records.put(offset, Record { state: State::Delayed, ..record });
+            if record.due_ms == DUE_MALFORMED && self.policy.rejects_malformed_delays() {
+                self.archive(offset, Record { due_ms: 0, ..record }, DeadLetterCause::Rejected, None);
+            } else {
+                self.records.put(offset, Record { state: State::Delayed, ..record });
+            }
         } else {
             self.enqueue(offset, record);
         }

@@ -16,6 +16,8 @@ pub const ORDERING_KEY_HEADER: &str = "rookery.ordering.key";
 pub const REASON_BYTES_MAX: usize = 256;
 /// The end of the year 9999. A larger number is in microseconds or nanoseconds.
 pub(super) const DUE_MS_MAX: i64 = 253_402_300_799_999;
+/// The stored due time of a record whose header is malformed. Any real time could be too early.
+pub(super) const DUE_MALFORMED: i64 = DUE_MS_MAX + 1;
 /// Unix seconds from 2001 on. As milliseconds they would be in the 1970s, and so due at once.
 const UNIX_SECONDS: Range<i64> = 1_000_000_000..100_000_000_000;
 

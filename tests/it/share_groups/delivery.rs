@@ -1,6 +1,7 @@
 //! Which member gets which record, and when.
 
 use super::*;
+use crate::mirroring::await_text;
 use crate::raw_clients::Producer;
 use crate::raw_clients::share::{ACCEPT, REJECT, RELEASE, RENEW};
 use rookery_protocol::ErrorCode;
@@ -134,6 +135,30 @@ fn the_group_delay_and_a_growing_backoff_hold_a_record_back() {
         since = now_ms();
         consumer.acknowledge(&[(0, RELEASE)]);
     }
+}
+
+#[test]
+fn a_malformed_delay_is_reported_until_the_user_chooses_to_discard_it() {
+    let cluster = start(&["rookery.share.delay.header.enable=true"]);
+    let mut consumer = join(&cluster, "a");
+    let send_malformed_and_plain = || {
+        let mut batch = RecordBatchBuilder::new();
+        batch.push(now_ms(), None, None, &[("rookery.deliver.at", Some(b"tomorrow".as_slice()))]);
+        batch.push(now_ms(), None, None, &[]);
+        append(&cluster, batch);
+    };
+    send_malformed_and_plain();
+    assert_eq!(consumer.take(1), [(1, 1)]);
+    consumer.acknowledge(&[(1, ACCEPT)]);
+    await_text(&cluster, "why queue g", "offset 0 has a malformed");
+    await_text(&cluster, "queue inspect g --state delayed", "delayed by a malformed header");
+
+    run(&cluster, "queue configure g --no-dead-letter-topic");
+    await_text(&cluster, "why queue g", "no record is waiting");
+    send_malformed_and_plain();
+    assert_eq!(consumer.take(1), [(3, 1)]);
+    consumer.acknowledge(&[(3, ACCEPT)]);
+    await_text(&cluster, "why queue g", "no record is waiting");
 }
 
 #[test]

@@ -84,6 +84,29 @@ fn a_record_with_a_malformed_delay_is_neither_delivered_nor_discarded() {
 }
 
 #[test]
+fn a_malformed_delay_ends_once_the_group_has_a_dead_letter_topic_or_discards() {
+    for discards in [true, false] {
+        let mut dead_letter = None;
+        let mut f = Fixture::new(|policy| {
+            policy.header_delays = true;
+            dead_letter = policy.dead_letter.take();
+        });
+        for value in ["tomorrow", "9999-12-31T23:59:59.999Z", "9999-12-31T23:00:00-01:00"] {
+            produce_with(&mut f, None, &[(rookery_base::DELIVER_AT_HEADER, value)]);
+        }
+        assert!(f.fetch("a").is_empty());
+        f.commit();
+        f.reload();
+        let listed = f.partition.list(0, 10, None, f.now);
+        assert_eq!(Vec::from_iter(listed.iter().map(RecordSummary::has_malformed_delay)), [true, false, false]);
+        f.configure(|policy| if discards { policy.discards = true } else { policy.dead_letter = dead_letter });
+        f.commit();
+        assert!(f.fetch("a").is_empty());
+        assert_eq!((f.partition.dead_letters(10).len(), f.partition.counts().delayed), (usize::from(!discards), 2));
+    }
+}
+
+#[test]
 fn the_ordering_header_overrides_the_key_and_records_without_either_are_unordered() {
     let mut f = Fixture::new(|policy| policy.key_ordering = true);
     produce_with(&mut f, Some("x"), &[]);
