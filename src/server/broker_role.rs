@@ -27,6 +27,7 @@ use rookery_broker::topics::InternalTopic;
 use rookery_broker::{
     Broker, BrokerState, ControllerChannel, Lifecycle, Metadata, ProducerIds, Registration, RegistrationRefused,
 };
+use rookery_client::envelope::EnvelopeSender;
 use rookery_coordinator::group::GroupCoordinator;
 use rookery_coordinator::transaction::{MarkerWriter, TransactionConfig, TransactionCoordinator};
 use rookery_coordinator::{Coordinator, Elections, ReplicaLog};
@@ -356,7 +357,8 @@ impl<'a> Wiring<'a> {
             stop: self.coordinators.stop.clone(),
         });
         let authorizer = Some(node.security.cluster_authorizer.clone());
-        node.share_router.open(&shares, broker.clone(), groups.clone(), self.replicas.clone(), authorizer);
+        let envelopes = EnvelopeSender::new(node.config.node_id, node.envelopes.clone(), &node.pool);
+        node.share_router.open(&shares, broker.clone(), groups.clone(), self.replicas.clone(), envelopes, authorizer);
         self.replicas.set_queue_progress(Arc::<ShareRouter>::downgrade(&node.share_router));
         node.tasks.spawn(shares.clone().monitor(groups.clone(), node.share_router.clone()));
         node.tasks.spawn(resume_dead_letters(groups.clone(), node.share_router.clone(), node.metadata.images()));

@@ -2,6 +2,7 @@
 
 use super::*;
 use futures_util::future::{join_all, poll_immediate};
+use rookery_client::envelope::EnvelopeSender;
 use rookery_coordinator::group::share::{FencingToken, SharePartitionKey};
 use rookery_peer::kind;
 use rookery_peer::message::{decode, encode};
@@ -46,7 +47,7 @@ async fn start_sharing() -> (Fixture, Arc<ShareRouter>) {
         budget: StateBudget::unlimited(StateKind::SharePartitions),
         stop: CancellationToken::new(),
     });
-    router.open(&manager, broker, groups, replicas, None);
+    router.open(&manager, broker, groups, replicas, EnvelopeSender::new(ME, Arc::default(), &pool), None);
     f.handlers = f.handlers.clone().with_share_groups(manager, router.clone());
     transaction_tests::until(async || router.receive(receive(&[TOPIC], Duration::ZERO)).await.is_ok()).await;
     (f, router)

@@ -5,6 +5,7 @@ use super::access::ReaderChecks;
 use crate::manager::ShareManager;
 use bytes::Bytes;
 use rookery_broker::Broker;
+use rookery_client::envelope::EnvelopeSender;
 use rookery_coordinator::ReplicaLog;
 use rookery_coordinator::group::GroupCoordinator;
 use rookery_protocol::error::ErrorCode;
@@ -51,6 +52,7 @@ pub(crate) struct LocalBroker {
     pub broker: Arc<Broker>,
     pub groups: Arc<GroupCoordinator<ReplicaLog>>,
     pub replicas: Arc<ReplicaManager>,
+    pub(super) envelopes: Arc<EnvelopeSender>,
     pub(super) authorizer: Option<Arc<ClusterAuthorizer>>,
     pub(super) reader_checks: ReaderChecks,
 }

@@ -1,51 +1,54 @@
-//! A partition leader's call for the progress of a queue, at which retention by time stops.
+//! A partition leader's request for the progress of a queue, at which retention by time stops.
 //!
-//! It needs no feature level: a coordinator of 0.4.0 refuses it, and the leader then keeps the
-//! records.
+//! It is DescribeShareGroupOffsets in an envelope, which the coordinators of every release serve.
 
-use super::{Call, LocalBroker, RpcError, ShareRouter, Target, Traffic, kind};
+use super::{ShareRouter, Target};
 use futures_util::future::BoxFuture;
-use rookery_raft::ids::TopicIdPartition;
+use rookery_base::principal::Principal;
+use rookery_client::envelope::Origin;
+use rookery_client::share_groups::{WITHOUT_LAG, describe_offsets};
+use rookery_client::{ClientConfig, Connections, check};
+use rookery_raft::ids::{TopicId, TopicIdPartition};
 use rookery_replica::{QueueProgress, StartOffsets};
-use serde::{Deserialize, Serialize};
+use std::net::Ipv4Addr;
+use std::time::Duration;
 
-#[derive(Clone, Serialize, Deserialize)]
-pub(super) struct ListStartOffsets {
-    group: String,
-}
+const LISTENER: &str = "RETENTION";
+const CONFIG: ClientConfig = ClientConfig {
+    client_id: "rookery-retention",
+    answer_max: Duration::from_secs(10),
+    connections_max: 1,
+    silence: None,
+};
 
 impl QueueProgress for ShareRouter {
     fn start_offsets<'a>(&'a self, queue: &'a str) -> BoxFuture<'a, Option<StartOffsets>> {
         Box::pin(async move {
+            let image = self.metadata.image();
             // Evidence: no share group exists before the feature is finalized.
-            if Self::check_enabled(&self.metadata.image()).is_err() {
+            if Self::check_enabled(&image).is_err() {
                 return Some(StartOffsets::new());
             }
-            let call = ListStartOffsets { group: queue.to_owned() };
-            Some(self.call_once(Target::Coordinator(queue), &call).await.ok()?.into_iter().collect())
+            let node = self.locate(&image, Target::Coordinator(queue)).ok()?;
+            // No ACL hides a topic from this principal, which would look like one without a hold.
+            let origin =
+                Origin { principal: Principal::node(), address: Ipv4Addr::LOCALHOST.into(), listener: LISTENER.into() };
+            let relay = self.local().ok()?.envelopes.relay(origin, node, image.cluster.broker(node)?.epoch());
+            let connections = Connections::relayed(CONFIG, relay);
+            let response = connections.ask("the coordinator", &describe_offsets(queue), WITHOUT_LAG).await.ok()?;
+            let group = response.groups.first()?;
+            check(group.error_code, None).ok()?;
+            let mut offsets = StartOffsets::new();
+            for topic in &group.topics {
+                for partition in &topic.partitions {
+                    check(partition.error_code, None).ok()?;
+                    let id =
+                        TopicIdPartition { topic_id: TopicId(topic.topic_id), partition: partition.partition_index };
+                    // It is -1 until the start is decided.
+                    offsets.insert(id, partition.start_offset.max(0));
+                }
+            }
+            Some(offsets)
         })
-    }
-}
-
-impl Call for ListStartOffsets {
-    const KIND: u16 = kind::START_OFFSETS;
-    const TRAFFIC: Traffic = Traffic::Commands;
-    /// 0 for a partition whose start is not decided.
-    type Response = Vec<(TopicIdPartition, i64)>;
-
-    async fn serve(self, local: &LocalBroker) -> Result<Self::Response, RpcError> {
-        let offsets = local.groups.share_offsets(&self.group).await.map_err(|error| error.code)?;
-        Ok(offsets.into_iter().map(|(partition, at)| (partition, at.map_or(0, |at| at.start_offset))).collect())
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_request_keeps_its_encoding() {
-        let sent = rookery_peer::message::to_bytes(&ListStartOffsets { group: "q".to_owned() });
-        assert_eq!(&sent[..], b"\x81\xa5group\xa1q");
     }
 }

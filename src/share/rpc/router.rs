@@ -6,6 +6,7 @@ use crate::manager::ShareManager;
 use parking_lot::Mutex;
 use rookery_base::memory::Pool;
 use rookery_broker::{Broker, Metadata};
+use rookery_client::envelope::EnvelopeSender;
 use rookery_coordinator::ReplicaLog;
 use rookery_coordinator::group::{GroupCoordinator, coordinator_of};
 use rookery_peer::rpc::Rpc;
@@ -119,10 +120,12 @@ impl ShareRouter {
         broker: Arc<Broker>,
         groups: Arc<GroupCoordinator<ReplicaLog>>,
         replicas: Arc<ReplicaManager>,
+        envelopes: Arc<EnvelopeSender>,
         authorizer: Option<Arc<ClusterAuthorizer>>,
     ) {
         let manager = Arc::downgrade(manager);
-        let local = LocalBroker { manager, broker, groups, replicas, authorizer, reader_checks: Default::default() };
+        let reader_checks = Default::default();
+        let local = LocalBroker { manager, broker, groups, replicas, envelopes, authorizer, reader_checks };
         assert!(self.local.set(local).is_ok(), "a node starts its broker role once");
     }
 
@@ -178,7 +181,7 @@ impl ShareRouter {
         Err(RpcError::new(ErrorCode::NotLeaderOrFollower, format!("broker {node} {cause}")))
     }
 
-    fn locate(&self, image: &MetadataImage, target: Target<'_>) -> Result<NodeId, RpcError> {
+    pub(super) fn locate(&self, image: &MetadataImage, target: Target<'_>) -> Result<NodeId, RpcError> {
         Self::check_enabled(image)?;
         // Receivers over HTTP send no FindCoordinator, which would create the topic.
         if matches!(target, Target::Coordinator(_)) && image.topics.by_name(GROUP_METADATA_TOPIC).is_none() {

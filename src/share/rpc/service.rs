@@ -3,7 +3,6 @@
 use super::acknowledge::Acknowledge;
 use super::admin::{EndOffsets, Inspect, ListStalled, Purge, Revive};
 use super::backlog::{ListRetentionRisks, MeasureBacklogs};
-use super::progress::ListStartOffsets;
 use super::reading::DescribeReading;
 use super::receive::Acquire;
 use super::state::{CheckState, CheckStates};
@@ -33,7 +32,6 @@ impl PeerService for ShareRouter {
             kind::INSPECT => Box::pin(self.serve_peer::<Inspect>(body)),
             kind::REVIVE => Box::pin(self.serve_peer::<Revive>(body)),
             kind::PURGE => Box::pin(self.serve_peer::<Purge>(body)),
-            kind::START_OFFSETS => Box::pin(self.serve_peer::<ListStartOffsets>(body)),
             kind::LIST_STALLED => Box::pin(self.serve_peer::<ListStalled>(body)),
             kind::MEASURE_BACKLOGS => Box::pin(self.serve_peer::<MeasureBacklogs>(body)),
             kind::DESCRIBE_READING => Box::pin(self.serve_peer::<DescribeReading>(body)),
