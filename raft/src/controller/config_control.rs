@@ -10,7 +10,7 @@ use super::{
     IncrementalAlterConfigsRequest,
 };
 use crate::ids::NodeId;
-use crate::image::queue_topics::CREATED_TOPIC_IDS;
+use crate::image::queue_topics::{CREATED_TOPIC_IDS, MIRRORED_TOPICS};
 use crate::image::{MetadataImage, config_def};
 use crate::mirror::READ_ONLY;
 use crate::record::{
@@ -178,7 +178,7 @@ impl ConfigControl<'_> {
 
 /// Whether a config guards against a loss, and Kafka does not have it.
 fn is_protection(name: &str) -> bool {
-    [topic_rules::DELETION_PROTECTION, READ_ONLY, CREATED_TOPIC_IDS].contains(&name)
+    [topic_rules::DELETION_PROTECTION, READ_ONLY, CREATED_TOPIC_IDS, MIRRORED_TOPICS].contains(&name)
         || name.starts_with(topic_rules::PREFIX)
 }
 
@@ -195,6 +195,7 @@ pub(super) fn check_finalized(image: &MetadataImage, name: &str, value: &str) ->
         (topic_rules::PREFIX, FeatureLevel::METADATA_8),
         (topic_rules::DELETION_PROTECTION, FeatureLevel::METADATA_8),
         (CREATED_TOPIC_IDS, FeatureLevel::METADATA_9),
+        (MIRRORED_TOPICS, FeatureLevel::METADATA_9),
         (config_def::APPLY_PASSWORDS, FeatureLevel::METADATA_9),
     ];
     let limits = config_def::state_limits::CONFIGS.iter().map(|def| (def.name, FeatureLevel::METADATA_7));

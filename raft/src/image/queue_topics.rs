@@ -4,7 +4,8 @@
 //!
 //! 1. Only a recorded id shows that a queue created a topic, and so permits a deletion.
 //! 2. A name suffices to keep records, so queues without such ids also hold back retention.
-//! 3. A queue never holds back a `retention.ms` that is set on the topic.
+//! 3. A queue holds back a `retention.ms` that is set on the topic only if a mirror has set it, as
+//!    the value that the source's topic inherited.
 
 use super::MetadataImage;
 use crate::ids::TopicId;
@@ -14,28 +15,78 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The group config that lists the ids of the topics that were created for a queue, in Kafka's
 /// Base64 form and separated by commas. Needs `metadata.version` 9.
 pub const CREATED_TOPIC_IDS: &str = "rookery.share.created.topic.ids";
+/// The group config in which a mirror lists the copies of the topics that wait for the queue on the
+/// source, as `ID:RETENTION_MS` and separated by commas. Needs `metadata.version` 9.
+pub const MIRRORED_TOPICS: &str = "rookery.share.mirrored.topics";
 
-fn config<'a>(image: &'a MetadataImage, queue: &str, name: &str) -> Option<&'a str> {
-    let group = ConfigResource { kind: ConfigResourceType::Group, name: queue.to_owned() };
-    image.configs.of(&group)?.get(name).map(String::as_str)
+/// The value of [`MIRRORED_TOPICS`]: the `retention.ms` that the mirror has given each topic.
+pub type MirroredTopics = BTreeMap<TopicId, i64>;
+
+pub fn parse_mirrored_topic(entry: &str) -> Option<(TopicId, i64)> {
+    let (id, retention_ms) = entry.trim().split_once(':')?;
+    Some((id.parse().ok()?, retention_ms.parse().ok()?))
+}
+
+pub fn format_mirrored(topics: &MirroredTopics) -> String {
+    Vec::from_iter(topics.iter().map(|(id, retention_ms)| format!("{id}:{retention_ms}"))).join(",")
+}
+
+/// The configs of one group that name its topics. They may be those of another cluster.
+pub struct QueueConfigs {
+    created: BTreeSet<TopicId>,
+    pub mirrored: MirroredTopics,
+    /// The setup of a queue sets the dead-letter topic in every release, if only to an empty name.
+    is_set_up: bool,
+}
+
+impl QueueConfigs {
+    /// `config` returns a value that is set on the group.
+    pub fn new<'a>(config: impl Fn(&str) -> Option<&'a str>) -> Self {
+        let list = |name: &str| config(name).unwrap_or_default().split(',');
+        Self {
+            created: list(CREATED_TOPIC_IDS).filter_map(|id| id.trim().parse().ok()).collect(),
+            mirrored: list(MIRRORED_TOPICS).filter_map(parse_mirrored_topic).collect(),
+            is_set_up: config(DeadLetterOwner::TOPIC_CONFIG).is_some(),
+        }
+    }
+
+    pub fn of(image: &MetadataImage, queue: &str) -> Self {
+        let set = image.configs.of(&ConfigResource { kind: ConfigResourceType::Group, name: queue.to_owned() });
+        Self::new(|name| set?.get(name).map(String::as_str))
+    }
+
+    /// The topics that the queue may hold. `namesake` is the topic that has the queue's name.
+    pub fn topics(&self, namesake: Option<TopicId>) -> BTreeSet<TopicId> {
+        self.created.iter().chain(self.mirrored.keys()).copied().chain(namesake.filter(|_| self.is_set_up)).collect()
+    }
+
+    /// Whether one of [`Self::topics`] waits, given the `retention.ms` that is set on it.
+    pub fn holds(&self, id: TopicId, retention_ms: Option<&str>) -> bool {
+        retention_ms.is_none_or(|set| self.mirrored.get(&id).is_some_and(|copied| set.parse() == Ok(*copied)))
+    }
 }
 
 /// The topics that were created for a queue. They may have been deleted since.
 pub fn created(image: &MetadataImage, queue: &str) -> BTreeSet<TopicId> {
-    let ids = config(image, queue, CREATED_TOPIC_IDS).unwrap_or_default();
-    ids.split(',').filter_map(|id| id.trim().parse().ok()).collect()
+    QueueConfigs::of(image, queue).created
 }
 
 /// The topics whose retention by time waits for the unfinished records of a queue.
 pub fn held_by(image: &MetadataImage, queue: &str) -> BTreeSet<TopicId> {
-    let mut ids = created(image, queue);
-    // The setup of a queue sets this config in every release, if only to an empty name.
-    if config(image, queue, DeadLetterOwner::TOPIC_CONFIG).is_some() {
-        ids.extend(image.topics.id_of(queue));
-    }
-    let inherits = |name: &str| image.configs.topic(name, "retention.ms").is_none();
-    ids.retain(|id| image.topics.by_id(*id).is_some_and(|topic| inherits(&topic.name)));
+    let configs = QueueConfigs::of(image, queue);
+    let mut ids = configs.topics(image.topics.id_of(queue));
+    ids.retain(|id| {
+        let Some(topic) = image.topics.by_id(*id) else { return false };
+        // The mirror changes the topic's value and the entry at different times.
+        (configs.mirrored.contains_key(id) && is_mirrored(image, *id))
+            || configs.holds(*id, image.configs.topic(&topic.name, "retention.ms"))
+    });
     ids
+}
+
+/// If so, a queue's offsets for the topic may be still to come.
+pub fn is_mirrored(image: &MetadataImage, id: TopicId) -> bool {
+    image.mirrors().topic(id).is_some_and(|topic| topic.state.is_mirrored())
 }
 
 /// For each topic whose retention by time waits, the queues that it waits for.
@@ -70,5 +121,15 @@ mod tests {
         let ids = [7, 0x0123_4567_89ab_cdef_fedc_ba98_7654_3210].map(|id| TopicId(Uuid::from_u128(id)));
         assert_eq!(created(&image, "q"), BTreeSet::from(ids));
         assert!(created(&image, "other").is_empty() && holders(&image).is_empty());
+    }
+
+    #[test]
+    fn a_mirrored_topic_waits_only_with_the_copied_retention_and_was_not_created() {
+        let stored = "AAAAAAAAAAAAAAAAAAAABw:604800000";
+        let configs = QueueConfigs::new(|name| (name == "rookery.share.mirrored.topics").then_some(stored));
+        let id = TopicId(Uuid::from_u128(7));
+        assert_eq!((configs.topics(None), format_mirrored(&configs.mirrored)), ([id].into(), stored.to_owned()));
+        assert_eq!([None, Some("604800000"), Some("1000")].map(|set| configs.holds(id, set)), [true, true, false]);
+        assert!(configs.created.is_empty());
     }
 }

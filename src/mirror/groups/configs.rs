@@ -3,7 +3,9 @@
 //! The mirror changes or removes only a config that it has set, which the metadata records as
 //! `NAME:GROUP`. A different local value stays, and is reported.
 
+use super::holds;
 use super::reading::{ENTRY_BYTES, GROUPS_PER_REQUEST, Groups, ReadBudget};
+use super::snapshot::Snapshot;
 use crate::coordinator::{MirrorRun, notice, problem};
 use crate::error::{MirrorError, printable};
 use crate::remote::Remote;
@@ -15,12 +17,14 @@ use rookery_coordinator::group::mirrored::Selection;
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::messages::{DescribeConfigsRequest, IncrementalAlterConfigsRequest, ListConfigResourcesRequest};
 use rookery_raft::image::config_def::{definition, validate};
-use rookery_raft::image::queue_topics::CREATED_TOPIC_IDS;
+use rookery_raft::image::queue_topics::{CREATED_TOPIC_IDS, MIRRORED_TOPICS, QueueConfigs};
 use rookery_raft::mirror::{CoordinatorChange, CopiedEntry};
-use rookery_raft::record::ConfigResourceType;
+use rookery_raft::record::{ConfigResourceType, FeatureLevel};
 use std::collections::{BTreeMap, BTreeSet};
 
 const DYNAMIC_GROUP_CONFIG: i8 = 8;
+const HOLD_NEEDS_UPGRADE: &str =
+    "retention here does not wait for its unfinished records until you run `rookery cluster finalize-upgrade`";
 
 type Configs = BTreeMap<String, String>;
 /// `None` removes a config.
@@ -30,6 +34,8 @@ type Changes = BTreeMap<String, Option<String>>;
 pub struct SourceConfigs {
     /// Normalized, for each group that could be described.
     pub by_group: BTreeMap<String, Configs>,
+    /// For the same groups. The ids are those of the source's topics.
+    pub queues: BTreeMap<String, QueueConfigs>,
     pub findings: Vec<MirrorFinding>,
 }
 
@@ -66,8 +72,7 @@ pub async fn read(
             }
             let configs = found.by_group.entry(id.clone()).or_default();
             for config in result.configs.iter().filter(|config| config.config_source == DYNAMIC_GROUP_CONFIG) {
-                // The source's queue has not created the copies of its topics.
-                let Some(value) = config.value.as_ref().filter(|_| config.name != CREATED_TOPIC_IDS) else { continue };
+                let Some(value) = &config.value else { continue };
                 budget.charge(ENTRY_BYTES + id.len() + config.name.len() + value.len())?;
                 if let Some(known) = definition(ConfigResourceType::Group, &config.name) {
                     configs.insert(config.name.to_string(), known.normalize(value));
@@ -76,6 +81,9 @@ pub async fn read(
                     found.findings.push(notice("group", id, message));
                 }
             }
+            found.queues.insert(id.clone(), QueueConfigs::new(|name| configs.get(name).map(String::as_str)));
+            // The copies of the topics have other ids, and the queue has not created them.
+            configs.retain(|name, _| ![CREATED_TOPIC_IDS, MIRRORED_TOPICS].contains(&name.as_str()));
         }
     }
     Ok(found)
@@ -96,11 +104,12 @@ fn finding_or_retry(group: &str, error: MirrorError) -> Result<MirrorFinding, Mi
     if error.is_retriable() { Err(error) } else { Ok(failure(group, &error)) }
 }
 
-pub async fn copy(run: &MirrorRun, groups: &Groups) -> Result<Vec<MirrorFinding>, MirrorError> {
+pub async fn copy(run: &MirrorRun, snapshot: &Snapshot) -> Result<Vec<MirrorFinding>, MirrorError> {
     let mut owned = owned_configs(run);
     let ids = owned.keys().cloned().collect();
-    let SourceConfigs { by_group, mut findings } =
-        read(&run.ctx.group_memory, &run.source, &run.selection, groups, ids).await?;
+    let configs = read(&run.ctx.group_memory, &run.source, &run.selection, &snapshot.groups, ids).await?;
+    let mut holds = holds::changes(run, snapshot, &configs).await?;
+    let SourceConfigs { by_group, mut findings, .. } = configs;
     let image = run.ctx.image();
     let mut claims = Vec::new();
     let mut changed = Vec::new();
@@ -113,6 +122,13 @@ pub async fn copy(run: &MirrorRun, groups: &Groups) -> Result<Vec<MirrorFinding>
             findings.push(problem("group", id, message));
         }
         claims.extend(changes.keys().filter(|name| !owned.contains(*name)).map(|name| copied(id, name, true)));
+        match holds.remove(id) {
+            Some(value) if image.features.is_finalized(FeatureLevel::METADATA_9) => {
+                changes.insert(MIRRORED_TOPICS.to_owned(), value);
+            }
+            Some(_) => findings.push(notice("group", id, HOLD_NEEDS_UPGRADE)),
+            None => {}
+        }
         if !changes.is_empty() {
             changed.push((id, changes));
         }
@@ -130,7 +146,7 @@ pub async fn copy(run: &MirrorRun, groups: &Groups) -> Result<Vec<MirrorFinding>
             if let Err(error) = check(result.error_code, result.error_message.as_ref()) {
                 findings.push(finding_or_retry(id, error.into())?);
             } else if let Some((_, changes)) = changed.iter().find(|(changed, _)| changed.as_str() == id) {
-                let removed = changes.iter().filter(|(_, value)| value.is_none());
+                let removed = changes.iter().filter(|(name, value)| value.is_none() && *name != MIRRORED_TOPICS);
                 releases.extend(removed.map(|(name, _)| copied(id, name, false)));
             }
         }

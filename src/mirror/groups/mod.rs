@@ -8,6 +8,7 @@
 //! | `moved` | separates the groups that have moved here from conflicts |
 //! | `sync` | [`GroupSync`]: the periodic copy, and the final one of a promotion |
 //! | `configs` | group configs, such as the settings of a queue |
+//! | `holds` | the topics whose retention waits for a queue |
 //! | `compare` | the dry run and `verify` |
 //!
 //! # Invariants
@@ -27,6 +28,8 @@
 //!    first invariant. It does not count as a copy, for the offsets' age or for a move.
 //! 8. A periodic snapshot calls a group complete only if its read began after the last periodic
 //!    store. So it can end the wait of a consumer that found no offset here.
+//! 9. The first offsets of a queue are stored after its configs, so that no worker here runs a
+//!    delayed job early or discards a failed one.
 //!
 //! # Why one open transaction holds back all groups
 //!
@@ -37,6 +40,7 @@
 
 mod compare;
 mod configs;
+mod holds;
 mod moved;
 mod reading;
 mod snapshot;

@@ -1,9 +1,8 @@
 //! Decides which of the groups with local members have moved here.
 //!
 //! A consumer without an offset waits for the source's. But a group can begin here at a held log
-//! start, at an offset that an operator has set, or before the source has one, and a queue does not
-//! wait. After its first commit it looks like one that has moved, although it may have skipped or
-//! repeated records.
+//! start, at an offset that an operator has set, or before the source has one. After its first
+//! commit it looks like one that has moved, although it may have skipped or repeated records.
 //!
 //! Invariant: **a group has moved only if its offsets were once stored without a conflict.** This
 //! is known only in memory, so a new coordinator assumes it for the groups of its first complete

@@ -5,7 +5,7 @@
 
 use super::configs;
 use super::moved::MovedGroups;
-use super::reading::{Group, Groups, ReadMode, read_groups};
+use super::reading::{Group, ReadMode, read_groups};
 use super::snapshot::Snapshot;
 use super::store::{OffsetWriter, Outcome, explain};
 use crate::coordinator::{LocalTopic, MirrorRun, Obstacles, notice, problem};
@@ -55,6 +55,9 @@ struct SyncState {
     pending: Option<Snapshot>,
     next_read: Option<Instant>,
     next_configs: Option<Instant>,
+    /// The queues and topics of the last copy of the configs that succeeded.
+    configured_queues: BTreeSet<String>,
+    configured_topics: BTreeSet<TopicId>,
     /// When the periodic copy last began a store that succeeded.
     stored_at: Option<Instant>,
     /// Whether that store had held offsets.
@@ -178,10 +181,7 @@ impl GroupSync {
             Some(snapshot) => snapshot,
             None => self.take_snapshot(None).await?,
         };
-        let are_configs_due = self.state.lock().next_configs.is_none_or(|at| at <= Instant::now());
-        if are_configs_due && let Err(error) = self.copy_configs(&snapshot.groups).await {
-            tracing::debug!(mirror = self.run.name, %error, "cannot copy group configs");
-        }
+        self.copy_due_configs(&mut snapshot).await;
         if let Some((_, waiting_for)) = snapshot.check(&self.run).await.pop_first() {
             snapshot.refresh(&self.run).await;
             let is_supported = self.run.ctx.image().features.is_finalized(FeatureLevel::METADATA_8);
@@ -207,6 +207,9 @@ impl GroupSync {
     async fn store_held(&self, pending: &mut Snapshot) -> Result<(), String> {
         let began = Instant::now();
         let mut newer = self.take_snapshot(None).await.ok();
+        if let Some(newer) = &mut newer {
+            self.copy_due_configs(newer).await;
+        }
         pending.is_superseded = true;
         let snapshot = newer.as_mut().unwrap_or(pending);
         let progress = self.run.ctx.progress(&self.run.name).await;
@@ -245,7 +248,7 @@ impl GroupSync {
         if snapshot.topics.is_empty() {
             return Ok(());
         }
-        self.copy_configs(&snapshot.groups).await.map_err(|error| format!("the group configs: {error}"))?;
+        self.copy_configs(&snapshot).await.map_err(|error| format!("the group configs: {error}"))?;
         let outcome = self.store(&mut snapshot, ReadMode::Final).await;
         outcome.failure.map_or(Ok(()), Err)?;
         if let Some(id) = outcome.omitted.keys().find(|id| !snapshot.groups.groups.contains_key(*id)) {
@@ -310,17 +313,34 @@ impl GroupSync {
         outcome
     }
 
+    /// A new queue or topic makes them due at once. If they fail, a new queue counts as unread.
+    async fn copy_due_configs(&self, snapshot: &mut Snapshot) {
+        let is_due = self.state.lock().are_configs_due(snapshot);
+        if is_due && let Err(error) = self.copy_configs(snapshot).await {
+            tracing::debug!(mirror = self.run.name, %error, "cannot copy group configs");
+            let state = self.state.lock();
+            for (id, group) in &mut snapshot.groups.groups {
+                if group.is_share && !state.configured_queues.contains(id) {
+                    group.error.get_or_insert_with(|| error.clone());
+                }
+            }
+        }
+    }
+
     /// Fails only if a retry may help.
-    async fn copy_configs(&self, groups: &Groups) -> Result<(), MirrorError> {
+    async fn copy_configs(&self, snapshot: &Snapshot) -> Result<(), MirrorError> {
         let _turn = self.config_turn.lock().await;
         self.state.lock().next_configs = Some(Instant::now() + CONFIG_INTERVAL);
         if self.run.mirror().is_some_and(|mirror| mirror.phase != MirrorPhase::Closed) {
-            let findings = match configs::copy(&self.run, groups).await {
+            let findings = match configs::copy(&self.run, snapshot).await {
                 Err(error) if !error.is_retriable() => vec![configs::failure("*", &error)],
                 copied => copied?,
             };
             self.state.lock().config_findings = findings;
         }
+        let mut state = self.state.lock();
+        state.configured_queues = queues(snapshot).cloned().collect();
+        state.configured_topics = snapshot.topics.values().map(|topic| topic.id).collect();
         Ok(())
     }
 
@@ -336,7 +356,17 @@ impl GroupSync {
     }
 }
 
+fn queues(snapshot: &Snapshot) -> impl Iterator<Item = &String> {
+    snapshot.groups.groups.iter().filter(|(_, group)| group.is_share).map(|(id, _)| id)
+}
+
 impl SyncState {
+    fn are_configs_due(&self, snapshot: &Snapshot) -> bool {
+        self.next_configs.is_none_or(|at| at <= Instant::now())
+            || queues(snapshot).any(|id| !self.configured_queues.contains(id))
+            || snapshot.topics.values().any(|topic| !self.configured_topics.contains(&topic.id))
+    }
+
     fn stall(&self, now_ms: i64) -> Option<MirrorFinding> {
         let cause = self.status.waiting_for.as_ref()?;
         let age = self.status.read_ms.map(|at| rounded_duration(now_ms.saturating_sub(at).max(0) as f64 / 1000.0));

@@ -24,7 +24,7 @@ const ALWAYS_SET: [&str; 4] = ["cleanup.policy", DELETE_RETENTION, "retention.by
 const TIMESTAMP_DIFFERENCE: &str = "message.timestamp.difference.max.ms";
 const TIMESTAMP_LIMITS: [&str; 2] = ["message.timestamp.after.max.ms", "message.timestamp.before.max.ms"];
 /// Values of Kafka's `ConfigSource`.
-const SET_ON_TOPIC: i8 = 1;
+pub const SET_ON_TOPIC: i8 = 1;
 const BUILT_IN: i8 = 5;
 const OMISSIONS_PER_TOPIC_MAX: usize = 64;
 

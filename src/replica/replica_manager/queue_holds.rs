@@ -5,7 +5,8 @@
 //! # Invariants
 //!
 //! 1. Retention by time deletes no record of such a topic unless each of its queues has reported
-//!    the record as finished, or that it does not consume the topic.
+//!    the record as finished, or that it does not consume the topic. The latter counts only after a
+//!    mirrored topic has switched, because the queue's offsets arrive after the records.
 //! 2. A report serves one pass or one upload attempt, because a reset or a redrive lowers it. So no
 //!    state must survive a restart or a failover.
 //! 3. Retention by size, DeleteRecords and local retention never wait for a queue.
@@ -14,7 +15,7 @@ use super::ReplicaManager;
 use futures_util::future::BoxFuture;
 use futures_util::{StreamExt, stream};
 use rookery_raft::ids::TopicIdPartition;
-use rookery_raft::image::queue_topics;
+use rookery_raft::image::{MetadataImage, queue_topics};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{OnceLock, Weak};
 use std::time::Duration;
@@ -61,12 +62,13 @@ impl QueueHolds {
 
 impl QueueReports {
     /// The offset below which all of `queues` have finished the records of a partition.
-    pub fn finished_below(&self, queues: &[&str], id: TopicIdPartition) -> i64 {
+    pub fn finished_below(&self, image: &MetadataImage, queues: &[&str], id: TopicIdPartition) -> i64 {
         let of_queue = |queue: &&str| {
             let Some(offsets) = self.0.get(*queue) else { return 0 };
             // The coordinator may not know an added partition yet.
             let consumes_topic = || offsets.keys().any(|known| known.topic_id == id.topic_id);
-            offsets.get(&id).copied().unwrap_or_else(|| if consumes_topic() { 0 } else { i64::MAX })
+            let may_consume = || consumes_topic() || queue_topics::is_mirrored(image, id.topic_id);
+            offsets.get(&id).copied().unwrap_or_else(|| if may_consume() { 0 } else { i64::MAX })
         };
         queues.iter().map(of_queue).min().unwrap_or(i64::MAX)
     }
@@ -83,6 +85,6 @@ impl ReplicaManager {
         let image = self.image();
         let queues = queue_topics::holders(&image).remove(&id.topic_id).unwrap_or_default();
         let names: BTreeSet<String> = queues.iter().map(|queue| (*queue).to_owned()).collect();
-        self.maintenance.retention.queue_holds.request(names).await.finished_below(&queues, id)
+        self.maintenance.retention.queue_holds.request(names).await.finished_below(&image, &queues, id)
     }
 }

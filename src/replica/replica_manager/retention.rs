@@ -111,7 +111,8 @@ impl Retention {
                 return None;
             }
             // Evidence: the coordinator of each queue has just reported what it has finished.
-            let finished = holders.get(&id.topic_id).map_or(i64::MAX, |queues| reports.finished_below(queues, id));
+            let finished =
+                holders.get(&id.topic_id).map_or(i64::MAX, |queues| reports.finished_below(&image, queues, id));
             let start = log_start_candidate(partition, now_ms, age_limit(ms), bytes, finished).transpose()?;
             Some((partition, leader_epoch, start))
         });

@@ -21,9 +21,10 @@ impl RpcError {
         Self { code, message: message.into() }
     }
 
-    /// Whether the same request may succeed later. A fenced leader epoch needs a new request.
+    /// Whether the same request may succeed later. A fenced leader epoch needs a new request. So
+    /// does a load that waits for a mirror, which may also change `share.auto.offset.reset`.
     pub(super) fn is_transient(&self) -> bool {
-        self.code.is_retriable() && self.code != ErrorCode::FencedLeaderEpoch
+        self.code.is_retriable() && !matches!(self.code, ErrorCode::FencedLeaderEpoch | ErrorCode::UnstableOffsetCommit)
     }
 }
 

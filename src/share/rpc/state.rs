@@ -34,7 +34,11 @@ pub(super) struct CheckState {
 /// For all these calls, COORDINATOR_NOT_AVAILABLE means that the outcome is unknown.
 impl ShareRouter {
     pub async fn load_state(&self, request: LoadState) -> Result<LoadedState, RpcError> {
-        self.call_coordinator(&request.key.group_id, &request).await
+        self.call_coordinator(&request.key.group_id, &request).await.map_err(|error| match error.code {
+            // No share consumer expects this code.
+            ErrorCode::UnstableOffsetCommit => RpcError { code: ErrorCode::OffsetNotAvailable, ..error },
+            _ => error,
+        })
     }
 
     /// Returns once the change is committed.
@@ -76,6 +80,7 @@ impl Call for LoadState {
             }
             ErrorCode::GroupMaxSizeReached => RpcError::new(code, "the coordinator has reached group.state.max.bytes"),
             ErrorCode::UnknownTopicOrPartition => RpcError::new(code, "the group does not subscribe to the topic"),
+            ErrorCode::UnstableOffsetCommit => RpcError::new(code, "the queue waits for its offsets from a mirror"),
             _ => code.into(),
         })
     }

@@ -160,6 +160,46 @@ fn a_queue_that_has_moved_continues_through_the_promotion() {
     assert_eq!(ShareConsumer::join(&target, "workers", "other", "orders").take(1), [(2, 1)]);
 }
 
+/// Fails if the queue starts instead.
+fn await_queue_wait(cluster: &Cluster, worker: &mut ShareConsumer) {
+    cluster.until("the queue waits", || {
+        let request = worker.fetch_request(1);
+        let data = worker.send_fetch(&request);
+        assert!(data.acquired_records.is_empty(), "{data:?}");
+        (data.error_code == ErrorCode::OffsetNotAvailable.code()).then_some(())
+    });
+}
+
+#[test]
+fn a_queue_that_moves_early_waits_for_its_offsets_and_configs_or_for_a_failover() {
+    let [mut source, target] = pair_with_long_sessions();
+    mirror_with_offsets(&source, &target);
+    configure_group(&target, "new", &["share.auto.offset.reset=earliest"]);
+    assert_eq!(ShareConsumer::join(&target, "new", "member", "orders").take(1), [(0, 1)]);
+
+    run(&target, "mirror pause old");
+    run(&source, "queue create early --topic orders --no-dead-letter-topic");
+    run(&source, "queue receive early --accept --wait 1m");
+    let mut worker = ShareConsumer::join(&target, "early", "member", "orders");
+    await_queue_wait(&target, &mut worker);
+    run(&target, "mirror resume old");
+    assert_eq!(worker.take(2), [(1, 1), (2, 1)]);
+    assert_contains(&run(&target, "config get group early"), &["rookery.share.delay.header.enable"]);
+    worker.acknowledge(&[(1, ACCEPT), (2, ACCEPT)]);
+    await_text(&target, "mirror status old", "it has moved here");
+
+    source.kill(0);
+    configure_group(&target, "late", &["share.auto.offset.reset=earliest"]);
+    let mut worker = ShareConsumer::join(&target, "late", "member", "orders");
+    await_queue_wait(&target, &mut worker);
+    let receive = r#"{"topics":["orders"],"wait_ms":0}"#;
+    let (status, problem) = crate::http::Api::of(&target, 0).ask("POST", "/share-groups/late/receive", receive);
+    assert_eq!(status, 503);
+    assert_contains(&problem[0].to_string(), &["waits for its offsets from a mirror"]);
+    run(&target, "mirror failover old --yes");
+    assert_eq!(worker.take(1), [(0, 1)]);
+}
+
 #[test]
 fn a_group_without_members_has_moved_once_the_source_has_deleted_it() {
     let [source, target] = pair(&["orders"]);

@@ -124,3 +124,39 @@ fn a_known_group_conflict_leaves_the_source_writable() {
     run(&target, "group delete billing --yes");
     await_topic(&target, "orders", |topic| topic["state"] == "promoted");
 }
+
+#[test]
+fn retention_waits_for_a_mirrored_queue_as_it_did_on_the_source() {
+    const CHECKS: &str = "--set=log.retention.check.interval.ms=100";
+    let [mut source, mut target] = planned_pair();
+    launch(&mut source, 0, &target.bootstrap(), &[CHECKS, "--set=log.retention.ms=1000"]);
+    launch(&mut target, 0, &source.bootstrap(), &[CHECKS]);
+    source.wait_ready(0);
+    target.wait_ready(0);
+    for (queue, topic) in [("q", "jobs"), ("named", "named"), ("limited", "limited")] {
+        run(&source, &format!("queue create {queue} --topic {topic} --partitions 1"));
+    }
+    run(&source, "config set topic limited retention.ms=1000 --yes");
+    // Retention deletes whole batches.
+    for line in ["queue send q a", "queue send q b", "queue send named a", "queue send named b"] {
+        run(&source, line);
+    }
+    mirror(&source, &target);
+    run(&target, "mirror promote old");
+    run(&target, "mirror delete old");
+
+    let api = crate::http::Api::of(&target, 0);
+    let start = |topic: &str| api.get(&format!("/topics/{topic}/partitions/0/offset"))["earliest_offset"].as_i64();
+    let await_start = |topic: &str, offset: i64| {
+        target.until(&format!("{topic} starts at {offset}"), || (start(topic) == Some(offset)).then_some(()));
+    };
+    run(&target, "queue send limited a");
+    await_start("limited", 1);
+    assert_eq!([start("jobs"), start("named")], [Some(0); 2]);
+    run(&target, "queue receive q --accept --wait 1m");
+    await_start("jobs", 1);
+    run(&target, "config set topic jobs retention.ms=2000 --yes");
+    await_start("jobs", 2);
+    assert_contains(&run(&target, "queue delete named"), &["did not create it"]);
+    await_start("named", 2);
+}

@@ -5,7 +5,7 @@ use super::ConfigType::{self, *};
 use super::Effect::{Does, Nothing};
 use super::broker::{STICKY_ONLY, TELEMETRY};
 use super::{ConfigDef, INT};
-use crate::image::queue_topics::CREATED_TOPIC_IDS;
+use crate::image::queue_topics::{CREATED_TOPIC_IDS, MIRRORED_TOPICS};
 
 /// The group config in which `rookery apply` records what an owner holds.
 pub const APPLY_CREATED: &str = "rookery.apply.created";
@@ -38,6 +38,7 @@ pub const GROUP_CONFIGS: &[ConfigDef] = &[
     def("rookery.share.delay.max.ms", Int(0, INT), "86400000", "a delay is never shortened"),
     does("rookery.share.delivery.delay.ms", Int(0, INT), "0", "minimum time between a record's timestamp and its first delivery, in milliseconds"),
     does("rookery.share.max.waiting.records", Int(100, 12_000_000), "12000000", "number of waiting records at which a share-partition stops reading new ones"),
+    does(MIRRORED_TOPICS, List, "", "ids of the mirrored topics whose copied `retention.ms` waits for this queue, each with that value; only a mirror should set it"),
     does("rookery.share.ordering", OneOf(&["none", "key"]), "none", "with `key`, a record is delivered only after the earlier records of its key are finished"),
     does("rookery.share.retry.backoff.max.ms", Int(0, INT), "900000", "maximum wait before a redelivery, in milliseconds"),
     does("rookery.share.retry.backoff.ms", Int(0, INT), "0", "wait before the first redelivery, in milliseconds; 0 disables backoff"),

@@ -2,7 +2,7 @@
 
 use super::{APPLY_CREATED, APPLY_PASSWORDS, OFFSET_RESET, OffsetReset};
 use crate::ids::TopicId;
-use crate::image::queue_topics::CREATED_TOPIC_IDS;
+use crate::image::queue_topics::{CREATED_TOPIC_IDS, MIRRORED_TOPICS, parse_mirrored_topic};
 use crate::record::DeadLetterOwner;
 use crate::schemas::CONTEXT_NAME;
 
@@ -30,6 +30,9 @@ pub(super) fn check(name: &str, value: &str) -> Result<(), &'static str> {
         }
         CREATED_TOPIC_IDS if value.split_terminator(',').any(|id| id.trim().parse::<TopicId>().is_err()) => {
             Err("must be a list of topic ids")
+        }
+        MIRRORED_TOPICS if value.split_terminator(',').any(|entry| parse_mirrored_topic(entry).is_none()) => {
+            Err("must be a list of TOPIC_ID:RETENTION_MS")
         }
         _ => Ok(()),
     }

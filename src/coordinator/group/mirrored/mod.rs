@@ -5,7 +5,7 @@
 //! | `types` | the request of a mirror's coordinator, and its response |
 //! | `selection` | the names that a mirror's patterns select |
 //! | `store` | fences that request, and writes what differs |
-//! | `waits` | makes OffsetFetch retriable while a missing offset may still be copied |
+//! | `waits` | makes OffsetFetch and the load of a share-partition retriable while a missing offset may still be copied |
 //! | `history` | adjusts the stored offsets after an adoption or a truncation |
 //!
 //! # Invariants
@@ -22,7 +22,8 @@
 //! 6. A *held* offset never moves a group past a record that is here, and never rewinds a copied
 //!    offset. It causes the same conflicts as any other.
 //! 7. Until the switch, OffsetFetch reports that a selected group has no offset only after a read
-//!    of the source that began after an earlier such fetch.
+//!    of the source that began after an earlier such fetch. Likewise, only then does a load start a
+//!    share-partition that has no state.
 
 mod history;
 mod selection;
@@ -37,7 +38,7 @@ pub use types::*;
 
 use super::records::OffsetAndMetadata;
 use rookery_raft::ids::{LeaderEpoch, TopicId};
-use rookery_raft::image::MetadataImage;
+pub(super) use rookery_raft::image::queue_topics::is_mirrored;
 use std::collections::BTreeMap;
 use waits::OffsetWaits;
 
@@ -80,8 +81,4 @@ pub(super) struct LogChange {
     pub is_adopted: bool,
     /// The lowest truncation, or `i64::MAX`.
     pub valid_end: i64,
-}
-
-pub(super) fn is_mirrored(image: &MetadataImage, topic_id: TopicId) -> bool {
-    image.mirrors().topic(topic_id).is_some_and(|topic| topic.state.is_mirrored())
 }

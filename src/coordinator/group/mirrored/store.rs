@@ -70,7 +70,9 @@ impl GroupShard {
         self.report_usage();
         let mut omitted = self.omitted_groups(scope, offsets);
         let waiting = self.mirrors.waits.report(scope);
-        omitted.extend(waiting.into_iter().map(|id| (id.clone(), self.has_share_type(&id))));
+        // A source that lacks share groups can confirm only for a consumer group that it is absent.
+        let is_copied_queue = |id: &GroupId| self.share_partitions_from(id, Origin::Copied).next().is_some();
+        omitted.extend(waiting.iter().map(|id| (id.clone(), is_copied_queue(id))));
         ShardResult::Stored { ticket, conflicts, omitted }
     }
 

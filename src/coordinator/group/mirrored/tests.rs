@@ -5,6 +5,7 @@ use crate::group::modern::fixture::Fixture;
 use crate::group::share::{LoadState, SharePartitionKey, StateEnd, WriteState};
 use crate::group::{FetchTopic, GroupRequest, GroupResponse, OffsetFetchRequest, bench};
 use rookery_base::planted::{Mistake, plant};
+use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::ConsumerGroupHeartbeatRequest;
 use rookery_raft::controller::{CommandResponse, ControllerCommand};
 use rookery_raft::ids::{NodeId, TopicIdPartition};
@@ -17,6 +18,8 @@ const MIRROR: &str = "old";
 const TOPIC: &str = "orders";
 const CLASSIC: &str = "g";
 const QUEUE: &str = "q";
+/// Unlike [`QUEUE`], the mirror selects it.
+const SELECTED_QUEUE: &str = "selected";
 
 struct Mirrored {
     fixture: Fixture,
@@ -47,7 +50,7 @@ impl Mirrored {
         let spec = MirrorSpec {
             source: vec!["source:9092".into()],
             topics: vec![".*".into()],
-            groups: vec![CLASSIC.into()],
+            groups: vec![CLASSIC.into(), SELECTED_QUEUE.into()],
             ..Default::default()
         };
         let adopt = vec![Adoption { topic: TOPIC.into(), source_topic_id: None, switch_offsets: vec![100] }];
@@ -89,7 +92,8 @@ impl Mirrored {
     fn request(&mut self, id: &str, offset: Option<i64>) -> (MirrorScope, ShardOffsets) {
         let offset = offset.map(|offset| CopiedOffset { offset, leader_epoch: 9, metadata: "note".into() });
         let offsets = offset.map(|offset| (self.partition, offset)).into_iter().collect();
-        let group = CopiedGroup { id: id.into(), is_share: id == QUEUE, offsets, is_complete: true };
+        let group =
+            CopiedGroup { id: id.into(), is_share: [QUEUE, SELECTED_QUEUE].contains(&id), offsets, is_complete: true };
         let mut request = (self.scope(), ShardOffsets { ticket: None, groups: vec![group], held: Vec::new() });
         let ShardResult::StaleTicket(ticket) = self.send(&request) else { panic!("accepted without a ticket") };
         request.1.ticket = Some(ticket);
@@ -142,6 +146,17 @@ impl Mirrored {
             let offsets = shard.read_for_client(now, request, out).unwrap();
             offsets.unstable.is_empty().then(|| offsets.topics[0].partitions[0].offset)
         })
+    }
+
+    /// Where a leader starts the selected queue, given 100 as the log end. `None` if it must retry.
+    fn start_queue(&mut self) -> Option<i64> {
+        let key = SharePartitionKey { group_id: SELECTED_QUEUE.into(), partition: self.partition };
+        let initial = Some(StateEnd { offset: 100, epoch: None });
+        let load = LoadState { key, leader_epoch: LeaderEpoch(99), initial, create_group: true };
+        match self.fixture.bench.call(move |shard, now, out| shard.load_share_state(now, &load, out)) {
+            Err(ErrorCode::UnstableOffsetCommit) => None,
+            loaded => Some(loaded.unwrap().end.offset),
+        }
     }
 
     /// The offset after a failover.
@@ -407,5 +422,23 @@ fn a_failover_or_a_local_commit_ends_the_wait_and_other_groups_have_none() {
             mirrored.consume(CLASSIC, 7)
         }
         assert_eq!(mirrored.fetch(CLASSIC), Some(if fails_over { -1 } else { 7 }));
+    }
+}
+
+#[test]
+fn a_queue_waits_through_held_offsets_for_the_copied_one_or_for_a_later_read_without_one() {
+    let mut mirrored = Mirrored::new();
+    assert_eq!(mirrored.start_queue(), None);
+    let (scope, mut offsets) = mirrored.request(SELECTED_QUEUE, Some(40));
+    offsets.held = std::mem::take(&mut offsets.groups);
+    mirrored.send(&(scope, offsets));
+    assert_eq!(mirrored.start_queue(), None);
+    assert_eq!(mirrored.copy(SELECTED_QUEUE, Some(40)), None);
+    assert_eq!(mirrored.start_queue(), Some(40));
+
+    let mut mirrored = Mirrored::new();
+    for start in [None, None, Some(100)] {
+        assert_eq!(mirrored.start_queue(), start);
+        mirrored.copy(SELECTED_QUEUE, None);
     }
 }

@@ -1,11 +1,11 @@
-//! Makes a consumer that has moved early wait for its offsets, so that `auto.offset.reset` skips
-//! no record.
+//! Makes a consumer that has moved early wait for its offsets, so that `auto.offset.reset` or
+//! `share.auto.offset.reset` skips no record.
 //!
 //! A wait belongs to one group and one mirrored partition, and exists only in memory.
 //!
 //! | from | to | by |
 //! |---|---|---|
-//! | (none) | `Begun` | an OffsetFetch of a selected group that finds no offset |
+//! | (none) | `Begun` | an OffsetFetch or a share-partition's load of a selected group that finds no offset |
 //! | `Begun` | `Reported` | the response to a mirror's request, which makes it read that group |
 //! | `Begun`, `Reported` | `Over` | a copied offset, unless the log start stands in for it |
 //! | `Reported` | `Over` | a complete read of the group without an offset for the partition |
@@ -17,6 +17,7 @@ use crate::group::{FetchedOffsets, GroupShard, OffsetFetchRequest};
 use crate::{Now, ShardOutput};
 use rookery_protocol::error::ErrorCode;
 use rookery_raft::ids::{TopicId, TopicIdPartition};
+use rookery_raft::image::MetadataImage;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -106,6 +107,11 @@ impl OffsetWaits {
     }
 }
 
+fn selects(image: &MetadataImage, mirror: &str, id: &str) -> bool {
+    let selection = image.mirrors().get(mirror).and_then(|mirror| Selection::of_groups(&mirror.spec).ok());
+    selection.is_some_and(|selection| selection.group(id))
+}
+
 impl GroupShard {
     /// [`Self::read_offsets`] without the named partitions for which the group must wait. Only a
     /// client that requires stable offsets expects a partition to be unstable (KIP-447). For any
@@ -132,7 +138,6 @@ impl GroupShard {
         for topic in offsets.topics.iter_mut().filter(|topic| is_mirrored(&image, topic.topic_id)) {
             let topic_id = topic.topic_id;
             let Some(name) = image.mirrors().topic(topic_id).map(|mirrored| &mirrored.mirror) else { continue };
-            let selects = || Some(Selection::of_groups(&image.mirrors().get(name)?.spec).ok()?.group(id));
             for fetched in &mut topic.partitions {
                 let key = TopicIdPartition { topic_id, partition: fetched.partition };
                 let latest = self.offsets.get(id, &topic.name, key.partition, true);
@@ -145,7 +150,7 @@ impl GroupShard {
                 if is_known || offsets.unstable.contains(&(topic.name.clone(), key.partition)) {
                     continue;
                 }
-                if *is_selected.entry(name).or_insert_with(|| selects() == Some(true)) {
+                if *is_selected.entry(name).or_insert_with(|| selects(&image, name, id)) {
                     fetched.offset = -1;
                     offsets.unstable.insert((topic.name.clone(), key.partition));
                     waiting.push(key);
@@ -157,6 +162,36 @@ impl GroupShard {
         if waiting.is_empty() {
             return false;
         }
+        self.begin_waits(now, id, waiting);
+        true
+    }
+
+    /// Whether the load of a share-partition must be repeated, because its start may be copied.
+    pub(in crate::group) fn awaits_start_offset(&mut self, now: Now, id: &GroupId, key: TopicIdPartition) -> bool {
+        let image = self.image.clone();
+        let Some(topic) = image.mirrors().topic(key.topic_id).filter(|it| it.state.is_mirrored()) else { return false };
+        let origin = self.origin(id, key);
+        let is_known = match self.mirrors.waits.0.get(id).and_then(|waits| waits.get(&key)) {
+            _ if origin == Some(Origin::Local) => true,
+            Some(wait) => wait.stage == WaitStage::Over,
+            None => origin.is_some() || image.partition(key).is_none(),
+        };
+        if is_known || !selects(&image, &topic.mirror, id) {
+            self.mirrors.waits.end(now, id, key);
+            return false;
+        }
+        self.begin_waits(now, id, vec![key]);
+        true
+    }
+
+    /// The origin of the latest offset or start offset, for a group of any type.
+    fn origin(&self, id: &GroupId, key: TopicIdPartition) -> Option<Origin> {
+        let topic = self.image.topics.by_id(key.topic_id)?;
+        let committed = self.offsets.get(id, &topic.name, key.partition, true).map(Origin::of);
+        committed.or_else(|| Some(self.stored_start_offset(id, key)?.0))
+    }
+
+    fn begin_waits(&mut self, now: Now, id: &GroupId, waiting: Vec<TopicIdPartition>) {
         if self.mirrors.waits.bytes() >= BYTES_MAX {
             self.expire_waits(now);
             self.mirrors.waits.retain(|_, _, wait| wait.stage != WaitStage::Over);
@@ -164,7 +199,6 @@ impl GroupShard {
         if self.mirrors.waits.bytes() < BYTES_MAX {
             self.mirrors.waits.begin(now, id, waiting);
         }
-        true
     }
 
     /// While a group waits for a topic, so do its members that have not fetched their offsets yet.
@@ -173,10 +207,7 @@ impl GroupShard {
         let mut topics =
             Vec::from_iter(waits.iter().filter(|(_, it)| it.stage != WaitStage::Over).map(|it| it.0.topic_id));
         topics.dedup();
-        let lacks_offset = |key: &TopicIdPartition| {
-            let topic = self.image.topics.by_id(key.topic_id);
-            topic.is_some_and(|topic| self.offsets.get(&group.id, &topic.name, key.partition, true).is_none())
-        };
+        let lacks_offset = |key: &TopicIdPartition| self.origin(&group.id, *key).is_none();
         let unfetched = group.offsets.keys().filter(|key| !waits.contains_key(key));
         let keys = unfetched.filter(|key| topics.binary_search(&key.topic_id).is_ok() && lacks_offset(key));
         let keys = keys.copied().collect();
@@ -187,8 +218,7 @@ impl GroupShard {
         let mut waits = std::mem::take(&mut self.mirrors.waits);
         waits.retain(|id, key, wait| {
             self.image.topics.by_id(key.topic_id).is_some_and(|topic| {
-                let offset = self.offsets.get(id, &topic.name, key.partition, true);
-                offset.is_none_or(|offset| Origin::of(offset) != Origin::Local)
+                self.origin(id, key) != Some(Origin::Local)
                     && (now.monotonic.saturating_sub(wait.at) < RETAINED || self.has_subscribers(id, &topic.name))
             })
         });

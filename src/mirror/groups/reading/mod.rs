@@ -79,7 +79,8 @@ impl Groups {
         }
         for (id, group) in &self.groups {
             if group.is_unsupported {
-                let message = "the source cannot describe a share group's offsets; share.auto.offset.reset applies";
+                let message = "the source cannot describe a share group's offsets; reset them here, or its consumers \
+                               wait for the switch and then follow share.auto.offset.reset";
                 findings.push(notice("group", id, message));
             }
             if let Some(error) = group.error.iter().chain(group.topic_errors.values()).find(|e| !e.is_retriable()) {

@@ -29,6 +29,7 @@ impl<L: CoordinatorLog> GroupCoordinator<L> {
     /// | GROUP_ID_NOT_FOUND | the partition has no state, and the load no `initial` |
     /// | UNKNOWN_TOPIC_OR_PARTITION | unknown here, or new to the group without `create_group` |
     /// | GROUP_MAX_SIZE_REACHED | there is no memory for a new share-partition |
+    /// | UNSTABLE_OFFSET_COMMIT | a mirror may still copy the start offset; retry |
     pub async fn load_share_state(&self, load: LoadState) -> Result<LoadedState, ErrorCode> {
         let id = load.key.group_id.clone();
         self.call(&id, WRITE, move |shard, now, out| shard.load_share_state(now, &load, out)).await?
@@ -136,6 +137,14 @@ impl GroupShard {
     ) -> Result<LoadedState, ErrorCode> {
         if load.initial.is_some_and(|initial| initial.offset < 0) {
             return Err(ErrorCode::InvalidRequest);
+        }
+        let SharePartitionKey { group_id, partition } = &load.key;
+        let is_startable = match self.modern::<ShareGroup>(group_id) {
+            Ok(group) => load.initial.is_some() || group.state.offset(*partition).is_some(),
+            Err(_) => load.initial.is_some() && load.create_group && !self.groups.contains(group_id),
+        };
+        if is_startable && self.awaits_start_offset(now, group_id, *partition) {
+            return Err(ErrorCode::UnstableOffsetCommit);
         }
         self.with_share_group(now, &load.key.group_id, load.create_group, out, |group, cx| group.state.load(cx, load))
             .map_err(|error| error.code)
