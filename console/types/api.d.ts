@@ -385,6 +385,13 @@ export interface paths {
       responses: { 204: { content?: never } };
     };
   };
+  "/admin/v1/mirrors/{mirror}/failover/preview": {
+    post: {
+      parameters: { path: { mirror: string }; query?: never };
+      requestBody: { content: { "application/json": Schemas["MirrorActionRequest"] } };
+      responses: { 200: { content: { "application/json": Schemas["ChangePreview"] } } };
+    };
+  };
   "/admin/v1/mirrors/{mirror}/pause": {
     post: {
       parameters: { path: { mirror: string }; query?: never };

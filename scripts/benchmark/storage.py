@@ -250,7 +250,7 @@ class Suite:
         partitions, records = self.sizes.partitions, self.sizes.bulk_records
         topic = self.filled(partitions, records, rate=0, keys=records // 2)
         # Kafka never compacts the active segment, and rolls it only on an append.
-        self.load.command("config", "set", "topic", topic, "segment.ms=1000")
+        self.load.command("config", "set", "topic", topic, "segment.ms=1000", "--yes")
         self.empty_caches(topic)
         time.sleep(1)
         self.run("keyed", topic, partitions=partitions, records=partitions, rate=0)

@@ -263,6 +263,15 @@ pub struct MirrorGroupsStatus {
     pub waiting_for: Option<String>,
 }
 
+impl MirrorGroupsStatus {
+    /// How old the offsets are, as a sentence.
+    pub fn age(&self, now_ms: i64) -> String {
+        let Some(read_ms) = self.read_ms else { return "group offsets have not been copied".to_owned() };
+        let age = rounded_duration(now_ms.saturating_sub(read_ms).max(0) as f64 / 1000.0);
+        format!("group offsets were read from the source {age} ago")
+    }
+}
+
 /// The topics and options of an action on a mirror.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
 #[serde(default, deny_unknown_fields)]

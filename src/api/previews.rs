@@ -10,9 +10,9 @@ use utoipa::ToSchema;
 #[derive(Debug, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct PreviewRequest {
-    /// At most 10, or 1,000 with `brief`.
+    /// At most 10. With `brief`, up to 1,000 config changes and deletions of topics.
     pub changes: Vec<ProposedChange>,
-    /// For configs, return only `values`, `losses` and `warnings`: neither validate nor count.
+    /// Neither validate configs, nor count the records that they or the deletion of a topic remove.
     #[serde(default)]
     pub brief: bool,
     /// For `rookery apply`.
@@ -73,6 +73,7 @@ pub struct PasswordSalt {
 }
 
 impl PreviewRequest {
+    pub const CHANGES_MAX: usize = 10;
     pub const BRIEF_CHANGES_MAX: usize = 1000;
 }
 
@@ -116,6 +117,10 @@ impl ProposedChange {
         Self { action, topic: None, group: None, broker: None, configs: BTreeMap::new(), offsets: Vec::new() }
     }
 
+    pub fn topic_deletion(topic: &str) -> Self {
+        Self { topic: Some(topic.to_owned()), ..Self::new(ProposedAction::DeleteTopic) }
+    }
+
     /// `None` resets a config.
     pub fn of_configs<'c>(
         resource: &ConfigResource,
@@ -142,6 +147,7 @@ impl ProposedChange {
             match topic_config_of_broker_config(name).map_or(name.as_str(), |def| def.name) {
                 "retention.ms" | "retention.bytes" => value != Some("-1"),
                 "cleanup.policy" | "delete.retention.ms" | "min.compaction.lag.ms" => true,
+                "max.compaction.lag.ms" | "segment.ms" | "segment.bytes" => true,
                 "remote.storage.enable" => value != Some("true"),
                 _ => false,
             }

@@ -7,7 +7,7 @@ use super::topic::CHANGE_MAX_MS;
 use super::{ClusterAddress, preview};
 use anyhow::{Context, Result};
 use clap::Args;
-use rookery_api::{ProposedAction, ProposedChange};
+use rookery_api::ProposedChange;
 use rookery_client::retry::Repeat;
 use rookery_protocol::messages::DeleteTopicsRequest;
 use rookery_protocol::messages::delete_topics::DeleteTopicState;
@@ -53,7 +53,7 @@ async fn confirm_deletion(cluster: &ClusterAddress, name: &str, confirm: Confirm
         let may_be_internal = name.starts_with('_') && !confirm.is_given();
         return if confirm.prompts() || may_be_internal { found } else { Ok(()) };
     }
-    let change = ProposedChange { topic: Some(name.to_owned()), ..ProposedChange::new(ProposedAction::DeleteTopic) };
+    let change = ProposedChange::topic_deletion(name);
     let losses = preview::of_deletion(cluster, change, &format!("topic {name}"), confirm).await?;
     match topic.is_internal {
         true => confirm.ask_for_name(losses, name),

@@ -53,7 +53,9 @@ fn weight(change: &Change) -> usize {
         Step::DeleteTopic(_) => DEFAULT_PARTITIONS,
         Step::Configure(..) | Step::Credentials(_) | Step::SetQuota(..) => 4 + change.details.len(),
         // These take requests of their own.
-        Step::SetUpQueue { .. } | Step::DeleteQueue(_) | Step::Register { .. } | Step::DeleteSubject => BATCH_WEIGHT,
+        Step::SetUpQueue { .. } | Step::DeleteQueue { .. } | Step::Register { .. } | Step::DeleteSubject => {
+            BATCH_WEIGHT
+        }
         Step::JoinGroups(_) | Step::LeaveGroups(_) | Step::ResetCompatibility => BATCH_WEIGHT,
     };
     entries + text / 256
@@ -241,7 +243,7 @@ async fn send_alone<A: Admin>(
             let mode = if change.action == Action::Create { Mode::Create } else { Mode::Configure };
             setup.run(admin.queues(), mode).await.map(|queue| warnings.extend(queue.warnings)).map_err(A::queue_error)
         }
-        Step::DeleteQueue(path) => {
+        Step::DeleteQueue { path, .. } => {
             let deleted = admin.http(Method::Post(json!({ "keep_topics": true, "dry_run": is_dry })), path).await;
             unless(ErrorCode::ResourceNotFound, deleted).map(drop)
         }

@@ -29,7 +29,7 @@ pub struct Change {
     pub kind: &'static str,
     pub name: String,
     pub details: Vec<String>,
-    /// The records that it deletes.
+    /// What it deletes, in the words of the cluster's preview.
     pub losses: Vec<String>,
     /// Whether it deletes a Deny, or takes a user out of the reach of one.
     pub lifts_deny: bool,
@@ -64,8 +64,12 @@ pub(crate) enum Step {
         topic: String,
         configs: Configs,
     },
-    /// The path in the HTTP API.
-    DeleteQueue(String),
+    DeleteQueue {
+        /// In the HTTP API.
+        path: String,
+        /// False if an interrupted deletion has left only the configs.
+        has_group: bool,
+    },
     /// A deletion has one request for each mechanism.
     Credentials(Vec<AlterUserScramCredentialsRequest>),
     JoinGroups(UserGroups),
@@ -171,7 +175,7 @@ impl Change {
             Step::Grow(_) => Phase::Growth,
             Step::DeleteTopic(_) => Phase::OldTopics,
             Step::SetUpQueue { .. } => Phase::Queues,
-            Step::DeleteQueue(_) => Phase::OldQueues,
+            Step::DeleteQueue { .. } => Phase::OldQueues,
             Step::Credentials(_) if self.action == Action::Delete => Phase::OldUsers,
             Step::Credentials(_) => Phase::Users,
             Step::JoinGroups(_) => Phase::Members,

@@ -13,7 +13,7 @@
 //! | `marks`, `ownership` | hashes of resources; the record of those that an owner holds |
 //! | `holding` | decides what an owner keeps, removes or leaves to another owner |
 //! | `plan`, `plan_topics`, `members`, `passwords`, `schemas` | the difference, as a list of changes |
-//! | `losses` | the cluster's preview of the config changes |
+//! | `losses` | the cluster's preview of the config changes and deletions |
 //! | `apply` | validates and sends the changes, in batches |
 //! | `export` | the cluster as a document |
 //! | `entries`, `startup`, `test_node` | what a broker applies when it starts |

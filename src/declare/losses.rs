@@ -1,37 +1,78 @@
-//! Asks the cluster what the config changes of a plan would lose.
+//! Asks the cluster what the config changes and deletions of a plan would lose.
 
 use crate::Error;
 use crate::admin::{self, Admin};
-use crate::change::{Action, Change, Step};
+use crate::change::{Action, Change, Refusal, Step};
 use crate::model::is_internal;
 use crate::state::Metadata;
-use rookery_api::{ChangePreview, PreviewRequest, ProposedChange};
+use rookery_api::{ChangePreview, PreviewRequest, ProposedAction, ProposedChange};
 use rookery_client::configs::of_group;
 use rookery_raft::record::ConfigResourceType;
 
-/// Sets the `losses` of each update. One that may lose data and gets no preview counts as a loss.
-pub async fn preview(admin: &mut impl Admin, metadata: &Metadata, changes: &mut [Change]) -> Result<(), Error> {
+/// Sets the `losses` of each change. One that may lose data and gets no preview counts as a loss.
+/// Returns the obstacles to deleting topics, because DeleteTopics has no dry run.
+///
+/// With `counts`, the first losses also have their amounts and the groups that have not read them.
+pub async fn preview(
+    admin: &mut impl Admin,
+    metadata: &Metadata,
+    changes: &mut [Change],
+    counts: bool,
+) -> Result<Vec<Refusal>, Error> {
     let has_topics = metadata.topics.keys().any(|name| !is_internal(name));
-    let mut doubtful: Vec<(ProposedChange, &mut Change)> =
-        changes.iter_mut().filter_map(|change| Some((proposed(change, has_topics)?, change))).collect();
-    for batch in doubtful.chunks_mut(PreviewRequest::BRIEF_CHANGES_MAX) {
-        let changes = batch.iter().map(|(proposed, _)| proposed.clone()).collect();
-        let request = PreviewRequest { changes, brief: true, ..Default::default() };
-        let response = admin::preview(admin, &request).await.map_err(Error::cannot("preview the config changes"))?;
+    let doubtful = changes.iter_mut().filter_map(|change| Some((proposed(change, has_topics)?, change)));
+    let (mut queues, mut others): (Vec<_>, Vec<_>) =
+        doubtful.partition(|(proposed, _)| proposed.action == ProposedAction::DeleteGroup);
+    let mut refusals = Vec::new();
+    for batch in
+        others.chunks_mut(PreviewRequest::BRIEF_CHANGES_MAX).chain(queues.chunks_mut(PreviewRequest::CHANGES_MAX))
+    {
+        let request = request(batch, true);
+        let response = admin::preview(admin, &request).await.map_err(Error::cannot("preview the changes"))?;
         let (previews, cause) = match response {
             Ok(response) => (response.previews, "the response omits it".to_owned()),
             Err(cause) => (Vec::new(), cause),
         };
         let mut previews = previews.into_iter();
-        for (_, change) in batch {
-            change.losses = previews.next().unwrap_or_else(|| ChangePreview::missing(&cause)).losses;
+        for (proposed, change) in batch {
+            let preview = previews.next().unwrap_or_else(|| ChangePreview::missing(&cause));
+            change.losses = preview.losses;
+            if proposed.action == ProposedAction::DeleteTopic {
+                refusals.extend(preview.obstacles.iter().map(|obstacle| change.refusal(obstacle)));
+            }
         }
     }
-    Ok(())
+    others.retain(|(_, change)| !change.losses.is_empty());
+    others.truncate(PreviewRequest::CHANGES_MAX);
+    if counts && refusals.is_empty() && !others.is_empty() {
+        count(admin, &mut others).await;
+    }
+    Ok(refusals)
+}
+
+/// Makes one attempt, because the losses are known without it.
+async fn count(admin: &mut impl Admin, lossy: &mut [(ProposedChange, &mut Change)]) {
+    let request = request(lossy, false);
+    let Ok(response) = admin.preview(&request).await else { return };
+    for ((_, change), preview) in lossy.iter_mut().zip(response.previews) {
+        if !preview.losses.is_empty() {
+            change.losses = [preview.losses, preview.details].concat();
+        }
+    }
+}
+
+fn request(batch: &[(ProposedChange, &mut Change)], brief: bool) -> PreviewRequest {
+    let changes = batch.iter().map(|(proposed, _)| proposed.clone()).collect();
+    PreviewRequest { changes, brief, ..Default::default() }
 }
 
 fn proposed(change: &Change, has_topics: bool) -> Option<ProposedChange> {
     let proposed = match &change.step {
+        Step::DeleteTopic(_) => return Some(ProposedChange::topic_deletion(&change.name)),
+        Step::DeleteQueue { has_group: true, .. } => {
+            let group = Some(change.name.clone());
+            return Some(ProposedChange { group, ..ProposedChange::new(ProposedAction::DeleteGroup) });
+        }
         _ if change.action != Action::Update => return None,
         Step::Configure(resource, _) if resource.kind == ConfigResourceType::Broker && !has_topics => return None,
         Step::Configure(resource, values) => {

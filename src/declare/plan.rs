@@ -127,7 +127,8 @@ pub(crate) async fn compare(
     planner.topics(admin, &metadata).await?;
     planner.groups(admin, &metadata).await?;
     planner.spare_queue_topics(admin, &metadata).await?;
-    losses::preview(admin, &metadata, &mut planner.changes).await?;
+    let obstacles = losses::preview(admin, &metadata, &mut planner.changes, purpose == Purpose::Command).await?;
+    planner.refusals.extend(obstacles);
     planner.members(admin).await?;
     planner.users(admin).await?;
     planner.acls(admin).await?;

@@ -271,12 +271,7 @@ impl<'a> Planner<'a> {
         if self.deletes(created, &marks, Wanted::new(topic.is_some(), is_left_alone), || format!("topic {name}")) {
             self.kept.extend(marks.iter().filter(|mark| self.ownership.has(**mark)));
             let change = Change::new(Action::Delete, "topic", name, Step::DeleteTopic(live.id), None);
-            let losses = vec!["deleting it deletes all its records".to_owned()];
-            let change = Change { releases: marks, losses, ..change }.marked(created);
-            let is_protected =
-                configs.iter().any(|c| c.name == DELETION_PROTECTION && c.value.as_deref() == Some("true"));
-            let refusal = change.refusal(format_args!("set {DELETION_PROTECTION} to false before pruning it"));
-            return (vec![change], Vec::from_iter(is_protected.then_some(refusal)));
+            return (vec![Change { releases: marks, ..change }.marked(created)], Vec::new());
         }
         let kind = match () {
             () if is_left_alone => Resource::LeftAlone,
@@ -386,8 +381,8 @@ impl<'a> Planner<'a> {
             let change = self.configure(&group, base(id), configs, kind);
             if is_deleted {
                 let path = format!("/v3/clusters/{}/share-groups/{}/delete", metadata.cluster_id, segment(id));
-                let mut deletion = Change::new(Action::Delete, "queue", id, Step::DeleteQueue(path), None).marked(mark);
-                deletion.losses.extend(exists.then(|| "deleting it discards the delivery state of its records".into()));
+                let step = Step::DeleteQueue { path, has_group: exists };
+                let deletion = Change::new(Action::Delete, "queue", id, step, None).marked(mark);
                 // The deletion removes the queue's configs, so it never runs without them. The next
                 // run drops their marks.
                 self.changes.extend(change.and_then(|change| without_queue_configs(change, base(id))));

@@ -72,6 +72,8 @@ test("mirrors are verified, paused, promoted and failed over", async ({
   await test.step("a failover names its risks, and needs the mirror's name", async () => {
     await click("Fail over");
     await expect(dialog).toContainText(`Topic ${payments} is stopped`);
+    await expect(dialog).toContainText(`topic ${payments}, as last known`);
+    await expect(dialog).toContainText("follows its auto.offset.reset");
     await expect(dialog.getByRole("button", { name: "Fail over" })).toBeDisabled();
     await expectAccessible(page);
     await dialog.getByLabel("Type standby to confirm").fill("standby");

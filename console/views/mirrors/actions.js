@@ -3,6 +3,7 @@
 import { api } from "../../lib/api.js";
 import * as format from "../../lib/format.js";
 import { html, nothing } from "../../lib/html.js";
+import { consequences } from "../../lib/preview.js";
 import { Resource, reloadAll } from "../../lib/resource.js";
 import { checkbox, confirmDestructive, dialog, notice, show, toast } from "../../lib/ui.js";
 import { operatorButton } from "../operations/parts.js";
@@ -11,8 +12,7 @@ import { abridged, findingText } from "./parts.js";
 /** @import { Schema } from "../../lib/api.js" */
 /** @typedef {Schema<"MirrorStatus">} Mirror */
 
-const HALTED = ["paused", "stopped", "resyncing"];
-const BEFORE_SWITCH = ["mirroring", "promoting", ...HALTED];
+const BEFORE_SWITCH = ["mirroring", "promoting", "paused", "stopped", "resyncing"];
 
 /** @param {Mirror} mirror */
 const unswitched = (mirror) => mirror.topics.filter((topic) => BEFORE_SWITCH.includes(topic.state));
@@ -89,43 +89,20 @@ function dryRun({ topics, findings }) {
 }
 
 /** @param {Mirror} mirror */
-function failOver(mirror) {
-  return confirmDestructive({
+async function failOver(mirror) {
+  const path = { mirror: mirror.name };
+  // A failover is for emergencies, so it does not depend on its preview.
+  const loses = await api
+    .post("/admin/v1/mirrors/{mirror}/failover/preview", { path })
+    .then(consequences, (error) => `The failover may lose data, and there is no preview: ${error.message}`);
+  await confirmDestructive({
     title: `Fail over ${mirror.name}`,
-    loses: html`<div class="stack">${risks(mirror)}</div>`,
+    loses: html`<div class="stack">${loses}</div>`,
     action: "Fail over",
     typeName: mirror.name,
     async onConfirm() {
-      await api.post("/admin/v1/mirrors/{mirror}/failover", { path: { mirror: mirror.name } });
+      await api.post("/admin/v1/mirrors/{mirror}/failover", { path });
       toast("The failover has begun");
     },
   });
-}
-
-/**
- * Each kind of risk is abridged separately, so that many of one kind do not hide another.
- * @param {Mirror} mirror
- */
-function risks(mirror) {
-  const topics = unswitched(mirror);
-  const lagOf = (/** @type {Schema<"MirrorTopicStatus">} */ { lag }) => Number(lag.records ?? Number.MAX_VALUE);
-  const behind = topics.filter(lagOf).sort((a, b) => lagOf(b) - lagOf(a));
-  const halted = topics.filter((topic) => HALTED.includes(topic.state));
-  const incomplete = topics.filter((topic) => topic.is_compacted && !topic.caught_up_ms);
-  const { read_ms } = mirror.groups;
-  return [
-    [`${format.plural(topics.length, "topic becomes", "topics become")} writable without contacting the source.`],
-    behind.map(({ name, lag }) => {
-      const amount = lag.records ? `at least ${format.plural(lag.records, "record")}` : "an unknown number of records";
-      return `Topic ${name} lacks ${amount}.`;
-    }),
-    halted.map(({ name, state, error }) => `Topic ${name} is ${state}: ${error ?? "it lacks later records"}.`),
-    incomplete.map(({ name }) => `The first copy of compacted topic ${name} is incomplete: any key may be missing.`),
-    mirror.findings.filter((finding) => finding.is_error).map(findingText),
-    [
-      "Records and topics that the source received after the last contact are missing.",
-      read_ms ? `Consumers repeat what they read after ${format.dateTime(read_ms)}.` : "Group offsets may be missing.",
-      "Open transactions are aborted in each partition, even if they have committed in another.",
-    ],
-  ].map(abridged);
 }

@@ -3,6 +3,7 @@
 import { api } from "../../lib/api.js";
 import * as format from "../../lib/format.js";
 import { html, nothing } from "../../lib/html.js";
+import { checkedPreviewOf, consequences } from "../../lib/preview.js";
 import { href, navigate } from "../../lib/router.js";
 import { checkbox, confirmDestructive, dialog, field, menu, toast } from "../../lib/ui.js";
 
@@ -113,10 +114,11 @@ async function deleteQueue(name, keep_topics) {
  * For a user who may not remove the queue's configs.
  * @param {string} name
  */
-function deleteState(name) {
-  return confirmDestructive({
+async function deleteState(name) {
+  const preview = await checkedPreviewOf({ action: "delete_group", group: name });
+  await confirmDestructive({
     title: `Delete queue ${name}?`,
-    loses: html`The queue loses its delivery state. Its topics and configs stay.`,
+    loses: html`${consequences(preview)}<div>Its topics and configs stay.</div>`,
     action: "Delete queue",
     async onConfirm() {
       await api.delete("/admin/v1/groups/{group}", { path: { group: name } });

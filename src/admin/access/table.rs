@@ -100,7 +100,8 @@ fn admin(method: &str, route: &str) -> Option<Rule> {
         | ("GET", "mirrors/{mirror}/access")
         | ("POST", "mirrors" | "mirrors/{mirror}/pause" | "mirrors/{mirror}/resume" | "mirrors/{mirror}/resync")
         | ("POST", "mirrors/{mirror}/promote" | "mirrors/{mirror}/failover" | "mirrors/{mirror}/reverse")
-        | ("POST", "mirrors/{mirror}/promote/preview" | "mirrors/{mirror}/attach")
+        | ("POST", "mirrors/{mirror}/promote/preview" | "mirrors/{mirror}/failover/preview")
+        | ("POST", "mirrors/{mirror}/attach")
         | ("PUT" | "DELETE", "mirrors/{mirror}") => AsNode(&[Cluster(Alter)]),
         ("GET", "tiering" | "tiering/points" | "why/tiering") => DIAGNOSTIC,
         // A restore under another name puts a topic's records under other ACLs.

@@ -1,13 +1,17 @@
 //! Actions on a mirror's topics. A response means that the action has begun, and the mirror's
 //! status shows when it has ended.
 
+use super::{disclosure, failover};
 use crate::extract::{JsonBody, NoQuery, Path};
 use crate::routing::routes;
 use crate::{Api, Caller, Problem};
 use axum::extract::{FromRequest, Request};
 use axum::http::StatusCode;
 use axum::{Json, RequestExt};
-use rookery_api::{AttachMirror, MirrorActionRequest, MirrorAttachPlan, MirrorPromotionPreview, MirrorVerification};
+use rookery_api::{
+    AttachMirror, ChangePreview, MirrorActionRequest, MirrorAttachPlan, MirrorPromotionPreview, MirrorVerification,
+};
+use rookery_client::now_ms;
 use rookery_raft::mirror::MirrorAction;
 use utoipa_axum::router::OpenApiRouter;
 
@@ -19,6 +23,7 @@ pub(super) fn routes() -> OpenApiRouter<Api> {
         .routes(routes!(promote_mirror))
         .routes(routes!(preview_mirror_promotion))
         .routes(routes!(fail_over_mirror))
+        .routes(routes!(preview_mirror_failover))
         .routes(routes!(reverse_mirror))
         .routes(routes!(attach_mirror))
         .routes(routes!(mirror_verification, verify_mirror))
@@ -36,10 +41,11 @@ impl FromRequest<Api> for ActionTarget {
     async fn from_request(mut request: Request, api: &Api) -> Result<Self, Problem> {
         request.extract_parts_with_state::<NoQuery, Api>(api).await?;
         let Path(mirror) = request.extract_parts_with_state::<Path<String>, Api>(api).await?;
-        let action = request.uri().path().rsplit('/').next().unwrap_or_default().to_owned();
+        let path = request.uri().path();
+        let action = path.strip_suffix("/preview").unwrap_or(path).rsplit('/').next().unwrap_or_default().to_owned();
         let JsonBody(body) = JsonBody::<MirrorActionRequest>::from_request(request, api).await?;
         // A caller must not believe that a failover has fenced the source.
-        if (body.fence || body.no_fence) && !matches!(action.as_str(), "promote" | "preview") {
+        if (body.fence || body.no_fence) && action != "promote" {
             return Err(Problem::bad_request("fence, no_fence: only `promote` takes them"));
         }
         if body.fence && body.no_fence {
@@ -127,6 +133,22 @@ async fn preview_mirror_promotion(
 )]
 async fn fail_over_mirror(caller: Caller, target: ActionTarget) -> Result<StatusCode, Problem> {
     target.act(&caller, MirrorAction::Failover).await
+}
+
+/// List what a failover would lose without beginning it
+#[utoipa::path(
+    post,
+    path = "/admin/v1/mirrors/{mirror}/failover/preview",
+    request_body = MirrorActionRequest,
+    responses((status = 200, body = ChangePreview))
+)]
+async fn preview_mirror_failover(caller: Caller, target: ActionTarget) -> Result<Json<ChangePreview>, Problem> {
+    let mirror = disclosure::status(&caller, &target.mirror, false).await?;
+    let names = &target.body.topics;
+    if let Some(name) = names.iter().find(|name| mirror.topics.iter().all(|topic| topic.name != **name)) {
+        return Err(Problem::not_found(format!("mirror {} has no topic {name}", mirror.name)));
+    }
+    Ok(Json(failover::preview(&mirror, names, now_ms())))
 }
 
 /// Produce the records since a promotion or failover back to the source

@@ -6,10 +6,12 @@
 //! | `actions` | changes of the topics' states, and verification |
 //! | `diagnosis` | the health check and `why` |
 //! | `disclosure` | reads a status for its caller; no other file reads one |
+//! | `failover` | what a failover would lose |
 
 mod actions;
 pub(super) mod diagnosis;
 mod disclosure;
+mod failover;
 
 use crate::extract::{JsonBody, NoQuery, Path, Query};
 use crate::routing::routes;

@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 
 const UNKNOWN_AMOUNT: &str = "an unknown number of records";
 
-pub async fn of_topic(api: &Api, caller: &Caller, name: &str) -> Result<ChangePreview, Problem> {
+pub async fn of_topic(api: &Api, caller: &Caller, name: &str, brief: bool) -> Result<ChangePreview, Problem> {
     caller.authorize(Action::topic(Describe, name))?;
     let image = caller.image();
     let topic = named::topic(&image, name)?;
@@ -25,8 +25,14 @@ pub async fn of_topic(api: &Api, caller: &Caller, name: &str) -> Result<ChangePr
         preview.obstacles.push(lacks_delete(caller, name));
     }
     let affected: BTreeMap<_, _> = extent::whole(topic, Cutoff::Before(i64::MAX)).collect();
-    extent::measure(api, caller, &affected, &mut preview).await?;
-    let records = preview.records.map_or(UNKNOWN_AMOUNT.to_owned(), |count| counted(count, "record"));
+    if !brief {
+        extent::measure(api, caller, &affected, &mut preview).await?;
+    }
+    let records = match preview.records {
+        Some(count) => counted(count, "record"),
+        None if brief => "all records".to_owned(),
+        None => UNKNOWN_AMOUNT.to_owned(),
+    };
     let loss = format!("deleting topic {name} removes {records} in {}", counted(affected.len(), "partition"));
     let consequence = match name {
         GROUP_METADATA_TOPIC => {

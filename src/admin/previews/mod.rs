@@ -10,7 +10,8 @@
 //! | `extent` | counts the affected records, and finds the groups that have not read them |
 //! | `words` | amounts, durations and sizes in sentences |
 //!
-//! `groups` previews the reset and the deletion of a group, and `moves` a reassignment.
+//! `groups` previews the reset and the deletion of a group, `moves` a reassignment, and `mirrors` a
+//! promotion and a failover.
 //!
 //! # Invariants
 //!
@@ -38,7 +39,6 @@ use rookery_raft::record::AclOperation::{Alter, Describe, DescribeConfigs};
 use rookery_security::acl::Action;
 use utoipa_axum::router::OpenApiRouter;
 
-const CHANGES_MAX: usize = 10;
 pub(super) const CONCURRENT_MAX: usize = 4;
 
 pub(super) fn routes() -> OpenApiRouter<Api> {
@@ -62,8 +62,10 @@ async fn preview_changes(
     _: NoQuery,
     JsonBody(PreviewRequest { changes, brief, owner, passwords }): JsonBody<PreviewRequest>,
 ) -> Result<Json<ChangePreviews>, Problem> {
-    let is_cheap = brief && changes.iter().all(|change| change.action == ProposedAction::AlterConfigs);
-    let limit = if is_cheap { PreviewRequest::BRIEF_CHANGES_MAX } else { CHANGES_MAX };
+    let needs_only_metadata =
+        |change: &ProposedChange| matches!(change.action, ProposedAction::AlterConfigs | ProposedAction::DeleteTopic);
+    let is_cheap = brief && changes.iter().all(needs_only_metadata);
+    let limit = if is_cheap { PreviewRequest::BRIEF_CHANGES_MAX } else { PreviewRequest::CHANGES_MAX };
     if changes.len() > limit {
         return Err(Problem::bad_request(format!("changes: expected at most {limit}")));
     }
@@ -99,7 +101,7 @@ async fn preview(api: &Api, caller: &Caller, change: &ProposedChange, brief: boo
     let group = || change.group.as_deref().ok_or_else(|| Problem::bad_request("changes: this action needs a group"));
     match change.action {
         ProposedAction::AlterConfigs => configs::preview(api, caller, change, brief).await,
-        ProposedAction::DeleteTopic => deletions::of_topic(api, caller, topic()?).await,
+        ProposedAction::DeleteTopic => deletions::of_topic(api, caller, topic()?, brief).await,
         ProposedAction::DeleteRecords => deletions::of_records(api, caller, topic()?, &change.offsets).await,
         ProposedAction::DeleteGroup => groups::preview_deletion(caller, group()?).await,
         ProposedAction::ResetOffsets => groups::preview_reset(api, caller, group()?, topic()?, &change.offsets).await,

@@ -32,7 +32,12 @@ pub fn loss(name: &str, old: &str, new: &str) -> Option<Loss> {
         "delete.retention.ms" => {
             format!("tombstones after {}, so a slower consumer misses deletions", duration(lowered(old, new)?))
         }
-        "min.compaction.lag.ms" => format!("superseded records after {}", duration(lowered(old, new)?)),
+        "min.compaction.lag.ms" | "max.compaction.lag.ms" | "segment.ms" => {
+            format!("superseded records after {}", duration(lowered(old, new)?))
+        }
+        "segment.bytes" => {
+            format!("superseded records beyond the newest {} of each partition", size(lowered(old, new)?))
+        }
         "cleanup.policy" if gains("compact") => "all but the latest record of each key".to_owned(),
         "cleanup.policy" if gains("delete") => {
             "records beyond the retention limits, even the latest of a key".to_owned()
@@ -47,7 +52,9 @@ pub fn loss(name: &str, old: &str, new: &str) -> Option<Loss> {
 pub fn takes_effect(name: &str, image: &MetadataImage, topic: &str) -> bool {
     match name {
         "retention.ms" | "retention.bytes" => image.is_retention_bound(topic),
-        "delete.retention.ms" | "min.compaction.lag.ms" => image.is_compacted(topic),
+        "delete.retention.ms" | "min.compaction.lag.ms" | "max.compaction.lag.ms" | "segment.ms" | "segment.bytes" => {
+            image.is_compacted(topic)
+        }
         _ => true,
     }
 }
@@ -91,7 +98,11 @@ mod tests {
             ("cleanup.policy", "compact,delete", "compact", false),
             ("remote.storage.enable", "true", "false", true),
             ("remote.storage.enable", "false", "true", false),
-            ("segment.ms", "2000", "1000", false),
+            ("segment.ms", "2000", "1000", true),
+            ("segment.ms", "1000", "2000", false),
+            ("segment.bytes", "2097152", "1048576", true),
+            ("max.compaction.lag.ms", "9223372036854775807", "1000", true),
+            ("flush.ms", "2000", "1000", false),
         ] {
             assert_eq!(loss(name, old, new).is_some(), is_loss, "{name}: {old} to {new}");
             let change = ProposedChange::of_configs(&ConfigResource::topic("t"), [(name, Some(new))]);

@@ -3,10 +3,10 @@
 use super::waiting::{self, Goal};
 use super::{MirrorScope, status};
 use crate::confirm::{Confirm, abridged};
-use crate::http::HttpAddress;
+use crate::http::{HttpAddress, Typed};
 use crate::output::{OutputArgument, counted};
 use anyhow::Result;
-use rookery_api::{MirrorStatus, MirrorTopicStatus};
+use rookery_api::{ChangePreview, MirrorStatus, MirrorTopicStatus};
 
 pub(super) fn resync(http: &HttpAddress, scope: &MirrorScope, confirm: Confirm, output: OutputArgument) -> Result<()> {
     let mirror = scope.status(http, false)?;
@@ -36,35 +36,13 @@ pub(super) fn fail_over(
 ) -> Result<()> {
     let before = scope.status(http, false)?;
     scope.check_topics(&before)?;
-    confirm.ask(risks(scope, &before), &format!("Fail over {}?", counted(before.topics.len(), "topic")))?;
+    // A failover is for emergencies, so it does not depend on a node that has the preview.
+    let preview = scope.post(http, "failover/preview").and_then(Typed::<ChangePreview>::parse);
+    let preview = preview.map_or_else(|error| ChangePreview::missing(format_args!("{error:#}")), |found| found.body);
+    confirm.ask(preview.lines(), &format!("Fail over {}?", counted(before.topics.len(), "topic")))?;
     scope.post(http, "failover")?;
     let after = waiting::until(http, scope, Goal::Switched, true)?;
     output.show(&after, || status::lines(outcome(&after)))
-}
-
-/// Only the lags are abridged: after the failover, the status no longer has the other causes.
-fn risks(scope: &MirrorScope, mirror: &MirrorStatus) -> Vec<String> {
-    let mut topics: Vec<_> = mirror.topics.iter().filter(|topic| !topic.has_switched()).collect();
-    topics.sort_by_key(|topic| std::cmp::Reverse(topic.lag.records.unwrap_or(i64::MAX)));
-    let mut risks = abridged(topics.iter().map(|topic| format!("topic {}, as last known: {}", topic.name, topic.lag)));
-    for MirrorTopicStatus { name, state, error, is_compacted, caught_up_ms, .. } in topics {
-        if matches!(state.as_str(), "stopped" | "paused" | "resyncing") {
-            risks.push(format!("topic {name} is {state}: {}", error.as_deref().unwrap_or("it lacks later records")));
-        }
-        if *is_compacted && caught_up_ms.is_none() {
-            risks.push(format!("topic {name} is compacted and its first copy is incomplete: any key may be missing"));
-        }
-    }
-    let errors = mirror.findings.iter().filter(|finding| finding.is_error || finding.kind == "user");
-    let errors = errors.filter(|finding| finding.kind != "topic" || scope.includes(&finding.subject));
-    risks.extend(errors.map(ToString::to_string));
-    let repeats = mirror.groups.read_ms.map_or("", |_| "; consumers repeat what they have read since");
-    risks.push(format!("{}{repeats}", status::offsets_age(mirror)));
-    risks.push("a group whose first offsets were held back begins at the log start".to_owned());
-    risks.push("a group that has no offsets here follows its auto.offset.reset, and may skip records".to_owned());
-    risks.push("records and topics that the source received after the last contact are missing".to_owned());
-    risks.push("open transactions are aborted in each partition, even if they have committed in another".to_owned());
-    risks
 }
 
 fn outcome(mirror: &MirrorStatus) -> Vec<String> {
@@ -88,17 +66,4 @@ fn outcome(mirror: &MirrorStatus) -> Vec<String> {
     let topics = counted(topics.len(), "topic");
     lines.push(format!("Failed over {topics}. Start the clients on this cluster, and keep them away from the source."));
     lines
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn an_incomplete_compacted_topic_is_named_among_many_others() {
-        let mut topics = vec![MirrorTopicStatus::default(); 100];
-        topics.push(MirrorTopicStatus { name: "table".into(), is_compacted: true, ..Default::default() });
-        let risks = risks(&MirrorScope::whole("m"), &MirrorStatus { topics, ..Default::default() });
-        assert!(risks.len() < 30 && risks.iter().any(|risk| risk.starts_with("topic table is compacted")), "{risks:?}");
-    }
 }

@@ -31,7 +31,7 @@ pub(super) fn describe(mirror: &MirrorStatus) -> String {
         format!("mirror {}: {}", mirror.name, mirror.summary()),
         format!("source: {} (cluster {})", settings.source.join(","), mirror.source_cluster_id),
         format!("rate:   {}/s{}", DecimalBytes(mirror.lag.bytes_per_second), throttle.unwrap_or_default()),
-        format!("groups: {}; {}", counted(mirror.groups.count, "group"), offsets_age(mirror)),
+        format!("groups: {}; {}", counted(mirror.groups.count, "group"), mirror.groups.age(now_ms())),
     ]);
     let mut topics = table(["topic", "state", "partitions", "copied", "lag", "behind", "left"]);
     let mut partitions = table(["partition", "end", "source end", "switched at", "copied", "lag", "behind", "left"]);
@@ -62,12 +62,6 @@ fn with_lag(mut cells: Vec<String>, lag: &MirrorLag) -> Vec<String> {
         or_dash(&lag.remaining_seconds.map(rounded_duration)),
     ]);
     cells
-}
-
-pub(super) fn offsets_age(mirror: &MirrorStatus) -> String {
-    let Some(read_ms) = mirror.groups.read_ms else { return "group offsets have not been copied".to_owned() };
-    let age = rounded_duration(now_ms().saturating_sub(read_ms).max(0) as f64 / 1000.0);
-    format!("group offsets were read from the source {age} ago")
 }
 
 /// The errors come last, where a long list does not hide them.

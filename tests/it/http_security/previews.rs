@@ -2,7 +2,7 @@
 
 use super::{Client, secured_node};
 use crate::harness::Cluster;
-use crate::mirroring::{assert_contains, exits, run};
+use crate::mirroring::{assert_contains, both_streams, exits, run};
 use serde_json::{Value, json};
 
 const ROUTE: &str = "/admin/v1/previews";
@@ -74,9 +74,16 @@ fn a_config_preview_has_the_parsed_value_the_loss_and_the_obstacles() {
         ("table", json!({ "retention.ms": "1h", "cleanup.policy": "delete" }), 2),
         ("table", json!({ "min.compaction.lag.ms": null }), 1),
         ("table", json!({ "delete.retention.ms": "1h" }), 1),
-        ("t", json!({ "delete.retention.ms": "1h" }), 0),
+        ("table", json!({ "segment.bytes": "10M" }), 1),
+        ("table", json!({ "segment.ms": "2h" }), 1),
+        ("table", json!({ "max.compaction.lag.ms": "2h" }), 1),
+        ("table", json!({ "segment.ms": "30d" }), 0),
+        ("t", json!({ "delete.retention.ms": "1h", "segment.ms": "1h", "segment.bytes": "10M" }), 0),
     ] {
         assert_eq!(alter(topic, configs.clone())["losses"].as_array().unwrap().len(), losses, "{topic}: {configs}");
+    }
+    for command in ["topic table segment.bytes=10M", "broker all log.roll.ms=1h"] {
+        assert_contains(&exits(1, &cluster, &format!("config set {command}")), &["superseded records", "--yes"]);
     }
     assert!(!run(&cluster, "config get topic t").contains("86400000"), "a preview changes nothing");
 
@@ -117,6 +124,36 @@ fn a_deletion_preview_names_the_groups_that_the_caller_may_describe() {
 }
 
 #[test]
+fn apply_shows_the_losses_and_obstacles_of_the_preview() {
+    let cluster = start(&[]);
+    let apply = |flags: &str, file: &str| {
+        let arguments = Vec::from_iter(["apply", "-"].into_iter().chain(flags.split_whitespace()));
+        let output = cluster.rookery_fallible(&arguments, file);
+        (output.status.code().unwrap(), both_streams(&output))
+    };
+    let await_refusal = |flags: &str, file: &str, part: &str| {
+        cluster
+            .until(part, || Some(apply(flags, file)).filter(|(code, printed)| *code == 1 && printed.contains(part)))
+            .1
+    };
+    await_refusal("", "topics: [{name: t, config: {retention.ms: 0}}]", "topic t: group mine has not read up to 6");
+
+    let more = Vec::from_iter((0..11).map(|n| format!("{{name: z{n}}}"))).join(", ");
+    let file = format!("{{owner: shop, topics: [{{name: orders, partitions: 1}}, {more}], queues: [{{name: jobs}}]}}");
+    assert_eq!(apply("", &file).0, 0);
+    cluster.produce("orders", 0..5);
+    run(&cluster, "group reset billing orders --to 2");
+    let printed = await_refusal("--prune", "owner: shop", "topic orders: group billing has not read up to 3");
+    let losses = ["deleting topic orders removes 5 records", "z9 removes all records", "queue jobs: deleting group"];
+    assert_contains(&printed, &losses);
+
+    run(&cluster, "config set topic z9 deletion.protection.enable=true");
+    let printed = await_refusal("--prune --accept-data-loss", "owner: shop", "nothing was changed");
+    assert_contains(&printed, &["topic z9: ", "first run `rookery config unset topic z9 deletion.protection.enable`"]);
+    assert_eq!(cluster.consume("orders").len(), 5);
+}
+
+#[test]
 fn a_missing_preview_counts_as_a_loss() {
     let cluster = start(&["http.over.kafka.enable=false"]);
     // An admin's command finds the HTTP port.
@@ -132,7 +169,7 @@ fn a_missing_preview_counts_as_a_loss() {
         let (is_done, printed) = as_team(&format!("{line} {flag}"), input);
         assert!(is_done, "{line}: {printed}");
     }
-    for harmless in ["config set topic t retention.ms=-1 segment.ms=1h", "group reset mine t --to 0"] {
+    for harmless in ["config set topic t retention.ms=-1 flush.ms=1h", "group reset mine t --to 0"] {
         let (is_done, printed) = as_team(harmless, "");
         assert!(is_done, "{harmless}: {printed}");
     }

@@ -103,7 +103,7 @@ fn admin(method: &str, route: &str) -> Option<Recording> {
             "groups",
             "exclude_groups",
         ]),
-        ("POST", "mirrors/{mirror}/promote/preview") => NoChange,
+        ("POST", "mirrors/{mirror}/promote/preview" | "mirrors/{mirror}/failover/preview") => NoChange,
         ("POST", "mirrors/{mirror}/attach") => change(&["mirror", "dry_run", "discard", "topics"]),
         ("DELETE", "mirrors/{mirror}") => change(&["mirror"]),
         ("POST", "mirrors/{mirror}/pause" | "mirrors/{mirror}/resume" | "mirrors/{mirror}/resync")
