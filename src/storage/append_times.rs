@@ -1,8 +1,8 @@
 //! When the records of a partition were appended, which their timestamps do not tell.
 //!
 //! Lag in seconds counts from these wall-clock times. They are stored in the partition's metadata,
-//! and a replica that copies old records takes them from its leader. No deletion depends on them:
-//! retention and compaction count from the arrival on this replica (`partition_log/arrivals.rs`).
+//! and a replica that copies old records takes them from its leader. They can delay compaction, but
+//! justify no deletion: that counts from the arrival on this replica (`partition_log/arrivals.rs`).
 //!
 //! # Invariants
 //!
@@ -74,6 +74,14 @@ impl AppendTimes {
     /// The time of the last append.
     pub(crate) fn latest_ms(&self) -> Option<i64> {
         self.spans.last().map(|last| last.latest_ms)
+    }
+
+    /// The first offset from `start` on that may have been appended after `time_ms`, among those
+    /// whose interval has a known beginning.
+    pub(crate) fn first_known_after(&self, time_ms: i64, start: i64) -> Option<i64> {
+        let is_later = |span: &Span| span.end_offset > start && span.earliest_ms > 0 && span.latest_ms > time_ms;
+        let earlier = &self.spans[..self.spans.iter().position(is_later)?];
+        Some(earlier.last().map_or(start, |span| span.end_offset.max(start)))
     }
 
     /// Records an append. Offsets that already have a time keep it.

@@ -6,18 +6,12 @@ use crate::message::RUN_BYTES_MAX;
 use bytes::Bytes;
 use rookery_base::planted::planted;
 use rookery_protocol::batch::RecordBatchHeader;
-use rookery_raft::controller::DiskSpace;
 use rookery_raft::ids::LeaderEpoch;
 use rookery_storage::{
     CleanerBacklog, CleanerBounds, CleanerPass, CleanerPolicy, CompactionState, PartitionLog, PeerBatch, RepairError,
     Repaired, StorageError,
 };
 use std::collections::BTreeMap;
-
-/// The `segment.ms` of logs above [`LOW_DISK_LOG_BYTES`] while their disk refuses producers.
-const LOW_DISK_SEGMENT_MS: i64 = 5 * 60 * 1000;
-/// A smaller log keeps its head, because compacting it would free next to nothing.
-const LOW_DISK_LOG_BYTES: u64 = 1 << 20;
 
 /// A replica's versions of some batches, as [`PartitionLog::read_for_repair`] returns them.
 pub(crate) struct BatchVersions {
@@ -31,7 +25,7 @@ impl Partition {
     pub(crate) fn cleaner_backlog(&self, policy: &CleanerPolicy) -> Result<CleanerBacklog, StorageError> {
         let log = self.log();
         let now_ms = self.context.clock.wall_ms();
-        log.cleaner_backlog(&self.policy_at(&log, policy, now_ms), self.cleaner_bounds(&log), now_ms)
+        log.cleaner_backlog(&self.policy_at(policy, now_ms), self.cleaner_bounds(&log), now_ms)
     }
 
     /// See [`PartitionLog::start_delete_retention`].
@@ -54,20 +48,16 @@ impl Partition {
         }
         let now_ms = self.context.clock.wall_ms();
         let mut pass =
-            log.begin_cleaning(&self.policy_at(&log, policy, now_ms), self.cleaner_bounds(&log), map_bytes, now_ms)?;
+            log.begin_cleaning(&self.policy_at(policy, now_ms), self.cleaner_bounds(&log), map_bytes, now_ms)?;
         if let (Some(pass), Some(prefix)) = (&mut pass, &self.compaction.lock().clean_prefix) {
             prefix.skip_in(pass);
         }
         Ok(pass)
     }
 
-    /// A disk that is low shortens the head, or producers could be refused until `segment.ms` ends.
     /// While the clock guard distrusts `now_ms`, nothing ends by time.
-    fn policy_at(&self, log: &PartitionLog, policy: &CleanerPolicy, now_ms: i64) -> CleanerPolicy {
+    fn policy_at(&self, policy: &CleanerPolicy, now_ms: i64) -> CleanerPolicy {
         let mut policy = *policy;
-        if self.context.disk_space_of(log) != DiskSpace::Ample && log.size_bytes() > LOW_DISK_LOG_BYTES {
-            policy.segment_ms = policy.segment_ms.min(LOW_DISK_SEGMENT_MS);
-        }
         if !self.context.stalls.clock().trusts(now_ms) {
             policy.delete_retention_ms = i64::MAX;
             policy.max_lag_ms = i64::MAX;

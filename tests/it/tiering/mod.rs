@@ -2,6 +2,7 @@
 
 mod backfill;
 mod clouds;
+mod compaction;
 mod configs;
 mod fixture;
 mod privacy;

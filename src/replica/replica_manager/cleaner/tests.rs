@@ -210,15 +210,15 @@ async fn the_schemas_topic_has_a_small_head() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_low_disk_shortens_the_head_of_large_logs_to_five_minutes() {
-    let mut broker = Broker::new(&[alone("t", TOPIC), alone("u", OTHER_TOPIC)].concat());
+async fn a_low_disk_leaves_the_head_alone_until_segment_ms_is_lowered() {
+    let mut broker = Broker::new(&alone("t", TOPIC));
     broker.set("log.roll.ms", WEEK_MS);
     broker.produce_much(P);
-    broker.produce(Q, "aa");
-    broker.clock.advance(Duration::from_secs(300));
+    broker.clock.advance(Duration::from_secs(3600));
     broker.produce(P, "aa");
-    assert_eq!(broker.due(), []);
     broker.manager.set_disk_space(DiskSpace::Low);
+    assert_eq!(broker.due(), []);
+    broker.set("log.roll.ms", "300000");
     assert_eq!(broker.due(), [P]);
     broker.clean().await;
     assert_eq!(broker.offsets(), [19, 20, 21]);

@@ -11,10 +11,15 @@
 //!    - It is half of `max.compaction.lag.ms` old, and the first dirty batch has reached that lag.
 //!      Without the margin, a busy log would be due again as soon as a pass ends.
 //!    - Another replica has compacted it, and waits for this one.
+//!
+//!    A low disk is no such evidence: a refused write can be retried, but a removed update is
+//!    gone.
 //! 2. A batch ages from its arrival, so no timestamp shortens or extends its time in the head.
 //! 3. The arrival of a batch that an open found is unknown, so its timestamp also counts. Otherwise
 //!    restarts could delay compaction for ever. As in Kafka, `segment.ms` is then measured against
 //!    a later batch, so a log whose timestamps are all old keeps its head.
+//! 4. Nor does a timestamp end `segment.ms` for a batch whose stored append time is more recent. So
+//!    a restart does not expose a backfill.
 
 use super::super::{LogState, PartitionLog};
 use super::backlog::{CleanerPolicy, DirtyStart};
@@ -35,6 +40,8 @@ struct AgeLimit {
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct TimestampLimit {
     found_end: i64,
+    /// No batch from here on is old enough, whatever its timestamp.
+    recent_start: i64,
     now_ms: i64,
     age_ms: i64,
     /// `max.compaction.lag.ms` is a deadline, so it does not wait for a later batch.
@@ -65,7 +72,15 @@ impl LogState {
         let stored_end = self.arrivals.stored_for(age_ms, now_ms).max(self.dirty_start()).min(decided_end);
         let found_end = self.arrivals.found_end().min(decided_end);
         let now_ms = now_ms - now_ms % (age_ms / STEPS_PER_AGE).max(1);
-        let timestamps = (stored_end < found_end).then_some(TimestampLimit { found_end, now_ms, age_ms, is_overdue });
+        let recent = self.append_times.first_known_after(now_ms.saturating_sub(age_ms), stored_end);
+        let recent_start = recent.filter(|_| !is_overdue).map_or(found_end, |recent| recent.min(found_end));
+        let timestamps = (stored_end < recent_start).then_some(TimestampLimit {
+            found_end,
+            recent_start,
+            now_ms,
+            age_ms,
+            is_overdue,
+        });
         AgeLimit { stored_end, timestamps }
     }
 }
@@ -120,14 +135,14 @@ impl PartitionLog {
     }
 
     fn end_of_old_timestamps(&self, start: i64, limit: TimestampLimit) -> Result<i64, StorageError> {
-        let TimestampLimit { found_end, mut now_ms, age_ms, is_overdue } = limit;
+        let TimestampLimit { found_end, recent_start, mut now_ms, age_ms, is_overdue } = limit;
         if !is_overdue {
             let last = self.noted(self.batches(found_end - 1..found_end, 0).next().transpose())?;
             let Some(header) = last.and_then(|last| last.header.ok()) else { return Ok(start) };
             now_ms = now_ms.min(header.max_timestamp);
         }
-        let young = self.first_batch_after(now_ms.saturating_sub(age_ms), start..found_end)?;
-        Ok(young.unwrap_or(found_end).max(start))
+        let young = self.first_batch_after(now_ms.saturating_sub(age_ms), start..recent_start)?;
+        Ok(young.unwrap_or(recent_start).max(start))
     }
 
     /// Raises `end` to a peer's clean offset. That lies inside a batch if the peer's map was full,

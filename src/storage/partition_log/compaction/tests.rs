@@ -183,6 +183,20 @@ fn after_a_restart_segment_ms_counts_between_timestamps_and_the_maximum_lag_from
 }
 
 #[test]
+fn after_a_restart_a_backfill_stays_for_segment_ms_from_its_stored_append_time() {
+    let mut f = Fixture::new(CleanerPolicy { segment_ms: 160_000, ..LAZY });
+    f.log.store_append_times();
+    f.put_at("aa", 1);
+    f.now_ms += 100_000;
+    f.put_at("aa", 2);
+    f.put_at("aa", 900_000);
+    f.restart();
+    assert_eq!(f.clean().len(), 6);
+    f.now_ms += 60_000;
+    assert_eq!(f.clean(), [1, 2, 3, 4, 5]);
+}
+
+#[test]
 fn polling_a_log_that_is_mostly_head_reads_nothing() {
     let mut f = Fixture::new(CleanerPolicy { segment_ms: 160_000, min_dirty_ratio: 0.5, ..LAZY });
     f.put_at("abc", 1);
