@@ -1,16 +1,25 @@
 //! What both ends of a replication stream need from their broker: its partitions, and its limits
 //! on replication rate and memory.
+//!
+//! # Invariants
+//!
+//! 1. A replica in the ISR is never throttled, because producers wait for it.
+//! 2. A copy that the cluster has started by itself, for the balancer or a capped topic, takes at
+//!    most `balancer.bytes.per.second` on top of the new records. So it ends at any produce rate.
 
 use super::follower::throttle::Throttle;
 use super::partition::Partition;
 use super::table::PartitionTable;
+use parking_lot::Mutex;
 use rookery_base::planted::planted;
 use rookery_raft::controller::balancer_control::running_move;
+use rookery_raft::controller::capped_topics::is_capped;
 use rookery_raft::ids::{NodeId, TopicIdPartition};
 use rookery_raft::image::MetadataImage;
 use rookery_raft::image::broker_configs::BrokerConfigs;
 use rookery_raft::image::config_def::{FOLLOWER_THROTTLED_RATE, FOLLOWER_THROTTLED_REPLICAS, is_listed_replica};
 use rookery_raft::record::StateTable;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -40,8 +49,10 @@ pub(super) struct LocalReplicas {
     /// Memory for all replication responses, in both directions.
     memory_bytes: usize,
     throttle: Throttle,
-    /// For the replicas that the balancer is adding to this broker.
+    /// For the replicas that the balancer, or the growth of a capped topic, adds to this broker.
     balancer_throttle: Throttle,
+    /// The lowest lag that each new replica of a capped topic has had.
+    lowest_lags: Mutex<BTreeMap<TopicIdPartition, i64>>,
 }
 
 impl LocalReplicas {
@@ -58,6 +69,7 @@ impl LocalReplicas {
             memory_bytes,
             throttle: Throttle::default(),
             balancer_throttle: Throttle::with_credit(FETCH_TIME),
+            lowest_lags: Mutex::default(),
         }
     }
 
@@ -66,6 +78,7 @@ impl LocalReplicas {
         let rate = self.broker_configs.number(image, FOLLOWER_THROTTLED_RATE);
         self.throttle.set_rate(u64::try_from(rate).unwrap_or_default());
         self.balancer_throttle.set_rate(self.configured_balancer_rate(image));
+        self.lowest_lags.lock().retain(|id, _| self.is_growth_copy(image, *id));
     }
 
     pub fn set_balancer_rate(&self, bytes_per_second: Option<u64>) {
@@ -80,13 +93,33 @@ impl LocalReplicas {
     fn is_balancer_copy(&self, id: TopicIdPartition) -> bool {
         let image = self.table.image.load();
         !image.configs.table(StateTable::AutomaticMoves).is_empty()
-            && image.partition(id).is_some_and(|p| p.adding.contains(&self.node) && !p.isr.contains(&self.node))
+            && self.is_being_added(&image, id)
             && running_move(&image, id).is_some()
             && !planted!(UnthrottledMove)
     }
 
-    /// A replica in the ISR is never throttled, because producers wait for it. So the topic's list
-    /// is parsed only for a replica that is catching up, and never while metadata is applied.
+    fn is_growth_copy(&self, image: &MetadataImage, id: TopicIdPartition) -> bool {
+        self.is_being_added(image, id) && is_capped(image, id.topic_id)
+    }
+
+    fn is_being_added(&self, image: &MetadataImage, id: TopicIdPartition) -> bool {
+        image.partition(id).is_some_and(|p| p.adding.contains(&self.node) && !p.isr.contains(&self.node))
+    }
+
+    /// Whether the replica is closer to its leader than ever. Other responses only make up for new
+    /// records, whose rate the balancer does not add for a growing topic.
+    fn has_gained(&self, id: TopicIdPartition) -> bool {
+        let lag = self.table.get(id).map_or(0, |partition| partition.lag());
+        let mut lowest_lags = self.lowest_lags.lock();
+        let lowest = lowest_lags.remove(&id).unwrap_or(i64::MAX);
+        if lag > 0 {
+            lowest_lags.insert(id, lowest.min(lag));
+        }
+        lag < lowest
+    }
+
+    /// The topic's list is parsed only for a replica that is catching up, and never while metadata
+    /// is applied.
     fn is_throttled(&self, id: TopicIdPartition) -> bool {
         let image = self.table.image.load();
         let (Some(topic), Some(partition)) = (image.topics.by_id(id.topic_id), image.partition(id)) else {
@@ -109,10 +142,13 @@ impl Replicas for LocalReplicas {
         if bytes > 0 && self.is_balancer_copy(id) {
             return self.balancer_throttle.pause_after(bytes, now);
         }
-        if !self.throttle.is_on() || !self.is_throttled(id) {
-            return Duration::ZERO;
+        if self.throttle.is_on() && self.is_throttled(id) {
+            return self.throttle.pause_after(bytes, now);
         }
-        self.throttle.pause_after(bytes, now)
+        if bytes > 0 && self.is_growth_copy(&self.table.image.load(), id) && self.has_gained(id) {
+            return self.balancer_throttle.pause_after(bytes, now);
+        }
+        Duration::ZERO
     }
 
     /// One response per other broker is in flight in each direction. Each gets an equal share, so

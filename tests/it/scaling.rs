@@ -80,6 +80,26 @@ fn one_node_becomes_three_that_keep_records_and_offsets_without_the_first() {
 }
 
 #[test]
+fn a_capped_topic_grows_at_the_balancers_rate() {
+    let mut cluster = first_node(&[]);
+    cluster.rookery(&["config", "set", "broker", "all", "balancer.bytes.per.second=1024"], "");
+    cluster.rookery(&["topic", "create", "capped", "--partitions", "1"], "");
+    cluster.rookery(&["produce", "capped"], &format!("{}\n", "x".repeat(100_000)).repeat(300));
+    (1..3).for_each(|i| cluster.launch(i));
+    (1..3).for_each(|i| cluster.wait_ready(i));
+    wait_for(&cluster, 0, GROUP_METADATA_TOPIC, 3, 3);
+    // A larger copy that begins later and has no throttle ends first.
+    cluster.rookery(&["produce", "t"], &format!("{}\n", "x".repeat(100_000)).repeat(400));
+    cluster.admin_well(&["reassign", "replication-factor", "3", "--topic", "t", "--no-wait"]);
+    wait_for(&cluster, 0, "t", 3, 3);
+    assert!(has(&cluster, 0, "capped", 3, 1));
+    cluster.produce("capped", 0..1);
+
+    cluster.rookery(&["config", "unset", "broker", "all", "balancer.bytes.per.second"], "");
+    wait_for(&cluster, 0, "capped", 3, 3);
+}
+
+#[test]
 fn plans_and_restarts_work_and_an_explicit_offsets_factor_stays() {
     let mut cluster = first_node(&["--set", "offsets.topic.replication.factor=1"]);
     (1..3).for_each(|i| cluster.launch(i));

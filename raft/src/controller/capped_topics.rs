@@ -8,7 +8,8 @@
 //!
 //! - Only a topic with that entry grows, and never beyond its factor.
 //! - The entry ends with the topic, when all partitions have the factor, or when an operator
-//!   chooses another factor or cancels an increase.
+//!   chooses another factor or cancels an increase. So it lasts while the new replicas are copied,
+//!   and their brokers throttle the copies by it.
 
 use super::internal_growth::Growth;
 use super::partition_control::PartitionControl;
@@ -49,6 +50,11 @@ pub(super) fn mark(image: &MetadataImage, setting: Option<i16>, topic: &str, id:
     let is_internal = COORDINATOR_TOPICS.contains(&topic) || topic == SCHEMAS_TOPIC;
     (is_capped && !is_internal && image.features.is_finalized(FeatureLevel::METADATA_9))
         .then(|| StateTable::Bootstrap.put(key(id), BUILT_IN_FACTOR.to_string()))
+}
+
+/// Whether the topic was capped, and has not finished growing.
+pub fn is_capped(image: &MetadataImage, id: TopicId) -> bool {
+    uncapped_factor(image, id).is_some()
 }
 
 /// The record that removes the topic's entry, if it has one.

@@ -14,7 +14,7 @@ const YEAR_MS: i64 = 365 * 24 * 3_600_000;
 #[rustfmt::skip]
 pub(super) const CONFIGS: &[ConfigDef] = &[
     live("balancer.bytes.per.hour", Long(0, LONG), "1099511627776", Does("Rookery extension: bytes that the balancer may copy per hour to even out load; healing is not limited")),
-    live("balancer.bytes.per.second", Long(1024, LONG), "52428800", Does("Rookery extension: maximum rate at which a broker copies existing records for the balancer, in bytes per second")),
+    live("balancer.bytes.per.second", Long(1024, LONG), "52428800", Does("Rookery extension: maximum rate at which a broker copies existing records for the balancer and for topics that grow by themselves, in bytes per second")),
     live("balancer.cooldown.ms", Long(0, YEAR_MS), "3600000", Does("Rookery extension: how long the balancer leaves a reassigned partition alone, except for repair, in milliseconds")),
     live("balancer.copies.per.broker", Int(1, 1000), "2", Does("Rookery extension: maximum number of replicas that the balancer copies to a broker at once")),
     live("balancer.disk.max.percent", Int(1, 100), "80", Does("Rookery extension: disk use above which the balancer moves replicas off a broker")),
