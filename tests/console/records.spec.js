@@ -206,6 +206,17 @@ test("exports can be imported, hold no formulas, and say if partial", async ({ p
   expect(csv.text.split("\r\n")[1]).toBe(`"0","0","${INT64_MAX}","'=1+1","text","' @a;'-b\n'""+c""","text","[]"`);
 });
 
+test("an export of the newest records has the order of the log", async ({ page, cluster, open, topic }) => {
+  // More than one page, with timestamps that fall.
+  const now = Date.now();
+  await cluster.produce(topic, inOrder(Array.from({ length: 1100 }, (_, n) => ({ value: "v", timestamp: now - n }))));
+  await open(`/topics/${topic}/records`);
+  await button(page, "Export").click();
+  const { text } = await download(page, button(page.getByRole("dialog"), "Export"));
+  const lines = text.trim().split("\n");
+  expect(lines.map((line) => JSON.parse(line).offset)).toEqual([...Array(1100).keys()]);
+});
+
 test("a deletion removes only the records that it named", async ({ page, cluster, open, topic }) => {
   await cluster.produce(topic, inOrder([{ value: "a" }, { value: "b" }, { value: "c" }]));
   await open(`/topics/${topic}/records`);

@@ -107,7 +107,10 @@ class ExportFile {
         if (records.some(({ decoded }) => decoded?.key?.is_retriable || decoded?.value?.is_retriable)) {
           this.gaps.add("Some records were not decoded, because the schema registry was unavailable.");
         }
-        this.content = new Blob([this.content, records.map(this.extension === "csv" ? csvLine : jsonLine).join("")]);
+        const lines = records.map(this.extension === "csv" ? csvLine : jsonLine);
+        // JSON lines can be produced again, and a key's latest value must then come last.
+        const isReversed = request.order === "NEWEST" && this.extension !== "csv";
+        this.content = new Blob(isReversed ? [lines.reverse().join(""), this.content] : [this.content, lines.join("")]);
         this.records += page.records.length;
         this.scannedBytes += Number(page.scanned_bytes);
         this.errors = describeErrors(page.errors);
@@ -154,8 +157,8 @@ export function exportRecords(topic, request, signal) {
     closed.addEventListener("abort", stop);
     if (!file) {
       return html`<p>Exports the ${request.read_uncommitted ? "" : "committed"} records that match the current
-          partition, position and search: in full, ${order.toLowerCase()} first,
-          up to ${format.bytes(FILE_BYTES_MAX)}.</p>
+          partition, position and search: in full, beginning with the ${order.toLowerCase()},
+          up to ${format.bytes(FILE_BYTES_MAX)}. JSON lines are saved in the order of the log.</p>
         <div class="fields">
           ${field({ label: "Format", name: "format", value: "jsonl", options })}
           ${field({ label: "Maximum records", name: "limit", type: "number", min: 1, placeholder: "All" })}
