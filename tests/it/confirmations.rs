@@ -1,8 +1,8 @@
 //! Destructive commands print what will be lost, and prompt on a terminal. Elsewhere, a loss needs
 //! `--yes`.
 
-use crate::harness::Cluster;
-use crate::mirroring::{assert_contains, exits, run};
+use crate::harness::{Cluster, rookery};
+use crate::mirroring::{assert_contains, both_streams, exits, run};
 use crate::terminal::{in_background, on_terminal};
 use serde_json::{Value, json};
 
@@ -75,6 +75,29 @@ fn without_a_terminal_a_loss_needs_the_flag() {
     for command in losing {
         run(&cluster, &format!("{command} --yes"));
     }
+}
+
+#[test]
+fn without_a_terminal_a_purge_and_a_quorum_recovery_need_the_flag() {
+    let mut cluster = start_with_ten_records();
+    run(&cluster, "queue create jobs --topic t");
+    assert_contains(&exits(1, &cluster, "queue purge jobs"), &["nothing was changed", "--yes"]);
+    assert_contains(&run(&cluster, "queue receive jobs --wait 30s"), &["record-000000"]);
+
+    assert!(cluster.terminate(0).success());
+    let refused = rookery(&["quorum", "recover", "--data-dir", cluster.data_dir(0).to_str().unwrap()], "");
+    assert_eq!(refused.status.code(), Some(1), "{refused:?}");
+    assert_contains(&both_streams(&refused), &["nothing was changed", "--yes"]);
+}
+
+#[test]
+fn a_signed_position_shifts_a_group_and_is_never_an_offset() {
+    let cluster = start_with_ten_records();
+    run(&cluster, "group reset g t --to 5");
+    assert_contains(&exits(1, &cluster, "group reset g t --to +1"), &["offset 5 -> 6", "--yes"]);
+    run(&cluster, "group reset g t --to +1 --yes");
+    assert_contains(&run(&cluster, "group reset g t --to -2"), &["offset 6 -> 4"]);
+    exits(2, &cluster, "consume t --offset +1 --exit-at-end");
 }
 
 #[test]

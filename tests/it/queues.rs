@@ -297,8 +297,9 @@ fn no_new_queue_delivers_the_job_of_an_aborted_transaction() {
     queues.run("queue create by-command");
     assert_eq!(queues.api.ask("PUT", "/share-groups/by-route", "{}").0, 201);
     queues.run("topic create by-receive");
+    queues.cluster.rookery(&["apply", "-"], "queues: [{name: by-file}]");
     let mut producer = crate::raw_clients::Producer::init(&queues.cluster, "billing");
-    for queue in ["by-command", "by-route", "by-receive"] {
+    for queue in ["by-command", "by-route", "by-receive", "by-file"] {
         producer.produce(queue, "aborted").abort();
         producer.produce(queue, "committed").commit();
         assert_eq!(queues.finish(queue, 1, "accept"), ["committed"], "{queue}");

@@ -108,6 +108,7 @@ fn records_are_encoded_and_decoded_with_references() {
     assert!(lines.contains(&format!("\"value_decoded\":{value}")) && lines.contains("value_decode_error"), "{lines}");
     assert_eq!(run_json(&cluster, "produce t --input json", &lines)["records"], 3);
     exits(&cluster, "topic search t total --decode", "", 0, value);
+    exits(&cluster, "topic search t --fields inner.total>1", "", 0, value);
 
     run(&cluster, "topic create v --config confluent.value.schema.validation=true", "");
     exits(&cluster, "produce v --schema t-value", value, 1, "v-value");

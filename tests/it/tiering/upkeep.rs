@@ -186,6 +186,7 @@ fn metadata_from_before_the_claim_cannot_take_over() {
     assert!(Command::new("cp").arg("-a").arg(cluster.data_dir(0)).arg(&saved).status().unwrap().success());
     let mut cluster = bucket.start_planned(cluster);
     run(&cluster, "tiering release");
+    assert_contains(&exits(1, &cluster, "tiering take-over"), &["nothing was changed", "--yes"]);
     run(&cluster, "tiering take-over --yes");
     create_tiered(&cluster, "t");
     cluster.produce("t", 0..1);
