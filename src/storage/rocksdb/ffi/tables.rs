@@ -32,8 +32,12 @@ unsafe extern "C" {
 /// Largest output table of [`compact_tables`]: RocksDB's default target size.
 const TABLE_BYTES_MAX: u64 = 64 << 20;
 
+/// The number that an `SstFileWriter` records. RocksDB gives it to no table of its own.
+const EXTERNAL_TABLE: u64 = 1;
+
 /// The tables, by file number, whose keys an iterator returns. Memtables and the range tombstones
-/// of all tables apply either way.
+/// of all tables apply either way. So do the tables of [`replace_tables`], which do not know their
+/// numbers until they are compacted.
 #[derive(Clone, Copy)]
 pub enum TableFilter<'a> {
     Except(&'a [u64]),
@@ -122,7 +126,7 @@ unsafe extern "C" fn includes_table(filter: *mut c_void, table: *const sys::rock
         unsafe { (*filter.cast::<TableFilter<'_>>(), sys::rocksdb_table_properties_orig_file_number(table)) };
     u8::from(match filter {
         TableFilter::Except(numbers) => !numbers.contains(&number),
-        TableFilter::Only(numbers) => numbers.contains(&number),
+        TableFilter::Only(numbers) => numbers.contains(&number) || number == EXTERNAL_TABLE,
     })
 }
 
@@ -293,4 +297,31 @@ pub fn sequence_numbers(db: &Database) -> BTreeMap<String, (u64, u64)> {
 pub fn block_checksum(block: &[u8]) -> u32 {
     // SAFETY: the function only reads the slice.
     unsafe { rookery_block_checksum(block.as_ptr().cast(), block.len()) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::rocksdb::keys::DEFAULT;
+    use ::rocksdb::SstFileWriter;
+
+    #[test]
+    fn a_read_of_chosen_tables_checks_those_that_an_interrupted_rebuild_has_left() {
+        let temp = tempfile::tempdir().unwrap();
+        let mut options = Options::default();
+        options.create_if_missing(true);
+        let db = Database::open_cf(&options, temp.path().join("db"), [DEFAULT]).unwrap();
+        let family = db.cf_handle(DEFAULT).unwrap();
+        let path = temp.path().join("base");
+        let mut table = SstFileWriter::create(&options);
+        table.open(&path).unwrap();
+        table.put(b"key", b"value").unwrap();
+        table.finish().unwrap();
+        replace_tables(&db, &family, &[&path]).unwrap();
+
+        let name = db.live_files().unwrap().remove(0).name;
+        let numbers = [name.trim_matches(|it: char| !it.is_ascii_digit()).parse().unwrap()];
+        let scope = Scope { tables: TableFilter::Only(&numbers), end: None, includes_deleted: true };
+        assert_eq!(Cursor::at(&db, &family, &scope, b"").entry().unwrap(), Some((&b"key"[..], &b"value"[..])));
+    }
 }

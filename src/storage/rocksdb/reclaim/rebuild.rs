@@ -79,7 +79,8 @@ pub(super) fn rebuild(job: &Job) -> Result<Outcome, StorageError> {
     reach(Step::Copied);
     replace(job, base, deltas)?;
     reach(Step::Swapped);
-    // A table that was written outside RocksDB lacks the file number that `TableFilter` needs.
+    // `TableFilter` cannot skip a table that was written outside RocksDB. If the store stops first,
+    // the column family is still marked, and is recovered again.
     job.compact(BottommostLevelCompaction::ForceOptimized)?;
     Ok(Outcome::Recovered)
 }
