@@ -233,4 +233,11 @@ mod tests {
         assert_eq!(decode_records(&bytes), Ok(vec![released]));
         assert_eq!(decode_entry(&[1, 1, 2, 24, 1]), Err(RecordError::UnknownVersion { kind: 24, version: 1 }));
     }
+
+    #[test]
+    fn a_resumed_recovery_keeps_its_bytes() {
+        let stored = [1, 1, 2, 36, 0];
+        assert_eq!(encode_entry(&[], &[(0, &InternalRecord::RecoveryResumed)])[..], stored);
+        assert_eq!(decode_entry(&stored), Ok(vec![LogRecord::Internal(InternalRecord::RecoveryResumed)]));
+    }
 }
