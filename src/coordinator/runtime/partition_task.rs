@@ -207,10 +207,11 @@ impl<S: CoordinatorShard, L: CoordinatorLog> PartitionTask<S, L> {
             for bytes in &read {
                 for batch in LogBatch::decode_all(bytes)? {
                     from = from.max(batch.last_offset + 1);
-                    event_loop.replay(batch)?;
-                    if hole.take_if(|hole| *hole <= from).is_some() {
+                    // Compaction may have removed the batch that ends at the hole.
+                    if hole.take_if(|hole| *hole <= batch.base_offset).is_some() {
                         event_loop.load_hole();
                     }
+                    event_loop.replay(batch)?;
                 }
             }
             if from == before {
@@ -219,6 +220,9 @@ impl<S: CoordinatorShard, L: CoordinatorLog> PartitionTask<S, L> {
             let committed = *high_watermark.borrow();
             event_loop.high_watermark(self.now(), committed);
             tokio::task::yield_now().await;
+        }
+        if hole.is_some() {
+            event_loop.load_hole();
         }
         event_loop.loaded(self.now());
         self.publish_image(&mut event_loop);
