@@ -182,6 +182,7 @@ mod tests {
             high_watermark: 0,
             saved_ms: 0,
             retention_ms: None,
+            is_set_aside: false,
         };
         let mut content = header.encode();
         for (offset, batch) in [0, 2, 3, 4, 5, 6].into_iter().zip(batches) {

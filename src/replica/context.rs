@@ -107,6 +107,8 @@ pub struct ReplicaContext {
     pub(super) image: AppliedImage,
     /// The partitions that have begun to hold, have a tail to save, or must be compared.
     pub(super) diverged: PartitionQueue,
+    /// A saved tail was written or deleted.
+    pub(super) saved_tails_changed: Notify,
     /// The partitions that have a `TieredStep` to take.
     pub(super) tiered: PartitionQueue,
     pub(super) remote: OnceLock<Arc<RemoteLogs>>,
@@ -191,6 +193,7 @@ impl ReplicaContext {
             stalls: Stalls::default(),
             image: Arc::new(ArcSwap::new(MetadataImage::empty())),
             diverged: PartitionQueue::default(),
+            saved_tails_changed: Notify::new(),
             tiered: PartitionQueue::default(),
             remote: OnceLock::new(),
             is_bucket_foreign: AtomicBool::new(false),

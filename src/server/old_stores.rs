@@ -5,16 +5,20 @@
 //! | a damaged table that reclaim cannot clear | reopens it with a salvage | after [`REBUILD_AFTER`], if every log has another replica in sync |
 //! | the old store of an automatic salvage | deletes it | each of its logs is complete and replicated, or was deleted by the reconciler |
 //! | any other old store | keeps it, and reports a stall | until an operator discards it |
-//! | a salvaged log | forgets its loss | the bucket has replaced it, or it is accepted and no old store is left |
+//! | a salvaged log | forgets its loss | the bucket has replaced it, or it is accepted, online, and no old store is left |
 //! | a loss that keeps a partition offline | reports a stall | until an operator accepts it |
+//!
+//! It also records the topics' names for a later salvage, and whether the logs are replicated.
 
 use rookery_base::stalls::{Kind, Stalls, Work};
 use rookery_raft::ids::{NodeId, TopicIdPartition};
 use rookery_raft::image::MetadataImage;
 use rookery_raft::shell;
 use rookery_replica::{LocalStore, ReplicaManager};
+use rookery_storage::salvage::topic_names::{self, NamedTopic, TopicNames};
 use rookery_storage::salvage::{self, OldStore};
 use rookery_storage::{LogDirectory, Loss, blocking};
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -45,6 +49,7 @@ impl OldStores {
         // A store generation without an old store. Only an open creates one.
         let mut checked = None;
         let mut noted = None;
+        let mut names = TopicNames::new();
         loop {
             sleep(INTERVAL).await;
             // Earlier metadata may show this broker in ISRs that it has left.
@@ -54,7 +59,9 @@ impl OldStores {
             let logs = self.store.logs();
             let image = self.images.borrow().clone();
             if noted != Some((image.offset, logs.log_count())) {
-                noted = self.note_replication(&logs, &image).await.then(|| (image.offset, logs.log_count()));
+                let is_noted =
+                    self.note_replication(&logs, &image).await && self.note_names(&logs, &image, &mut names).await;
+                noted = is_noted.then(|| (image.offset, logs.log_count()));
             }
             if logs.store().damaged_tables() == 0 {
                 intact_at = Instant::now();
@@ -110,6 +117,18 @@ impl OldStores {
         let is_replicated = logs.log_count() > 0 && self.can_spare(logs, image);
         let path = self.path.clone();
         blocking(move || salvage::note_replicated(&path, is_replicated).is_ok()).await == Some(true)
+    }
+
+    /// Keeps the file and `stored` at the names of the logs' topics. Returns false after a failure.
+    async fn note_names(&self, logs: &LogDirectory, image: &MetadataImage, stored: &mut TopicNames) -> bool {
+        let ids: BTreeSet<_> = logs.logs().iter().map(|log| log.topic_id_partition().topic_id).collect();
+        let names: TopicNames = ids.into_iter().filter_map(|id| Some((id, NamedTopic::of(id, image)?))).collect();
+        if names == *stored {
+            return true;
+        }
+        let path = self.path.clone();
+        let written = blocking(move || topic_names::write(&path, &names).ok().map(|()| names)).await;
+        written.flatten().map(|names| *stored = names).is_some()
     }
 
     /// Whether other brokers can lead all partitions of the directory.

@@ -419,7 +419,7 @@ pub trait LogStore: Send + Sync + 'static {
         None
     }
 
-    /// Replaces a [`salvage_loss`](Self::salvage_loss) with the part that still counts, in memory.
+    /// Replaces a [`salvage_loss`](Self::salvage_loss) with the part that still counts.
     fn reduce_salvage_loss(&self, _partition: LocalPartitionId, _rest: LogLoss) {}
 
     /// Takes the store offline, and makes the next [`reopen`](Self::reopen) rebuild its index.

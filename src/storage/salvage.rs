@@ -1,6 +1,8 @@
 //! Salvage of a store with a damaged index: its results. `rocksdb/salvage` does the work.
 
-pub use super::rocksdb::salvage::{OldStoreReader, discard, has_unaccepted_loss, note_replicated, old_stores, salvage};
+pub use super::rocksdb::salvage::{
+    OldStoreReader, discard, has_unaccepted_loss, note_replicated, old_stores, salvage, topic_names,
+};
 use rookery_raft::ids::TopicIdPartition;
 use serde::{Deserialize, Serialize};
 use std::ops::Range;
@@ -75,6 +77,10 @@ impl LogLoss {
         self.lost.is_empty() && self.uncertain.is_empty()
     }
 
+    pub(crate) fn encode(&self) -> Vec<u8> {
+        serde_json::to_vec(self).expect("it has no maps")
+    }
+
     /// The value has passed its block's checksum, so an error means a format that is unknown here.
     pub(crate) fn decode(json: &[u8]) -> Result<Self, crate::StorageError> {
         let unknown =
@@ -85,6 +91,11 @@ impl LogLoss {
     /// Whether clients get errors until an operator runs `rookery salvage`.
     pub(crate) fn needs_acceptance(&self) -> bool {
         self.keeps_offline() || !(self.is_accepted || self.lost.is_empty())
+    }
+
+    /// Only a running replica ends lost offsets, because the bucket may still have them.
+    pub(crate) fn outlasts_old_stores(&self) -> bool {
+        self.needs_acceptance() || !self.lost.is_empty()
     }
 
     /// Whether records may be missing, as opposed to having returned.

@@ -1,5 +1,6 @@
 //! A damaged index: a node with replicas heals by itself, and a single node with one command.
 
+mod bucket;
 mod campaign;
 mod exits;
 

@@ -8,9 +8,9 @@ use bytes::{Buf, Bytes};
 use rookery_base::text::escape_bytes;
 use rookery_protocol::batch::RecordBatches;
 use rookery_protocol::topics::{GROUP_METADATA_TOPIC, TRANSACTION_STATE_TOPIC};
-use rookery_raft::image::MetadataImage;
 use rookery_raft::schemas::SCHEMAS_TOPIC;
 use rookery_storage::StorageError;
+use rookery_storage::salvage::topic_names::NamedTopic;
 use rookery_storage::salvage::{OldStoreReader, SalvagedLog, Uncertainty};
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
@@ -60,15 +60,14 @@ impl Affected {
         reader: &OldStoreReader,
         log: &SalvagedLog,
         lacks_commits: bool,
-        image: &MetadataImage,
+        topic: Option<NamedTopic>,
     ) -> Result<Self, StorageError> {
         let mut affected = Self::default();
-        let Some(topic) = image.topics.by_id(log.partition.topic_id).map(|topic| &*topic.name) else {
+        let Some(topic) = topic.filter(|topic| topic.is_compacted && (lacks_commits || log.loss.may_lack_records()))
+        else {
             return Ok(affected);
         };
-        if !(lacks_commits || log.loss.may_lack_records()) || !image.is_compacted(topic) {
-            return Ok(affected);
-        }
+        let topic = &*topic.name;
         // The coordinator takes the election after a salvage for a hole at the end of its log.
         let is_end_certain =
             !lacks_commits && !log.loss.uncertain.contains(&Uncertainty::End) && topic != TRANSACTION_STATE_TOPIC;

@@ -10,6 +10,7 @@ use anyhow::{Context, Result};
 use clap::Args;
 use rookery_base::text::escape;
 use rookery_raft::image::MetadataImage;
+use rookery_storage::salvage::topic_names::{self, NamedTopic, TopicNames};
 use rookery_storage::salvage::{self, SalvageReport, SalvagedLog};
 use rookery_storage::{open_files, quorum_recover};
 use serde_json::{Value, json};
@@ -49,11 +50,11 @@ pub fn run(arguments: &SalvageArguments) -> Result<()> {
     }
     // RocksDB opens all tables. If the limit stays too low, its error says so.
     let _ = open_files::allow_most();
-    let names = TopicNames::of(data_dir);
+    let names = Topics::of(data_dir);
     let failed = || format!("cannot salvage {}", data_dir.display());
     let prepared = salvage::salvage(data_dir, *dry_run, &mut progress_reporter(None)).with_context(failed)?;
     let report = &prepared.report;
-    let find = |log| Affected::find(&prepared.reader, log, report.lacks_commits, &names.0);
+    let find = |log| Affected::find(&prepared.reader, log, report.lacks_commits, names.topic(log));
     let affected: Vec<_> = report.logs.iter().map(find).collect::<Result<_, _>>().with_context(failed)?;
     let losses = names.losses(report, &affected);
     if report.has_loss() && prepared.replace.is_some() && !confirm.is_given() {
@@ -96,22 +97,31 @@ fn discard(SalvageArguments { data_dir, confirm, output, .. }: &SalvageArguments
     output.show(&json!({ "deleted": paths }), || format!("Deleted {}.", counted(paths.len(), "old store")))
 }
 
-/// Empty unless the directory has a metadata log.
-struct TopicNames(Arc<MetadataImage>);
+/// What the directory knows of its topics.
+struct Topics {
+    /// Empty unless the directory has a readable metadata log.
+    image: Arc<MetadataImage>,
+    noted: TopicNames,
+}
 
-impl TopicNames {
+impl Topics {
     fn of(data_dir: &Path) -> Self {
         let stored = quorum_recover::lock(data_dir).and_then(|(directory, _)| quorum_recover::read(&directory));
-        Self(stored.map(|stored| stored.image).unwrap_or_default())
+        Self { image: stored.map(|stored| stored.image).unwrap_or_default(), noted: topic_names::read(data_dir) }
+    }
+
+    fn topic(&self, log: &SalvagedLog) -> Option<NamedTopic> {
+        let id = log.partition.topic_id;
+        NamedTopic::of(id, &self.image).or_else(|| self.noted.get(&id).cloned())
     }
 
     fn name(&self, log: &SalvagedLog) -> Option<String> {
-        Some(self.0.topics.by_id(log.partition.topic_id)?.name.to_string())
+        Some(self.topic(log)?.name.to_string())
     }
 
     /// The lost offsets that the node reads from the bucket.
     fn in_bucket(&self, log: &SalvagedLog) -> Vec<Range<i64>> {
-        let Some(pointer) = self.0.remote_pointer(log.partition) else { return Vec::new() };
+        let Some(pointer) = self.image.remote_pointer(log.partition) else { return Vec::new() };
         let uploaded = log.loss.lost.iter().map(|lost| lost.start.max(pointer.log_start)..lost.end.min(pointer.end));
         uploaded.filter(|offsets| !offsets.is_empty()).collect()
     }

@@ -105,7 +105,11 @@ impl Partition {
     /// Returns whether these records are saved already.
     pub(super) fn request_save(&self, header: TailHeader, end: OffsetAndEpoch) -> bool {
         let mut pending = self.pending_tail.lock();
-        pending.take_if(|tail| !tail.ends_at(end) || tail.header.start_offset > header.start_offset);
+        pending.take_if(|tail| {
+            !tail.ends_at(end)
+                || tail.header.start_offset > header.start_offset
+                || tail.header.is_set_aside != header.is_set_aside
+        });
         pending.get_or_insert_with(|| Box::new(PendingTail { header, is_saved: false })).is_saved
     }
 
@@ -200,5 +204,6 @@ pub(crate) fn tail_header(
         high_watermark,
         saved_ms: 0,
         retention_ms: None,
+        is_set_aside: false,
     }
 }

@@ -94,6 +94,7 @@ mod rebuild;
 pub(super) mod refused;
 pub(super) mod remote_read;
 mod resync;
+mod salvaged;
 pub(super) mod tiered;
 pub(super) mod time_search;
 mod transactions;
@@ -241,6 +242,8 @@ pub struct Partition {
     compared_in: AtomicI32,
     /// The leader epoch in which this follower restarts at the remote end if it is below it.
     restarts_in: AtomicI32,
+    /// The leader epoch in which a salvaged log leads although it lacks uploaded records.
+    keeps_salvaged_in: AtomicI32,
     /// This lock is taken after all others.
     pending_tail: Mutex<Option<Box<hold::PendingTail>>>,
     consumed_until: follower_read::ConsumedUntil,
@@ -292,6 +295,7 @@ impl Partition {
             truncation: Mutex::default(),
             compared_in: AtomicI32::new(-1),
             restarts_in: AtomicI32::new(-1),
+            keeps_salvaged_in: AtomicI32::new(-1),
             pending_tail: Mutex::default(),
             consumed_until: Default::default(),
         });

@@ -1,9 +1,10 @@
 //! An elected replica that lacks records of the bucket *rebuilds* its log before it leads. That
-//! follows an unclean election, and the restore of a cluster or a topic.
+//! follows an unclean election, a salvage, and the restore of a cluster or a topic.
 //!
 //! | the log | the next step |
 //! |---|---|
 //! | lacks the remote end, and starts below it | save the records that differ; restart at that end, or download a compacted log |
+//! | has lost uploaded records in a salvage | the same, and keep the records above that end (`salvaged.rs`) |
 //! | has an open transaction below the remote end | append the markers that the checkpoint records |
 //! | is not on disk up to the remote end | wait |
 //! | otherwise | lead |
@@ -25,6 +26,7 @@ use parking_lot::RwLockReadGuard;
 use rookery_base::planted::planted;
 use rookery_raft::ids::LeaderEpoch;
 use rookery_raft::tiering::RemotePointer;
+use rookery_storage::saved_tails::format::TailHeader;
 use rookery_storage::{LeaderEpochCache, LogCheckpoint, PartitionLog};
 
 impl Partition {
@@ -40,7 +42,8 @@ impl Partition {
         let end = pointer.end.max(pointer.log_start);
         // A log that was copied from a gap has no epoch there, and no earlier record either.
         let is_comparable = pointer.log_start.max(offsets.log_start) < end && role.log.epoch_of(end - 1).is_some();
-        if offsets.log_end < end || (is_comparable && !has_remote_end(&role.log, &pointer)) {
+        if offsets.log_end < end || (is_comparable && !has_remote_end(&role.log, &pointer)) || self.lacks_uploaded(role)
+        {
             return Some(TieredStep::Rebuild(pointer));
         }
         if is_comparable && role.log.lacks_markers(end) && !planted!(LeadWithoutRemoteMarkers) {
@@ -64,10 +67,17 @@ impl Partition {
         }
         let log = &role.log;
         let (offsets, end) = log.position();
-        let differs_from = checkpoint.and_then(|checkpoint| first_difference(log, checkpoint.epochs()));
-        if let Some(from) = differs_from.into_iter().chain(log.held_from()).min() {
+        let is_set_aside = self.lacks_uploaded(&role);
+        let saved_from = if is_set_aside {
+            Some(pointer.end).filter(|from| *from < end.offset)
+        } else {
+            let differs_from = checkpoint.and_then(|checkpoint| first_difference(log, checkpoint.epochs()));
+            differs_from.into_iter().chain(log.held_from()).min()
+        };
+        if let Some(from) = saved_from {
             let high_watermark = self.high_watermark().max(log.stored_high_watermark());
-            if !self.request_save(tail_header(&self.context.image.load(), log, from, high_watermark), end) {
+            let header = tail_header(&self.context.image.load(), log, from, high_watermark);
+            if !self.request_save(TailHeader { is_set_aside, ..header }, end) {
                 self.context.diverged.add(self.id);
                 return Ok(false);
             }
@@ -103,11 +113,12 @@ impl Partition {
         checkpoint: &LogCheckpoint,
     ) -> Result<(), ReplicaError> {
         let role = self.rebuilds(leader_epoch)?;
-        role.log.append_recorded_markers(checkpoint, leader_epoch, self.context.clock.wall_ms())?;
+        let lost = role.log.salvage_loss().unwrap_or_default().lost;
+        role.log.append_recorded_markers(checkpoint, &lost, leader_epoch, self.context.clock.wall_ms())?;
         Ok(())
     }
 
-    fn rebuilds(&self, leader_epoch: LeaderEpoch) -> Result<RwLockReadGuard<'_, RoleState>, ReplicaError> {
+    pub(super) fn rebuilds(&self, leader_epoch: LeaderEpoch) -> Result<RwLockReadGuard<'_, RoleState>, ReplicaError> {
         let role = self.role.read();
         let is_current = role.is_rebuilding && role.leader_epoch == leader_epoch;
         is_current.then_some(role).ok_or(ReplicaError::NotLeaderOrFollower)

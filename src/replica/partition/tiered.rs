@@ -15,8 +15,6 @@
 //!    tombstone or a marker.
 //! 4. The two starts differ only while the topic is tiered, the log is held, or the quorum is
 //!    being recovered.
-//! 5. No consumer skips offsets that a salvage has lost and the bucket has. It reads the bucket
-//!    until the local start has passed them. In a compacted log, that never happens.
 
 use super::log_starts::LogStartReads;
 use super::{Partition, Role};
@@ -191,17 +189,6 @@ impl Partition {
         self.activate().high_watermark.advance(pointer.end);
         tracing::debug!(partition = %self.id, from = end.offset, to = pointer.end, "restarted at the remote end");
         Ok(())
-    }
-
-    /// The end of the offsets at which the bucket is better than this salvaged log (invariant 5).
-    pub fn better_remote_end(&self) -> Option<i64> {
-        let log = self.log();
-        let loss = log.salvage_loss()?;
-        let pointer = self.remote_pointer().filter(|pointer| has_remote_end(&log, pointer))?;
-        let start = log.local_start().max(pointer.log_start);
-        let last = loss.lost.iter().rfind(|lost| lost.start < pointer.end && start < lost.end.min(pointer.end))?;
-        // The local log may lack a tombstone that an older record in the bucket needs.
-        Some(if self.may_offload() { last.end.min(pointer.end) } else { pointer.end })
     }
 
     /// How far the local start may advance (invariant 1), if at all.

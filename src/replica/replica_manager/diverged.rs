@@ -35,7 +35,7 @@ use std::io;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::{Notify, Semaphore};
+use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, timeout};
 
 const STEPS_MAX: usize = 4;
@@ -72,7 +72,6 @@ pub(super) struct DivergedLogs {
     steps: Semaphore,
     /// Separate from `steps`, because a truncation can read a whole log.
     truncations: Semaphore,
-    saved: Notify,
 }
 
 impl DivergedLogs {
@@ -95,7 +94,6 @@ impl DivergedLogs {
             listings: Semaphore::new(STEPS_MAX),
             steps: Semaphore::new(STEPS_MAX),
             truncations: Semaphore::new(STEPS_MAX),
-            saved: Notify::new(),
         }
     }
 
@@ -264,9 +262,10 @@ impl DivergedLogs {
             from = tail.start_offset,
             to = tail.end_offset,
             committed = tail.has_committed_records(),
+            set_aside = tail.is_set_aside,
             "saved the records that the leader lacks"
         );
-        self.saved.notify_one();
+        self.context.saved_tails_changed.notify_one();
         Ok(())
     }
 
@@ -296,7 +295,9 @@ impl DivergedLogs {
             let now_ms = self.context.clock.wall_ms();
             let now_ms = (may_delete && self.context.stalls.clock().trusts(now_ms)).then_some(now_ms);
             let files = saved_tails(&self.logs);
-            let expire_all = move || files.iter().map(|files| expire(files, now_ms)).collect::<io::Result<Vec<_>>>();
+            let logs = self.logs.clone();
+            let expire_all =
+                move || files.iter().map(|files| expire(files, &logs, now_ms)).collect::<io::Result<Vec<_>>>();
             let mut wait = EXPIRY_INTERVAL;
             match storage::blocking(expire_all).await {
                 Some(Ok(kept)) => {
@@ -311,7 +312,7 @@ impl DivergedLogs {
                 None => {}
             }
             sleep(PAUSE).await;
-            let _timed_out = timeout(wait, self.saved.notified()).await;
+            let _timed_out = timeout(wait, self.context.saved_tails_changed.notified()).await;
         }
     }
 }
@@ -326,11 +327,12 @@ fn retry_pause(started: Instant) -> Duration {
 
 /// Deletes the files that have expired by `now_ms`, and returns the others. A file with an
 /// unreadable header is left to the operator. **Blocks.**
-fn expire(files: &SavedTails, now_ms: Option<i64>) -> io::Result<Vec<SavedTailNote>> {
+fn expire(files: &SavedTails, logs: &Logs, now_ms: Option<i64>) -> io::Result<Vec<SavedTailNote>> {
     let mut kept = Vec::new();
     for (name, header) in files.list()? {
         let Ok(header) = header else { continue };
-        if now_ms.is_some_and(|now_ms| now_ms >= header.expires_ms()) {
+        let may_return = header.is_set_aside && logs.get(&header.id).is_none_or(|log| log.salvage_loss().is_some());
+        if now_ms.is_some_and(|now_ms| now_ms >= header.expires_ms()) && !may_return {
             files.remove(&name)?;
         } else {
             kept.push(SavedTailNote {

@@ -22,7 +22,7 @@ use rookery_base::stalls::{Kind, Work};
 use rookery_raft::controller::DiskSpace;
 use rookery_raft::ids::{LeaderEpoch, TopicIdPartition};
 use rookery_raft::tiering::RemotePointer;
-use rookery_remote::{RemoteError, RemoteLogs};
+use rookery_remote::{RemoteError, RemoteLogs, intact};
 use rookery_storage::{self as storage, LogCheckpoint, LogDirectory, OffsetAndEpoch, ReadLimit, StorageError};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -49,6 +49,15 @@ enum StepError {
     Remote(#[from] RemoteError),
     #[error(transparent)]
     Replica(#[from] ReplicaError),
+}
+
+/// The rebuilds that have passed a step, so that a retry does not repeat it.
+#[derive(Default)]
+struct RebuildProgress {
+    /// The bucket can replace a salvaged log.
+    checked: Option<(LeaderEpoch, RemotePointer)>,
+    /// The log was replaced.
+    begun: Option<(LeaderEpoch, RemotePointer)>,
 }
 
 pub(super) struct TieredLogs {
@@ -85,14 +94,13 @@ impl TieredLogs {
     async fn take_steps(&self, id: TopicIdPartition) {
         let mut stall = self.context.stalls.guard(Work::new(Kind::Replication, "load the remote log of").on(id));
         let mut backoff = BACKOFF;
-        // The rebuild for which the log was replaced, so that a retry continues its download.
-        let mut begun = None;
+        let mut progress = RebuildProgress::default();
         self.running.lock().insert(id, None);
         while let Some(partition) = self.table.get(id)
             && let Some((leader_epoch, step)) = partition.tiered_step()
         {
             let result = match step {
-                TieredStep::Rebuild(pointer) => self.rebuild(&partition, leader_epoch, pointer, &mut begun).await,
+                TieredStep::Rebuild(pointer) => self.rebuild(&partition, leader_epoch, pointer, &mut progress).await,
                 TieredStep::AppendMarkers(pointer) => self.append_markers(&partition, leader_epoch, pointer).await,
                 TieredStep::Lead => self.lead(&partition).await,
                 TieredStep::Restart(pointer) => self.restart(&partition, leader_epoch, pointer).await,
@@ -121,9 +129,20 @@ impl TieredLogs {
         partition: &Arc<Partition>,
         leader_epoch: LeaderEpoch,
         pointer: RemotePointer,
-        begun: &mut Option<(LeaderEpoch, RemotePointer)>,
+        progress: &mut RebuildProgress,
     ) -> Result<(), StepError> {
-        if *begun != Some((leader_epoch, pointer)) {
+        let this = Some((leader_epoch, pointer));
+        if progress.begun != this {
+            if progress.checked != this && partition.rebuilds_salvaged() {
+                if !self.is_intact(partition, &pointer).await? {
+                    tracing::error!(partition = %partition.id(), "further records are damaged; keeping the salvaged log");
+                    // An earlier attempt may have replaced the log.
+                    self.return_tail(partition, leader_epoch, pointer.end).await?;
+                    partition.keep_salvaged(leader_epoch);
+                    return Ok(());
+                }
+                progress.checked = this;
+            }
             let _turn = self.leaders.acquire().await;
             let has_records = pointer.log_start < pointer.end;
             let checkpoint = if has_records { Some(self.checkpoint(partition, &pointer).await?) } else { None };
@@ -135,13 +154,68 @@ impl TieredLogs {
             }
             tracing::info!(partition = %partition.id(), end = pointer.end, "rebuilding the log from the bucket");
         }
-        if partition.may_offload() {
+        let is_salvaged = partition.log().salvage_loss().is_some();
+        if partition.may_offload() && !is_salvaged {
             return Ok(());
         }
         // A reopened store must not bring the replaced log back.
         written(partition).await?;
-        *begun = Some((leader_epoch, pointer));
-        self.download(partition, leader_epoch, &pointer).await
+        progress.begun = this;
+        if !partition.may_offload() {
+            self.download(partition, leader_epoch, &pointer).await?;
+        }
+        if is_salvaged {
+            self.return_tail(partition, leader_epoch, pointer.end).await?;
+            partition.log().forget_lost_below(pointer.end);
+        }
+        Ok(())
+    }
+
+    /// Appends the records that the rebuild has set aside.
+    async fn return_tail(
+        &self,
+        partition: &Arc<Partition>,
+        leader_epoch: LeaderEpoch,
+        remote_end: i64,
+    ) -> Result<(), StepError> {
+        let Some(mut tail) = self.blocking(partition, move |it| it.open_set_aside(remote_end)).await? else {
+            return Ok(());
+        };
+        let mut has_more = true;
+        while has_more {
+            let append = move |it: &Partition| Ok((it.append_set_aside(leader_epoch, &mut tail)?, tail));
+            (has_more, tail) = self.blocking(partition, append).await?;
+            written(partition).await?;
+        }
+        self.blocking(partition, move |it| it.remove_set_aside(&tail.header)).await
+    }
+
+    /// Whether the bucket and the tail can replace a salvaged log. The evidence for a log that may
+    /// be offloaded is that of local retention. Any other is read whole, as its download will be.
+    async fn is_intact(&self, partition: &Arc<Partition>, pointer: &RemotePointer) -> Result<bool, StepError> {
+        let _turn = self.downloads.acquire().await;
+        let (id, log, remote) = (partition.id(), partition.log(), self.remote()?);
+        let remote_end = pointer.end;
+        if intact(remote.checkpoint(id, pointer).await)?.flatten().is_none()
+            || !self.blocking(partition, move |it| it.is_intact_from(remote_end)).await?
+        {
+            return Ok(false);
+        }
+        if partition.may_offload() {
+            return match confirm_uploaded(&self.context, &log).await {
+                Err(UnconfirmedUpload::Lost(_)) => Ok(false),
+                Err(UnconfirmedUpload::Remote(error)) => Ok(intact(Err::<(), _>(error))?.is_some()),
+                Ok(()) => Ok(true),
+            };
+        }
+        let mut from = pointer.log_start.max(log.offsets().log_start);
+        while from < pointer.end {
+            match intact(remote.read_pinned(id, pointer, from, pointer.end, DOWNLOAD_LIMIT).await)? {
+                Some(found) if !found.read.batches.is_empty() => from = found.read.next_offset,
+                _ => return Ok(false),
+            }
+        }
+        Ok(true)
     }
 
     async fn download(
@@ -252,13 +326,15 @@ impl ReplicaManager {
     }
 
     /// Offloads the lost offsets of salvaged logs that the bucket has, and ends the losses that no
-    /// longer count. An accepted one counts while the directory has an old store.
+    /// longer count. An accepted one counts while the directory has an old store, and until the
+    /// bucket has had its turn (`partition/salvaged.rs`).
     pub fn reconsider_salvaged(&self, logs: &LogDirectory, has_old_store: bool) {
         for log in logs.logs().into_iter().filter(|log| log.salvage_loss().is_some()) {
             let id = log.topic_id_partition();
             let partition = self.table.get(id).filter(|partition| Arc::ptr_eq(&partition.log(), &log));
-            let remote_end = partition.as_ref().and_then(|partition| partition.better_remote_end());
-            let config = partition.filter(|it| it.may_offload()).and_then(|partition| partition.tiering_config());
+            let Some(partition) = partition.filter(|partition| partition.is_settled()) else { continue };
+            let remote_end = partition.better_remote_end().filter(|_| partition.may_offload());
+            let config = partition.tiering_config();
             if let Some((local_start, config)) = remote_end.zip(config) {
                 let proposal = Proposal { partition: id, local_start, config, frees_space: false };
                 self.maintenance.retention.offload.propose(proposal);

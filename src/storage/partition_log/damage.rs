@@ -27,6 +27,7 @@ use super::super::error::StorageError;
 use super::super::log_store::StoreOp;
 use super::super::producer_state::ProducerState;
 use super::super::salvage::LogLoss;
+use super::super::saved_tails::SavedTails;
 use super::read::DiskBatch;
 use super::{AppendOrigin, LogState, PartitionLog};
 use rookery_protocol::batch::{HEADER_BYTES, RecordBatchHeader};
@@ -230,15 +231,29 @@ impl PartitionLog {
     /// Forgets the lost offsets below the local start, and with `forgets_accepted` all of an
     /// accepted loss. Returns whether that has ended the loss. Reads find other damage again.
     pub fn reconsider_salvage_loss(&self, forgets_accepted: bool) -> bool {
+        self.reduce_salvage_loss(self.local_start(), forgets_accepted)
+    }
+
+    /// The log was replaced up to `offset`.
+    pub fn forget_lost_below(&self, offset: i64) {
+        self.reduce_salvage_loss(offset, false);
+    }
+
+    fn reduce_salvage_loss(&self, start: i64, forgets_accepted: bool) -> bool {
         let Some(mut loss) = self.salvage_loss() else { return false };
-        let local_start = self.local_start();
-        loss.lost.retain(|lost| lost.end > local_start);
+        loss.lost.retain(|lost| lost.end > start);
+        loss.lost.iter_mut().for_each(|lost| lost.start = lost.start.max(start));
         let has_ended = loss.is_empty() || (forgets_accepted && loss.is_accepted);
         self.store.reduce_salvage_loss(self.id, if has_ended { LogLoss::default() } else { loss });
         if has_ended {
             self.state.lock().unreadable = None;
         }
         has_ended
+    }
+
+    /// The files of this log's store.
+    pub fn saved_tails(&self) -> Option<SavedTails> {
+        self.store.saved_tails()
     }
 
     /// The cause, if a read has found part of the log unreadable.

@@ -17,6 +17,7 @@ use super::{LogState, PartitionLog};
 use crate::{AppendError, LogCheckpoint, OffsetAndEpoch, StorageError};
 use rookery_protocol::batch::TransactionMarker;
 use rookery_raft::ids::LeaderEpoch;
+use std::ops::Range;
 use std::sync::Arc;
 
 impl LogState {
@@ -66,10 +67,12 @@ impl PartitionLog {
     }
 
     /// Queues a marker for each open transaction that began below the checkpoint's end. One that
-    /// the checkpoint does not know has no remote records, and aborts.
+    /// the checkpoint does not know has no remote records, and aborts. So does one with a batch
+    /// after offsets that a salvage has `lost`, because that may belong to a later transaction.
     pub fn append_recorded_markers(
         self: &Arc<Self>,
         checkpoint: &LogCheckpoint,
+        lost: &[Range<i64>],
         leader_epoch: LeaderEpoch,
         now_ms: i64,
     ) -> Result<(), AppendError> {
@@ -86,12 +89,10 @@ impl PartitionLog {
             // A mirrored producer has no last offset. Its epoch would fence a local producer.
             let local = producers.producers().get(&id).filter(|_| producers.last_offset_of(id).is_some());
             let epoch = local.map_or(0, |entry| entry.epoch);
-            TransactionMarker::new(
-                id,
-                epoch,
-                producers.coordinator_epoch(id).max(0),
-                checkpoint.committed.contains(&id),
-            )
+            let hides_end =
+                |lost: &Range<i64>| lost.end > checkpoint.end_offset && Some(lost.start) < producers.last_offset_of(id);
+            let is_committed = checkpoint.committed.contains(&id) && !lost.iter().any(hides_end);
+            TransactionMarker::new(id, epoch, producers.coordinator_epoch(id).max(0), is_committed)
         };
         let markers = producers.open_below(checkpoint.end_offset).map(marker_of).collect();
         Ok(self.queue_markers(state, markers, leader_epoch, now_ms)?)

@@ -68,6 +68,30 @@ fn a_checkpoint_has_the_producers_of_deleted_batches_until_they_expire() {
 }
 
 #[test]
+fn a_recorded_commit_does_not_reach_a_batch_after_lost_offsets() {
+    for (has_later_batch, is_committed) in [(false, true), (true, false)] {
+        let checkpoint = checkpoint_at(&source(), 2);
+        let rig = rig_with(0);
+        rig.log.restart_at(0, &checkpoint, rig.log.end()).unwrap();
+        rig.store.commit();
+        let rig = rig.restarted(0);
+        let log = &rig.log;
+        // The commit of producer 1 was here.
+        let lost = 2..4;
+        log.append_as_follower(gap_batch(lost.clone(), log.end().epoch).unwrap().into_bytes(), log.end(), 0).unwrap();
+        if has_later_batch {
+            let next = TestBatch { producer: Some((1, 0, 1)), ..TestBatch::transactional() }.build();
+            log.append_as_leader(next, how(TimestampType::CreateTime, 0)).unwrap();
+        }
+        let end = log.end().offset;
+        log.append_recorded_markers(&checkpoint, &[lost], log.end().epoch, 0).unwrap();
+        rig.store.commit();
+        let marker = TransactionMarker::parse(&log.read(end, i64::MAX, EVERYTHING).unwrap().batches[0]).unwrap();
+        assert_eq!((marker.producer_id, marker.committed), (1, is_committed));
+    }
+}
+
+#[test]
 fn a_restarted_leader_appends_the_recorded_markers_once_even_after_a_crash() {
     let outcomes = || {
         let checkpoint = checkpoint_at(&source(), 3);
@@ -77,7 +101,7 @@ fn a_restarted_leader_appends_the_recorded_markers_once_even_after_a_crash() {
         let log = rig.restarted(0).log;
         assert_eq!((log.offsets().log_start, log.local_start(), log.end()), (0, 3, checkpoint.end()));
         for _ in 0..2 {
-            log.append_recorded_markers(&checkpoint, LeaderEpoch(2), 0).unwrap();
+            log.append_recorded_markers(&checkpoint, &[], LeaderEpoch(2), 0).unwrap();
             assert!(!log.lacks_markers(3));
         }
         let batches = log.read(3, i64::MAX, EVERYTHING).unwrap().batches;

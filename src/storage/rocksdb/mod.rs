@@ -28,6 +28,7 @@
 //! DIR/log.partial/     the new store of a salvage; `log.new/` once it is complete
 //! DIR/log.salvaged     present after an operator has accepted a salvage's loss
 //! DIR/log.replicated   present while every log has another replica in sync
+//! DIR/log.topics       the names of the logs' topics (see `salvage`)
 //! DIR/.directory.json  a copy with a checksum, which restores a damaged `directory.json`
 //! DIR/addresses.json   where the node last ran, and the addresses confirmed since a move
 //! DIR/generated-cluster.secret   of a single node that secures its clients

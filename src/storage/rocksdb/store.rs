@@ -418,10 +418,7 @@ impl LogStore for RocksDbStore {
     }
 
     fn reduce_salvage_loss(&self, partition: LocalPartitionId, rest: LogLoss) {
-        let mut losses = self.losses.write();
-        if losses.remove(&partition).is_some() && !rest.is_empty() {
-            losses.insert(partition, rest);
-        }
+        self.reduce_loss(partition, rest);
     }
 
     fn salvage_loss(&self, partition: LocalPartitionId) -> Option<LogLoss> {

@@ -40,13 +40,19 @@ pub struct TailHeader {
     /// In the file, so that a restored copy and an offline reader need no settings.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub retention_ms: Option<i64>,
+    /// The records belong to the log, and return to it when its rebuild ends.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_set_aside: bool,
+}
+
+/// Uses the topic id, because a topic name can be almost as long as a file name.
+pub(super) fn name_prefix(id: TopicIdPartition, start_offset: i64) -> String {
+    format!("{}-{}-{start_offset}-", id.topic_id.0.simple(), id.partition)
 }
 
 impl TailHeader {
-    /// Uses the topic id, because a topic name can be almost as long as a file name.
     pub(super) fn name(&self) -> String {
-        let TopicIdPartition { topic_id, partition } = self.id;
-        format!("{}-{partition}-{}-{}-{}", topic_id.0.simple(), self.start_offset, self.end_offset, self.last_epoch.0)
+        format!("{}{}-{}", name_prefix(self.id, self.start_offset), self.end_offset, self.last_epoch.0)
     }
 
     pub fn expires_ms(&self) -> i64 {
@@ -74,7 +80,7 @@ pub fn put_frame(out: &mut Vec<u8>, payload: &[u8]) {
 /// Reads a saved tail, one batch at a time.
 pub struct TailReader {
     pub header: TailHeader,
-    input: Box<dyn Read>,
+    input: Box<dyn Read + Send>,
 }
 
 impl TailReader {
@@ -85,7 +91,7 @@ impl TailReader {
         Self::new(Box::new(BufReader::new(File::open(path)?)))
     }
 
-    pub(super) fn new(mut input: Box<dyn Read>) -> io::Result<Self> {
+    pub(super) fn new(mut input: Box<dyn Read + Send>) -> io::Result<Self> {
         let mut magic = Vec::new();
         input.by_ref().take(MAGIC.len() as u64).read_to_end(&mut magic)?;
         if magic != MAGIC {

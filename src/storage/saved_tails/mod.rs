@@ -6,7 +6,7 @@
 //! |---|---|---|
 //! | `NAME.partial` | `NAME.tail` | all of it is synced |
 //! | `NAME.partial` | deleted | the copy fails, or a crash has left it behind |
-//! | `NAME.tail` | deleted | the retention in its header has passed, or the operator deletes it |
+//! | `NAME.tail` | deleted | the retention in its header has passed, the operator deletes it, or the records that were set aside have returned |
 //!
 //! The name identifies the records, so a copy that is repeated after a crash replaces the first
 //! one. Only one copy of a partition may run at a time. Every method **blocks**.
@@ -18,6 +18,7 @@ mod tests;
 use crate::fs::if_present;
 use format::{TailHeader, TailReader};
 use parking_lot::Mutex;
+use rookery_raft::ids::TopicIdPartition;
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -104,6 +105,28 @@ impl SavedTails {
         }))
     }
 
+    /// The longest tail that was set aside at `start_offset`.
+    pub fn open_set_aside(&self, id: TopicIdPartition, start_offset: i64) -> io::Result<Option<TailReader>> {
+        Ok(self.set_aside(id, start_offset)?.into_iter().max_by_key(|tail| tail.header.end_offset))
+    }
+
+    /// Deletes that tail, and the parts of it that a repeated rebuild has set aside again.
+    pub fn remove_set_aside(&self, tail: &TailHeader) -> io::Result<()> {
+        let mut tails = self.set_aside(tail.id, tail.start_offset)?.into_iter();
+        tails.try_for_each(|tail| self.remove(&(tail.header.name() + COMPLETE)))
+    }
+
+    /// A file that cannot be read is an error, because it may be such a tail.
+    fn set_aside(&self, id: TopicIdPartition, start_offset: i64) -> io::Result<Vec<TailReader>> {
+        let prefix = format::name_prefix(id, start_offset);
+        let mut tails = Vec::new();
+        for name in self.names(COMPLETE)?.into_iter().filter(|name| name.starts_with(&prefix)) {
+            let tail = self.open(&name).map_err(|error| io::Error::other(format!("{DIRECTORY}/{name}: {error}")))?;
+            tails.extend(tail.header.is_set_aside.then_some(tail));
+        }
+        Ok(tails)
+    }
+
     fn open(&self, name: &str) -> io::Result<TailReader> {
         match &self.0 {
             Files::Directory(directory) => TailReader::open(&directory.join(name)),
@@ -144,7 +167,7 @@ impl SavedTails {
 #[allow(clippy::unwrap_used, reason = "only tests call it")]
 impl SavedTails {
     /// The batches in all saved tails of a partition.
-    pub fn batches(&self, id: rookery_raft::ids::TopicIdPartition) -> Vec<bytes::Bytes> {
+    pub fn batches(&self, id: TopicIdPartition) -> Vec<bytes::Bytes> {
         let mut batches = Vec::new();
         for (name, _) in self.list().unwrap().filter(|(_, header)| header.as_ref().unwrap().id == id) {
             let mut reader = self.open(&name).unwrap();

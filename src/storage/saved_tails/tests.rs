@@ -12,6 +12,7 @@ fn header() -> TailHeader {
         high_watermark: 6,
         saved_ms: 1000,
         retention_ms: None,
+        is_set_aside: false,
     }
 }
 

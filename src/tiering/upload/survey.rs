@@ -107,7 +107,7 @@ pub fn take(uploader: &Uploader, leader: &TieredLeader, previous: &Survey) -> Re
         cleaner_basis: log.cleaner_basis(),
         local_bytes: log.size_bytes(),
         compacted: config.compacted,
-        lacks_uploaded: partition.better_remote_end().is_some(),
+        lacks_uploaded: partition.has_lost_uploaded(),
         copy_disabled: config.copy_disabled,
         merge_span_ms: number("segment.ms"),
         ..Survey::default()

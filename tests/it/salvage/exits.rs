@@ -2,9 +2,9 @@
 
 use super::{accept_losses, files, reported, warnings};
 use crate::harness::{Cluster, Role, ask, expected};
+use crate::mirroring::run;
 use crate::quorum_recover::recover;
 use crate::raw_clients::{Producer, send};
-use crate::tiering::TestBucket;
 use rookery_protocol::ErrorCode;
 use rookery_protocol::messages::add_partitions_to_txn::AddPartitionsToTxnTopic;
 use rookery_protocol::messages::{AddPartitionsToTxnRequest, DescribeTransactionsRequest, EndTxnRequest};
@@ -12,7 +12,7 @@ use serde_json::json;
 use std::fs;
 
 /// Zeroes the last `count` copies of `text` in the journal.
-fn erase_last(cluster: &Cluster, text: &str, count: usize) {
+pub fn erase_last(cluster: &Cluster, text: &str, count: usize) {
     let mut erased = 0;
     for path in files(cluster, 0, ".journal") {
         let mut bytes = fs::read(&path).unwrap();
@@ -26,7 +26,7 @@ fn erase_last(cluster: &Cluster, text: &str, count: usize) {
     assert_eq!(erased, count);
 }
 
-fn create(cluster: &Cluster, topic: &str, more: &[&str]) {
+pub fn create(cluster: &Cluster, topic: &str, more: &[&str]) {
     cluster.rookery(&[&["topic", "create", topic, "--partitions", "1"], more].concat(), "");
 }
 
@@ -88,39 +88,34 @@ fn the_report_names_the_keys_whose_last_record_precedes_a_hole() {
 }
 
 #[test]
-fn consumers_get_the_lost_offsets_that_the_bucket_has() {
-    for policy in ["delete", "compact"] {
-        let bucket = TestBucket::new(&[]);
-        let mut cluster = bucket.start(1);
-        create(&cluster, "t", &["--config=remote.storage.enable=true", &format!("--config=cleanup.policy={policy}")]);
-        let values = ["a".to_owned(), "b".repeat(300) + &"c".repeat(300), "d".to_owned()];
-        for value in &values {
-            cluster.rookery(&["produce", "t", "--key", &value[..1], "--compression", "none"], value);
-        }
-        crate::mirroring::run(&cluster, "tiering flush");
-        assert!(cluster.terminate(0).success());
-        erase_last(&cluster, &values[1], 1);
-        assert_eq!(reported(&accept_losses(&cluster), "t")["in_bucket"], json!([{ "start": 1, "end": 2 }]));
-        bucket.launch(&mut cluster, 0);
-        cluster.wait_ready(0);
-        assert_eq!(cluster.consume("t"), values, "{policy}");
-        if policy == "delete" {
-            let local_start = || Some(cluster.get(0, "/admin/v1/tiering?topic=t")?["partitions"][0].clone());
-            let has_offloaded =
-                || fs::read_to_string(cluster.log(0)).unwrap().contains("filled in the local retention");
-            cluster.until("the local log has replaced the lost offsets", || {
-                (local_start()?["local_start"] == 2 || has_offloaded()).then_some(())
-            });
-            assert_eq!(cluster.consume("t"), values);
-        }
+fn the_report_of_a_directory_without_a_metadata_log_names_topics_and_keys() {
+    let mut cluster = Cluster::planned(&[Role::Broker, Role::Controller]);
+    cluster.launch_all();
+    create(&cluster, "t", &["--config", "cleanup.policy=compact"]);
+    let lost = "x".repeat(300) + &"y".repeat(300);
+    for line in ["stale:1", &format!("stale:{lost}"), "later:1"] {
+        cluster.rookery(&["produce", "t", "--key-separator", ":", "--compression", "none"], line);
     }
+    cluster.until("the node has stored the name", || {
+        let names = fs::read(cluster.data_dir(0).join("log.topics")).ok()?;
+        String::from_utf8_lossy(&names).contains("\"t\"").then_some(())
+    });
+    assert!(cluster.terminate(0).success());
+    erase_last(&cluster, &lost, 1);
+    assert_eq!(reported(&accept_losses(&cluster), "t")["affected"]["keys"], json!(["stale"]));
 }
 
 #[test]
-fn a_salvage_accepts_the_loss_that_a_start_has_found() {
+fn a_salvage_accepts_the_loss_that_a_start_has_found_and_names_groups_queues_and_subjects() {
     let mut cluster = Cluster::start(1);
     create(&cluster, "t", &[]);
     cluster.produce("t", 0..100);
+    cluster.until("the offset is committed", || (cluster.commit_offset(0, "t", 7) == "NONE").then_some(()));
+    run(&cluster, "queue create jobs --topic t");
+    run(&cluster, "queue receive jobs --wait 1m --accept");
+    let schema = cluster.data_dir(0).with_extension("avsc");
+    fs::write(&schema, r#""string""#).unwrap();
+    run(&cluster, &format!("schema register orders {}", schema.display()));
     assert!(cluster.terminate(0).success());
     // Without its witness, any last commit may be lost.
     fs::remove_file(cluster.data_dir(0).join("sync.mark")).unwrap();
@@ -130,7 +125,13 @@ fn a_salvage_accepts_the_loss_that_a_start_has_found() {
         said.contains("accept the loss with `rookery salvage").then_some(())
     });
     assert!(cluster.terminate(0).success());
-    assert_eq!(accept_losses(&cluster)["lacks_commits"], true);
+    let report = accept_losses(&cluster);
+    assert_eq!(report["lacks_commits"], true);
+    for (kind, name) in [("groups", "g"), ("queues", "jobs"), ("subjects", "orders")] {
+        let logs = report["partitions"].as_array().unwrap();
+        let named = logs.iter().filter_map(|log| log["affected"][kind].as_array()).flatten();
+        assert_eq!(Vec::from_iter(named), [name], "{report}");
+    }
     cluster.launch_all();
     cluster.wait_in_sync(0);
     assert_eq!(cluster.consume("t"), expected(100));

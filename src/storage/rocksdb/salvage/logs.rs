@@ -32,7 +32,7 @@ pub struct Logs<'a> {
     pub is_by_operator: bool,
     /// Tables that RocksDB had replaced may be among the sources.
     pub may_have_obsolete_tables: bool,
-    /// Whether losses that an operator has accepted are still reported.
+    /// Whether uncertainties that an operator has accepted are still reported.
     pub keeps_accepted: bool,
     pub now_ms: i64,
 }
@@ -110,7 +110,7 @@ impl Logs<'_> {
             has_changed |= log.loss != earlier;
             output.put(DEFAULT, &keys::meta_key(id), &log.meta.encode())?;
             if !log.loss.is_empty() {
-                output.put(DEFAULT, &keys::loss_key(id), &serde_json::to_vec(&log.loss).expect("it has no maps"))?;
+                output.put(DEFAULT, &keys::loss_key(id), &log.loss.encode())?;
             }
             let offsets = log.meta.local_start..end;
             report.logs.push(SalvagedLog { partition: log.meta.partition, offsets, loss: log.loss });
@@ -162,7 +162,7 @@ impl Logs<'_> {
                 continue;
             }
             let loss = losses.get(&keys::loss_key(id)[..]).map(|(json, _)| LogLoss::decode(json)).transpose()?;
-            let loss = loss.filter(|loss| self.keeps_accepted || loss.needs_acceptance()).unwrap_or_default();
+            let loss = loss.filter(|loss| self.keeps_accepted || loss.outlasts_old_stores()).unwrap_or_default();
             let [start, end] = [0, i64::MAX].map(|offset| offset_key(id, offset));
             let is_used = |class: &LogClass| !has_exact_meta || meta.class_ranges.iter().any(|it| it.class == *class);
             let classes: Vec<LogClass> = LogClass::ALL.into_iter().filter(is_used).collect();

@@ -11,7 +11,7 @@
 //! | `merge` | the live keys, and which of them are suspect |
 //! | `logs`, `candidates`, `log`, `transactions` | each log's batches, derived data and loss |
 //! | `output` | the new store, the swap, and the old stores |
-//! | `reader` | the batches of one old log, for the report |
+//! | `reader`, `topic_names` | the batches and the name of one old log, for the report |
 //! | `metadata_log` | what is readable of a damaged metadata log, for `quorum recover` |
 //!
 //! | run by | reads the batches of | lost offsets then |
@@ -20,7 +20,8 @@
 //! | `rookery salvage` | all logs | are skipped |
 //!
 //! Either way, a log with a loss counts as unreadable, so a replica copies it again if another is
-//! in sync. An accepted loss stops counting once the old stores are deleted.
+//! in sync. An accepted loss stops counting once the old stores are deleted, and the replica has
+//! taken what the bucket has.
 //!
 //! Segments do not list their contents: such a list could not say which batches are live, and
 //! released stores would lack it. So the batches of a lost block stay unattributed.
@@ -54,6 +55,7 @@ mod survey;
 mod table;
 #[cfg(test)]
 mod tests;
+pub mod topic_names;
 mod transactions;
 
 pub use output::{discard, finish_swap, is_unused_store, old_paths, old_stores};

@@ -183,6 +183,8 @@ fn check_unaccepted_loss(image: &tempfile::TempDir) {
     assert!(families().contains(&"salvaged".to_owned()), "older versions must refuse the store");
     discard(&old_stores(image.path()).unwrap()[0]).unwrap();
     store.reopen().unwrap();
+    assert!(logs(&store).logs()[0].reconsider_salvage_loss(true), "it counts until the replica has asked the bucket");
+    store.reopen().unwrap();
     assert!(logs(&store).logs()[0].unreadable().is_none());
     assert!(!families().contains(&"salvaged".to_owned()));
 }

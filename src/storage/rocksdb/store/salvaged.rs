@@ -3,13 +3,14 @@
 use super::RocksDbStore;
 use crate::error::StorageError;
 use crate::fs::io_error;
-use crate::log_store::LocalPartitionId;
+use crate::log_store::{LocalPartitionId, LogStore};
+use crate::partition_meta::PartitionMeta;
 use crate::rocksdb::block_repair::BlockRepair;
+use crate::rocksdb::changes::{Changes, FamilyId};
 use crate::rocksdb::data_directory::DataDirectory;
 use crate::rocksdb::database::Database;
 use crate::rocksdb::errors::{damaged, store_error};
 use crate::rocksdb::keys::{self, LOSS_PREFIX, SALVAGED_FAMILY};
-use crate::rocksdb::store::reads;
 use crate::rocksdb::{catalog, inspection, salvage, writer};
 use crate::salvage::LogLoss;
 use std::collections::BTreeMap;
@@ -73,6 +74,8 @@ impl RocksDbStore {
 
     /// Reads the losses that still count.
     pub(super) fn load_losses(&self, db: &Database) -> Result<(), StorageError> {
+        // Version 0.4.0 has left the keys of ended losses behind, but dropped the column family.
+        let is_marked = db.cf_handle(SALVAGED_FAMILY).is_some();
         let mut losses = BTreeMap::new();
         let mut options = ::rocksdb::ReadOptions::default();
         options.set_iterate_upper_bound([LOSS_PREFIX + 1]);
@@ -81,24 +84,47 @@ impl RocksDbStore {
         while let Some((key, value)) = at.item() {
             let id = keys::partition_of_loss(key).ok_or_else(|| damaged("a partition's key"))?;
             let mut loss = LogLoss::decode(value)?;
-            if db.get_pinned(keys::meta_key(id)).map_err(store_error)?.is_none() {
-                loss = LogLoss::default();
+            let meta = db.get_pinned(keys::meta_key(id)).map_err(store_error)?;
+            match meta.map(|meta| PartitionMeta::decode(&meta).ok_or_else(|| damaged("a partition's metadata"))) {
+                None => loss = LogLoss::default(),
+                Some(meta) => {
+                    // A rebuild from the bucket may have passed the lost offsets, and not ended.
+                    let start = meta.map(|meta| if is_marked { meta.log_start } else { meta.local_start })?;
+                    loss.lost.retain(|lost| lost.end > start);
+                }
             }
-            let local_start = reads::local_start(db, id);
-            loss.lost.retain(|lost| lost.end > local_start);
             losses.insert(id, loss);
             at.next();
         }
         at.status().map_err(store_error)?;
         if !losses.is_empty() && salvage::old_paths(&self.path).map_err(io_error)?.is_empty() {
-            losses.retain(|_, loss| loss.needs_acceptance());
+            losses.retain(|_, loss| if is_marked { loss.outlasts_old_stores() } else { loss.needs_acceptance() });
         }
         losses.retain(|_, loss| !loss.is_empty());
-        if losses.is_empty() && db.cf_handle(SALVAGED_FAMILY).is_some() {
+        if losses.is_empty() && is_marked {
             db.drop_cf(SALVAGED_FAMILY).map_err(store_error)?;
         }
         *self.losses.write() = losses;
         Ok(())
+    }
+
+    pub(super) fn reduce_loss(&self, partition: LocalPartitionId, rest: LogLoss) {
+        let mut losses = self.losses.write();
+        if losses.get(&partition).is_none_or(|loss| *loss == rest) {
+            return;
+        }
+        let (mut changes, key) = (Changes::default(), keys::loss_key(partition));
+        if rest.is_empty() {
+            changes.delete(FamilyId::DEFAULT, &key);
+            losses.remove(&partition);
+        } else {
+            changes.put(FamilyId::DEFAULT, &key, &rest.encode());
+            losses.insert(partition, rest);
+        }
+        drop(losses);
+        // After a failure, the next open loads the loss, and it is reconsidered.
+        let queue = self.commit_queue(self.generation());
+        let _ = queue.and_then(|queue| queue.post(move |writer| writer.commit_changes(changes)));
     }
 
     /// Reads up to the first lost offset that no operator has accepted, and fails there.

@@ -145,7 +145,7 @@ async fn a_cut_keeps_the_outcomes_of_the_transactions_that_cross_it() {
 
     let rebuilt = Fixture::new();
     rebuilt.log.restart_at(0, &cut.checkpoint, rebuilt.log.end()).unwrap();
-    rebuilt.log.append_recorded_markers(&cut.checkpoint, LeaderEpoch(1), NOW_MS).unwrap();
+    rebuilt.log.append_recorded_markers(&cut.checkpoint, &[], LeaderEpoch(1), NOW_MS).unwrap();
     rebuilt.store.commit();
     assert_eq!(rebuilt.log.offsets().log_end, 6);
     for aborted in [cut.aborted, rebuilt.log.aborted_transactions(3..6).unwrap()] {
