@@ -36,6 +36,7 @@ pub mod ids;
 pub mod image;
 pub mod limits;
 pub mod mirror;
+mod name_pattern;
 pub mod planted;
 pub mod quorum;
 pub mod record;

@@ -23,10 +23,10 @@
 use crate::controller::ControllerError;
 use crate::image::retention_defaults::{self, limit};
 use crate::image::{COORDINATOR_TOPICS, MetadataImage};
+use crate::name_pattern::{MatchedNames, compile};
 use crate::record::{ConfigResource, PartitionRegistration};
 use crate::schemas::SCHEMAS_TOPIC;
 use crate::shell;
-use regex_lite::{Regex, RegexBuilder};
 use std::collections::BTreeMap;
 
 /// How the name of every rule starts.
@@ -53,9 +53,6 @@ pub const RETENTION_RULES: [RetentionRule; 2] = [
 ];
 
 const CLEANUP_POLICY: &str = "cleanup.policy";
-/// With [`COMPILED_BYTES_MAX`], bounds the controller's time for each new topic.
-const PATTERN_BYTES_MAX: usize = 1024;
-const COMPILED_BYTES_MAX: usize = 256 << 10;
 
 /// All configs that are set on a topic.
 type Configs = BTreeMap<String, String>;
@@ -73,12 +70,22 @@ pub fn check_new_topic(
     replicas: usize,
     configs: &Configs,
 ) -> Result<(), ControllerError> {
+    check_matched_topic(image, &MatchedNames::default(), topic, partitions, replicas, configs)
+}
+
+/// [`check_new_topic`] for a topic whose name may have been matched already.
+pub(crate) fn check_matched_topic(
+    image: &MetadataImage,
+    names: &MatchedNames,
+    topic: &str,
+    partitions: usize,
+    replicas: usize,
+    configs: &Configs,
+) -> Result<(), ControllerError> {
     if is_exempt(topic) {
         return Ok(());
     }
-    if let Some(pattern) = image.configs.cluster(NAME_PATTERN).filter(|pattern| !pattern.is_empty())
-        && !compile(pattern).is_ok_and(|pattern| pattern.is_match(topic))
-    {
+    if image.configs.name_pattern().is_some_and(|pattern| !names.matches(pattern, topic)) {
         return Err(refusal(image, NAME_PATTERN, &format!("topic {topic}: its whole name must match")));
     }
     check_partitions(image, topic, partitions)?;
@@ -300,16 +307,4 @@ fn number(image: &MetadataImage, rule: &str) -> Option<u64> {
 fn refusal(image: &MetadataImage, rule: &str, what: &str) -> ControllerError {
     let value = image.configs.cluster(rule).unwrap_or_default();
     ControllerError::PolicyViolation(format!("{rule}={value} refuses {what}"))
-}
-
-/// The expression that matches whole names. The error says what the pattern must be.
-fn compile(pattern: &str) -> Result<Regex, String> {
-    // Refusals quote the pattern, and no topic name has other characters.
-    if pattern.len() > PATTERN_BYTES_MAX || !pattern.bytes().all(|byte| byte.is_ascii_graphic()) {
-        return Err(format!("must have at most {PATTERN_BYTES_MAX} ASCII characters, and no spaces"));
-    }
-    let build = |text: &str| RegexBuilder::new(text).size_limit(COMPILED_BYTES_MAX).build();
-    // On its own first, because `a)|(b` would escape from the anchors.
-    let anchored = build(pattern).and_then(|_| build(&format!("^(?:{pattern})$")));
-    anchored.map_err(|error| format!("must be a regular expression ({error})"))
 }

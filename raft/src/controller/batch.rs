@@ -27,6 +27,7 @@ use crate::history::TermId;
 use crate::ids::{BrokerEpoch, MetadataOffset, NodeId};
 use crate::image::MetadataImage;
 use crate::limits::{DECISION_BYTES_MAX, ENTRY_TARGET_BYTES, REQUESTED_BYTES_MAX};
+use crate::name_pattern::MatchedNames;
 use crate::record::{
     Cause, Encoder, InternalRecord, MetadataRecord, Observation, Provenance, encode_entry, encoded_len,
 };
@@ -59,8 +60,10 @@ pub(super) struct BatchLimits {
 pub struct Batch {
     pub(super) author: Author,
     pub(super) image: Arc<MetadataImage>,
-    /// Partitions that registrations and unfencings examined. They take time without a record.
+    /// Partitions and topics that requests examined. They take time without a record.
     pub(super) examined: usize,
+    /// The new topics of the request that is being decided.
+    pub(crate) names: MatchedNames,
     pub(super) limits: BatchLimits,
     records: Vec<MetadataRecord>,
     /// Each with the number of `records` before it. It shares an entry with the last of those.
@@ -82,6 +85,7 @@ impl Batch {
             author,
             image: applied,
             examined: 0,
+            names: MatchedNames::default(),
             limits: BatchLimits {
                 entry_target: ENTRY_TARGET_BYTES,
                 decision_max: DECISION_BYTES_MAX,

@@ -90,6 +90,7 @@ pub use producer_id_control::{PRODUCER_ID_BLOCK, PRODUCER_ID_MIN};
 pub use request::*;
 pub use stamp_control::StampedRequest;
 pub use topic_control::check_deletable;
+pub(crate) use topic_control::check_name;
 
 use crate::control_runtime::blocking;
 use crate::history::TermId;

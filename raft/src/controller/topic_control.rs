@@ -14,13 +14,14 @@ use super::{
 };
 use crate::ids::{DirectoryId, NodeId, PartitionEpoch, TopicId};
 use crate::image::{BrokerRegistration, MetadataImage, TopicImage, config_def};
+use crate::name_pattern::MatchedNames;
 use crate::record::{
     Cause, ConfigResource, DirectoryList, LeaderRecoveryState, MetadataRecord, PartitionRegistration, ReplicaList,
 };
 use crate::topic_rules;
 use rand::Rng;
 use rand::rngs::StdRng;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use uuid::Uuid;
 
@@ -57,9 +58,12 @@ impl TopicControl<'_> {
 
     pub(super) fn create_topics(&mut self, batch: &mut Batch, request: &CreateTopicsRequest) -> ControllerResponse {
         let mut budget = self.config.partitions_per_request_max;
+        batch.examined += request.topics.len();
+        let mut seen = BTreeSet::new();
+        let names = request.topics.iter().map(|topic| &topic.name);
+        let named_twice: BTreeSet<_> = names.filter(|name| !seen.insert(*name)).collect();
         let create = |topic: &NewTopic| {
-            let named_twice = request.topics.iter().filter(|t| t.name == topic.name).count() > 1;
-            if named_twice {
+            if named_twice.contains(&topic.name) {
                 return Err(ControllerError::InvalidRequest(format!("Topic {} is named twice.", topic.name)));
             }
             self.create_one(batch, Cause::TopicCreationRequested, topic, request.validate_only, &mut budget)
@@ -76,7 +80,7 @@ impl TopicControl<'_> {
         budget: &mut i32,
     ) -> Result<TopicCreated, ControllerError> {
         let image = batch.image().clone();
-        let mut plan = self.plan(&image, topic, *budget)?;
+        let mut plan = self.plan(&image, &batch.names, topic, *budget)?;
         let resource = ConfigResource::topic(&topic.name);
         let tiering = TieringRules::new(&image, self.cluster, &resource);
         tiering.check_change(&BTreeMap::new(), &plan.configs)?;
@@ -107,6 +111,7 @@ impl TopicControl<'_> {
     pub(super) fn plan(
         &mut self,
         image: &MetadataImage,
+        names: &MatchedNames,
         topic: &NewTopic,
         budget: i32,
     ) -> Result<TopicPlan, ControllerError> {
@@ -131,11 +136,11 @@ impl TopicControl<'_> {
             configs.insert(name.clone(), value.clone());
         }
         let replicas = if topic.assignments.is_empty() {
-            self.assign_automatically(image, topic, &configs, budget)?
+            self.assign_automatically(image, names, topic, &configs, budget)?
         } else {
             let replicas = manual_assignment(image, topic, budget)?;
             let replication_factor = replicas.first().map_or(0, ReplicaList::len);
-            topic_rules::check_new_topic(image, &topic.name, replicas.len(), replication_factor, &configs)?;
+            topic_rules::check_matched_topic(image, names, &topic.name, replicas.len(), replication_factor, &configs)?;
             replicas
         };
         let partitions = replicas.into_iter().map(|replicas| self.new_partition(image, &topic.name, replicas));
@@ -145,6 +150,7 @@ impl TopicControl<'_> {
     fn assign_automatically(
         &mut self,
         image: &MetadataImage,
+        names: &MatchedNames,
         topic: &NewTopic,
         configs: &BTreeMap<String, String>,
         budget: i32,
@@ -167,7 +173,7 @@ impl TopicControl<'_> {
             }
         };
         // Before the placement, because a refused topic does not use up the request's budget.
-        topic_rules::check_new_topic(image, &topic.name, partitions as usize, replication_factor, configs)?;
+        topic_rules::check_matched_topic(image, names, &topic.name, partitions as usize, replication_factor, configs)?;
         self.place(image, [], partitions, replication_factor)
     }
 
@@ -408,7 +414,7 @@ fn manual_assignment(
 }
 
 /// Kafka's rule for topic names.
-pub(super) fn check_name(name: &str) -> Result<(), ControllerError> {
+pub(crate) fn check_name(name: &str) -> Result<(), ControllerError> {
     let legal = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-');
     let why = if name.is_empty() {
         "the empty string is not allowed".to_owned()

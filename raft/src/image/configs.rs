@@ -1,6 +1,8 @@
 //! The dynamic configs that are set. [`super::config_def`] has the defaults.
 
+use crate::name_pattern::NamePattern;
 use crate::record::{ConfigResource, ConfigResourceType};
+use crate::topic_rules::NAME_PATTERN;
 use rpds::RedBlackTreeMapSync;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,6 +17,8 @@ pub struct ConfigsImage {
     pub(crate) others: RedBlackTreeMapSync<ConfigResource, ResourceConfigs>,
     /// The state tables that have entries, by resource name.
     pub(crate) tables: RedBlackTreeMapSync<String, super::TableImage>,
+    /// Derived from `others`.
+    name_pattern: Option<Arc<NamePattern>>,
 }
 
 impl ConfigsImage {
@@ -39,7 +43,18 @@ impl ConfigsImage {
         topics.chain(self.others.iter().map(|(resource, configs)| (resource.clone(), configs.as_ref())))
     }
 
+    /// The rule for topic names, unless it allows every name.
+    pub(crate) fn name_pattern(&self) -> Option<&Arc<NamePattern>> {
+        self.name_pattern.as_ref()
+    }
+
     pub(crate) fn replace(&mut self, resource: &ConfigResource, configs: BTreeMap<String, String>) {
+        if *resource == ConfigResource::cluster() {
+            let text = configs.get(NAME_PATTERN).map(String::as_str).filter(|text| !text.is_empty());
+            if text != self.name_pattern.as_deref().map(NamePattern::text) {
+                self.name_pattern = text.map(|text| Arc::new(NamePattern::new(text)));
+            }
+        }
         let empty = configs.is_empty();
         match resource.kind {
             ConfigResourceType::Topic if empty => {

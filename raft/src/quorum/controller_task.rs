@@ -46,6 +46,7 @@ use crate::controller::{
 };
 use crate::ids::{BrokerEpoch, NodeId};
 use crate::image::MetadataImage;
+use crate::name_pattern::MatchedNames;
 use crate::planted::planted;
 use crate::record::{Finding, MAX_ENTRY_BYTES, Observation};
 use bytes::Bytes;
@@ -112,16 +113,16 @@ impl QueuedRequest {
 
 /// A submission that gets a response.
 pub(crate) enum Call {
-    Request(Box<QueuedRequest>, Responder<ControllerResponse>),
-    Command(Box<ControllerCommand>, Responder<CommandResponse>),
+    Request(Box<QueuedRequest>, MatchedNames, Responder<ControllerResponse>),
+    Command(Box<ControllerCommand>, MatchedNames, Responder<CommandResponse>),
 }
 
 impl Call {
     /// Whether this is a heartbeat that neither fences nor unfences its broker.
     fn is_routine_heartbeat(&self, image: &MetadataImage) -> bool {
         let request = match self {
-            Self::Request(queued, _) => Some(&queued.request),
-            Self::Command(command, _) => command.request(),
+            Self::Request(queued, ..) => Some(&queued.request),
+            Self::Command(command, ..) => command.request(),
         };
         request.is_some_and(|request| {
             matches!(request, ControllerRequest::BrokerHeartbeat(_)) && is_periodic(request, image)
@@ -226,8 +227,8 @@ impl<Rt: AsyncRuntime> ControllerTask<Rt> {
 
     fn refuse(&mut self, submission: Submission) {
         match self.sift(submission) {
-            Some(Call::Request(_, responder)) => drop(responder.send(Err(self.not_controller()))),
-            Some(Call::Command(_, responder)) => drop(responder.send(Err(self.not_controller()))),
+            Some(Call::Request(.., responder)) => drop(responder.send(Err(self.not_controller()))),
+            Some(Call::Command(.., responder)) => drop(responder.send(Err(self.not_controller()))),
             None => {}
         }
     }
@@ -344,7 +345,7 @@ impl<Rt: AsyncRuntime> ControllerTask<Rt> {
     async fn own_request(&mut self, request: ControllerRequest) -> Result<(), Lost> {
         let (answer, result) = oneshot::channel();
         let request = QueuedRequest::prepare(request, &self.peers, &self.raft, &self.changing).await;
-        self.batch(Some(Submission::Call(Call::Request(request, answer)))).await?;
+        self.batch(Some(Submission::Call(Call::Request(request, MatchedNames::default(), answer)))).await?;
         match result.await {
             // Without the lease, the next tick repeats the request.
             Ok(Ok(_) | Err(QuorumError::NotController(_))) => Ok(()),
@@ -372,7 +373,8 @@ impl<Rt: AsyncRuntime> ControllerTask<Rt> {
         let mut voter_change_locks = Vec::new();
         while let Some(submission) = next.take() {
             match self.sift(submission) {
-                Some(Call::Request(queued, responder)) => {
+                Some(Call::Request(queued, names, responder)) => {
+                    batch.names = names;
                     let QueuedRequest { request, poll } = *queued;
                     let is_periodic = is_periodic(&request, batch.image());
                     let mut decide = || self.controller.handle_polled(&mut batch, &request, &poll.voters, now);
@@ -380,7 +382,8 @@ impl<Rt: AsyncRuntime> ControllerTask<Rt> {
                     voter_change_locks.extend(poll.voter_changes);
                     answers.push(after_write(responder, outcome));
                 }
-                Some(Call::Command(command, responder)) => {
+                Some(Call::Command(command, names, responder)) => {
+                    batch.names = names;
                     let is_periodic = command.request().is_some_and(|request| is_periodic(request, batch.image()));
                     let decide = || self.controller.handle_command(&mut batch, *command, now);
                     answers.push(after_write(responder, if is_periodic { decide() } else { blocking(decide) }));

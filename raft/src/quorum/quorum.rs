@@ -43,6 +43,7 @@ use crate::delta::MetadataPublisher;
 use crate::history::Stamp;
 use crate::ids::{BrokerEpoch, ClusterId, DirectoryId, IncarnationId, MetadataOffset, NodeId, QuorumNodeId};
 use crate::image::MetadataImage;
+use crate::name_pattern::MatchedNames;
 use crate::record::Observation;
 use bytes::Bytes;
 use futures_util::FutureExt;
@@ -388,9 +389,10 @@ impl<Rt: AsyncRuntime> MetadataQuorum<Rt> {
     /// Dropping the future leaves the outcome unknown.
     pub async fn submit(&self, request: ControllerRequest) -> Result<ControllerResponse, QuorumError> {
         self.check_active()?;
+        let names = MatchedNames::of_request(&request, || self.image()).await;
         let run = self.run();
         let request = QueuedRequest::prepare(request, &run.service.peers, &run.service.raft, &run.changing).await;
-        match Self::call(&run.submissions, |responder| Call::Request(request, responder)).await? {
+        match Self::call(&run.submissions, |responder| Call::Request(request, names, responder)).await? {
             // The controller knows the brokers, and Raft the voters.
             ControllerResponse::DescribeQuorum(brokers) => {
                 Ok(ControllerResponse::DescribeQuorum(description::complete(brokers, &self.status())))
@@ -402,7 +404,8 @@ impl<Rt: AsyncRuntime> MetadataQuorum<Rt> {
     /// [`Self::submit`] for a command.
     pub async fn submit_command(&self, command: ControllerCommand) -> Result<CommandResponse, QuorumError> {
         self.check_active()?;
-        Self::call(&self.run().submissions, |responder| Call::Command(Box::new(command), responder)).await
+        let names = MatchedNames::of_command(&command, || self.image()).await;
+        Self::call(&self.run().submissions, |responder| Call::Command(Box::new(command), names, responder)).await
     }
 
     fn check_active(&self) -> Result<(), QuorumError> {

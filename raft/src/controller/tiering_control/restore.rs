@@ -32,7 +32,7 @@ pub(super) fn apply(
         ..NewTopic::default()
     };
     let budget = topics.config.partitions_per_request_max;
-    let mut plan = topics.plan(&image, &topic, budget)?;
+    let mut plan = topics.plan(&image, &batch.names, &topic, budget)?;
     let unreserved = BucketClaim { reserved_topic: None, ..claim.clone() };
     let mut internal = vec![InternalRecord::Tiering(TieringRecord::Claim(unreserved))];
     for ((partition, source), registration) in (0..).zip(partitions).zip(&mut plan.partitions) {
