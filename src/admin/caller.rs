@@ -27,10 +27,12 @@ use rookery_base::principal::Principal;
 use rookery_base::quota::{Client, QuotaKind};
 use rookery_base::telemetry::{self, TelemetryError};
 use rookery_broker::ControllerChannel;
+use rookery_client::ClientError;
 use rookery_client::envelope::Origin;
 use rookery_mirror::MirrorService;
 use rookery_peer::PeerPool;
 use rookery_protocol::error::ErrorCode;
+use rookery_protocol::messages::Request;
 use rookery_raft::ids::NodeId;
 use rookery_raft::image::MetadataImage;
 use rookery_raft::record::{AclOperation, ResourceType};
@@ -117,6 +119,32 @@ impl Caller {
             _ => (ErrorCode::ClusterAuthorizationFailed, "the cluster".to_owned()),
         };
         Err(Problem::refused(error, format!("{} lacks {operation:?} on {resource}", self.identity.principal)))
+    }
+
+    /// The image for a page of a list that Kafka's protocol returns only as a whole. `probe` asks
+    /// for none of its items, so that a broker still decides whether the caller may read it.
+    pub async fn image_for_page<R: Request<Response: Send> + Sync>(
+        &self,
+        is_first_page: bool,
+        probe: &R,
+        check: fn(R::Response) -> Result<(), ClientError>,
+    ) -> Result<Arc<MetadataImage>, Problem> {
+        const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
+        self.kafka().ask_idempotent(probe, check).await?;
+        // Then another node has made the caller's changes, and this one may not have them yet.
+        let lacks_broker = self.image().cluster.broker(self.node_id()).is_none_or(|broker| broker.fenced);
+        if is_first_page
+            && lacks_broker
+            && let Ok(controller) = self.controller()
+        {
+            controller.catch_up(CATCH_UP_TIMEOUT).await;
+        }
+        Ok(self.image())
+    }
+
+    /// Whether [`may`](Self::may) is always true, whatever the ACLs are.
+    pub fn is_unrestricted(&self) -> bool {
+        self.identity.is_admitted && self.access.as_deref().is_none_or(Access::is_unrestricted)
     }
 
     /// Whether a response may include something. Records nothing.

@@ -126,6 +126,12 @@ impl SummaryQuery {
         self.search.as_ref().is_none_or(|search| name.to_lowercase().contains(search.as_str()))
     }
 
+    /// The number of items up to the end of the page, if it ascends and has no search.
+    pub fn end(&self) -> Option<usize> {
+        let end = self.offset.unwrap_or(0).saturating_add(self.limit.unwrap_or(named::LIMIT));
+        (self.search.as_deref().is_none_or(str::is_empty) && self.order != Some(Order::Desc)).then_some(end)
+    }
+
     /// Sorts `rows` and returns the requested page. Rows with equal keys keep their order.
     pub fn page<T>(&self, mut rows: Vec<T>, key: impl Fn(&T) -> Option<SortKey<'_>>) -> Vec<T> {
         rows.sort_by(|a, b| self.compare(key(a), key(b)));

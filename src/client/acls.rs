@@ -8,7 +8,8 @@ use rookery_protocol::messages::{
     CreateAclsRequest, CreateAclsResponse, DeleteAclsRequest, DeleteAclsResponse, DescribeAclsRequest,
     DescribeAclsResponse,
 };
-use rookery_raft::record::AccessControlEntry;
+use rookery_raft::image::{AclFilter, PatternFilter};
+use rookery_raft::record::{AccessControlEntry, AclOperation, AclPermission, PatternType, ResourceType};
 
 /// In a filter, matches every value of an enum.
 pub const ANY: &str = "ANY";
@@ -125,6 +126,27 @@ pub fn describe(filter: Filter<'_>) -> Result<DescribeAclsRequest, ClientError> 
         host_filter: filter.host.map(Into::into),
         operation: OPERATIONS.id(filter.operation.unwrap_or(ANY))?,
         permission_type: PERMISSIONS.id(filter.permission.unwrap_or(ANY))?,
+    })
+}
+
+/// The filter for a node's own metadata.
+pub fn parse_filter(filter: Filter<'_>) -> Result<AclFilter, ClientError> {
+    let request = describe(filter)?;
+    // `ANY` and `MATCH` are no values of these enums.
+    let pattern = PatternType::from_id(request.pattern_type_filter.cast_unsigned());
+    let is_match = PATTERN_TYPES.name(request.pattern_type_filter) == "MATCH";
+    Ok(AclFilter {
+        resource_type: ResourceType::from_id(request.resource_type_filter.cast_unsigned()),
+        resource_name: filter.resource_name.map(str::to_owned),
+        pattern: if is_match {
+            PatternFilter::Match
+        } else {
+            pattern.map_or(PatternFilter::Any, PatternFilter::Exactly)
+        },
+        principal: filter.principal.map(str::to_owned),
+        host: filter.host.map(str::to_owned),
+        operation: AclOperation::from_id(request.operation.cast_unsigned()),
+        permission: AclPermission::from_id(request.permission_type.cast_unsigned()),
     })
 }
 

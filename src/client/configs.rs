@@ -2,6 +2,7 @@
 
 use super::{ClientError, check};
 use rookery_protocol::codec::SmolStr;
+use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::describe_configs::{DescribeConfigsResource, DescribeConfigsResourceResult};
 use rookery_protocol::messages::incremental_alter_configs::{AlterConfigsResource, AlterableConfig};
 use rookery_protocol::messages::{
@@ -9,6 +10,7 @@ use rookery_protocol::messages::{
 };
 use rookery_raft::ids::NodeId;
 use rookery_raft::record::{ConfigResource, ConfigResourceType};
+use std::collections::BTreeMap;
 
 /// What becomes of a config.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -54,12 +56,31 @@ pub fn broker_of(resource: &ConfigResource) -> Option<NodeId> {
 
 /// Asks for all configs, or for one.
 pub fn describe(resource: &ConfigResource, name: Option<&str>) -> DescribeConfigsRequest {
-    let resource = DescribeConfigsResource {
+    describe_each(std::slice::from_ref(resource), name)
+}
+
+/// [`describe`] for several resources.
+pub fn describe_each(resources: &[ConfigResource], name: Option<&str>) -> DescribeConfigsRequest {
+    let resources = resources.iter().map(|resource| DescribeConfigsResource {
         resource_type: resource.kind as i8,
         resource_name: SmolStr::new(&resource.name),
         configuration_keys: name.map(|name| vec![SmolStr::new(name)]),
-    };
-    DescribeConfigsRequest { resources: vec![resource], include_synonyms: true, include_documentation: true }
+    });
+    DescribeConfigsRequest { resources: resources.collect(), include_synonyms: true, include_documentation: true }
+}
+
+/// The configs by topic, without the topics that do not exist.
+pub fn described_topics(
+    response: DescribeConfigsResponse,
+) -> Result<BTreeMap<String, Vec<DescribeConfigsResourceResult>>, ClientError> {
+    let mut topics = BTreeMap::new();
+    for result in response.results {
+        if result.error_code != ErrorCode::UnknownTopicOrPartition.code() {
+            check(result.error_code, result.error_message.as_ref())?;
+            topics.insert(result.resource_name.into(), result.configs);
+        }
+    }
+    Ok(topics)
 }
 
 /// What the broker said to [`describe`].

@@ -13,6 +13,7 @@ use rookery_protocol::messages::{
     DescribeUserScramCredentialsResponse,
 };
 use rookery_raft::controller::security_control::SCRAM_ITERATIONS;
+use rookery_raft::image::ScramImage;
 use rookery_raft::record::ScramMechanism;
 use rookery_security::sasl::scram::{ITERATIONS_MIN, random_salt, salted_password};
 use std::collections::BTreeMap;
@@ -29,6 +30,11 @@ pub fn describe_all() -> DescribeUserScramCredentialsRequest {
     DescribeUserScramCredentialsRequest { users: None }
 }
 
+/// Names a user that cannot exist, because an empty list means all users.
+pub fn describe_none() -> DescribeUserScramCredentialsRequest {
+    DescribeUserScramCredentialsRequest { users: Some(vec![Default::default()]) }
+}
+
 /// By user name.
 pub fn described(response: DescribeUserScramCredentialsResponse) -> Result<BTreeMap<String, Credentials>, ClientError> {
     check(response.error_code, response.error_message.as_ref())?;
@@ -41,6 +47,18 @@ pub fn described(response: DescribeUserScramCredentialsResponse) -> Result<BTree
         Ok((user.user.to_string(), credentials.collect()))
     });
     users.collect()
+}
+
+/// The users in a node's own metadata, sorted by name and starting at `from`.
+pub fn stored(scram: &ScramImage, from: &str) -> impl Iterator<Item = (String, Credentials)> {
+    let mut previous = None;
+    let names = scram.iter_from(from).map(|credential| &credential.user);
+    names.filter(move |name| previous.replace(*name) != Some(*name)).map(move |name| {
+        let credentials = MECHANISMS.iter().filter_map(|(mechanism, label)| {
+            Some(((*label).to_owned(), scram.credential(name, *mechanism)?.iterations))
+        });
+        (name.clone(), credentials.collect())
+    })
 }
 
 /// Sets both mechanisms, so that no old password stays valid. Takes milliseconds of CPU.

@@ -32,7 +32,7 @@ fn services(node: &NodeContext) -> PeerServices {
         .with(Lane::Replication, kind::BALANCER_POLL..=kind::BALANCER_DRY_RUN, Arc::new(node.balancer.clone()))
         .with(Lane::Replication, kind::ENVELOPE..=kind::ENVELOPE, node.envelopes.clone())
         .with(Lane::Replication, kind::HISTORY..=kind::HISTORY, Arc::new(node.history.clone()))
-        .with(Lane::Replication, kind::GROUP_SUMMARIES..=kind::GROUP_SUMMARIES, node.group_summaries.clone())
+        .with(Lane::Replication, kind::GROUP_SUMMARIES..=kind::FIRST_GROUP_SUMMARIES, node.group_summaries.clone())
         .and(voter_healing::services(node))
         .and(probe::service(metadata.clone()))
         .and(clock_monitor::service())

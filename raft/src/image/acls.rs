@@ -16,7 +16,9 @@ use crate::record::{AccessControlEntry, PatternType, ResourceType, UserGroups};
 use rpds::{RedBlackTreeMapSync, RedBlackTreeSetSync};
 use std::borrow::Borrow;
 use std::cmp::Ordering;
-use std::ops::Bound::Included;
+use std::collections::BTreeSet;
+use std::ops::Bound::{self, Included};
+use std::ops::RangeBounds;
 use std::sync::Arc;
 use uuid::Uuid;
 
@@ -38,6 +40,30 @@ pub struct AclsRevision(Arc<()>);
 impl PartialEq for AclsRevision {
     fn eq(&self, other: &Self) -> bool {
         Arc::ptr_eq(&self.0, &other.0)
+    }
+}
+
+/// A place among the ACLs of one type of resource. It sorts by its fields, in this order.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct AclPosition<'a> {
+    /// The name of the resource.
+    pub resource_name: &'a str,
+    /// How the name is matched.
+    pub pattern_type: PatternType,
+    /// For example `User:alice`.
+    pub principal: &'a str,
+    /// The host, as text.
+    pub host: &'a str,
+}
+
+impl<'a> AclPosition<'a> {
+    /// Precedes every ACL.
+    pub const FIRST: Self = Self { resource_name: "", pattern_type: PatternType::Literal, principal: "", host: "" };
+
+    /// The position of `acl`, which it shares with those for other operations or permissions.
+    pub fn of(acl: &'a AccessControlEntry) -> Self {
+        let AccessControlEntry { resource_name, pattern_type, principal, host, .. } = acl;
+        Self { resource_name, pattern_type: *pattern_type, principal, host }
     }
 }
 
@@ -68,6 +94,11 @@ impl AclsImage {
         self.members.iter().map(|(user, groups)| (user.as_str(), groups))
     }
 
+    /// [`Self::members`], from `user` on.
+    pub fn members_from(&self, user: &str) -> impl Iterator<Item = (&str, &UserGroups)> {
+        self.members.range::<String, _>(user.to_owned()..).map(|(user, groups)| (user.as_str(), groups))
+    }
+
     pub(crate) fn membership_count(&self) -> usize {
         self.membership_count
     }
@@ -93,7 +124,7 @@ impl AclsImage {
     /// The ACL that equals `acl` in everything but its id.
     pub fn find(&self, acl: &AccessControlEntry) -> Option<&Arc<AccessControlEntry>> {
         let section = Section::new(Some(&acl.principal), acl.resource_type, acl.pattern_type);
-        let key = |id| section.key(acl.resource_name.as_bytes(), Suffix::Acl(&acl.host, id));
+        let key = |id| section.key(acl.resource_name.as_bytes(), Suffix::Acl(&acl.principal, &acl.host, id));
         let mut same_host = self.between(key(Uuid::nil()), key(Uuid::max())).into_iter();
         same_host.find(|other| other.operation == acl.operation && other.permission == acl.permission)
     }
@@ -110,6 +141,56 @@ impl AclsImage {
         };
         found.retain(|acl| filter.matches(acl));
         found
+    }
+
+    /// The ACLs on one type of resource that a filter selects, ordered by position and starting at
+    /// `from`. It visits no ACL before `from`, and none of another principal or name than selected.
+    pub fn matching_from<'a>(
+        &'a self,
+        filter: &'a AclFilter,
+        resource_type: ResourceType,
+        from: AclPosition<'a>,
+    ) -> impl Iterator<Item = &'a Arc<AccessControlEntry>> {
+        let names: Vec<(&[u8], &[u8])> = match &filter.resource_name {
+            _ if filter.resource_type.is_some_and(|selected| selected != resource_type) => Vec::new(),
+            // UTF-8 has no byte 0xff.
+            None => vec![(b"".as_slice(), b"\xff".as_slice())],
+            Some(name) if filter.pattern == PatternFilter::Match => {
+                let prefixes = (0..=name.len()).map(|length| &name.as_bytes()[..length]);
+                let names: BTreeSet<&[u8]> = prefixes.chain([b"*".as_slice()]).collect();
+                names.into_iter().map(|name| (name, name)).collect()
+            }
+            Some(name) => vec![(name.as_bytes(), name.as_bytes())],
+        };
+        let in_order = names.into_iter().flat_map(move |names| {
+            let section = |pattern| Section::new(filter.principal.as_deref(), resource_type, pattern);
+            let mut literal = self.named_from(section(PatternType::Literal), names, from).peekable();
+            let mut prefixed = self.named_from(section(PatternType::Prefixed), names, from).peekable();
+            std::iter::from_fn(move || match (literal.peek(), prefixed.peek()) {
+                (Some(first), Some(second)) if second.resource_name < first.resource_name => prefixed.next(),
+                (Some(_), _) => literal.next(),
+                (None, _) => prefixed.next(),
+            })
+        });
+        in_order.filter(move |acl| filter.matches(acl))
+    }
+
+    /// The ACLs of a section whose names lie between two, both included, starting at `from`.
+    fn named_from<'a>(
+        &'a self,
+        section: Section<'a>,
+        (first, last): (&'a [u8], &'a [u8]),
+        from: AclPosition<'a>,
+    ) -> impl Iterator<Item = &'a Arc<AccessControlEntry>> {
+        let suffix = match section.pattern.cmp(&from.pattern_type) {
+            Ordering::Less => Suffix::Last,
+            Ordering::Equal => Suffix::Acl(from.principal, from.host, Uuid::nil()),
+            Ordering::Greater => Suffix::First,
+        };
+        let last = section.key(last, Suffix::Last);
+        let first = section.key(first, Suffix::First).max(section.key(from.resource_name.as_bytes(), suffix));
+        let keys = Keys { first: first.min(last), last };
+        self.index.range::<dyn Keyed + 'a, _>(keys).map(|entry| &entry.acl)
     }
 
     /// The ACLs whose pattern matches a resource, the most specific pattern first. With a
@@ -290,12 +371,28 @@ struct Key<'a> {
     suffix: Suffix<'a>,
 }
 
-/// Orders the ACLs of one name by host and id, between two bounds for searches.
+/// Orders the ACLs of one name by principal, host and id, between two bounds for searches.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Suffix<'a> {
     First,
-    Acl(&'a str, Uuid),
+    Acl(&'a str, &'a str, Uuid),
     Last,
+}
+
+/// A range that owns its bounds, so that an iterator over it can be returned.
+struct Keys<'a> {
+    first: Key<'a>,
+    last: Key<'a>,
+}
+
+impl<'a> RangeBounds<dyn Keyed + 'a> for Keys<'a> {
+    fn start_bound(&self) -> Bound<&(dyn Keyed + 'a)> {
+        Included(&self.first as &(dyn Keyed + 'a))
+    }
+
+    fn end_bound(&self) -> Bound<&(dyn Keyed + 'a)> {
+        Included(&self.last as &(dyn Keyed + 'a))
+    }
 }
 
 #[derive(Clone)]
@@ -340,7 +437,7 @@ impl Keyed for IndexEntry {
             Listing::Principal => Holder::Principal(&acl.principal),
         };
         let section = Section { holder, resource_type: acl.resource_type, pattern: acl.pattern_type };
-        section.key(acl.resource_name.as_bytes(), Suffix::Acl(&acl.host, acl.id))
+        section.key(acl.resource_name.as_bytes(), Suffix::Acl(&acl.principal, &acl.host, acl.id))
     }
 }
 

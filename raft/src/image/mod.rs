@@ -29,7 +29,7 @@ mod topics;
 
 pub use crate::record::{LeaderRecoveryState, PartitionRegistration};
 pub use acl_filter::{AclFilter, PatternFilter};
-pub use acls::{AclsImage, AclsRevision};
+pub use acls::{AclPosition, AclsImage, AclsRevision};
 pub use cluster::{BrokerRegistration, ClusterImage};
 pub use configs::ConfigsImage;
 pub(crate) use epoch_floors::EpochFloors;

@@ -31,7 +31,12 @@ impl ClientQuotasImage {
     }
     /// All entities with quotas.
     pub fn iter(&self) -> impl Iterator<Item = (&[QuotaEntity], &BTreeMap<String, f64>)> {
-        self.entities.iter().map(|(entity, quotas)| (entity.as_slice(), quotas.as_ref()))
+        self.iter_from(Vec::new())
+    }
+    /// The entities in their order, from `first` on.
+    pub fn iter_from(&self, first: Vec<QuotaEntity>) -> impl Iterator<Item = (&[QuotaEntity], &BTreeMap<String, f64>)> {
+        let entities = self.entities.range::<Vec<QuotaEntity>, _>(first..);
+        entities.map(|(entity, quotas)| (entity.as_slice(), quotas.as_ref()))
     }
 }
 
@@ -66,5 +71,10 @@ impl ScramImage {
     /// All credentials, by user.
     pub fn iter(&self) -> impl Iterator<Item = &Arc<UserScramCredential>> {
         self.credentials.values()
+    }
+    /// The credentials by user, from those of `user` on.
+    pub fn iter_from(&self, user: &str) -> impl Iterator<Item = &Arc<UserScramCredential>> {
+        let first = (user.to_owned(), ScramMechanism::Sha256);
+        self.credentials.range::<(String, ScramMechanism), _>(first..).map(|(_, credential)| credential)
     }
 }

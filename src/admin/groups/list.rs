@@ -1,7 +1,10 @@
 //! `GET /admin/v1/groups`. It takes one request for each partition of `__consumer_offsets` and one
 //! ListOffsets for each broker, however many groups there are.
+//!
+//! In the order of names and without a filter, a coordinator sends only the groups up to the end of
+//! the page, and counts the others. A filter, another order or the caller's ACLs need every group.
 
-use super::rpc::{self, ShardRequest};
+use super::rpc::{self, FirstGroups, ShardRequest};
 use super::{Group, GroupProtocol, PARTITION_BYTES};
 use crate::blocking::off_runtime;
 use crate::memory::Held;
@@ -120,14 +123,16 @@ pub async fn list_group_summaries(
     }
     caller.await_quota().await?;
     let mut memory = api.memory.hold();
-    let (shards, bytes) = read_shards(&caller, topic, &mut memory).await?;
     let sort = filter.sort.unwrap_or(GroupSort::Name);
+    let is_plain = sort == GroupSort::Name && topic.is_none() && filter.protocol.is_none() && filter.state.is_none();
+    let count = query.end().filter(|_| is_plain && caller.is_unrestricted());
+    let Shards { responses: shards, bytes, omitted } = read_shards(&caller, topic, count, &mut memory).await?;
     let kafka = caller.kafka().clone();
 
     // Only a sort by lag needs the end offsets of the groups on other pages.
     let selecting = off_runtime(move || -> Result<_, Problem> {
         let mut matches = select(&caller, shards, |group| query.matches(&group.id) && filter.accepts(group));
-        let total = matches.groups.len();
+        let total = matches.groups.len() + omitted;
         if sort != GroupSort::Lag {
             matches.groups = query.page(matches.groups, |group| sort_key(group, sort));
         }
@@ -165,7 +170,7 @@ pub async fn consumers_of(api: &Api, caller: &Caller, topic: &str) -> Result<Vec
 async fn read_consumers(api: &Api, caller: &Caller, topic: &str) -> Result<Vec<String>, Problem> {
     let mut memory = api.memory.hold();
     let mut ids = Vec::new();
-    for shard in read_shards(caller, Some(topic.into()), &mut memory).await?.0 {
+    for shard in read_shards(caller, Some(topic.into()), None, &mut memory).await?.responses {
         let groups = shard.and_then(|response| rpc::decode(&response));
         let groups =
             groups.map_err(|error| Problem::unavailable(format!("cannot list the groups of {topic}: {error}")))?;
@@ -180,7 +185,7 @@ pub(crate) async fn visible_groups(
     topic: Option<TopicName>,
     memory: &mut Held,
 ) -> Result<(Vec<GroupSummary>, BTreeSet<String>), Problem> {
-    let (shards, _) = read_shards(caller, topic, memory).await?;
+    let shards = read_shards(caller, topic, None, memory).await?.responses;
     let caller = caller.clone();
     let is_listed = |group: &GroupSummary| !group.id.starts_with(CURSOR_PREFIX);
     let Matches { groups, errors } = off_runtime(move || select(&caller, shards, is_listed)).await?;
@@ -208,28 +213,49 @@ pub(super) async fn progress_of(
     Ok(progress)
 }
 
-/// The response of each shard, and the bytes of `memory` that are reserved to decode them.
+#[derive(Default)]
+struct Shards {
+    responses: Vec<Result<Bytes, String>>,
+    /// The memory that is reserved to decode them.
+    bytes: usize,
+    /// The groups that they leave out.
+    omitted: usize,
+}
+
+/// With `count`, a shard may send only its first groups. `topic` must then be `None`.
 async fn read_shards(
     caller: &Caller,
     topic: Option<TopicName>,
+    count: Option<usize>,
     memory: &mut Held,
-) -> Result<(Vec<Result<Bytes, String>>, usize), Problem> {
+) -> Result<Shards, Problem> {
     let service = caller.group_summaries()?;
     let peers = caller.peers()?;
     let mut reads = FuturesUnordered::new();
     if let Some(offsets_topic) = caller.image().topics.by_name(GROUP_METADATA_TOPIC) {
         for (partition, registration) in offsets_topic.iter() {
-            reads.push(service.read(peers, registration.leader, ShardRequest { partition, topic: topic.clone() }));
+            let leader = registration.leader;
+            let request = ShardRequest { partition, topic: topic.clone() };
+            reads.push(async move {
+                match count {
+                    Some(count) => service.read_first(peers, leader, partition, count).await,
+                    None => {
+                        service.read(peers, leader, request).await.map(|encoded| FirstGroups { encoded, omitted: 0 })
+                    }
+                }
+            });
         }
     }
-    let mut shards = Vec::new();
-    let mut bytes = 0;
+    let mut shards = Shards::default();
     while let Some(shard) = reads.next().await {
-        bytes += shard.as_ref().map_or(0, Bytes::len) * DECODED_COST;
-        memory.grow_to(bytes)?;
-        shards.push(shard);
+        if let Ok(shard) = &shard {
+            shards.bytes += shard.encoded.len() * DECODED_COST;
+            shards.omitted += shard.omitted;
+        }
+        memory.grow_to(shards.bytes)?;
+        shards.responses.push(shard.map(|shard| shard.encoded));
     }
-    Ok((shards, bytes))
+    Ok(shards)
 }
 
 fn select(caller: &Caller, shards: Vec<Result<Bytes, String>>, is_wanted: impl Fn(&GroupSummary) -> bool) -> Matches {

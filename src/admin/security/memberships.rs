@@ -37,7 +37,8 @@ pub async fn list_memberships(
     // Includes a change that another node has just made. Without a quorum, the local list counts.
     caller.controller()?.catch_up(CATCH_UP_TIMEOUT).await;
     let image = caller.image();
-    let (page, next) = query.cut(image.acls.members(), |(name, _)| (*name).to_owned())?;
+    let members = image.acls.members_from(query.after.as_deref().unwrap_or_default());
+    let (page, next) = query.cut(members, |(name, _)| (*name).to_owned())?;
     Ok(Json(MemberPage { users: page.into_iter().map(|(name, groups)| member(name, groups)).collect(), next }))
 }
 

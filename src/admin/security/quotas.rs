@@ -1,13 +1,17 @@
 //! Client quotas.
 
 use crate::extract::{JsonBody, NoQuery, Query};
-use crate::pages::PageQuery;
+use crate::pages::{self, PageQuery};
 use crate::{Caller, Problem};
 use axum::Json;
 use axum::http::StatusCode;
 use rookery_client::quotas;
+use rookery_protocol::messages::DescribeClientQuotasRequest;
+use rookery_raft::record::QuotaEntity;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+use std::fmt;
+use std::str::FromStr;
 use utoipa::ToSchema;
 
 /// A page of the entities that have quotas.
@@ -42,11 +46,37 @@ pub struct QuotaChanges {
 /// List the client quotas
 #[utoipa::path(get, path = "/admin/v1/quotas", params(PageQuery), responses((status = 200, body = QuotaPage)))]
 pub async fn list_quotas(caller: Caller, Query(query): Query<PageQuery>) -> Result<Json<QuotaPage>, Problem> {
-    let all = caller.kafka().ask_idempotent(&quotas::describe_all(), quotas::described).await?.into_iter();
-    let all: BTreeMap<_, _> =
-        all.map(|(entity, limits)| (serde_json::json!(entity).to_string(), EntityQuotas { entity, limits })).collect();
-    let (page, next) = query.cut(all, |(key, _)| key.clone())?;
-    Ok(Json(QuotaPage { quotas: page.into_iter().map(|(_, quotas)| quotas).collect(), next }))
+    let after = pages::after::<EntityKey>(query.after.as_deref())?;
+    let probe = DescribeClientQuotasRequest { strict: true, ..quotas::describe_all() };
+    let image = caller.image_for_page(after.is_none(), &probe, |it| quotas::described(it).map(drop)).await?;
+    let all = image.quotas.iter_from(after.map(|key| key.0).unwrap_or_default());
+    let (page, next) = query.cut(all, |(entity, _)| EntityKey(entity.to_vec()))?;
+    let quotas =
+        page.into_iter().map(|(entity, limits)| EntityQuotas { entity: names(entity), limits: limits.clone() });
+    Ok(Json(QuotaPage { quotas: quotas.collect(), next }))
+}
+
+/// An entity as the key of a list: `{"user":"alice"}`.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct EntityKey(Vec<QuotaEntity>);
+
+impl fmt::Display for EntityKey {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}", serde_json::json!(names(&self.0)))
+    }
+}
+
+impl FromStr for EntityKey {
+    type Err = serde_json::Error;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let names: quotas::Entity = serde_json::from_str(text)?;
+        Ok(Self(names.into_iter().map(|(kind, name)| QuotaEntity { kind, name }).collect()))
+    }
+}
+
+fn names(entity: &[QuotaEntity]) -> quotas::Entity {
+    entity.iter().map(|part| (part.kind.clone(), part.name.clone())).collect()
 }
 
 /// Set or remove quotas of one entity

@@ -7,7 +7,7 @@ use axum::extract::rejection::{JsonRejection, PathRejection, QueryRejection};
 use axum::extract::{Path, Query};
 use axum::http::StatusCode;
 use rookery_base::config::Secret;
-use rookery_client::users;
+use rookery_client::{check, users};
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::AlterUserScramCredentialsRequest;
 use serde::{Deserialize, Serialize};
@@ -48,7 +48,12 @@ pub async fn list_users(
     query: Result<Query<PageQuery>, QueryRejection>,
 ) -> Result<Json<UserPage>, Problem> {
     let Query(query) = query?;
-    let (page, next) = query.cut(all(&caller).await?, |(name, _)| name.clone())?;
+    let probe = users::describe_none();
+    let image = caller
+        .image_for_page(query.after.is_none(), &probe, |it| check(it.error_code, it.error_message.as_ref()))
+        .await?;
+    let all = users::stored(&image.scram, query.after.as_deref().unwrap_or_default());
+    let (page, next) = query.cut(all, |(name, _)| name.clone())?;
     Ok(Json(UserPage { users: page.into_iter().map(|(name, mechanisms)| User { name, mechanisms }).collect(), next }))
 }
 

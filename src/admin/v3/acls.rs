@@ -2,6 +2,7 @@
 
 use super::resource::{List, Metadata, Page};
 use super::scope::Scope;
+use crate::blocking::off_runtime;
 use crate::extract::{JsonBody, Query};
 use crate::routing::routes;
 use crate::{Api, Problem, segment};
@@ -10,8 +11,12 @@ use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use rookery_api::AclBinding;
 use rookery_client::acls::{self, Filter};
+use rookery_raft::image::{AclFilter, AclPosition, AclsImage};
+use rookery_raft::record::{PatternType, ResourceType};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+use std::fmt;
+use std::str::FromStr;
 use utoipa::{IntoParams, ToSchema};
 use utoipa_axum::router::OpenApiRouter;
 
@@ -98,6 +103,57 @@ fn shown(scope: &Scope, acl: AclBinding) -> AclData {
     AclData { kind: "KafkaAcl", metadata, cluster_id: scope.cluster.clone(), binding: acl }
 }
 
+/// An ACL as the key of a list: a JSON array of its fields.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+struct AclKey(AclBinding);
+
+impl fmt::Display for AclKey {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}", serde_json::json!(parameters(Filter::exact(&self.0)).map(|(_, value)| value)))
+    }
+}
+
+impl FromStr for AclKey {
+    type Err = serde_json::Error;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let fields: [String; 7] = serde_json::from_str(text)?;
+        let [resource_type, resource_name, pattern_type, principal, host, operation, permission] = fields;
+        Ok(Self(AclBinding { resource_type, resource_name, pattern_type, principal, host, operation, permission }))
+    }
+}
+
+impl AclKey {
+    fn position(&self) -> AclPosition<'_> {
+        let AclBinding { resource_name, pattern_type, principal, host, .. } = &self.0;
+        let pattern_type = if pattern_type == "PREFIXED" { PatternType::Prefixed } else { PatternType::Literal };
+        AclPosition { resource_name, pattern_type, principal, host }
+    }
+}
+
+/// The first `count` ACLs after `after` that `filter` selects, and perhaps a few more. Sorted.
+fn first_acls(all: &AclsImage, filter: &AclFilter, after: Option<&AclKey>, count: usize) -> Vec<AclKey> {
+    let types = (0..=u8::MAX).filter_map(ResourceType::from_id);
+    let mut types: BTreeMap<_, _> = types.map(|kind| (acls::RESOURCE_TYPES.name(kind as i8), kind)).collect();
+    types.retain(|name, _| after.is_none_or(|after| *name >= after.0.resource_type));
+    let mut found = Vec::new();
+    let mut last = None;
+    for (name, kind) in types {
+        let from = after.filter(|after| after.0.resource_type == name).map_or(AclPosition::FIRST, AclKey::position);
+        for acl in all.matching_from(filter, kind, from) {
+            // The ACLs at one position come in any order, so all of them are needed.
+            let position = Some((kind, AclPosition::of(acl)));
+            if found.len() >= count && position != last {
+                break;
+            }
+            last = position;
+            found.extend(Some(AclKey(acls::binding(acl))).filter(|key| after.is_none_or(|after| key > after)));
+        }
+    }
+    found.sort_unstable();
+    found
+}
+
 /// List ACLs
 #[utoipa::path(
     get,
@@ -115,11 +171,15 @@ async fn list_acls(
 ) -> Result<Json<List<AclData>>, Problem> {
     scope.caller.authorizer()?;
     let Query(query) = query?;
-    let request = acls::describe(query.filter())?;
-    let mut found = scope.caller.kafka().ask_idempotent(&request, |response| acls::described(&response)).await?;
-    let key = |acl: &AclBinding| serde_json::json!(parameters(Filter::exact(acl)).map(|(_, value)| value)).to_string();
-    found.sort_by_cached_key(key);
-    let mut list = page.list(&scope, ("KafkaAcl", "acls"), found, key, |acl| shown(&scope, acl))?;
+    let filter = acls::parse_filter(query.filter())?;
+    let after = page.after::<AclKey>()?;
+    let unnamed = Filter { resource_name: Some(""), pattern_type: Some("LITERAL"), ..Filter::default() };
+    let probe = acls::describe(Filter { resource_type: Some("CLUSTER"), ..unnamed })?;
+    let image = scope.caller.image_for_page(after.is_none(), &probe, |it| acls::described(&it).map(drop)).await?;
+    // One more ACL shows whether another page follows.
+    let count = page.size() + 1;
+    let found = off_runtime(move || first_acls(&image.acls, &filter, after.as_ref(), count)).await?;
+    let mut list = page.list(&scope, ("KafkaAcl", "acls"), found, AclKey::clone, |acl| shown(&scope, acl.0))?;
     list.metadata.next = list.metadata.next.map(|next| format!("{next}&{}", query_string(query.filter())));
     Ok(Json(list))
 }

@@ -14,6 +14,7 @@ use rookery_client::group_description::{
 };
 use rookery_client::retry::Repeat;
 use rookery_client::{ClientError, check};
+use rookery_coordinator::group::ListGroupsFilter;
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::ListGroupsRequest;
@@ -134,23 +135,62 @@ impl Group {
     }
 }
 
-/// The ids of the groups that the caller may describe and that have one of these protocol types.
-pub async fn group_ids(scope: &Scope, protocol_types: &[&str]) -> Result<BTreeSet<String>, ClientError> {
-    scope.caller.kafka().retry(Repeat::Idempotent, None, &|| Box::pin(list_once(scope.clone(), protocol_types))).await
+/// Which groups a list has.
+#[derive(Clone, Copy)]
+pub struct GroupKinds {
+    /// As in ListGroups.
+    pub types: &'static [&'static str],
+    /// Takes the id and the protocol type.
+    pub is_listed: fn(&str, &str) -> bool,
 }
 
-async fn list_once(mut scope: Scope, protocol_types: &[&str]) -> Result<BTreeSet<String>, ClientError> {
-    scope.refresh();
-    let request = ListGroupsRequest::default();
-    let asked = scope.brokers().map(|broker| scope.caller.kafka().ask_once(broker.id(), &request, i16::MAX));
-    let mut ids = BTreeSet::new();
-    for response in try_join_all(asked).await? {
-        check(response.error_code, None)?;
-        let groups = response.groups.into_iter().filter(|g| protocol_types.contains(&g.protocol_type.as_str()));
-        ids.extend(groups.map(|group| group.group_id.to_string()));
+/// The ids for `page` of the groups that the caller may describe, and at least one more unless the
+/// list ends there.
+pub async fn group_ids(scope: &Scope, page: &Page, kinds: GroupKinds) -> Result<BTreeSet<String>, Problem> {
+    let first = page.after::<String>()?.unwrap_or_default();
+    // The first one may be the last of the previous page.
+    let wanted = page.size() + 2;
+    let mut limit = wanted;
+    loop {
+        let (ids, is_complete) = scope
+            .caller
+            .kafka()
+            .retry(Repeat::Idempotent, None, &|| Box::pin(list_once(scope.clone(), kinds, &first, limit)))
+            .await?;
+        if is_complete || ids.len() >= wanted {
+            return Ok(ids);
+        }
+        limit = limit.saturating_mul(8);
     }
-    ids.retain(|id| scope.caller.may(Action::group(AclOperation::Describe, id)));
-    Ok(ids)
+}
+
+/// Requests `limit` groups of each broker. Returns every listed id from `first` up to some id, and
+/// whether no group follows.
+async fn list_once(
+    mut scope: Scope,
+    kinds: GroupKinds,
+    first: &str,
+    limit: usize,
+) -> Result<(BTreeSet<String>, bool), ClientError> {
+    scope.refresh();
+    let mut types_filter: Vec<_> = kinds.types.iter().map(SmolStr::new).collect();
+    types_filter.push(ListGroupsFilter::page_filter(first, limit).into());
+    let request = ListGroupsRequest { types_filter, ..Default::default() };
+    // A broker gives no pages to a caller from which it hides groups.
+    let node = scope.caller.acting_as_node();
+    let asked = scope.brokers().map(|broker| node.kafka().ask_once(broker.id(), &request, i16::MAX));
+    let responses = try_join_all(asked).await?;
+    responses.iter().try_for_each(|response| check(response.error_code, None))?;
+    // A broker with a full page may have further groups, directly after its last one.
+    let full = responses.iter().filter(|response| response.groups.len() == limit);
+    let last = full.filter_map(|response| response.groups.iter().map(|group| group.group_id.as_str()).max()).min();
+    let ids = responses.iter().flat_map(|response| &response.groups).filter_map(|group| {
+        let id = group.group_id.as_str();
+        let is_in_page = id >= first && last.is_none_or(|last| id <= last);
+        let is_listed = is_in_page && (kinds.is_listed)(id, &group.protocol_type);
+        (is_listed && scope.caller.may(Action::group(AclOperation::Describe, id))).then(|| id.to_owned())
+    });
+    Ok((ids.collect(), last.is_none()))
 }
 
 /// Describes groups from [`group_ids`] for a list that shows none of their assignments. A broker
@@ -204,7 +244,9 @@ pub fn screaming(state: &str) -> String {
     responses((status = 200, body = List<ConsumerGroupData>))
 )]
 async fn list_groups(scope: Scope, page: Page) -> Result<Json<List<ConsumerGroupData>>, Problem> {
-    let ids = group_ids(&scope, &CONSUMING).await?;
+    let types = &["classic", "consumer", "streams", "share"];
+    let kinds = GroupKinds { types, is_listed: |_, protocol_type| CONSUMING.contains(&protocol_type) };
+    let ids = group_ids(&scope, &page, kinds).await?;
     let List { kind, metadata, data } =
         page.list(&scope, ("KafkaConsumerGroup", "consumer-groups"), ids, String::clone, |id| id)?;
     let data = describe_listed(&scope, data).await?.iter().map(|group| group.shown(&scope)).collect();

@@ -112,7 +112,9 @@ async fn list_partitions(scope: Scope, page: Page) -> Result<Json<List<Partition
     let topic = scope.topic()?;
     let path = format!("topics/{}/partitions", topic.name);
     let shown = |(number, found): (i32, &_)| partition(&scope, &topic.name, number, found);
-    page.list(&scope, ("KafkaPartition", &path), topic.iter().map(|(n, p)| (n, &**p)), |(n, _)| *n, shown).map(Json)
+    let first = page.after::<i32>()?.unwrap_or(0).max(0);
+    let partitions = (first..=i32::MAX).map_while(|n| Some((n, &**topic.partition(n)?)));
+    page.list(&scope, ("KafkaPartition", &path), partitions, |(n, _)| *n, shown).map(Json)
 }
 
 /// Get a partition

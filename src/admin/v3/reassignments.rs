@@ -76,7 +76,8 @@ fn list<'i>(
     responses((status = 200, body = List<ReassignmentData>))
 )]
 async fn list_reassignments(scope: Scope, page: Page) -> Result<Json<List<ReassignmentData>>, Problem> {
-    let topics = scope.image.topics.iter_by_name().map(AsRef::as_ref);
+    let from = page.after::<PartitionKey>()?.map(|key| key.topic).unwrap_or_default();
+    let topics = scope.image.topics.iter_by_name_from(&from).map(AsRef::as_ref);
     list(&scope, &page, "topics/-/partitions/-/reassignment", topics)
 }
 

@@ -37,20 +37,23 @@ impl GroupShard {
         let passes = |wanted: &[String], name: &str| {
             wanted.is_empty() || wanted.iter().any(|wanted| wanted.trim().eq_ignore_ascii_case(name))
         };
-        let classic = self.groups.iter().map(|group| ListedGroup {
+        let (first, limit) = filter.page();
+        let classic = self.groups.iter_from(first).map(|group| ListedGroup {
             group_id: group.group_id.clone(),
             protocol_type: group.protocol_type.clone().unwrap_or_default(),
             state: group.state.name(),
             group_type: "classic",
         });
-        let modern = self.groups.iter_modern().map(|group| ListedGroup {
+        let modern = self.groups.iter_modern_from(first).map(|group| ListedGroup {
             group_id: group.id().clone(),
             protocol_type: group.group_type().name().into(),
             state: group.state_name(),
             group_type: group.group_type().name(),
         });
-        let groups = classic.chain(modern);
-        groups.filter(|group| passes(&filter.types, group.group_type) && passes(&filter.states, group.state)).collect()
+        let is_listed =
+            |group: &ListedGroup| passes(&filter.types, group.group_type) && passes(&filter.states, group.state);
+        let classic = classic.take(if passes(&filter.types, "classic") { usize::MAX } else { 0 });
+        classic.filter(is_listed).take(limit).chain(modern.filter(is_listed).take(limit)).collect()
     }
 
     pub(super) fn delete_group(

@@ -260,6 +260,11 @@ impl<L: CoordinatorLog> GroupCoordinator<L> {
                 Err(error) => return Err(error),
             }
         }
+        let (_, limit) = filter.page();
+        if groups.len() > limit {
+            groups.select_nth_unstable_by(limit, |a: &ListedGroup, b| a.group_id.cmp(&b.group_id));
+            groups.truncate(limit);
+        }
         Ok(groups)
     }
 

@@ -94,6 +94,16 @@ impl GroupTable {
         self.slots.iter().map(|(id, slot)| slot.read(id))
     }
 
+    /// [`Self::iter`], from the id `first` on.
+    pub fn iter_from(&self, first: &str) -> impl Iterator<Item = GroupRef<'_>> {
+        self.slots.range::<str, _>((Bound::Included(first), Bound::Unbounded)).map(|(id, slot)| slot.read(id))
+    }
+
+    /// [`Self::iter_modern`], from the id `first` on.
+    pub fn iter_modern_from(&self, first: &str) -> impl Iterator<Item = &(dyn ModernGroup + 'static)> {
+        self.modern.range::<str, _>((Bound::Included(first), Bound::Unbounded)).map(|(_, slot)| &*slot.group)
+    }
+
     /// The classic groups that have members, or expect some.
     pub fn active_ids(&self) -> Vec<GroupId> {
         self.slots.iter().filter(|(_, slot)| matches!(slot, Slot::Active(_))).map(|(id, _)| id.clone()).collect()

@@ -4,7 +4,7 @@
 
 use super::classic::ClassicGroup;
 use super::types::GroupId;
-use super::{GroupCoordinator, GroupShard};
+use super::{GroupCoordinator, GroupShard, GroupType};
 use crate::{Access, CoordinatorError, CoordinatorLog};
 use rookery_raft::ids::TopicName;
 use serde::{Deserialize, Serialize};
@@ -66,7 +66,32 @@ impl<L: CoordinatorLog> GroupCoordinator<L> {
             if !out.is_read_only() {
                 out.await_commit();
             }
-            shard.summaries(topic.as_deref(), !out.is_read_only())
+            shard.summaries(topic.as_deref(), !out.is_read_only(), usize::MAX)
+        });
+        summaries.await
+    }
+
+    /// Like [`Self::summaries`], but only the first `count` groups by id, and the number of the
+    /// others. Share groups whose id starts with `hidden_prefix` are neither listed nor counted.
+    pub async fn first_summaries(
+        &self,
+        partition: i32,
+        count: usize,
+        hidden_prefix: &'static str,
+    ) -> Result<(Vec<GroupSummary>, usize), CoordinatorError> {
+        let summaries = self.runtime.call(partition, Access::Read, move |shard, _, out| {
+            if !out.is_read_only() {
+                out.await_commit();
+            }
+            let prefixed = shard.groups.iter_modern_from(hidden_prefix);
+            let prefixed = prefixed.take_while(|group| group.id().starts_with(hidden_prefix));
+            let hidden = prefixed.filter(|group| matches!(group.group_type(), GroupType::Share)).count();
+            let mut groups = shard.summaries(None, !out.is_read_only(), count.saturating_add(hidden));
+            groups.retain(|group| group.group_type != GroupType::Share.name() || !group.id.starts_with(hidden_prefix));
+            groups.sort_unstable_by(|a, b| a.id.cmp(&b.id));
+            groups.truncate(count);
+            let others = shard.groups.len() - hidden - groups.len();
+            (groups, others)
         });
         summaries.await
     }
@@ -93,7 +118,8 @@ impl GroupShard {
         }
     }
 
-    fn summaries(&self, only: Option<&str>, stable: bool) -> Vec<GroupSummary> {
+    /// The first `count` classic groups, and the first `count` others.
+    fn summaries(&self, only: Option<&str>, stable: bool, count: usize) -> Vec<GroupSummary> {
         let topics = |id: &GroupId, commits_offsets: bool, is_subscribed: bool| {
             let mut topics =
                 if commits_offsets { self.committed_progress(id, stable) } else { self.share_progress(id) };
@@ -124,7 +150,7 @@ impl GroupShard {
                 subscription: group.subscription(),
             })
         });
-        classic.chain(modern).collect()
+        classic.take(count).chain(modern.take(count)).collect()
     }
 
     fn committed_progress(&self, id: &GroupId, stable: bool) -> Vec<(TopicName, Vec<PartitionProgress>)> {

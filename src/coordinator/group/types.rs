@@ -320,6 +320,26 @@ pub struct ListGroupsFilter {
     pub types: Vec<String>,
 }
 
+impl ListGroupsFilter {
+    /// ListGroups has no pages, so the admin API sends the position as one more type filter. An
+    /// older broker ignores it, and lists all groups.
+    pub const PAGE_PREFIX: &str = "rookery.page:";
+
+    /// The type filter for the first `limit` groups from the id `first` on.
+    pub fn page_filter(first: &str, limit: usize) -> String {
+        format!("{}{limit}:{first}", Self::PAGE_PREFIX)
+    }
+
+    /// The first id and the most groups to list.
+    pub(super) fn page(&self) -> (&str, usize) {
+        let page = self.types.iter().find_map(|filter| {
+            let (limit, first) = filter.strip_prefix(Self::PAGE_PREFIX)?.split_once(':')?;
+            Some((first, limit.parse::<usize>().ok()?))
+        });
+        page.unwrap_or(("", usize::MAX))
+    }
+}
+
 /// One group of a ListGroups.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ListedGroup {

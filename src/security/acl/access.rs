@@ -91,6 +91,11 @@ impl Access {
         !self.authorizer.is_enforcing || self.is_granted(acls, action)
     }
 
+    /// Whether no ACL can hide an item of a list.
+    pub fn is_unrestricted(&self) -> bool {
+        !self.authorizer.is_enforcing || self.authorizer.policy.is_super_user(&self.principal)
+    }
+
     /// Checks the first of two alternatives. It ignores the mode, so that the log-only mode goes on
     /// to the second and records its denial.
     pub fn is_granted(&self, acls: &AclsImage, action: Action<'_>) -> bool {

@@ -155,7 +155,7 @@ impl Policy {
         Ok(Self { settings: AuthorizerSettings::new(super_users, allows_without_acl), matches_groups: true })
     }
 
-    fn is_super_user(&self, principal: &Principal) -> bool {
+    pub(super) fn is_super_user(&self, principal: &Principal) -> bool {
         principal.is_node() || self.settings.super_users.contains(principal.as_str())
     }
 

@@ -1,20 +1,24 @@
 //! The configs of all topics, and those of all brokers, in one list.
 //!
-//! Topics or brokers are described one at a time until the page is full, so the cost of a page does
-//! not depend on the number of topics.
+//! Topics are described a few at a time, and brokers one at a time, until the page is full. So the
+//! cost of a page does not depend on their number.
 
 use super::super::resource::{List, Page};
 use super::super::scope::Scope;
-use super::{ConfigData, Owner};
+use super::{Config, ConfigData, Owner};
 use crate::routing::routes;
 use crate::{Api, Problem};
 use axum::Json;
-use rookery_protocol::error::ErrorCode;
+use rookery_client::configs;
 use rookery_raft::ids::NodeId;
-use rookery_raft::record::AclOperation;
+use rookery_raft::image::config_def::TOPIC_CONFIGS;
+use rookery_raft::record::{AclOperation, ConfigResource};
 use std::fmt;
 use std::str::FromStr;
 use utoipa_axum::router::OpenApiRouter;
+
+/// Keeps a response, which has the documentation of each config, below a megabyte.
+const TOPICS_PER_REQUEST: usize = 50;
 
 pub fn routes() -> OpenApiRouter<Api> {
     OpenApiRouter::default().routes(routes!(list_configs_of_all_topics)).routes(routes!(list_configs_of_all_brokers))
@@ -42,36 +46,40 @@ impl<O: FromStr> FromStr for ConfigKey<O> {
     }
 }
 
-/// `owners` come in their order, from the one on with which the page begins.
-async fn list<O: Clone + Ord + fmt::Display + FromStr>(
-    scope: &Scope,
-    page: &Page,
-    of: (&str, &str),
-    owners: Vec<O>,
-    owner: fn(&O) -> Owner,
-) -> Result<Json<List<ConfigData>>, Problem> {
-    let after = page.after::<ConfigKey<O>>()?;
-    let mut found = Vec::new();
-    for id in owners {
-        // One entry beyond the page size shows that there is a next page.
-        if found.len() > page.size() {
-            break;
-        }
-        let owner = owner(&id);
-        let mut configs = match owner.describe(scope, None).await {
-            // A topic may be deleted meanwhile.
-            Err(error) if error.kafka() == Some(ErrorCode::UnknownTopicOrPartition) => continue,
-            described => described?,
-        };
+/// The configs of a page, and those of its last owners that are beyond it.
+struct Found<'a, O> {
+    scope: &'a Scope,
+    page: &'a Page,
+    after: Option<ConfigKey<O>>,
+    configs: Vec<(ConfigKey<O>, Config)>,
+}
+
+impl<'a, O: Clone + Ord + fmt::Display + FromStr> Found<'a, O> {
+    fn new(scope: &'a Scope, page: &'a Page) -> Result<Self, Problem> {
+        Ok(Self { scope, page, after: page.after()?, configs: Vec::new() })
+    }
+
+    /// One entry beyond the page size shows that there is a next page.
+    fn missing(&self) -> usize {
+        (self.page.size() + 1).saturating_sub(self.configs.len())
+    }
+
+    /// Owners must be added in their order.
+    fn add(&mut self, owner: &O, mut configs: Vec<Config>) {
         configs.sort_by(|a, b| a.name.cmp(&b.name));
         for config in configs {
-            let key = ConfigKey { owner: id.clone(), name: config.name.to_string() };
-            if after.as_ref().is_none_or(|after| key > *after) {
-                found.push((key, owner.shown(scope, config)));
+            let key = ConfigKey { owner: owner.clone(), name: config.name.to_string() };
+            if self.after.as_ref().is_none_or(|after| key > *after) {
+                self.configs.push((key, config));
             }
         }
     }
-    page.list(scope, of, found, |(key, _)| key.clone(), |(_, config)| config).map(Json)
+
+    fn list(self, of: (&str, &str), owner: impl Fn(&O) -> Owner) -> Result<Json<List<ConfigData>>, Problem> {
+        let Self { scope, page, configs, .. } = self;
+        let shown = |(key, config): (ConfigKey<O>, Config)| owner(&key.owner).shown(scope, config);
+        page.list(scope, of, configs, |(key, _)| key.clone(), shown).map(Json)
+    }
 }
 
 /// List the configs of all topics
@@ -82,12 +90,22 @@ async fn list<O: Clone + Ord + fmt::Display + FromStr>(
     responses((status = 200, body = List<ConfigData>))
 )]
 async fn list_configs_of_all_topics(scope: Scope, page: Page) -> Result<Json<List<ConfigData>>, Problem> {
-    let from = page.after::<ConfigKey<String>>()?.map(|key| key.owner).unwrap_or_default();
-    // Every topic has configs, and only the first topic's may have been on the previous page. So a
-    // page needs no more topics than this.
-    let topics = scope.topics_from(&from, AclOperation::DescribeConfigs).take(page.size() + 1);
-    let names: Vec<String> = topics.map(|topic| topic.name.to_string()).collect();
-    list(&scope, &page, ("KafkaTopicConfig", "topics/-/configs"), names, |name| Owner::topic(name)).await
+    let mut found = Found::<String>::new(&scope, &page)?;
+    let mut from = found.after.as_ref().map(|key| key.owner.clone()).unwrap_or_default();
+    while found.missing() > 0 {
+        let count = found.missing().div_ceil(TOPIC_CONFIGS.len()).min(TOPICS_PER_REQUEST);
+        let topics = scope.topics_from(&from, AclOperation::DescribeConfigs).take(count);
+        let topics: Vec<_> = topics.map(|topic| ConfigResource::topic(&*topic.name)).collect();
+        let Some(last) = topics.last() else { break };
+        // The first text that sorts after the name.
+        from = format!("{}\0", last.name);
+        let request = configs::describe_each(&topics, None);
+        let mut described = scope.caller.kafka().ask_idempotent(&request, configs::described_topics).await?;
+        for topic in &topics {
+            found.add(&topic.name, described.remove(&topic.name).unwrap_or_default());
+        }
+    }
+    found.list(("KafkaTopicConfig", "topics/-/configs"), |name| Owner::topic(name))
 }
 
 /// List the configs of all brokers
@@ -98,7 +116,14 @@ async fn list_configs_of_all_topics(scope: Scope, page: Page) -> Result<Json<Lis
     responses((status = 200, body = List<ConfigData>))
 )]
 async fn list_configs_of_all_brokers(scope: Scope, page: Page) -> Result<Json<List<ConfigData>>, Problem> {
-    let from = page.after::<ConfigKey<i32>>()?.map_or(i32::MIN, |key| key.owner);
+    let mut found = Found::<i32>::new(&scope, &page)?;
+    let from = found.after.as_ref().map_or(i32::MIN, |key| key.owner);
     let ids: Vec<i32> = scope.brokers().map(|broker| broker.id().0).filter(|id| *id >= from).collect();
-    list(&scope, &page, ("KafkaBrokerConfig", "brokers/-/configs"), ids, |id| Owner::broker(NodeId(*id))).await
+    for id in ids {
+        if found.missing() == 0 {
+            break;
+        }
+        found.add(&id, Owner::broker(NodeId(id)).describe(&scope, None).await?);
+    }
+    found.list(("KafkaBrokerConfig", "brokers/-/configs"), |id| Owner::broker(NodeId(*id)))
 }

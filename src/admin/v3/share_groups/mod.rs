@@ -19,7 +19,7 @@ mod inspect;
 mod receive;
 mod redrive;
 
-use super::groups::{Group, describe, describe_listed, group_ids, screaming};
+use super::groups::{Group, GroupKinds, describe, describe_listed, group_ids, screaming};
 use super::resource::{List, Page};
 use super::scope::Scope;
 use crate::kafka::refused;
@@ -138,8 +138,8 @@ async fn shown(scope: &Scope, group: Group) -> Result<ShareGroupData, Problem> {
     responses((status = 200, body = List<ShareGroupData>))
 )]
 async fn list_share_groups(scope: Scope, page: Page) -> Result<Json<List<ShareGroupData>>, Problem> {
-    let mut ids = group_ids(&scope, &[SHARE_PROTOCOL]).await?;
-    ids.retain(|id| !id.starts_with(CURSOR_PREFIX));
+    let kinds = GroupKinds { types: &[SHARE_PROTOCOL], is_listed: |id, _| !id.starts_with(CURSOR_PREFIX) };
+    let ids = group_ids(&scope, &page, kinds).await?;
     let List { kind, metadata, data } =
         page.list(&scope, ("RookeryShareGroup", "share-groups"), ids, String::clone, |id| id)?;
     let groups = stream::iter(describe_listed(&scope, data).await?).map(|group| shown(&scope, group));

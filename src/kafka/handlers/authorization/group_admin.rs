@@ -2,6 +2,7 @@
 
 use super::caller::Caller;
 use super::{Ruling, TOPIC_DENIED, message, take_denied};
+use rookery_coordinator::group::ListGroupsFilter;
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::messages::delete_groups::DeletableGroupResult;
 use rookery_protocol::messages::*;
@@ -9,9 +10,13 @@ use rookery_raft::record::AclOperation::{Delete, Describe};
 use rookery_raft::record::ResourceType;
 use rookery_security::acl::Action;
 
-pub(super) fn list_groups(caller: &Caller<'_>, _: &ListGroupsRequest) -> Ruling<ListGroupsResponse> {
+pub(super) fn list_groups(caller: &Caller<'_>, request: &mut ListGroupsRequest) -> Ruling<ListGroupsResponse> {
     if caller.has_on_cluster(Describe) {
         return Ruling::Proceed;
+    }
+    // Where a page ends would disclose the ids of the groups that are removed from it.
+    for filter in request.types_filter.iter_mut().filter(|filter| filter.starts_with(ListGroupsFilter::PAGE_PREFIX)) {
+        *filter = ListGroupsFilter::PAGE_PREFIX.into();
     }
     Ruling::amend(|caller, response: &mut ListGroupsResponse| {
         response.groups.retain(|group| caller.sees(Action::group(Describe, &group.group_id)));
