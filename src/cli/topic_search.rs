@@ -3,17 +3,18 @@
 use crate::http::{CHANGE_MAX, HttpAddress, Refusal, segment};
 use crate::output::{OutputArgument, Results};
 use crate::schema::decoded_text;
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, bail};
 use clap::Args;
 use rookery_api::{DecodedRecord, EmbeddedProblem};
 use rookery_base::text::escape;
 use rookery_schema::wire::Part;
 use serde::Deserialize;
 use serde_json::{Value, json};
-use std::io::Write;
+use std::io::{BufWriter, Write};
 use ureq::http::StatusCode;
 
 const PAGE_RECORDS_MAX: usize = 1000;
+const OUTPUT_BYTES: usize = 64 << 10;
 
 /// Find records by text, regular expression or JSON fields, newest first
 #[derive(Args)]
@@ -49,9 +50,9 @@ pub struct SearchArguments {
     address: HttpAddress,
 }
 
+/// Without its records, which deserializing would copy.
 #[derive(Deserialize)]
 struct SearchPage {
-    records: Vec<Value>,
     cursor: Option<String>,
     errors: Vec<FailedPartition>,
 }
@@ -71,27 +72,33 @@ pub fn run(arguments: &SearchArguments) -> Result<()> {
     let mut cursor: Option<String> = None;
     while wanted > 0 {
         let request = json!({ "filter": filter, "cursor": cursor, "limit": wanted.min(PAGE_RECORDS_MAX), "decode": *decode || *fields });
-        let page: SearchPage = serde_json::from_value(address.post(&path, &request, CHANGE_MAX)?)?;
-        for record in &page.records {
+        let mut page = address.post(&path, &request, CHANGE_MAX)?;
+        let Some(Value::Array(records)) = page.get_mut("records").map(Value::take) else {
+            bail!("the response to the search has no records");
+        };
+        let page: SearchPage = serde_json::from_value(page)?;
+        let mut out = BufWriter::with_capacity(OUTPUT_BYTES, Results::new());
+        for record in &records {
             let line = if output.is_json() { escape(&record.to_string()).into_owned() } else { line(name, record) };
-            writeln!(Results::new(), "{line}")?;
+            writeln!(out, "{line}")?;
         }
+        out.flush()?;
         if let Some(FailedPartition { partition_id, error }) = page.errors.into_iter().next() {
             let refusal = Refusal { status: StatusCode::from_u16(error.status)?, detail: error.detail };
             return Err(refusal).context(format!("the search is incomplete: partition {partition_id}"));
         }
         cursor = page.cursor;
-        wanted = if cursor.is_some() { wanted.saturating_sub(page.records.len()) } else { 0 };
+        wanted = if cursor.is_some() { wanted.saturating_sub(records.len()) } else { 0 };
     }
     Ok(())
 }
 
 fn line(topic: &str, record: &Value) -> String {
-    let decoded = DecodedRecord::deserialize(&record["decoded"]).ok();
-    let position = format!("{topic}-{}@{}", record["partition_id"], record["offset"]);
+    let decoded = record.get("decoded").and_then(|decoded| DecodedRecord::deserialize(decoded).ok());
+    let position = decoded.as_ref().map(|_| format!("{topic}-{}@{}", record["partition_id"], record["offset"]));
     let [key, value] = [Part::Key, Part::Value].map(|part| {
         let stored = || escape(record[part.name()]["data"].as_str().unwrap_or("null")).into_owned();
-        decoded_text(decoded.as_ref(), part, &position).unwrap_or_else(stored)
+        decoded_text(decoded.as_ref(), part, position.as_deref().unwrap_or_default()).unwrap_or_else(stored)
     });
     format!("{}\t{}\t{}\t{key}\t{value}", record["partition_id"], record["offset"], record["timestamp_ms"])
 }

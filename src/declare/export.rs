@@ -127,7 +127,7 @@ impl Export {
         }
         let names = metadata.topics.keys().filter(|name| !is_internal(name) && !mirrored.contains(*name));
         let wanted: Vec<_> = names.map(|name| (ConfigResource::topic(name), Vec::new())).collect();
-        let live = state::configs(admin, None, &wanted).await?;
+        let live = state::own_configs(admin, &wanted).await?;
         let defs = definitions(ConfigResourceType::Topic);
         let topics = live.keys().filter_map(|resource| {
             let topic = metadata.topics.get(&resource.name)?;
@@ -172,12 +172,16 @@ impl Export {
 
     async fn schemas(&mut self, admin: &mut impl Admin) -> Result<(), Error> {
         let latest = schemas::latest(admin).await?;
+        let levels = schemas::own_levels(admin).await.map_err(Error::cannot("list the configs of subjects"))?;
         let mut items = Vec::new();
         for (subject, body) in &latest {
             admin.progress("schemas read", items.len(), latest.len());
             let format = body.schema_type.as_deref().unwrap_or("AVRO").to_lowercase();
             let mut item = json!({ "subject": subject, "type": format, "schema": body.schema });
-            let level = schemas::level(admin, subject, false).await;
+            let level = match &levels {
+                Some(levels) => Ok(levels.get(subject).cloned()),
+                None => schemas::level(admin, subject, false).await,
+            };
             if let Some(level) = level.map_err(Error::cannot(format!("read the config of subject {subject}")))? {
                 item["compatibility"] = level.into();
             }

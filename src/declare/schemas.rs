@@ -11,7 +11,7 @@ use crate::holding::Wanted;
 use crate::marks::{ConfigKey, Kind, Mark};
 use crate::model::{At, Schema};
 use crate::plan::Planner;
-use rookery_api::{SchemaBody, SchemaReference, segment};
+use rookery_api::{SchemaBody, SchemaReference, ScopeSettings, segment};
 use rookery_client::ClientError;
 use rookery_protocol::error::ErrorCode;
 use serde_json::{Value, json};
@@ -48,6 +48,20 @@ pub async fn latest(admin: &mut impl Admin) -> Result<BTreeMap<String, SchemaBod
 pub async fn level(admin: &mut impl Admin, subject: &str, inherits: bool) -> Result<Option<String>, ClientError> {
     let config = find(admin, Method::Get, &format!("/config/{}?defaultToGlobal={inherits}", segment(subject))).await?;
     Ok(config.and_then(|config| config["compatibilityLevel"].as_str().map(str::to_owned)))
+}
+
+/// The compatibility levels that are set, by subject. `None` if the cluster does not list them.
+pub async fn own_levels(admin: &mut impl Admin) -> Result<Option<BTreeMap<String, String>>, ClientError> {
+    const PATH: &str = "/admin/v1/schemas/settings";
+    let mut levels = BTreeMap::new();
+    let mut path = PATH.to_owned();
+    loop {
+        let Some(page) = find(admin, Method::Get, &path).await? else { return Ok(None) };
+        let page: Vec<ScopeSettings> = parse(page)?;
+        let Some(last) = page.last() else { return Ok(Some(levels)) };
+        path = format!("{PATH}?after={}", segment(&last.scope));
+        levels.extend(page.into_iter().filter_map(|it| Some((it.scope, it.config?.compatibility_level?))));
+    }
 }
 
 /// The full name of a referenced subject, which is relative to the context of `referrer`.

@@ -2,6 +2,7 @@
 //!
 //! No such route lists the settings of subjects without versions, or separates a scope's own from
 //! inherited ones. So a source that has Rookery's list of settings is read through that.
+//! Its versions are then read in pages, instead of with five requests for each subject.
 
 use super::{if_present, qualify, qualify_beside, setting_path, status_of, version_path, versions_path};
 use crate::http::segment;
@@ -21,6 +22,8 @@ const RETRY_PAUSES_MS: [u64; 4] = [100, 500, 2000, 5000];
 const LIST_ITEMS_MAX: usize = 10_000_000;
 /// Fits into the smallest node's response, with names of any length.
 const SUBJECTS_PER_PAGE: usize = 2000;
+/// A page that is too large for the node is requested again with fewer.
+const VERSIONS_PER_PAGE: usize = 1000;
 
 /// The file that `export` writes. Settings are by scope: a subject, `:.CONTEXT:`, or `""` for all.
 #[derive(Default, Deserialize, Serialize)]
@@ -67,16 +70,23 @@ impl RegistryReader<'_> {
         let archive = Mutex::new(Archive::default());
         self.read_settings("", &archive)?;
         let lists_settings = self.read_listed_settings(&mut archive.lock())?;
-        let mut subjects = match lists_settings {
-            true => self.list::<String>(&format!("/subjects?deleted=true&limit={SUBJECTS_PER_PAGE}"))?,
-            false => self.read_contexts(&archive)?,
-        };
-        in_parallel(&subjects, &|subject| {
-            if !lists_settings {
-                self.read_settings(subject, &archive)?;
-            }
-            self.read_versions(subject, &archive)
-        })?;
+        let listed = if lists_settings { self.listed_versions()? } else { None };
+        let mut subjects: BTreeSet<String>;
+        if let Some(versions) = listed {
+            subjects = versions.iter().filter_map(|body| body.subject.clone()).collect();
+            archive.lock().schemas = versions;
+        } else {
+            subjects = match lists_settings {
+                true => self.list::<String>(&format!("/subjects?deleted=true&limit={SUBJECTS_PER_PAGE}"))?,
+                false => self.read_contexts(&archive)?,
+            };
+            in_parallel(&subjects, &|subject| {
+                if !lists_settings {
+                    self.read_settings(subject, &archive)?;
+                }
+                self.read_versions(subject, &archive)
+            })?;
+        }
         self.read_referenced(&mut subjects, &archive)?;
         let mut archive = archive.into_inner();
         archive.schemas.sort_by(|a, b| (&a.subject, a.version).cmp(&(&b.subject, b.version)));
@@ -110,6 +120,38 @@ impl RegistryReader<'_> {
             page = self.get(&format!("{PATH}?after={last}"))?;
         }
         Ok(true)
+    }
+
+    /// All versions of a Rookery node, whose list marks the soft-deleted ones and ignores aliases.
+    /// `None` if the list cannot be shown to be complete.
+    fn listed_versions(&self) -> Result<Option<Vec<SchemaBody>>> {
+        let key = |body: &SchemaBody| (body.subject.clone(), body.version);
+        let mut versions = BTreeMap::new();
+        let mut offset = 0;
+        let mut limit = VERSIONS_PER_PAGE;
+        while limit > 1 {
+            ensure!(offset <= LIST_ITEMS_MAX, "/schemas has over {LIST_ITEMS_MAX} items");
+            let page =
+                match self.get::<Vec<SchemaBody>>(&format!("/schemas?deleted=true&offset={offset}&limit={limit}")) {
+                    Err(error) if status_of(&error) == Some(400) => {
+                        limit /= 4;
+                        continue;
+                    }
+                    page => page?,
+                };
+            // Pages overlap by one version. That is the evidence that no permanent deletion has
+            // moved a version to a position that was already read.
+            if offset > 0 && !page.first().is_some_and(|first| versions.contains_key(&key(first))) {
+                break;
+            }
+            let is_last = page.len() < limit;
+            versions.extend(page.into_iter().map(|body| (key(&body), body)));
+            if is_last {
+                return Ok(Some(versions.into_values().collect()));
+            }
+            offset += limit - 1;
+        }
+        Ok(None)
     }
 
     /// Reads the settings of the contexts, and returns the subjects of all.
@@ -283,6 +325,35 @@ mod tests {
         };
         let schemas = RegistryReader(&get).read().unwrap().schemas;
         assert_eq!(Vec::from_iter(schemas.into_iter().filter_map(|body| body.subject)), ["a", "b", "c"]);
+    }
+
+    #[test]
+    fn a_node_is_read_in_pages_unless_a_deletion_moves_its_versions() {
+        for deletes in [false, true] {
+            let requests = Mutex::new(0);
+            let get = |path: &str| -> Result<Value> {
+                *requests.lock() += 1;
+                let number = |name: &str| path.split_once(name).map(|(_, rest)| rest.split('&').next()?.parse().ok());
+                let offset: usize = number("offset=").flatten().unwrap_or(0);
+                let limit: usize = number("limit=").flatten().unwrap_or(usize::MAX);
+                let first = usize::from(deletes && offset > 0 && path.starts_with("/schemas"));
+                let page = (first..600).skip(offset).take(limit).map(|n| format!("s{n:03}"));
+                let body = |subject: &str| json!({ "subject": subject, "version": 1, "id": 1, "schema": "{}" });
+                let route: Vec<_> = path.split('?').next().unwrap().split('/').skip(1).collect();
+                let refused = |status| Err(Refusal { status, detail: String::new() }.into());
+                Ok(match route[..] {
+                    ["admin", ..] => json!([]),
+                    ["schemas"] if limit > 300 => return refused(StatusCode::BAD_REQUEST),
+                    ["schemas"] => page.map(|subject| body(&subject)).collect(),
+                    ["subjects"] => page.collect(),
+                    ["subjects", _, "versions"] => json!([1]),
+                    ["subjects", subject, "versions", _] => body(subject),
+                    _ => return refused(StatusCode::NOT_FOUND),
+                })
+            };
+            assert_eq!(RegistryReader(&get).read().unwrap().schemas.len(), 600);
+            assert_eq!(*requests.lock() < 10, !deletes);
+        }
     }
 
     #[test]
