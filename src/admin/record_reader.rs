@@ -4,20 +4,23 @@
 //! largest batch, and keeps what it needs of that until its records are counted as a response.
 //! All users share that memory, so a fetch releases it while its leader is slow. Further fetches of
 //! the same user from that leader wait for their turn without it.
+//!
+//! A batch that is too large to decompress into memory is read as a stream, and only the records
+//! from the requested offset on are kept. The next read decompresses it from its start again.
 
 use super::kafka::{Kafka, Leader};
 use super::leaders::within;
 use super::memory::{Held, used_up};
 use super::{Api, Problem};
 use axum::http::StatusCode;
-use bytes::Bytes;
 use rookery_base::memory;
 use rookery_client::{
     BatchFilter, ClientError, EARLIEST, IsolationLevel, NAMED_TOPICS_VERSION_MAX, Unpacked, check, size_in_memory,
-    unpack_fetched,
+    unpack_streaming,
 };
-use rookery_protocol::batch::{BatchError, Record, RecordBatch, RecordBatches};
+use rookery_protocol::batch::{BatchError, Record, RecordBatch, RecordBatches, RecordWindow};
 use rookery_protocol::codec::Records;
+use rookery_protocol::compression::DecompressionLimits;
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::FetchRequest;
 use rookery_protocol::messages::fetch::{FetchPartition, FetchTopic, PartitionData};
@@ -32,7 +35,7 @@ use tokio::time::timeout;
 /// Stored bytes per fetch. A larger batch is returned alone.
 pub const FETCH_BYTES: i32 = 1 << 20;
 /// Decompressed bytes per fetch.
-pub const RECORD_BYTES_MAX: usize = 16 << 20;
+const RECORD_BYTES_MAX: usize = 16 << 20;
 /// A record is in memory as bytes, as text and as JSON, which takes this multiple of its size.
 pub const SHOWN_COST: usize = 4;
 /// Stored bytes per fetch of a [`RecordReader`], whose callers often want a single record.
@@ -138,6 +141,25 @@ pub(super) fn record_escape_bytes(records: &[Record]) -> usize {
     escape_bytes(records.iter().flat_map(|record| record.key.iter().chain(&record.value)))
 }
 
+/// Divides the memory of an unpacker into the bytes of the records that are kept, and the limits of
+/// a stream. The codec gets three quarters, which is what it may take when a batch is produced. The
+/// records take [`SHOWN_COST`] times their size only after the codec has released its part.
+fn divide(limits: DecompressionLimits) -> (usize, DecompressionLimits) {
+    let record_bytes = RECORD_BYTES_MAX.min(limits.memory_bytes / 2 / SHOWN_COST);
+    (record_bytes, DecompressionLimits { memory_bytes: limits.memory_bytes - limits.memory_bytes / 4, ..limits })
+}
+
+/// Up to `records_max` records of a fetch at `offset`. Runs in [`Unpackers::read`].
+pub fn unpack_page(
+    fetched: PartitionData,
+    offset: i64,
+    records_max: usize,
+    limits: DecompressionLimits,
+) -> Result<Unpacked, BatchError> {
+    let (record_bytes, stream) = divide(limits);
+    unpack_streaming(fetched, offset, records_max, record_bytes, stream)
+}
+
 /// The result of decompressing the batches from `offset` on.
 pub fn decoded<T>(result: Option<Result<T, BatchError>>, offset: i64) -> Result<T, Problem> {
     result.ok_or_else(shutting_down)?.map_err(|error| {
@@ -153,11 +175,14 @@ fn shutting_down() -> Problem {
 /// The first batches of a fetch, for callers that visit many records and copy few.
 #[derive(Default)]
 pub struct PlainBatches {
-    /// Each batch with its decompressed records. Markers and aborted batches are left out.
-    pub visible: Vec<(RecordBatch, Bytes)>,
+    /// The decompressed records of each batch. Markers and aborted batches are left out.
+    pub visible: Vec<RecordWindow>,
     /// `visible` has every record of this range, which contains the fetch offset.
     pub offsets: Range<i64>,
+    /// Batches that were read whole.
     pub batch_count: usize,
+    /// The [`fill`](Self::fill) of a streamed batch.
+    streamed_fill: Option<f64>,
     pub stored_bytes: usize,
     pub plain_bytes: usize,
 }
@@ -170,15 +195,15 @@ impl PlainBatches {
         wanted: Range<i64>,
     ) -> Result<Self, Problem> {
         let offset = wanted.start;
-        let work = move |bytes_max: usize| Self::within(fetched, wanted, bytes_max);
-        let plain = decoded(unpackers.run(work, BatchError::is_beyond_limit).await, offset)?;
+        let work = move |limits| Self::within(fetched, wanted, limits);
+        let plain = decoded(unpackers.read(work, BatchError::is_beyond_limit).await, offset)?;
         if plain.offsets.end <= offset {
             return Err(Problem::unavailable(format!("the leader does not serve offset {offset} yet: retry")));
         }
         Ok(plain)
     }
 
-    fn within(fetched: PartitionData, wanted: Range<i64>, bytes_max: usize) -> Result<Self, BatchError> {
+    fn within(fetched: PartitionData, wanted: Range<i64>, limits: DecompressionLimits) -> Result<Self, BatchError> {
         let mut filter = BatchFilter::new(fetched.aborted_transactions);
         let mut plain = Self { offsets: wanted.start..wanted.start, ..Self::default() };
         for batch in RecordBatches::new(fetched.records.unwrap_or_default().into_bytes()).map_while(Result::ok) {
@@ -187,12 +212,13 @@ impl PlainBatches {
                 break;
             }
             if filter.is_visible(batch.header()) {
-                let records = match batch.plain_records(bytes_max.saturating_sub(plain.plain_bytes)) {
+                let window = match batch.whole_window((limits.memory_bytes / 2).saturating_sub(plain.plain_bytes)) {
                     Err(_) if plain.batch_count > 0 => break,
-                    records => records?,
+                    Err(error) if error.is_beyond_limit() => return Self::streamed(&batch, wanted, limits),
+                    window => window?,
                 };
-                plain.plain_bytes += records.len();
-                plain.visible.push((batch.clone(), records));
+                plain.plain_bytes += window.plain_bytes();
+                plain.visible.push(window);
             }
             plain.offsets = plain.offsets.start.min(batch.base_offset())..batch.next_offset();
             plain.batch_count += 1;
@@ -204,9 +230,26 @@ impl PlainBatches {
         Ok(plain)
     }
 
+    fn streamed(batch: &RecordBatch, wanted: Range<i64>, limits: DecompressionLimits) -> Result<Self, BatchError> {
+        let (record_bytes, stream) = divide(limits);
+        let window = batch.window(wanted.start, record_bytes, stream)?;
+        let Range { start, end } = window.offsets();
+        // Records after the wanted offsets do not count, or a backward search would keep shrinking.
+        let wanted_part = (end.min(wanted.end) - start) as f64 / (end - start).max(1) as f64;
+        Ok(Self {
+            offsets: wanted.start..end,
+            batch_count: 0,
+            streamed_fill: Some(wanted_part * window.plain_bytes() as f64 / record_bytes as f64),
+            stored_bytes: batch.size(),
+            plain_bytes: window.plain_bytes(),
+            visible: vec![window],
+        })
+    }
+
     /// The size as a fraction of the most that a fetch of `fetch_bytes` yields.
     pub fn fill(&self, fetch_bytes: usize) -> f64 {
-        (self.stored_bytes as f64 / fetch_bytes as f64).max(self.plain_bytes as f64 / PLAIN_BYTES_MAX as f64)
+        let stored = self.stored_bytes as f64 / fetch_bytes as f64;
+        self.streamed_fill.unwrap_or(stored.max(self.plain_bytes as f64 / PLAIN_BYTES_MAX as f64))
     }
 }
 
@@ -257,14 +300,13 @@ impl<'a> RecordReader<'a> {
             fetch(self.api, self.kafka, id, Some(offset), READER_FETCH_BYTES, IsolationLevel::ReadUncommitted).await?;
         // A small record keeps its whole batch in memory.
         let stored_bytes = fetched.records.as_ref().map_or(0, Records::len);
-        let decompress = move |bytes: usize| {
+        let decompress = move |limits| {
             let batches = RecordBatches::new(fetched.records.clone().unwrap_or_default().into_bytes());
             let last_epoch =
                 batches.map_while(Result::ok).last().map(|it| LeaderEpoch(it.header().partition_leader_epoch));
-            let records = unpack_fetched(fetched, offset, usize::MAX, RECORD_BYTES_MAX.min(bytes / SHOWN_COST));
-            records.map(|records| (records, last_epoch))
+            unpack_page(fetched, offset, usize::MAX, limits).map(|records| (records, last_epoch))
         };
-        let decompressed = self.api.unpackers.run(decompress, BatchError::is_beyond_limit).await;
+        let decompressed = self.api.unpackers.read(decompress, BatchError::is_beyond_limit).await;
         let (Unpacked { records, next_offset }, last_epoch) = decoded(decompressed, offset)?;
         if next_offset <= offset {
             // The high watermark of a new leader lags, so this does not show that a record is gone.

@@ -71,7 +71,7 @@ pub use error::{ClientError, check};
 pub use isolation::{BatchFilter, IsolationLevel, skip_invisible};
 pub use partition::produce_request;
 pub use partition::{EARLIEST, LATEST, NAMED_TOPICS_VERSION_MAX, Unpacked, unpack};
-pub use partition::{size_in_memory, unpack_fetched};
+pub use partition::{size_in_memory, unpack_fetched, unpack_streaming};
 pub use partitioner::partition_of_key;
 pub(crate) use relay::Relay;
 pub use rookery_base::clock::unix_ms as now_ms;

@@ -5,6 +5,7 @@ use super::{ClientError, Connections, check};
 use bytes::Bytes;
 use rookery_protocol::batch::{BatchError, Record, RecordBatches, RecordHeader};
 use rookery_protocol::codec::{Records, SmolStr};
+use rookery_protocol::compression::DecompressionLimits;
 use rookery_protocol::messages::fetch::PartitionData;
 use rookery_protocol::messages::list_offsets::{ListOffsetsPartition, ListOffsetsTopic};
 use rookery_protocol::messages::produce::{PartitionProduceData, PartitionProduceResponse, TopicProduceData};
@@ -141,6 +142,17 @@ pub fn unpack_fetched(
     records_max: usize,
     bytes_max: usize,
 ) -> Result<Unpacked, BatchError> {
+    unpack_streaming(fetched, offset, records_max, bytes_max, DecompressionLimits::of(bytes_max))
+}
+
+/// Like [`unpack_fetched`]. A batch of more than `bytes_max` is read as a stream within `limits`.
+pub fn unpack_streaming(
+    fetched: PartitionData,
+    offset: i64,
+    records_max: usize,
+    bytes_max: usize,
+    limits: DecompressionLimits,
+) -> Result<Unpacked, BatchError> {
     let batches = fetched.records.unwrap_or_default().into_bytes();
     let mut filter = BatchFilter::new(fetched.aborted_transactions);
     let (mut unpacked, mut room) = (Unpacked { records: Vec::new(), next_offset: offset }, bytes_max);
@@ -148,11 +160,12 @@ pub fn unpack_fetched(
         // The last batch may be cut: it comes whole with the next fetch.
         let Ok(batch) = batch else { break };
         if filter.is_visible(batch.header()) {
-            let records = match batch.records(room) {
+            let window = match batch.whole_window(room) {
                 Err(_) if !unpacked.records.is_empty() => break,
-                records => records?,
+                Err(error) if error.is_beyond_limit() => batch.window(offset, room, limits)?,
+                window => window?,
             };
-            for record in records {
+            for record in window.records() {
                 let record = match record {
                     Err(_) if !unpacked.records.is_empty() => return Ok(unpacked),
                     record => record?,
@@ -169,6 +182,10 @@ pub fn unpack_fetched(
                 room = room.saturating_sub(size);
                 unpacked.next_offset = record.offset + 1;
                 unpacked.records.push(record);
+            }
+            if window.offsets().end < batch.next_offset() {
+                unpacked.next_offset = window.offsets().end;
+                break;
             }
         }
         unpacked.next_offset = batch.next_offset();

@@ -86,6 +86,30 @@ impl Unpackers {
         self.with_retry(first_attempt, self.seats - 1, limited, needs_more).await
     }
 
+    /// Like [`stream`](Self::stream), for `work` that keeps some of the records. A third attempt
+    /// has all seats, so that the codec has as much memory as on produce. It may decompress only
+    /// about as much as their memory, because all other work waits for it.
+    pub async fn read<T: Send + 'static, E: Send + 'static>(
+        &self,
+        work: impl FnOnce(DecompressionLimits) -> Result<T, E> + Clone + Send + 'static,
+        needs_more: fn(&E) -> bool,
+    ) -> Option<Result<T, E>> {
+        match self.stream(None, work.clone(), needs_more).await? {
+            Err(error) if needs_more(&error) => {
+                let turn = self.large_work.clone().acquire_owned().await.ok()?;
+                let limited = move |bytes: usize, _| {
+                    let memory_bytes = bytes * COST;
+                    work(DecompressionLimits {
+                        memory_bytes,
+                        ..DecompressionLimits::of(memory_bytes.max(SEAT_PLAIN_BYTES))
+                    })
+                };
+                self.with_seats(self.seats, Some(turn), limited).await
+            }
+            done => Some(done),
+        }
+    }
+
     /// `work` gets its memory limit and whether it runs as large work.
     async fn with_retry<T: Send + 'static, E: Send + 'static>(
         &self,

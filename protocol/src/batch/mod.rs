@@ -44,6 +44,7 @@ mod tests;
 mod validation;
 #[cfg(test)]
 mod validation_tests;
+mod window;
 
 pub use builder::RecordBatchBuilder;
 pub use error::BatchError;
@@ -55,3 +56,4 @@ pub use record_batch::{RecordBatch, RecordBatches};
 pub use scan::RecordInspector;
 pub use scan::ScannedRecord;
 pub use validation::{InvalidRecords, ProduceRules, RECORD_ERRORS_MAX, ValidatedBatch};
+pub use window::RecordWindow;

@@ -5,9 +5,7 @@ mod download;
 mod partitions;
 mod search;
 
-use super::super::record_reader::{
-    FETCH_BYTES, Fetched, RECORD_BYTES_MAX, SHOWN_COST, decoded, fetch, record_escape_bytes,
-};
+use super::super::record_reader::{FETCH_BYTES, Fetched, SHOWN_COST, decoded, fetch, record_escape_bytes, unpack_page};
 use super::super::{Api, Problem};
 use super::resource::{List, ListMetadata, Metadata};
 use super::schemas::{Decoder, Encoded, decoded_bytes};
@@ -19,9 +17,10 @@ use axum::Json;
 use axum::extract::State;
 use axum::response::{IntoResponse, Response};
 use rookery_api::{Data, DecodedRecord, RecordHeaderData, rfc3339};
-use rookery_client::{IsolationLevel, Unpacked, size_in_memory, unpack_fetched};
+use rookery_client::{IsolationLevel, Unpacked, size_in_memory};
 use rookery_protocol::batch::{BatchError, Record};
 use rookery_protocol::codec::Records;
+use rookery_protocol::compression::DecompressionLimits;
 use rookery_raft::ids::TopicPartition;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -106,10 +105,9 @@ async fn list_records(
     let memory = Arc::new(memory);
     let responses = api.memory.clone();
     let decoder = Decoder::new(&scope.caller, decode);
-    let unpack = move |plain_bytes: usize| {
+    let unpack = move |limits: DecompressionLimits| {
         // The work goes on if the client leaves.
-        let page = unpack_fetched(fetched, offset, limit, RECORD_BYTES_MAX.min(plain_bytes / SHOWN_COST));
-        page.map(|page| (page, memory))
+        unpack_page(fetched, offset, limit, limits).map(|page| (page, memory))
     };
     let respond = move |Unpacked { records, next_offset }: Unpacked, json: Vec<Option<Box<DecodedRecord>>>| {
         let path = format!("topics/{topic}/partitions/{number}/records");
@@ -126,14 +124,14 @@ async fn list_records(
         Json(List { kind: "RookeryRecordList".to_owned(), metadata, data: data.collect() }).into_response()
     };
     let Some(decoder) = decoder else {
-        let show = move |plain_bytes: usize| -> Result<Result<Response, Problem>, BatchError> {
-            let (page, _memory) = unpack(plain_bytes)?;
+        let show = move |limits: DecompressionLimits| -> Result<Result<Response, Problem>, BatchError> {
+            let (page, _memory) = unpack(limits)?;
             Ok(responses.take(record_escape_bytes(&page.records)).map(|_escapes| respond(page, Vec::new())))
         };
-        return decoded(api.unpackers.run(show, BatchError::is_beyond_limit).await, offset)?;
+        return decoded(api.unpackers.read(show, BatchError::is_beyond_limit).await, offset)?;
     };
     // Decoding may wait for the registry, so it holds no unpacker and no memory for fetches.
-    let (mut page, fetch_memory) = decoded(api.unpackers.run(unpack, BatchError::is_beyond_limit).await, offset)?;
+    let (mut page, fetch_memory) = decoded(api.unpackers.read(unpack, BatchError::is_beyond_limit).await, offset)?;
     let record_bytes: usize = page.records.iter().map(size_in_memory).sum();
     let bytes = fetch_memory.bytes() + record_bytes * SHOWN_COST + record_escape_bytes(&page.records);
     let mut held = responses.take(bytes)?;

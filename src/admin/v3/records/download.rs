@@ -74,8 +74,8 @@ async fn download_record(
 }
 
 fn copy_part(plain: &PlainBatches, offset: i64, is_key: bool) -> Result<Option<Vec<u8>>, BatchError> {
-    for (batch, bytes) in &plain.visible {
-        for record in batch.walk(bytes) {
+    for batch in &plain.visible {
+        for record in batch.walk() {
             let record = record?;
             if record.offset(batch.header()) == offset {
                 return Ok(if is_key { record.key } else { record.value }.map(<[u8]>::to_vec));

@@ -57,9 +57,9 @@ impl Chunk {
         let mut chunk =
             Self { boundary: if query.is_backward { offsets.start } else { offsets.end }, ..Self::default() };
         let mut clock_checked_at = 0;
-        for (batch, bytes) in batches {
+        for batch in batches {
             let header = batch.header();
-            for record in in_order(batch.walk(bytes), query.is_backward) {
+            for record in in_order(batch.walk(), query.is_backward) {
                 let record = record?;
                 let offset = record.offset(header);
                 if !offsets.contains(&offset) {

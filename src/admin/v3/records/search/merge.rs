@@ -6,6 +6,9 @@
 //! Fetch only reads forwards. To read backwards, a fetch starts a window below the unread range's
 //! end. If it does not reach that end, it is discarded and the window shrinks.
 //!
+//! What a page has read but not returned is read again for the next one. So a filter begins with
+//! small fetches, and keeps to them while they find enough matches.
+//!
 //! Invariants:
 //!
 //! 1. An offset leaves its [`Unread`] range only when its record is in the page, or a fetch has
@@ -35,6 +38,7 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::Instant;
 
 const READS_PER_ROUND: usize = 4;
+const SMALL_FETCH_BYTES: usize = 128 << 10;
 /// A page ends with the record that exceeds this size.
 const PAGE_BYTES_MAX: usize = 1 << 20;
 /// Matches kept for later in the page.
@@ -122,17 +126,20 @@ impl Merger<'_> {
             }
         }
         let mut read_bytes = 0;
+        let mut shrink = if query.matcher.is_some() { (query.fetch_bytes / SMALL_FETCH_BYTES).max(1) } else { 1 };
         while !queue.is_empty() {
             let kept_bytes = page.record_bytes + trim_buffers(&mut queue);
             let memory = RoundMemory { held: Mutex::new(&mut *held), bytes: AtomicUsize::new(kept_bytes) };
             let mut round = next_round(&mut queue);
             let mut reads = Vec::new();
             for scan in &mut round {
-                reads.push(self.read(scan, &memory));
+                reads.push(self.read(scan, shrink, &memory));
             }
             let results = join_all(reads).await;
+            let mut matches = 0;
             for (scan, result) in round.into_iter().zip(results) {
                 if let Some(chunk) = &scan.buffer {
+                    matches += chunk.matches.len();
                     page.scanned_records += chunk.scanned_records;
                     page.scanned_bytes += chunk.scanned_bytes;
                 }
@@ -145,6 +152,9 @@ impl Merger<'_> {
                         page.errors.insert(scan.partition, problem);
                     }
                 }
+            }
+            if matches * READS_PER_ROUND < query.limit {
+                shrink = 1;
             }
             while let Some(mut first) = queue.first_entry() {
                 let Some(record) = first.get_mut().buffer.as_mut().and_then(|chunk| chunk.matches.pop_front()) else {
@@ -164,17 +174,26 @@ impl Merger<'_> {
         page
     }
 
-    /// Fills the buffer with one fetch, or shrinks the window. Returns the bytes read.
-    async fn read(&self, scan: &mut PartitionScan<'_>, memory: &RoundMemory<'_>) -> Result<usize, Problem> {
-        let PageQuery { is_backward, fetch_bytes, .. } = *self.query;
+    /// Fills the buffer with one fetch, or shrinks the window. Returns the bytes read. The fetch
+    /// and its window are divided by `shrink`.
+    async fn read(
+        &self,
+        scan: &mut PartitionScan<'_>,
+        shrink: usize,
+        memory: &RoundMemory<'_>,
+    ) -> Result<usize, Problem> {
+        let is_backward = self.query.is_backward;
+        let fetch_bytes = self.query.fetch_bytes / shrink;
         let Unread { low, high, window, .. } = *scan.unread;
+        let window = (window / shrink as u32).max(1);
+        let full_window = |offsets: f64| (offsets as u32).max(1).saturating_mul(shrink as u32);
         let partition = scan.partition;
         let from = if is_backward { low.max(high - i64::from(window)) } else { low };
         let fetched = self.source.fetch(partition, from, fetch_bytes).await?;
         let plain = match PlainBatches::decompress(self.unpackers, fetched, from..high).await {
             // The records above a batch that cannot be decoded are still readable.
             Err(_) if is_backward && high - from > 1 => {
-                scan.unread.window = ((high - from) / 2) as u32;
+                scan.unread.window = full_window(((high - from) / 2) as f64);
                 return Ok(fetch_bytes);
             }
             plain => plain?,
@@ -185,13 +204,13 @@ impl Merger<'_> {
         if is_backward {
             let covered = (offsets.end - offsets.start) as f64;
             if offsets.end < high {
-                scan.unread.window = ((covered * WINDOW_FILL).min((high - offsets.end) as f64) as u32).max(1);
+                scan.unread.window = full_window((covered * WINDOW_FILL).min((high - offsets.end) as f64));
                 return Ok(read_bytes);
             }
             let growth = (WINDOW_FILL / plain.fill(fetch_bytes)).min(WINDOW_GROWTH_MAX);
-            // A fetch returns all of the batch in which the window starts.
-            let one_batch = covered / plain.batch_count.max(1) as f64;
-            scan.unread.window = ((covered * growth - one_batch) as u32).max(1);
+            // A fetch returns all of the batch in which the window starts, unless it is streamed.
+            let one_batch = if plain.batch_count == 0 { 0.0 } else { covered / plain.batch_count as f64 };
+            scan.unread.window = full_window(covered * growth - one_batch);
         }
         let plain = Arc::new(plain);
         let chunk = match &self.decoder {
