@@ -192,8 +192,8 @@ async fn describe(client: &mut KafkaClient, name: &str, output: OutputArgument) 
             "partition": p.partition_index,
             "leader": (p.leader_id >= 0).then_some(p.leader_id),
             "leader_epoch": p.leader_epoch,
-            "replicas": p.replica_nodes,
-            "in_sync": p.isr_nodes,
+            "replicas": &*p.replica_nodes,
+            "in_sync": &*p.isr_nodes,
             "offline": p.offline_replicas,
         })
     };

@@ -59,6 +59,7 @@ mod unpackers;
 pub use consumer::answer_budget::AnswerBudget;
 pub use consumer::fetch::{FetchBounds, PartitionResult};
 pub use consumer::fetch_session::{ConsumerFetch, FetchContext, FetchNews, FetchSessionCache};
+pub use consumer::list_offsets::TimeSearch;
 pub use consumer::replica_selector::ClientLocation;
 pub use error::ReplicaError;
 pub use follower::fetch_task::{KIND_FETCH, KIND_PROGRESS};

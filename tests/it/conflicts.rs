@@ -104,7 +104,7 @@ fn made_or_refused(answers: &[Answer; 2]) {
 fn replicas(cluster: &Cluster, i: usize) -> Vec<i32> {
     let topics = metadata(cluster.nodes[i].kafka).topics;
     let contested = topics.iter().find(|topic| topic.name.as_deref() == Some("contested")).unwrap();
-    contested.partitions.iter().find(|p| p.partition_index == 0).unwrap().replica_nodes.clone()
+    contested.partitions.iter().find(|p| p.partition_index == 0).unwrap().replica_nodes.to_vec()
 }
 
 /// The partition count of `contested` that every node reports to clients, or `None` if the topic

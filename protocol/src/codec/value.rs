@@ -4,7 +4,7 @@ use bytes::Bytes;
 use smol_str::SmolStr;
 use uuid::Uuid;
 
-use super::{DecodeError, Decoder, EncodeError, Encoder, Records};
+use super::{DecodeError, Decoder, EncodeError, Encoder, NodeList, Records};
 #[cfg(any(test, feature = "testing"))]
 use crate::messages::sample::Dice;
 
@@ -222,6 +222,26 @@ impl<T: Value> Value for Vec<T> {
     #[cfg(any(test, feature = "testing"))]
     fn sample(dice: &mut Dice, layout: Layout) -> Self {
         (0..dice.below(4)).map(|_| T::sample(dice, layout)).collect()
+    }
+}
+
+impl Value for NodeList {
+    plain_form_of_nullable!();
+
+    fn least_bytes_option(layout: Layout) -> usize {
+        Prefix::Four.least_bytes(layout)
+    }
+    fn read_option(input: &mut Decoder, layout: Layout) -> Result<Option<Self>, DecodeError> {
+        Ok(Vec::<i32>::read_option(input, layout)?.map(Self::from_iter))
+    }
+    fn write_option(this: Option<&Self>, out: &mut Encoder, layout: Layout) -> Result<(), EncodeError> {
+        Prefix::Four.write(out, layout, this.map(|ids| ids.len()))?;
+        this.into_iter().flatten().for_each(|id| out.i32(*id));
+        Ok(())
+    }
+    #[cfg(any(test, feature = "testing"))]
+    fn sample(dice: &mut Dice, layout: Layout) -> Self {
+        Self::from_iter(Vec::<i32>::sample(dice, layout))
     }
 }
 

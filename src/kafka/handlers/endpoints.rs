@@ -42,11 +42,13 @@ pub fn leader_of(image: &MetadataImage, advertising: Advertising, id: TopicIdPar
 
 /// The replicas whose broker is fenced or unregistered, or cannot use their log directory.
 pub fn offline_replicas(image: &MetadataImage, partition: &PartitionRegistration) -> Vec<i32> {
-    let offline = |id: &&NodeId| {
-        let directory = partition.directory_of(**id).unwrap_or_default();
-        image.cluster.broker(**id).is_none_or(|b| b.fenced || !b.can_host(directory))
-    };
+    let offline = |id: &&NodeId| is_offline(image.cluster.broker(**id).map(|broker| &**broker), partition);
     partition.replicas.iter().filter(offline).map(|id| id.0).collect()
+}
+
+/// Whether the replica on `broker`, which is `None` if it is unregistered, is offline.
+pub fn is_offline(broker: Option<&BrokerRegistration>, partition: &PartitionRegistration) -> bool {
+    broker.is_none_or(|b| b.fenced || !b.can_host(partition.directory_of(b.id()).unwrap_or_default()))
 }
 
 /// Node ids as the integers of the wire format.

@@ -9,7 +9,8 @@ use rookery_protocol::messages::list_offsets::{
 };
 use rookery_protocol::messages::{ListOffsetsRequest, ListOffsetsResponse};
 use rookery_raft::ids::{LeaderEpoch, TopicId, TopicIdPartition};
-use rookery_replica::{FoundOffset, IsolationLevel, OffsetSpec, ReplicaError, TierBoundary};
+use rookery_raft::image::MetadataImage;
+use rookery_replica::{FoundOffset, IsolationLevel, OffsetSpec, ReplicaError, TierBoundary, TimeSearch};
 use std::time::Duration;
 use tokio::time::timeout;
 
@@ -30,49 +31,94 @@ pub async fn handle(
     let max_wait =
         if request.timeout_ms > 0 { Duration::from_millis(request.timeout_ms as u64) } else { TIERED_TIMEOUT };
     let image = handlers.broker.image();
-    let topics = request.topics.into_iter().map(|topic| {
-        let id = image.topics.id_of(&topic.name);
-        let max_wait = id.is_some_and(|id| image.is_tiered(id)).then_some(max_wait);
-        async move {
-            let partitions = topic.partitions.iter().map(|p| partition(handlers, version, isolation, max_wait, id, p));
-            ListOffsetsTopicResponse { partitions: join_all(partitions).await, name: topic.name }
+    let mut searches = Vec::new();
+    let mut topics = Vec::with_capacity(request.topics.len());
+    for topic in request.topics {
+        let topic_id = image.topics.id_of(&topic.name);
+        let max_wait = topic_id.is_some_and(|id| image.is_tiered(id)).then_some(max_wait);
+        let mut lookups = Vec::with_capacity(topic.partitions.len());
+        for asked in topic.partitions {
+            let mut lookup =
+                Lookup { target: target(&image, version, topic_id, &asked), asked, max_wait, search: None };
+            if let Some(search) = lookup.local_search() {
+                lookup.search = Some(searches.len());
+                searches.push(search);
+            }
+            lookups.push(lookup);
         }
+        topics.push((topic.name, lookups));
+    }
+    let searched = &handlers.replicas.search_local_logs(&searches, isolation).await;
+    let topics = topics.into_iter().map(|(name, lookups)| async move {
+        let partitions = lookups.into_iter().map(|lookup| {
+            let found = lookup.search.and_then(|index| searched[index].clone());
+            partition(handlers, version, isolation, lookup, found)
+        });
+        ListOffsetsTopicResponse { partitions: join_all(partitions).await, name }
     });
     ListOffsetsResponse { topics: join_all(topics).await, ..Default::default() }
 }
 
+/// One partition of a request.
+struct Lookup {
+    asked: ListOffsetsPartition,
+    target: Result<(TopicIdPartition, OffsetSpec), ErrorCode>,
+    /// Set for a tiered topic.
+    max_wait: Option<Duration>,
+    /// Its position among the searches that share jobs.
+    search: Option<usize>,
+}
+
+impl Lookup {
+    /// A search in a tiered topic runs on its own, because it has a timeout.
+    fn local_search(&self) -> Option<TimeSearch> {
+        let (id, spec) = self.target.ok().filter(|_| self.max_wait.is_none())?;
+        let current_leader_epoch = LeaderEpoch(self.asked.current_leader_epoch);
+        let is_by_time = matches!(spec, OffsetSpec::Timestamp(_) | OffsetSpec::MaxTimestamp);
+        is_by_time.then_some(TimeSearch { id, current_leader_epoch, spec })
+    }
+}
+
+fn target(
+    image: &MetadataImage,
+    version: i16,
+    topic_id: Option<TopicId>,
+    asked: &ListOffsetsPartition,
+) -> Result<(TopicIdPartition, OffsetSpec), ErrorCode> {
+    let id = topic_id.map(|topic_id| TopicIdPartition { topic_id, partition: asked.partition_index });
+    let id = id.filter(|id| image.partition(*id).is_some()).ok_or(ErrorCode::UnknownTopicOrPartition)?;
+    let spec = OffsetSpec::from_wire(asked.timestamp).filter(|spec| is_known_to(*spec, version, asked.timestamp));
+    Ok((id, spec.ok_or(ErrorCode::UnsupportedVersion)?))
+}
+
+/// `searched` is the result, if a shared job has found it.
 async fn partition(
     handlers: &Handlers,
     version: i16,
     isolation: IsolationLevel,
-    max_wait: Option<Duration>,
-    topic_id: Option<TopicId>,
-    asked: &ListOffsetsPartition,
+    Lookup { asked, target, max_wait, .. }: Lookup,
+    searched: Option<Result<FoundOffset, ReplicaError>>,
 ) -> ListOffsetsPartitionResponse {
-    let refused = |code: i16| ListOffsetsPartitionResponse {
-        partition_index: asked.partition_index,
-        error_code: code,
-        ..Default::default()
+    let partition_index = asked.partition_index;
+    let refused = |error_code: i16| ListOffsetsPartitionResponse { partition_index, error_code, ..Default::default() };
+    let (id, spec) = match target {
+        Ok(target) => target,
+        Err(error) => return refused(error.code()),
     };
-    let id = topic_id.map(|topic_id| TopicIdPartition { topic_id, partition: asked.partition_index });
-    let Some(id) = id.filter(|id| handlers.broker.image().partition(*id).is_some()) else {
-        return refused(ErrorCode::UnknownTopicOrPartition.code());
-    };
-    let spec = OffsetSpec::from_wire(asked.timestamp).filter(|spec| is_known_to(*spec, version, asked.timestamp));
-    let Some(spec) = spec else { return refused(ErrorCode::UnsupportedVersion.code()) };
     let epoch = LeaderEpoch(asked.current_leader_epoch);
     let find = || handlers.replicas.find_offset_isolated(id, epoch, spec, isolation);
-    let found = match (TierBoundary::from_wire(asked.timestamp), max_wait) {
-        (Some(boundary), _) => match handlers.replicas.partition(id) {
+    let found = match (searched, TierBoundary::from_wire(asked.timestamp), max_wait) {
+        (Some(found), ..) => found,
+        (None, Some(boundary), _) => match handlers.replicas.partition(id) {
             Some(replica) => replica.tier_boundary(epoch, boundary),
             None => Err(ReplicaError::NotLeaderOrFollower),
         },
-        (None, Some(max_wait)) => timeout(max_wait, find()).await.unwrap_or(Err(ReplicaError::RequestTimedOut)),
-        (None, None) => find().await,
+        (None, None, Some(max_wait)) => timeout(max_wait, find()).await.unwrap_or(Err(ReplicaError::RequestTimedOut)),
+        (None, None, None) => find().await,
     };
     match found {
         Ok(FoundOffset { offset, timestamp_ms, leader_epoch }) => ListOffsetsPartitionResponse {
-            partition_index: asked.partition_index,
+            partition_index,
             timestamp: timestamp_ms,
             offset,
             leader_epoch: if version >= EPOCHS_FROM { leader_epoch.0 } else { -1 },

@@ -5,9 +5,8 @@ use super::Handlers;
 use super::authorization::in_handler;
 use super::authorized_operations::{ON_CLUSTER, ON_TOPIC};
 use super::context::RequestContext;
-use super::endpoints::{alive_endpoint, endpoint, numbers, offline_replicas};
+use super::endpoints::{endpoint, is_offline};
 use super::request::controller;
-use crate::net::ConnectionInfo;
 use rookery_broker::Broker;
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::error::ErrorCode;
@@ -17,7 +16,7 @@ use rookery_protocol::messages::metadata::{
 use rookery_protocol::messages::{MetadataRequest, MetadataResponse};
 use rookery_protocol::topics::{GROUP_METADATA_TOPIC, is_internal, is_legal_topic_name, is_reserved};
 use rookery_raft::ids::{NodeId, TopicId};
-use rookery_raft::image::{MetadataImage, PartitionRegistration, TopicImage};
+use rookery_raft::image::{BrokerRegistration, MetadataImage, PartitionRegistration, TopicImage};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -44,15 +43,16 @@ pub async fn handle(
         topics.retain(|topic| seen.insert(topic.name.clone().ok_or(topic.topic_id)));
     }
     let image = handlers.broker.settled_image(|image| leaders(image, version, &request)).await;
+    let brokers = Brokers::new(&image, &connection.listener);
     let mut topics = match &request.topics {
-        None => all_topics(&image, connection),
-        Some(asked) if asked.is_empty() && version == 0 => all_topics(&image, connection),
+        None => all_topics(&image, &brokers),
+        Some(asked) if asked.is_empty() && version == 0 => all_topics(&image, &brokers),
         Some(asked) => {
             let create = request.allow_auto_topic_creation && handlers.broker.config.topics.auto_create;
             let mut results = Vec::with_capacity(asked.len());
             let mut missing = Vec::new();
             for topic in asked {
-                let mut result = asked_topic(&image, connection, version, topic);
+                let mut result = asked_topic(&image, &brokers, version, topic);
                 if result.error_code == ErrorCode::UnknownTopicOrPartition.code() && create {
                     match &topic.name {
                         Some(name) if !in_handler::may_create_topic(handlers, context, name) => {
@@ -101,29 +101,58 @@ pub async fn handle(
     withhold_stale_leaders(&handlers.broker, &image, &mut response);
     if version < LISTENER_ERROR_FROM {
         let partitions = response.topics.iter_mut().flat_map(|topic| &mut topic.partitions);
-        partitions.for_each(|partition| downgrade(&image, connection, version, partition));
+        partitions.for_each(|partition| downgrade(&brokers, version, partition));
     }
     response
 }
 
+/// The registered brokers, sorted by id, so that a response checks each one's address once.
+struct Brokers<'a>(Vec<KnownBroker<'a>>);
+
+struct KnownBroker<'a> {
+    id: NodeId,
+    registration: &'a BrokerRegistration,
+    /// It is not fenced, and has the client's listener.
+    is_reachable: bool,
+}
+
+impl<'a> Brokers<'a> {
+    fn new(image: &'a MetadataImage, listener: &str) -> Self {
+        let brokers = image.cluster.brokers().map(|broker| KnownBroker {
+            id: broker.id(),
+            registration: broker,
+            is_reachable: !broker.fenced && broker.record.listeners.iter().any(|known| known.name == listener),
+        });
+        Self(brokers.collect())
+    }
+
+    fn get(&self, id: NodeId) -> Option<&KnownBroker<'a>> {
+        self.0.binary_search_by_key(&id, |broker| broker.id).ok().map(|index| &self.0[index])
+    }
+
+    fn registration(&self, id: NodeId) -> Option<&'a BrokerRegistration> {
+        self.get(id).map(|broker| broker.registration)
+    }
+
+    fn is_reachable(&self, id: NodeId) -> bool {
+        self.get(id).is_some_and(|broker| broker.is_reachable)
+    }
+}
+
 /// Adapts a partition to a version before [`LISTENER_ERROR_FROM`].
-fn downgrade(
-    image: &MetadataImage,
-    connection: &ConnectionInfo,
-    version: i16,
-    partition: &mut MetadataResponsePartition,
-) {
+fn downgrade(brokers: &Brokers<'_>, version: i16, partition: &mut MetadataResponsePartition) {
     if partition.error_code == ErrorCode::ListenerNotFound.code() {
         partition.error_code = ErrorCode::LeaderNotAvailable.code();
     }
     // Version 0 lists only the replicas that have an address.
     if version == 0 {
-        let is_reachable = |id: &i32| alive_endpoint(image, NodeId(*id), &connection.listener).is_some();
+        let is_reachable = |id: &i32| brokers.is_reachable(NodeId(*id));
         if partition.error_code == ErrorCode::None.code() && !partition.replica_nodes.iter().all(is_reachable) {
             partition.error_code = ErrorCode::ReplicaNotAvailable.code();
         }
-        partition.replica_nodes.retain(is_reachable);
-        partition.isr_nodes.retain(is_reachable);
+        for ids in [&mut partition.replica_nodes, &mut partition.isr_nodes] {
+            *ids = ids.iter().copied().filter(is_reachable).collect();
+        }
     }
 }
 
@@ -170,19 +199,19 @@ fn find<'a>(image: &'a MetadataImage, asked: &MetadataRequestTopic) -> Option<&'
     }
 }
 
-fn all_topics(image: &MetadataImage, connection: &ConnectionInfo) -> Vec<MetadataResponseTopic> {
-    image.topics.iter_by_name().map(|t| topic(image, connection, t)).collect()
+fn all_topics(image: &MetadataImage, brokers: &Brokers<'_>) -> Vec<MetadataResponseTopic> {
+    image.topics.iter_by_name().map(|t| topic(brokers, t)).collect()
 }
 
 fn asked_topic(
     image: &MetadataImage,
-    connection: &ConnectionInfo,
+    brokers: &Brokers<'_>,
     version: i16,
     asked: &MetadataRequestTopic,
 ) -> MetadataResponseTopic {
     let by_id = asked.name.is_none();
     if let Some(found) = find(image, asked) {
-        return topic(image, connection, found);
+        return topic(brokers, found);
     }
     let error = match &asked.name {
         Some(name) if !is_legal_topic_name(name) => ErrorCode::InvalidTopicException,
@@ -197,28 +226,26 @@ fn asked_topic(
     }
 }
 
-fn topic(image: &MetadataImage, connection: &ConnectionInfo, topic: &TopicImage) -> MetadataResponseTopic {
+fn topic(brokers: &Brokers<'_>, topic: &TopicImage) -> MetadataResponseTopic {
     MetadataResponseTopic {
         error_code: ErrorCode::None.code(),
         name: Some(SmolStr::new(&topic.name)),
         topic_id: topic.id.0,
         is_internal: is_internal(&topic.name),
-        partitions: topic.iter().map(|(number, p)| partition(image, connection, number, p)).collect(),
+        partitions: topic.iter().map(|(number, p)| partition(brokers, number, p)).collect(),
         ..Default::default()
     }
 }
 
-fn partition(
-    image: &MetadataImage,
-    connection: &ConnectionInfo,
-    number: i32,
-    partition: &PartitionRegistration,
-) -> MetadataResponsePartition {
-    let reachable = alive_endpoint(image, partition.leader, &connection.listener).is_some();
+fn partition(brokers: &Brokers<'_>, number: i32, partition: &PartitionRegistration) -> MetadataResponsePartition {
+    let reachable = brokers.is_reachable(partition.leader);
+    let offline = partition.replicas.iter().filter(|id| is_offline(brokers.registration(**id), partition));
     let error = match () {
         () if !partition.has_leader() => ErrorCode::LeaderNotAvailable,
         () if reachable => ErrorCode::None,
-        () if image.cluster.is_active(partition.leader) => ErrorCode::ListenerNotFound,
+        () if brokers.registration(partition.leader).is_some_and(BrokerRegistration::is_active) => {
+            ErrorCode::ListenerNotFound
+        }
         () => ErrorCode::LeaderNotAvailable,
     };
     MetadataResponsePartition {
@@ -226,8 +253,8 @@ fn partition(
         partition_index: number,
         leader_id: if reachable { partition.leader.0 } else { -1 },
         leader_epoch: partition.leader_epoch.0,
-        replica_nodes: numbers(&partition.replicas),
-        isr_nodes: numbers(&partition.isr),
-        offline_replicas: offline_replicas(image, partition),
+        replica_nodes: partition.replicas.iter().map(|id| id.0).collect(),
+        isr_nodes: partition.isr.iter().map(|id| id.0).collect(),
+        offline_replicas: offline.map(|id| id.0).collect(),
     }
 }

@@ -2,6 +2,11 @@
 //!
 //! It searches the local log first and the bucket second, so that it misses no record that local
 //! retention deletes meanwhile. It holds no thread while it waits for the bucket.
+//!
+//! # Invariants
+//!
+//! 1. A search that shares a job with others has the result that it would have alone. If it needs
+//!    the bucket or more memory, the job leaves it without a result.
 
 use crate::error::ReplicaError;
 use crate::partition::consumer_read::IsolationLevel;
@@ -10,6 +15,7 @@ use crate::partition::remote_read::bucket_error;
 use crate::partition::{Partition, time_search};
 use crate::table::PartitionTable;
 use crate::unpackers::{SEATS_MIN, Unpackers};
+use futures_util::future::join_all;
 use rookery_protocol::batch::RecordBatchHeader;
 use rookery_protocol::compression::DecompressionLimits;
 use rookery_raft::ids::{LeaderEpoch, TopicIdPartition};
@@ -22,6 +28,20 @@ use tokio::sync::Semaphore;
 const SEARCHES_MAX: usize = SEATS_MIN - 1;
 /// Concurrent searches in the bucket. Each holds one batch.
 const REMOTE_SEARCHES_MAX: usize = 16;
+/// Handing a job to a blocking thread costs more than one search. Other requests wait for a job.
+const SEARCHES_PER_JOB: usize = 256;
+
+/// One partition of a ListOffsets request by time.
+#[derive(Clone, Copy)]
+pub struct TimeSearch {
+    pub id: TopicIdPartition,
+    pub current_leader_epoch: LeaderEpoch,
+    /// A timestamp, or the largest one.
+    pub spec: OffsetSpec,
+}
+
+/// `None` if the partition must be searched on its own.
+pub(crate) type LocalResult = Option<Result<FoundOffset, ReplicaError>>;
 
 pub(crate) struct OffsetFinder {
     table: Arc<PartitionTable>,
@@ -41,6 +61,25 @@ impl OffsetFinder {
         }
     }
 
+    /// Searches the local logs in a few jobs. The results are in the order of `searches`.
+    pub async fn search_locally(&self, searches: &[TimeSearch], isolation: IsolationLevel) -> Vec<LocalResult> {
+        let mut jobs = Vec::new();
+        for searches in searches.chunks(SEARCHES_PER_JOB) {
+            jobs.push(self.search_in_one_job(searches.to_vec(), isolation));
+        }
+        join_all(jobs).await.into_iter().flatten().collect()
+    }
+
+    async fn search_in_one_job(&self, searches: Vec<TimeSearch>, isolation: IsolationLevel) -> Vec<LocalResult> {
+        let count = searches.len();
+        let table = self.table.clone();
+        let job = move |limits| {
+            let search = |search: TimeSearch| search_local_log(&*table.get(search.id)?, search, isolation, limits);
+            Ok(searches.into_iter().map(search).collect())
+        };
+        self.decompressing(job).await.unwrap_or_else(|_| (0..count).map(|_| None).collect())
+    }
+
     pub async fn find(
         &self,
         id: TopicIdPartition,
@@ -55,9 +94,7 @@ impl OffsetFinder {
                 let search = move |limits| replica.search_by_time_within(current_leader_epoch, spec, isolation, limits);
                 let local_start = partition.log().local_start();
                 let local = self.decompressing(search).await?;
-                // A backfill may have added records that the search did not see.
-                let mut offsets = partition.remote_offsets();
-                offsets.end = offsets.end.max(local_start);
+                let offsets = unsearched_offsets(&partition, local_start);
                 if offsets.is_empty() {
                     return Ok(local);
                 }
@@ -115,4 +152,26 @@ impl OffsetFinder {
         let needs_more = |error: &ReplicaError| matches!(error, ReplicaError::UnpacksToMore(_));
         self.unpackers.stream(Some(turn), search, needs_more).await.unwrap_or(Err(ReplicaError::NotLeaderOrFollower))
     }
+}
+
+/// **Blocks.**
+fn search_local_log(
+    partition: &Partition,
+    search: TimeSearch,
+    isolation: IsolationLevel,
+    limits: DecompressionLimits,
+) -> LocalResult {
+    let local_start = partition.log().local_start();
+    match partition.search_by_time_within(search.current_leader_epoch, search.spec, isolation, limits) {
+        Err(ReplicaError::UnpacksToMore(_)) => None,
+        Ok(_) if !unsearched_offsets(partition, local_start).is_empty() => None,
+        result => Some(result),
+    }
+}
+
+/// The offsets in the bucket, after a search of the local log from `local_start` on.
+fn unsearched_offsets(partition: &Partition, local_start: i64) -> Range<i64> {
+    // A backfill may have added records that the search did not see.
+    let offsets = partition.remote_offsets();
+    offsets.start..offsets.end.max(local_start)
 }

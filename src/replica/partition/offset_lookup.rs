@@ -220,6 +220,25 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn searches_that_share_jobs_have_their_own_results_in_order() {
+        let (_store, _log, manager) = five_records();
+        let cases = [
+            (P, ANY, OffsetSpec::Timestamp(1500), Some(found(1, 3000, 0))),
+            (Q, ANY, OffsetSpec::Timestamp(0), None),
+            (P, LeaderEpoch(2), OffsetSpec::Timestamp(0), Some(Err(ReplicaError::UnknownLeaderEpoch))),
+            (P, ANY, OffsetSpec::MaxTimestamp, Some(found(3, 4000, 0))),
+            (P, ANY, OffsetSpec::Timestamp(4001), Some(Ok(FoundOffset::NONE))),
+        ];
+        let (searches, expected): (Vec<_>, Vec<_>) = std::iter::repeat_n(cases, 120)
+            .flatten()
+            .map(|(id, current_leader_epoch, spec, result)| {
+                (crate::TimeSearch { id, current_leader_epoch, spec }, result)
+            })
+            .unzip();
+        assert_eq!(manager.search_local_logs(&searches, ReadUncommitted).await, expected);
+    }
+
+    #[tokio::test]
     async fn a_search_by_time_continues_past_the_batch_with_the_log_start() {
         let (store, _log, manager) = five_records();
         manager.partition(P).expect("a replica").delete_records(2).unwrap();

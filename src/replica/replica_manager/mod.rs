@@ -103,7 +103,7 @@ pub use super::activity::ReplicaCounts;
 use super::consumer::answer_budget::AnswerBudget;
 use super::consumer::fetch::{ConsumerFetches, FetchBounds, FetchResult};
 use super::consumer::fetch_session::FetchContext;
-use super::consumer::list_offsets::OffsetFinder;
+use super::consumer::list_offsets::{LocalResult, OffsetFinder, TimeSearch};
 use super::consumer::replica_selector::ClientLocation;
 use super::context::{Clock, ReplicaConfig, ReplicaContext};
 use super::error::ReplicaError;
@@ -485,6 +485,12 @@ impl ReplicaManager {
         location: Option<ClientLocation>,
     ) -> FetchResult {
         self.fetches.serve(fetch, bounds, isolation, location).await
+    }
+
+    /// ListOffsets by time for many partitions, in their order. A partition without a result needs
+    /// [`Self::find_offset_isolated`].
+    pub async fn search_local_logs(&self, searches: &[TimeSearch], isolation: IsolationLevel) -> Vec<LocalResult> {
+        self.offsets.search_locally(searches, isolation).await
     }
 
     /// ListOffsets for one partition.

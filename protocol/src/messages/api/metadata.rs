@@ -3,6 +3,8 @@
 use smol_str::SmolStr;
 use uuid::Uuid;
 
+use crate::codec::NodeList;
+
 api! {
     Metadata: versions 0..=13, flexible 9;
 
@@ -45,8 +47,8 @@ api! {
         partition_index: i32,
         leader_id: i32,
         leader_epoch: i32 [from(7).ignorable()] = -1,
-        replica_nodes: Vec<i32>,
-        isr_nodes: Vec<i32>,
+        replica_nodes: NodeList,
+        isr_nodes: NodeList,
         offline_replicas: Vec<i32> [from(5).ignorable()],
     }
 }

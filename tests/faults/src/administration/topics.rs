@@ -125,7 +125,8 @@ impl Operator {
         }
         for partition in &topic.partitions {
             let is_in_sync = partition.isr_nodes.len() == partition.replica_nodes.len();
-            if is_in_sync && self.current.targets.get(&partition.partition_index) == Some(&partition.replica_nodes) {
+            let target = self.current.targets.get(&partition.partition_index);
+            if is_in_sync && target.is_some_and(|target| partition.replica_nodes == *target) {
                 self.current.targets.remove(&partition.partition_index);
                 self.tools.took_effect(Operation::Reassign)?;
             }
@@ -246,7 +247,7 @@ impl Operator {
 
     /// Makes an in-sync follower the preferred leader, and elects it.
     fn elect(&mut self, described: &MetadataResponsePartition) -> Result<()> {
-        let mut replicas = described.replica_nodes.clone();
+        let mut replicas = described.replica_nodes.to_vec();
         let is_candidate = |node: &i32| *node != described.leader_id && described.isr_nodes.contains(node);
         let candidate = replicas.iter().position(is_candidate).context("no follower is in sync")?;
         replicas.rotate_left(candidate);
