@@ -18,6 +18,7 @@
 //! | `quorum_rebuild` | a voter with a damaged metadata log rebuilds it and keeps its partition data |
 //! | `roles` | brokers and controllers in processes of their own |
 //! | `kafka_requests` | large groups, text that is not UTF-8, misrouted connections, broker loggers |
+//! | `large_requests` | requests that name many items, lists with many pages, and very large batches over HTTP |
 //! | `kafka_settings` | starts from Kafka's settings: bootstrap servers, IPv6, late names, SIGTERM |
 //! | `listeners` | several named listeners, and what they advertise |
 //! | `security` | `rookery security`, certificates, securing a running cluster, secret rotation |
@@ -90,6 +91,7 @@ mod http_security;
 mod http_tools;
 mod kafka_requests;
 mod kafka_settings;
+mod large_requests;
 mod listeners;
 mod log_dirs;
 mod log_elections;
