@@ -331,6 +331,42 @@ fn a_broker_that_a_finished_recovery_never_listed_resumes_it_and_keeps_its_logs(
 }
 
 #[test]
+fn an_adopted_topic_keeps_the_offsets_of_its_groups_and_queues() {
+    let mut cluster = Cluster::planned(&[Role::Controller, Role::Broker]);
+    cluster.launch_all();
+    let commit = |cluster: &Cluster, topic| {
+        cluster.until("the offset is committed", || (cluster.commit_offset(1, topic, 17) == "NONE").then_some(()));
+    };
+    create(&cluster, "known", "1");
+    commit(&cluster, "known");
+    cluster.kill(0);
+    let backup = cluster.data_dir(0).with_extension("backup");
+    replace_with_copy(&cluster.data_dir(0), &backup);
+    start(&mut cluster, 0);
+    create(&cluster, "a", "1");
+    commit(&cluster, "a");
+    cluster.rookery(&["queue", "create", "jobs", "--topic", "a", "--no-dead-letter-topic"], "");
+    cluster.rookery(&["queue", "receive", "jobs", "--wait", "1m", "--accept"], "");
+    let has_offsets = |cluster: &Cluster, group, topic: &str| {
+        let output = cluster.rookery_fallible(&["group", "describe", group], "");
+        String::from_utf8_lossy(&output.stdout).split_whitespace().any(|word| word == format!("{topic}-0"))
+    };
+    assert!(has_offsets(&cluster, "g", "a") && has_offsets(&cluster, "jobs", "a"));
+    (0..2).for_each(|i| cluster.kill(i));
+    replace_with_copy(&backup, &cluster.data_dir(0));
+    recover(&cluster.data_dir(0), &[]).unwrap();
+    cluster.launch_all();
+    cluster.until("the group is loaded", || has_offsets(&cluster, "g", "known").then_some(()));
+
+    let status = online(&cluster, 1, &["--finish", "--dry-run"]).unwrap();
+    let id = status["unknown_logs"][0]["topic_id"].as_str().unwrap();
+    online(&cluster, 1, &["--adopt", &format!("{id}=a")]).unwrap();
+    wait_for_records(&cluster, 1, "a");
+    online(&cluster, 1, &["--finish"]).unwrap();
+    assert!(has_offsets(&cluster, "g", "a") && has_offsets(&cluster, "jobs", "a"));
+}
+
+#[test]
 fn finishing_is_refused_until_each_silent_broker_is_named() {
     let mut cluster = Cluster::start(3);
     create(&cluster, "t", "3");

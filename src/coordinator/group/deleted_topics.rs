@@ -7,6 +7,8 @@
 //! - The shard's image is at least as new as the one that accepted any of its offsets. For earlier
 //!   coordinators see `elections.rs`; this node's handlers get an image after the shards do.
 //! - No offset is accepted or listed for another topic than the one that has its name now.
+//! - While the quorum is being recovered, a topic that the metadata lacks may still be adopted. Its
+//!   offsets and its queues' state stay until the recovery is finished.
 //!
 //! Below `metadata.version` 6, a commit with its own retention (OffsetCommit 2 to 4) stores no
 //! topic id. After a load, such an offset belongs to whichever topic has its name.
@@ -42,10 +44,12 @@ impl GroupShard {
     }
 
     /// Applies the topic deletions between `previous` and the shard's image. Unless a topic was
-    /// deleted or this is the first image, it costs two lookups per topic and none per offset.
+    /// deleted or this is the first complete image, it costs two lookups per topic and none per
+    /// offset.
     pub(super) fn drop_offsets_of_deleted_topics(&mut self, previous: &MetadataImage, out: &mut Out) {
         let image = self.image.clone();
-        if !has_metadata(previous) {
+        let has_all_topics = |image: &MetadataImage| has_metadata(image) && !image.cluster.history().is_recovering();
+        if has_all_topics(&image) && !has_all_topics(previous) {
             return self.drop_offsets(|name, value| is_deleted(&image, name, value.topic_id), out);
         }
         // With tiered storage, every upload makes a new image.

@@ -181,6 +181,9 @@ impl GroupShard {
 
     /// Compares with the image, which also finds topics that were deleted during a failover.
     pub(in crate::group) fn drop_share_state_of_deleted_topics(&mut self, now: Now, out: &mut Out) {
+        if self.image.cluster.history().is_recovering() {
+            return;
+        }
         let mut deleted = Vec::new();
         for group in self.share_groups() {
             deleted.extend(group.state.deleted_topics(&self.image).map(|topic_id| (group.id.clone(), topic_id)));
