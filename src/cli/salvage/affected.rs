@@ -14,6 +14,7 @@ use rookery_storage::salvage::topic_names::NamedTopic;
 use rookery_storage::salvage::{OldStoreReader, SalvagedLog, Uncertainty};
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 /// Bounds the memory for one log.
 const KEY_BYTES_MAX: usize = 64 << 20;
@@ -52,6 +53,8 @@ pub struct Affected {
     names: BTreeMap<Kind, BTreeSet<String>>,
     /// The log has too many keys to list.
     is_partial: bool,
+    /// Records that return from the bucket precede a hole too. Their keys are unknown here.
+    has_keys_in_bucket: bool,
 }
 
 impl Affected {
@@ -61,6 +64,7 @@ impl Affected {
         log: &SalvagedLog,
         lacks_commits: bool,
         topic: Option<NamedTopic>,
+        in_bucket: &[Range<i64>],
     ) -> Result<Self, StorageError> {
         let mut affected = Self::default();
         let Some(topic) = topic.filter(|topic| topic.is_compacted && (lacks_commits || log.loss.may_lack_records()))
@@ -72,6 +76,7 @@ impl Affected {
         let is_end_certain =
             !lacks_commits && !log.loss.uncertain.contains(&Uncertainty::End) && topic != TRANSACTION_STATE_TOPIC;
         let hole_end = log.loss.lost.last().filter(|_| is_end_certain).map_or(i64::MAX, |lost| lost.end);
+        affected.has_keys_in_bucket = in_bucket.last().is_some_and(|last| last.end < hole_end);
         let (mut keys, mut key_bytes) = (BTreeSet::new(), 0);
         reader.read(log.partition, |bytes| {
             let batches = RecordBatches::new(bytes).flatten().filter(|batch| !batch.header().is_control());
@@ -97,13 +102,15 @@ impl Affected {
 
     /// One clause for each kind.
     pub fn clauses(&self) -> impl Iterator<Item = String> {
-        self.names.iter().map(|(kind, names)| {
+        let named = self.names.iter().map(|(kind, names)| {
             let listed = joined(names.iter().take(NAMED_MAX), ", ");
             match names.len().saturating_sub(NAMED_MAX) {
                 0 if !self.is_partial => format!("{}: {listed}", kind.meaning()),
                 _ => format!("{}: {listed} and more (see --output json)", kind.meaning()),
             }
-        })
+        });
+        let unnamed = "the keys that return from the bucket may have older values, or be deleted ones";
+        named.chain(self.has_keys_in_bucket.then(|| unnamed.to_owned()))
     }
 }
 

@@ -54,7 +54,8 @@ pub fn run(arguments: &SalvageArguments) -> Result<()> {
     let failed = || format!("cannot salvage {}", data_dir.display());
     let prepared = salvage::salvage(data_dir, *dry_run, &mut progress_reporter(None)).with_context(failed)?;
     let report = &prepared.report;
-    let find = |log| Affected::find(&prepared.reader, log, report.lacks_commits, names.topic(log));
+    let find =
+        |log| Affected::find(&prepared.reader, log, report.lacks_commits, names.topic(log), &names.in_bucket(log));
     let affected: Vec<_> = report.logs.iter().map(find).collect::<Result<_, _>>().with_context(failed)?;
     let losses = names.losses(report, &affected);
     if report.has_loss() && prepared.replace.is_some() && !confirm.is_given() {

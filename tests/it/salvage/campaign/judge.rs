@@ -13,8 +13,6 @@ use std::collections::BTreeSet;
 #[derive(Default, Debug)]
 pub struct Reports {
     pub salvages: Vec<Value>,
-    /// The topics that a recovery of the quorum had lost, with their configs.
-    pub adopted: BTreeSet<String>,
 }
 
 fn items(list: &Value) -> &[Value] {
@@ -76,12 +74,15 @@ fn judge_topic(topic: &str, written: &Written, served: &Records, reports: &Repor
         assert!(reports.names_loss(topic, *offset) || may_lack_marker, "{topic}@{offset} is missing: {reports:?}");
     }
     for (key, offset) in latest(served).into_iter().filter(|_| is_compacted) {
-        assert!(offset == last_offsets[key] || reports.names(topic, "keys", key), "{key} is stale: {reports:?}");
+        let is_from_bucket = Some(&offset) <= written.last_uploaded.get(topic)
+            && reports.any(topic, |_, log| log["affected"]["has_keys_in_bucket"] == true);
+        let is_reported = is_from_bucket || reports.names(topic, "keys", key);
+        assert!(offset == last_offsets[key] || is_reported, "{key} of {topic} is stale: {reports:?}");
     }
 }
 
 fn judge_queue(cluster: &Cluster, written: &Written, served: &Records, reports: &Reports) {
-    let may_repeat = reports.names_any_loss("__consumer_offsets") || reports.adopted.contains("__consumer_offsets");
+    let may_repeat = reports.names_any_loss("__consumer_offsets");
     let mut waiting = BTreeSet::from_iter(served.keys().filter(|offset| !written.accepted_jobs.contains(offset)));
     while !waiting.is_empty() {
         let received = accept_jobs(cluster, 500);

@@ -112,7 +112,6 @@ fn follow_messages(bucket: &TestBucket, cluster: &mut Cluster, written: &Written
             for id in status["unknown_logs"].as_array().unwrap().iter().map(|logs| logs["topic_id"].as_str().unwrap()) {
                 let adopted = cluster.quorum(&["recover", "--adopt", &format!("{id}={}", written.names_by_id[id])], 0);
                 assert!(adopted.status.success(), "{adopted:?}");
-                reports.adopted.insert(written.names_by_id[id].clone());
             }
             return cluster.wait_in_sync(0);
         }
