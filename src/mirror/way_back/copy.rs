@@ -31,6 +31,15 @@ pub(super) struct PartitionCopy {
     /// `None` if the groups could not be read.
     pub group_offsets: Option<BTreeSet<i64>>,
     pub message_bytes: usize,
+    pub tombstones: TombstoneAge,
+}
+
+/// How old a tombstone that was not returned can be, and how long the cleaner keeps one.
+pub(super) struct TombstoneAge {
+    /// At the start of the round.
+    pub max_ms: i64,
+    pub retention_ms: i64,
+    pub source_retention_ms: Option<i64>,
 }
 
 impl PartitionCopy {
@@ -94,12 +103,13 @@ async fn read(
             bytes: share.min(budget),
         };
         let chunk = chunk::read(&readers.log(Side::Local, &copy.partition), &readers.run.ctx.unpackers, &limits).await;
-        match chunk {
+        let topic = topics.entry(copy.topic).or_default();
+        match chunk.and_then(|chunk| topic.check_tombstones(&copy, &chunk).map(|()| chunk)) {
             Ok(chunk) => {
                 budget = budget.saturating_sub(chunk.bytes);
                 parts.push((copy, chunk));
             }
-            Err(error) => topics.entry(copy.topic).or_default().fail(format!("{}: {error}", copy.partition)),
+            Err(error) => topic.fail(format!("{}: {error}", copy.partition)),
         }
     }
     parts

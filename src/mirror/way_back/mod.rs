@@ -17,6 +17,8 @@
 //! 5. A return whose checkpoints were deleted or have expired starts again only with a remark, and
 //!    after a promotion only on an operator's request.
 //! 6. A refused batch ends its partition's part of a transaction, and fails only its topic.
+//! 7. A partition that is behind for longer than `delete.retention.ms` does not pass a gap in its
+//!    log, which may have held a tombstone. If that config was raised, the topic gets a remark.
 
 mod checkpoint;
 mod chunk;

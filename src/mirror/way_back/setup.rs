@@ -4,6 +4,7 @@ use crate::coordinator::{LocalTopic, MirrorRun, fence, names_of, partitions_of};
 use crate::error::MirrorError;
 use crate::reader::{SourceTopic, offsets, source_topics};
 use crate::remote::OffsetKind;
+use crate::sync::configs::DELETE_RETENTION;
 use rookery_client::check;
 use rookery_protocol::messages::CreatePartitionsRequest;
 use rookery_protocol::messages::create_partitions::CreatePartitionsTopic;
@@ -22,6 +23,8 @@ pub(super) struct Destination {
     /// The local topic's revision. Each change of state checks the source again.
     pub revision: i64,
     pub message_bytes: usize,
+    /// The source's value, which the mirror had copied until the switch.
+    pub delete_retention_ms: Option<i64>,
     /// The source's high watermark for each local partition, when the topic was set up.
     pub ends: Vec<i64>,
 }
@@ -45,12 +48,13 @@ pub(super) async fn prepare(
     let image = run.ctx.image();
     for topic in present {
         let configs = configs.remove(&topic.name).and_then(Result::ok).unwrap_or_default();
-        let on_source = configs.iter().find(|config| config.name == MESSAGE_BYTES).and_then(|c| c.value.as_deref());
-        let limit = on_source.or(image.topic_config(&topic.name, MESSAGE_BYTES));
+        let on_source = |name: &str| configs.iter().find(|config| config.name == name).and_then(|c| c.value.as_deref());
+        let delete_retention_ms = on_source(DELETE_RETENTION).and_then(|text| text.parse().ok());
+        let limit = on_source(MESSAGE_BYTES).or(image.topic_config(&topic.name, MESSAGE_BYTES));
         let message_bytes = limit.and_then(|text| text.parse().ok()).unwrap_or(usize::MAX);
         let ends: Result<Vec<i64>, String> = topic.partitions().iter().map(|(_, name)| ends.of(name)).collect();
-        results
-            .insert(topic.id, ends.map(|ends| Destination { revision: topic.mirrored.revision, message_bytes, ends }));
+        let revision = topic.mirrored.revision;
+        results.insert(topic.id, ends.map(|ends| Destination { revision, message_bytes, delete_retention_ms, ends }));
     }
     results
 }

@@ -2,7 +2,7 @@
 
 use super::checkpoint::Checkpoint;
 use super::chunk::Chunk;
-use super::copy::PartitionCopy;
+use super::copy::{PartitionCopy, TombstoneAge};
 use super::offsets::LocalGroups;
 use super::setup::Destination;
 use super::translation::Translator;
@@ -20,6 +20,7 @@ use rookery_coordinator::group::mirrored::OWN_GROUP_PREFIX;
 use rookery_raft::ids::{TopicIdPartition, TopicPartition};
 use rookery_raft::image::MetadataImage;
 use rookery_raft::mirror::{SwitchKind, TopicState};
+use rookery_raft::shell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,6 +30,10 @@ use tokio::time::Instant;
 const REFRESH_INTERVAL: Duration = Duration::from_secs(300);
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(32));
 const REMARKS_MAX: usize = 10;
+/// What a suggested `delete.retention.ms` leaves for the operator and the rest of the return.
+const RETENTION_MARGIN_MS: i64 = 7 * 86_400_000;
+const DELETIONS_MAY_BE_MISSING: &str = "compaction may have removed tombstones before they were returned; after the \
+                                        return, delete the keys on the source that this cluster lacks";
 
 /// This cluster's state at the start of a round. The groups are read last.
 pub(super) struct LocalState {
@@ -50,8 +55,8 @@ pub(super) struct TopicReturn {
     pub translator: Translator,
     committed_at: BTreeMap<i32, Instant>,
     meter: LagMeter,
-    /// Whether the source may be behind by more than `delete.retention.ms`.
-    is_overdue: bool,
+    /// In the topic's meter, the progress of other partitions hides one that is behind.
+    partition_meters: BTreeMap<i32, LagMeter>,
 }
 
 pub(super) enum Work {
@@ -93,11 +98,28 @@ impl TopicReturn {
         if chunk.has_skipped {
             self.remark(&partition.topic, "records that were already deleted here were skipped".to_owned());
         }
-        if chunk.has_gaps && self.is_overdue {
-            let remark = "the return was behind for longer than delete.retention.ms, so the source may keep keys that \
-                          were deleted here";
-            self.remark(&partition.topic, remark.to_owned());
+    }
+
+    /// Refuses a chunk that may lack a tombstone. The evidence that it lacks none: a removed record
+    /// leaves a gap, and the cleaner keeps a tombstone for `delete.retention.ms`.
+    pub fn check_tombstones(&mut self, copy: &PartitionCopy, chunk: &Chunk) -> Result<(), String> {
+        let TombstoneAge { max_ms, retention_ms, source_retention_ms } = copy.tombstones;
+        // A value that was raised since the switch does not bring a tombstone back.
+        if !chunk.has_gaps || max_ms <= retention_ms.min(source_retention_ms.unwrap_or(i64::MAX)) {
+            return Ok(());
         }
+        let topic: &str = &copy.partition.topic;
+        self.remark(topic, DELETIONS_MAY_BE_MISSING.to_owned());
+        if max_ms <= retention_ms {
+            return Ok(());
+        }
+        let config = format!("{DELETE_RETENTION}={}", max_ms.saturating_add(RETENTION_MARGIN_MS));
+        Err(format!(
+            "the return is behind by more than {DELETE_RETENTION}, and compaction has removed records, so keys that \
+             were deleted here may stay on the source; to continue, run `{}` here, and after the return delete the \
+             keys on the source that this cluster lacks",
+            shell::command("rookery config set topic {} {}", &[&topic, &config])
+        ))
     }
 
     /// Refuses a promoted topic without a checkpoint if its first new record on the source is
@@ -151,6 +173,9 @@ impl TopicReturn {
         let mut checkpoints = BTreeMap::new();
         let mut copied: i64 = 0;
         let mut total: i64 = 0;
+        let retention_ms = ctx.config.topic_configs.number(&local.image, &topic.name, DELETE_RETENTION);
+        // The mirror last caught up before the switch, so before any record that must return.
+        let since_switch_ms = ctx.clock.wall_ms().saturating_sub(topic.mirrored.caught_up_ms.unwrap_or(0));
         for ((id, partition), source_end) in topic.partitions().into_iter().zip(destination.ends) {
             let Some(leader) = local.progress.get(&id) else {
                 waiting_for.get_or_insert_with(|| format!("a leader of {partition}"));
@@ -175,10 +200,14 @@ impl TopicReturn {
             copied = copied.saturating_add(position - switch_offset);
             total = total.saturating_add(leader.high_watermark.max(position) - switch_offset);
             checkpoints.insert(partition.clone(), checkpoint.clone());
+            let meter = self.partition_meters.entry(id.partition).or_default();
+            let behind = meter.measure(position, leader.high_watermark.max(position)).seconds;
+            let max_ms = behind.map_or(since_switch_ms, |seconds| (seconds * 1000.0) as i64);
             let is_stale = self.committed_at.get(&id.partition).is_none_or(|at| at.elapsed() > REFRESH_INTERVAL);
             if position < limit || is_first || is_stale {
                 let group_offsets = local.groups.as_ref().ok().map(|groups| groups.offsets(&partition));
                 let message_bytes = destination.message_bytes;
+                let source_retention_ms = destination.delete_retention_ms;
                 copies.push(PartitionCopy {
                     topic: topic.id,
                     partition,
@@ -186,17 +215,13 @@ impl TopicReturn {
                     limit,
                     group_offsets,
                     message_bytes,
+                    tombstones: TombstoneAge { max_ms, retention_ms, source_retention_ms },
                 });
             }
         }
         let is_known = checkpoints.len() == topic.image.partitions.len();
         self.note.lag = is_known.then(|| self.meter.measure(copied, total));
         self.note.waiting_for = waiting_for;
-        let behind_ms = match self.meter.complete_at {
-            Some(at) => at.elapsed().as_millis() as i64,
-            None => ctx.clock.wall_ms().saturating_sub(topic.mirrored.caught_up_ms.unwrap_or(0)),
-        };
-        self.is_overdue = behind_ms > ctx.config.topic_configs.number(&local.image, &topic.name, DELETE_RETENTION);
         Ok(if is_quiet && is_known && copies.is_empty() { Work::Finish(checkpoints) } else { Work::Copy(copies) })
     }
 }
@@ -238,7 +263,7 @@ struct LagMeter {
 }
 
 impl LagMeter {
-    /// Both arguments count offsets since the switch.
+    /// Both arguments count offsets from the same start.
     fn measure(&mut self, copied: i64, total: i64) -> MirrorLag {
         let now = Instant::now();
         let records = total - copied;

@@ -195,8 +195,8 @@ fn a_return_that_has_lost_its_progress_repeats_records_only_on_request() {
 }
 
 #[test]
-fn a_late_return_warns_of_removed_tombstones() {
-    let [old, new] = pair(&[]);
+fn a_late_return_stops_before_removed_tombstones_until_the_operator_accepts_that() {
+    let [old, new] = pair(&["orders"]);
     let produce = |cluster: &Cluster, records| cluster.rookery(&["produce", "table", "--key-separator", ":"], records);
     run(&old, "topic create table --partitions 1 --config cleanup.policy=compact --config max.compaction.lag.ms=1");
     produce(&old, "a:1\n");
@@ -205,6 +205,19 @@ fn a_late_return_warns_of_removed_tombstones() {
     run(&new, "config set topic table delete.retention.ms=1 --yes");
     produce(&new, "a:2\n");
     produce(&new, "a:3\n");
+    new.produce("orders", 3..6);
     new.until("compaction", || (new.consume("table") == ["3"]).then_some(()));
-    assert_contains(&run(&new, "mirror reverse old --finish"), &["delete.retention.ms"]);
+    run(&new, "mirror reverse old");
+    let stopped = await_topic(&new, "table", |topic| {
+        assert_ne!(topic["lag"]["records"], 0, "the return has passed the removed records");
+        topic["error"].as_str().is_some_and(|error| error.contains("keys that were deleted here"))
+    });
+    run(&new, "mirror reverse old orders --finish");
+    assert_eq!(old.consume("orders"), expected(6));
+    assert_eq!(old.consume("table"), ["1"]);
+
+    let remedy = stopped["error"].as_str().unwrap().split('`').nth(1).unwrap();
+    run(&new, remedy.strip_prefix("rookery ").unwrap());
+    assert_contains(&run(&new, "mirror reverse old table --finish"), &["may have removed tombstones"]);
+    assert!(old.consume("table").contains(&"3".to_owned()));
 }
