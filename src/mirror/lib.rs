@@ -47,6 +47,7 @@ mod way_back;
 
 pub use context::MirrorParts;
 pub use error::MirrorError;
+pub use groups::OFFSETS_BEFORE_ATTACH;
 pub use monitor::MirrorSample;
 pub use service::MirrorService;
 pub use sync::acl_marks::MirroredAcls;

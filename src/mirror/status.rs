@@ -6,6 +6,7 @@ use crate::context::MirrorContext;
 use crate::coordinator::{CoordinatorReport, notice, problem, writable};
 use crate::error::MirrorError;
 use crate::fetcher::PartitionProgress;
+use crate::groups::ReplacedOffsets;
 use crate::lag::LagSum;
 use crate::rpc::{ReadReport, Reported};
 use futures_util::future::join;
@@ -22,7 +23,7 @@ pub struct MirrorView {
     image: Arc<MetadataImage>,
     mirror: Mirror,
     progress: BTreeMap<TopicIdPartition, PartitionProgress>,
-    /// Only a finding, if the coordinator did not respond.
+    /// Only findings, if the coordinator did not respond.
     pub report: CoordinatorReport,
 }
 
@@ -37,7 +38,11 @@ pub async fn gather(context: &MirrorContext, name: &str) -> Result<MirrorView, M
             report.has_polled &= image.mirrors().topics_of(name).count() >= topics;
             report
         }
-        Err(error) => CoordinatorReport { findings: vec![notice("source", name, error)], ..Default::default() },
+        Err(error) => {
+            let mut findings = vec![notice("source", name, error)];
+            findings.extend(ReplacedOffsets::default().finding(&image, name));
+            CoordinatorReport { findings, ..Default::default() }
+        }
     };
     Ok(MirrorView { name: name.to_owned(), image, mirror, progress, report })
 }

@@ -2,6 +2,7 @@
 
 use crate::previews::words::counted;
 use rookery_api::{ChangePreview, MirrorStatus, MirrorTopicStatus};
+use rookery_mirror::OFFSETS_BEFORE_ATTACH;
 use std::cmp::Reverse;
 
 const LAGS_MAX: usize = 20;
@@ -14,16 +15,21 @@ pub(super) fn preview(mirror: &MirrorStatus, names: &[String], now_ms: i64) -> C
     let mut topics = Vec::from_iter(mirror.topics.iter().filter(|it| is_selected(&it.name) && !it.has_switched()));
     topics.sort_by_key(|topic| Reverse(topic.lag.records.unwrap_or(i64::MAX)));
 
+    let is_attaching = mirror.findings.iter().any(|finding| finding.message == OFFSETS_BEFORE_ATTACH);
     let mut losses = Vec::new();
     for MirrorTopicStatus { name, state, error, is_compacted, caught_up_ms, .. } in &topics {
         if matches!(state.as_str(), "stopped" | "paused" | "resyncing") {
             losses.push(format!("topic {name} is {state}: {}", error.as_deref().unwrap_or("it lacks later records")));
         }
+        if state == "resyncing" || (state == "stopped" && is_attaching) {
+            losses.push(format!("topic {name} may keep records that the source lacks, such as those of a drill"));
+        }
         if *is_compacted && caught_up_ms.is_none() {
             losses.push(format!("topic {name} is compacted and its first copy is incomplete: any key may be missing"));
         }
     }
-    let errors = mirror.findings.iter().filter(|finding| finding.is_error || finding.kind == "user");
+    let errors = mirror.findings.iter();
+    let errors = errors.filter(|it| it.is_error || it.kind == "user" || it.message == OFFSETS_BEFORE_ATTACH);
     let errors = errors.filter(|finding| finding.kind != "topic" || is_selected(&finding.subject));
     losses.extend(errors.map(ToString::to_string));
     losses.push("records and topics that the source received after the last contact are missing".to_owned());

@@ -6,6 +6,7 @@
 //! | `snapshot` | the offsets of one read, and the watermarks that they wait for |
 //! | `store` | sends a snapshot to the local group coordinators |
 //! | `moved` | separates the groups that have moved here from conflicts |
+//! | `attached` | whether offsets from before an `attach` remain |
 //! | `sync` | [`GroupSync`]: the periodic copy, and the final one of a promotion |
 //! | `configs` | group configs, such as the settings of a queue |
 //! | `holds` | the topics whose retention waits for a queue |
@@ -38,6 +39,7 @@
 //! transaction that looks open may have committed, with only the offsets' marker written so far,
 //! and a group may commit outside its transaction. So only offsets from before it began are safe.
 
+mod attached;
 mod compare;
 mod configs;
 mod holds;
@@ -47,6 +49,7 @@ mod snapshot;
 mod store;
 mod sync;
 
+pub use attached::{OFFSETS_BEFORE_ATTACH, ReplacedOffsets};
 pub use compare::{differences, plan};
 pub use reading::{Group, Groups, ReadMode, read_groups};
 pub use rookery_coordinator::group::mirrored::StoreOffsets;

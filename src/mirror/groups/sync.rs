@@ -3,6 +3,7 @@
 //! Both may run at once. They share only the writer, so the final copy never waits for a periodic
 //! read of offsets. Every "waits for" text completes the phrase "waiting for".
 
+use super::attached::ReplacedOffsets;
 use super::configs;
 use super::moved::MovedGroups;
 use super::reading::{Group, ReadMode, read_groups};
@@ -68,6 +69,7 @@ struct SyncState {
     finished: BTreeMap<TopicId, Instant>,
     /// Groups that the next read must include; see [`Outcome::omitted`].
     expected: BTreeMap<String, bool>,
+    replaced: ReplacedOffsets,
     status: MirrorGroupsStatus,
     read_findings: Vec<MirrorFinding>,
     config_findings: Vec<MirrorFinding>,
@@ -102,7 +104,8 @@ impl GroupSync {
         let held = state.is_held.then(|| notice("group", "*", HELD));
         let mut all: Vec<_> = stall.iter().chain(&held).chain(all).chain(&state.moved).collect();
         all.sort_by_key(|finding| !finding.is_error);
-        all.into_iter().take(FINDINGS_MAX).cloned().collect()
+        let attached = state.replaced.finding(&image, &self.run.name).filter(|_| self.run.selection.has_groups());
+        attached.into_iter().chain(all.into_iter().take(FINDINGS_MAX).cloned()).collect()
     }
 
     /// What [`Self::finish`] would wait for, even if all records were here.
@@ -298,6 +301,9 @@ impl GroupSync {
         }
         let mut state = self.state.lock();
         if outcome.failure.is_none() {
+            if snapshot.groups.gap().is_none() {
+                state.replaced.record(&self.run.ctx.image(), snapshot.topics.values().map(|topic| topic.id));
+            }
             if mode == ReadMode::Committed {
                 state.stored_at = Some(began);
                 state.is_held = snapshot.is_held();

@@ -72,6 +72,33 @@ fn a_drill_is_saved_and_removed_and_the_standby_follows_again() {
 }
 
 #[test]
+fn a_failover_names_the_offsets_of_a_drill_until_the_source_has_replaced_them() {
+    const LOSS: &str = "from before an `attach`";
+    let [source, target] = pair(&["orders"]);
+    run(&source, "group reset billing orders --to 1 --yes");
+    mirror(&source, &target);
+    let preview = || exits(1, &target, "mirror failover old");
+    assert!(!preview().contains(LOSS));
+    for _drill in 0..2 {
+        run(&target, "mirror failover old --yes");
+        run(&target, "group reset billing orders --to 3 --yes");
+        // It holds the source's offsets back.
+        let mut unfinished = Producer::init(&source, "unfinished");
+        unfinished.produce("orders", "open");
+        run(&target, "mirror attach old --discard --yes");
+        await_topic(&target, "orders", |topic| topic["state"] == "mirroring");
+        run(&target, "mirror pause old");
+        let printed = preview();
+        assert!(printed.contains(LOSS) || committed(&target, "billing") == Some(0), "{printed}");
+
+        unfinished.commit();
+        run(&target, "mirror resume old");
+        await_offset(&target, "billing", 1);
+        target.until("a preview without that loss", || (!preview().contains(LOSS)).then_some(()));
+    }
+}
+
+#[test]
 fn a_returned_topic_attaches_without_discard_and_can_move_and_return_again() {
     let [old, new] = pair(&["orders"]);
     mirror(&old, &new);
