@@ -22,14 +22,12 @@
 mod decoder;
 mod encoder;
 mod error;
-mod node_list;
 mod records;
 mod value;
 
 pub use decoder::{DecodeLimits, Decoder};
 pub use encoder::{Encoder, Segments};
 pub use error::{DecodeError, EncodeError};
-pub use node_list::NodeList;
 pub use records::Records;
 pub use smol_str::SmolStr;
-pub use value::{Layout, Value};
+pub use value::{Layout, NodeList, Value};

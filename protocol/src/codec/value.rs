@@ -1,10 +1,11 @@
 //! [`Value`]: how each schema type is read and written, in the classic and the compact form.
 
 use bytes::Bytes;
+use smallvec::SmallVec;
 use smol_str::SmolStr;
 use uuid::Uuid;
 
-use super::{DecodeError, Decoder, EncodeError, Encoder, NodeList, Records};
+use super::{DecodeError, Decoder, EncodeError, Encoder, Records};
 #[cfg(any(test, feature = "testing"))]
 use crate::messages::sample::Dice;
 
@@ -224,6 +225,9 @@ impl<T: Value> Value for Vec<T> {
         (0..dice.below(4)).map(|_| T::sample(dice, layout)).collect()
     }
 }
+
+/// An array of node ids that needs no allocation at usual replication factors.
+pub type NodeList = SmallVec<i32, 4>;
 
 impl Value for NodeList {
     plain_form_of_nullable!();

@@ -151,7 +151,7 @@ fn downgrade(brokers: &Brokers<'_>, version: i16, partition: &mut MetadataRespon
             partition.error_code = ErrorCode::ReplicaNotAvailable.code();
         }
         for ids in [&mut partition.replica_nodes, &mut partition.isr_nodes] {
-            *ids = ids.iter().copied().filter(is_reachable).collect();
+            ids.retain(is_reachable);
         }
     }
 }
