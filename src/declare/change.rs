@@ -33,6 +33,9 @@ pub struct Change {
     pub losses: Vec<String>,
     /// Whether it deletes a Deny, or takes a user out of the reach of one.
     pub lifts_deny: bool,
+    /// Whether it deletes a topic that has deletion protection.
+    #[serde(skip)]
+    pub(crate) is_protected: bool,
     #[serde(skip)]
     pub(crate) step: Step,
     /// `None` for what is no longer declared.
@@ -126,6 +129,7 @@ impl Change {
             details: Vec::new(),
             losses: Vec::new(),
             lifts_deny: false,
+            is_protected: false,
             step,
             place: place.cloned(),
             claims: Vec::new(),

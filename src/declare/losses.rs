@@ -8,6 +8,7 @@ use crate::state::Metadata;
 use rookery_api::{ChangePreview, PreviewRequest, ProposedAction, ProposedChange};
 use rookery_client::configs::of_group;
 use rookery_raft::record::ConfigResourceType;
+use rookery_raft::topic_rules::DELETION_PROTECTION;
 
 /// Sets the `losses` of each change. One that may lose data and gets no preview counts as a loss.
 /// Returns the obstacles to deleting topics, because DeleteTopics has no dry run.
@@ -35,7 +36,7 @@ pub async fn preview(
         };
         let mut previews = previews.into_iter();
         for (proposed, change) in batch {
-            let preview = previews.next().unwrap_or_else(|| ChangePreview::missing(&cause));
+            let preview = previews.next().unwrap_or_else(|| missing(change, &cause));
             change.losses = preview.losses;
             if proposed.action == ProposedAction::DeleteTopic {
                 refusals.extend(preview.obstacles.iter().map(|obstacle| change.refusal(obstacle)));
@@ -48,6 +49,12 @@ pub async fn preview(
         count(admin, &mut others).await;
     }
     Ok(refusals)
+}
+
+/// The controller would refuse a protected topic only after its queues and subjects are deleted.
+fn missing(change: &Change, cause: &str) -> ChangePreview {
+    let obstacle = change.is_protected.then(|| format!("set {DELETION_PROTECTION} to false before pruning it"));
+    ChangePreview { obstacles: Vec::from_iter(obstacle), ..ChangePreview::missing(cause) }
 }
 
 /// Makes one attempt, because the losses are known without it.

@@ -271,7 +271,9 @@ impl<'a> Planner<'a> {
         if self.deletes(created, &marks, Wanted::new(topic.is_some(), is_left_alone), || format!("topic {name}")) {
             self.kept.extend(marks.iter().filter(|mark| self.ownership.has(**mark)));
             let change = Change::new(Action::Delete, "topic", name, Step::DeleteTopic(live.id), None);
-            return (vec![Change { releases: marks, ..change }.marked(created)], Vec::new());
+            let is_protected =
+                configs.iter().any(|c| c.name == DELETION_PROTECTION && c.value.as_deref() == Some("true"));
+            return (vec![Change { releases: marks, is_protected, ..change }.marked(created)], Vec::new());
         }
         let kind = match () {
             () if is_left_alone => Resource::LeftAlone,

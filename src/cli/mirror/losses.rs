@@ -38,7 +38,11 @@ pub(super) fn fail_over(
     scope.check_topics(&before)?;
     // A failover is for emergencies, so it does not depend on a node that has the preview.
     let preview = scope.post(http, "failover/preview").and_then(Typed::<ChangePreview>::parse);
-    let preview = preview.map_or_else(|error| ChangePreview::missing(format_args!("{error:#}")), |found| found.body);
+    let with_status = |error: anyhow::Error| ChangePreview {
+        details: status::describe(&before).lines().map(str::to_owned).collect(),
+        ..ChangePreview::missing(format_args!("{error:#}"))
+    };
+    let preview = preview.map_or_else(with_status, |found| found.body);
     confirm.ask(preview.lines(), &format!("Fail over {}?", counted(before.topics.len(), "topic")))?;
     scope.post(http, "failover")?;
     let after = waiting::until(http, scope, Goal::Switched, true)?;
