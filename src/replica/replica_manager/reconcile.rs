@@ -437,8 +437,10 @@ impl Reconciler {
             Err(error) => tracing::error!(partition = %id, %error, "failed to apply a metadata change to the replica"),
         }
         // The log may have been replaced, or another replica may now be in sync to replace it.
+        // Damage that its load has found was signalled before the table had the partition.
         if registration.directory_of(self.context.node) == Some(DirectoryId::LOST)
             || partition.log().unreadable().is_some()
+            || !partition.log().damaged().is_empty()
         {
             self.signals.damage_found.notify_one();
         }

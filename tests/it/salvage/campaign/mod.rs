@@ -74,7 +74,9 @@ fn await_verdict(cluster: &mut Cluster) -> Next {
         };
         if said.replace(&discard, "").contains("rookery salvage") {
             return Next::Salvage;
-        } else if said.contains("rookery quorum recover --data-dir") {
+        } else if said.contains("rookery quorum recover --data-dir")
+            || said.contains("loss with `rookery quorum recover`")
+        {
             return Next::Recover;
         }
         assert!(is_running && began.elapsed() < PATIENCE, "no way out: {said}\n{}", cluster.tail(0));
