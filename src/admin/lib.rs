@@ -97,6 +97,7 @@ mod storage;
 mod tiering;
 mod topics;
 mod transactions;
+mod unread_body;
 mod upgrade;
 mod v3;
 mod voters;

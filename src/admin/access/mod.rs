@@ -46,6 +46,7 @@ pub use operations::{authorized_operations, operations_on};
 
 use super::Problem;
 use super::caller::{Caller, Callers};
+use super::unread_body::{DISCARD_TIMEOUT, DISCARDED_BYTES_MAX};
 use axum::RequestPartsExt;
 use axum::body::{Body, to_bytes};
 use axum::extract::{MatchedPath, RawPathParams, Request, State};
@@ -56,13 +57,8 @@ use axum::response::{IntoResponse, Response};
 use freshness::Freshness;
 use rookery_security::acl::Action;
 use std::sync::Arc;
-use std::time::Duration;
 use table::{Need, Rule};
 use tokio::time::timeout;
-
-/// Closing a connection with an unread body resets it, and the client may miss the refusal.
-const DISCARDED_BYTES_MAX: usize = 32 << 10;
-const DISCARD_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The middleware. It attaches a [`Caller`] to each request that it passes on.
 pub async fn control(State(callers): State<Arc<Callers>>, request: Request, next: Next) -> Response {
