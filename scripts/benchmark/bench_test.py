@@ -5,6 +5,7 @@ import collections
 import contextlib
 import datetime
 import io
+import itertools
 import os
 import runpy
 import sys
@@ -18,6 +19,7 @@ sys.dont_write_bytecode = True
 
 import bulk
 import clusters
+import everyday
 import first_record
 import keyed
 import processes
@@ -63,6 +65,16 @@ class Setup(unittest.TestCase):
             bench.measure_transactions()
         self.assertEqual(events, ["start Kafka", "warm Kafka", *2 * ["start Rookery", "Rookery", "Kafka"]])
 
+    def test_bulk_topics_stay_until_they_exceed_a_quarter_of_the_free_space(self) -> None:
+        bench = self.bench()
+        bench.on_tmpfs = False
+        Path(self.folder, "records").write_bytes(os.urandom(1_000_000))
+        loads = [mock.Mock(cluster=mock.Mock(folder=self.folder), topics={name}) for name in ("first", "second")]
+        for free, deletions in (5e6, 0), (3e6, 1):
+            with mock.patch("shutil.disk_usage", return_value=mock.Mock(free=free)):
+                bench.free_disk_space(loads, rest=True)
+            self.assertEqual((loads[0].delete_topics.call_count, loads[1].delete_topic.call_count), 2 * (deletions,))
+
     def test_first_record_alternates_after_unmeasured_starts_and_checks_both_goals(self) -> None:
         bench = self.bench(SUITES="first-record", RUNS="2", SETTLE="0")
         bench.calibration = collections.defaultdict(lambda: ([1], ""))
@@ -100,7 +112,7 @@ class ColdReads(unittest.TestCase):
         self.enterContext(mock.patch("time.sleep"))
 
     def test_they_wait_until_every_cache_has_shrunk(self) -> None:
-        gauges = [{"storage_tail_bytes": mebibytes << 20} for mebibytes in (640, 65, 64, 0, 300, 64)]
+        gauges = [{"storage_tail_bytes": mebibytes << 20} for mebibytes in (640, 257, 256, 0, 300, 256)]
         with mock.patch("compaction.metrics", side_effect=gauges) as metrics:
             bulk.until_caches_shrink(self.load)
         self.assertEqual([call.args[1] for call in metrics.call_args_list], [1, 1, 1, 2, 3, 3])
@@ -113,6 +125,23 @@ class ColdReads(unittest.TestCase):
             suite = bulk.Suite(self.load, [], [bulk.Kind(1024, 1, "none", bulk.LIBRARY)], 10, mock.Mock())
             with self.assertRaisesRegex(clusters.LoadError, "read 5 of 10 MB"):
                 next(suite.cold())
+
+
+class EverydayLoads(unittest.TestCase):
+    def setUp(self) -> None:
+        self.suite = everyday.Suite(mock.Mock(cluster=mock.Mock(pids=list)), everyday.KINDS["wide"])
+
+    def test_the_rest_counts_writes_that_follow_a_pause_and_not_those_of_idle_nodes(self) -> None:
+        written = itertools.accumulate([0, 1000, 1000, 50_000_000, 1000, 1000, 1000])
+        self.enterContext(mock.patch("time.sleep"))
+        with mock.patch("processes.written_bytes", side_effect=written), mock.patch("os.sync"):
+            self.assertEqual(self.suite.until_rest(3)[0], 50_002_000)
+
+    def test_a_client_that_fails_its_check_after_the_load_reports_no_figure(self) -> None:
+        client = mock.Mock(stdout=io.StringIO("connected\nmeasuring\nmeasured\nfinished\n"), returncode=1, pid=0)
+        client.communicate.return_value = "", None
+        with self.assertRaisesRegex(clusters.LoadError, "the Java client failed"):
+            self.suite.follow(client, rest=0)
 
 
 class SystemCalls(unittest.TestCase):

@@ -26,10 +26,10 @@ WRITTEN_BACK = "produce throughput with write-back"
 RECENT, COLD = "from the tail", "from a cold disk"
 CONSUMERS = 3
 TOGETHER = f"by {CONSUMERS} consumers"
-# What a node's cache of batches keeps for good. It drops the rest after 30 s.
-CACHE_KEPT_BYTES, CACHE_SHRINKS_WITHIN_SECONDS = 64 << 20, 45
-# Spread over all nodes, this is twice what their caches keep.
-DISPLACING_MB = 400
+# The default size of a node's cache of batches. That of a baseline can be larger for 30 s.
+CACHE_KEPT_BYTES, CACHE_SHRINKS_WITHIN_SECONDS = 256 << 20, 45
+# Spread over all nodes, this is 1.5 times what their caches keep.
+DISPLACING_MB = 1200
 COLD_SHARE_MIN = 0.9
 
 

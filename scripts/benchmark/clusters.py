@@ -4,7 +4,6 @@ import glob
 import os
 import re
 import secrets
-import select
 import subprocess
 import sys
 import time
@@ -27,6 +26,16 @@ def disk_mb(folder):
             except FileNotFoundError:
                 pass  # deleted meanwhile
     return used / 1e6
+
+
+def has_exited(pid: str) -> bool:
+    """Whether all its threads have ended. Some builds of Python lack os.pidfd_open."""
+    try:
+        with open(f"/proc/{pid}/status") as f:
+            status = f.read()
+    except (FileNotFoundError, ProcessLookupError):
+        return True
+    return "\nState:\tZ" in status and "\nThreads:\t1\n" in status
 
 
 class Cluster:
@@ -73,9 +82,10 @@ class Cluster:
     def kill(self) -> None:
         for line in self.run("pids").splitlines():
             node, pid = line.split()
-            with open(os.pidfd_open(int(pid)), "rb", buffering=0) as exited:
-                self.run("signal", node, "KILL")
-                select.select([exited], [], [], 30)  # the next cluster may need its ports
+            self.run("signal", node, "KILL")
+            end = time.monotonic() + 30
+            while not has_exited(pid) and time.monotonic() < end:  # the next cluster may need its ports
+                time.sleep(0.01)
         # A peer's script takes a process for alive until it is reaped.
         end = time.monotonic() + 30
         while self.pids() and time.monotonic() < end:

@@ -5,6 +5,7 @@ from collections.abc import Iterator
 
 import bulk
 import distance
+import everyday
 import exactly_once
 import queues
 import recycled
@@ -14,13 +15,16 @@ import small
 import security
 
 # The suites that fill the table.
-SUITES = "produce consume cold small tls tmpfs recycled distance keyed queues partitions"
+SUITES = "everyday produce consume cold small tls tmpfs recycled distance keyed queues partitions"
 # Figure, kind of peer or None, direction and bound: see report.goals.
 Goal = tuple[str, str | None, str, float]
 
 
-def rows(keyed_figure: str, rate: int, partitions: int) -> Iterator[tuple[str, str]]:
-    """The label and the figure of each row. Every load uses franz-go."""
+def rows(keyed_figure: str, rate: int, partitions: int, has_cpu: bool) -> Iterator[tuple[str, str]]:
+    """The label and the figure of each row."""
+    for load in everyday.KINDS.values():
+        for what in everyday.CPU, everyday.ACK_P99, everyday.WRITTEN:
+            yield (load.figure(what),) * 2
     one, twelve = (bulk.Kind(1024, count, "none", bulk.LIBRARY) for count in (1, 12))
     counts = {"1 partition": one, "12 partitions": twelve}
     yield f"{rate:,} single records/s: CPU per record", f"{small.LIBRARY}: CPU per record"
@@ -41,7 +45,8 @@ def rows(keyed_figure: str, rate: int, partitions: int) -> Iterator[tuple[str, s
     for label, source in ("consume recent records", bulk.RECENT), ("consume from a cold disk", bulk.COLD):
         for readers in "", f" {bulk.TOGETHER}":
             for name, kind in counts.items():
-                yield f"{label}{readers}, {name}: throughput", f"consume throughput {source}{readers}, {kind}"
+                if source == bulk.COLD or not has_cpu:  # otherwise the client sets the throughput
+                    yield f"{label}{readers}, {name}: throughput", f"consume throughput {source}{readers}, {kind}"
                 yield f"{label}{readers}, {name}: CPU", f"CPU consumed {source}{readers}, {kind}"
     for action in "produce", "consume":
         for what in "throughput", "CPU":
@@ -57,6 +62,7 @@ def warmth(figures: report.Figures, peer: str) -> Iterator[str]:
     """Says how warm a JVM was."""
     loads = {"bulk loads": bulk.COMPILING, "TLS": security.COMPILING, "single records": small.COMPILING[small.LIBRARY]}
     loads["transactions"] = exactly_once.COMPILING
+    loads |= {f"the load {name}": load.figure(everyday.COMPILING) for name, load in everyday.KINDS.items()}
     shares = [f"{share:.0f}% with {name}" for name, figure in loads.items() if (share := figures.median(figure, peer))]
     if shares:
         yield f"The JIT compilers' share of {peer}'s CPU was {', '.join(shares)}."
@@ -85,7 +91,7 @@ def table(
             for name, against, direction, bound in goals
             if name == figure and (against is None or (peer and against == kind))
         ]
-        return "| " + " | ".join([f"{label}, {figures.units[figure]}", *cells, "; ".join(bounds)]) + " |"
+        return "| " + " | ".join([f"{label}, {figures.units[figure]}".removesuffix(", "), *cells, "; ".join(bounds)]) + " |"
 
     for label, figure in labelled:
         if figures.of(figure, own) or figures.of(figure, peer):
@@ -100,7 +106,8 @@ def markdown(command: str, notes: list[str], table_lines: list[str], chart: tupl
         return textwrap.fill(text, 120, break_long_words=False, break_on_hyphens=False)
 
     legend = (
-        "The loads use franz-go and uncompressed records of 1 KiB. Cells show the median (lowest–highest) of the runs,"
+        "The everyday loads use the Java client and keyed JSON, and their CPU omits JIT compilation. The others use"
+        " franz-go and uncompressed records of 1 KiB. Cells show the median (lowest–highest) of the runs,"
         " and each ratio is from one run. † marks a missed goal."
     )
     parts = [f"```sh\n{command}\n```", wrap(" ".join(notes))]

@@ -26,7 +26,7 @@ MARKS = {SUSTAINED: "●", GENERATOR_LATE: "△", NOT_SUSTAINED: "×"}
 
 @dataclass(frozen=True)
 class Step:
-    """One open loop. Times are in ms, from each record's scheduled time."""
+    """One open loop. Times are in ms, from each record's scheduled time or the generator's later wake-up."""
 
     rate: int
     achieved_rate: float

@@ -14,6 +14,8 @@ from pathlib import Path
 EVENTS = ("context-switches", "raw_syscalls:sys_enter", "syscalls:sys_enter_fsync", "syscalls:sys_enter_fdatasync")
 # perf fails if a thread exits while it attaches.
 ATTACH_ATTEMPTS = 3
+# The last CPU time seen of each JIT compiler thread. A JVM ends those that are idle.
+COMPILED: dict[Path, float] = {}
 
 
 def cpu_seconds(*pids: int) -> float:
@@ -47,21 +49,34 @@ def jit_seconds(thread: Path) -> float:
     return int((thread / "schedstat").read_text().split()[0]) / 1e9 if is_compiler else 0
 
 
+def jit_sample(pids: list[int]) -> dict[Path, float]:
+    counts = {}
+    for thread in threads(pids):
+        with contextlib.suppress(FileNotFoundError, ProcessLookupError):
+            counts[thread] = jit_seconds(thread)
+    return counts
+
+
+def cpu_seconds_without_jit(pids: list[int]) -> float:
+    """A compiler thread that has ended counts as far as an earlier call saw it."""
+    total = cpu_seconds(*pids)
+    COMPILED.update({thread: seconds for thread, seconds in jit_sample(pids).items() if seconds})
+    return total - sum(seconds for thread, seconds in COMPILED.items() if int(thread.parts[2]) in pids)
+
+
+def written_bytes(pids: list[int]) -> int:
+    """What they have sent to a disk, or made dirty in the page cache."""
+    return sum(int(Path(f"/proc/{pid}/io").read_text().split("\nwrite_bytes:")[1].split()[0]) for pid in pids)
+
+
 def jit_meter(pids: list[int]) -> Callable[[], float]:
     """Returns a function that gives the JIT compilers' percentage of the CPU used since this call."""
 
-    def sample() -> dict[Path, float]:
-        counts = {}
-        for thread in threads(pids):
-            with contextlib.suppress(FileNotFoundError, ProcessLookupError):
-                counts[thread] = jit_seconds(thread)
-        return counts
-
     def percentage() -> float:
-        compiling = sum(count - jit_before.get(thread, 0) for thread, count in sample().items())
+        compiling = sum(count - jit_before.get(thread, 0) for thread, count in jit_sample(pids).items())
         return 100 * compiling / (cpu_seconds(*pids) - cpu_before)
 
-    jit_before, cpu_before = sample(), cpu_seconds(*pids)
+    jit_before, cpu_before = jit_sample(pids), cpu_seconds(*pids)
     return percentage
 
 

@@ -18,7 +18,8 @@ ACLS KEYS DIRTY_PERCENT RABBITMQ NATS BASELINE BASELINE_SUITES TMPDIR
 
 
 def command() -> str:
-    names = [*SETTINGS.split(), *sorted(name for name in os.environ if name.startswith(("DISK_", "KEYED_")))]
+    prefixes = "DISK_", "KEYED_", "EVERYDAY_"
+    names = [*SETTINGS.split(), *sorted(name for name in os.environ if name.startswith(prefixes))]
     lines = [""]
     for word in [*(f"{name}={shlex.quote(os.environ[name])}" for name in names if name in os.environ), "make bench"]:
         if len(lines[-1]) + len(word) > 110:

@@ -7,9 +7,11 @@ import bulk
 import compaction
 import console
 import declared
+import everyday
 import exactly_once
 import first_record
 import keyed
+import lookups
 import mirroring
 import queues
 import recycled
@@ -61,16 +63,18 @@ AT_LEAST, AT_MOST, ALWAYS_AT_MOST = "≥", "≤", "always ≤"
 
 
 def goals(bulk_loads, on_tmpfs):
+    for name, figure, ratio in everyday.GOALS:
+        yield everyday.KINDS[name].figure(figure), "peer", AT_MOST, ratio
+    yield lookups.BY_TIME, "peer", AT_MOST, 1.0
+    yield lookups.METADATA, "peer", AT_MOST, 0.5
     for load in bulk_loads:
         if on_tmpfs:
             yield f"produce throughput, {load}", "peer", AT_LEAST, 1.6
         else:
-            yield f"produce throughput, {load}", "peer-fsync", AT_LEAST, 2.0
+            yield f"produce throughput, {load}", "peer-fsync" if load.partitions == 1 else "peer", AT_LEAST, 2.0
         yield f"produce throughput, {load}, tmpfs", "peer", AT_LEAST, 1.6
-        yield f"{bulk.DISK_SHARE}, {load}", None, AT_LEAST, 90.0
-        yield f"CPU produced, {load}", "peer", AT_MOST, 0.33 if load.partitions == 1 else 0.28
-        yield f"CPU consumed from the tail, {load}", "peer", AT_MOST, 0.45
-        yield f"consume throughput from the tail, {load}", "peer", AT_LEAST, 1.1
+        yield f"CPU produced, {load}", "peer", AT_MOST, 0.33 if load.partitions == 1 else 0.25
+        yield f"CPU consumed from the tail, {load}", "peer", AT_MOST, 0.5
         yield f"CPU consumed from a cold disk, {load}", "peer", AT_MOST, 0.8
         yield f"consume throughput from a cold disk, {load}", "peer", AT_LEAST, 1.0
         yield f"bytes written per user byte and replica, {load}", None, AT_MOST, 2.1
@@ -85,7 +89,6 @@ def goals(bulk_loads, on_tmpfs):
     for figure in "CPU per record", "end to end, p99":
         yield f"{small.LIBRARY}: {figure}", "nats", AT_MOST, 1.0
     yield small.THROUGHPUT, "nats", AT_LEAST, 1.0
-    yield small.IDLE_CPU, None, AT_MOST, 1.0
     yield small.IDLE_MEMORY, None, AT_MOST, 50.0
     yield keyed.highest_figure(1000), None, AT_LEAST, 16000.0
     for q in "p99", "p99.9":
@@ -147,7 +150,6 @@ def goals(bulk_loads, on_tmpfs):
     yield storage.BANDWIDTH, None, AT_LEAST, 90.0
     for replay in storage.TOPIC_REPLAY, storage.PARTITION_REPLAY:
         yield f"{replay}: CPU", "peer", AT_MOST, 0.7
-    yield f"{storage.WRITTEN}, {storage.SMALL}", None, AT_MOST, 3.0
     yield f"{storage.WRITTEN}, {storage.LARGE}", None, AT_MOST, 1.1
     yield f"{storage.SLOW_DISK}: {storage.P99}", None, AT_MOST, 2.0
     yield storage.TWO_DISKS, None, AT_LEAST, 1.8

@@ -162,9 +162,9 @@ func updates() figures {
 	// Allocations during the load would add garbage collection and page faults to the latencies.
 	value := make([]byte, recordBytes)
 	loop.latencies = slices.Repeat([]float64{1}, loop.count)[:0]
-	sent := &openLoop{start: loop.start, latencies: slices.Repeat([]float64{1}, loop.count)[:0]}
+	delays := slices.Repeat([]float64{1}, loop.count)[:0]
 	loop.run(func(number int) {
-		sent.arrived(number)
+		loop.measure(number, &delays)
 		key := number
 		if number >= *keys {
 			key = rand.IntN(*keys)
@@ -178,7 +178,7 @@ func updates() figures {
 	})
 	check(client.Flush(ctx))
 	result := loop.percentiles()
-	result["p99 of the load's own delay"] = sent.percentiles()["p99"]
+	result["p99 of the load's own delay"] = (&openLoop{latencies: delays}).percentiles()["p99"]
 	// Unlike the overall p99, this does not depend on a few stalls.
 	var bySecond []float64
 	for second := range slices.Chunk(loop.latencies, *rate) {

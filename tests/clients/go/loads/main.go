@@ -80,7 +80,7 @@ func main() {
 		"idle-ids": idleIDs, "known-ids": knownIDs, "idle-producers": idleProducers, "slow-bucket": slowBucket,
 		"keyed": keyed, "steady": steady, "replay": replay, "move": move, "await-leaders": awaitLeaders,
 		"await-compaction": awaitCompaction, "await-retention": awaitRetention, "await-records": awaitRecords,
-		"first-record": firstRecord,
+		"first-record": firstRecord, "metadata": metadata, "offsets-by-time": offsetsByTime,
 	}
 	load, found := loads[flag.Arg(0)]
 	if !found {
@@ -152,17 +152,23 @@ func measureRate(counter *atomic.Int64) figures {
 	return result
 }
 
-// An openLoop sends records on a fixed schedule, and measures latency from the scheduled time.
+// An openLoop sends records on a fixed schedule. Latency runs from the scheduled time, or from the
+// generator's wake-up if that was later. So it omits a late timer, but includes a send that blocks.
 type openLoop struct {
 	start     time.Time
 	count     int
 	stopped   atomic.Bool
 	mutex     sync.Mutex
 	latencies []float64
+	// For each record that was sent, how long after its scheduled time the generator woke up.
+	lateness []time.Duration
 }
 
 func newOpenLoop() *openLoop {
-	return &openLoop{start: time.Now(), count: int((*warmUp + *duration).Seconds() * float64(*rate))}
+	count := int((*warmUp + *duration).Seconds() * float64(*rate))
+	// Written in advance, so that the load has no page faults.
+	lateness := slices.Repeat([]time.Duration{1}, count)[:0]
+	return &openLoop{start: time.Now(), count: count, lateness: lateness}
 }
 
 func (loop *openLoop) due(number int) time.Time {
@@ -170,18 +176,28 @@ func (loop *openLoop) due(number int) time.Time {
 }
 
 func (loop *openLoop) run(send func(number int)) {
-	timer := newPreciseTimer()
+	timer, woken := newPreciseTimer(), time.Now()
 	for number := 0; number < loop.count && !loop.stopped.Load(); number++ {
-		timer.sleepUntil(loop.due(number))
+		due := loop.due(number)
+		if time.Now().Before(due) {
+			timer.sleepUntil(due)
+			woken = time.Now()
+		}
+		loop.mutex.Lock()
+		loop.lateness = append(loop.lateness, max(0, woken.Sub(due)))
+		loop.mutex.Unlock()
 		send(number)
 	}
 }
 
-func (loop *openLoop) arrived(number int) {
+func (loop *openLoop) arrived(number int) { loop.measure(number, &loop.latencies) }
+
+// measure appends the record's age in ms, unless it belongs to the warm-up.
+func (loop *openLoop) measure(number int, ages *[]float64) {
 	loop.mutex.Lock()
 	defer loop.mutex.Unlock()
 	if due := loop.due(number); due.Sub(loop.start) >= *warmUp {
-		loop.latencies = append(loop.latencies, time.Since(due).Seconds()*1000)
+		*ages = append(*ages, (time.Since(due)-loop.lateness[number]).Seconds()*1000)
 	}
 }
 
