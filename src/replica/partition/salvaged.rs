@@ -5,6 +5,7 @@
 //! | is not accepted | reads those offsets from the bucket, and offloads them unless the log is compacted |
 //! | is accepted | rebuilds its log before it leads (`rebuild.rs`), and then forgets those offsets |
 //! | is accepted, and the bucket or the tail is damaged too | leads as in the first row; a compacted log until its old store is discarded |
+//! | is accepted, and the bucket is unreachable | stays offline; with `remote.log.copy.disable`, leads as in the third row |
 //!
 //! A rebuild *sets aside* the records above the remote end in a saved tail, replaces the log with
 //! the bucket's, and appends them again.
@@ -17,6 +18,7 @@
 //! 3. The file and the loss last until the tail is on disk again. So a crash repeats the rebuild.
 //! 4. An outcome that the bucket records commits no batch that follows lost offsets: their marker
 //!    may have ended that transaction.
+//! 5. A log that leads without its rebuild reaches the remote end, and has its tail.
 
 use super::tiered::has_remote_end;
 use super::{Partition, Role, RoleState};

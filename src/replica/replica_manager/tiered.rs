@@ -43,6 +43,12 @@ enum StepError {
     NoBucket,
     #[error("the bucket's objects do not end at offset {0}, as the metadata says")]
     Incomplete(i64),
+    #[error(
+        "the salvaged log waits for the bucket; to lead without it, {first}set the topic configs \
+         remote.log.copy.disable=true local.retention.ms=-2 local.retention.bytes=-2 (docs/operate/salvage.md); \
+         the cause: {cause}"
+    )]
+    Unchecked { first: &'static str, cause: String },
     #[error(transparent)]
     Upload(#[from] UnconfirmedUpload),
     #[error(transparent)]
@@ -134,8 +140,8 @@ impl TieredLogs {
         let this = Some((leader_epoch, pointer));
         if progress.begun != this {
             if progress.checked != this && partition.rebuilds_salvaged() {
-                if !self.is_intact(partition, &pointer).await? {
-                    tracing::error!(partition = %partition.id(), "further records are damaged; keeping the salvaged log");
+                if let Some(cause) = self.cause_to_keep(partition, &pointer).await? {
+                    tracing::error!(partition = %partition.id(), "{cause}; keeping the salvaged log");
                     // An earlier attempt may have replaced the log.
                     self.return_tail(partition, leader_epoch, pointer.end).await?;
                     partition.keep_salvaged(leader_epoch);
@@ -188,6 +194,27 @@ impl TieredLogs {
             written(partition).await?;
         }
         self.blocking(partition, move |it| it.remove_set_aside(&tail.header)).await
+    }
+
+    /// Why a salvaged log leads without a rebuild, if it does.
+    async fn cause_to_keep(
+        &self,
+        partition: &Arc<Partition>,
+        pointer: &RemotePointer,
+    ) -> Result<Option<String>, StepError> {
+        let cause = match self.is_intact(partition, pointer).await {
+            Ok(is_intact) => return Ok((!is_intact).then(|| "further records are damaged".to_owned())),
+            Err(error @ (StepError::Remote(_) | StepError::NoBucket)) => error.to_string(),
+            Err(error) => return Err(error),
+        };
+        // Evidence: the operator has stopped the uploads, so this log cannot replace the bucket's.
+        if partition.tiering_config().is_some_and(|config| config.copy_disabled) {
+            return Ok(Some(cause));
+        }
+        // The config has no effect on the registry's topic.
+        let is_claimed = self.context.image.load().schema_registry().is_some_and(|it| it.partition() == partition.id());
+        let first = if is_claimed { "run `rookery schema release`, and " } else { "" };
+        Err(StepError::Unchecked { first, cause })
     }
 
     /// Whether the bucket and the tail can replace a salvaged log. The evidence for a log that may
