@@ -75,11 +75,13 @@ impl Obstacles {
 pub(super) async fn find(task: &MirrorTask, topics: &[LocalTopic], steps: &fence::Steps, is_whole: bool) -> Obstacles {
     let run = &task.run;
     let metadata = async {
-        match list(run, None).await {
-            Ok(listing) if is_whole => in_metadata(task, &listing, topics).await.and(left_out(run, &listing, topics)),
-            Ok(listing) => in_metadata(task, &listing, topics).await,
-            Err(unreachable) => unreachable,
-        }
+        let listing = match list(run, None).await {
+            Ok(listing) => listing,
+            Err(unreachable) => return unreachable,
+        };
+        let found = in_metadata(task, &listing, topics).await;
+        let found = if is_whole { found.and(left_out(run, &listing, topics)) } else { found };
+        found.and(Obstacles::shared(schemas::check_source(run).await.err()))
     };
     let fences = fence::obstacles(&run.source, topics, steps);
     let writes = task.writes.obstacles(run, topics, steps);

@@ -1,9 +1,11 @@
 //! Reports a selected `_schemas` that the mirror's user may not describe.
 //!
 //! It is only a notice, because the source responds alike whether or not a hidden topic exists.
+//! `coordinator/schemas.rs` holds the promotion.
 
 use super::listing::{Listing, metadata_request};
 use crate::coordinator::notice;
+use crate::error::MirrorError;
 use crate::remote::Remote;
 use rookery_api::MirrorFinding;
 use rookery_coordinator::group::mirrored::Selection;
@@ -35,16 +37,20 @@ impl HiddenSchemas {
         if is_known || !selection.topic(SCHEMAS_TOPIC) {
             return None;
         }
-        let request = metadata_request(&[SCHEMAS_TOPIC.to_owned()]);
         if self.checked_at.is_none_or(|at| at.elapsed() >= REQUEST_INTERVAL)
-            && let Ok(response) = source.any(&request).await
+            && let Ok(error) = describe_schemas(source).await
         {
             self.checked_at = Some(Instant::now());
-            self.is_hidden =
-                response.topics.iter().any(|topic| topic.error_code == ErrorCode::TopicAuthorizationFailed.code());
+            self.is_hidden = error == Some(ErrorCode::TopicAuthorizationFailed);
         }
-        let message = "is hidden, so no schemas are copied; allow the mirror's user Read and DescribeConfigs on this \
-                       topic, or leave it out with --exclude-topics";
+        let message = "is hidden, so no schemas are copied and promotions wait; allow the mirror's user Read and \
+                       DescribeConfigs on this topic, or leave it out with --exclude-topics";
         self.is_hidden.then(|| notice("topic", SCHEMAS_TOPIC, message))
     }
+}
+
+/// The error code that the source's metadata has for `_schemas`.
+pub async fn describe_schemas(source: &Remote) -> Result<Option<ErrorCode>, MirrorError> {
+    let response = source.any(&metadata_request(&[SCHEMAS_TOPIC.to_owned()])).await?;
+    Ok(response.topics.first().and_then(|topic| ErrorCode::from_code(topic.error_code)))
 }

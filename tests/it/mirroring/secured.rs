@@ -130,6 +130,35 @@ fn a_promotion_waits_until_the_schemas_topic_is_created() {
 }
 
 #[test]
+fn a_promotion_waits_until_the_source_shows_whether_it_has_schemas() {
+    for has_schemas in [true, false] {
+        let [mut source, mut target] = planned_pair();
+        start_with_login(&mut source, &mut target, &[]);
+        if has_schemas {
+            Client::admin(&source, 0).ok("POST", "/subjects/orders-value/versions", r#"{"schema": "\"long\""}"#);
+        }
+        source.rookery(&["user", "create", "copier"], PASSWORD);
+        run(&source, "acl allow copier describe,describe-configs --cluster --group *");
+        run(&source, "acl allow copier read,describe-configs,alter-configs --topic orders");
+        run(&target, &format!("mirror create old --source {} --acls=false", source.bootstrap()));
+        run(&target, "mirror status old --wait");
+        let obstacle = "topic _schemas, which the source hides";
+        assert_contains(&exits(1, &target, "mirror promote old --dry-run"), &[obstacle, "--exclude-topics"]);
+        run(&target, "mirror promote old orders --no-wait");
+        await_obstacle(&target, "orders", obstacle);
+        // The source is not fenced meanwhile.
+        source.produce("orders", 3..4);
+
+        run(&source, "acl allow copier read,describe-configs --topic _schemas");
+        await_topic(&target, "orders", |topic| topic["state"] == "promoted");
+        assert_eq!(target.consume("orders"), expected(4));
+        if has_schemas {
+            assert_contains(&target.consume("_schemas").concat(), &["orders-value"]);
+        }
+    }
+}
+
+#[test]
 fn reverse_logs_in_to_the_other_cluster_only_with_its_own_file() {
     let [mut old, mut new] = planned_pair();
     new.secure();
@@ -165,6 +194,8 @@ fn a_user_who_sees_only_one_topic_and_one_group_can_promote() {
     run(&target, "mirror status old --wait");
     await_text(&target, "health --cluster --output json", "no schemas are copied");
     run(&target, "mirror promote old --no-wait");
+    await_obstacle(&target, "orders", "topic _schemas, which the source hides");
+    run(&target, "mirror alter old --exclude-topics _schemas");
     await_topic(&target, "orders", |topic| topic["state"] == "promoted");
     assert_eq!(["billing", "hidden"].map(|group| committed(&target, group)), [Some(2), None]);
 }
