@@ -8,7 +8,7 @@ use super::access::ClientConnection;
 use super::bounds::{Bounds, only_probes};
 use super::registry::connections::RegistryShare;
 use super::registry::dialect;
-use super::unread_body::DrainedBody;
+use super::unread_body::UnreadBody;
 use axum::Router;
 use axum::middleware::from_fn;
 use axum::serve::Listener;
@@ -26,6 +26,7 @@ use rookery_security::audit::Actor;
 use rookery_security::http::HttpAuthentication;
 use rookery_security::pending::{LoginCut, PendingLogin, PendingLogins};
 use rookery_security::tls::Accepted;
+use std::convert::Infallible;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -159,7 +160,13 @@ impl Server {
             request.extensions_mut().insert(registry.clone());
             super::segment::restore_dots(request.uri_mut());
             dialect::normalize_path(&mut request);
-            app.call(DrainedBody::wrap(request))
+            let (request, unread) = UnreadBody::watch(request);
+            let response = app.call(request);
+            async move {
+                let Ok(mut response) = response.await;
+                unread.discard(response.headers_mut()).await;
+                Ok::<_, Infallible>(response)
+            }
         });
         if let Err(error) = self.watcher.watch(self.http.serve_connection(TokioIo::new(stream), service)).await {
             tracing::debug!(%error, "HTTP connection closed with an error");
@@ -256,25 +263,6 @@ mod tests {
         let answer = answer_on(stream).await;
         assert!(answer.starts_with("HTTP/1.1 200") && answer.ends_with("late"), "{answer}");
         timeout(NEVER, serving).await.expect("it ends");
-    }
-
-    #[tokio::test]
-    async fn a_connection_stays_open_if_an_unread_body_arrives_after_the_response() {
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let mut stream = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
-        let app = Router::new().route("/", post(|| async { "done" }));
-        let stop = CancellationToken::new();
-        tokio::spawn(serve(listener, app, Bounds::default(), None, stop.clone()));
-        let request = post_of("/", "", "late");
-        let head = request.strip_suffix("late").unwrap().replace("close", "keep-alive");
-        stream.write_all(head.as_bytes()).await.unwrap();
-        let mut response = Vec::new();
-        while !response.ends_with(b"done") {
-            response.push(stream.read_u8().await.unwrap());
-        }
-        stream.write_all(format!("late{request}").as_bytes()).await.unwrap();
-        assert!(answer_on(stream).await.ends_with("done"));
-        stop.cancel();
     }
 
     #[tokio::test]

@@ -12,6 +12,8 @@
 //! | `http_security` | logins, ACLs and quotas in the HTTP API and the command line |
 //! | `http` | the HTTP API's resource model of the cluster, served by a node that is not the controller |
 //! | `conflicts`, `bad_input` | on the same cluster: changes that contradict each other, and invalid requests |
+//! | `unread_bodies` | HTTP connections whose request is refused before its body has arrived |
+//! | `missing_previews` | the safeguards of `apply` and of a failover when the node gives no preview |
 //! | `bad_frames` | on Kafka's port: every API with random values, damaged, and with impossible lengths |
 //! | `queues` | `rookery queue`, its HTTP routes, redrive, and the examples of docs/develop/queues.md |
 //! | `quorum` | the first formation, a majority, wiped voters |
@@ -100,6 +102,7 @@ mod manual;
 mod manual_links;
 mod memory;
 mod metrics;
+mod missing_previews;
 mod mirroring;
 mod no_quorum;
 mod older_metadata;
@@ -141,6 +144,7 @@ mod terminal;
 mod tiering;
 mod topic_summaries;
 mod unclean;
+mod unread_bodies;
 mod upgrade;
 mod without_gossip;
 

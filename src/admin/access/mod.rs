@@ -46,9 +46,7 @@ pub use operations::{authorized_operations, operations_on};
 
 use super::Problem;
 use super::caller::{Caller, Callers};
-use super::unread_body::{DISCARD_TIMEOUT, DISCARDED_BYTES_MAX};
 use axum::RequestPartsExt;
-use axum::body::{Body, to_bytes};
 use axum::extract::{MatchedPath, RawPathParams, Request, State};
 use axum::http::request::Parts;
 use axum::http::{HeaderValue, Method, StatusCode, header};
@@ -58,7 +56,6 @@ use freshness::Freshness;
 use rookery_security::acl::Action;
 use std::sync::Arc;
 use table::{Need, Rule};
-use tokio::time::timeout;
 
 /// The middleware. It attaches a [`Caller`] to each request that it passes on.
 pub async fn control(State(callers): State<Arc<Callers>>, request: Request, next: Next) -> Response {
@@ -66,7 +63,7 @@ pub async fn control(State(callers): State<Arc<Callers>>, request: Request, next
     let connection = head.extensions.get::<Arc<ClientConnection>>().cloned();
     let mut response = match admit(&callers, &mut head).await {
         Ok(caller) => run(caller, Request::from_parts(head, body), next).await.into_response(),
-        Err(problem) => refuse(problem, &head, body).await,
+        Err(problem) => refuse(problem, &head),
     };
     if callers.authenticator().is_some() {
         response.headers_mut().insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
@@ -143,10 +140,7 @@ fn no_rule() -> Problem {
     Problem::new(StatusCode::FORBIDDEN, "this route has no access rule")
 }
 
-async fn refuse(problem: Problem, head: &Parts, body: Body) -> Response {
-    if !head.headers.contains_key(header::EXPECT) {
-        let _ = timeout(DISCARD_TIMEOUT, to_bytes(body, DISCARDED_BYTES_MAX)).await;
-    }
+fn refuse(problem: Problem, head: &Parts) -> Response {
     // For a Basic challenge, a browser would open its own login dialog over the calling page.
     // It sends `Sec-Fetch-Mode` only over HTTPS and to localhost.
     let is_from_script = head.headers.contains_key("x-requested-with")

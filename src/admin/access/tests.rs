@@ -4,6 +4,7 @@ use super::login::{Authorization, parse_authorization};
 use super::*;
 use crate::tests::Fake;
 use axum::Router;
+use axum::body::Body;
 use axum::http::HeaderMap;
 use axum::routing::get;
 use hyper::service::Service;

@@ -51,7 +51,7 @@ fn planned_pair() -> [Cluster; 2] {
 }
 
 /// A source that has `topics`, and an empty target.
-fn pair(topics: &[&str]) -> [Cluster; 2] {
+pub fn pair(topics: &[&str]) -> [Cluster; 2] {
     let [mut source, mut target] = planned_pair();
     launch(&mut target, 0, &source.bootstrap(), &[]);
     start(&mut source, &target);
@@ -67,7 +67,7 @@ fn create_topic(cluster: &Cluster, topic: &str) {
 }
 
 /// Creates the mirror `old`, and waits until it has caught up.
-fn mirror(source: &Cluster, target: &Cluster) {
+pub fn mirror(source: &Cluster, target: &Cluster) {
     run(target, &format!("mirror create old --source {}", source.bootstrap()));
     run(target, "mirror status old --wait");
 }
