@@ -114,14 +114,10 @@ fn only_a_classic_member_is_sent_to_rebalance_by_a_commit_to_a_deleted_partition
     assert_eq!(errors("modern", "member")[1..], [unknown; 3]);
 }
 
-#[test]
-fn a_reader_of_the_offsets_topic_continues_when_the_log_start_passes_it() {
-    let mut cluster = Cluster::planned(&[Role::Both]);
-    cluster.launch_with(0, SETTINGS);
-    cluster.wait_ready(0);
-    create(&cluster, "t");
-    commit(&cluster, "t");
-    // 6 MB of outdated records.
+/// Commits 100 offsets with 4,000 bytes each, `requests` times. All but the last are outdated.
+fn commit_repeatedly(cluster: &Cluster, requests: usize) {
+    create(cluster, "t");
+    commit(cluster, "t");
     let partition =
         OffsetCommitRequestPartition { committed_metadata: Some("m".repeat(4000).into()), ..Default::default() };
     let topic = OffsetCommitRequestTopic { name: "t".into(), partitions: vec![partition; 100], ..Default::default() };
@@ -131,13 +127,54 @@ fn a_reader_of_the_offsets_topic_continues_when_the_log_start_passes_it() {
         topics: vec![topic],
         ..Default::default()
     };
-    for _ in 0..15 {
-        send(&cluster, 8, &request, |r| r.topics[0].partitions[0].error_code);
+    for _ in 0..requests {
+        send(cluster, 8, &request, |r| r.topics[0].partitions[0].error_code);
+    }
+}
+
+fn first_batch_of(topic: &str) -> FetchRequest {
+    let partitions = vec![FetchPartition { fetch_offset: 0, partition_max_bytes: 1, ..Default::default() }];
+    FetchRequest {
+        topics: vec![FetchTopic { topic: topic.into(), partitions, ..Default::default() }],
+        ..Default::default()
+    }
+}
+
+#[test]
+fn the_coordinators_logs_stay_small_although_they_fit_in_the_head_of_a_compacted_log() {
+    let mut cluster = Cluster::planned(&[Role::Both]);
+    cluster.launch_with(0, SETTINGS);
+    cluster.wait_ready(0);
+    commit_repeatedly(&cluster, 40);
+    let id = "p".repeat(32_000);
+    for _ in 0..500 {
+        Producer::init(&cluster, &id);
     }
 
-    let partitions = vec![FetchPartition { fetch_offset: 0, partition_max_bytes: 1, ..Default::default() }];
-    let topics = vec![FetchTopic { topic: "__consumer_offsets".into(), partitions, ..Default::default() }];
-    let fetch = FetchRequest { topics, ..Default::default() };
+    for (topic, record_bytes) in [("__consumer_offsets", 4000), ("__transaction_state", 32_000)] {
+        cluster.until(&format!("{topic} has shrunk"), || {
+            let data = ask(cluster.nodes[0].kafka, 12, &first_batch_of(topic)).responses.remove(0).partitions.remove(0);
+            assert_eq!(data.error_code, 0, "{topic}");
+            assert!(data.high_watermark * record_bytes >= 16_000_000, "{topic}");
+            // 4 MiB are kept for readers, and a rewrite takes steps of 1 MiB.
+            ((data.high_watermark - data.log_start_offset) * record_bytes < 6 << 20).then_some(())
+        });
+    }
+    cluster.kill(0);
+    cluster.launch_with(0, SETTINGS);
+    cluster.wait_ready(0);
+    assert_eq!(topics_with_offsets(&cluster), ["t"]);
+}
+
+#[test]
+fn a_reader_of_the_offsets_topic_continues_when_the_log_start_passes_it() {
+    let mut cluster = Cluster::planned(&[Role::Both]);
+    cluster.launch_with(0, SETTINGS);
+    cluster.wait_ready(0);
+    // 6 MB of outdated records.
+    commit_repeatedly(&cluster, 15);
+
+    let fetch = first_batch_of("__consumer_offsets");
     cluster.until("the log start moves", || {
         let data = ask(cluster.nodes[0].kafka, 12, &fetch).responses.remove(0).partitions.remove(0);
         assert_eq!(data.error_code, 0);

@@ -379,6 +379,18 @@ fn an_offline_restore_ignores_the_variables_of_clients() {
 }
 
 #[test]
+fn a_restored_cluster_keeps_expired_records_until_the_operator_accepts_their_loss() {
+    let bucket = TestBucket::new(&[SHORT_INTERVAL]);
+    drop(with_orders(&bucket, 1));
+    let cluster = restored(&bucket, 1, "");
+    run(&cluster, "config set topic orders retention.ms=1 --yes");
+    assert_contains(&exits(1, &cluster, "quorum recover --finish"), &["past retention.ms", "--yes"]);
+    assert_eq!(cluster.consume("orders"), expected(20));
+    run(&cluster, "quorum recover --finish --yes");
+    await_partition(&cluster, "orders", "retention", |p| p.log_start == 20);
+}
+
+#[test]
 fn only_a_topic_that_is_restored_under_its_own_name_keeps_its_retention() {
     let bucket = TestBucket::new(&[]);
     let (cluster, _) = with_orders(&bucket, 1);
