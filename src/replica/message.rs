@@ -33,7 +33,7 @@ use uuid::Uuid;
 pub const VERSION: u8 = 0;
 
 /// In place of a partition's error code: its records must be fetched with a copy request, which is
-/// a fetch without a session. The other fields are valid. From `metadata.version` 7.
+/// a fetch without a session. The other fields are valid.
 pub(crate) const COPY_REQUIRED: i16 = i16::MAX;
 /// The most partitions in a copy request.
 pub(crate) const COPY_PARTITIONS_MAX: usize = 256;

@@ -113,7 +113,7 @@ pub use blocking::{blocking, start_blocking};
 pub use cleaner_meta::CompactionState;
 pub use error::{AppendError, StorageError, UnavailableDirectory};
 pub use fs::write_durably;
-pub use io_budget::{IoBudget, IoClass};
+pub use io_budget::{CopyTurn, IoBudget, IoClass};
 pub use journal::extent;
 pub use leader_epoch_cache::{EpochEndOffset, EpochEntry, LeaderEpochCache, OffsetAndEpoch};
 pub use log_class::LogClass;

@@ -2,7 +2,11 @@
 
 use crate::harness::{Cluster, Role, ask, expected, metadata};
 use crate::http::Api;
-use rookery_protocol::messages::OffsetFetchRequest;
+use rookery_base::clock;
+use rookery_protocol::batch::RecordBatchBuilder;
+use rookery_protocol::codec::Records;
+use rookery_protocol::messages::produce::{PartitionProduceData, TopicProduceData};
+use rookery_protocol::messages::{OffsetFetchRequest, ProduceRequest};
 use rookery_protocol::topics::GROUP_METADATA_TOPIC;
 use serde_json::json;
 
@@ -97,6 +101,51 @@ fn a_capped_topic_grows_at_the_balancers_rate() {
 
     cluster.rookery(&["config", "unset", "broker", "all", "balancer.bytes.per.second"], "");
     wait_for(&cluster, 0, "capped", 3, 3);
+}
+
+#[test]
+fn a_disk_with_producers_receives_a_move_in_small_commits() {
+    let cluster = Cluster::start_with_slow_failover(2);
+    let assign = |topic: &str, replicas: &[i32]| {
+        let plan = json!({ "version": 1, "partitions": [{ "topic": topic, "partition": 0, "replicas": replicas }] });
+        let (status, response) = Api::of(&cluster, 0).ask("POST", "/admin/v1/reassignments", &plan.to_string());
+        assert_eq!(status, 200, "{response:?}");
+    };
+    for (topic, i) in [("moved", 0), ("busy", 1)] {
+        cluster.rookery(&["topic", "create", topic, "--partitions", "1", "--replication-factor", "1"], "");
+        assign(topic, &[i as i32 + 1]);
+        cluster.until("the broker leads", || (cluster.produce_once(i, topic, 0) == "NONE").then_some(()));
+        wait_for(&cluster, i, topic, 1, 1);
+    }
+    // 12 MB, which the leader still has in its cache.
+    let mut batch = RecordBatchBuilder::new();
+    batch.push(clock::unix_ms(), None, Some(&vec![7; 60_000]), &[]);
+    let records = Some(Records::from(batch.build().unwrap().into_bytes()));
+    let partition_data = vec![PartitionProduceData { index: 0, records }];
+    let topic_data = vec![TopicProduceData { name: "moved".into(), partition_data, ..Default::default() }];
+    let request = ProduceRequest { acks: -1, timeout_ms: 10_000, topic_data, ..Default::default() };
+    for _ in 0..200 {
+        assert_eq!(ask(cluster.nodes[0].kafka, 9, &request).responses[0].partition_responses[0].error_code, 0);
+    }
+    let commits = || -> f64 {
+        let metrics = cluster.metrics(1);
+        let counts = metrics.lines().filter(|line| line.starts_with("rookery_storage_commit_seconds_count"));
+        counts.map(|line| line.rsplit(' ').next().unwrap().parse::<f64>().unwrap()).sum()
+    };
+
+    let before = commits();
+    cluster.produce_once(1, "busy", 0);
+    assign("moved", &[1, 2]);
+    let mut polls = 0;
+    cluster.until("the move ends", || {
+        polls += 1;
+        if polls % 8 == 0 {
+            cluster.produce_once(1, "busy", 0);
+        }
+        has(&cluster, 0, "moved", 2, 2).then_some(())
+    });
+    // Steps of 256 KiB take 50 commits, and steps of 1 MiB take 12.
+    assert!(commits() - before >= 36.0, "{} commits", commits() - before);
 }
 
 #[test]

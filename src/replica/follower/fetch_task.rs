@@ -4,7 +4,7 @@
 //! never holds the fetcher's lock during I/O. It applies a response one partition at a time. A
 //! truncation runs on a blocking thread while the task waits; new log starts run beside the fetches
 //! (`log_starts`). Before the next fetch, the task waits until a restarted log and the batches of
-//! catching-up partitions are on disk (see [`crate::leader::replica_service`]).
+//! partitions that are behind the high watermark are on disk.
 //! If the stream is dropped meanwhile, that work completes while the next stream runs;
 //! `follower_ops` explains why that is safe.
 //!
@@ -256,7 +256,7 @@ impl Stream {
         let mut progress = None;
         let mut log_starts = None;
         let mut copy = None;
-        let mut copy_writes = Vec::new();
+        let mut copy_writes = None;
         let mut large_writes = Vec::new();
         let work = Work::new(Kind::Replication, format!("fetch from broker {}", self.source));
         let mut stall = self.stalls().guard(work.with_peer(self.source));
@@ -268,8 +268,10 @@ impl Stream {
                     fetch =
                         fetcher.next_request(now).map(|request| Box::pin(self.fetch(request, fetcher.has_copies())));
                 }
-                if let Some(request) = fetcher.next_copy(now) {
-                    copy = Some(Box::pin(self.copy(request, std::mem::take(&mut copy_writes))));
+                if copy_writes.is_none()
+                    && let Some(request) = fetcher.next_copy(now)
+                {
+                    copy = Some(Box::pin(self.copy(request, fetcher.is_copy_outpaced())));
                 }
                 if progress.is_none() {
                     progress = fetcher.next_progress(now).map(|message| Box::pin(self.progress(message)));
@@ -284,9 +286,10 @@ impl Stream {
             tokio::select! {
                 biased;
                 () = wait_for(&mut log_starts) => log_starts = None,
-                response = wait_for(&mut copy) => {
+                () = wait_for(&mut copy_writes) => copy_writes = None,
+                (response, turn) = wait_for(&mut copy) => {
                     copy = None;
-                    copy_writes = self.copied(response).await;
+                    copy_writes = Some(Box::pin(self.copied(response, turn).await.finish()));
                 }
                 response = wait_for(&mut fetch) => {
                     fetch = None;

@@ -41,7 +41,7 @@ use crate::message::{
 };
 use crate::table::PartitionMap;
 use bytes::Bytes;
-use copies::Copies;
+use copies::{Copies, Schedule};
 use log_starts::LogStarts;
 use rookery_base::backoff::Backoff;
 use rookery_raft::ids::{BrokerEpoch, ClusterId, LeaderEpoch, NodeId, TopicIdPartition};
@@ -177,6 +177,8 @@ struct FetchState {
     has_room: bool,
     /// The byte limit in the last fetch that listed it.
     max_bytes: u32,
+    /// From its first copy until the fetch stream brings records.
+    schedule: Option<Schedule>,
 }
 
 impl FetchState {
@@ -270,6 +272,7 @@ impl Fetcher {
                 held: false,
                 has_room: true,
                 max_bytes: 0,
+                schedule: None,
             },
         );
         self.resting.remove(&id);
@@ -568,6 +571,9 @@ impl Fetcher {
         if answering != leader_epoch {
             // The response predates the last `start`, which has put the partition in `changed`.
             return None;
+        }
+        if !partition.batches.is_empty() {
+            state.schedule = None;
         }
         // After sending records or a divergence, the leader waits for a new position. After sending
         // only a high watermark, it does not.

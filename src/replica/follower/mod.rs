@@ -1,6 +1,6 @@
 //! The follower's side of replication: one fetch stream per leader broker carries all partitions
-//! that this broker follows there. A copy stream beside it carries what the leader must read from
-//! disk for replicas outside the ISR.
+//! that this broker follows there. A copy stream beside it carries the records of replicas that are
+//! catching up.
 //!
 //! | file | job |
 //! |---|---|

@@ -6,15 +6,12 @@
 //! maximum wait ends. An append marks its partition in the session and wakes the session's single
 //! waiter; there is no waiter per partition. The map of sessions is locked only for lookups.
 //!
-//! # In-sync replicas come first
+//! # Whose records a response has
 //!
-//! Producers wait only for in-sync followers. So in-sync partitions come first in a response, and
-//! those that are catching up take turns to use `COPY_BYTES` of it. The follower fetches more only
-//! when those bytes are on its disk ([`crate::follower::fetch_task`]); otherwise they
-//! would queue ahead of all its commits. Their records that are only on disk do not use this stream
-//! at all (`copies`). After a full response, the next begins with the first in-sync partition that
-//! was left out or cut short, so that a few busy ones cannot starve the others. While a partition
-//! is catching up, each in-sync one gets only an equal share, and at least 1 MiB.
+//! A response has records only for a follower that is in sync or has caught up, because producers
+//! wait for those. Any other is sent to the copy stream (`copies`). After a full response, the next
+//! begins with the first partition that was left out or cut short, so that a few busy ones cannot
+//! starve the others.
 
 mod copies;
 
@@ -44,11 +41,7 @@ use tokio::sync::Notify;
 
 pub use crate::replicas::Replicas;
 
-/// Bytes per response for all partitions in which the follower is catching up. The last batch may
-/// exceed the limit.
-const COPY_BYTES: usize = 2 << 20;
-/// The same for one of those partitions.
-const COPY_PARTITION_BYTES: usize = 1 << 20;
+const NO_RECORDS: ReadLimit = ReadLimit { max_bytes: 0, at_least_one: false };
 
 /// One follower broker's session with this broker.
 pub struct SessionSlot {
@@ -65,12 +58,8 @@ pub struct SessionSlot {
     answered: Mutex<Option<Duration>>,
     /// Whether a fetch has arrived since then.
     is_serving: AtomicBool,
-    /// The catching-up partition that was served last, for round-robin order.
-    copied: Mutex<Option<TopicIdPartition>>,
-    /// The first in-sync partition that the last response left out or cut short for others.
+    /// The first partition that the last response left out or cut short for others.
     left_out: Mutex<Option<TopicIdPartition>>,
-    /// Whether responses may use [`COPY_REQUIRED`].
-    has_copy_stream: AtomicBool,
     /// Held while a copy request is served.
     copying: tokio::sync::Mutex<()>,
     wake: Arc<Notify>,
@@ -252,9 +241,7 @@ impl ReplicaService {
             opened: self.context.clock.now(),
             answered: Mutex::new(None),
             is_serving: AtomicBool::new(true),
-            copied: Mutex::new(None),
             left_out: Mutex::new(None),
-            has_copy_stream: AtomicBool::new(false),
             copying: tokio::sync::Mutex::default(),
             wake: Arc::default(),
         });
@@ -268,7 +255,7 @@ impl ReplicaService {
     /// Reads the marked partitions. The response may be empty if `force` is set (the maximum wait
     /// has ended) or the fetch was called back.
     pub fn collect(&self, slot: &SessionSlot, max_bytes: usize, may_block: bool, force: bool) -> Collected {
-        let (ready, force) = {
+        let (mut ready, force) = {
             let mut session = slot.session.lock();
             (session.take_ready(), force || session.is_called_back())
         };
@@ -276,47 +263,40 @@ impl ReplicaService {
             return Collected::Quiet;
         }
         let max_bytes = max_bytes.min(self.max_bytes).min(self.replicas.answer_bytes_max());
-        let (ready, waited_for) = self.in_turn(slot, ready);
+        let first = *slot.left_out.lock();
+        let served = ready.partition_point(|asked| Some(asked.id) < first);
+        ready.rotate_left(served);
         let mut answers = Vec::new();
-        let (mut size, mut copied, mut is_full) = (0, 0, false);
+        let (mut size, mut is_full) = (0, false);
         let mut left_out = None;
-        let has_copies = waited_for < ready.len();
-        let share = if has_copies { COPY_PARTITION_BYTES.max(max_bytes / (waited_for + 1)) } else { usize::MAX };
         for (i, asked) in ready.iter().enumerate() {
-            let is_copy = i >= waited_for;
-            let room = if is_copy { COPY_BYTES.saturating_sub(copied).min(COPY_PARTITION_BYTES) } else { share };
-            let room = room.min(max_bytes.saturating_sub(size));
+            let room = max_bytes.saturating_sub(size);
             if room == 0 || is_full {
                 slot.session.lock().put_back(ready[i..].iter().map(|left| left.id));
-                left_out = left_out.or((!is_copy).then_some(asked.id));
+                left_out = left_out.or(Some(asked.id));
                 break;
             }
-            // A catching-up partition comes last, so it may never be first in a response. Without
-            // this exception it would starve if its batches exceed its byte limit.
-            let at_least_one = size == 0 || is_copy;
+            let at_least_one = size == 0;
             let limit = ReadLimit { max_bytes: (asked.max_bytes as usize).min(room), at_least_one };
             let Some(answer) = self.read(slot, *asked, limit, may_block) else {
                 slot.session.lock().put_back(ready.iter().map(|all| all.id));
                 return Collected::OnDisk;
             };
             let is_too_large = size > 0 && answer.batches.first().is_some_and(|batch| size + batch.len() > max_bytes);
-            if is_too_large || (answer.batches.is_empty() && !at_least_one && self.has_more(slot, *asked)) {
+            let is_empty = answer.error == 0 && answer.batches.is_empty();
+            if is_too_large || (is_empty && !at_least_one && self.has_more(slot, *asked)) {
                 // The partition's next batch does not fit into this response.
                 slot.session.lock().put_back([asked.id]);
-                left_out = left_out.or((!is_copy).then_some(asked.id));
+                left_out = left_out.or(Some(asked.id));
                 is_full = answer_budget::is_full(size, max_bytes);
                 continue;
             }
-            let is_limited_by_others = size > 0 && !is_copy && max_bytes - size < share.min(asked.max_bytes as usize);
+            let is_limited_by_others = size > 0 && room < asked.max_bytes as usize;
             if is_limited_by_others && left_out.is_none() && self.leaves_records(&answer) {
                 left_out = Some(asked.id);
             }
             if slot.session.lock().is_news(&answer) {
                 size += answer.size();
-                if is_copy {
-                    copied += answer.size();
-                    *slot.copied.lock() = Some(asked.id);
-                }
                 answers.push(answer);
             }
         }
@@ -334,30 +314,11 @@ impl ReplicaService {
         Collected::Answer(answers)
     }
 
-    /// Orders the partitions: first those whose maximal ISR contains the follower, then the others,
-    /// each in round-robin order. Also returns the size of the first group.
-    fn in_turn(&self, slot: &SessionSlot, mut ready: Vec<FetchPartition>) -> (Vec<FetchPartition>, usize) {
-        let is_waited_for = |asked: &FetchPartition| {
-            let replica = self.replicas.replica(asked.id);
-            replica.and_then(|replica| replica.with_leader(|term| term.isr().in_maximal(slot.broker))).unwrap_or(false)
-        };
-        let mut copies: Vec<_> = ready.extract_if(.., |asked| !is_waited_for(asked)).collect();
-        let left_out = *slot.left_out.lock();
-        let served = ready.partition_point(|asked| Some(asked.id) < left_out);
-        ready.rotate_left(served);
-        let (waited_for, last) = (ready.len(), *slot.copied.lock());
-        let behind = copies.partition_point(|copy| Some(copy.id) <= last);
-        copies.rotate_left(behind);
-        ready.append(&mut copies);
-        (ready, waited_for)
-    }
-
     /// Adds changed high watermarks and log start offsets to a response that is sent anyway.
     fn add_quiet(&self, slot: &SessionSlot, answers: &mut Vec<FetchedPartition>) {
         let quiet = slot.session.lock().take_quiet_except(answers);
-        let nothing = ReadLimit { max_bytes: 0, at_least_one: false };
         for asked in quiet {
-            if let Some(answer) = self.read(slot, asked, nothing, false)
+            if let Some(answer) = self.read(slot, asked, NO_RECORDS, false)
                 && !slot.session.lock().knows(&answer)
             {
                 answers.push(answer);
@@ -406,11 +367,16 @@ impl ReplicaService {
             if is_uncounted {
                 return Err(ReplicaError::OffsetNotAvailable);
             }
-            if (limit.max_bytes == 0 && !limit.at_least_one) || read.try_read(limit)? {
+            if limit == NO_RECORDS || !read.has_records() {
                 return Ok(true);
             }
-            if self.requires_copy(slot, replica, asked.wanted) {
+            if self.requires_copy(slot, replica, read.log_end()) {
+                // Only the fetch stream resolves an offset that the log no longer has.
+                read.try_read(NO_RECORDS)?;
                 error = COPY_REQUIRED;
+                return Ok(true);
+            }
+            if read.try_read(limit)? {
                 return Ok(true);
             }
             if may_block {
@@ -503,11 +469,15 @@ impl ReplicaService {
             slot.wake.notify_one();
         }
         for (id, leader_epoch, synced) in &progress.synced {
-            slot.session.lock().progressed(*id, *synced);
+            let awaits_copy = slot.session.lock().progressed(*id, *synced);
             if let Some(partition) = self.replicas.replica(*id) {
                 // The follower learns of a stale leader epoch from its next fetch.
                 let _stale =
                     partition.follower_progress(progress.broker, progress.broker_epoch, *leader_epoch, *synced);
+                if awaits_copy && !self.requires_copy(&slot, &partition, partition.log().offsets().log_end) {
+                    slot.session.lock().withdraw_copy(*id);
+                    slot.wake.notify_one();
+                }
             }
         }
         Ok(())
@@ -532,7 +502,7 @@ impl ReplicaService {
     /// Serves one fetch, including its long poll. Not cancel-safe: the session would treat the
     /// collected partitions as sent.
     pub async fn fetch(self: &Arc<Self>, request: ReplicaFetchRequest) -> ReplicaFetchResponse {
-        self.fetch_with(request, CompactionStates::default(), ConsumedPartitions::default(), false).await.0
+        self.fetch_with(request, CompactionStates::default(), ConsumedPartitions::default()).await.0
     }
 
     /// [`fetch`](Self::fetch) with the compaction states of both sides.
@@ -541,14 +511,12 @@ impl ReplicaService {
         request: ReplicaFetchRequest,
         states: CompactionStates,
         consumed: ConsumedPartitions,
-        has_copy_stream: bool,
     ) -> (ReplicaFetchResponse, CompactionStates) {
         let refuse = |error| (ReplicaFetchResponse::refused(&error), CompactionStates::default());
         let slot = match self.begin_with(&request, &states) {
             Ok(slot) => slot,
             Err(error) => return refuse(error),
         };
-        slot.set_copy_stream(has_copy_stream);
         consumed.0.into_iter().for_each(|id| slot.session.lock().set_consumed(id));
         let wait = Duration::from_millis(u64::from(request.max_wait_ms)).min(self.max_wait);
         let bytes = request.max_bytes as usize;

@@ -44,6 +44,8 @@ struct Known {
     /// The follower was sent to the copy stream at this offset. It may advance that way, and drop
     /// a response of this session.
     is_copying: bool,
+    /// The last response for this position was `COPY_REQUIRED`.
+    awaits_copy: bool,
 }
 
 /// The leader's fetch session for one follower broker.
@@ -123,6 +125,7 @@ impl ReplicaSession {
                 is_uncounted: false,
                 is_consumed: false,
                 is_copying,
+                awaits_copy: false,
             };
             self.known.insert(asked.id, known);
             self.ready.insert(asked.id);
@@ -162,9 +165,20 @@ impl ReplicaSession {
     }
 
     /// Raises the stored synced offset, so that a repeated read does not use an outdated one.
-    pub fn progressed(&mut self, id: TopicIdPartition, synced: i64) {
-        if let Some(known) = self.known.get_mut(&id) {
-            known.asked.synced = known.asked.synced.max(synced.min(known.asked.wanted));
+    /// Returns whether the follower was told to get its next records from the copy stream.
+    pub fn progressed(&mut self, id: TopicIdPartition, synced: i64) -> bool {
+        let Some(known) = self.known.get_mut(&id) else { return false };
+        known.asked.synced = known.asked.synced.max(synced.min(known.asked.wanted));
+        known.awaits_copy
+    }
+
+    /// Serves the position again that was sent to the copy stream. The follower takes the records
+    /// of whichever stream responds first.
+    pub(super) fn withdraw_copy(&mut self, id: TopicIdPartition) {
+        if let Some(known) = self.known.get_mut(&id).filter(|known| known.awaits_copy) {
+            known.awaits_copy = false;
+            known.answered = false;
+            self.ready.insert(id);
         }
     }
 
@@ -262,7 +276,8 @@ impl ReplicaSession {
     pub fn told(&mut self, read: &FetchedPartition) {
         if let Some(known) = self.known.get_mut(&read.id) {
             known.told = Some((read.high_watermark, read.log_start, known.read_in));
-            known.is_copying |= read.error == COPY_REQUIRED;
+            known.awaits_copy = read.error == COPY_REQUIRED;
+            known.is_copying |= known.awaits_copy;
             known.answered = read.error != 0 || read.diverging.is_some() || !read.batches.is_empty();
         }
     }

@@ -15,6 +15,11 @@
 //!   maximal ISR (even fenced ones, until their removal is committed), and the caught-up replicas
 //!   that are eligible to join. Without the last group, the high watermark could keep moving ahead
 //!   of a follower that is about to join.
+//! * **A replica outside the ISR catches up in rounds.** A round ends when it has synced what the
+//!   leader had when the round began. It has caught up once it has the whole log, or a round is no
+//!   shorter than the one before, because producers then wait until it has the rest. If the
+//!   partition needs it urgently, one round suffices. Either way, that round may take at most
+//!   `replica.lag.time.max.ms`.
 //! * **The high watermark stops below min ISR**, that is, while the minimal ISR is smaller than
 //!   min(`min.insync.replicas`, replication factor). A replica that leaves such an ISR therefore
 //!   keeps all committed records, and the controller can list it as an eligible leader replica
@@ -120,12 +125,23 @@ pub struct FollowerReplica {
     /// The leader's log end at an earlier time. Once the follower has synced that offset, it counts
     /// as caught up at that time.
     goal: Option<(i64, Duration)>,
+    /// How long it took to reach the last goal, while it is gaining on the leader.
+    last_round: Option<Duration>,
 }
 
 impl FollowerReplica {
     fn new(view: Option<BrokerView>, last_caught_up: Option<Duration>) -> Self {
         let broker_epoch = view.map_or(BrokerEpoch::UNKNOWN, |view| view.epoch);
-        Self { broker_epoch, view, fetched: None, log_start: -1, clean_offset: 0, last_caught_up, goal: None }
+        Self {
+            broker_epoch,
+            view,
+            fetched: None,
+            log_start: -1,
+            clean_offset: 0,
+            last_caught_up,
+            goal: None,
+            last_round: None,
+        }
     }
 
     fn set_view(&mut self, view: Option<BrokerView>) {
@@ -138,27 +154,38 @@ impl FollowerReplica {
     /// Discards the position if `epoch` is new. Returns `false` if it is stale.
     fn see_broker_epoch(&mut self, epoch: BrokerEpoch) -> bool {
         if epoch > self.broker_epoch {
+            // However recently it caught up, a restarted broker can be far behind.
+            if self.broker_epoch != BrokerEpoch::UNKNOWN {
+                self.last_caught_up = None;
+            }
             self.broker_epoch = epoch;
             if !planted!(CountEarlierLifeOfFollower) {
                 self.fetched = None;
                 self.log_start = -1;
             }
             self.goal = None;
+            self.last_round = None;
             self.clean_offset = 0;
         }
         epoch == self.broker_epoch || planted!(CountEarlierLifeOfFollower)
     }
 
     /// Updates `last_caught_up` from the follower's synced offset and the leader's log end.
-    fn has(&mut self, synced: i64, log_end: i64, now: Duration) {
+    /// If it `is_needed`, every round counts.
+    fn has(&mut self, synced: i64, log_end: i64, now: Duration, is_needed: bool) {
         if synced >= log_end {
-            (self.last_caught_up, self.goal) = (Some(now), None);
+            (self.last_caught_up, self.goal, self.last_round) = (Some(now), None, None);
             return;
         }
         // Keep a goal until it is reached. Under steady load the log always grows before the
         // follower reports, so a goal that moved with the log end would never be reached.
         if let Some((_, at)) = self.goal.take_if(|(end, _)| synced >= *end) {
-            self.last_caught_up = self.last_caught_up.max(Some(at));
+            let round = now.saturating_sub(at);
+            let is_gaining = !is_needed && self.last_round.is_none_or(|last| round < last);
+            self.last_round = is_gaining.then_some(round);
+            if !is_gaining {
+                self.last_caught_up = self.last_caught_up.max(Some(at));
+            }
         }
         self.goal.get_or_insert((log_end, now));
     }
@@ -353,6 +380,17 @@ impl LeaderState {
         self.is_under_replicated() && self.isr.committed().len() < self.effective_min_insync().max(2)
     }
 
+    /// Whether the follower is outside the maximal ISR and has not caught up, so that the high
+    /// watermark does not wait for it. Calls `now` only outside the ISR.
+    pub(crate) fn is_catching_up(&self, id: NodeId, log_end: i64, now: impl FnOnce() -> Duration) -> bool {
+        !self.isr.in_maximal(id)
+            && self.follower(id).is_some_and(|follower| !follower.is_caught_up(log_end, now(), self.lag_max))
+    }
+
+    fn needs(&self, follower: NodeId) -> bool {
+        self.isr.in_maximal(follower) || self.needs_follower_urgently()
+    }
+
     /// Checks a request's sender; call this before using its positions. Returns `false` for a stale
     /// broker epoch, or a broker that is not a follower of this partition.
     pub fn accept_broker_epoch(&mut self, from: NodeId, epoch: BrokerEpoch) -> bool {
@@ -361,9 +399,10 @@ impl LeaderState {
 
     /// Records a fetch that has passed the epoch checks, and the divergence check at `wanted`.
     pub fn follower_fetched(&mut self, from: NodeId, wanted: i64, synced: i64, log_end: i64, now: Duration) {
+        let is_needed = self.needs(from);
         let Some(follower) = self.followers.get_mut(&from) else { return };
         let synced = if planted!(CountUnsynced) { wanted } else { synced.min(wanted) };
-        follower.has(synced, log_end, now);
+        follower.has(synced, log_end, now, is_needed);
         follower.fetched = Some(Fetched { matched: wanted, synced, at: now });
     }
 
@@ -416,11 +455,12 @@ impl LeaderState {
     /// Records the offset in a progress message, capped at the offset that the last fetch matched.
     /// The caller has checked the broker epoch.
     pub fn follower_synced(&mut self, from: NodeId, synced: i64, log_end: i64, now: Duration) {
+        let is_needed = self.needs(from);
         let Some(follower) = self.followers.get_mut(&from) else { return };
         let Some(fetched) = &mut follower.fetched else { return };
         fetched.synced = fetched.synced.max(synced.min(fetched.matched));
         let synced = fetched.synced;
-        follower.has(synced, log_end, now);
+        follower.has(synced, log_end, now, is_needed);
     }
 
     /// Moves the high watermark as far as the rules allow; `true` when it moved.
@@ -840,6 +880,36 @@ mod tests {
         let fenced = BrokerView { epoch: BrokerEpoch(13), eligible: false };
         leader.update_brokers(&BTreeMap::from([(NodeId(3), fenced)]));
         assert!(leader.advance(&mut hw, 5, 5, at(1)));
+    }
+
+    #[test]
+    fn producers_do_not_wait_for_a_replica_that_is_still_gaining_unless_it_is_urgent() {
+        for (isr, expected) in
+            [(&[1, 2][..], [true, true, true, true, false]), (&[1][..], [true, false, false, false, false])]
+        {
+            let mut leader = leader(isr, 1);
+            let mut hw = HighWatermark::default();
+            // Rounds of 8, 4, 1 and 1 s, on a log that grows by one record per second.
+            let is_catching_up = [(10, 0), (18, 10), (22, 18), (23, 22), (24, 23)].map(|(end, synced)| {
+                let now = at(end as u64);
+                leader.follower_fetched(NodeId(2), end, end, end, now);
+                leader.follower_fetched(NodeId(3), synced, synced, end, now);
+                leader.advance(&mut hw, end, end, now);
+                assert_eq!(leader.is_catching_up(NodeId(3), end, || now), hw.offset() == end);
+                hw.offset() == end
+            });
+            assert_eq!(is_catching_up, expected);
+        }
+    }
+
+    #[test]
+    fn a_restarted_broker_must_catch_up_again() {
+        let mut leader = leader(&[1, 2], 2);
+        leader.follower_fetched(NodeId(3), 5, 5, 5, at(1));
+        assert!(!leader.is_catching_up(NodeId(3), 900, || at(2)));
+        assert!(leader.accept_broker_epoch(NodeId(3), BrokerEpoch(40)));
+        leader.follower_fetched(NodeId(3), 5, 5, 900, at(3));
+        assert!(leader.is_catching_up(NodeId(3), 900, || at(3)));
     }
 
     #[test]

@@ -451,6 +451,11 @@ impl FollowerRead {
         Ok(())
     }
 
+    /// The log end when the position was checked.
+    pub(crate) fn log_end(&self) -> i64 {
+        self.upper_bound
+    }
+
     /// Whether there is something to read at all.
     pub fn has_records(&self) -> bool {
         self.answer.diverging.is_none() && self.asked.has_room() && self.asked.wanted < self.upper_bound

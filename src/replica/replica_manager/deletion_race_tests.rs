@@ -3,7 +3,6 @@
 use super::*;
 use crate::consumer::fetch_session::ConsumerFetch;
 use crate::error::OFFSET_OUT_OF_RANGE;
-use crate::leader::replica_service::Collected;
 use crate::message::{FetchPartition, ReplicaFetchRequest, SessionTurn};
 use crate::testing::*;
 use rookery_raft::record::{ConfigResource, MetadataRecord};
@@ -65,9 +64,9 @@ async fn a_follower_gets_offset_out_of_range_and_the_new_log_start() {
         forgotten: vec![],
     };
     let service = manager.service().unwrap();
-    let slot = service.begin(&request).unwrap();
-    let Collected::Answer(response) = service.collect(&slot, 1 << 20, true, true) else { panic!("no response") };
-    let fetched = &response[0];
+    service.begin(&request).unwrap();
+    let (response, _) = service.read_copies(&request, &Default::default(), 1 << 20).unwrap();
+    let fetched = &response.partitions[0];
     assert_eq!((fetched.error, fetched.log_start, fetched.leader_epoch), (OFFSET_OUT_OF_RANGE, 5, LeaderEpoch(0)));
 }
 

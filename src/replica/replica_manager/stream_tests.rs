@@ -3,17 +3,19 @@
 
 use super::*;
 use crate::ReplicaLane;
-use crate::message::{FetchPartition, ReplicaFetchRequest, SessionTurn};
+use crate::leader::replica_service::Collected;
+use crate::message::{COPY_REQUIRED, FetchPartition, ReplicaFetchRequest, ReplicaProgress, SessionTurn};
 use crate::replicas::Replicas;
 use crate::testing::*;
 use bytes::Bytes;
+use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use rookery_base::planted::{Mistake, plant};
 use rookery_peer::{AddressBook, Carrier, Lane, PeerError, PeerEvents, PeerService, ProbeOutcome, kind};
 use rookery_protocol::batch::RecordBatchBuilder;
 use rookery_raft::record::MetadataRecord;
 use rookery_storage::tail_cache::EvictTail;
-use rookery_storage::{LogOffsets, MemoryStore};
+use rookery_storage::{IoBudget, LogOffsets, MemoryStore};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc;
 use tokio::time::{Instant, sleep};
@@ -118,6 +120,58 @@ async fn a_copy_does_not_delay_in_sync_partitions() {
     drop(read);
     pair.until(|| pair.leader.partition(P).unwrap().pending_proposal().is_some()).await;
     assert!(pair.has_used_copy_stream());
+}
+
+#[tokio::test]
+async fn a_disk_with_producers_grants_one_copy_turn_at_a_time() {
+    let budget = IoBudget::for_disk();
+    assert!(budget.copy_turn().await.is_none());
+    budget.commit(4096, || ());
+    let mut first = budget.copy_turn().await.unwrap();
+    let mut second = std::pin::pin!(budget.copy_turn());
+    assert!(second.as_mut().now_or_never().is_none());
+    first.admit_next();
+    assert!(second.now_or_never().flatten().is_some());
+}
+
+#[tokio::test]
+async fn a_follower_that_catches_up_does_not_wait_for_its_queued_copy() {
+    let pair = Pair::new(alone_of_two("p", TOPIC));
+    append(&pair.leader, P, 0).unwrap();
+    let replicas: Arc<dyn Replicas> = pair.leader.clone();
+    let service = ReplicaService::new(ClusterId::NONE, pair.leader.context.clone(), replicas, 1, (Duration::ZERO, 999));
+    let (leader_epoch, broker_epoch) = (LeaderEpoch(0), BrokerEpoch(1));
+    let asked = FetchPartition {
+        id: P,
+        leader_epoch,
+        wanted: 4,
+        synced: 0,
+        last_fetched_epoch: leader_epoch,
+        log_start: 0,
+        max_bytes: 999,
+    };
+    let request = ReplicaFetchRequest {
+        cluster: ClusterId::NONE,
+        broker: OTHER,
+        broker_epoch,
+        session: SessionTurn::default(),
+        max_wait_ms: 0,
+        max_bytes: 999,
+        changed: vec![asked],
+        forgotten: Vec::new(),
+    };
+    let slot = service.begin(&request).unwrap();
+    let response = || match service.collect(&slot, 999, false, true) {
+        Collected::Answer(partitions) => Vec::from_iter(partitions.iter().map(|it| (it.error, it.batches.len()))),
+        other => panic!("{other:?}"),
+    };
+    append(&pair.leader, P, 0).unwrap();
+    assert_eq!(response(), [(COPY_REQUIRED, 0)], "although the record is cached");
+    assert_eq!(response(), []);
+    let session = SessionTurn { id: slot.session_id(), epoch: 0 };
+    let synced = [(P, leader_epoch, 4)].into_iter().collect();
+    service.progress(&ReplicaProgress { broker: OTHER, broker_epoch, session, synced }).unwrap();
+    assert_eq!(response(), [(0, 1)]);
 }
 
 #[tokio::test]

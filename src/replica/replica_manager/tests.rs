@@ -462,41 +462,31 @@ async fn a_partly_reopened_store_stays_offline() {
     assert_eq!(append(&manager, P, 2), Ok(0));
 }
 
-/// In order of ids, a catching-up partition would starve the in-sync ones after it.
 #[tokio::test]
-async fn in_sync_partitions_are_served_before_those_catching_up() {
-    assert_eq!(two_answers(1, 1 << 20), [vec![Q], vec![P]]);
-}
-
-#[tokio::test]
-async fn a_catching_up_partition_with_large_batches_is_not_starved() {
-    assert_eq!(two_answers(1 << 20, 1), [vec![Q, P], vec![]]);
+async fn a_partition_that_is_catching_up_takes_no_part_of_a_response() {
+    assert_eq!(two_answers(alone_of_two("p", TOPIC), 2, 1), [vec![Q], vec![]]);
 }
 
 #[tokio::test]
 async fn all_follower_brokers_share_one_memory_budget() {
-    assert_eq!(two_answers_among(2, 1 << 20, 1 << 20), [vec![Q, P], vec![]]);
+    assert_eq!(two_answers(topic("p", TOPIC, ME), 2, 1 << 20), [vec![P, Q], vec![]]);
     // 64 MiB for 1,000 responses: two batches of 50 kB do not fit into one.
-    assert_eq!(two_answers_among(501, 1 << 20, 1 << 20), [vec![Q], vec![P]]);
+    assert_eq!(two_answers(topic("p", TOPIC, ME), 501, 1 << 20), [vec![P], vec![Q]]);
 }
 
-fn two_answers(max_bytes: u32, of_partition: u32) -> [Vec<TopicIdPartition>; 2] {
-    two_answers_among(2, max_bytes, of_partition)
-}
-
-/// The partitions with records in two responses to a follower that is in sync only for `Q`.
-fn two_answers_among(brokers: i32, max_bytes: u32, of_partition: u32) -> [Vec<TopicIdPartition>; 2] {
+/// The partitions with records in two responses to a follower that is in sync for `Q`.
+fn two_answers(topic_of_p: Vec<MetadataRecord>, brokers: i32, max_bytes: u32) -> [Vec<TopicIdPartition>; 2] {
     let (store, mut log) = (store(), Log::new());
     let manager = start(&store);
     log.register(&manager, 1);
-    log.tell(&manager, &alone_of_two("copied", TOPIC));
+    log.tell(&manager, &topic_of_p);
     log.tell(&manager, &topic("in-sync", OTHER_TOPIC, ME));
     log.tell(&manager, &(2..brokers).map(|n| registration(NodeId(100 + n), 2)).collect::<Vec<_>>());
     for id in [P, Q] {
         manager.partition(id).unwrap().append_as_leader(batch(&[1000; 5_500]), acks_of_leader(LeaderEpoch(0))).unwrap();
     }
     store.commit();
-    first_answers(&manager, &log, &[P, Q], max_bytes, of_partition)
+    first_answers(&manager, &log, &[P, Q], max_bytes, 1 << 20)
 }
 
 #[tokio::test]

@@ -91,9 +91,12 @@ impl Metadata {
             let Collected::Answer(partitions) = leader.service.collect(&slot, usize::MAX, true, true) else {
                 unreachable!("a forced response");
             };
-            let Some(event) = fetcher.on_response(slot.response(partitions).0, Duration::ZERO).pop() else {
-                return Ok(());
-            };
+            let mut events = fetcher.on_response(slot.response(partitions).0, Duration::ZERO);
+            if let Some(request) = fetcher.next_copy(Duration::ZERO) {
+                let (response, _) = leader.service.read_copies(&request, &Default::default(), usize::MAX).unwrap();
+                events = fetcher.on_copy(Some(response), Duration::ZERO);
+            }
+            let Some(event) = events.pop() else { return Ok(()) };
             match event {
                 FetchEvent::Records { asked, batches, high_watermark, log_start, .. } => partition
                     .append_fetched(epoch, asked, &batches, high_watermark, Default::default())

@@ -302,8 +302,7 @@ pub struct World {
     /// The workload and the checks of records are those of [`compacted`] or [`rollback`].
     has_own_workload: bool,
     has_rolled_back: bool,
-    /// The percentage of fetches that find the leader's cache empty. A follower outside the ISR
-    /// then needs the copy stream.
+    /// The percentage of fetches that find the leader's cache empty.
     evictions: u32,
 }
 
@@ -788,7 +787,6 @@ impl World {
         match node.service.begin_with(&asked, &states) {
             Err(error) => self.send_answer(to, from, request, &ReplicaFetchResponse::refused(&error).encode()),
             Ok(slot) => {
-                slot.set_copy_stream(true);
                 if self.aside.random_range(0..100) < self.evictions {
                     node.partition.log().evict_tail(i64::MAX);
                 }

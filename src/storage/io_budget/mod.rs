@@ -9,14 +9,17 @@
 //!
 //! Index scans and compactions do not wait either, nor does urgent work: urgent reclaim, a copy
 //! that restores min ISR or a second in-sync replica, a move between directories that falls behind,
-//! and the cleaner on a growing log with twice the dirty bytes that make a pass due. Only the
-//! leader paces a copy between brokers, because it knows how fast the log grows.
+//! and the cleaner on a growing log with twice the dirty bytes that make a pass due.
+//!
+//! Both ends pace a copy between brokers: the leader its disk reads, and the follower its writes
+//! ([`CopyTurn`]). The follower's budget does not know how fast the log grows, so a copy that falls
+//! behind takes no turns.
 
 mod pacer;
 #[cfg(test)]
 pub(crate) mod tests;
 
-use pacer::Pacer;
+use pacer::{PAUSE_MAX, Pacer};
 use parking_lot::Mutex;
 use std::cell::Cell;
 use std::sync::Arc;
@@ -27,7 +30,7 @@ use std::time::{Duration, Instant};
 pub enum IoClass {
     Reclaim,
     Cleaner,
-    /// Reads for a replica outside the ISR, and moves between log directories.
+    /// Reads and writes for a replica that is catching up, and moves between log directories.
     Copy,
     Scrub,
 }
@@ -58,18 +61,45 @@ pub(crate) struct IoCost {
     pub bytes: u64,
 }
 
+struct Disk {
+    pacer: Mutex<Pacer>,
+    /// Held by a [`CopyTurn`]. It is granted in the order of the requests.
+    receiving: Arc<tokio::sync::Mutex<()>>,
+}
+
+/// Permission to request one copy from another broker and to write it. A commit queues behind all
+/// copies that arrive together, so a disk grants one turn at a time.
+pub struct CopyTurn {
+    budget: IoBudget,
+    began: Instant,
+    exclusive: Option<tokio::sync::OwnedMutexGuard<()>>,
+}
+
+impl CopyTurn {
+    /// Lets the next turn begin before this one ends.
+    pub fn admit_next(&mut self) {
+        self.exclusive = None;
+    }
+
+    /// Charges the `bytes` that were written, which delays the next turn.
+    pub fn end(self, bytes: usize) {
+        let cost = IoCost { operations: 1, bytes: bytes as u64 };
+        self.budget.with(|pacer| pacer.charge(IoClass::Copy, cost, self.began.elapsed()));
+    }
+}
+
 /// A handle to the budget of one disk. The default never limits anything.
 #[derive(Clone, Default)]
-pub struct IoBudget(Option<Arc<Mutex<Pacer>>>);
+pub struct IoBudget(Option<Arc<Disk>>);
 
 impl IoBudget {
     /// A new budget, for all stores on one device.
     pub fn for_disk() -> Self {
-        Self(Some(Arc::new(Mutex::new(Pacer::new(Instant::now())))))
+        Self(Some(Arc::new(Disk { pacer: Mutex::new(Pacer::new(Instant::now())), receiving: Arc::default() })))
     }
 
     fn with<T>(&self, work: impl FnOnce(&mut Pacer) -> T) -> Option<T> {
-        let mut pacer = self.0.as_ref()?.lock();
+        let mut pacer = self.0.as_ref()?.pacer.lock();
         pacer.advance(Instant::now());
         Some(work(&mut pacer))
     }
@@ -85,6 +115,18 @@ impl IoBudget {
         if !pause.is_zero() {
             tokio::time::sleep(pause).await;
         }
+    }
+
+    /// Waits for the earlier turns, for at most a second in case their task is stuck, and then for
+    /// the [`pause`](Self::pause). Returns `None` at once if no producer writes to the disk.
+    pub async fn copy_turn(&self) -> Option<CopyTurn> {
+        if !self.with(|pacer| pacer.has_producers())? {
+            return None;
+        }
+        let receiving = Arc::clone(&self.0.as_ref()?.receiving);
+        let exclusive = tokio::time::timeout(PAUSE_MAX, receiving.lock_owned()).await.ok();
+        self.turn(IoClass::Copy).await;
+        Some(CopyTurn { budget: self.clone(), began: Instant::now(), exclusive })
     }
 
     /// The bytes of batches that the next step of `class` may read, up to `max_bytes`.

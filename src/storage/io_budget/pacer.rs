@@ -43,7 +43,7 @@ const PROBE_WINDOWS: u32 = 2;
 const ACTIVE_FOR: Duration = Duration::from_secs(1);
 /// The rate is kept for this long without background work.
 const RATE_KEPT_FOR: Duration = Duration::from_secs(10);
-const PAUSE_MAX: Duration = Duration::from_secs(1);
+pub(super) const PAUSE_MAX: Duration = Duration::from_secs(1);
 /// Time between two requests that counts towards the next pause. It makes up for late timers.
 const CREDIT: Duration = Duration::from_millis(5);
 const RATE_MIN: f64 = 8.0 * MIB;
@@ -223,8 +223,12 @@ impl Pacer {
         if self.is_probe() { self.floor } else { self.rate }
     }
 
+    pub fn has_producers(&self) -> bool {
+        self.commits.is_active(self.now)
+    }
+
     fn has_foreground(&self) -> bool {
-        self.commits.is_active(self.now) || self.reads.is_active(self.now)
+        self.has_producers() || self.reads.is_active(self.now)
     }
 
     pub fn begin_commit(&mut self) {

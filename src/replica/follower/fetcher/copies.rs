@@ -16,6 +16,8 @@
 //!    response to a cancelled copy is dropped.
 //! 2. A copy only appends. Truncations come from the fetch stream.
 //! 3. However a copy ends, the fetch stream continues with the partition.
+//! 4. A copy should get three offsets for every two that the leader adds, counted from its start.
+//!    One that has fewer is *outpaced*: its requests are large, and this broker does not pace them.
 //!
 //! The caller applies the events of one stream before it uses the other.
 
@@ -23,15 +25,38 @@ use super::{FetchEvent, Fetcher, Pauses};
 use crate::error::{CORRUPT_MESSAGE, KAFKA_STORAGE_ERROR};
 use crate::message::{COPY_PARTITIONS_MAX, FetchedPartition, ReplicaFetchRequest, ReplicaFetchResponse, SessionTurn};
 use rookery_base::planted::planted;
+use rookery_protocol::batch::RecordBatchHeader;
 use rookery_raft::ids::TopicIdPartition;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// The most bytes per response. Producers may wait for the commit that writes them.
 const BYTES_MAX: u32 = 1 << 20;
+/// The same while a copy is outpaced. It then competes with full responses of the fetch stream.
+const OUTPACED_BYTES_MAX: u32 = 8 << 20;
 const BYTES_MIN: u32 = 4 << 10;
 /// A slower request makes the next one smaller, so that a slow disk does not cause timeouts.
 const SLOW: Duration = Duration::from_secs(2);
+
+/// The progress that a partition's copy must make (invariant 4).
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Schedule {
+    /// The leader's high watermark by which the copy should have ended.
+    deadline: i64,
+    is_outpaced: bool,
+}
+
+impl Schedule {
+    fn new(log_end: i64, high_watermark: i64) -> Self {
+        let lag = high_watermark.saturating_sub(log_end).max(0);
+        Self { deadline: high_watermark.saturating_add(lag.saturating_mul(2)), is_outpaced: false }
+    }
+
+    fn reached(&mut self, log_end: i64, high_watermark: i64) {
+        let lag_max = self.deadline.saturating_sub(high_watermark).max(0) / 2;
+        self.is_outpaced = high_watermark.saturating_sub(log_end) > lag_max;
+    }
+}
 
 #[derive(Debug)]
 pub(super) struct Copies {
@@ -79,6 +104,12 @@ impl Fetcher {
         self.copies.waiting.first_end().is_some()
     }
 
+    /// Whether the copy request in flight has an outpaced partition.
+    pub(crate) fn is_copy_outpaced(&self) -> bool {
+        let mut schedules = self.copies.sent.iter().filter_map(|id| self.partitions.get(id)?.schedule);
+        schedules.any(|schedule| schedule.is_outpaced)
+    }
+
     /// The next copy request. `None` while one is in flight, or with nothing to copy.
     pub(crate) fn next_copy(&mut self, now: Duration) -> Option<ReplicaFetchRequest> {
         if self.copies.in_flight.is_some() || !self.has_copies() {
@@ -88,13 +119,14 @@ impl Fetcher {
         let changed: Vec<_> = ids.filter_map(|id| Some(self.partitions.get(&id)?.request(id))).collect();
         self.copies.sent = changed.iter().map(|asked| asked.id).collect();
         self.copies.in_flight = Some(now);
+        let bytes_max = if self.is_copy_outpaced() { OUTPACED_BYTES_MAX } else { BYTES_MAX };
         Some(ReplicaFetchRequest {
             cluster: self.cluster,
             broker: self.broker,
             broker_epoch: self.broker_epoch,
             session: SessionTurn::default(),
             max_wait_ms: 0,
-            max_bytes: self.copies.max_bytes.min(self.config.max_bytes),
+            max_bytes: self.copies.max_bytes.min(bytes_max).min(self.config.max_bytes),
             changed,
             forgotten: Vec::new(),
         })
@@ -106,10 +138,11 @@ impl Fetcher {
         let Some(began) = copies.in_flight.take() else { return Vec::new() };
         let mut sent = std::mem::take(&mut copies.sent);
         let response = response.filter(|response| response.error == 0 && !response.partitions.is_empty());
+        let bytes: usize = response.iter().flat_map(|response| &response.partitions).map(FetchedPartition::size).sum();
         if now.saturating_sub(began) > SLOW {
-            copies.max_bytes = (copies.max_bytes / 4).max(BYTES_MIN);
-        } else if response.is_some() {
-            copies.max_bytes = (copies.max_bytes * 2).min(BYTES_MAX);
+            copies.max_bytes = (copies.max_bytes.min(BYTES_MAX) / 4).max(BYTES_MIN);
+        } else if bytes >= copies.max_bytes as usize / 2 {
+            copies.max_bytes = (copies.max_bytes * 2).min(OUTPACED_BYTES_MAX);
         }
         let Some(response) = response else {
             let pause = self.config.new_backoff().delay_after(copies.failures);
@@ -138,6 +171,10 @@ impl Fetcher {
             let pause = if will_repeat { self.config.backoff_max } else { self.config.backoff };
             self.rest_for(id, leader_epoch, now + pause);
             return None;
+        }
+        if let Some(last) = batches.last().and_then(|batch| RecordBatchHeader::parse(batch).ok()) {
+            let schedule = state.schedule.get_or_insert(Schedule::new(state.position.wanted, high_watermark));
+            schedule.reached(last.next_offset(), high_watermark);
         }
         state.busy = true;
         state.synced_meanwhile = Some(-1);
@@ -194,6 +231,33 @@ mod tests {
         assert_eq!([events_after(|fetcher| fetcher.mention(A)), events_after(reopen), events_after(fetch)], [1, 0, 0]);
         let _planted = plant(Mistake::ApplyCancelledCopy);
         assert_eq!(events_after(reopen), 1);
+    }
+
+    #[test]
+    fn a_copy_ends_although_the_log_grows_faster_than_paced_requests_copy_it() {
+        // A record stands for 64 KiB. The log grows by `growth` records per request.
+        let unpaced_requests = |growth: i64| {
+            let mut fetcher = fetcher();
+            let (mut end, mut high_watermark, mut unpaced) = (0, 1000, 0);
+            while end < high_watermark {
+                assert!(high_watermark < 3500, "it is {} records behind", high_watermark - end);
+                require_copies(&mut fetcher, &[B], ms(0));
+                let max_bytes = fetcher.next_copy(ms(0)).unwrap().max_bytes;
+                let is_outpaced = fetcher.is_copy_outpaced();
+                assert!(is_outpaced || max_bytes <= BYTES_MAX);
+                unpaced += u32::from(is_outpaced);
+                let records_copied = if is_outpaced { max_bytes >> 16 } else { 4 };
+                end += i64::from(records_copied);
+                high_watermark += growth;
+                let mut last = crate::testing::batch(&[1000]).to_vec();
+                last[..8].copy_from_slice(&(end - 1).to_be_bytes());
+                let batches = vec![vec![0; (records_copied as usize) << 16].into(), last.into()];
+                fetcher.on_copy(Some(answer(vec![FetchedPartition { batches, high_watermark, ..records(B) }])), ms(0));
+                fetcher.moved(B, EPOCH, at(end, end));
+            }
+            unpaced
+        };
+        assert_eq!([0, 2, 4, 40].map(|growth| unpaced_requests(growth) > 0), [false, false, true, true]);
     }
 
     #[test]
