@@ -19,7 +19,6 @@ use parking_lot::Mutex;
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 use rookery_base::config::ServerConfig;
-use rookery_base::config::Source;
 use rookery_broker::log_reports::announce_start;
 use rookery_raft::ids::ClusterId;
 use rookery_raft::quorum::{QuorumError, QuorumStorageError};
@@ -121,9 +120,6 @@ impl Disk {
         }
         let store = self.closed_store(node, directory, &self.space)?;
         let log_config = settings::logs(&node.config);
-        let may_borrow = *node.config.settings.source("log.cache.bytes") == Source::Default;
-        let memory_budget = may_borrow.then_some(node.config.limits.memory.budget);
-        node.tasks.spawn_endless("the cache's memory task", log_config.tail_cache.clone().manage_memory(memory_budget));
         let others = join_all(others.into_iter().map(|other| self.open_other(node, other, &log_config)));
         let opening = async { tokio::join!(self.open_logs(node, &store, &log_config), others) };
         let (logs, others) = tokio::select! {

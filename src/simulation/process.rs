@@ -40,7 +40,7 @@ use uuid::Uuid;
 
 pub(super) const SESSION: Duration = Duration::from_secs(2);
 /// Of records in memory, beside those that are not synced.
-const CACHED_BYTES: usize = 1000;
+const CACHED_BYTES: usize = 2500;
 /// How many milliseconds an idle process may lag behind simulated time. Its timers then fire that
 /// much later, as on a busy machine.
 const BEHIND_MAX: u64 = 5;

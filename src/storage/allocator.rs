@@ -15,6 +15,8 @@ const TRIM_INTERVAL_MIN: Duration = Duration::from_secs(30);
 const TRIM_INTERVAL_MAX: Duration = Duration::from_secs(600);
 /// A trim locks each arena in turn, so the next waits for this multiple of its duration.
 const TRIM_PAUSE_FACTOR: u32 = 1000;
+/// The pool limits its free memory itself, and each burst after a trim must fault it in again.
+const POOL_TRIM_INTERVAL: Duration = Duration::from_secs(600);
 /// glibc's own limit for a buffer that it keeps.
 const KEPT_BYTES_MAX: u64 = 32 << 20;
 /// With fewer, threads would wait for each other's allocations.
@@ -66,15 +68,19 @@ fn set_thresholds(_: i32) {}
 /// Returns the free pages inside all arenas and the buffer pool to the system. Never ends.
 pub async fn trim_regularly() {
     let mut took = Duration::ZERO;
+    let mut pool_trimmed_at = Instant::now();
     loop {
         tokio::time::sleep((took * TRIM_PAUSE_FACTOR).clamp(TRIM_INTERVAL_MIN, TRIM_INTERVAL_MAX)).await;
         took = crate::blocking(trim).await.unwrap_or_default();
+        if pool_trimmed_at.elapsed() >= POOL_TRIM_INTERVAL {
+            pool_trimmed_at = Instant::now();
+            crate::blocking(buffer::trim).await;
+        }
     }
 }
 
 /// Returns how long it took. **Blocks.**
-pub(crate) fn trim() -> Duration {
-    buffer::trim();
+fn trim() -> Duration {
     let began = Instant::now();
     // SAFETY: `malloc_trim` takes no pointers, and discards only pages that are free.
     #[cfg(target_env = "gnu")]

@@ -1,5 +1,5 @@
 //! Checked batches of every log, under one byte budget: the newest, and some that were read from
-//! disk (`reads`). The budget grows while the node has unused memory (`loan`).
+//! disk (`reads`).
 //!
 //! Each log has a [`Tail`]: all its batches from some offset up to the log end offset. An unsynced
 //! batch always stays in the tail, because the store may not return it yet. When a synced batch is
@@ -13,11 +13,9 @@
 //! Each log's lock guards its tail, and [`TailCache`] has one lock for its eviction queue. The lock
 //! order is the cache, then a log. The cached reads have a lock that is held alone.
 
-mod loan;
 mod reads;
 
-pub(crate) use loan::KEPT;
-pub(crate) use reads::ReadVersion;
+pub(crate) use reads::{KEPT, ReadVersion};
 
 use crate::partition_log::LogRead;
 use bytes::Bytes;
@@ -27,11 +25,19 @@ use rookery_base::telemetry::cached;
 use std::collections::VecDeque;
 use std::ops::Range;
 use std::sync::Weak;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// The cache borrows nothing for more appends than this. Each costs about 150 bytes that the budget
-/// does not count.
-const BORROWING_APPENDS_MAX: usize = 250_000;
+/// The memory of an append besides its bytes: its entries here and in the tail, and the heap's.
+pub(crate) const APPEND_BYTES: usize = 150;
+/// A queue with more free places than this gives them back once it is three quarters empty.
+const SPARE_PLACES_MAX: usize = 1024;
+
+/// No budget counts the places that a queue has needed in the past.
+fn shrink<T>(queue: &mut VecDeque<T>) {
+    if queue.capacity() > SPARE_PLACES_MAX.max(4 * queue.len()) {
+        queue.shrink_to(2 * queue.len());
+    }
+}
 
 /// One batch of a tail.
 #[derive(Clone, Debug)]
@@ -93,6 +99,7 @@ impl Tail {
             }
             self.start_offset = first.last_offset + 1;
             self.batches.pop_front();
+            shrink(&mut self.batches);
         }
         true
     }
@@ -119,20 +126,14 @@ struct Charge {
 struct Charges {
     oldest_first: VecDeque<Charge>,
     bytes: usize,
-    /// Bytes that were ever charged.
-    appended_bytes: u64,
 }
 
 /// The budget over all tails of a node.
 pub struct TailCache {
     budget_bytes: usize,
-    /// Bytes that the cache may hold beyond `budget_bytes`.
-    loan: AtomicUsize,
-    /// Whether a consumer has missed the tail since `loan` last checked.
-    has_demand: AtomicBool,
     charges: Mutex<Charges>,
     reads: Mutex<CachedReads>,
-    /// The size of `reads`, for appends, which do not take its lock.
+    /// The size of `reads`, for appends, which do not wait for its lock.
     read_bytes: AtomicUsize,
     /// The bytes of all [`ReservedRead`]s.
     reserved_bytes: AtomicUsize,
@@ -156,8 +157,6 @@ impl TailCache {
     pub fn new(budget_bytes: usize) -> Self {
         Self {
             budget_bytes,
-            loan: AtomicUsize::new(0),
-            has_demand: AtomicBool::new(false),
             charges: Mutex::default(),
             reads: Mutex::default(),
             read_bytes: AtomicUsize::new(0),
@@ -169,45 +168,47 @@ impl TailCache {
     /// while over budget. A truncated batch stays charged until its turn for eviction, so usage may
     /// be overestimated, but never underestimated. Call without the log's lock.
     pub fn charge(&self, log: Weak<dyn EvictTail>, last_offset: i64, bytes: usize) {
+        self.expire_reads();
+        let bytes = bytes + APPEND_BYTES;
         let mut charges = self.charges.lock();
         charges.bytes += bytes;
         charges.oldest_first.push_back(Charge { log, last_offset, bytes });
-        charges.appended_bytes += bytes as u64;
-        self.evict_down_to(&mut charges, self.tail_bytes_max());
+        self.evict(&mut charges);
     }
 
-    fn tail_bytes_max(&self) -> usize {
-        let all = self.budget_bytes.saturating_add(self.loan.load(Ordering::Relaxed));
-        all.saturating_sub(self.read_bytes.load(Ordering::Relaxed))
+    /// Old reads give way to whatever needs their space. Never waits for a consumer.
+    fn expire_reads(&self) {
+        if self.read_bytes.load(Ordering::Relaxed) > 0
+            && let Some(mut reads) = self.reads.try_lock()
+        {
+            reads.expire();
+            self.read_bytes.store(reads.bytes, Ordering::Relaxed);
+        }
     }
 
-    /// Evicts the oldest appends, up to the first one that is not synced.
-    fn evict_down_to(&self, charges: &mut Charges, bytes_max: usize) {
+    /// Evicts the oldest appends while the cache is over budget, up to the first unsynced one.
+    fn evict(&self, charges: &mut Charges) {
+        let read_bytes = self.read_bytes.load(Ordering::Relaxed);
         while let Some(oldest) = charges.oldest_first.front() {
-            let is_too_long = charges.oldest_first.len() > BORROWING_APPENDS_MAX && charges.bytes > self.budget_bytes;
-            let is_due = charges.bytes > bytes_max || is_too_long;
+            let is_due = charges.bytes + read_bytes > self.budget_bytes;
             if !is_due || oldest.log.upgrade().is_some_and(|log| !log.evict_tail(oldest.last_offset)) {
                 break;
             }
             charges.bytes -= oldest.bytes;
             charges.oldest_first.pop_front();
         }
-        let bytes = charges.bytes + self.read_bytes.load(Ordering::Relaxed);
-        cached!(Gauge, metrics::gauge!("rookery_storage_tail_bytes")).set(bytes as f64);
+        shrink(&mut charges.oldest_first);
+        cached!(Gauge, metrics::gauge!("rookery_storage_tail_bytes")).set((charges.bytes + read_bytes) as f64);
     }
 
-    /// Leaves most of the cache's own share to the appends that followers have yet to fetch.
-    fn read_bytes_max(&self, loan: usize) -> usize {
-        self.budget_bytes / 4 + loan / 2
-    }
-
-    /// The most bytes of cached reads at present.
+    /// The most bytes of cached reads. The rest is for appends, which followers have yet to fetch.
     pub(crate) fn read_capacity(&self) -> usize {
-        self.read_bytes_max(self.loan.load(Ordering::Relaxed))
+        self.budget_bytes / 4
     }
 
     /// Reserves space for a read of `bytes` that is about to start, if it would evict no other.
     pub(crate) fn reserve_read(&self, bytes: usize) -> Option<ReservedRead<'_>> {
+        self.expire_reads();
         let reserved = self.reserved_bytes.fetch_add(bytes, Ordering::Relaxed) + bytes;
         let reservation = ReservedRead { cache: self, bytes };
         (self.read_bytes.load(Ordering::Relaxed) + reserved <= self.read_capacity()).then_some(reservation)
@@ -216,7 +217,7 @@ impl TailCache {
     /// Caches the batches of a read that end within `offsets`. Call without the log's lock.
     pub(crate) fn add_read(&self, version: ReadVersion, offsets: Range<i64>, read: &LogRead) {
         self.with_reads(|reads| reads.add(version, offsets, read, self.read_capacity()));
-        self.evict_down_to(&mut self.charges.lock(), self.tail_bytes_max());
+        self.evict(&mut self.charges.lock());
     }
 
     pub(crate) fn with_reads<T>(&self, work: impl FnOnce(&mut CachedReads) -> T) -> T {

@@ -13,34 +13,6 @@ pub fn limit(controller: &str, v2_file: &str, v1_file: &str) -> Option<u64> {
     lowest(&groups, "", v2_file, read).into_iter().chain(lowest(&groups, controller, v1_file, read)).min()
 }
 
-/// The limit and the unused bytes of each group that limits this process's memory. Inactive page
-/// cache counts as unused.
-pub fn memory_limits() -> Vec<(u64, u64)> {
-    let groups = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
-    memory_limits_in(&groups, |path| fs::read_to_string(path).ok())
-}
-
-fn memory_limits_in(groups: &str, read: impl Fn(&Path) -> Option<String>) -> Vec<(u64, u64)> {
-    /// Version 1 writes about 2⁶³ for no limit.
-    const UNLIMITED: u64 = 1 << 60;
-    let versions = [
-        ("", "memory.max", "memory.current", "inactive_file "),
-        ("memory", "memory.limit_in_bytes", "memory.usage_in_bytes", "total_inactive_file "),
-    ];
-    let mut found = Vec::new();
-    for (controller, limit_file, usage_file, inactive_field) in versions {
-        for directory in directories(groups, controller) {
-            let number = |file: &str| read(&directory.join(file))?.trim().parse::<u64>().ok();
-            let Some(limit) = number(limit_file).filter(|limit| *limit < UNLIMITED) else { continue };
-            let statistics = read(&directory.join("memory.stat")).unwrap_or_default();
-            let inactive = statistics.lines().find_map(|line| line.strip_prefix(inactive_field)?.parse().ok());
-            let used = number(usage_file).unwrap_or(limit).saturating_sub(inactive.unwrap_or(0));
-            found.push((limit, limit.saturating_sub(used)));
-        }
-    }
-    found
-}
-
 fn lowest(groups: &str, controller: &str, file: &str, read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
     directories(groups, controller).filter_map(|directory| read(&directory.join(file))?.trim().parse().ok()).min()
 }
@@ -59,22 +31,6 @@ fn directories(groups: &str, controller: &str) -> impl Iterator<Item = PathBuf> 
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_parents_unused_memory_excludes_what_siblings_use_but_not_inactive_page_cache() {
-        let read = |path: &Path| {
-            let text = match path.to_str()?.strip_prefix("/sys/fs/cgroup/")? {
-                "pod/node/memory.max" => "max\n",
-                "pod/node/memory.current" => "100\n",
-                "pod/memory.max" => "1000\n",
-                "pod/memory.current" => "900\n",
-                "pod/memory.stat" => "active_file 70\ninactive_file 50\n",
-                _ => return None,
-            };
-            Some(text.to_owned())
-        };
-        assert_eq!(memory_limits_in("0::/pod/node", read), [(1000, 150)]);
-    }
 
     #[test]
     fn the_lowest_limit_of_the_own_group_and_its_ancestors_applies() {

@@ -339,9 +339,8 @@ pub const OWN: &[ConfigDef] = &[
     ConfigDef::setting(
         "log.cache.bytes",
         Long(0, 1 << 40),
-        "67108864",
-        "size of the cache of record batches, in bytes (the default is a share of `memory.budget`, and the cache then \
-         also borrows unused memory)",
+        "268435456",
+        "size of the cache of record batches, in bytes (the default is a share of `memory.budget`)",
     ),
     ConfigDef::setting(
         "log.dirs.allow.empty",

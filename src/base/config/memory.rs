@@ -22,6 +22,7 @@
 //! | use | MiB |
 //! |---|---|
 //! | the shares and the fixed overhead | B |
+//! | the part of the log cache that overlaps them | 0.16 S |
 //! | the four state limits, each with 3/8 more for its margin and reserves | 1.26 S |
 //! | cleaner, share sessions, history, transaction records | 0.12 S |
 //! | state of produces that are written in parts, HTTP reads of records | 0.19 S |
@@ -33,7 +34,7 @@
 //! A TLS connection that is sending adds 128 KiB. Validation has at least 13 MiB.
 //!
 //! If the sum without mirrors and schemas exceeds the memory of the machine or container, the
-//! default state limits shrink until it fits, at most to a quarter.
+//! cache loses its overlap. Then the default state limits shrink, at most to a quarter.
 //!
 //! Besides what the manual lists, these are not counted: connections to other nodes, lag samples,
 //! quota buckets, queued audit entries, login frames, RocksDB's memory per table, the buffers of
@@ -56,6 +57,11 @@ const BUDGET_MIN: u64 = OVERHEAD + 64 * MIB;
 const BUDGET_MAX: u64 = 1 << 45;
 /// Larger write buffers would only be flushed later, and take longer to replay at startup.
 const WRITE_BUFFERS_MAX: usize = 256 << 20;
+/// Under the default budget, this much of the log cache overlaps the other shares. Those bound
+/// bursts, and are mostly unused.
+const CACHE_OVERLAP_MIB: u64 = 192;
+/// The four state limits with their reserves, in percent of the budget minus the fixed overhead.
+const STATE_PERCENT: u64 = 126;
 /// The memory of one connection, without its requests and responses.
 const CONNECTION: usize = 12 << 10;
 /// The same with the keys and record buffers of TLS.
@@ -126,8 +132,20 @@ fn budget(s: &Settings, machine: Option<u64>) -> Result<(u64, u64), ConfigError>
 /// State yields rather than buffers, because it loads again after an out-of-memory kill.
 fn state_base(budget: u64, machine: Option<u64>) -> u64 {
     let usual = budget - OVERHEAD;
-    let other_uses = budget + usual * 31 / 100 + (budget / 16).max(24 * MIB) + 66 * MIB;
-    machine.map_or(usual, |bytes| (bytes.saturating_sub(other_uses) / 126 * 100).clamp(usual / 4, usual))
+    let fitting = |bytes: u64| bytes.saturating_sub(ceiling_without_state(budget)) / STATE_PERCENT * 100;
+    machine.map_or(usual, |bytes| fitting(bytes).clamp(usual / 4, usual))
+}
+
+/// The ceiling without state, mirrors, schemas and the cache's overlap.
+fn ceiling_without_state(budget: u64) -> u64 {
+    budget + (budget - OVERHEAD) * 31 / 100 + (budget / 16).max(24 * MIB) + 66 * MIB
+}
+
+/// What `machine` bytes leave for the cache's overlap. The cache is usually full, so it yields
+/// before any limit does.
+fn spare_bytes(budget: u64, machine: Option<u64>) -> usize {
+    let ceiling = ceiling_without_state(budget) + (budget - OVERHEAD) / 100 * STATE_PERCENT;
+    machine.and_then(|bytes| usize::try_from(bytes.saturating_sub(ceiling)).ok()).unwrap_or(usize::MAX)
 }
 
 fn remote_share(budget: u64) -> usize {
@@ -141,7 +159,7 @@ impl MemoryShares {
     }
 
     /// The bytes of requests that may wait for their responses before connections are muted. Twice
-    /// this amount still fits the commit queue, and by default equals the tail cache.
+    /// this amount still fits the commit queue, and by default the tail cache.
     pub fn backlog(&self) -> usize {
         self.commit_queue / 4
     }
@@ -271,15 +289,16 @@ impl MemoryShares {
         // Scales a share that has `mib` MiB under the default budget.
         let part =
             |mib: u64| usize::try_from((budget - reserved) / ((DEFAULT - OVERHEAD) / MIB) * mib).unwrap_or(usize::MAX);
-        let or_set = |name: &str, mib: u64| if s.is_set(name) { s.number(name) } else { Ok(part(mib)) };
+        let or_set = |name: &str, bytes: usize| if s.is_set(name) { s.number(name) } else { Ok(bytes) };
+        let cache_overlap = part(CACHE_OVERLAP_MIB).min(spare_bytes(budget, machine));
         let shares = Self {
             budget,
             state_base: state_base(budget, machine),
-            requests: or_set("queued.max.request.bytes", 224)?,
+            requests: or_set("queued.max.request.bytes", part(224))?,
             produces: part(64),
             fetches: part(64),
             other_requests: part(64),
-            answers: or_set("queued.max.response.bytes", 96)?,
+            answers: or_set("queued.max.response.bytes", part(96))?,
             connections: part(64).min((CONNECTIONS_MAX - BASE_CONNECTIONS) * CONNECTION),
             fetch_sessions: part(32),
             replication: part(64),
@@ -287,11 +306,12 @@ impl MemoryShares {
             coordinators: part(32),
             write_buffers: part(96).min(WRITE_BUFFERS_MAX),
             commit_queue: part(128),
-            log_cache: or_set("log.cache.bytes", 64)?,
+            log_cache: or_set("log.cache.bytes", part(64) + cache_overlap)?,
             unpacking: part(128),
             http: part(64),
         };
         let all = shares.parts().iter().fold(reserved as usize, |all, (_, bytes)| all.saturating_add(*bytes));
+        let all = all.saturating_sub(cache_overlap);
         if set != 0 && all as u64 > budget {
             let named = shares.parts().into_iter().filter(|(name, _)| s.is_set(name));
             let named = named.map(|(name, bytes)| format!("{name} ({bytes})")).collect::<Vec<_>>().join(" and ");
@@ -362,7 +382,7 @@ mod tests {
         let usual = shares(&[], 64_000).unwrap();
         assert_eq!(
             (mib(usual), usual.connections_max()),
-            ([224, 64, 64, 64, 96, 64, 32, 64, 32, 32, 96, 128, 64, 128, 64], 6826)
+            ([224, 64, 64, 64, 96, 64, 32, 64, 32, 32, 96, 128, 256, 128, 64], 6826)
         );
         assert_eq!(
             mib(shares(&[], 1024).unwrap()),
@@ -374,6 +394,8 @@ mod tests {
             (mib(large), large.connections_max()),
             ([742, 212, 212, 212, 318, 101, 106, 212, 106, 106, 256, 424, 212, 424, 212], 10_000)
         );
+        let cache_mib = |machine| shares(&[], machine).unwrap().log_cache >> 20;
+        assert_eq!([3072, 3400, 3584].map(cache_mib), [64, 128, 256]);
         let named = [("log.cache.bytes", "1048576"), ("queued.max.request.bytes", "2097152")];
         assert_eq!(mib(shares(&named, 64_000).unwrap()), [2, 64, 64, 64, 96, 64, 32, 64, 32, 32, 96, 128, 1, 128, 64]);
     }
@@ -381,7 +403,7 @@ mod tests {
     #[test]
     fn a_bucket_takes_its_buffers_from_the_other_shares() {
         let tiered = shares(&[("remote.storage.url", "file:///bucket")], 64_000).unwrap();
-        let others: usize = tiered.parts().iter().map(|(_, bytes)| bytes).sum();
+        let others = tiered.parts().iter().map(|(_, bytes)| bytes).sum::<usize>() - tiered.log_cache / 4 * 3;
         assert_eq!((others + tiered.remote_cache() + tiered.remote_uploads()) as u64, DEFAULT - OVERHEAD);
     }
 

@@ -131,7 +131,6 @@ impl PartitionLog {
     /// ahead: after them, or after the cached read that follows them, unless that is cached too.
     pub fn note_served(&self, offsets: Range<i64>, bytes: usize, upper_bound: i64) -> Option<i64> {
         let cache = &self.config.tail_cache;
-        cache.note_demand();
         let mut state = self.state.lock();
         let version = state.read_version();
         state.disk_consumers.record(&offsets, bytes, cache.read_capacity());
@@ -198,13 +197,26 @@ mod tests {
     }
 
     #[test]
-    fn reads_take_at_most_a_quarter_of_a_cache_that_does_not_borrow() {
+    fn reads_take_at_most_a_quarter_of_the_cache() {
         let rig = rig_with(20 * BATCH);
         append_to_disk(&rig, 40, BATCH);
         for from in (0..40).step_by(4) {
             assert_eq!([fetch(&rig, from).0, fetch(&rig, from).0], [from + 4; 2]);
             let is_cached = |offset: &i64| rig.log.try_read_again(*offset, i64::MAX, FETCH).unwrap().is_some();
             assert!((0..40).filter(is_cached).count() == 4 && rig.log.config.tail_cache.bytes() <= 20 * BATCH);
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_old_read_gives_its_space_to_the_next() {
+        let rig = rig_with(4 * (AHEAD_BYTES + BATCH));
+        append_to_disk(&rig, 32, BATCH);
+        rig.log.read_for_consumer(0, i64::MAX, FETCH, true).unwrap();
+        for is_old in [false, true] {
+            tokio::time::advance(KEPT / 2).await;
+            rig.log.read_for_consumer(16, i64::MAX, FETCH, true).unwrap();
+            let is_cached = |offset| rig.log.try_read_again(offset, i64::MAX, FETCH).unwrap().is_some();
+            assert_eq!([0, 31].map(is_cached), [!is_old, is_old]);
         }
     }
 

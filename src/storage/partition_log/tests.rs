@@ -285,6 +285,16 @@ fn the_tail_keeps_to_its_budget_and_never_drops_what_is_not_synced() {
 }
 
 #[test]
+fn small_batches_are_charged_with_their_bookkeeping() {
+    let rig = rig_with(10 * (100 + crate::tail_cache::APPEND_BYTES));
+    for _ in 0..30 {
+        rig.timed(0, 100 - 61);
+        rig.store.commit();
+    }
+    assert_eq!((0..30).filter(|offset| rig.log.is_cached(*offset)).count(), 10);
+}
+
+#[test]
 fn reads_return_whole_batches_within_their_bounds() {
     let rig = rig();
     for _ in 0..3 {

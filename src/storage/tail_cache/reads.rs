@@ -1,15 +1,19 @@
 //! Checked batches from disk that a consumer will fetch soon. `partition_log/cached_reads.rs`
 //! decides which those are.
 //!
-//! They take up to a quarter of the cache's own share, and half of what it borrows. Consumers that
-//! are further apart than that each read the disk.
+//! They take up to a quarter of the cache. Consumers that are further apart than that each read the
+//! disk.
 
 use crate::batch_header::header_of;
 use crate::partition_log::{LogRead, ReadLimit};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::ops::Range;
+use std::time::Duration;
+use tokio::time::Instant;
 
+/// How long a read keeps its space.
+pub(crate) const KEPT: Duration = Duration::from_secs(30);
 /// The memory of an entry, and of each batch in it, besides the batches' bytes.
 const ENTRY_BYTES: usize = 512;
 const BATCH_BYTES: usize = size_of::<(i64, Bytes)>();
@@ -39,10 +43,10 @@ struct Entry {
 #[derive(Default)]
 pub(crate) struct CachedReads {
     entries: BTreeMap<Key, Entry>,
-    oldest_first: BTreeMap<u64, Key>,
+    oldest_first: BTreeMap<u64, (Key, Instant)>,
     pub bytes: usize,
     /// The number of the next entry.
-    pub added: u64,
+    added: u64,
 }
 
 impl CachedReads {
@@ -83,9 +87,9 @@ impl CachedReads {
         }
         let Some(key) = batches.last().map(|(last_offset, _)| (version, last_offset + 1)) else { return };
         self.remove(key);
-        while self.bytes + bytes > bytes_max && self.evict_before(u64::MAX) {}
+        while self.bytes + bytes > bytes_max && self.evict_oldest() {}
         self.entries.insert(key, Entry { from: offsets.start, batches, bytes, number: self.added });
-        self.oldest_first.insert(self.added, key);
+        self.oldest_first.insert(self.added, (key, Instant::now()));
         self.added += 1;
         self.bytes += bytes;
     }
@@ -97,9 +101,16 @@ impl CachedReads {
         }
     }
 
-    /// Evicts the oldest entry if its number is below `number`, and returns whether it did.
-    pub fn evict_before(&mut self, number: u64) -> bool {
-        let oldest = self.oldest_first.range(..number).next().map(|(_, key)| *key);
+    /// Evicts the entries that are older than [`KEPT`].
+    pub fn expire(&mut self) {
+        while self.oldest_first.first_key_value().is_some_and(|(_, (_, added_at))| added_at.elapsed() >= KEPT) {
+            self.evict_oldest();
+        }
+    }
+
+    /// Returns whether there was an entry.
+    fn evict_oldest(&mut self) -> bool {
+        let oldest = self.oldest_first.first_key_value().map(|(_, (key, _))| *key);
         oldest.map(|key| self.remove(key)).is_some()
     }
 }
