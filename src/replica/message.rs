@@ -37,6 +37,9 @@ pub const VERSION: u8 = 0;
 pub(crate) const COPY_REQUIRED: i16 = i16::MAX;
 /// The most partitions in a copy request.
 pub(crate) const COPY_PARTITIONS_MAX: usize = 256;
+/// The most bytes in a copy response that the leader paces. Producers may wait for the commit that
+/// writes them, so a follower requests more only if its copy is falling behind the log.
+pub(crate) const PACED_COPY_BYTES_MAX: u32 = 1 << 20;
 
 /// Why a replication message cannot be decoded.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

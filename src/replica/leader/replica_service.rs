@@ -9,9 +9,9 @@
 //! # Whose records a response has
 //!
 //! A response has records only for a follower that is in sync or has caught up, because producers
-//! wait for those. Any other is sent to the copy stream (`copies`). After a full response, the next
-//! begins with the first partition that was left out or cut short, so that a few busy ones cannot
-//! starve the others.
+//! wait for those. Any other is sent to the copy stream, with one exception (`copies`). After a
+//! full response, the next begins with the first partition that was left out or cut short, so that
+//! a few busy ones cannot starve the others.
 
 mod copies;
 
@@ -311,6 +311,11 @@ impl ReplicaService {
         }
         *slot.answered.lock() = Some(self.context.clock.now());
         slot.is_serving.store(false, Ordering::Release);
+        drop(session);
+        let copies = answers.iter().filter(|answer| answer.error == COPY_REQUIRED);
+        for replica in copies.filter_map(|answer| self.replicas.replica(answer.id)) {
+            self.withdraw_needless_copy(slot, &replica);
+        }
         Collected::Answer(answers)
     }
 
@@ -370,7 +375,7 @@ impl ReplicaService {
             if limit == NO_RECORDS || !read.has_records() {
                 return Ok(true);
             }
-            if self.requires_copy(slot, replica, read.log_end()) {
+            if self.requires_copy(slot, replica, asked.wanted, read.log_end()) {
                 // Only the fetch stream resolves an offset that the log no longer has.
                 read.try_read(NO_RECORDS)?;
                 error = COPY_REQUIRED;
@@ -469,15 +474,12 @@ impl ReplicaService {
             slot.wake.notify_one();
         }
         for (id, leader_epoch, synced) in &progress.synced {
-            let awaits_copy = slot.session.lock().progressed(*id, *synced);
+            slot.session.lock().progressed(*id, *synced);
             if let Some(partition) = self.replicas.replica(*id) {
                 // The follower learns of a stale leader epoch from its next fetch.
                 let _stale =
                     partition.follower_progress(progress.broker, progress.broker_epoch, *leader_epoch, *synced);
-                if awaits_copy && !self.requires_copy(&slot, &partition, partition.log().offsets().log_end) {
-                    slot.session.lock().withdraw_copy(*id);
-                    slot.wake.notify_one();
-                }
+                self.withdraw_needless_copy(&slot, &partition);
             }
         }
         Ok(())

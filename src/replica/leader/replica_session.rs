@@ -165,11 +165,15 @@ impl ReplicaSession {
     }
 
     /// Raises the stored synced offset, so that a repeated read does not use an outdated one.
-    /// Returns whether the follower was told to get its next records from the copy stream.
-    pub fn progressed(&mut self, id: TopicIdPartition, synced: i64) -> bool {
-        let Some(known) = self.known.get_mut(&id) else { return false };
-        known.asked.synced = known.asked.synced.max(synced.min(known.asked.wanted));
-        known.awaits_copy
+    pub fn progressed(&mut self, id: TopicIdPartition, synced: i64) {
+        if let Some(known) = self.known.get_mut(&id) {
+            known.asked.synced = known.asked.synced.max(synced.min(known.asked.wanted));
+        }
+    }
+
+    /// The offset from which the follower was told to get its next records from the copy stream.
+    pub(super) fn awaited_copy(&self, id: TopicIdPartition) -> Option<i64> {
+        self.known.get(&id).filter(|known| known.awaits_copy).map(|known| known.asked.wanted)
     }
 
     /// Serves the position again that was sent to the copy stream. The follower takes the records

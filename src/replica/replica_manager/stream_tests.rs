@@ -161,17 +161,29 @@ async fn a_follower_that_catches_up_does_not_wait_for_its_queued_copy() {
         forgotten: Vec::new(),
     };
     let slot = service.begin(&request).unwrap();
-    let response = || match service.collect(&slot, 999, false, true) {
+    let response = || match service.collect(&slot, 999, true, true) {
         Collected::Answer(partitions) => Vec::from_iter(partitions.iter().map(|it| (it.error, it.batches.len()))),
         other => panic!("{other:?}"),
     };
     append(&pair.leader, P, 0).unwrap();
-    assert_eq!(response(), [(COPY_REQUIRED, 0)], "although the record is cached");
+    pair.stores[0].commit();
+    pair.leader.partition(P).unwrap().log().evict_tail(i64::MAX);
+    assert_eq!(response(), [(COPY_REQUIRED, 0)]);
     assert_eq!(response(), []);
     let session = SessionTurn { id: slot.session_id(), epoch: 0 };
     let synced = [(P, leader_epoch, 4)].into_iter().collect();
     service.progress(&ReplicaProgress { broker: OTHER, broker_epoch, session, synced }).unwrap();
     assert_eq!(response(), [(0, 1)]);
+}
+
+#[tokio::test]
+async fn the_fetch_stream_serves_an_urgent_replica_from_the_cache() {
+    let pair = Pair::new(alone_of_two("p", TOPIC));
+    let log = pair.leader.partition(P).unwrap().log();
+    log.advance_log_start(3).unwrap();
+    append(&pair.leader, P, 0).unwrap();
+    pair.until(|| pair.copy().log_end == 4).await;
+    assert!(!pair.has_used_copy_stream());
 }
 
 #[tokio::test]

@@ -289,7 +289,7 @@ impl Pacer {
             return max_bytes;
         }
         let account = &self.accounts[class as usize];
-        // At worst, an operation returns one batch of 512 bytes.
+        // However scattered the batches are, a step gets 512 bytes per operation.
         let bytes_per_cost = (account.batch_bytes / account.read_cost.max(1.0)).max(512.0 / OPERATION_BYTES as f64);
         let bytes = (STEP_MIN.max(self.current_rate() * STEP_SECONDS) * bytes_per_cost) as usize;
         // Work that waits for a round trip or a sync after each step is limited without any pause.

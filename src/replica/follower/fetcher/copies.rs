@@ -17,22 +17,23 @@
 //! 2. A copy only appends. Truncations come from the fetch stream.
 //! 3. However a copy ends, the fetch stream continues with the partition.
 //! 4. A copy should get three offsets for every two that the leader adds, counted from its start.
-//!    One that has fewer is *outpaced*: its requests are large, and this broker does not pace them.
+//!    One that has fewer is *outpaced*: its requests are large, and neither broker paces them.
 //!
 //! The caller applies the events of one stream before it uses the other.
 
 use super::{FetchEvent, Fetcher, Pauses};
 use crate::error::{CORRUPT_MESSAGE, KAFKA_STORAGE_ERROR};
-use crate::message::{COPY_PARTITIONS_MAX, FetchedPartition, ReplicaFetchRequest, ReplicaFetchResponse, SessionTurn};
+use crate::message::{
+    COPY_PARTITIONS_MAX, FetchedPartition, PACED_COPY_BYTES_MAX, ReplicaFetchRequest, ReplicaFetchResponse, SessionTurn,
+};
 use rookery_base::planted::planted;
 use rookery_protocol::batch::RecordBatchHeader;
 use rookery_raft::ids::TopicIdPartition;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// The most bytes per response. Producers may wait for the commit that writes them.
-const BYTES_MAX: u32 = 1 << 20;
-/// The same while a copy is outpaced. It then competes with full responses of the fetch stream.
+/// The most bytes per response while a copy is outpaced. It then competes with full responses of
+/// the fetch stream.
 const OUTPACED_BYTES_MAX: u32 = 8 << 20;
 const BYTES_MIN: u32 = 4 << 10;
 /// A slower request makes the next one smaller, so that a slow disk does not cause timeouts.
@@ -76,7 +77,7 @@ impl Default for Copies {
             waiting: Pauses::default(),
             sent: BTreeSet::new(),
             in_flight: None,
-            max_bytes: BYTES_MAX / 4,
+            max_bytes: PACED_COPY_BYTES_MAX / 4,
             failures: 0,
         }
     }
@@ -119,7 +120,7 @@ impl Fetcher {
         let changed: Vec<_> = ids.filter_map(|id| Some(self.partitions.get(&id)?.request(id))).collect();
         self.copies.sent = changed.iter().map(|asked| asked.id).collect();
         self.copies.in_flight = Some(now);
-        let bytes_max = if self.is_copy_outpaced() { OUTPACED_BYTES_MAX } else { BYTES_MAX };
+        let bytes_max = if self.is_copy_outpaced() { OUTPACED_BYTES_MAX } else { PACED_COPY_BYTES_MAX };
         Some(ReplicaFetchRequest {
             cluster: self.cluster,
             broker: self.broker,
@@ -134,14 +135,15 @@ impl Fetcher {
 
     /// Handles the response to the copy request in flight, or `None` if the request failed.
     pub(crate) fn on_copy(&mut self, response: Option<ReplicaFetchResponse>, now: Duration) -> Vec<FetchEvent> {
+        let is_outpaced = self.is_copy_outpaced();
         let copies = &mut self.copies;
         let Some(began) = copies.in_flight.take() else { return Vec::new() };
         let mut sent = std::mem::take(&mut copies.sent);
         let response = response.filter(|response| response.error == 0 && !response.partitions.is_empty());
         let bytes: usize = response.iter().flat_map(|response| &response.partitions).map(FetchedPartition::size).sum();
         if now.saturating_sub(began) > SLOW {
-            copies.max_bytes = (copies.max_bytes.min(BYTES_MAX) / 4).max(BYTES_MIN);
-        } else if bytes >= copies.max_bytes as usize / 2 {
+            copies.max_bytes = (copies.max_bytes.min(PACED_COPY_BYTES_MAX) / 4).max(BYTES_MIN);
+        } else if bytes >= copies.max_bytes as usize / 2 || (is_outpaced && bytes > 0) {
             copies.max_bytes = (copies.max_bytes * 2).min(OUTPACED_BYTES_MAX);
         }
         let Some(response) = response else {
@@ -244,7 +246,7 @@ mod tests {
                 require_copies(&mut fetcher, &[B], ms(0));
                 let max_bytes = fetcher.next_copy(ms(0)).unwrap().max_bytes;
                 let is_outpaced = fetcher.is_copy_outpaced();
-                assert!(is_outpaced || max_bytes <= BYTES_MAX);
+                assert!(is_outpaced || max_bytes <= PACED_COPY_BYTES_MAX);
                 unpaced += u32::from(is_outpaced);
                 let records_copied = if is_outpaced { max_bytes >> 16 } else { 4 };
                 end += i64::from(records_copied);
@@ -258,6 +260,21 @@ mod tests {
             unpaced
         };
         assert_eq!([0, 2, 4, 40].map(|growth| unpaced_requests(growth) > 0), [false, false, true, true]);
+    }
+
+    #[test]
+    fn an_outpaced_copy_outgrows_the_pacing_of_a_leader_that_returns_little() {
+        let mut fetcher = fetcher();
+        let limits = (1..=6).map(|step| {
+            require_copies(&mut fetcher, &[B], ms(0));
+            let max_bytes = fetcher.next_copy(ms(0)).unwrap().max_bytes;
+            let batches = vec![crate::testing::batch(&[1000])];
+            let response = FetchedPartition { batches, high_watermark: 100 << step, ..records(B) };
+            fetcher.on_copy(Some(answer(vec![response])), ms(0));
+            fetcher.moved(B, EPOCH, at(20 + step, 20 + step));
+            max_bytes
+        });
+        assert!(limits.max().unwrap() > PACED_COPY_BYTES_MAX);
     }
 
     #[test]

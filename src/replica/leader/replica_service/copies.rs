@@ -12,23 +12,40 @@
 //!    fetch stream serves that position too.
 //! 3. A session has at most one copy request in progress, even if the follower has timed out.
 //! 4. A copy that restores min ISR or a second in-sync replica neither waits for the I/O budget nor
-//!    yields the CPU. The budget paces only the records that are on disk.
+//!    yields the CPU, and its cached records stay in the fetch stream.
+//! 5. The budget paces only the records that are on disk, and no follower that is falling behind.
+//!    Unsorted small batches cost a read each, so its lowest rate could starve that follower.
 
 use super::{ReplicaService, SessionSlot, refused};
 use crate::error::ReplicaError;
 use crate::leader::state::LeaderState;
 use crate::message::{
-    COPY_PARTITIONS_MAX, CompactionStates, FetchPartition, ReplicaFetchRequest, ReplicaFetchResponse,
+    COPY_PARTITIONS_MAX, CompactionStates, FetchPartition, PACED_COPY_BYTES_MAX, ReplicaFetchRequest,
+    ReplicaFetchResponse,
 };
 use crate::partition::Partition;
 use rookery_storage::{self as storage, CompactionState, ReadLimit};
 use std::sync::Arc;
 
 impl ReplicaService {
-    /// Whether the follower's next records belong to the copy stream.
-    pub(super) fn requires_copy(&self, slot: &SessionSlot, replica: &Partition, log_end: i64) -> bool {
-        replica.with_leader(|leading| leading.is_catching_up(slot.broker, log_end, || self.context.clock.now()))
-            == Some(true)
+    /// Whether the follower's records from `offset` on belong to the copy stream.
+    pub(super) fn requires_copy(&self, slot: &SessionSlot, replica: &Partition, offset: i64, log_end: i64) -> bool {
+        let is_urgent = |leading: &LeaderState| {
+            let is_catching_up = leading.is_catching_up(slot.broker, log_end, || self.context.clock.now());
+            is_catching_up.then(|| leading.needs_follower_urgently())
+        };
+        let urgency = replica.with_leader(is_urgent).flatten();
+        urgency.is_some_and(|is_urgent| !is_urgent || replica.log().is_on_disk(offset, i64::MAX))
+    }
+
+    /// Upholds invariant 2. Both events that it depends on call it afterwards: a response with
+    /// `COPY_REQUIRED`, and progress. So the later one sees the other.
+    pub(super) fn withdraw_needless_copy(&self, slot: &SessionSlot, replica: &Partition) {
+        let awaited = slot.session.lock().awaited_copy(replica.id());
+        if awaited.is_some_and(|offset| !self.requires_copy(slot, replica, offset, replica.log().offsets().log_end)) {
+            slot.session.lock().withdraw_copy(replica.id());
+            slot.wake.notify_one();
+        }
     }
 
     /// Serves one copy request.
@@ -42,9 +59,12 @@ impl ReplicaService {
             let _copying = slot.copying.try_lock().map_err(|_| ReplicaError::Overloaded)?;
             let max_bytes = self.max_bytes.min(self.replicas.answer_bytes_max()).min(request.max_bytes as usize);
             request.changed.truncate(COPY_PARTITIONS_MAX);
-            let first = request.changed.iter().find_map(|asked| self.replicas.replica(asked.id));
-            let paced = first.filter(|replica| replica.with_leader(LeaderState::needs_follower_urgently) != Some(true));
+            let is_paced =
+                |replica: &Arc<Partition>| replica.with_leader(LeaderState::needs_follower_urgently) != Some(true);
+            request.changed.sort_by_cached_key(|asked| self.replicas.replica(asked.id).as_ref().is_none_or(is_paced));
+            let paced = request.changed.iter().find_map(|asked| self.replicas.replica(asked.id)).filter(is_paced);
             let is_urgent = paced.is_none();
+            let paced = paced.filter(|_| request.max_bytes <= PACED_COPY_BYTES_MAX);
             let mut budget = paced.map(|replica| replica.log().io_budget()).unwrap_or_default();
             // The budget sizes a step by earlier disk reads, so it would starve a cached copy. The
             // partitions that are left out keep their place in the follower's queue.
