@@ -47,8 +47,8 @@ pub enum Durability {
     /// After its fsync. The write survives a power loss.
     #[default]
     Fsync,
-    /// Once it is in the page cache. Until the sync that soon follows, the write survives a crash
-    /// of the process, but not of the machine.
+    /// Once the kernel has it. Until the sync that soon follows, the write survives a crash of the
+    /// process, but not of the machine.
     Os,
 }
 

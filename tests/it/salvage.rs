@@ -141,7 +141,7 @@ fn a_replica_outside_the_isr_does_not_count_as_another_copy() {
 fn a_single_node_serves_all_that_is_readable_after_one_command() {
     let mut cluster = Cluster::start(1);
     cluster.rookery(&["topic", "create", "t", "--partitions", "3"], "");
-    write(&cluster, "t", 150);
+    write(&cluster, "t", 320);
     let written = cluster.consume("t").len();
     let data_dir = cluster.data_dir(0);
     let salvage = |more: &[&str]| rookery(&[&["salvage", "--data-dir", data_dir.to_str().unwrap()], more].concat(), "");
@@ -167,7 +167,7 @@ fn a_single_node_serves_all_that_is_readable_after_one_command() {
     let report: Value = serde_json::from_slice(&salvage(&["--yes", "--output", "json"]).stdout).unwrap();
     let ranges = report["partitions"].as_array().unwrap().iter().flat_map(|log| log["lost"].as_array().unwrap());
     let lost: u64 = ranges.map(|lost| lost["end"].as_u64().unwrap() - lost["start"].as_u64().unwrap()).sum();
-    assert!((1..60).contains(&lost), "one block: {report}");
+    assert!((1..150).contains(&lost), "one block of locations: {report}");
     cluster.launch_all();
     assert_eq!(cluster.consume("t").len(), written - lost as usize);
     write(&cluster, "t", 1);

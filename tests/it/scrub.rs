@@ -116,7 +116,7 @@ fn an_unreadable_sector_on_a_leader_is_repaired_while_a_consumer_waits() {
     assert_eq!((&status["damaged"], &status["logs_unread"]), (&0.into(), &0.into()), "{status}");
 }
 
-/// Of one small record each: they lie in the tables.
+/// Batches of one record, whose locations fill several blocks of a table.
 const SMALL: usize = 400;
 
 #[test]

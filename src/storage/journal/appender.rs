@@ -4,9 +4,9 @@
 //! and the write-back. On ext4 it triples the latency of a 1 KiB commit, and quadruples the CPU
 //! time of a 1 MB commit. So synced writes use O_DIRECT if the file system supports it. That
 //! requires whole sectors: the last one is padded with zeros, and written again with what follows
-//! unless the caller [skips the rest](Appender::skip_to_next_sector). Unsynced writes go through
-//! the page cache and do not wait for the disk. The two kinds never run concurrently, so the kernel
-//! keeps them in order.
+//! unless the caller [skips the rest](Appender::skip_to_next_sector). Small unsynced writes go
+//! through the page cache and do not wait for the disk. Large ones are direct too, but not synced.
+//! The two kinds never run concurrently, so the kernel keeps them in order.
 //!
 //! A sync of a file that has grown has to write its inode too, and commit the file system's journal
 //! where there is one. So while commits are small, a write that extends the file also appends zeros
@@ -48,6 +48,8 @@ const SMALL: usize = 3 * BLOCK;
 const SMALL_IN_A_ROW: usize = 16;
 /// Bytes of zeros written ahead.
 const AHEAD: usize = 64 << 10;
+/// An unsynced write of this size costs more in the page cache than on the disk.
+const DIRECT_MIN: usize = 256 << 10;
 /// A run of this size costs more to copy than to write from its own pages.
 const UNCOPIED_MIN: usize = 32 << 10;
 
@@ -148,15 +150,25 @@ impl Appender {
 
     /// Writes the parts, and syncs the file under [`Durability::Fsync`].
     pub fn append<'a>(&mut self, parts: impl IntoIterator<Item = &'a [u8]>, durability: Durability) -> io::Result<()> {
-        self.write_parts(parts, durability)?;
+        let parts: SmallVec<&[u8], 8> = parts.into_iter().collect();
+        let is_large = parts.iter().map(|part| part.len()).sum::<usize>() >= DIRECT_MIN;
+        if durability == Durability::Os && is_large && self.direct.is_some() {
+            return self.write_unsynced(&parts);
+        }
+        self.write_parts(&parts, durability)?;
         if durability == Durability::Fsync && self.has_unsynced_writes { self.sync() } else { Ok(()) }
     }
 
     /// Writes `part` to the device, so that the [`sync`](Self::sync) that must follow is short.
     pub fn write_back(&mut self, part: &[u8]) -> io::Result<()> {
-        self.has_unsynced_writes = true;
-        self.write_parts([part], Durability::Fsync)?;
+        self.write_unsynced(&[part])?;
         if self.direct.is_some() { Ok(()) } else { self.sync() }
+    }
+
+    /// Writes with direct I/O, if the file has it, and without O_DSYNC.
+    fn write_unsynced(&mut self, parts: &[&[u8]]) -> io::Result<()> {
+        self.has_unsynced_writes = true;
+        self.write_parts(parts, Durability::Fsync)
     }
 
     pub fn sync(&mut self) -> io::Result<()> {
@@ -173,10 +185,9 @@ impl Appender {
         self.block - before
     }
 
-    fn write_parts<'a>(&mut self, parts: impl IntoIterator<Item = &'a [u8]>, durability: Durability) -> io::Result<()> {
+    fn write_parts(&mut self, parts: &[&[u8]], durability: Durability) -> io::Result<()> {
         let buffer = self.buffer.take().unwrap_or_else(|| Buffer::unpooled(BUFFER));
         let mut write = Write { buffer, uncopied: Vec::new(), durability };
-        let parts: SmallVec<&[u8], 8> = parts.into_iter().collect();
         for run in parts.chunk_by(|one, next| one.as_ptr_range().end == next.as_ptr()) {
             let uncopied = self.uncopied_range(run, durability);
             let mut position = 0;
@@ -289,6 +300,18 @@ mod tests {
                 assert_eq!(appended.is_err(), needs_sync, "{is_direct} {old_bytes} {earlier:?} {bytes}");
             }
         }
+    }
+
+    #[test]
+    fn a_large_unsynced_write_bypasses_the_page_cache_and_is_synced_later() {
+        let temp = tempfile::tempdir().unwrap();
+        let mut file = appender(temp.path(), 2 * BUFFER, true);
+        // It accepts writes and refuses syncs.
+        file.cached = File::options().write(true).open("/dev/null").unwrap();
+        let bytes = vec![7; DIRECT_MIN];
+        file.append([&bytes[..]], Os).unwrap();
+        assert_eq!(std::fs::read(temp.path().join("file")).unwrap().starts_with(&bytes), file.is_direct());
+        assert!(file.append([&[1; 100][..]], Fsync).is_err(), "O_DSYNC would not cover the first write");
     }
 
     #[test]

@@ -4,9 +4,6 @@ use super::segment_id::SegmentId;
 use crate::checksum::batch_crc;
 use std::ops::Range;
 
-/// Smaller batches are stored in the index itself, which keeps those of one log together and reads
-/// them with their keys.
-const BATCH_MIN: usize = 512;
 /// A batch of this size is worth a read of its own, so it is never sorted.
 pub const LARGE_BATCH: u64 = 64 << 10;
 
@@ -24,11 +21,6 @@ pub struct Location {
 impl Location {
     /// The encoded length, which distinguishes a location from a batch in the index.
     pub const BYTES: usize = 16;
-
-    /// Whether a batch is stored in a segment.
-    pub fn is_for(batch: &[u8]) -> bool {
-        batch.len() >= BATCH_MIN || batch.len() == Self::BYTES || super::extent::is_extent(batch)
-    }
 
     /// The location of `batch` when it is stored at byte `offset` of `segment`.
     pub fn of(batch: &[u8], segment: SegmentId, offset: u64) -> Self {

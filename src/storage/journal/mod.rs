@@ -96,7 +96,7 @@ impl Journal {
         Record::at(self.end())
     }
 
-    /// Whether synced records are written with direct I/O, which [`Record::align`] prepares for.
+    /// Whether large records are written with direct I/O, which [`Record::align`] prepares for.
     pub fn is_direct(&self) -> bool {
         self.file.is_direct()
     }

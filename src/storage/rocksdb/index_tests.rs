@@ -195,7 +195,7 @@ fn a_commit_does_not_wait_for_a_reader_that_applies_changes() {
 }
 
 #[test]
-fn a_full_segment_is_due_at_once() {
+fn a_full_segment_rolls_at_once_and_is_checkpointed_later() {
     let temp = tempfile::tempdir().unwrap();
     with_writer(&open(temp.path()), |writer, _, _| {
         // Rules out the other deadlines.
@@ -205,7 +205,8 @@ fn a_full_segment_is_due_at_once() {
         commit(writer, [put(1, SEGMENT_BYTES as usize)]);
         assert!(writer.next_due().unwrap() <= Instant::now());
         writer.do_what_is_due(Instant::now()).unwrap();
-        assert_eq!((writer.end().segment, writer.next_due()), (SegmentId::FIRST_JOURNAL.next(), None));
+        assert_eq!(writer.end().segment, SegmentId::FIRST_JOURNAL.next());
+        assert!(writer.next_due().unwrap() > Instant::now(), "the checkpoint waits");
     });
     assert_eq!(files_ending(temp.path(), "journal").len(), 2);
 }

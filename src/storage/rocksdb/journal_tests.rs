@@ -176,6 +176,8 @@ fn written_over(directory: &Path) -> (Arc<RocksDbStore>, Arc<PartitionLog>) {
     store.reclaim().unwrap();
     append(&all.get_or_create(new_partition(), LogClass::Hours1).unwrap(), 16, 4 << 20);
     // Wait for the full segment's checkpoint, so that the index does not change during a copy.
+    let queue = store.commit_queue(store.generation()).unwrap();
+    queue.run(|writer| writer.do_what_is_due(std::time::Instant::now() + std::time::Duration::from_secs(5))).unwrap();
     store.with_engine(|engine| engine.checkpoint()).unwrap();
     let log = all.get_or_create(new_partition(), LogClass::Hours1).unwrap();
     append(&log, 1, 5000);
@@ -255,8 +257,8 @@ fn a_full_segment_is_followed_by_a_checkpoint_of_what_is_synced() {
     assert!(is_synced() && files_ending(temp.path(), "journal").len() == 2);
     let begin = std::time::Instant::now();
     while files_ending(temp.path(), "sst") == tables {
-        assert!(begin.elapsed().as_secs() < 60, "the index is not flushed");
-        std::thread::yield_now();
+        assert!(begin.elapsed().as_secs() < 50, "the index is not flushed");
+        std::thread::sleep(std::time::Duration::from_millis(10));
     }
     queue.run(|writer| writer.sync_all(true)).unwrap();
     append(&log, 1, 1000);

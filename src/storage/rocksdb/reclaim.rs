@@ -2,7 +2,7 @@
 //!
 //! 1. **counts** the bytes that the index points to in each segment (`census`, or else `walk`), and
 //!    **removes** the sealed segments that have none.
-//! 2. **compacts the index**, which also holds the small batches (`tables`). It does not wait for
+//! 2. **compacts the index**, which also holds some small batches (`tables`). It does not wait for
 //!    a long compaction (`jobs`).
 //! 3. **relocates** live batches out of segments that also hold garbage, into files of one
 //!    retention class each. `selection` chooses the segments and `rewrite` copies. Those that a

@@ -10,10 +10,21 @@ use crate::journal::extent::{self, LocatedBatch};
 use crate::journal::{Location, Record};
 use std::ops::Range;
 
+/// Smaller batches may be stored in the index itself: see [`is_for_journal`].
+const INLINE_BATCH_MAX: usize = 512;
+
+/// The index keeps the batches of one log together and reads them with their keys, but doubles the
+/// bytes that are written for them. That pays for compacted logs, which a coordinator or an
+/// application loads whole, and in a store without extents, which nothing sorts.
+fn is_for_journal(engine: &Engine, class: LogClass, batch: &[u8]) -> bool {
+    let is_inline = batch.len() < INLINE_BATCH_MAX && (class == LogClass::Compacted || !engine.has_extents());
+    !is_inline || batch.len() == Location::BYTES || extent::is_extent(batch)
+}
+
 /// The batches that [`add`] passes to the record, in order.
-pub fn journal_batches(extended: &ExtendedWrite) -> impl Iterator<Item = &[u8]> {
+pub fn journal_batches<'a>(engine: &Engine, extended: &'a ExtendedWrite) -> impl Iterator<Item = &'a [u8]> {
     extended.write.ops.iter().filter_map(|op| match op {
-        StoreOp::PutBatch { batch, .. } if Location::is_for(batch) => Some(&batch[..]),
+        StoreOp::PutBatch { class, batch, .. } if is_for_journal(engine, *class, batch) => Some(&batch[..]),
         _ => None,
     })
 }
@@ -27,7 +38,7 @@ pub fn add<'a>(engine: &Engine, batch: &mut Changes, record: &mut Record<'a>, ex
         match op {
             StoreOp::PutBatch { class, last_offset, batch: bytes } => {
                 let family = index.class_id(*class);
-                match Location::is_for(bytes) {
+                match is_for_journal(engine, *class, bytes) {
                     true => batch.put(
                         family,
                         &offset_key(id, *last_offset),

@@ -2,10 +2,11 @@
 //!
 //! A commit goes to the journal, then to the `index`, in memory, together with its number and where
 //! it ends in the journal. A **checkpoint** flushes the index: replay begins there from then on.
-//! The writer starts one when a segment is full, when the memtables reach their limit,
-//! [`CHECKPOINT_WITHIN`] after a commit, and when damage is found. That bounds what damage in the
-//! journal can cost after a crash. An idle store writes nothing. While earlier flushes are backed
-//! up, only the memtable limit starts another, because RocksDB would block the commit thread.
+//! The writer starts one when the memtables reach their limit, [`CHECKPOINT_WITHIN`] after a
+//! commit, and soon after a segment is full or damage is found. That bounds a replay, and what
+//! damage in the journal can cost after a crash. An idle store writes nothing. While earlier
+//! flushes are backed up, only the memtable limit starts another, because RocksDB would block the
+//! commit thread.
 //!
 //! # Invariants
 //!
@@ -53,6 +54,9 @@ const CHECKPOINT_WITHIN: Duration = Duration::from_secs(60);
 /// The minimum interval before a checkpoint caused by damage. A scrub may find many damaged
 /// batches.
 const CHECKPOINT_GAP: Duration = Duration::from_secs(1);
+/// The same for a full segment. A checkpoint takes ten syncs, and bulk loads fill several segments
+/// a second.
+const FULL_SEGMENT_GAP: Duration = Duration::from_secs(5);
 /// A commit makes the pending index changes due if they were last applied this long ago. So a
 /// failure of RocksDB shows soon, and an idle store needs no timer.
 const APPLY_EVERY: Duration = Duration::from_millis(100);
@@ -216,12 +220,18 @@ impl Writer {
 
     /// When [`do_what_is_due`](Self::do_what_is_due) has work even if nothing more is committed.
     pub fn next_due(&self) -> Option<Instant> {
-        self.sync_due().into_iter().chain(self.checkpoint_due).chain(self.apply_due).min()
+        let roll_due = self.journal.is_full().then(Instant::now);
+        [self.sync_due(), self.checkpoint_due, self.apply_due, roll_due].into_iter().flatten().min()
     }
 
     /// Brings the next checkpoint forward, so that no replay depends on a damaged record.
     pub fn checkpoint_soon(&mut self) {
-        self.checkpoint_due = self.checkpoint_due.map(|due| due.min(self.checkpointed + CHECKPOINT_GAP));
+        self.checkpoint_after(CHECKPOINT_GAP);
+    }
+
+    /// Makes the next checkpoint due no later than `gap` after the last one.
+    fn checkpoint_after(&mut self, gap: Duration) {
+        self.checkpoint_due = self.checkpoint_due.map(|due| due.min(self.checkpointed + gap));
     }
 
     /// Commits the writes together. Returns the time that the journal append took.
@@ -230,8 +240,8 @@ impl Writer {
         writes: impl Iterator<Item = &'a ExtendedWrite> + Clone,
     ) -> Result<Duration, StorageError> {
         let mut record = self.journal.record();
-        if self.journal.is_direct() && writes.clone().any(|extended| extended.write.durability == Durability::Fsync) {
-            record.align(writes.clone().flat_map(write_batch::journal_batches));
+        if self.journal.is_direct() {
+            record.align(writes.clone().flat_map(|extended| write_batch::journal_batches(&self.engine, extended)));
         }
         let mut changes = Changes::default();
         let mut durability = Durability::Os;
@@ -332,10 +342,11 @@ impl Writer {
         self.journal.append(record, numbers, changes.bytes(), durability).map_err(io_error)?;
         let took = begin.elapsed();
         self.unflushed += changes.bytes().len() + (changes.count() + 4) * PER_KEY;
-        let is_full = self.journal.is_full() || self.is_memtable_full();
-        let due = self.checkpoint_due.get_or_insert_with(|| begin + CHECKPOINT_WITHIN);
-        if is_full {
-            *due = begin.min(*due);
+        self.checkpoint_due.get_or_insert_with(|| begin + CHECKPOINT_WITHIN);
+        if self.is_memtable_full() {
+            self.checkpoint_after(Duration::ZERO);
+        } else if self.journal.is_full() {
+            self.checkpoint_after(FULL_SEGMENT_GAP);
         }
         let garbage = changes.bytes().len() as u64 + self.journal.take_padding();
         self.engine.changes_written.fetch_add(garbage, Ordering::Relaxed);
@@ -415,8 +426,7 @@ impl Writer {
 
     /// Runs any index write, sync, segment roll or checkpoint that is due. Called between commits.
     pub fn do_what_is_due(&mut self, now: Instant) -> Result<(), StorageError> {
-        let is_full = self.journal.is_full();
-        if is_full {
+        if self.journal.is_full() {
             self.seal()?;
         }
         if self.apply_due.take().is_some() {
@@ -426,7 +436,7 @@ impl Writer {
             self.applied = now;
             self.apply_due = goes_on.then(Instant::now);
         }
-        let is_checkpoint_due = is_full || self.checkpoint_due.is_some_and(|due| due <= now);
+        let is_checkpoint_due = self.checkpoint_due.is_some_and(|due| due <= now);
         if is_checkpoint_due && !self.is_memtable_full() && self.has_flush_backlog() {
             self.checkpoint_due = Some(now + BACKLOG_PAUSE);
         } else if is_checkpoint_due {

@@ -1,4 +1,4 @@
-//! Rate-limits the flushes of the index. This matters for small batches, which the index stores.
+//! Rate-limits the flushes of the index. This matters for the batches that the index stores.
 //!
 //! An unthrottled flush saturates the disk. At 125 MB/s, flushing 32 MiB blocks commits for a
 //! quarter of a second, and for longer if it overdraws a volume's burst budget. So a flush runs

@@ -207,12 +207,23 @@ fn finalization_turns_interleaved_batches_into_one_key_and_one_read_per_log() {
 }
 
 #[test]
-fn large_batches_contiguous_ones_and_small_logs_are_not_copied() {
-    for (partitions, rounds, payload, keys) in [(3, 4, 66_000, 12), (1, 100, 5000, 1), (3, 50, 100, 150)] {
+fn large_batches_and_contiguous_ones_are_not_copied() {
+    for (partitions, rounds, payload, keys) in [(3, 4, 66_000, 12), (1, 100, 5000, 1)] {
         let node = Node::new(partitions);
         node.write(rounds, payload);
         assert_eq!((node.sort(), node.moved().len()), (keys, 0));
     }
+}
+
+#[test]
+fn only_a_compacted_log_keeps_its_small_batches_in_the_index() {
+    let node = Node::new(3);
+    let compacted = node.directory.get_or_create(new_partition(), LogClass::Compacted).unwrap();
+    super::super::tests::append(&compacted, 50, 100);
+    node.write(50, 100);
+    let in_index = |class| entries(&node.disk.0, class).iter().filter(|(_, _, batches)| batches.is_none()).count();
+    assert_eq!([CLASS, LogClass::Compacted].map(in_index), [0, 50]);
+    assert_eq!((node.sort(), in_index(LogClass::Compacted)), (3, 50));
 }
 
 #[test]
@@ -230,13 +241,13 @@ fn short_extents_are_merged_until_they_are_long() {
 fn a_deletion_frees_space_without_reading_the_index_of_other_logs() {
     let node = Node::new(1);
     node.write(1, 1000);
-    let other = node.directory.get_or_create(new_partition(), LogClass::Infinite).unwrap();
+    let other = node.directory.get_or_create(new_partition(), LogClass::Compacted).unwrap();
     super::super::tests::append(&other, 20, 100);
     node.sort();
     // A read of the other log's table would now find damage.
     node.disk.0.reopen().unwrap();
     let directory = logs(&node.disk.0);
-    for table in tables(&node.disk.0, LogClass::Infinite) {
+    for table in tables(&node.disk.0, LogClass::Compacted) {
         overwrite(&node.temp.path().join("log").join(&table.name[1..]), 100, b"damage");
     }
     directory.delete(&node.logs[0].topic_id_partition()).unwrap();

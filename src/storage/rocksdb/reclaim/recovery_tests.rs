@@ -13,7 +13,8 @@ use std::fs;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
-const CLASS: LogClass = LogClass::Hours256;
+/// Its tables hold the small batches themselves.
+const CLASS: LogClass = LogClass::Compacted;
 const SECTOR: [u8; 512] = [0; 512];
 
 struct Node {

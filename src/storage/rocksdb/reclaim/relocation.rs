@@ -4,7 +4,7 @@
 //! file is shortened. That returns at least the space that the copies took, so repeated passes
 //! empty a segment with any free space that fits a few extents.
 
-use super::rewrite::{Entries, Entry, RETRY_AFTER, Rewrite};
+use super::rewrite::{CHUNK_BYTES_PER_KEY, Entries, Entry, RETRY_AFTER, Rewrite};
 use super::selection::Portion;
 use super::{Pass, runs};
 use crate::error::StorageError;
@@ -25,8 +25,18 @@ impl Pass<'_> {
         if !self.walked_classes().is_empty() {
             parts.push(self.walked_entries(&mut portion)?);
         }
-        parts.extend(self.listed_entries(&portion)?);
-        let kept_end = if portion.segments.len() == 1 { keep_to_budget(&mut parts, portion.budget) } else { None };
+        let (mut listed, listed_bytes) = self.listed_ranges(&portion)?;
+        // Taking the batches in the index along makes longer extents, but frees nothing yet.
+        let inline_max =
+            if portion.is_urgent { 0 } else { self.chunk_bytes().min(portion.budget) / 4 / listed.len().max(1) as u64 };
+        let is_wanted = |batches: &extent::Extent| portion.segments.contains(&batches[0].location.segment);
+        let mut kept_end = None;
+        if portion.segments.len() == 1 && (listed_bytes > portion.budget || !parts.is_empty()) {
+            for ranges in listed.drain(..) {
+                parts.push(self.gather(ranges, inline_max, is_wanted)?);
+            }
+            kept_end = keep_to_budget(&mut parts, portion.budget);
+        }
         if kept_end.is_some() && parts.iter().all(|part| part.list.is_empty()) {
             tracing::warn!(budget = portion.budget, "too little free space to relocate records: free some on the disk");
             self.history.retry_at.extend(portion.segments.iter().map(|id| (*id, Instant::now() + RETRY_AFTER)));
@@ -37,7 +47,13 @@ impl Pass<'_> {
         }
         // At least four times the budget is free now.
         let mut rewrite = Rewrite::new(portion.budget, portion.is_urgent);
-        let rewritten = parts.into_iter().try_for_each(|part| self.rewrite(part, &mut rewrite));
+        let rewritten = parts.into_iter().try_for_each(|part| self.rewrite(part, &mut rewrite)).and_then(|()| {
+            // One part at a time: a portion can have millions of small batches.
+            listed.into_iter().try_for_each(|ranges| {
+                let part = self.gather(ranges, inline_max, is_wanted)?;
+                self.rewrite(part, &mut rewrite)
+            })
+        });
         metrics::counter!("rookery_storage_relocated_bytes_total").increment(rewrite.copied_bytes);
         rewritten?;
         self.checkpoint()?;
@@ -50,31 +66,35 @@ impl Pass<'_> {
         Ok(true)
     }
 
-    /// The entries of a portion that runs list, in parts of one class and at most a chunk. A larger
-    /// part would read each journal segment once per chunk.
-    fn listed_entries(&mut self, portion: &Portion) -> Result<Vec<Entries>, StorageError> {
+    /// The ranges of a portion that runs list, in parts of one class and at most a chunk. A larger
+    /// part would read each journal segment once per chunk. Also returns their bytes in segments.
+    fn listed_ranges(&mut self, portion: &Portion) -> Result<(Vec<Vec<LogRange>>, u64), StorageError> {
+        let weight = |run: &runs::Run| run.bytes.max(run.keys * CHUNK_BYTES_PER_KEY).max(1);
+        let mut bytes = 0;
         let mut parts: Vec<Vec<LogRange>> = Vec::new();
         let walked = self.walked_classes();
         for class in LogClass::ALL.into_iter().filter(|class| !walked.contains(class)) {
             let mut room = 0;
             for &segment in &portion.segments {
                 let runs = runs::of_segment(self.engine.index.current()?, segment, Some(class), |_| true)?;
-                let bytes = runs.iter().map(|run| run.bytes.max(1)).sum();
-                if bytes > room {
-                    parts.push(Vec::new());
-                    room = self.chunk_bytes().max(bytes);
+                // A segment that is split between two parts is read twice.
+                if runs.iter().map(weight).sum::<u64>() > room {
+                    room = 0;
                 }
-                room -= bytes;
-                if let Some(part) = parts.last_mut() {
-                    part.extend(runs.into_iter().map(|run| run.range));
+                for run in runs {
+                    if weight(&run) > room {
+                        parts.push(Vec::new());
+                        room = self.chunk_bytes().max(weight(&run));
+                    }
+                    room -= weight(&run);
+                    bytes += run.bytes;
+                    if let Some(part) = parts.last_mut() {
+                        part.push(run.range);
+                    }
                 }
             }
         }
-        // Taking the batches in the index along makes longer extents, but frees nothing yet.
-        let inline_max =
-            if portion.is_urgent { 0 } else { self.chunk_bytes().min(portion.budget) / 4 / parts.len().max(1) as u64 };
-        let wanted = |batches: &extent::Extent| portion.segments.contains(&batches[0].location.segment);
-        parts.into_iter().map(|ranges| self.gather(ranges, inline_max, wanted)).collect()
+        Ok((parts, bytes))
     }
 
     /// The other entries of a portion. Drops the segments that a damaged table holds in place.

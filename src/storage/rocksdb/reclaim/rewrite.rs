@@ -40,6 +40,8 @@ use std::time::{Duration, Instant};
 const PIECE: u64 = 256 << 10;
 /// A swap deletes this many keys with a range tombstone, which costs memory until it is compacted.
 const RANGE_DELETION_MIN: usize = 32;
+/// A key takes at least this much of a chunk. Its [`Entry`] would outweigh a very small batch.
+pub(super) const CHUNK_BYTES_PER_KEY: u64 = 256;
 /// The delay before retrying a segment that could not be rewritten.
 pub(super) const RETRY_AFTER: Duration = Duration::from_secs(600);
 

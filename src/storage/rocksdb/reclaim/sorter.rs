@@ -8,8 +8,8 @@
 //! With many logs, a chunk holds little of each. **Merging** rewrites up to [`MERGED_MAX`] files
 //! whose runs are short and of similar length.
 //!
-//! Batches of 64 KiB or more become extents only when they are relocated. Those below 512 bytes
-//! stay in the index until their log has 64 KiB of them.
+//! Batches of 64 KiB or more become extents only when they are relocated. Those in the index stay
+//! there until their log has 64 KiB of them.
 //!
 //! # Invariants
 //!
@@ -20,7 +20,7 @@
 //! With chunks of 64 MiB, small batches are copied once for up to about 300 busy logs, twice for
 //! 2,500 and three times for 20,000. A chunk gets two thirds of the directory's write buffers.
 
-use super::rewrite::{Entry, Rewrite};
+use super::rewrite::{CHUNK_BYTES_PER_KEY, Entry, Rewrite};
 use super::runs::{self, Run, Usage};
 use super::selection::{AGE_MIN, File};
 use super::{MIB, Pass};
@@ -210,7 +210,8 @@ impl Pass<'_> {
             let runs = runs::of_segment(self.engine.index.current()?, one.segment, Some(one.class), |run| {
                 let has_room = bytes < bytes_max;
                 // A batch from the index is in memory twice, beside its entry.
-                bytes += run.unsorted_bytes() * if run.segment == SegmentId::INDEX { 4 } else { 1 };
+                let copied = run.unsorted_bytes() * if run.segment == SegmentId::INDEX { 4 } else { 1 };
+                bytes += if copied > 0 { copied.max(run.keys * CHUNK_BYTES_PER_KEY) } else { 0 };
                 has_room
             })?;
             chosen.extend(runs.into_iter().filter(|run| run.unsorted_bytes() > 0));

@@ -23,8 +23,8 @@
 //! A compaction that meets a damaged block takes the store offline, so all of these read their
 //! input first and leave damaged tables alone.
 //!
-//! Until they are sorted, batches under 512 bytes are in tables of up to 64 MiB. The node warns if
-//! a table's live records exceed three quarters of the free space.
+//! The batches that the index stores (`write_batch`) are in tables of up to 64 MiB. The node warns
+//! if a table's live records exceed three quarters of the free space.
 
 use super::super::super::error::StorageError;
 use super::selection::{AGE_MIN, FILE_GARBAGE_MIN, GARBAGE_MIN, LIVE_PER_GARBAGE, RECOVERED_LIVE_PER_GARBAGE, crowds};

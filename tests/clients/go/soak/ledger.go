@@ -103,7 +103,7 @@ func (l *ledger) drain(deadline time.Time) {
 }
 
 // newRecord has a value of a checksum, the id and random bytes. The sizes lie on both sides of the
-// 512 bytes below which a broker stores a batch in its index.
+// 512 bytes below which a broker stores a compacted topic's batch in its index.
 func newRecord(topic string, id int) *kgo.Record {
 	value := make([]byte, 64<<(id%6))
 	rand.Read(value)

@@ -79,7 +79,7 @@ pub struct RunArguments {
     /// Records a second, of all producers together
     #[arg(long, env = "RATE", default_value_t = 500.0)]
     rate: f64,
-    /// Bytes of each record; batches below 512 bytes are stored in the index, not the journal
+    /// Bytes of each record
     #[arg(long, env = "RECORD_BYTES", default_value_t = RECORD_BYTES, value_parser = clap::value_parser!(u32).range(16..=500_000))]
     record_bytes: u32,
     /// Configs of the topics, such as durability=os

@@ -50,7 +50,7 @@ pub fn group_offset(run: i64) -> i64 {
 
 /// Batch `number` of [`TOPIC`]: a record with headers, one without a key, and a tombstone.
 pub fn batch(number: i64, producer_id: i64) -> RecordBatch {
-    // The store keeps batches below 512 bytes in its index, and the others in the journal.
+    // The store can keep batches below 512 bytes in its index, and the others in the journal.
     let words = if number % 2 == 0 { 2 } else { 150 };
     let noise: Vec<u8> = (1..=words).flat_map(|n: u32| n.pow(3).wrapping_mul(0x9e37_79b9).to_be_bytes()).collect();
     let offset = number * RECORDS_PER_BATCH;

@@ -56,7 +56,7 @@ pub fn accept_jobs(cluster: &Cluster, count: usize) -> Vec<i64> {
 
 fn write(cluster: &Cluster, round: usize, steps: usize) {
     for step in 0..steps {
-        // Small batches lie in the index, and large ones in segments.
+        // A compacted topic's small batches lie in the index, and its large ones in segments.
         let value = |topic| format!("{topic}-{round}-{step}-{}", "x".repeat(step % 2 * 700));
         for topic in TOPICS {
             if topic.ends_with("payments") {

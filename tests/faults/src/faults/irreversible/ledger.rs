@@ -95,6 +95,8 @@ impl Account {
 pub struct Ledger {
     pub topic: String,
     pub acknowledged: Vec<(Offset, Value)>,
+    /// For each of those, its batch's length and CRC, with which its location in the index ends.
+    location_ends: Vec<Vec<u8>>,
     journal: Journal,
 }
 
@@ -105,7 +107,8 @@ impl Ledger {
         for config in configs {
             insist(replicas, &world.stop, |_| world.nodes.configure(&topic, config))?;
         }
-        Ok(Self { journal: Journal::create(&world.scratch, &topic)?, topic, acknowledged: Vec::new() })
+        let journal = Journal::create(&world.scratch, &topic)?;
+        Ok(Self { journal, topic, acknowledged: Vec::new(), location_ends: Vec::new() })
     }
 
     /// Writes `count` batches of one record, whose value is a unique number padded to `bytes`.
@@ -127,10 +130,13 @@ impl Ledger {
             padded.resize(bytes, b'.');
             let mut batch = RecordBatchBuilder::new();
             batch.push(i64::try_from(UNIX_EPOCH.elapsed()?.as_millis())?, None, Some(&padded), &[]);
-            match leader.produce(batch.build()?)? {
+            let batch = batch.build()?;
+            let location_end = [u32::try_from(batch.size())?, batch.header().crc].map(u32::to_be_bytes).concat();
+            match leader.produce(batch)? {
                 Answer::Written(offset) => self.acknowledged.push((offset, value)),
                 Answer::Refused(error) => bail!("{error}"),
             }
+            self.location_ends.push(location_end);
             *remaining -= 1;
         }
         Ok(())
@@ -138,18 +144,26 @@ impl Ledger {
 
     /// The newest file with this extension that has a record's value, and the value's position.
     pub fn locate(data: &Path, extension: &str, value: Value) -> Result<(PathBuf, u64)> {
-        let pattern = format!("{value}.");
+        Self::find(data, extension, format!("{value}.").as_bytes())
+    }
+
+    /// The table and the position of the index entry for the acknowledged record with this number.
+    pub fn locate_in_index(&self, data: &Path, number: usize) -> Result<(PathBuf, u64)> {
+        Self::find(data, "sst", &self.location_ends[number])
+    }
+
+    fn find(data: &Path, extension: &str, pattern: &[u8]) -> Result<(PathBuf, u64)> {
         for file in damage::paths(&data.join("log"), &[extension])?.into_iter().rev() {
             let content = match std::fs::read(&file) {
                 // A running node may have removed it.
                 Err(error) if error.kind() == ErrorKind::NotFound => continue,
                 content => content?,
             };
-            if let Some(position) = content.windows(pattern.len()).position(|bytes| bytes == pattern.as_bytes()) {
+            if let Some(position) = content.windows(pattern.len()).position(|bytes| bytes == pattern) {
                 return Ok((file, u64::try_from(position)?));
             }
         }
-        bail!("no .{extension} file in {} has the record {value}", data.display())
+        bail!("no .{extension} file in {} has the record", data.display())
     }
 
     /// Starts a reassignment.

@@ -11,7 +11,7 @@ pub use tiered::{OLD_BACKUP, restore_old_backups};
 
 use super::{Active, Kind, Need, Target, World, damage, insist, shim, wiped};
 use crate::cluster::{Cluster, address};
-use crate::history::{Offset, Value};
+use crate::history::Offset;
 use crate::nodes::{admin_url, operate};
 use crate::reader::Leader;
 use crate::run::NODES;
@@ -26,10 +26,10 @@ use std::time::Duration;
 
 /// Its faults need all other nodes healthy.
 pub const GROUP: &str = "irreversible";
-/// A batch with such a record is stored in the index.
-const RECORD_BYTES: usize = 400;
-/// More of those records than a block of the index holds.
-const BLOCK_RECORDS: Offset = 12;
+/// A ledger of such records is too small to be sorted.
+const RECORD_BYTES: usize = 100;
+/// More locations than a block of the index and a sector hold together.
+const BLOCK_RECORDS: Offset = 170;
 /// For [`Ledger::account`], if every record must survive.
 pub const NO_DAMAGE: Range<Offset> = 0..0;
 const HOUR_NANOS: i64 = 3_600_000_000_000;
@@ -120,7 +120,7 @@ fn last_copy(world: &mut World, tag: &str) -> Result<Box<dyn Active>> {
     let [survivor, dead, third] = draw_nodes(world)?;
     // No workload has this retention class, so the damaged table holds only this topic.
     let mut ledger = Ledger::create(world, tag, &[survivor, dead], &["retention.ms=3000000000"])?;
-    ledger.write(world, 80, RECORD_BYTES)?;
+    ledger.write(world, 600, RECORD_BYTES)?;
     // A start reads the end of the log, so the damage must lie before it.
     ledger.write(world, 3, 100_000)?;
     world.nodes.await_well(&world.stop)?;
@@ -130,9 +130,10 @@ fn last_copy(world: &mut World, tag: &str) -> Result<Box<dyn Active>> {
     // A shutdown writes the index into tables, and leaves no cached block to hide the damage.
     world.nodes.signal(survivor, Signal::TERM)?;
     world.nodes.wait(survivor)?;
-    let (offset, value) = ledger.acknowledged[world.random.random_range(30..50)];
-    let detail =
-        format!("node {dead} is dead; on node {survivor}, {}", zero_sector(&world.nodes.data_of(survivor), value)?);
+    let number = world.random.random_range(280..320);
+    let (offset, _) = ledger.acknowledged[number];
+    let (table, position) = ledger.locate_in_index(&world.nodes.data_of(survivor), number)?;
+    let detail = format!("node {dead} is dead; on node {survivor}, {}", zero_sector(&table, position)?);
     world.nodes.mark(survivor, &detail);
     world.nodes.start(&world.lab, survivor)?;
     ledger.reassign(world, &[survivor, third])?;
@@ -154,11 +155,9 @@ fn last_copy(world: &mut World, tag: &str) -> Result<Box<dyn Active>> {
     ))
 }
 
-/// Zeroes 512 bytes of the index from the record with this value on, which include the next key.
-fn zero_sector(data: &Path, value: Value) -> Result<String> {
-    let (table, position) = Ledger::locate(data, "sst", value)?;
-    OpenOptions::new().write(true).open(&table)?.write_all_at(&[0; 512], position)?;
-    Ok(format!("{} is zeroed at byte {position}", damage::named(&table)))
+fn zero_sector(table: &Path, position: u64) -> Result<String> {
+    OpenOptions::new().write(true).open(table)?.write_all_at(&[0; 512], position)?;
+    Ok(format!("{} is zeroed at byte {position}", damage::named(table)))
 }
 
 fn wrong_clock(world: &mut World, tag: &str) -> Result<Box<dyn Active>> {
