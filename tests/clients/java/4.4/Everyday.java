@@ -25,13 +25,14 @@ import org.apache.kafka.common.serialization.ByteArraySerializer;
 /**
  * The load of the benchmark suite {@code everyday}: keyed JSON of 100 to 300 bytes.
  *
- * <p>Arguments: BOOTSTRAP TOPIC PRODUCERS GROUPS RATE WARM_UP_SECONDS SECONDS [NAME=VALUE...]. A rate
- * of 0 is unlimited, and the pairs are producer settings. Each group has one member. The first one
- * commits after every poll.
+ * <p>Arguments: BOOTSTRAP TOPIC PRODUCERS GROUPS RATE WARM_UP_SECONDS SECONDS [NAME=VALUE...]. A
+ * rate of 0 is unlimited, and the pairs are producer settings. Each group has one member. The first
+ * one commits after every poll.
  *
- * <p>It prints {@code connected}, {@code measuring}, {@code measured} and {@code finished}, at which
- * the caller reads the brokers' counters. It then waits for the end of its input, reads the topic if
- * no group has, and prints its figures as JSON. It fails if a record is refused, lost or repeated.
+ * <p>It prints {@code connected}, {@code measuring}, {@code measured} and {@code finished}, at
+ * which the caller reads the brokers' counters. It then waits for the end of its input, reads the
+ * topic if no group has, and prints its figures as JSON. It fails if a record is refused, lost or
+ * repeated.
  */
 public final class Everyday {
     private static final long SECOND = 1_000_000_000L;
