@@ -464,7 +464,7 @@ async fn a_partly_reopened_store_stays_offline() {
 
 #[tokio::test]
 async fn a_partition_that_is_catching_up_takes_no_part_of_a_response() {
-    assert_eq!(two_answers(alone_of_two("p", TOPIC), 2, 1), [vec![Q], vec![]]);
+    assert_eq!(two_answers(two_of_three("p", TOPIC), 3, 1), [vec![Q], vec![]]);
 }
 
 #[tokio::test]

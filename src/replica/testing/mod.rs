@@ -316,6 +316,11 @@ pub fn alone_of_two(name: &str, id: TopicId) -> Vec<MetadataRecord> {
     one_partition(name, id, partition(&[ME, OTHER], &[ME], ME))
 }
 
+/// A topic that does not need [`OTHER`] urgently, because a third replica is in sync.
+pub fn two_of_three(name: &str, id: TopicId) -> Vec<MetadataRecord> {
+    one_partition(name, id, partition(&[ME, OTHER, NodeId(102)], &[ME, NodeId(102)], ME))
+}
+
 /// A change of partition 0 of `TOPIC` to leader epoch and partition epoch `n`.
 pub fn change(n: i32) -> PartitionChange {
     PartitionChange { leader_epoch: Some(LeaderEpoch(n)), ..PartitionChange::new(TOPIC, 0, PartitionEpoch(n)) }
