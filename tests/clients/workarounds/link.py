@@ -40,7 +40,7 @@ class Link:
         asyncio.run_coroutine_threadsafe(move(), self.loop).result()
 
     async def serve(self, client_in: asyncio.StreamReader, client_out: asyncio.StreamWriter) -> None:
-        # A connection that was accepted just before `move` would keep its client on the old cluster.
+        # One that was accepted just before `move` would keep its client on the old cluster.
         if not self.server.is_serving():
             client_out.transport.abort()
             return
