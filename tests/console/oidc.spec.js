@@ -26,9 +26,11 @@ function balance(cluster, request, response) {
   const node = { start: 1, finish: 2 }[request.url.split("/").at(-1)] ?? 3;
   const ca = readFileSync(`${cluster.directory}/security/ca.pem`);
   const options = { method: request.method, headers: request.headers, ca, agent: false };
-  const upstream = https.request(cluster.url(node) + request.url.replace(PREFIX, ""), options, (result) =>
-    pipeline(result, response.writeHead(result.statusCode, result.headers), () => {}),
-  );
+  const upstream = https.request(cluster.url(node) + request.url.replace(PREFIX, ""), options, (result) => {
+    // The browser drops its requests when it leaves a page, and `pipeline` throws on a closed stream.
+    if (response.destroyed) result.destroy();
+    else pipeline(result, response.writeHead(result.statusCode, result.headers), () => {});
+  });
   request.pipe(upstream.on("error", () => response.destroy()));
 }
 
