@@ -13,19 +13,6 @@ const DECOMPRESSED_BYTES_MAX: usize = 256 << 20;
 /// The most bytes of records in a batch that the log stores and followers copy.
 pub(super) const RECORD_BYTES_MAX: usize = MESSAGE_BYTES_MAX as usize - HEADER_BYTES;
 
-/// A decoded batch of the log.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct DecodedBatch {
-    /// Offset of the first record.
-    pub base_offset: i64,
-    /// Offset of the last record, even if that record has been removed.
-    pub last_offset: i64,
-    /// The records with their offsets, in order. Empty if the batch is `skipped`.
-    pub records: Vec<(i64, CoordinatorRecord)>,
-    /// Whether this is a control batch or a transactional batch.
-    pub skipped: bool,
-}
-
 /// How a batch affects a shard.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum BatchKind {
@@ -39,10 +26,11 @@ pub(crate) enum BatchKind {
     Unknown,
 }
 
-/// A [`DecodedBatch`] that keeps the content of transactions.
+/// A decoded batch of the log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct LogBatch {
     pub base_offset: i64,
+    /// The offset of the last record, even if that record has been removed.
     pub last_offset: i64,
     pub kind: BatchKind,
     /// When the coordinator wrote it, in milliseconds since 1970; 0 if unknown.
@@ -66,19 +54,6 @@ impl LogBatch {
 
     pub fn record_bytes(&self) -> usize {
         self.records.iter().map(|(_, record)| record.batch_bytes()).sum()
-    }
-}
-
-impl From<DecodedBatch> for LogBatch {
-    fn from(batch: DecodedBatch) -> Self {
-        let kind = if batch.skipped { BatchKind::Unknown } else { BatchKind::Plain };
-        Self {
-            base_offset: batch.base_offset,
-            last_offset: batch.last_offset,
-            kind,
-            unix_ms: 0,
-            records: batch.records,
-        }
     }
 }
 
@@ -112,16 +87,6 @@ fn build<'a>(
         builder.push(unix_ms, Some(&record.key), record.value.as_deref(), &[]);
     }
     builder.build().expect("an append has records, and the event loop bounds their bytes").into_bytes()
-}
-
-/// Decodes the consecutive batches in `bytes`, and checks lengths, counts and checksums.
-pub fn decode_batches(bytes: &Bytes) -> Result<Vec<DecodedBatch>, BatchError> {
-    let without_transactions = |batch: LogBatch| {
-        let skipped = batch.kind != BatchKind::Plain;
-        let records = if skipped { Vec::new() } else { batch.records };
-        DecodedBatch { base_offset: batch.base_offset, last_offset: batch.last_offset, records, skipped }
-    };
-    Ok(LogBatch::decode_all(bytes)?.into_iter().map(without_transactions).collect())
 }
 
 fn decode_batch(batch: &RecordBatch) -> Result<LogBatch, BatchError> {
@@ -162,20 +127,20 @@ mod tests {
     fn batches_read_back_and_a_flipped_bit_does_not() {
         let records = [record("a", Some("1")), record("b", None), record("", Some(""))];
         let bytes = encode_batch(&records, 1_700_000_000_000);
-        let batches = decode_batches(&[&bytes[..], &bytes[..]].concat().into()).unwrap();
+        let batches = LogBatch::decode_all(&[&bytes[..], &bytes[..]].concat().into()).unwrap();
         assert_eq!(batches.len(), 2);
-        assert_eq!((batches[0].base_offset, batches[0].last_offset, batches[0].skipped), (0, 2, false));
+        assert_eq!((batches[0].base_offset, batches[0].last_offset, batches[0].kind), (0, 2, BatchKind::Plain));
         assert_eq!(batches[1].records.iter().map(|(_, r)| r.clone()).collect::<Vec<_>>(), records);
         let mut bad = bytes.to_vec();
         *bad.last_mut().unwrap() ^= 1;
-        assert!(decode_batches(&bad.into()).is_err());
+        assert!(LogBatch::decode_all(&bad.into()).is_err());
     }
 
     #[test]
     fn a_transactions_batch_is_not_taken_for_committed_offsets() {
         let mut builder = RecordBatchBuilder::new().producer(7, 0, 0).transactional(true);
         builder.push(0, Some(b"k"), Some(b"v"), &[]);
-        let batches = decode_batches(&builder.build().unwrap().into_bytes()).unwrap();
-        assert!(batches[0].skipped && batches[0].records.is_empty());
+        let batches = LogBatch::decode_all(&builder.build().unwrap().into_bytes()).unwrap();
+        assert_eq!(batches[0].kind, BatchKind::Transactional { producer_id: 7 });
     }
 }

@@ -4,7 +4,7 @@
 //!
 //! | state | meaning | leaves by |
 //! |---|---|---|
-//! | loading | [`EventLoop::load`] is given the log, batch by batch; no request is handled | [`EventLoop::loaded`] → active |
+//! | loading | [`EventLoop::replay`] is given the log, batch by batch; no request is handled | [`EventLoop::loaded`] → active |
 //! | active | requests, timers, appends, high watermarks | [`EventLoop::end`] consumes it |
 //! | stopped | active, but the shard's timers do not fire ([`EventLoop::set_standing`]); deferred responses still time out | [`EventLoop::set_standing`] → active |
 //! | read-only | below min ISR: no timer fires, writes are refused | `set_read_only` → active |
@@ -52,14 +52,14 @@ mod rewrite;
 
 pub(crate) use calls::Access;
 pub(super) use direct_write::{DirectAppend, DirectAppendError, DirectWrite};
-pub use rewrite::Rewriting;
+pub(crate) use rewrite::Rewriting;
 
 use super::batch::RECORD_BYTES_MAX;
 use super::effects::Effect;
 use super::live_keys::RewriteLimits;
 use super::shard::{When, Written};
 use super::{
-    Answer, Appended, CoordinatorError, CoordinatorRecord, CoordinatorShard, LiveKeys, Now, Output, RequestId,
+    Appended, CoordinatorError, CoordinatorRecord, CoordinatorShard, LiveKeys, Now, Output, RequestId, Response,
     encode_batch,
 };
 use bytes::Bytes;
@@ -132,7 +132,7 @@ type FinishCall = Box<dyn FnOnce(Result<(), CoordinatorError>) + Send>;
 
 /// A response that waits for a commit.
 enum Waiter<R> {
-    Request(Answer<R>),
+    Request(Response<R>),
     Call(FinishCall),
 }
 
@@ -162,7 +162,7 @@ pub struct EventLoop<S: CoordinatorShard> {
     held: Held,
     deferred: VecDeque<Deferred<S::Response>>,
     outstanding: BTreeSet<RequestId>,
-    answers: Vec<Answer<S::Response>>,
+    responses: Vec<Response<S::Response>>,
     live: LiveKeys,
     /// The next log start offset, and the sequence that must be committed before the start moves.
     rewriting: Option<(i64, u64)>,
@@ -198,7 +198,7 @@ impl<S: CoordinatorShard> EventLoop<S> {
             uncommitted_bytes: 0,
             deferred: VecDeque::new(),
             outstanding: BTreeSet::new(),
-            answers: Vec::new(),
+            responses: Vec::new(),
             live: LiveKeys::default(),
             rewriting: None,
             unknown_records: 0,
@@ -218,8 +218,8 @@ impl<S: CoordinatorShard> EventLoop<S> {
         Self { coordinator_epoch, ..self }
     }
 
-    /// Ends the load. Call it after passing the whole log to [`load`](Self::load), and before the
-    /// first request.
+    /// Ends the load. Call it after passing the whole log to `replay`, and before the first
+    /// request.
     pub fn loaded(&mut self, now: Now) {
         self.loaded_sequence = self.next_sequence;
         self.run(now, |shard, out| shard.loaded(now, out));
@@ -248,7 +248,7 @@ impl<S: CoordinatorShard> EventLoop<S> {
     /// Handles one request. `request_id` must not have been used before.
     pub fn handle(&mut self, now: Now, request_id: RequestId, request: S::Request) {
         if let Err(error) = self.admit(S::record_bytes(&request)) {
-            self.answers.push(Answer { request: request_id, result: Err(error) });
+            self.responses.push(Response { request: request_id, result: Err(error) });
             return;
         }
         self.outstanding.insert(request_id);
@@ -417,19 +417,19 @@ impl<S: CoordinatorShard> EventLoop<S> {
     }
 
     /// Takes the responses that have become ready since the last call.
-    pub fn take_answers(&mut self) -> Vec<Answer<S::Response>> {
-        std::mem::take(&mut self.answers)
+    pub fn take_responses(&mut self) -> Vec<Response<S::Response>> {
+        std::mem::take(&mut self.responses)
     }
 
     /// Ends the loop, for example after a loss of leadership. Every waiting request fails with
     /// `error`.
-    pub fn end(mut self, error: CoordinatorError) -> Vec<Answer<S::Response>> {
+    pub fn end(mut self, error: CoordinatorError) -> Vec<Response<S::Response>> {
         for deferred in std::mem::take(&mut self.deferred) {
             self.finish(deferred.waiter, Err(error));
         }
         let waiting = std::mem::take(&mut self.outstanding);
-        self.answers.extend(waiting.into_iter().map(|request| Answer { request, result: Err(error) }));
-        self.answers
+        self.responses.extend(waiting.into_iter().map(|request| Response { request, result: Err(error) }));
+        self.responses
     }
 
     fn is_settled(&self) -> bool {
@@ -453,10 +453,10 @@ impl<S: CoordinatorShard> EventLoop<S> {
         }
         self.resize_reservation();
         self.queue_effects();
-        for (request, result, when) in out.answers {
+        for (request, result, when) in out.responses {
             match when {
-                When::Now => self.answer(request, result),
-                When::Committed => self.defer(now, Waiter::Request(Answer { request, result })),
+                When::Now => self.respond(request, result),
+                When::Committed => self.defer(now, Waiter::Request(Response { request, result })),
             }
         }
         returned
@@ -473,7 +473,7 @@ impl<S: CoordinatorShard> EventLoop<S> {
 
     fn finish(&mut self, waiter: Waiter<S::Response>, outcome: Result<(), CoordinatorError>) {
         match waiter {
-            Waiter::Request(response) => self.answer(response.request, outcome.and(response.result)),
+            Waiter::Request(response) => self.respond(response.request, outcome.and(response.result)),
             Waiter::Call(finish) => finish(outcome),
         }
     }
@@ -493,10 +493,10 @@ impl<S: CoordinatorShard> EventLoop<S> {
         self.unwritten.push_back(unwritten);
     }
 
-    fn answer(&mut self, request: RequestId, result: Result<S::Response, CoordinatorError>) {
+    fn respond(&mut self, request: RequestId, result: Result<S::Response, CoordinatorError>) {
         // Drops a second response to the same request, as when a write commits after its timeout.
         if self.outstanding.remove(&request) {
-            self.answers.push(Answer { request, result });
+            self.responses.push(Response { request, result });
         }
     }
 }

@@ -10,7 +10,7 @@
 //! | [`EventLoop`] | batches a shard's records and holds responses until they commit; no I/O |
 //! | [`CoordinatorRuntime`] | one task per led partition, which drives an [`EventLoop`] |
 //! | [`Effects`] | I/O and long computations that a shard hands to the runtime |
-//! | [`CoordinatorLog`] | the log under it: [`ReplicaLog`] in a broker, [`MemoryLog`] in tests |
+//! | [`CoordinatorLog`] | the log under it: [`ReplicaLog`] in a broker, `MemoryLog` in tests |
 //! | [`Coordinator`] | owns a runtime; the type that the handlers call |
 //! | [`Elections`] | loads and unloads a coordinator's shards as partition leadership changes |
 //! | [`LiveKeys`] | rewrites the latest record of each key, in place of a log cleaner |
@@ -26,7 +26,7 @@
 //! `elections/tests/second_coordinator.rs` is a small working example of steps 1 and 2.
 //!
 //! 1. **Shard.** In a new folder beside `group/`, implement [`CoordinatorShard`]: the requests, the
-//!    records and their replay. Respond to a write with [`Output::answer_written`], and keep
+//!    records and their replay. Respond to a write with [`Output::respond_written`], and keep
 //!    deadlines in [`Timers`]. See `group/shard.rs`. All coordinators share `error.rs`.
 //! 2. **Coordinator.** Write a type that owns a [`CoordinatorRuntime`], whose [`RuntimeConfig`]
 //!    names the topic, and implement [`Coordinator`] for it. Its methods hash a key over
@@ -46,7 +46,7 @@
 //!    writes, require a finalized feature level first.
 //! 6. **Memory.** Each runtime has its own pools, so divide the coordinators' share of memory
 //!    (`config/memory.rs`) in `server/settings.rs`. Limit the stored state in `state_budget.rs`.
-//! 7. **Tests.** Test the shard on a [`MemoryLog`], and failover in the cluster simulation. See
+//! 7. **Tests.** Test the shard on a `MemoryLog`, and failover in the cluster simulation. See
 //!    `simulation/cluster/offsets.rs`.
 //!
 //! # When a write takes effect
@@ -86,6 +86,7 @@ pub mod group;
 mod live_keys;
 mod loads;
 mod log;
+#[cfg(test)]
 mod memory_log;
 #[cfg(test)]
 mod mutations;
@@ -97,23 +98,24 @@ mod shard;
 mod timers;
 pub mod transaction;
 
-pub use batch::{DecodedBatch, decode_batches, encode_batch};
+pub use batch::encode_batch;
 pub use effects::Effects;
 #[cfg(test)]
 pub(crate) use effects::{Completion, Effect};
 pub use elections::{Coordinator, Elections};
 pub use error::CoordinatorError;
-pub(crate) use event_loop::Access;
-pub use event_loop::{EventLoop, LoopLimits, Rewriting};
+pub(crate) use event_loop::{Access, Rewriting};
+pub use event_loop::{EventLoop, LoopLimits};
 pub use group::GroupElections;
 pub use live_keys::{LiveKeys, RewriteLimits};
 pub use log::{AppendError, Appended, CoordinatorLog, LogBounds, ReadError};
-pub use memory_log::MemoryLog;
+#[cfg(test)]
+pub(crate) use memory_log::MemoryLog;
 pub use replica_log::ReplicaLog;
 #[cfg(any(test, feature = "testing"))]
 pub use runtime::REWRITE_EAGERLY;
 pub use runtime::{CoordinatorRuntime, RuntimeConfig};
 pub use shard::{
-    Answer, CoordinatorRecord, CoordinatorShard, DecodeError, Now, Output, RequestId, ShardFactory, ShardOutput,
+    CoordinatorRecord, CoordinatorShard, DecodeError, Now, Output, RequestId, Response, ShardFactory, ShardOutput,
 };
 pub use timers::Timers;

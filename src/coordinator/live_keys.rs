@@ -251,7 +251,7 @@ impl LiveKeys {
     }
 
     /// Whether a log from `start` to `end` holds too many dead records, or too many dead bytes.
-    pub fn wants_rewriting(&self, start: i64, end: i64, limits: &RewriteLimits) -> bool {
+    pub fn needs_rewriting(&self, start: i64, end: i64, limits: &RewriteLimits) -> bool {
         let records = end.saturating_sub(start);
         let signed = |number: usize| i64::try_from(number).unwrap_or(i64::MAX);
         let mostly_dead =

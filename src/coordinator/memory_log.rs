@@ -1,6 +1,7 @@
 //! An in-memory [`CoordinatorLog`] for tests.
 
-use super::{AppendError, Appended, CoordinatorLog, LogBounds, ReadError, decode_batches};
+use super::batch::LogBatch;
+use super::{AppendError, Appended, CoordinatorLog, LogBounds, ReadError};
 use bytes::{Bytes, BytesMut};
 use parking_lot::Mutex;
 use rookery_raft::ids::LeaderEpoch;
@@ -82,8 +83,7 @@ impl MemoryLog {
         }
     }
 
-    #[cfg(test)]
-    pub(crate) fn set_below_min_isr(&self, partition: i32, is_below: bool) {
+    pub fn set_below_min_isr(&self, partition: i32, is_below: bool) {
         self.partitions.lock().get_mut(&partition).unwrap().is_below_min_isr = is_below;
     }
 
@@ -125,7 +125,7 @@ impl CoordinatorLog for MemoryLog {
         if p.is_below_min_isr {
             return Err(AppendError::Refused("too few in-sync replicas".to_owned()));
         }
-        let decoded = decode_batches(&batch).map_err(|e| AppendError::Failed(e.to_string()))?;
+        let decoded = LogBatch::decode_all(&batch).map_err(|e| AppendError::Failed(e.to_string()))?;
         let [only] = decoded.as_slice() else {
             return Err(AppendError::Failed("expected exactly one batch".to_owned()));
         };

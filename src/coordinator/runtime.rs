@@ -320,13 +320,13 @@ impl<S: CoordinatorShard, L: CoordinatorLog> CoordinatorRuntime<S, L> {
         requests: mpsc::Sender<Command<S>>,
         command: impl FnOnce(oneshot::Sender<Result<T, CoordinatorError>>) -> Command<S>,
     ) -> Result<T, CoordinatorError> {
-        let (reply, answer) = oneshot::channel();
+        let (reply, result) = oneshot::channel();
         if requests.capacity() == 0 {
             metrics::counter!("rookery_coordinator_queue_full_total", "topic" => self.config.topic).increment(1);
         }
         // Both channels close when the task ends, which it does when the leadership ends.
         requests.send(command(reply)).await.map_err(|_| CoordinatorError::NotCoordinator)?;
-        answer.await.unwrap_or(Err(CoordinatorError::NotCoordinator))
+        result.await.unwrap_or(Err(CoordinatorError::NotCoordinator))
     }
 
     /// Unloads all partitions and waits for their tasks.

@@ -51,12 +51,12 @@ pub enum DecodeError {
         version: i16,
     },
     /// The record is truncated or invalid.
-    #[error("record of type {record_type}: {why}")]
+    #[error("record of type {record_type}: {reason}")]
     Malformed {
         /// The type in the key; -1 if the key is too short to have one.
         record_type: i16,
         /// What is wrong with the record.
-        why: String,
+        reason: String,
     },
 }
 
@@ -69,7 +69,7 @@ pub(super) enum When {
 
 /// The response to one request.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Answer<R> {
+pub struct Response<R> {
     /// The request that it belongs to.
     pub request: RequestId,
     /// The response, or the error.
@@ -94,7 +94,7 @@ pub type ShardOutput<S> = Output<<S as CoordinatorShard>::Change, <S as Coordina
 pub struct Output<C, R> {
     /// The records, each with whether a batch may end after it.
     pub(super) changes: Vec<(Written<C>, bool)>,
-    pub(super) answers: Vec<(RequestId, Result<R, CoordinatorError>, When)>,
+    pub(super) responses: Vec<(RequestId, Result<R, CoordinatorError>, When)>,
     pub(super) settled: bool,
     pub(super) is_read_only: bool,
     pub(super) coordinator_epoch: i32,
@@ -106,7 +106,7 @@ impl<C, R> Default for Output<C, R> {
     fn default() -> Self {
         Self {
             changes: Vec::new(),
-            answers: Vec::new(),
+            responses: Vec::new(),
             settled: true,
             is_read_only: false,
             coordinator_epoch: 0,
@@ -142,32 +142,32 @@ impl<C, R> Output<C, R> {
     }
 
     /// Responds at once. The response must report nothing that a failover could undo.
-    pub fn answer(&mut self, request: RequestId, response: R) {
-        self.answers.push((request, Ok(response), When::Now));
+    pub fn respond(&mut self, request: RequestId, response: R) {
+        self.responses.push((request, Ok(response), When::Now));
     }
 
     /// Refuses at once.
     pub fn refuse(&mut self, request: RequestId, error: CoordinatorError) {
-        self.answers.push((request, Err(error), When::Now));
+        self.responses.push((request, Err(error), When::Now));
     }
 
     /// Responds once everything that this event wrote is committed, or at once if it wrote nothing.
-    /// A removal needs [`answer_stable`](Self::answer_stable): its retry writes nothing, although
+    /// A removal needs [`respond_stable`](Self::respond_stable): its retry writes nothing, although
     /// the first attempt may be uncommitted.
-    pub fn answer_written(&mut self, request: RequestId, response: R) {
+    pub fn respond_written(&mut self, request: RequestId, response: R) {
         let when = if self.changes.is_empty() { When::Now } else { When::Committed };
-        self.answers.push((request, Ok(response), when));
+        self.responses.push((request, Ok(response), when));
     }
 
     /// Responds once everything written so far, also by earlier events, is committed.
-    pub fn answer_stable(&mut self, request: RequestId, response: R) {
-        self.answers.push((request, Ok(response), When::Committed));
+    pub fn respond_stable(&mut self, request: RequestId, response: R) {
+        self.responses.push((request, Ok(response), When::Committed));
     }
 
     /// Refuses once everything written so far is committed: for an error that reports as absent
     /// what an uncommitted record may have removed.
     pub(crate) fn refuse_stable(&mut self, request: RequestId, error: CoordinatorError) {
-        self.answers.push((request, Err(error), When::Committed));
+        self.responses.push((request, Err(error), When::Committed));
     }
 
     /// Holds back the result of this [`Access::Read`](crate::Access::Read) until everything written

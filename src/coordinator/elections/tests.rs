@@ -4,6 +4,7 @@ use super::*;
 use crate::CoordinatorError;
 use crate::group::{CommittedPartition, CommittedTopic, OffsetCommitRequest};
 use crate::group::{FetchTopic, GroupConfig, GroupCoordinator, GroupElections, OffsetFetchRequest};
+use rookery_base::state_budget::{StateBudget, StateKind};
 use rookery_raft::ids::NodeId;
 use rookery_raft::record::{ConfigResource, MetadataRecord};
 use rookery_replica::testing::*;
@@ -38,7 +39,12 @@ impl Fixture {
         let (store, mut log, clock) = (store(), Log::new(), Arc::new(TestClock::default()));
         let replicas = start_with_clock(&store, clock.clone());
         log.register(&replicas, 1);
-        let groups = Arc::new(GroupCoordinator::new(GroupConfig::default(), || 7));
+        let groups = Arc::new(GroupCoordinator::new(
+            GroupConfig::default(),
+            Default::default(),
+            || 7,
+            StateBudget::unlimited(StateKind::Groups),
+        ));
         let elections = Arc::new(GroupElections::new(replicas.clone(), groups.clone()));
         let stop = CancellationToken::new();
         tokio::spawn(elections.clone().run(stop.clone()));

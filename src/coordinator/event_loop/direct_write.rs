@@ -50,7 +50,7 @@ impl<S: CoordinatorShard> EventLoop<S> {
         match self.append_and_replay(now, write) {
             Ok(response) => self.reply_when_committed(now, Ok(response), reply),
             Err(DirectAppendError::Refused(error)) => drop(reply.send(Ok(Err(error)))),
-            Err(DirectAppendError::Failed(why)) => return Err(why),
+            Err(DirectAppendError::Failed(reason)) => return Err(reason),
         }
         self.advance(now);
         Ok(())

@@ -2,21 +2,16 @@
 
 use super::{Batch, EventLoop};
 use crate::batch::{BatchKind, LogBatch};
-use crate::{CoordinatorShard, DecodeError, DecodedBatch};
+use crate::{CoordinatorShard, DecodeError};
 
 impl<S: CoordinatorShard> EventLoop<S> {
-    /// Replays one batch of the log. A batch above the high watermark counts as in flight: the
-    /// leader never truncates it, but it is not committed yet.
-    pub fn load(&mut self, batch: DecodedBatch) -> Result<(), DecodeError> {
-        self.replay(batch.into())
-    }
-
-    /// Tells the shard that records may be lost after those loaded so far.
+    /// Notifies the shard that records may be lost after those loaded so far.
     pub fn load_hole(&mut self) {
         self.shard.replay_hole();
     }
 
-    /// Like [`load`](Self::load), also for transactional batches and markers.
+    /// Replays one batch of the log. A batch above the high watermark counts as in flight: the
+    /// leader never truncates it, but it is not committed yet.
     pub(crate) fn replay(&mut self, batch: LogBatch) -> Result<(), DecodeError> {
         self.live.replayed(&batch);
         let mut changes = Vec::new();

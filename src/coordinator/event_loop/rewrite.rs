@@ -1,12 +1,12 @@
 //! One step of latest-key rewriting. [`LiveKeys`](crate::LiveKeys) has the rules.
 
 use super::{EventLoop, Unwritten};
+use crate::CoordinatorShard;
 use crate::batch::LogBatch;
-use crate::{CoordinatorShard, DecodedBatch};
 
 /// The result of [`EventLoop::rewrite`] for a prefix of the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Rewriting {
+pub(crate) enum Rewriting {
     /// Copies of its live records were emitted. [`EventLoop::log_start_due`] reports when the log
     /// start may move.
     Emitted,
@@ -17,19 +17,14 @@ pub enum Rewriting {
 impl<S: CoordinatorShard> EventLoop<S> {
     /// Whether the log should be rewritten from its start, `log_start`. False while another rewrite
     /// is in progress.
-    pub fn wants_rewriting(&self, log_start: i64) -> bool {
+    pub fn needs_rewriting(&self, log_start: i64) -> bool {
         self.rewriting.is_none()
             && self.uncommitted_bytes <= self.limits.rewrite.bytes_per_step
-            && self.live.wants_rewriting(log_start, self.end_offset, &self.limits.rewrite)
+            && self.live.needs_rewriting(log_start, self.end_offset, &self.limits.rewrite)
     }
 
     /// Emits copies of the live records in `batches`, which must be the first batches of the log.
-    pub fn rewrite(&mut self, batches: Vec<DecodedBatch>) -> Rewriting {
-        self.rewrite_batches(batches.into_iter().map(LogBatch::from).collect())
-    }
-
-    /// Like [`rewrite`](Self::rewrite), also for transactional batches and markers.
-    pub(crate) fn rewrite_batches(&mut self, batches: Vec<LogBatch>) -> Rewriting {
+    pub(crate) fn rewrite(&mut self, batches: Vec<LogBatch>) -> Rewriting {
         let mut upto = None;
         for batch in batches {
             // The log can hold a batch whose append is not reported yet. Its records have no

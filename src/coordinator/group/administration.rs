@@ -34,8 +34,8 @@ impl GroupShard {
     }
 
     pub(super) fn list(&self, filter: &ListGroupsFilter) -> Vec<ListedGroup> {
-        let passes = |wanted: &[String], name: &str| {
-            wanted.is_empty() || wanted.iter().any(|wanted| wanted.trim().eq_ignore_ascii_case(name))
+        let passes = |requested: &[String], name: &str| {
+            requested.is_empty() || requested.iter().any(|value| value.trim().eq_ignore_ascii_case(name))
         };
         let (first, limit) = filter.page();
         let classic = self.groups.iter_from(first).map(|group| ListedGroup {

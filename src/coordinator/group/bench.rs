@@ -2,9 +2,10 @@
 
 use super::records::GroupChange;
 use super::*;
+use crate::batch::LogBatch;
 use crate::{
     Access, Appended, CoordinatorError, CoordinatorRecord, CoordinatorShard, EventLoop, LoopLimits, Now, RequestId,
-    Rewriting, ShardOutput, decode_batches, encode_batch,
+    Rewriting, ShardOutput, encode_batch,
 };
 use bytes::{Bytes, BytesMut};
 use rand::SeedableRng;
@@ -18,7 +19,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::oneshot;
 
-pub(super) type Answered = Result<GroupResponse, CoordinatorError>;
+pub(super) type GroupResult = Result<GroupResponse, CoordinatorError>;
 
 pub(super) struct Bench {
     pub event_loop: EventLoop<GroupShard>,
@@ -38,10 +39,10 @@ pub(super) struct Bench {
     pub high_watermark: i64,
     /// While set, the high watermark does not advance.
     pub held: bool,
-    pub answers: BTreeMap<RequestId, Answered>,
+    pub responses: BTreeMap<RequestId, GroupResult>,
     /// The number of failovers so far, and that number at the time of each response.
     pub fail_overs: u64,
-    pub answered_after: BTreeMap<RequestId, u64>,
+    pub responded_after: BTreeMap<RequestId, u64>,
     next_request: RequestId,
     seed: u64,
 }
@@ -64,7 +65,7 @@ impl Bench {
     pub fn with(config: GroupConfig, limits: LoopLimits, seed: u64) -> Self {
         let now = Now { monotonic: Duration::ZERO, unix_ms: 1_700_000_000_000 };
         let budget = StateBudget::unlimited(StateKind::Groups);
-        let shard = GroupShard::with_budget(Arc::new(config.clone()), StdRng::seed_from_u64(seed), &budget);
+        let shard = GroupShard::new(Arc::new(config.clone()), StdRng::seed_from_u64(seed), &budget);
         let mut event_loop = EventLoop::new(shard, limits.clone());
         event_loop.loaded(now);
         Self {
@@ -80,9 +81,9 @@ impl Bench {
             log_start: 0,
             high_watermark: 0,
             held: false,
-            answers: BTreeMap::new(),
+            responses: BTreeMap::new(),
             fail_overs: 0,
-            answered_after: BTreeMap::new(),
+            responded_after: BTreeMap::new(),
             next_request: 0,
             seed,
         }
@@ -93,7 +94,7 @@ impl Bench {
     }
 
     pub fn append_raw(&mut self, bytes: &Bytes) -> Appended {
-        let decoded = decode_batches(bytes).unwrap();
+        let decoded = LogBatch::decode_all(bytes).unwrap();
         let base_offset = self.log_end();
         let last_offset = base_offset + decoded[0].last_offset;
         let mut placed = BytesMut::from(&bytes[..]);
@@ -126,9 +127,9 @@ impl Bench {
     }
 
     pub fn collect(&mut self) {
-        for answer in self.event_loop.take_answers() {
-            self.answered_after.insert(answer.request, self.fail_overs);
-            assert!(self.answers.insert(answer.request, answer.result).is_none(), "answered twice");
+        for response in self.event_loop.take_responses() {
+            self.responded_after.insert(response.request, self.fail_overs);
+            assert!(self.responses.insert(response.request, response.result).is_none(), "two responses to one request");
         }
     }
 
@@ -156,7 +157,7 @@ impl Bench {
     }
 
     /// Sends a request and settles. Panics unless that yields the response.
-    pub fn ask(&mut self, request: GroupRequest) -> Answered {
+    pub fn ask(&mut self, request: GroupRequest) -> GroupResult {
         let id = self.send(request);
         self.settle();
         self.take(id).expect("answered at once")
@@ -194,8 +195,8 @@ impl Bench {
         result.try_recv().expect("the records are committed").expect("the call is admitted")
     }
 
-    pub fn take(&mut self, id: RequestId) -> Option<Answered> {
-        self.answers.remove(&id)
+    pub fn take(&mut self, id: RequestId) -> Option<GroupResult> {
+        self.responses.remove(&id)
     }
 
     /// Advances the clock, and fires each deadline on the way.
@@ -226,16 +227,15 @@ impl Bench {
         }
         self.seed += 1;
         self.fail_overs += 1;
-        let shard =
-            GroupShard::with_budget(Arc::new(self.config.clone()), StdRng::seed_from_u64(self.seed), &self.budget)
-                .with_protocol_configs(self.protocol_configs.clone());
+        let shard = GroupShard::new(Arc::new(self.config.clone()), StdRng::seed_from_u64(self.seed), &self.budget)
+            .with_protocol_configs(self.protocol_configs.clone());
         let old = std::mem::replace(&mut self.event_loop, EventLoop::new(shard, self.limits.clone()));
-        for answer in old.end(CoordinatorError::NotCoordinator) {
-            assert!(self.answers.insert(answer.request, answer.result).is_none(), "answered twice");
+        for response in old.end(CoordinatorError::NotCoordinator) {
+            assert!(self.responses.insert(response.request, response.result).is_none(), "two responses to one request");
         }
         for (_, _, bytes) in &self.log {
-            for batch in decode_batches(bytes).unwrap() {
-                self.event_loop.load(batch).unwrap();
+            for batch in LogBatch::decode_all(bytes).unwrap() {
+                self.event_loop.replay(batch).unwrap();
             }
         }
         self.event_loop.high_watermark(self.now, known_high_watermark);
@@ -264,7 +264,7 @@ impl Bench {
 
     /// Runs one step of latest-key rewriting, as the runtime does. `false` if none is due.
     pub fn rewrite(&mut self) -> bool {
-        if !self.event_loop.wants_rewriting(self.log_start) {
+        if !self.event_loop.needs_rewriting(self.log_start) {
             return false;
         }
         let mut prefix = Vec::new();
@@ -274,7 +274,7 @@ impl Bench {
                 break;
             }
             size += bytes.len();
-            prefix.extend(decode_batches(bytes).unwrap());
+            prefix.extend(LogBatch::decode_all(bytes).unwrap());
         }
         assert_eq!(self.event_loop.rewrite(prefix), Rewriting::Emitted);
         true
@@ -289,7 +289,7 @@ impl Bench {
     }
 
     pub fn records(&self) -> Vec<CoordinatorRecord> {
-        let batches = self.log.iter().flat_map(|(_, _, bytes)| decode_batches(bytes).unwrap());
+        let batches = self.log.iter().flat_map(|(_, _, bytes)| LogBatch::decode_all(bytes).unwrap());
         batches.flat_map(|batch| batch.records).map(|(_, record)| record).collect()
     }
 
@@ -342,7 +342,7 @@ impl Bench {
     pub fn joined(&mut self, id: RequestId) -> JoinGroupResponse {
         match self.take(id) {
             Some(Ok(GroupResponse::Join(response))) => response,
-            other => panic!("no JoinGroup answer but {other:?}"),
+            other => panic!("expected a JoinGroup response, got {other:?}"),
         }
     }
 

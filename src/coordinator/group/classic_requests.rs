@@ -14,7 +14,7 @@ impl GroupShard {
     pub(super) fn join(&mut self, now: Now, request: RequestId, join: JoinGroupRequest, out: &mut Out) {
         let member_id = join.member_id.clone();
         if let Err(error) = self.try_join(now, request, join, out) {
-            out.answer(request, GroupResponse::Join(JoinGroupResponse::refused(member_id, error)));
+            out.respond(request, GroupResponse::Join(JoinGroupResponse::refused(member_id, error)));
         }
     }
 
@@ -34,7 +34,7 @@ impl GroupShard {
         if self.groups.modern(&group_id).is_some_and(|group| !group.is_empty() || !group.group_type().commits_offsets())
         {
             let response = self.with_consumer_group(now, &group_id, out, |group, cx| group.classic_join(cx, join));
-            out.answer_stable(
+            out.respond_stable(
                 request,
                 GroupResponse::Join(response.ok_or(CoordinatorError::InconsistentGroupProtocol)?),
             );
@@ -63,7 +63,7 @@ impl GroupShard {
     pub(super) fn sync(&mut self, now: Now, request: RequestId, sync: SyncGroupRequest, out: &mut Out) {
         let group_id = sync.group_id.clone();
         match self.with_consumer_group(now, &group_id, out, |group, cx| group.classic_sync(cx, &sync)) {
-            Some(Ok(response)) => out.answer_stable(request, GroupResponse::Sync(response)),
+            Some(Ok(response)) => out.respond_stable(request, GroupResponse::Sync(response)),
             Some(Err(error)) => out.refuse(request, error),
             // The Java client does not retry COORDINATOR_LOAD_IN_PROGRESS in a SyncGroup.
             None if !self.admit_sync(&sync) => out.refuse(request, CoordinatorError::CoordinatorNotAvailable),
@@ -87,7 +87,7 @@ impl GroupShard {
             group.check_assigned_topics(cx, &heartbeat.member_id, &image.topics)
         });
         match classic.or_else(|| self.classic_heartbeat_to_consumer_group(now, heartbeat, out)) {
-            Some(Ok(())) => out.answer(request, GroupResponse::Heartbeat),
+            Some(Ok(())) => out.respond(request, GroupResponse::Heartbeat),
             Some(Err(error)) => out.refuse(request, error),
             None => out.refuse(request, CoordinatorError::UnknownMemberId),
         }
@@ -101,7 +101,7 @@ impl GroupShard {
             self.with_group(now, &group_id, out, |group, cx| group.leave(cx, members))
         };
         match left {
-            Some(left) => out.answer_stable(request, GroupResponse::Leave(left)),
+            Some(left) => out.respond_stable(request, GroupResponse::Leave(left)),
             None => out.refuse(request, CoordinatorError::UnknownMemberId),
         }
         self.forget_if_never_used(&group_id);

@@ -72,7 +72,7 @@ impl GroupShard {
             topics.iter().any(|(name, id)| name == topic && may_be_same(*id, value.topic_id))
         };
         self.drop_offsets(is_of, out);
-        out.answer_written(request, GroupResponse::TopicsDeleted);
+        out.respond_written(request, GroupResponse::TopicsDeleted);
     }
 
     /// A tombstone drops every value of its key, pending ones too, so all of them must be stale.

@@ -12,7 +12,7 @@ use crate::{
 use futures_util::future::join_all;
 use rand::SeedableRng;
 use rand::rngs::StdRng;
-use rookery_base::state_budget::{StateBudget, StateKind};
+use rookery_base::state_budget::StateBudget;
 use rookery_protocol::topics::GROUP_METADATA_TOPIC;
 use rookery_raft::delta::MetadataDelta;
 use rookery_raft::ids::{LeaderEpoch, NodeId, TopicId, TopicName};
@@ -50,28 +50,15 @@ macro_rules! expect {
     ($response:expr, $pattern:pat => $value:expr) => {
         match $response {
             $pattern => $value,
-            other => unreachable!("a shard answers in kind, not with {other:?}"),
+            other => unreachable!("the response does not match the request: {other:?}"),
         }
     };
 }
 
 impl<L: CoordinatorLog> GroupCoordinator<L> {
-    /// Creates a coordinator without shards. `random` seeds the member ids.
-    pub fn new(config: GroupConfig, random: impl Fn() -> u64 + Send + Sync + 'static) -> Self {
-        Self::with_budget(config, random, StateBudget::unlimited(StateKind::Groups))
-    }
-
-    /// Like [`new`](Self::new), with the groups and offsets of all shards counted against `budget`.
-    pub fn with_budget(
-        config: GroupConfig,
-        random: impl Fn() -> u64 + Send + Sync + 'static,
-        budget: StateBudget,
-    ) -> Self {
-        Self::with_protocol_configs(config, ProtocolConfigs::default(), random, budget)
-    }
-
-    /// Like [`with_budget`](Self::with_budget), with the broker's settings for modern groups.
-    pub fn with_protocol_configs(
+    /// Creates a coordinator without shards. `random` seeds the member ids. The groups and offsets
+    /// of all shards count against `budget`.
+    pub fn new(
         config: GroupConfig,
         protocol_configs: ProtocolConfigs,
         random: impl Fn() -> u64 + Send + Sync + 'static,
@@ -85,7 +72,7 @@ impl<L: CoordinatorLog> GroupCoordinator<L> {
         let protocol_configs = Arc::new(protocol_configs);
         let shared_configs = protocol_configs.clone();
         let factory = move |_partition| {
-            GroupShard::with_budget(config.clone(), StdRng::seed_from_u64(random()), &budget)
+            GroupShard::new(config.clone(), StdRng::seed_from_u64(random()), &budget)
                 .with_record_limit(shared.clone())
                 .with_protocol_configs(shared_configs.clone())
         };
@@ -208,8 +195,8 @@ impl<L: CoordinatorLog> GroupCoordinator<L> {
     /// OffsetFetch for one group.
     pub async fn fetch_offsets(&self, request: OffsetFetchRequest) -> Result<Vec<FetchedTopic>, CoordinatorError> {
         let group_id = request.group_id.clone();
-        let answer = self.route_any_id(&group_id, GroupRequest::FetchOffsets(request)).await;
-        let response = answer.map_err(|error| match error {
+        let result = self.route_any_id(&group_id, GroupRequest::FetchOffsets(request)).await;
+        let response = result.map_err(|error| match error {
             // Consumers before 3.9 treat COORDINATOR_NOT_AVAILABLE as fatal here.
             CoordinatorError::CoordinatorNotAvailable => CoordinatorError::CoordinatorLoadInProgress,
             error => error,

@@ -49,7 +49,7 @@ impl GroupShard {
     pub(super) fn commit_offsets(&mut self, now: Now, request: RequestId, commit: OffsetCommitRequest, out: &mut Out) {
         let api_version = if commit.knows_group_id_not_found { 9 } else { 8 };
         let error = match self.apply_commit(now, commit, api_version, out) {
-            Ok(result) => return out.answer_written(request, GroupResponse::CommitOffsets(result)),
+            Ok(result) => return out.respond_written(request, GroupResponse::CommitOffsets(result)),
             Err(ErrorCode::CoordinatorLoadInProgress) => CoordinatorError::CoordinatorLoadInProgress,
             Err(ErrorCode::FencedInstanceId) => CoordinatorError::FencedInstanceId,
             Err(ErrorCode::GroupIdNotFound) => CoordinatorError::GroupIdNotFound,
@@ -162,7 +162,7 @@ impl GroupShard {
             return out.refuse(request, CoordinatorError::CoordinatorLoadInProgress);
         }
         let response = GroupResponse::FetchOffsets(offsets.topics);
-        if stable { out.answer_stable(request, response) } else { out.answer(request, response) }
+        if stable { out.respond_stable(request, response) } else { out.respond(request, response) }
     }
 
     /// Whether a fetch reads the latest values, so that its response must wait for their commit.
@@ -255,7 +255,7 @@ impl GroupShard {
             let error = used.then_some(CoordinatorError::GroupSubscribedToTopic);
             result.push((topic, partitions.into_iter().map(|partition| (partition, error)).collect()));
         }
-        out.answer_stable(request, GroupResponse::DeleteOffsets(result));
+        out.respond_stable(request, GroupResponse::DeleteOffsets(result));
     }
 
     /// Writes a tombstone for every offset of a group, pending ones included.

@@ -196,7 +196,7 @@ pub(super) fn encoded_group_bytes(value: &GroupMetadata) -> usize {
 /// The change in a record; `None` for a type this version does not know.
 pub(super) fn decode(record: &CoordinatorRecord) -> Result<Option<GroupChange>, DecodeError> {
     let record_type = record.key.clone().try_get_i16().unwrap_or(-1);
-    let malformed = |why: wire::DecodeError| DecodeError::Malformed { record_type, why: why.to_string() };
+    let malformed = |reason: wire::DecodeError| DecodeError::Malformed { record_type, reason: reason.to_string() };
     match CoordinatorKey::decode(record.key.clone()).map_err(malformed)? {
         CoordinatorKey::OffsetCommit(key) => {
             let value = read_value(record, record_type)?.map(|value| decode_offset(value, record));
@@ -205,7 +205,7 @@ pub(super) fn decode(record: &CoordinatorRecord) -> Result<Option<GroupChange>, 
         }
         CoordinatorKey::GroupMetadata(key) => {
             let value = read_value(record, record_type)?.map(decode_group).transpose();
-            let value = value.map_err(|why| DecodeError::Malformed { record_type, why: why.to_owned() })?;
+            let value = value.map_err(|reason| DecodeError::Malformed { record_type, reason: reason.to_owned() })?;
             Ok(Some(GroupChange::Group { group_id: Arc::from(&*key.group), value }))
         }
         CoordinatorKey::Unknown(_) => Ok(None),
@@ -218,7 +218,7 @@ fn read_value<V: Versioned>(record: &CoordinatorRecord, record_type: i16) -> Res
         Ok(version) if !V::VERSIONS.contains(&version) => Err(DecodeError::UnknownVersion { record_type, version }),
         _ => match V::from_versioned_bytes(value) {
             Ok((_, value)) => Ok(Some(value)),
-            Err(why) => Err(DecodeError::Malformed { record_type, why: why.to_string() }),
+            Err(reason) => Err(DecodeError::Malformed { record_type, reason: reason.to_string() }),
         },
     }
 }

@@ -16,7 +16,7 @@ use crate::{
 };
 use rand::rngs::StdRng;
 use rookery_base::clock_guard::ClockGuard;
-use rookery_base::state_budget::{StateAccount, StateBudget, StateKind};
+use rookery_base::state_budget::{StateAccount, StateBudget};
 use rookery_raft::image::MetadataImage;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -51,14 +51,9 @@ pub struct GroupShard {
 }
 
 impl GroupShard {
-    /// Creates an empty shard. `random` generates member ids.
-    pub fn new(config: Arc<GroupConfig>, random: StdRng) -> Self {
-        Self::with_budget(config, random, &StateBudget::unlimited(StateKind::Groups))
-    }
-
-    /// Like [`new`](Self::new), with groups and offsets counted against `budget` until the shard is
-    /// dropped.
-    pub fn with_budget(config: Arc<GroupConfig>, random: StdRng, budget: &StateBudget) -> Self {
+    /// Creates an empty shard. `random` generates member ids. Its groups and offsets count against
+    /// `budget` until it is dropped.
+    pub fn new(config: Arc<GroupConfig>, random: StdRng, budget: &StateBudget) -> Self {
         let (groups, offsets) = (GroupTable::default(), OffsetStore::default());
         Self {
             config,
@@ -282,9 +277,9 @@ impl CoordinatorShard for GroupShard {
             GroupRequest::DeleteOffsets(delete) => self.delete_offsets(request_id, delete, out),
             GroupRequest::Describe(ids) => {
                 let groups = ids.into_iter().map(|id| self.describe(id)).collect();
-                out.answer(request_id, GroupResponse::Describe(groups));
+                out.respond(request_id, GroupResponse::Describe(groups));
             }
-            GroupRequest::List(filter) => out.answer(request_id, GroupResponse::List(self.list(&filter))),
+            GroupRequest::List(filter) => out.respond(request_id, GroupResponse::List(self.list(&filter))),
             GroupRequest::DeleteGroups(ids) => {
                 let result = ids.into_iter().map(|id| {
                     let error = self.delete_group(now, &id, out).err();
@@ -292,7 +287,7 @@ impl CoordinatorShard for GroupShard {
                     (id, error)
                 });
                 let result = result.collect();
-                out.answer_stable(request_id, GroupResponse::DeleteGroups(result));
+                out.respond_stable(request_id, GroupResponse::DeleteGroups(result));
             }
             GroupRequest::TopicsDeleted(topics) => self.topics_deleted(request_id, &topics, out),
         }

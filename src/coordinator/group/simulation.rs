@@ -104,7 +104,7 @@ impl World {
     fn step(&mut self, time: Duration) {
         self.bench.pass(time);
         for i in 0..self.clients.len() {
-            self.answers(i);
+            self.poll_responses(i);
             self.act(i);
         }
         self.bench.settle();
@@ -174,23 +174,23 @@ impl World {
         }
     }
 
-    fn answers(&mut self, i: usize) {
+    fn poll_responses(&mut self, i: usize) {
         match self.clients[i].phase {
             Phase::Joining(id) => {
-                if let Some(answer) = self.bench.take(id) {
-                    self.join_answered(i, id, answer);
+                if let Some(result) = self.bench.take(id) {
+                    self.on_join_response(i, id, result);
                 }
             }
             Phase::Syncing(id) => {
-                if let Some(answer) = self.bench.take(id) {
-                    self.sync_answered(i, answer);
+                if let Some(result) = self.bench.take(id) {
+                    self.on_sync_response(i, result);
                 }
             }
             _ => {}
         }
-        if let Some(answer) = self.clients[i].heartbeat.and_then(|id| self.bench.take(id)) {
+        if let Some(result) = self.clients[i].heartbeat.and_then(|id| self.bench.take(id)) {
             self.clients[i].heartbeat = None;
-            if let Err(error) = answer
+            if let Err(error) = result
                 && self.clients[i].phase == Phase::Member
             {
                 self.refused(i, error);
@@ -208,9 +208,9 @@ impl World {
         }
     }
 
-    fn join_answered(&mut self, i: usize, id: RequestId, answer: Answered) {
+    fn on_join_response(&mut self, i: usize, id: RequestId, result: GroupResult) {
         self.clients[i].phase = Phase::Out;
-        let response = match answer {
+        let response = match result {
             Ok(GroupResponse::Join(response)) => response,
             Ok(other) => panic!("{other:?}"),
             Err(error) => return self.refused(i, error),
@@ -224,7 +224,7 @@ impl World {
         }
         if !response.members.is_empty() && !response.skip_assignment {
             assert_eq!(response.leader, response.member_id);
-            let coordinator = self.bench.answered_after[&id];
+            let coordinator = self.bench.responded_after[&id];
             let known = self.leaders.entry((coordinator, response.generation)).or_insert(response.leader.clone());
             assert_eq!(*known, response.leader, "two leaders in generation {}", response.generation);
         }
@@ -246,8 +246,8 @@ impl World {
         self.clients[i].phase = Phase::Syncing(self.bench.send(GroupRequest::Sync(request)));
     }
 
-    fn sync_answered(&mut self, i: usize, answer: Answered) {
-        let synced = match answer {
+    fn on_sync_response(&mut self, i: usize, result: GroupResult) {
+        let synced = match result {
             Ok(GroupResponse::Sync(synced)) => synced,
             Ok(other) => panic!("{other:?}"),
             Err(error) => {

@@ -31,7 +31,7 @@ fn a_new_member_is_sent_back_for_its_id_then_waits_for_others() {
     let waiting = bench.send(GroupRequest::Join(rejoin("g", &first.member_id)));
     assert_eq!(bench.state("g"), "PreparingRebalance");
     bench.pass(Duration::from_millis(2999));
-    assert!(bench.answers.is_empty());
+    assert!(bench.responses.is_empty());
     bench.pass(Duration::from_millis(1));
     let joined = bench.joined(waiting);
     assert_eq!((joined.error, joined.generation, &joined.leader), (None, 1, &first.member_id));
@@ -185,7 +185,7 @@ fn an_assignment_is_given_only_when_it_is_committed() {
     let given = vec![(joined[follower].member_id.clone(), Bytes::from_static(b"x"))];
     let leader_sync = bench.send(GroupRequest::Sync(sync("g", &joined[leader], given)));
     bench.settle();
-    assert!(bench.answers.is_empty());
+    assert!(bench.responses.is_empty());
     assert_eq!(bench.state("g"), "CompletingRebalance");
     // The leader repeats its SyncGroup: the older request fails, and the first assignment stays.
     let again = bench.send(GroupRequest::Sync(sync("g", &joined[leader], Vec::new())));
@@ -445,7 +445,7 @@ fn a_commit_is_acknowledged_and_visible_only_below_the_high_watermark() {
     assert_eq!(bench.fetch("g", "orders", 0), 1);
     let stable = OffsetFetchRequest { group_id: "g".into(), topics: None, require_stable: true };
     let fetching = bench.send(GroupRequest::FetchOffsets(stable));
-    assert!(bench.answers.is_empty());
+    assert!(bench.responses.is_empty());
     bench.release();
     assert!(matches!(bench.take(committing), Some(Ok(_))));
     let Some(Ok(GroupResponse::FetchOffsets(topics))) = bench.take(fetching) else { panic!() };
@@ -554,7 +554,7 @@ fn offsets_expire_a_week_after_the_last_use_and_the_empty_group_with_them() {
                 u64::MAX - bench.now.monotonic.as_millis() as u64,
                 beat("used", 1, &member.member_id),
             );
-            bench.event_loop.take_answers();
+            bench.event_loop.take_responses();
         }
     };
     live(&mut bench, seconds(2 * 60 * 60));

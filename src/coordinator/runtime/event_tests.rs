@@ -1,8 +1,9 @@
 //! Batching, calls, effects and metadata, with a shard that only records its events.
 
 use super::*;
+use crate::batch::LogBatch;
 use crate::batch::RECORD_BYTES_MAX;
-use crate::{AppendError, CoordinatorRecord, DecodeError, Effects, MemoryLog, RequestId, decode_batches};
+use crate::{AppendError, CoordinatorRecord, DecodeError, Effects, MemoryLog, RequestId};
 use bytes::Bytes;
 use rookery_base::clock::SIMULATED_UNIX_MS;
 
@@ -101,7 +102,7 @@ async fn a_batch_ends_only_where_the_shard_allows_it() {
     });
     written.await.unwrap();
     let batches = log.read(0, EPOCH, 0, 1 << 20).await.unwrap();
-    let sizes: Vec<_> = batches.iter().map(|bytes| decode_batches(bytes).unwrap()[0].records.len()).collect();
+    let sizes: Vec<_> = batches.iter().map(|bytes| LogBatch::decode_all(bytes).unwrap()[0].records.len()).collect();
     assert_eq!(sizes, [3, 9, 2, 2]);
 }
 

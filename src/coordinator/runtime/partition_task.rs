@@ -74,7 +74,7 @@ impl From<ReadError> for End {
     fn from(error: ReadError) -> Self {
         match error {
             ReadError::NotLeader => Self::NotLeader,
-            ReadError::Failed(why) => Self::Read(why),
+            ReadError::Failed(reason) => Self::Read(reason),
         }
     }
 }
@@ -83,7 +83,7 @@ impl From<AppendError> for End {
     fn from(error: AppendError) -> Self {
         match error {
             AppendError::NotLeader => Self::NotLeader,
-            AppendError::Refused(why) | AppendError::Failed(why) => Self::Append(why),
+            AppendError::Refused(reason) | AppendError::Failed(reason) => Self::Append(reason),
         }
     }
 }
@@ -141,7 +141,7 @@ impl<S: CoordinatorShard, L: CoordinatorLog> PartitionTask<S, L> {
                     end.unwrap_or(End::Panicked)
                 }
             };
-            self.answer_all(CoordinatorError::NotCoordinator);
+            self.refuse_all(CoordinatorError::NotCoordinator);
             match end {
                 End::NotLeader => break,
                 End::Record(error) => {
@@ -162,7 +162,7 @@ impl<S: CoordinatorShard, L: CoordinatorLog> PartitionTask<S, L> {
                 }
             }
         }
-        self.answer_all(CoordinatorError::NotCoordinator);
+        self.refuse_all(CoordinatorError::NotCoordinator);
         tracing::debug!(topic, partition, epoch = epoch.0, "coordinator unloaded");
     }
 
@@ -314,7 +314,7 @@ impl<S: CoordinatorShard, L: CoordinatorLog> PartitionTask<S, L> {
     /// Rewrites the first batches of the log, if enough of it is dead.
     async fn rewrite(&self, event_loop: &mut EventLoop<S>) -> Result<RewriteStep, End> {
         let bounds = self.log.bounds(self.partition, self.epoch).await?;
-        if !event_loop.wants_rewriting(bounds.start) {
+        if !event_loop.needs_rewriting(bounds.start) {
             return Ok(RewriteStep::Continues);
         }
         let bytes = self.config.limits.rewrite.bytes_per_step;
@@ -331,7 +331,7 @@ impl<S: CoordinatorShard, L: CoordinatorLog> PartitionTask<S, L> {
         if batches.is_empty() {
             return Ok(step);
         }
-        match event_loop.rewrite_batches(batches) {
+        match event_loop.rewrite(batches) {
             Rewriting::Emitted => {
                 metrics::counter!("rookery_coordinator_rewrites_total", "topic" => self.config.topic).increment(1);
             }
@@ -387,15 +387,15 @@ impl<S: CoordinatorShard, L: CoordinatorLog> PartitionTask<S, L> {
     }
 
     fn deliver(&mut self, event_loop: &mut EventLoop<S>) {
-        for answer in event_loop.take_answers() {
-            if let Some(reply) = self.waiting.remove(&answer.request) {
+        for response in event_loop.take_responses() {
+            if let Some(reply) = self.waiting.remove(&response.request) {
                 // The caller is gone if its connection has closed.
-                let _ = reply.send(answer.result);
+                let _ = reply.send(response.result);
             }
         }
     }
 
-    fn answer_all(&mut self, error: CoordinatorError) {
+    fn refuse_all(&mut self, error: CoordinatorError) {
         for (_, reply) in std::mem::take(&mut self.waiting) {
             let _ = reply.send(Err(error));
         }
@@ -416,9 +416,9 @@ async fn append_until_taken<L: CoordinatorLog>(
 ) -> Result<Appended, AppendError> {
     loop {
         match log.append(partition, epoch, batch.clone()).await {
-            Err(AppendError::Refused(why)) => {
-                tracing::debug!(partition, why, "the log refused a batch; retrying");
-                stall.failed(why);
+            Err(AppendError::Refused(reason)) => {
+                tracing::debug!(partition, why = reason, "the log refused a batch; retrying");
+                stall.failed(reason);
                 tokio::time::sleep(APPEND_RETRY).await;
             }
             outcome => return outcome,

@@ -12,6 +12,7 @@ use bytes::Bytes;
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 use rookery_base::planted::{Mistake, plant};
+use rookery_base::state_budget::{StateBudget, StateKind};
 use rookery_raft::ids::TopicId;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -22,7 +23,8 @@ fn runtime(change: impl FnOnce(&mut RuntimeConfig)) -> (Arc<MemoryLog>, Arc<Runt
     let mut config = RuntimeConfig::new("__consumer_offsets", 32 << 20);
     change(&mut config);
     let groups = Arc::new(GroupConfig::default());
-    let factory = move |_| GroupShard::new(groups.clone(), StdRng::seed_from_u64(7));
+    let factory =
+        move |_| GroupShard::new(groups.clone(), StdRng::seed_from_u64(7), &StateBudget::unlimited(StateKind::Groups));
     (log.clone(), Arc::new(CoordinatorRuntime::new(factory, config)))
 }
 
@@ -254,7 +256,12 @@ async fn a_sync_group_during_a_load_is_sent_to_rejoin() {
     log.lead(0, LeaderEpoch(1));
     let unknown = CoordinatorRecord { key: Bytes::from_static(&[127, 0]), value: None };
     log.append(0, LeaderEpoch(1), encode_batch([&unknown], 0)).await.unwrap();
-    let groups = GroupCoordinator::new(GroupConfig::default(), || 1);
+    let groups = GroupCoordinator::new(
+        GroupConfig::default(),
+        Default::default(),
+        || 1,
+        StateBudget::unlimited(StateKind::Groups),
+    );
     groups.runtime.set_partition_count(Some(1));
     groups.elected(&log, 0, LeaderEpoch(1));
     assert_eq!(groups.sync_group(sync(&"m".into())).await, Err(CoordinatorError::RebalanceInProgress));
@@ -266,7 +273,7 @@ async fn a_coordinator_restarts_after_a_panic() {
     let (groups, panicked) = (Arc::new(GroupConfig::default()), AtomicBool::new(false));
     let factory = move |_| {
         assert!(panicked.swap(true, Ordering::Relaxed), "planted");
-        GroupShard::new(groups.clone(), StdRng::seed_from_u64(7))
+        GroupShard::new(groups.clone(), StdRng::seed_from_u64(7), &StateBudget::unlimited(StateKind::Groups))
     };
     let runtime = Runtime::new(factory, RuntimeConfig::new("__consumer_offsets", 32 << 20));
     log.lead(0, LeaderEpoch(1));

@@ -102,10 +102,10 @@ impl PeerService for TransactionService {
             let bytes = (body.len() * MEMORY_PER_BYTE).min(pool.total() / 2);
             let _held = pool.try_take(bytes).ok_or(PeerError::Overloaded)?;
             match kind {
-                kind::VERIFY => Ok(encode(&coordinator.verify_here(&decode(&body)?).await.map_err(ErrorCode::code))),
+                kind::VERIFY => Ok(encode(&coordinator.verify_locally(&decode(&body)?).await.map_err(ErrorCode::code))),
                 kind::MARKER => Ok(encode(&self.write_markers(coordinator, from.node_id, decode(&body)?).await)),
                 kind::OPEN_TRANSACTIONS => {
-                    Ok(encode(&coordinator.open_transactions_here(&decode(&body)?).map_err(ErrorCode::code)))
+                    Ok(encode(&coordinator.open_transactions_locally(&decode(&body)?).map_err(ErrorCode::code)))
                 }
                 _ => Err(PeerError::UnknownKind(kind)),
             }

@@ -92,14 +92,14 @@ impl TransactionCoordinator {
             return Err(ErrorCode::LeaderNotAvailable);
         }
         if leader == self.broker.config.node_id {
-            return self.open_transactions_here(request);
+            return self.open_transactions_locally(request);
         }
         let response = OPEN_TRANSACTIONS.call(&self.pool, leader, request, CALL_TIMEOUT).await;
         response.map_err(|_| ErrorCode::LeaderNotAvailable)?.map_err(error_code)
     }
 
     /// The partition leader's side.
-    pub(super) fn open_transactions_here(&self, request: &OpenTransactionsRequest) -> Result<Vec<i64>, ErrorCode> {
+    pub(super) fn open_transactions_locally(&self, request: &OpenTransactionsRequest) -> Result<Vec<i64>, ErrorCode> {
         let partition = self.markers.replicas.partition(request.partition).ok_or(ErrorCode::NotLeaderOrFollower)?;
         let producer_ids = partition.open_transactions_before(request.unclean_epoch, request.leader_epoch);
         producer_ids.map_err(|error| error_code(error.kafka_code()))

@@ -119,14 +119,14 @@ impl MarkerSender {
         shard: i32,
         marker: Marker,
     ) -> Option<Vec<ErrorCode>> {
-        let me = self.broker.config.node_id;
+        let local_id = self.broker.config.node_id;
         if leader == NodeId::NONE {
             return None;
         }
-        if leader == me {
+        if leader == local_id {
             return Some(join_all(targets.iter().map(|(id, epoch)| self.local.write(*id, *epoch, marker))).await);
         }
-        let broker_epoch = self.broker.image().cluster.broker(me)?.epoch();
+        let broker_epoch = self.broker.image().cluster.broker(local_id)?.epoch();
         let call = self.generations.begin(broker_epoch, leader);
         let marker = if planted!(RemoteMarkersAbort) { Marker { commit: false, ..marker } } else { marker };
         let request = MarkerRequest { generation: call.generation, marker, partitions: targets.to_vec(), shard };

@@ -96,6 +96,6 @@ fn decode_value(bytes: Bytes) -> Result<TransactionMetadata, DecodeError> {
     })
 }
 
-fn malformed(why: impl ToString) -> DecodeError {
-    DecodeError::Malformed { record_type: RECORD_TYPE, why: why.to_string() }
+fn malformed(reason: impl ToString) -> DecodeError {
+    DecodeError::Malformed { record_type: RECORD_TYPE, reason: reason.to_string() }
 }

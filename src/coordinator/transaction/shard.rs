@@ -173,7 +173,7 @@ impl TransactionShard {
     fn park(&mut self, now: Now, request_id: RequestId, request: TransactionRequest, out: &mut Out) {
         let parked = self.parked.entry(request.id.clone()).or_default();
         if parked.len() >= PARKED_MAX {
-            return out.answer(request_id, Err(ErrorCode::ConcurrentTransactions.into()));
+            return out.respond(request_id, Err(ErrorCode::ConcurrentTransactions.into()));
         }
         if parked.is_empty() {
             self.park_timers.schedule(request.id.clone(), now.monotonic + PARK_TIMEOUT);
@@ -338,8 +338,8 @@ impl CoordinatorShard for TransactionShard {
 
     fn handle(&mut self, now: Now, request_id: RequestId, request: TransactionRequest, out: &mut Out) {
         match self.execute(now, &request, out).transpose() {
-            Some(response) if planted!(ConfirmUncommittedTransactionState) => out.answer_written(request_id, response),
-            Some(response) => out.answer_stable(request_id, response),
+            Some(response) if planted!(ConfirmUncommittedTransactionState) => out.respond_written(request_id, response),
+            Some(response) => out.respond_stable(request_id, response),
             None => self.park(now, request_id, request, out),
         }
     }
@@ -354,7 +354,7 @@ impl CoordinatorShard for TransactionShard {
     fn tick(&mut self, now: Now, out: &mut Out) {
         while let Some(id) = self.park_timers.pop_due(now.monotonic) {
             for (request_id, _) in self.parked.remove(&id).unwrap_or_default() {
-                out.answer(request_id, Err(ErrorCode::ConcurrentTransactions.into()));
+                out.respond(request_id, Err(ErrorCode::ConcurrentTransactions.into()));
             }
         }
         while let Some(id) = self.timers.pop_due(now.monotonic) {

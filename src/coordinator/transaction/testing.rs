@@ -3,9 +3,8 @@
 use super::records::{TransactionChange, encode};
 use super::shard::{SendMarkers, TransactionShard};
 use super::types::{Marker, Partitions, TransactionMetadata};
-use crate::{
-    Appended, Completion, CoordinatorRecord, DecodedBatch, Effect, EventLoop, LoopLimits, Now, decode_batches,
-};
+use crate::batch::{BatchKind, LogBatch};
+use crate::{Appended, Completion, CoordinatorRecord, Effect, EventLoop, LoopLimits, Now};
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use rookery_base::state_budget::StateBudget;
@@ -87,7 +86,8 @@ impl DrivenShard {
             let base_offset = end_offset;
             end_offset += batch.len() as i64;
             let records = (base_offset..).zip(batch.iter().cloned()).collect();
-            events.load(DecodedBatch { base_offset, last_offset: end_offset - 1, records, skipped: false }).unwrap();
+            let last_offset = end_offset - 1;
+            events.replay(LogBatch { base_offset, last_offset, kind: BatchKind::Plain, unix_ms: 0, records }).unwrap();
             if end_offset == committed[0].len() as i64 {
                 events.load_hole();
             }
@@ -111,7 +111,7 @@ impl DrivenShard {
             false
         });
         while let Some(bytes) = self.events.next_append(now) {
-            let records = decode_batches(&bytes).unwrap().remove(0).records;
+            let records = LogBatch::decode_all(&bytes).unwrap().remove(0).records;
             let base_offset = self.end_offset;
             self.end_offset += records.len() as i64;
             self.tail.push_back(records.into_iter().map(|(_, record)| record).collect());

@@ -66,8 +66,8 @@ impl Fixture {
             self.log.extend(batch);
             self.shard.poll(at(self.now));
         }
-        let answers = self.shard.events.take_answers().into_iter();
-        answers.map(|answer| answer.result.unwrap().map(|accepted| accepted.producer)).collect()
+        let responses = self.shard.events.take_responses().into_iter();
+        responses.map(|response| response.result.unwrap().map(|accepted| accepted.producer)).collect()
     }
 
     fn settle(&mut self) -> Vec<Response> {

@@ -74,14 +74,14 @@ impl TransactionCoordinator {
 
     async fn verify_at(&self, node: NodeId, verification: &Verification) -> Result<Verified, ErrorCode> {
         if node == self.broker.config.node_id {
-            return self.verify_here(verification).await;
+            return self.verify_locally(verification).await;
         }
         let response = VERIFY.call(&self.pool, node, verification, CALL_TIMEOUT).await;
         response.map_err(|_| ErrorCode::CoordinatorNotAvailable)?.map_err(error_code)
     }
 
     /// The coordinator's side.
-    pub(super) async fn verify_here(&self, verification: &Verification) -> Result<Verified, ErrorCode> {
+    pub(super) async fn verify_locally(&self, verification: &Verification) -> Result<Verified, ErrorCode> {
         let Verification { transactional_id: id, producer, version, partitions } = verification;
         let image = self.broker.image();
         // This image is older than the leader's. A marker for a mirrored epoch would be skipped.

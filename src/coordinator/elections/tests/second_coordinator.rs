@@ -37,7 +37,7 @@ impl CoordinatorShard for CounterShard {
     fn handle(&mut self, _: Now, request_id: RequestId, (): (), out: &mut Output<u64, u64>) {
         self.0 += 1;
         out.write(self.0);
-        out.answer_written(request_id, self.0);
+        out.respond_written(request_id, self.0);
     }
 
     fn loaded(&mut self, _: Now, _: &mut Output<u64, u64>) {}

@@ -46,7 +46,7 @@ impl Context<'_> {
     }
 
     fn refuse_join(&mut self, request: RequestId, member_id: MemberId, error: CoordinatorError) {
-        self.out.answer(request, GroupResponse::Join(JoinGroupResponse::refused(member_id, error)));
+        self.out.respond(request, GroupResponse::Join(JoinGroupResponse::refused(member_id, error)));
     }
 }
 
@@ -125,13 +125,13 @@ impl ClassicGroup {
             // rebalance.
             GroupState::CompletingRebalance if unchanged => {
                 let response = self.joined_response(&id);
-                cx.out.answer(request, GroupResponse::Join(response));
+                cx.out.respond(request, GroupResponse::Join(response));
             }
             // A leader rejoins to request a rebalance, because it saw the topics change. A follower
             // only gets the current generation, and continues with SyncGroup.
             GroupState::Stable if unchanged && !self.is_leader(&id) => {
                 let response = self.joined_response(&id);
-                cx.out.answer(request, GroupResponse::Join(response));
+                cx.out.respond(request, GroupResponse::Join(response));
             }
             GroupState::CompletingRebalance | GroupState::Stable => self.update_and_rebalance(cx, request, join),
             GroupState::Empty => cx.refuse_join(request, id, CoordinatorError::UnknownMemberId),
@@ -234,7 +234,7 @@ impl ClassicGroup {
                     response.leader = leader_before.unwrap_or_else(|| "".into());
                 }
                 self.write(cx, record);
-                cx.out.answer_written(request, GroupResponse::Join(response));
+                cx.out.respond_written(request, GroupResponse::Join(response));
             }
             // The leader may have received the old id, so its assignment would omit this member.
             GroupState::CompletingRebalance => self.prepare_rebalance(cx),
@@ -334,7 +334,7 @@ impl ClassicGroup {
         for id in ids {
             if let Some(request) = self.take_join(&id) {
                 let response = self.joined_response(&id);
-                cx.out.answer(request, GroupResponse::Join(response));
+                cx.out.respond(request, GroupResponse::Join(response));
             }
             self.update_member(&id, |member| member.is_new = false);
             self.restart_session(cx, &id);
@@ -381,7 +381,7 @@ impl ClassicGroup {
                 self.has_synced(cx, &id);
                 let assignment = self.member(&id).map(|member| member.assignment.clone()).unwrap_or_default();
                 let response = self.synced_response(assignment);
-                cx.out.answer(request, response);
+                cx.out.respond(request, response);
             }
         }
     }
@@ -445,7 +445,7 @@ impl ClassicGroup {
             let take = |member: &mut Member| Some((member.awaiting_sync.take()?, member.assignment.clone()));
             if let Some((request, assignment)) = self.update_member(&id, take).flatten() {
                 let response = self.synced_response(assignment);
-                cx.out.answer(request, response);
+                cx.out.respond(request, response);
                 self.restart_session(cx, &id);
             }
         }

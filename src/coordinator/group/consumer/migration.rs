@@ -68,8 +68,8 @@ impl GroupShard {
         } else {
             ConsumerGroup::from_classic(&classic, &self.image)
         };
-        let group = group.map_err(|why| {
-            let message = format!("The classic group cannot become a consumer group while it has members: {why}.");
+        let group = group.map_err(|reason| {
+            let message = format!("The classic group cannot become a consumer group while it has members: {reason}.");
             GroupError::new(ErrorCode::GroupIdNotFound, message)
         })?;
         let growth = group.memory_bytes().saturating_sub(classic.memory_bytes());

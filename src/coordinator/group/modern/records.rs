@@ -75,7 +75,7 @@ fn decode<M: Message>(record_type: i16, version: i16, bytes: &Bytes) -> Result<M
     // A record must load even if it consists of elements that are much larger in memory.
     let mut input = Decoder::with_limits(bytes.clone(), DecodeLimits { factor: 256, ..DecodeLimits::default() });
     let message = input.i16().and_then(|_| M::decode(version, &mut input));
-    message.map_err(|why| DecodeError::Malformed { record_type, why: why.to_string() })
+    message.map_err(|reason| DecodeError::Malformed { record_type, reason: reason.to_string() })
 }
 
 /// Encodes `leading_number`, then `message` in version 0.

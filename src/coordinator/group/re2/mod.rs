@@ -62,8 +62,8 @@ impl Pattern {
     }
 
     fn compile_re2(pattern: &str, alphabet: Alphabet) -> Result<Self, GroupError> {
-        let invalid = |why: String| {
-            let message = format!("SubscribedTopicRegex is not a valid regular expression: {why}.");
+        let invalid = |reason: String| {
+            let message = format!("SubscribedTopicRegex is not a valid regular expression: {reason}.");
             GroupError::new(ErrorCode::InvalidRegularExpression, message)
         };
         // A subscription's pattern is part of a record key.

@@ -35,7 +35,7 @@ pub(super) fn parse(pattern: &str, alphabet: Alphabet) -> Result<Hir, String> {
     let mut parser =
         Parser { rest: pattern, alphabet, flags: Flags::default(), depth: 0, work: 0, group_names: BTreeSet::new() };
     let parsed = parser.alternatives().and_then(|hir| if parser.eat(")") { Err("unexpected )") } else { Ok(hir) });
-    parsed.map_err(|why| format!("{why} at byte {}", pattern.len() - parser.rest.len()))
+    parsed.map_err(|reason| format!("{reason} at byte {}", pattern.len() - parser.rest.len()))
 }
 
 impl<'a> Parser<'a> {

@@ -7,6 +7,7 @@ use crate::group::modern::fixture::Fixture;
 use crate::group::share::{LoadState, LoadedState, SharePartitionKey, StateEnd, StateRange, WriteState};
 use crate::group::{GroupConfig, GroupRequest};
 use rookery_base::planted::{Mistake, plant};
+use rookery_base::state_budget::{StateBudget, StateKind};
 use rookery_raft::delta::MetadataDelta;
 use rookery_raft::ids::{LeaderEpoch, MetadataOffset, TopicIdPartition};
 use rookery_raft::record::{ConfigResource, MetadataRecord};
@@ -154,7 +155,12 @@ fn a_delayed_import_is_refused() {
 async fn coordinator(image: &Arc<MetadataImage>) -> (GroupCoordinator<MemoryLog>, Arc<MemoryLog>) {
     let log = Arc::new(MemoryLog::new());
     log.lead(0, LeaderEpoch(1));
-    let coordinator = GroupCoordinator::new(GroupConfig::default(), || 1);
+    let coordinator = GroupCoordinator::new(
+        GroupConfig::default(),
+        Default::default(),
+        || 1,
+        StateBudget::unlimited(StateKind::Groups),
+    );
     coordinator.runtime.set_partition_count(Some(1));
     coordinator.runtime.set_image(image);
     coordinator.elected(&log, 0, LeaderEpoch(1));

@@ -120,7 +120,7 @@ fn restore(id: GroupId, records: &[ModernRecord]) -> Result<Box<dyn ModernGroup>
     for record in records.iter().rev() {
         match record.record_type() {
             TOPOLOGY => {
-                let malformed = |why| DecodeError::Malformed { record_type: TOPOLOGY, why };
+                let malformed = |reason| DecodeError::Malformed { record_type: TOPOLOGY, reason };
                 group.topology = Topology::new(record.value()?).map_err(malformed)?;
             }
             GROUP => group.metadata = record.value()?,

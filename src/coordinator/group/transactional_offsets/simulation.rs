@@ -16,6 +16,7 @@ use parking_lot::Mutex;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
+use rookery_base::state_budget::{StateBudget, StateKind};
 use rookery_protocol::batch::TransactionMarker;
 use rookery_testing::invariants::Violation;
 use rookery_testing::{every_seed, seeds};
@@ -95,7 +96,8 @@ fn load(batches: &[LogBatch]) -> EventLoop<GroupShard> {
     let rewrite = RewriteLimits { records_min: 1, live_percent_max: 100, ..RewriteLimits::default() };
     // Every event of two records exceeds the batch size.
     let limits = LoopLimits { batch_bytes_max: 1, rewrite, ..LoopLimits::default() };
-    let mut event_loop = EventLoop::new(GroupShard::new(Arc::default(), StdRng::seed_from_u64(0)), limits);
+    let shard = GroupShard::new(Arc::default(), StdRng::seed_from_u64(0), &StateBudget::unlimited(StateKind::Groups));
+    let mut event_loop = EventLoop::new(shard, limits);
     batches.iter().for_each(|batch| event_loop.replay(batch.clone()).expect("the records are valid"));
     event_loop.loaded(NOW);
     event_loop
@@ -181,9 +183,9 @@ impl Run {
     }
 
     fn rewrite(&mut self) {
-        if self.event_loop.wants_rewriting(self.log.lock().start) {
+        if self.event_loop.needs_rewriting(self.log.lock().start) {
             let first = self.log.lock().batches.iter().take(self.rng.random_range(1..20)).cloned().collect();
-            self.event_loop.rewrite_batches(first);
+            self.event_loop.rewrite(first);
             self.flush();
         }
     }

@@ -32,7 +32,7 @@ async fn settle() {
 impl Fixture {
     async fn new() -> Self {
         let budget = StateBudget::new(StateKind::Groups, 64 << 10);
-        let groups = GroupCoordinator::with_budget(GroupConfig::default(), || 0, budget.clone());
+        let groups = GroupCoordinator::new(GroupConfig::default(), Default::default(), || 0, budget.clone());
         groups.runtime.set_partition_count(Some(1));
         let fixture = Self { log: Arc::default(), groups, budget, uses_transactions: false };
         fixture.elect(1).await;

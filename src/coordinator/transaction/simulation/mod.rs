@@ -424,9 +424,9 @@ impl Node {
     fn poll(&mut self, net: &mut Network) {
         self.completed_markers = self.jobs.extract_if(.., |_, (job, _)| job.partitions.is_empty()).count() > 0;
         self.shard.poll(at(net.now));
-        for answer in self.shard.events.take_answers() {
-            let result = answer.result.unwrap_or_else(|error| Err(Refusal::Error(error.into())));
-            net.send(Message::Response { token: answer.request, result });
+        for response in self.shard.events.take_responses() {
+            let result = response.result.unwrap_or_else(|error| Err(Refusal::Error(error.into())));
+            net.send(Message::Response { token: response.request, result });
         }
         let is_due = |_: &u64, (_, sent): &mut (MarkerJob, u64)| *sent + RETRY_MS <= net.now;
         let mut due: Vec<_> = self.jobs.extract_if(.., is_due).map(|(_, (job, _))| job).collect();

@@ -227,7 +227,7 @@ impl Client {
         self.in_flight = Some(InFlight::Classic(fixture.bench.send(request)));
     }
 
-    fn classic_done(&mut self, fixture: &Fixture, result: bench::Answered) {
+    fn classic_done(&mut self, fixture: &Fixture, result: bench::GroupResult) {
         match result {
             Ok(GroupResponse::Join(joined)) => {
                 self.id = joined.member_id.clone();

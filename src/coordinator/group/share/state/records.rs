@@ -67,7 +67,7 @@ impl StateRecord {
         let record_type = record.record_type();
         let (key, value) = record.fields()?;
         Self::read(record_type, key, value)
-            .ok_or_else(|| DecodeError::Malformed { record_type, why: "invalid share-partition state".to_owned() })
+            .ok_or_else(|| DecodeError::Malformed { record_type, reason: "invalid share-partition state".to_owned() })
     }
 
     fn read(record_type: i16, mut key: &[u8], mut value: &[u8]) -> Option<Self> {
