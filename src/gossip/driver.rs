@@ -95,7 +95,7 @@ impl Gossip {
     ///
     /// # Errors
     /// Fails if the socket cannot be used.
-    pub fn start_signed(
+    pub fn start(
         config: GossipConfig,
         signatures: Signatures,
         seeds: watch::Receiver<BTreeMap<NodeId, String>>,
@@ -107,7 +107,7 @@ impl Gossip {
         Self::start_on(GossipConfig { socket, identity, cluster_id, profile, seed }, signatures, seeds, events)
     }
 
-    /// [`Self::start_signed`] on any socket.
+    /// [`Self::start`] on any socket.
     pub fn start_on<S: DatagramSocket>(
         mut config: GossipConfig<S>,
         signatures: Signatures,
@@ -352,7 +352,7 @@ mod tests {
         let identity = GossipIdentity { node_id: NodeId(id), generation: 1, incarnation, address };
         let config = GossipConfig { socket, identity, cluster_id, profile: GossipProfile::LAN, seed: id as u64 };
         let (sender, events) = mpsc::channel(1024);
-        let gossip = Gossip::start_signed(config, Signatures::OFF, seeds.subscribe(), sender).expect("binds");
+        let gossip = Gossip::start(config, Signatures::OFF, seeds.subscribe(), sender).expect("binds");
         Node { gossip, seeds, events, incarnation }
     }
 

@@ -41,7 +41,7 @@ impl GossipProfile {
 
     /// How long a suspect has to refute in a cluster of `nodes`. Above 30 nodes, each factor of ten
     /// adds the base time once more.
-    pub fn suspicion_of(&self, nodes: usize) -> Duration {
+    pub(crate) fn suspicion_of(&self, nodes: usize) -> Duration {
         let factor = 1.0 + (nodes.max(SUSPICION_GROWS_ABOVE) as f64 / SUSPICION_GROWS_ABOVE as f64).log10();
         self.suspicion.mul_f64(factor)
     }

@@ -129,7 +129,7 @@ impl Swim {
 
     /// Replaces the seeds: the voters and registered brokers. This node announces itself
     /// periodically to each seed that is not a live member.
-    pub fn set_seeds(&mut self, seeds: BTreeMap<NodeId, SocketAddr>, now: Instant) {
+    pub(crate) fn set_seeds(&mut self, seeds: BTreeMap<NodeId, SocketAddr>, now: Instant) {
         self.seeds = seeds;
         self.announce_to_seeds();
         self.finish_input(now);
@@ -189,8 +189,8 @@ impl Swim {
     /// Announces that this node is about to leave. It keeps responding to probes.
     pub fn announce_leaving(&mut self, now: Instant) {
         let mark = leaving::encode(self.foca.identity());
-        let told = self.foca.add_broadcast(&mark).and_then(|_| self.foca.gossip(&mut self.effects));
-        expect_ok(told);
+        let announced = self.foca.add_broadcast(&mark).and_then(|_| self.foca.gossip(&mut self.effects));
+        expect_ok(announced);
         self.finish_input(now);
     }
 
@@ -216,7 +216,7 @@ impl Swim {
     }
 
     /// The view, if it has changed since the last call.
-    pub fn take_view(&mut self) -> Option<MembershipView> {
+    pub(crate) fn take_view(&mut self) -> Option<MembershipView> {
         self.reporter.take_view()
     }
 

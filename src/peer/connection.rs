@@ -129,7 +129,7 @@ impl Connection {
         let Dialed { mut stream, peer, version } =
             dial(node, lane, &entry, &local, context.config, context.security).await?;
         if version < UNAMBIGUOUS_VERSION && context.releases.is_older(&peer, &entry).await == Some(true) {
-            probe::say_goodbye(&mut stream).await;
+            probe::send_goodbye(&mut stream).await;
             return Err(PeerError::Handshake { node, detail: release::refusal(node).into() });
         }
         let limits = context.config.lane(lane);

@@ -89,7 +89,7 @@ pub enum PeerError {
         /// The reason for the refusal.
         refusal: Refusal,
         /// The identity of the node that actually responded, including its cluster id.
-        answered: PeerIdentity,
+        responder: PeerIdentity,
     },
     /// A recent connect failed and the next one is not due yet; nothing was sent.
     #[error("waiting to reconnect after: {0}")]

@@ -22,10 +22,10 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use uuid::Uuid;
 
 /// Oldest version of the inter-broker protocol that this build supports.
-pub const VERSION_MIN: u16 = 1;
+const VERSION_MIN: u16 = 1;
 /// Newest version of the inter-broker protocol that this build supports. Version 2 has the messages
 /// of version 1, and shows that its sender is newer than 0.4.0 (see `release`).
-pub const VERSION_MAX: u16 = 2;
+pub(crate) const VERSION_MAX: u16 = 2;
 
 /// The target of a hello that only requests the responder's identity, which every refusal carries.
 pub(super) const ANY_NODE: NodeId = NodeId(-1);
@@ -209,15 +209,15 @@ pub(super) async fn refuse_unauthenticated<S: AsyncWrite + Unpin>(stream: &mut S
 
 /// Validates the reply on the client, and returns the negotiated version.
 pub(super) fn check_reply(reply: &HelloReply, local: &PeerIdentity, target: NodeId) -> Result<u16, PeerError> {
-    let answered = reply.identity;
-    let refused = |refusal| PeerError::Refused { node: target, refusal, answered };
+    let responder = reply.identity;
+    let refused = |refusal| PeerError::Refused { node: target, refusal, responder };
     let version = reply.outcome.map_err(refused)?;
     // The server has already checked this. The client checks again what it can, so that neither end
     // depends on the checks in the other's version.
-    if answered.node_id != target {
+    if responder.node_id != target {
         return Err(refused(Refusal::Target));
     }
-    match (answered.cluster_id, local.cluster_id) {
+    match (responder.cluster_id, local.cluster_id) {
         (Some(theirs), Some(ours)) if theirs != ours => Err(refused(Refusal::Cluster)),
         _ => Ok(version),
     }

@@ -88,7 +88,7 @@ pub use address_book::{AddressBook, PeerAddress};
 pub use config::{LaneLimits, PeerConfig, Runtimes};
 pub use error::{PeerError, Refusal};
 pub use events::{ClosedReason, Direction, PeerEvent, PeerEvents};
-pub use hello::{VERSION_MAX, VERSION_MIN};
+pub(crate) use hello::VERSION_MAX;
 pub use identity::{LocalIdentity, PeerIdentity};
 pub use lane::Lane;
 #[cfg(any(test, feature = "testing"))]
@@ -100,4 +100,4 @@ pub use retry::Retry;
 pub use secure::PeerSecurity;
 pub use server::PeerOverload;
 pub use server::PeerServer;
-pub use service::{KIND_PING, KIND_RESERVED_MIN, PeerService, PeerServices, ServiceFuture};
+pub use service::{PeerService, PeerServices, ServiceFuture};

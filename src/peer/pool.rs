@@ -99,19 +99,8 @@ enum Link {
 }
 
 impl PeerPool {
-    /// A pool without connections.
+    /// A pool without connections. `security` has the cluster secret, if there is one.
     pub fn new(
-        identity: LocalIdentity,
-        book: AddressBook,
-        config: PeerConfig,
-        events: PeerEvents,
-        jitter: Jitter,
-    ) -> Self {
-        Self::secured(identity, book, config, events, jitter, None)
-    }
-
-    /// A pool that uses the cluster secret, if there is one.
-    pub fn secured(
         identity: LocalIdentity,
         book: AddressBook,
         config: PeerConfig,
@@ -173,8 +162,8 @@ impl PeerPool {
         events: PeerEvents,
         carrier: Arc<dyn Carrier>,
     ) -> Self {
-        let Self(inner, ..) = Self::new(identity, book, PeerConfig::default(), events, Arc::new(|| 0.5));
-        let inner = Arc::into_inner(inner).expect("nobody else has it yet");
+        let Self(inner, ..) = Self::new(identity, book, PeerConfig::default(), events, Arc::new(|| 0.5), None);
+        let inner = Arc::into_inner(inner).expect("the pool is not shared yet");
         Self(Arc::new(Inner { carrier: Some(carrier), ..inner }), None, None)
     }
 
@@ -193,8 +182,8 @@ impl PeerPool {
         timeout: Duration,
     ) -> BoxFuture<'_, Result<Bytes, PeerError>> {
         Box::pin(async move {
-            let answered = tokio::time::timeout(timeout, self.call_unbounded(node, lane, kind, segments)).await;
-            answered.unwrap_or(Err(PeerError::TimedOut { node, timeout }))
+            let result = tokio::time::timeout(timeout, self.call_unbounded(node, lane, kind, segments)).await;
+            result.unwrap_or(Err(PeerError::TimedOut { node, timeout }))
         })
     }
 
@@ -218,8 +207,8 @@ impl PeerPool {
     async fn probe_entry(&self, node: NodeId, entry: &PeerAddress, timeout: Duration) -> ProbeOutcome {
         #[cfg(any(test, feature = "testing"))]
         if let Some(carrier) = &self.0.carrier {
-            let asked = tokio::time::timeout(timeout, carrier.probe(node)).await;
-            return asked.unwrap_or(ProbeOutcome::TimedOut);
+            let outcome = tokio::time::timeout(timeout, carrier.probe(node)).await;
+            return outcome.unwrap_or(ProbeOutcome::TimedOut);
         }
         probe::probe(node, entry, &self.0.identity.current(), &self.0.config, self.0.security.as_ref(), timeout).await
     }

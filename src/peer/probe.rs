@@ -18,7 +18,7 @@ use tokio::time::Instant;
 pub enum ProbeOutcome {
     /// The process responded to a ping. A different incarnation than expected means that the
     /// earlier process is gone.
-    Answered {
+    Responded {
         /// The identity of the node that responded.
         identity: PeerIdentity,
         /// Time from the start of the connect to the response.
@@ -52,16 +52,18 @@ pub(super) async fn probe(
     // `timeout` covers the whole probe, so the connect and handshake timeouts must not fire first.
     let within = timeout.saturating_mul(2);
     let config = PeerConfig { connect_timeout: within, handshake_timeout: within, ..config.clone() };
-    let asked = async {
+    let attempt = async {
         let Dialed { mut stream, peer, .. } = dial(node, Lane::Probe, entry, local, &config, security).await?;
         ping(&mut stream, config.lane(Lane::Probe).frame_bytes_max)
             .await
             .map_err(|error| PeerError::Handshake { node, detail: error.to_string().into() })?;
         Ok(peer)
     };
-    match tokio::time::timeout(timeout, asked).await {
-        Ok(Ok(identity)) => ProbeOutcome::Answered { identity, elapsed: started.elapsed() },
-        Ok(Err(PeerError::Refused { refusal, answered, .. })) => ProbeOutcome::Rejected { refusal, identity: answered },
+    match tokio::time::timeout(timeout, attempt).await {
+        Ok(Ok(identity)) => ProbeOutcome::Responded { identity, elapsed: started.elapsed() },
+        Ok(Err(PeerError::Refused { refusal, responder, .. })) => {
+            ProbeOutcome::Rejected { refusal, identity: responder }
+        }
         Ok(Err(PeerError::Connect { kind: io::ErrorKind::ConnectionRefused, .. })) => ProbeOutcome::ConnectionRefused,
         Ok(Err(PeerError::Connect { kind: io::ErrorKind::TimedOut, .. })) | Err(_) => ProbeOutcome::TimedOut,
         Ok(Err(error)) => ProbeOutcome::Failed(error),
@@ -92,11 +94,11 @@ pub(super) async fn call_once(
         return Err(frame::FrameError::Role);
     }
     drop((read, write));
-    say_goodbye(stream).await;
+    send_goodbye(stream).await;
     Ok((response.role, body))
 }
 
 /// Announces the close of a connection that has no task. A failure does not matter.
-pub(super) async fn say_goodbye(stream: &mut PeerStream) {
+pub(super) async fn send_goodbye(stream: &mut PeerStream) {
     let _ = stream.split().1.write_all(&goodbye().header).await;
 }

@@ -75,7 +75,7 @@ impl ReleaseCheck {
         let dialed = dial(peer.node_id, Lane::Probe, entry, &anonymous, &self.config, self.security.as_ref()).await;
         let mut dialed = dialed.ok().filter(|dialed| dialed.peer.incarnation == peer.incarnation)?;
         if dialed.version >= UNAMBIGUOUS_VERSION {
-            probe::say_goodbye(&mut dialed.stream).await;
+            probe::send_goodbye(&mut dialed.stream).await;
             return Some(false);
         }
         let limit = self.config.lane(Lane::Probe).frame_bytes_max;

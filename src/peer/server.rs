@@ -101,7 +101,7 @@ impl PeerServer {
     ///
     /// # Errors
     /// Fails if the address cannot be bound. A port in use gives [`io::ErrorKind::AddrInUse`].
-    pub fn bind_secured(
+    pub fn bind(
         address: SocketAddr,
         identity: LocalIdentity,
         book: AddressBook,
@@ -342,7 +342,7 @@ mod tests {
     async fn accept_errors_are_a_stall_while_they_recur() {
         let events = PeerEvents::new();
         let stalls = events.stalls().clone();
-        let server = PeerServer::bind_secured(
+        let server = PeerServer::bind(
             loopback(),
             identity(1, None),
             AddressBook::new(),

@@ -9,9 +9,9 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 /// The first request kind that is reserved for this crate.
-pub const KIND_RESERVED_MIN: u16 = 0xff00;
+const KIND_RESERVED_MIN: u16 = 0xff00;
 /// Every server responds to this kind on every lane by echoing the request's body.
-pub const KIND_PING: u16 = 0xff00;
+pub(super) const KIND_PING: u16 = 0xff00;
 /// Announces that the sender is about to close the connection deliberately. It has no response.
 pub(super) const KIND_GOODBYE: u16 = 0xff01;
 

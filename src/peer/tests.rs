@@ -6,6 +6,7 @@ mod secured;
 
 use super::frame::{self, Coverage, Role};
 use super::hello::{self, Hello};
+use super::service::KIND_PING;
 use super::*;
 use bytes::Bytes;
 use rookery_raft::ids::{BrokerEpoch, ClusterId, DirectoryId, IncarnationId, NodeId};
@@ -94,7 +95,7 @@ struct Pair {
 fn pool(identity: &LocalIdentity, config: PeerConfig) -> (PeerPool, broadcast::Receiver<PeerEvent>) {
     let events = PeerEvents::new();
     let receiver = events.subscribe();
-    (PeerPool::new(identity.clone(), AddressBook::new(), config, events, Arc::new(|| 0.5)), receiver)
+    (PeerPool::new(identity.clone(), AddressBook::new(), config, events, Arc::new(|| 0.5), None), receiver)
 }
 
 fn server(
@@ -109,8 +110,7 @@ fn server(
         services.with(lane, 1..=9, service.clone() as Arc<dyn PeerService>)
     });
     (
-        PeerServer::bind_secured(address, identity.clone(), AddressBook::new(), services, config, events, None)
-            .expect("binds"),
+        PeerServer::bind(address, identity.clone(), AddressBook::new(), services, config, events, None).expect("binds"),
         receiver,
     )
 }
@@ -226,7 +226,7 @@ async fn the_wrong_cluster_node_or_directory_is_refused_with_its_reason() {
         let (pool, _events) = pool(&identity, PeerConfig::default());
         pool.book().set(NodeId(node), &*address, directory);
         match pool.ping(NodeId(node), Lane::Control, LONG).await {
-            Err(PeerError::Refused { refusal, answered, .. }) => Some((refusal, answered.node_id)),
+            Err(PeerError::Refused { refusal, responder, .. }) => Some((refusal, responder.node_id)),
             Err(error) => panic!("{error}"),
             Ok(()) => None,
         }
@@ -410,7 +410,7 @@ fn with_reader(reader: &Arc<Reader>) -> (PeerServer, PeerPool) {
     let cluster = Some(ClusterId::random());
     let services = PeerServices::new().with(Lane::Control, ECHO..=FAIL, reader.clone());
     let config = PeerConfig { memory_bytes: 1 << 20, ..PeerConfig::default() };
-    let server = PeerServer::bind_secured(
+    let server = PeerServer::bind(
         loopback(),
         identity(1, cluster),
         AddressBook::new(),
@@ -506,7 +506,7 @@ async fn a_killed_server_wakes_its_callers_and_its_port_serves_the_next_process(
     let (_server, _events) = server(address, &second, &service, PeerConfig::default());
     assert_eq!(&call_again(&pool, Lane::Heartbeat, ECHO).await[..], b"again");
     let probed = pool.probe(NodeId(1), LONG).await;
-    assert!(matches!(probed, ProbeOutcome::Answered { identity, .. } if identity == *second.current()), "{probed:?}");
+    assert!(matches!(probed, ProbeOutcome::Responded { identity, .. } if identity == *second.current()), "{probed:?}");
 }
 
 #[tokio::test]
@@ -565,7 +565,7 @@ async fn a_new_epoch_is_told_on_a_new_connection() {
 #[tokio::test]
 async fn a_probe_tells_silence_refusal_and_rejection_apart() {
     let pair = pair(PeerConfig::default());
-    assert!(matches!(pair.pool.probe(NodeId(1), LONG).await, ProbeOutcome::Answered { .. }));
+    assert!(matches!(pair.pool.probe(NodeId(1), LONG).await, ProbeOutcome::Responded { .. }));
 
     pair.pool.book().set(NodeId(1), pair.server.local_addr().to_string(), Some(DirectoryId::random()));
     let rejected = pair.pool.probe(NodeId(1), LONG).await;

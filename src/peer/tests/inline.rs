@@ -34,16 +34,9 @@ fn start() -> (Pair, Arc<Inline>) {
     let events = PeerEvents::new();
     pair.server_events = events.subscribe();
     let identity = pair.server_identity.clone();
-    pair.server = PeerServer::bind_secured(
-        loopback(),
-        identity,
-        AddressBook::new(),
-        services,
-        PeerConfig::default(),
-        events,
-        None,
-    )
-    .unwrap();
+    pair.server =
+        PeerServer::bind(loopback(), identity, AddressBook::new(), services, PeerConfig::default(), events, None)
+            .unwrap();
     pair.pool.book().set(NodeId(1), pair.server.local_addr().to_string(), None);
     (pair, inline)
 }

@@ -40,9 +40,8 @@ impl Node {
         let book = AddressBook::new();
         let jitter = Arc::new(|| 0.5);
         let pool =
-            PeerPool::secured(identity.clone(), book.clone(), config.clone(), events.clone(), jitter, security.clone());
-        let server =
-            PeerServer::bind_secured(loopback(), identity, book, services, config, events.clone(), security).unwrap();
+            PeerPool::new(identity.clone(), book.clone(), config.clone(), events.clone(), jitter, security.clone());
+        let server = PeerServer::bind(loopback(), identity, book, services, config, events.clone(), security).unwrap();
         Self { id: NodeId(id), server, pool, events }
     }
 

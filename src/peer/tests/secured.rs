@@ -15,7 +15,7 @@ fn serve(mode: PeerMode, secret: &Arc<ClusterSecret>) -> (PeerServer, broadcast:
     let receiver = events.subscribe();
     let services = PeerServices::new().with(Lane::Replication, 1..=9, Arc::new(Service::default()));
     let config = PeerConfig { handshakes_max: 4, handshake_timeout: LONG, ..PeerConfig::default() };
-    let server = PeerServer::bind_secured(
+    let server = PeerServer::bind(
         loopback(),
         identity(1, None),
         AddressBook::new(),
@@ -31,13 +31,13 @@ fn client(mode: PeerMode, secret: &Arc<ClusterSecret>, server: SocketAddr) -> Pe
     let book = AddressBook::new();
     book.set(NodeId(1), server.to_string(), None);
     let config = PeerConfig { handshake_timeout: LONG, ..PeerConfig::default() };
-    PeerPool::secured(identity(2, None), book, config, PeerEvents::new(), Arc::new(|| 0.5), security(mode, secret))
+    PeerPool::new(identity(2, None), book, config, PeerEvents::new(), Arc::new(|| 0.5), security(mode, secret))
 }
 
 /// A failed authentication must not yield an identity, which would count as a sign of life.
 async fn connects(pool: &PeerPool) -> bool {
     match pool.probe(NodeId(1), LONG).await {
-        ProbeOutcome::Answered { .. } => true,
+        ProbeOutcome::Responded { .. } => true,
         ProbeOutcome::Failed(PeerError::Handshake { .. }) => false,
         other => panic!("{other:?}"),
     }
