@@ -34,7 +34,7 @@ use std::time::Duration;
 use topic::DeadLetterTopic;
 
 /// Covers a failover of the dead-letter partition.
-const PATIENCE: Duration = Duration::from_secs(10);
+const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 /// One write ends with the dead letter that reaches this size.
 const WRITE_BYTES: usize = 1 << 20;
 
@@ -95,7 +95,7 @@ impl ShareRouter {
         memory.keep(batches.iter().map(|batch| 2 * batch.0.len()).sum());
 
         let call = AppendDeadLetters { partition, batches };
-        self.call(Target::Leader(partition), &call, PATIENCE).await?;
+        self.call(Target::Leader(partition), &call, CALL_TIMEOUT).await?;
         Ok(call.batches.len())
     }
 }
@@ -119,7 +119,7 @@ impl Call for AppendDeadLetters {
         // refuse the same record for ever.
         let rules = ProduceRules { batch_bytes_max: MESSAGE_BYTES_MAX as usize, ..Default::default() };
         let batches = self.batches.into_iter().map(|batch| RecordBatch::from_produce(batch.0, &rules));
-        let how = AppendRequest {
+        let request = AppendRequest {
             acks: RequiredAcks::All,
             timestamp_type: topic.timestamp_type,
             origin: AppendOrigin::Client,
@@ -129,7 +129,7 @@ impl Call for AppendDeadLetters {
         let mut last = None;
         for batch in batches.collect::<Result<Vec<_>, _>>()? {
             let header = *batch.header();
-            last = Some(partition.append_as_leader(batch.into_bytes(), how)?);
+            last = Some(partition.append_as_leader(batch.into_bytes(), request)?);
             local.replicas.traffic().received(topic_id, &header);
         }
         // Evidence: the source records are finished only after this `acks=all`. That deletes none

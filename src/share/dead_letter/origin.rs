@@ -61,10 +61,10 @@ impl Origin {
     }
 }
 
-fn optional<T: FromStr>(headers: &[Header], wanted: &str) -> Result<Option<T>, String> {
-    let Some((_, value)) = headers.iter().find(|(name, _)| name == wanted) else { return Ok(None) };
+fn optional<T: FromStr>(headers: &[Header], name: &str) -> Result<Option<T>, String> {
+    let Some((_, value)) = headers.iter().find(|(key, _)| key == name) else { return Ok(None) };
     let parsed = value.as_deref().and_then(|value| std::str::from_utf8(value).ok()?.parse().ok());
-    parsed.map(Some).ok_or_else(|| malformed(wanted))
+    parsed.map(Some).ok_or_else(|| malformed(name))
 }
 
 fn required<T: FromStr>(headers: &[Header], name: &str) -> Result<T, String> {

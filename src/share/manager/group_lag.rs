@@ -100,11 +100,11 @@ impl ShareManager {
             }
             let first_assignments = std::mem::take(&mut plan.first_assignments);
             *self.context.monitor.first_assignments.lock() = first_assignments;
-            let mut wanted = Samples::new();
+            let mut requested = Samples::new();
             for Unread { start, .. } in plan.topics.iter().flat_map(|topic| &topic.partitions) {
-                wanted.entry(*start).or_insert_with(|| samples.remove(start).flatten());
+                requested.entry(*start).or_insert_with(|| samples.remove(start).flatten());
             }
-            samples = router.measure_backlogs(ReaderKind::Group, wanted, Duration::MAX).await;
+            samples = router.measure_backlogs(ReaderKind::Group, requested, Duration::MAX).await;
             let lags = plan.lags(&samples, self.context.now().wall_ms);
             *self.context.monitor.group_lags.lock() = lags;
         }

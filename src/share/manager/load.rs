@@ -65,8 +65,8 @@ pub(super) async fn load(slot: &Slot) -> Result<Active, RpcError> {
         return Err(out_of_memory());
     }
     let now = slot.context.now();
-    let unpack = move || SharePartition::load(SharePolicy::clone(&policy), end, unfinished.ranges(), token.0, now);
-    let records = if count <= INLINE_RECORDS_MAX { Some(unpack()) } else { rookery_storage::blocking(unpack).await };
+    let decode = move || SharePartition::load(SharePolicy::clone(&policy), end, unfinished.ranges(), token.0, now);
+    let records = if count <= INLINE_RECORDS_MAX { Some(decode()) } else { rookery_storage::blocking(decode).await };
     let mut records = records.ok_or(ErrorCode::NotLeaderOrFollower)?;
     let valid_end = valid_end(&log, end);
     // A follower's log may be shorter than the state without any loss.

@@ -171,14 +171,14 @@ impl ShareManager {
             queues.retain(|(group, _)| !group.starts_with(CURSOR_PREFIX));
             for (group, offsets) in &mut queues {
                 // An unread partition, such as an added one, is all backlog.
-                let owes_unread = self.policy(group).offset_reset == Some(OffsetReset::Earliest);
-                offsets.retain(|_, offset| owes_unread || offset.is_some());
+                let counts_unread = self.policy(group).offset_reset == Some(OffsetReset::Earliest);
+                offsets.retain(|_, offset| counts_unread || offset.is_some());
             }
-            let mut wanted = Samples::new();
+            let mut requested = Samples::new();
             for (start, _) in queues.iter().flat_map(|(_, offsets)| starts(offsets)) {
-                wanted.insert(start, samples.get(&start).copied().flatten());
+                requested.insert(start, samples.get(&start).copied().flatten());
             }
-            samples = router.measure_backlogs(ReaderKind::Queue, wanted, Duration::MAX).await;
+            samples = router.measure_backlogs(ReaderKind::Queue, requested, Duration::MAX).await;
             let mut round = Round::default();
             for (group, offsets) in queues {
                 let held = queue_topics::held_by(&self.context.parts.replicas.image(), &group);

@@ -111,8 +111,8 @@ impl SharePartition {
 
     /// An upper bound of the number of records that the fetch takes from its next batch.
     pub fn most_acquirable(&self, fetch: &Fetch) -> usize {
-        let wanted = if fetch.strict { fetch.max_records.saturating_sub(fetch.count) } else { usize::MAX };
-        wanted.min(self.counts().available)
+        let remaining = if fetch.strict { fetch.max_records.saturating_sub(fetch.count) } else { usize::MAX };
+        remaining.min(self.counts().available)
     }
 
     /// Locks available records of a batch, and returns their number.

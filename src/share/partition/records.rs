@@ -187,18 +187,18 @@ impl Records {
         self.select(offset..i64::MAX, |_| true)
     }
 
-    /// The records in `offsets` whose state is `wanted`. Skips blocks that have none.
+    /// The records in `offsets` whose state passes `is_selected`. Skips blocks that have none.
     pub fn select(
         &self,
         offsets: Range<i64>,
-        wanted: impl Fn(State) -> bool + Copy,
+        is_selected: impl Fn(State) -> bool + Copy,
     ) -> impl Iterator<Item = (i64, Record)> {
         let Range { start, end } = offsets;
         let blocks = self.blocks.range(self.bound_of(start)..start.max(end)).map(|(_, block)| block);
-        blocks.filter(move |block| STATES.iter().any(|state| block.has(*state) && wanted(*state))).flat_map(
+        blocks.filter(move |block| STATES.iter().any(|state| block.has(*state) && is_selected(*state))).flat_map(
             move |block| {
                 let rows = row_from(block, start)..row_from(block, end);
-                rows.filter(move |row| wanted(block.state(*row))).map(move |row| block.entry(row))
+                rows.filter(move |row| is_selected(block.state(*row))).map(move |row| block.entry(row))
             },
         )
     }

@@ -16,9 +16,9 @@ use std::time::Duration;
 use tokio::time::{Instant, timeout, timeout_at};
 
 /// For calls that a leader serves from memory. Covers a failover.
-pub(super) const LOOKUP_PATIENCE: Duration = Duration::from_secs(3);
+pub(super) const LOOKUP_TIMEOUT: Duration = Duration::from_secs(3);
 /// For calls that may have to load the share-partition.
-const LOAD_PATIENCE: Duration = Duration::from_secs(8);
+const LOAD_TIMEOUT: Duration = Duration::from_secs(8);
 
 type Offsets = BTreeMap<TopicIdPartition, Result<i64, RpcError>>;
 
@@ -55,7 +55,7 @@ pub(super) struct ListStalled {}
 impl ShareRouter {
     /// The high watermark of each partition.
     pub async fn end_offsets(&self, partitions: &[TopicIdPartition]) -> Offsets {
-        let deadline = Instant::now() + LOOKUP_PATIENCE;
+        let deadline = Instant::now() + LOOKUP_TIMEOUT;
         let mut retry = Retry::new(self.metadata.images());
         let mut offsets = Offsets::new();
         let mut pending = partitions.to_vec();
@@ -91,7 +91,7 @@ impl ShareRouter {
         partition: TopicIdPartition,
         query: RecordQuery,
     ) -> Result<PartitionReport, RpcError> {
-        self.call(Target::Leader(partition), &Inspect { group: group.into(), partition, query }, LOAD_PATIENCE).await
+        self.call(Target::Leader(partition), &Inspect { group: group.into(), partition, query }, LOAD_TIMEOUT).await
     }
 
     /// Makes finished records unfinished again, with a result for each offset. It is sent once,
@@ -117,7 +117,7 @@ impl ShareRouter {
         end: i64,
     ) -> Result<i64, RpcError> {
         let call = Purge { client, key: SharePartitionKey { group_id: group.into(), partition }, end };
-        let purged = self.call(Target::Coordinator(group), &call, LOAD_PATIENCE).await?;
+        let purged = self.call(Target::Coordinator(group), &call, LOAD_TIMEOUT).await?;
         // This makes the leader check its token, which the fetches of members do not.
         match self.inspect(group, partition, RecordQuery::default()).await {
             Err(error) if error.code != ErrorCode::GroupIdNotFound => Err(error),
@@ -127,7 +127,7 @@ impl ShareRouter {
 
     /// The share-partitions of one broker that need an operator.
     pub async fn stalled(&self, broker: NodeId) -> Result<Vec<Stalled>, RpcError> {
-        let response = timeout(LOOKUP_PATIENCE, self.call_once(Target::Broker(broker), &ListStalled {})).await;
+        let response = timeout(LOOKUP_TIMEOUT, self.call_once(Target::Broker(broker), &ListStalled {})).await;
         response.map_err(|_| ErrorCode::RequestTimedOut)?
     }
 }

@@ -1,6 +1,6 @@
 //! The calls of the backlog monitor. They read logs, and load no share-partition.
 
-use super::admin::LOOKUP_PATIENCE;
+use super::admin::LOOKUP_TIMEOUT;
 use super::oldest::{Oldest, Search};
 use super::router::by_leader;
 use super::{Call, LocalBroker, RpcError, ShareRouter, Target, Traffic, kind};
@@ -19,7 +19,7 @@ const PROBES_PER_CALL: usize = 256;
 const DOWNLOAD_WAIT: Duration = Duration::from_secs(1);
 const READ_WAIT: Duration = Duration::from_secs(2);
 /// A leader refuses calls while those of other coordinators hold its memory.
-const CALL_PATIENCE: Duration = Duration::from_secs(10);
+const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 /// The offset of a group that reads has moved by the next round, so a search must end in this one.
 const CALLS_PER_PROBE_MAX: usize = 4;
 const RECENT_SAMPLES_MAX: usize = 10_000;
@@ -92,12 +92,12 @@ impl ShareRouter {
         Self::check_enabled(&self.metadata.image()).is_ok()
     }
 
-    /// Replaces the samples of the partitions whose leaders respond within `patience`.
+    /// Replaces the samples of the partitions whose leaders respond within `time_limit`.
     pub(crate) async fn measure_backlogs(
         &self,
         reader: ReaderKind,
         mut samples: Samples,
-        patience: Duration,
+        time_limit: Duration,
     ) -> Samples {
         for (start, sample) in &mut samples {
             *sample = sample.map(|old| LogSample { oldest: old.oldest.map(Oldest::aged), cost: 0, ..old });
@@ -115,7 +115,7 @@ impl ShareRouter {
                 calls.push(self.measure_at(*leader, reader, probes));
             }
         }
-        let _ = timeout(patience, join_all(calls)).await;
+        let _ = timeout(time_limit, join_all(calls)).await;
         leaders.into_values().flatten().collect()
     }
 
@@ -125,7 +125,7 @@ impl ShareRouter {
             let mut unfinished = Vec::new();
             for chunk in pending.chunks(PROBES_PER_CALL) {
                 let call = MeasureBacklogs { probes: chunk.iter().map(|at| probes[*at]).collect(), reader };
-                let Ok(measured) = self.call(Target::Broker(leader), &call, CALL_PATIENCE).await else { return };
+                let Ok(measured) = self.call(Target::Broker(leader), &call, CALL_TIMEOUT).await else { return };
                 unfinished.extend(store_samples(probes, chunk, measured));
             }
             pending = unfinished;
@@ -134,14 +134,14 @@ impl ShareRouter {
 
     /// The age of each backlog's first record in milliseconds, measured now: 0 if it has none, and
     /// `None` if that is unknown. Checks no ACL.
-    pub async fn backlog_ages_ms(&self, reader: ReaderKind, starts: &[BacklogStart]) -> Vec<Option<i64>> {
-        let mut wanted = Samples::new();
+    pub(crate) async fn backlog_ages_ms(&self, reader: ReaderKind, starts: &[BacklogStart]) -> Vec<Option<i64>> {
+        let mut requested = Samples::new();
         {
             let mut recent = self.recent_samples.lock();
             let recent = recent.entry(reader).or_default();
-            wanted.extend(starts.iter().map(|start| (*start, recent.get(start).copied().flatten())));
+            requested.extend(starts.iter().map(|start| (*start, recent.get(start).copied().flatten())));
         }
-        let samples = self.measure_backlogs(reader, wanted, LOOKUP_PATIENCE).await;
+        let samples = self.measure_backlogs(reader, requested, LOOKUP_TIMEOUT).await;
         let now_ms = self.clock.wall_ms();
         let ages = starts.iter().map(|start| samples.get(start)?.as_ref()?.age_ms(now_ms)).collect();
         let mut recent = self.recent_samples.lock();
@@ -159,7 +159,7 @@ impl ShareRouter {
         let mut calls = Vec::new();
         if self.measures_backlogs() {
             for broker in self.metadata.image().cluster.brokers() {
-                calls.push(timeout(LOOKUP_PATIENCE, self.call_once(Target::Broker(broker.id()), &call)));
+                calls.push(timeout(LOOKUP_TIMEOUT, self.call_once(Target::Broker(broker.id()), &call)));
             }
         }
         RetentionRisk::worst(join_all(calls).await.into_iter().flatten().flatten().flatten().collect())

@@ -234,13 +234,13 @@ fn has_record_from(batch: &RecordBatch, offset: i64) -> bool {
     if header.is_control() || header.records_count == 0 {
         return false;
     }
-    let wanted_delta = offset.saturating_sub(header.base_offset);
-    if wanted_delta < i64::from(header.records_count) {
+    let target_delta = offset.saturating_sub(header.base_offset);
+    if target_delta < i64::from(header.records_count) {
         return true;
     }
     let mut is_found = false;
     let scanned = batch.scan_records(SCAN_LIMITS, |record| {
-        is_found = i64::from(record.offset_delta) >= wanted_delta;
+        is_found = i64::from(record.offset_delta) >= target_delta;
         if is_found { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
     });
     is_found || scanned.is_err()

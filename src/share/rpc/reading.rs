@@ -6,7 +6,7 @@
 //! | without one, in a topic that the members read | the append of its first record, or its assignment if later |
 //! | in a topic that the running members do not read | nothing: the group has left it |
 
-use super::admin::LOOKUP_PATIENCE;
+use super::admin::LOOKUP_TIMEOUT;
 use super::{BacklogStart, Call, LocalBroker, ReaderKind, RpcError, ShareRouter, Target, Traffic, kind};
 use rookery_protocol::error::ErrorCode;
 use rookery_raft::ids::{TopicIdPartition, TopicName, TopicPartition};
@@ -91,7 +91,7 @@ impl ShareRouter {
             return Reading::default();
         }
         let call = DescribeReading { group: group.to_owned() };
-        let response = timeout(LOOKUP_PATIENCE, self.call_once(Target::Coordinator(group), &call)).await;
+        let response = timeout(LOOKUP_TIMEOUT, self.call_once(Target::Coordinator(group), &call)).await;
         response.ok().and_then(Result::ok).unwrap_or_default()
     }
 }

@@ -147,12 +147,12 @@ impl ShareRouter {
         self.attempt(&mut Retry::new(self.metadata.images()), target, call).await
     }
 
-    /// Repeats the call after transient errors, and returns the last when `patience` is over.
+    /// Repeats the call after transient errors, and returns the last when `time_limit` is over.
     pub(crate) async fn call<C: Call>(
         &self,
         target: Target<'_>,
         call: &C,
-        patience: Duration,
+        time_limit: Duration,
     ) -> Result<C::Response, RpcError> {
         let mut retry = Retry::new(self.metadata.images());
         let mut last_error = None;
@@ -165,7 +165,7 @@ impl ShareRouter {
                 retry.pause().await;
             }
         };
-        let result = timeout(patience, attempts).await;
+        let result = timeout(time_limit, attempts).await;
         result.unwrap_or_else(|_| Err(last_error.unwrap_or_else(|| ErrorCode::RequestTimedOut.into())))
     }
 
@@ -192,14 +192,14 @@ impl ShareRouter {
 
     async fn send<C: Call>(&self, node: NodeId, call: &C) -> Result<C::Response, RpcError> {
         if node == self.node_id {
-            return self.serve_here(call.clone()).await;
+            return self.serve_locally(call.clone()).await;
         }
         let connections = &self.channels[C::TRAFFIC as usize].connections;
         let rpc = Rpc::<C, Result<C::Response, RpcError>>::new(Lane::Replication, C::KIND);
         rpc.call(connections, node, call, CALL_TIMEOUT).await?
     }
 
-    pub(super) async fn serve_here<C: Call>(&self, call: C) -> Result<C::Response, RpcError> {
+    pub(super) async fn serve_locally<C: Call>(&self, call: C) -> Result<C::Response, RpcError> {
         timeout(SERVE_TIMEOUT, call.serve(self.local()?)).await.map_err(|_| ErrorCode::RequestTimedOut)?
     }
 }

@@ -60,7 +60,7 @@ impl ShareRouter {
         let mut held = pool.try_take(counted(body.len() * MEMORY_PER_BYTE)).ok_or(PeerError::Overloaded)?;
         let call: C = decode(&body)?;
         drop(body);
-        let mut response = encode(&self.serve_here(call).await);
+        let mut response = encode(&self.serve_locally(call).await);
         if let Some(segment) = response.last_mut() {
             // The call has taken effect, so its response is sent even if the pool is full.
             held.try_grow_to(counted(segment.len()));

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// Covers a failover of the coordinator, so that consumers keep their locks through it.
-const PATIENCE: Duration = Duration::from_secs(15);
+const CALL_TIMEOUT: Duration = Duration::from_secs(15);
 /// More than the longest encoding of a range.
 const RANGE_BYTES: usize = 40;
 
@@ -56,7 +56,7 @@ impl ShareRouter {
     }
 
     async fn call_coordinator<C: Call>(&self, group: &str, call: &C) -> Result<C::Response, RpcError> {
-        self.call(Target::Coordinator(group), call, PATIENCE).await.map_err(|error| {
+        self.call(Target::Coordinator(group), call, CALL_TIMEOUT).await.map_err(|error| {
             if !error.is_transient() {
                 return error;
             }
