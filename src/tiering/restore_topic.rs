@@ -34,9 +34,9 @@ const BACKOFF: Backoff = Backoff::new(Duration::from_millis(500), Duration::from
 /// A step fails after this number of retries, which take about a minute.
 const RETRIES_MAX: u32 = 7;
 /// How long one request of a copy is repeated.
-const COPY_PATIENCE: Duration = Duration::from_secs(600);
+const COPY_RETRY_TIMEOUT: Duration = Duration::from_secs(600);
 /// The same for the plan, for which a client waits.
-const PLAN_PATIENCE: Duration = Duration::from_secs(10);
+const PLAN_RETRY_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Default)]
 pub struct TopicRestores(Mutex<State>);
@@ -121,7 +121,7 @@ pub async fn restore(tiering: &Arc<Tiering>, request: RestoreTopic) -> Result<ap
         return Err(TieringError::Refused(format!("topic {name} exists: choose a new name")));
     }
     let _turn = tiering.points.search_turn.lock().await;
-    let bucket = tiering.bucket.patient(PLAN_PATIENCE, |_| ());
+    let bucket = tiering.bucket.retrying(PLAN_RETRY_TIMEOUT, |_| ());
     let (point_name, point) = find_point(tiering, &bucket, &topic, at_ms).await?;
     let Some(source) = point.image.topics.by_name(&topic).cloned() else {
         return Err(TieringError::NotFound(format!("topic {topic} did not exist at that restore point")));
@@ -251,7 +251,7 @@ async fn execute(tiering: &Arc<Tiering>, job: &Job) -> Result<(), TieringError> 
         return Err(TieringError::Refused("the controller did not reserve a topic id".to_owned()));
     };
     let node = tiering.clone();
-    let bucket = tiering.bucket.patient(COPY_PATIENCE, move |error| {
+    let bucket = tiering.bucket.retrying(COPY_RETRY_TIMEOUT, move |error| {
         node.points.topic_restores.update(|status| status.error = Some(error.to_string()));
     });
     let mut copies = stream::iter(0..job.source.partitions.len() as i32)

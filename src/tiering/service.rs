@@ -176,7 +176,7 @@ impl Tiering {
                 error => error.to_string(),
             })
         };
-        response.map_err(|why| TieringError::Unavailable(format!("the request to node {node} failed: {why}")))?
+        response.map_err(|reason| TieringError::Unavailable(format!("the request to node {node} failed: {reason}")))?
     }
 
     async fn call_controller<C: Call>(self: &Arc<Self>, call: C) -> Result<C::Response, TieringError> {

@@ -2,7 +2,7 @@
 //!
 //! A key never changes its content, so every request can be repeated. Retries here only bridge a
 //! closed connection or a throttled request; the caller reports a longer outage and backs off.
-//! Work that would have to start over uses a [`Bucket::patient`] handle instead.
+//! Work that would have to start over uses a [`Bucket::retrying`] handle instead.
 //! Dropping a call cancels its request. Callers count the buffers against their own pools.
 
 mod measure;
@@ -35,8 +35,8 @@ const SLOWEST_BYTES_PER_SECOND: u64 = 128 << 10;
 /// The size whose timeout applies to work inside the store: copies, bulk deletes, folder lists.
 const BULK_BYTES: u64 = 8 << 20;
 const RETRY_DELAYS_MS: [u64; 3] = [25, 100, 400];
-/// The further delays of a patient handle. Jitter adds as much again.
-const PATIENT_BACKOFF: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(4));
+/// The further delays of [`Bucket::retrying`]. Jitter adds as much again.
+const EXTENDED_BACKOFF: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(4));
 /// S3's limit for a page of a list, and for a bulk delete.
 const KEYS_PER_REQUEST: usize = 1000;
 const COPY_POLLS: usize = 60;
@@ -77,10 +77,10 @@ impl ListedObject {
 #[derive(Clone)]
 pub struct Bucket {
     shared: Arc<Shared>,
-    patience: Option<Arc<Patience>>,
+    retries: Option<Arc<ExtendedRetries>>,
 }
 
-struct Patience {
+struct ExtendedRetries {
     limit: Duration,
     report: Box<dyn Fn(&RemoteError) + Send + Sync>,
 }
@@ -109,13 +109,16 @@ impl Bucket {
     pub(crate) fn new(url: &str, backend: Backend, seed: u64) -> Self {
         let random = Mutex::new(StdRng::seed_from_u64(seed));
         let shared = Arc::new(Shared { url: url.to_owned(), backend, random, stats: Mutex::default() });
-        Self { shared, patience: None }
+        Self { shared, retries: None }
     }
 
     /// A handle that repeats each request for up to `limit` while the store throttles or is down.
     /// `report` gets the failures that outlast the usual retries.
-    pub fn patient(&self, limit: Duration, report: impl Fn(&RemoteError) + Send + Sync + 'static) -> Self {
-        Self { shared: self.shared.clone(), patience: Some(Arc::new(Patience { limit, report: Box::new(report) })) }
+    pub fn retrying(&self, limit: Duration, report: impl Fn(&RemoteError) + Send + Sync + 'static) -> Self {
+        Self {
+            shared: self.shared.clone(),
+            retries: Some(Arc::new(ExtendedRetries { limit, report: Box::new(report) })),
+        }
     }
 
     pub fn url(&self) -> &str {
@@ -290,9 +293,9 @@ impl Bucket {
     }
 
     /// In a directory, removes the staging files of crashed writers, and `folder` if it is empty.
-    pub async fn tidy(&self, folder: &str) -> Result<(), RemoteError> {
+    pub async fn remove_leftovers(&self, folder: &str) -> Result<(), RemoteError> {
         match &self.shared.backend {
-            Backend::Real(provider) => provider.tidy(folder).await,
+            Backend::Real(provider) => provider.remove_leftovers(folder).await,
             #[cfg(any(test, feature = "testing"))]
             Backend::Faulty(_) => Ok(()),
         }
@@ -305,8 +308,8 @@ impl Bucket {
         attempt: impl FnOnce(Store, Path) -> Attempt<T> + Clone + Send + 'static,
     ) -> BoxFuture<'a, Result<T, RemoteError>> {
         Box::pin(async move {
-            let deadline = Instant::now() + self.patience.as_ref().map_or(TIMEOUT, |patience| patience.limit);
-            let mut patient_backoff = PATIENT_BACKOFF;
+            let deadline = Instant::now() + self.retries.as_ref().map_or(TIMEOUT, |retries| retries.limit);
+            let mut backoff = EXTENDED_BACKOFF;
             let writes = matches!(operation, "put" | "copy");
             let mut delays = RETRY_DELAYS_MS.into_iter();
             loop {
@@ -320,11 +323,11 @@ impl Bucket {
                 };
                 self.record(operation, started.elapsed(), result.as_ref().err());
                 let is_retriable = matches!(result, Err(RemoteError::Unavailable(_))) && Instant::now() < deadline;
-                let delay = match (delays.next(), &self.patience, result) {
+                let delay = match (delays.next(), &self.retries, result) {
                     (Some(delay), _, _) if is_retriable => delay,
-                    (None, Some(patience), Err(error)) if is_retriable => {
-                        (patience.report)(&error);
-                        patient_backoff.next_delay().as_millis() as u64
+                    (None, Some(retries), Err(error)) if is_retriable => {
+                        (retries.report)(&error);
+                        backoff.next_delay().as_millis() as u64
                     }
                     (_, _, result) => return result,
                 };

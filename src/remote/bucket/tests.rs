@@ -49,7 +49,7 @@ async fn a_patient_handle_repeats_each_request_up_to_its_limit() {
     let faulty = FaultyBucket::new(0);
     let reports = Arc::new(Mutex::new(0));
     let counter = reports.clone();
-    let bucket = faulty.bucket().patient(Duration::from_secs(60), move |_| *counter.lock() += 1);
+    let bucket = faulty.bucket().retrying(Duration::from_secs(60), move |_| *counter.lock() += 1);
     for (seconds, succeeds) in [(50, true), (50, true), (70, false)] {
         faulty.set_down(true);
         let outage = async {
@@ -83,7 +83,7 @@ async fn only_old_staging_files_are_removed() {
         fs::File::create(folder.join(name)).unwrap().set_modified(std::time::UNIX_EPOCH).unwrap();
     }
     fs::write(folder.join("x#2"), "").unwrap();
-    open(&format!("file://{}", root.path().display()), &[]).tidy("a").await.unwrap();
+    open(&format!("file://{}", root.path().display()), &[]).remove_leftovers("a").await.unwrap();
     assert_eq!(["x", "x#1", "x#2"].map(|name| folder.join(name).exists()), [true, false, true]);
 }
 

@@ -54,9 +54,9 @@ impl Chunk {
         Ok(Self { offsets, pieces, aborted: span.aborted })
     }
 
-    /// Adds the batches that end within `wanted`. Returns false if the limit stopped it.
-    pub fn read(&self, wanted: &Range<i64>, limit: ReadLimit, found: &mut RemoteRead) -> bool {
-        let first = self.pieces.partition_point(|piece| piece.end <= wanted.start);
+    /// Adds the batches that end within `requested`. Returns false if the limit stopped it.
+    pub fn read(&self, requested: &Range<i64>, limit: ReadLimit, found: &mut RemoteRead) -> bool {
+        let first = self.pieces.partition_point(|piece| piece.end <= requested.start);
         let before = found.read.next_offset;
         let mut fits = true;
         'pieces: for piece in &self.pieces[first..] {
@@ -64,10 +64,10 @@ impl Chunk {
             while place.end < piece.batches.len() {
                 let header = RecordBatchHeader::parse(&piece.batches[place.end..]).expect("the batch was verified");
                 place = place.end..place.end + header.size();
-                if wanted.contains(&header.last_offset()) {
+                if requested.contains(&header.last_offset()) {
                     fits = found.read.take(piece.batches.slice(place.clone()), header.last_offset(), limit);
                 }
-                if !fits || header.next_offset() >= wanted.end {
+                if !fits || header.next_offset() >= requested.end {
                     break 'pieces;
                 }
             }

@@ -65,7 +65,7 @@ pub(crate) enum Pressure {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Progress {
     Prefetched,
-    Wanted,
+    Requested,
     ReadToEnd,
     /// The reader has since requested a later offset.
     Passed,
@@ -156,7 +156,7 @@ impl Ranges {
     pub fn ready(&mut self, key: LogKey, offset: i64) -> Option<Arc<Chunk>> {
         let slot = self.logs.get_mut(&key)?.slot_at(offset)?;
         slot.used = Instant::now();
-        slot.progress = Progress::Wanted;
+        slot.progress = Progress::Requested;
         if let Content::Ready(chunk, _) = &slot.content { Some(chunk.clone()) } else { None }
     }
 
@@ -180,18 +180,18 @@ impl Ranges {
                 range_bytes = previous_bytes * GROWTH;
             }
         }
-        let claim = self.claim(key, offset, range_bytes, Progress::Wanted);
+        let claim = self.claim(key, offset, range_bytes, Progress::Requested);
         Err(claim.map_or(Miss::Pending(Download::default()), Miss::Claimed))
     }
 
-    /// Claims the first absent range in the window of a reader that has just read `wanted.start`.
-    pub fn prefetch(&mut self, key: LogKey, wanted: &Range<i64>) -> Option<Claim> {
+    /// Claims the first absent range in the window of a reader that just read `requested.start`.
+    pub fn prefetch(&mut self, key: LogKey, requested: &Range<i64>) -> Option<Claim> {
         let range_limit = self.range_limit();
         let share = self.share();
         let log = self.logs.get_mut(&key)?;
-        let current = log.slot_at(wanted.start)?;
+        let current = log.slot_at(requested.start)?;
         // A reader of a few records causes no second request.
-        if current.range_bytes <= RANGE_FIRST && current.progress == Progress::Wanted {
+        if current.range_bytes <= RANGE_FIRST && current.progress == Progress::Requested {
             return None;
         }
         let range_bytes = (current.range_bytes * GROWTH).min(range_limit);
@@ -200,7 +200,7 @@ impl Ranges {
         let now = Instant::now();
         for _ in 0..AHEAD_MAX {
             let Some(slot) = log.slots.get_mut(&next) else {
-                (next < wanted.end && range_bytes <= window).then_some(())?;
+                (next < requested.end && range_bytes <= window).then_some(())?;
                 return self.claim(key, next, range_bytes, Progress::Prefetched);
             };
             matches!(slot.content, Content::Loading(_) | Content::Ready(..)).then_some(())?;
@@ -290,7 +290,7 @@ impl Ranges {
                     Progress::Passed => Pressure::Normal,
                     Progress::ReadToEnd if idle >= REREAD => Pressure::Normal,
                     Progress::Prefetched if idle >= ABANDONED => Pressure::Normal,
-                    Progress::Wanted if idle >= ABANDONED => Pressure::Stalled,
+                    Progress::Requested if idle >= ABANDONED => Pressure::Stalled,
                     _ => Pressure::Starved,
                 };
                 if needed <= pressure {

@@ -96,14 +96,14 @@ impl Manifest {
             && segments.first().is_some_and(|first| first.end > self.root.log_start)
             && segments.last().is_some_and(|last| last.end == old.end && last.last_epoch == old.last_epoch);
         if !fits {
-            return Err(self.misfit(old));
+            return Err(self.discontinuity(old));
         }
         let mut path = Vec::new();
         let mut entries = self.root.entries.clone();
         loop {
             let index = entries.partition_point(|entry| entry.end < old.end);
             let found = entries.get(index).copied().filter(|entry| entry == old || entry.is_page());
-            let found = found.ok_or_else(|| self.misfit(old))?;
+            let found = found.ok_or_else(|| self.discontinuity(old))?;
             path.push((entries, index));
             if found == *old {
                 break;

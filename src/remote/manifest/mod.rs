@@ -92,7 +92,7 @@ impl Manifest {
             None => (entry.start..entry.end).contains(&self.root.log_start),
         };
         if !is_next {
-            return Err(self.misfit(&entry));
+            return Err(self.discontinuity(&entry));
         }
         self.push(entry);
         Ok(())
@@ -101,7 +101,7 @@ impl Manifest {
     /// Replaces the [`recent`](Self::recent) segments from `entry.start` on. It must cover them.
     pub fn replace_tail(&mut self, entry: SegmentEntry) -> Result<(), RemoteError> {
         let later = self.recent().iter().rev().position(|recent| recent.start == entry.start);
-        let later = later.filter(|_| entry.end >= self.root.end).ok_or_else(|| self.misfit(&entry))?;
+        let later = later.filter(|_| entry.end >= self.root.end).ok_or_else(|| self.discontinuity(&entry))?;
         self.root.entries.truncate(self.root.entries.len() - later - 1);
         self.push(entry);
         Ok(())
@@ -128,7 +128,7 @@ impl Manifest {
     pub fn shorten_last(&mut self, entry: SegmentEntry) -> Result<(), RemoteError> {
         let fits = |last: &SegmentEntry| last.start == entry.start && entry.end <= last.end;
         if entry.end <= self.root.log_start || !self.recent().last().is_some_and(fits) {
-            return Err(self.misfit(&entry));
+            return Err(self.discontinuity(&entry));
         }
         self.root.entries.pop();
         self.push(entry);
@@ -141,7 +141,7 @@ impl Manifest {
         self.root.entries.push(entry);
     }
 
-    fn misfit(&self, entry: &SegmentEntry) -> RemoteError {
+    fn discontinuity(&self, entry: &SegmentEntry) -> RemoteError {
         RemoteError::Refused(format!(
             "{}: a segment of offsets {}..{} does not continue the manifest of offsets {}..{}",
             self.partition, entry.start, entry.end, self.root.log_start, self.root.end
@@ -300,14 +300,14 @@ struct Walk {
 }
 
 impl Walk {
-    /// The next wanted segment. A page that is not wanted is skipped without a request.
+    /// The next selected segment. A page that is not selected is skipped without a request.
     async fn next_segment(
         &mut self,
         bucket: &Bucket,
-        mut is_wanted: impl FnMut(&SegmentEntry) -> bool,
+        mut is_selected: impl FnMut(&SegmentEntry) -> bool,
     ) -> Result<Option<SegmentEntry>, RemoteError> {
         while let Some(entry) = self.stack.pop() {
-            if !is_wanted(&entry) {
+            if !is_selected(&entry) {
                 continue;
             }
             if !entry.is_page() {

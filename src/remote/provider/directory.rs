@@ -52,7 +52,7 @@ fn protect(root: &Path, folder: &str) -> io::Result<()> {
     if is_new { fs::File::open(root)?.sync_all() } else { Ok(()) }
 }
 
-pub(super) fn tidy(folder: &Path) -> Result<(), RemoteError> {
+pub(super) fn remove_leftovers(folder: &Path) -> Result<(), RemoteError> {
     match remove_abandoned(folder) {
         Err(error) if !matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::DirectoryNotEmpty) => {
             Err(RemoteError::Unavailable(format!("cannot clean {}: {error}", folder.display())))

@@ -66,10 +66,10 @@ impl Provider {
         join(self.handle.spawn(attempt(store))).await
     }
 
-    pub async fn tidy(&self, folder: &str) -> Result<(), RemoteError> {
+    pub async fn remove_leftovers(&self, folder: &str) -> Result<(), RemoteError> {
         let Target::Directory(root) = &self.target else { return Ok(()) };
         let path = root.join(folder);
-        self.blocking(move || directory::tidy(&path)).await
+        self.blocking(move || directory::remove_leftovers(&path)).await
     }
 
     fn blocking<T: Send + 'static>(

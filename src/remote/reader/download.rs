@@ -30,7 +30,7 @@ struct Task {
     log: RemoteLog,
     claim: Claim,
     /// From the position of the reader that caused the download to its upper bound.
-    wanted: Range<i64>,
+    requested: Range<i64>,
     outcome: Option<Outcome>,
 }
 
@@ -44,15 +44,15 @@ impl Drop for Task {
 }
 
 impl RemoteLog {
-    pub(super) fn start(&self, claim: Claim, wanted: Range<i64>) {
-        tokio::spawn(Task { log: self.clone(), claim, wanted, outcome: None }.run());
+    pub(super) fn start(&self, claim: Claim, requested: Range<i64>) {
+        tokio::spawn(Task { log: self.clone(), claim, requested, outcome: None }.run());
     }
 
     /// Starts the next download in the reader's window. Each one starts the one after it.
-    pub(super) fn prefetch(&self, wanted: Range<i64>) {
-        let claim = self.shared.ranges.lock().prefetch(self.key(), &wanted);
+    pub(super) fn prefetch(&self, requested: Range<i64>) {
+        let claim = self.shared.ranges.lock().prefetch(self.key(), &requested);
         if let Some(claim) = claim {
-            self.start(claim, wanted);
+            self.start(claim, requested);
         }
     }
 }
@@ -100,7 +100,7 @@ impl Task {
             let end = self.extend(span.offsets.end, (span.bytes.end - span.bytes.start) as usize);
             if end == span.offsets.end { span } else { index.span(self.claim.start..end, max_bytes) }
         };
-        if self.claim.is_prefetch && self.claim.start == segment.start && segment.end < self.wanted.end {
+        if self.claim.is_prefetch && self.claim.start == segment.start && segment.end < self.requested.end {
             tokio::spawn(self.log.clone().prefetch_index(segment.end, self.claim.range_bytes));
         }
         let place = span.bytes.clone();
@@ -120,7 +120,7 @@ impl Task {
     /// Publishes the end of this range, at which the next download can begin.
     fn extend(&self, end: i64, bytes: usize) -> i64 {
         let end = self.log.shared.ranges.lock().extend(&self.claim, end, bytes);
-        self.log.prefetch(self.wanted.clone());
+        self.log.prefetch(self.requested.clone());
         end
     }
 
@@ -163,10 +163,10 @@ impl Task {
 }
 
 impl Shared {
-    /// Evicts if fewer than `wanted` bytes are free. Returns the free bytes.
-    fn free_memory(&self, wanted: usize, pressure: Pressure) -> usize {
+    /// Evicts if fewer than `needed` bytes are free. Returns the free bytes.
+    fn free_memory(&self, needed: usize, pressure: Pressure) -> usize {
         let total = self.memory.total();
-        let missing = wanted.saturating_sub(total - self.memory.in_use());
+        let missing = needed.saturating_sub(total - self.memory.in_use());
         if missing > 0 {
             // Frees more than is missing, so that few downloads pay for a scan or for a stall.
             let extra = if pressure == Pressure::Stalled { total } else { total / 16 };

@@ -178,9 +178,12 @@ impl Span {
                     Ok(header) if header.partition_leader_epoch == indexed.leader_epoch => Ok(batch),
                     Ok(_) => Err("its leader epoch does not match the index".to_owned()),
                     Err(_) if batch.is_empty() => Err("its CRC does not match the index".to_owned()),
-                    Err(what) => Err(what),
+                    Err(reason) => Err(reason),
                 };
-                (last_offset, checked.map_err(|what| format!("the batch that ends at offset {last_offset}: {what}")))
+                (
+                    last_offset,
+                    checked.map_err(|reason| format!("the batch that ends at offset {last_offset}: {reason}")),
+                )
             })
         })
     }

@@ -68,7 +68,7 @@ impl FolderSweep {
                 (Phase::Manifests, false) | (Phase::Rest, true) => Phase::Rest,
             };
         }
-        bucket.tidy(&folder).await?;
+        bucket.remove_leftovers(&folder).await?;
         Ok(true)
     }
 

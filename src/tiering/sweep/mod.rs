@@ -135,7 +135,7 @@ async fn pass(tiering: &Arc<Tiering>, inventory: &Inventory, swept: &mut SweptFo
     result = result.and(sweep_folders(tiering, &floor, changed, swept).await);
     result = result.and(owner::prune(&tiering.bucket).await);
     for folder in [keys::OWNER, keys::POINTS, keys::PROBE] {
-        result = result.and(tiering.bucket.tidy(folder).await);
+        result = result.and(tiering.bucket.remove_leftovers(folder).await);
     }
     result
 }
@@ -198,7 +198,7 @@ async fn sweep_topic(
     let names = tiering.bucket.folders(folder).await?;
     let partitions = names.iter().filter_map(|name| keys::parse_folder(&format!("{folder}/{name}"))).collect();
     sweep_folders(tiering, floor, partitions, swept).await?;
-    tiering.bucket.tidy(folder).await
+    tiering.bucket.remove_leftovers(folder).await
 }
 
 /// In the floor, each partition must have a pointer, or else belong to an unused topic.

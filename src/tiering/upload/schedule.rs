@@ -86,8 +86,8 @@ impl Schedule {
         let next = survey.next_offset();
         self.arrivals.retain(|arrival| arrival.end.min(survey.ready_end) > next);
         if survey.ready_end > self.arrivals.last().map_or(next, |last| last.end) {
-            let wanted = (2 + survey.ready_bytes / limits.segment_bytes).min(ARRIVALS_MAX);
-            let extended = if self.arrivals.len() as u64 >= wanted { self.arrivals.pop() } else { None };
+            let target_count = (2 + survey.ready_bytes / limits.segment_bytes).min(ARRIVALS_MAX);
+            let extended = if self.arrivals.len() as u64 >= target_count { self.arrivals.pop() } else { None };
             self.arrivals.push(Arrival { end: survey.ready_end, since: extended.map_or(now, |last| last.since) });
         }
     }
