@@ -90,7 +90,7 @@ impl History {
 
     /// Whether this history includes `stamp`, and if not, whether it still can.
     pub fn ancestry(&self, stamp: Stamp) -> Ancestry {
-        if planted!(Mutation::IgnoreStamps) {
+        if planted!(IgnoreStamps) {
             return Ancestry::Contained;
         }
         let Some(head) = self.head else { return Ancestry::Ahead };

@@ -8,19 +8,16 @@
 //! The switch is thread-local. A simulated cluster runs on one thread, so no type has to carry the
 //! switch, and concurrent tests do not affect each other.
 
-/// `true` while the named [`Mistake`] or [`Mutation`] is enabled on this thread.
+/// `true` while the named [`Mutation`] is enabled on this thread.
 #[cfg(any(test, feature = "testing"))]
 macro_rules! planted {
-    ($mistake:ident) => {
-        $crate::planted::is($crate::planted::Mistake::$mistake)
-    };
-    (Mutation::$mutation:ident) => {
+    ($mutation:ident) => {
         $crate::planted::Mutation::$mutation.is_planted()
     };
 }
 #[cfg(not(any(test, feature = "testing")))]
 macro_rules! planted {
-    ($mistake:path) => {
+    ($mutation:ident) => {
         false
     };
 }
@@ -33,22 +30,20 @@ pub use switch::*;
 mod switch {
     use std::cell::Cell;
 
-    macro_rules! mistakes {
-        ($(#[$attribute:meta])* $name:ident: $($(#[$doc:meta])* $mistake:ident,)*) => {
-            $(#[$attribute])*
+    macro_rules! mutations {
+        ($($(#[$doc:meta])* $mutation:ident,)*) => {
+            /// A mutation of the quorum or the controller.
             #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-            pub enum $name { $($(#[$doc])* $mistake,)* }
+            pub enum Mutation { $($(#[$doc])* $mutation,)* }
 
-            impl $name {
+            impl Mutation {
                 /// Every variant.
-                pub const ALL: &[$name] = &[$($name::$mistake,)*];
+                pub const ALL: &[Mutation] = &[$(Mutation::$mutation,)*];
             }
         };
     }
 
-    mistakes! {
-        /// A mutation of the quorum or the controller.
-        Mistake:
+    mutations! {
         /// AlterPartition is accepted with a stale leader epoch or partition epoch.
         SkipEpochsOfIsrChange,
         /// AlterPartition is accepted with a stale partition epoch.
@@ -92,11 +87,6 @@ mod switch {
         AnswerWithoutLease,
         /// A voter accepts a request for another directory id, so a wiped voter votes.
         WipedVoterVotes,
-    }
-
-    mistakes! {
-        /// Further mutations. [`Mistake`] was released as an exhaustive enum, so it cannot grow.
-        Mutation:
         /// The first ELR member that reports its log is elected.
         ElectionDoesNotWait,
         /// A replica that lacks records below another's high watermark can win.
@@ -160,19 +150,6 @@ mod switch {
 
     thread_local! {
         static MUTATION: Cell<Option<Mutation>> = const { Cell::new(None) };
-        static PLANTED: Cell<Option<Mistake>> = const { Cell::new(None) };
-    }
-
-    /// Whether this mutation is enabled on this thread.
-    pub fn is(mistake: Mistake) -> bool {
-        PLANTED.get() == Some(mistake)
-    }
-
-    /// Enables a mutation on this thread until the guard is dropped.
-    #[must_use]
-    pub fn plant(mistake: Mistake) -> Planted {
-        PLANTED.set(Some(mistake));
-        Planted(())
     }
 
     /// Disables the mutation when dropped.
@@ -180,7 +157,6 @@ mod switch {
 
     impl Drop for Planted {
         fn drop(&mut self) {
-            PLANTED.set(None);
             MUTATION.set(None);
         }
     }

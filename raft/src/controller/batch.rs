@@ -28,9 +28,7 @@ use crate::ids::{BrokerEpoch, MetadataOffset, NodeId};
 use crate::image::MetadataImage;
 use crate::limits::{DECISION_BYTES_MAX, ENTRY_TARGET_BYTES, REQUESTED_BYTES_MAX};
 use crate::name_pattern::MatchedNames;
-use crate::record::{
-    Cause, Encoder, InternalRecord, MetadataRecord, Observation, Provenance, encode_entry, encoded_len,
-};
+use crate::record::{Cause, FeatureLevel, MetadataRecord, Observation, Provenance, encode_records, encoded_len};
 use bytes::Bytes;
 use std::sync::Arc;
 
@@ -66,8 +64,6 @@ pub struct Batch {
     pub(crate) names: MatchedNames,
     pub(super) limits: BatchLimits,
     records: Vec<MetadataRecord>,
-    /// Each with the number of `records` before it. It shares an entry with the last of those.
-    internal: Vec<(usize, InternalRecord)>,
     /// The positions in `records` at which the entries after the first begin.
     entry_starts: Vec<usize>,
     /// The size of the last entry.
@@ -92,7 +88,6 @@ impl Batch {
                 requested_max: REQUESTED_BYTES_MAX,
             },
             records: Vec::new(),
-            internal: Vec::new(),
             entry_starts: Vec::new(),
             entry_bytes: 0,
             requested_bytes: 0,
@@ -122,17 +117,9 @@ impl Batch {
         starts.zip(ends).map(|(start, end)| &self.records[start..end]).filter(|records| !records.is_empty())
     }
 
-    /// The bytes of each log entry, with its internal records.
+    /// The bytes of each log entry.
     pub(crate) fn encoded_entries(&self) -> impl Iterator<Item = Bytes> + Send {
-        let mut internal = self.internal.as_slice();
-        let mut start = 0;
-        self.entries().map(move |records| {
-            let end = start + records.len();
-            let (here, later) = internal.split_at(internal.partition_point(|(position, _)| *position <= end));
-            let here: Vec<_> = here.iter().map(|(position, record)| (position - start, record)).collect();
-            (internal, start) = (later, end);
-            encode_entry(records, &here)
-        })
+        self.entries().map(encode_records)
     }
 
     /// Whether further requests should wait for the next batch.
@@ -144,53 +131,46 @@ impl Batch {
 
     /// Puts observations before the decisions, none of which depends on them.
     pub(super) fn preface(&mut self, observations: Vec<Observation>) {
-        let added = observations.len() + 1;
         let observations = observations.into_iter().map(MetadataRecord::Observation);
         let provenance = self.provenance(Cause::Observed);
-        self.records.splice(0..0, std::iter::once(provenance).chain(observations));
-        self.entry_starts.iter_mut().for_each(|start| *start += added);
-        self.internal.iter_mut().for_each(|(position, _)| *position += added);
+        self.prepend(std::iter::once(provenance).chain(observations).collect());
+    }
+
+    /// Inserts records at the start of the first entry.
+    fn prepend(&mut self, records: Vec<MetadataRecord>) {
+        self.entry_starts.iter_mut().for_each(|start| *start += records.len());
+        self.records.splice(0..0, records);
     }
 
     /// Adds the term's id unless the log has it. It precedes all records, except that a cluster's
     /// first id follows the record that finalizes its format.
     pub(super) fn identify_term(&mut self, id: TermId) {
-        let record = InternalRecord::TermStarted(id);
-        if self.records.is_empty() || !self.image.features.is_finalized(record.level()) {
+        if self.records.is_empty() || !self.image.features.is_finalized(FeatureLevel::METADATA_7) {
             return;
         }
         match self.image.cluster.history().stamp() {
             Some(last) if last.term_id == id => {}
-            Some(_) => self.internal.insert(0, (0, record)),
-            None => self.internal.push((self.records.len(), record)),
+            Some(_) => self.prepend(vec![MetadataRecord::TermStarted(id)]),
+            None => self.records.push(MetadataRecord::TermStarted(id)),
         }
     }
 
-    /// Adds a decision that consists of one small internal record. It makes no event.
-    pub(super) fn push_internal(&mut self, record: InternalRecord) -> Result<(), ControllerError> {
-        let internal = [record];
-        self.image = with_internal(self.image.clone(), &internal)?;
-        self.append(self.cause.unwrap_or(Cause::Observed), [], internal_len(&internal));
-        self.append_internal(internal);
+    /// Adds a decision that consists of one small record. It makes no event, so it needs no cause.
+    pub(super) fn push_without_event(&mut self, record: MetadataRecord) -> Result<(), ControllerError> {
+        let records = [record];
+        self.image = self.preview(&records)?;
+        let bytes = encoded_len(&records);
+        self.append(self.cause.unwrap_or(Cause::Observed), records, bytes);
         Ok(())
     }
 
-    /// Adds a small internal record to the decision that was just pushed, in the same log entry.
-    pub(super) fn attach_internal(&mut self, record: InternalRecord) -> Result<(), ControllerError> {
-        self.attach_all(vec![record])
-    }
-
-    /// [`Self::attach_internal`] for several records. The caller bounds the decision's size.
-    pub(super) fn attach_all(&mut self, internal: Vec<InternalRecord>) -> Result<(), ControllerError> {
-        self.image = with_internal(self.image.clone(), &internal)?;
-        self.entry_bytes += internal_len(&internal);
-        self.append_internal(internal);
+    /// Adds records to the decision that was just pushed, in the same log entry. The caller bounds
+    /// the decision's size.
+    pub(super) fn attach(&mut self, records: Vec<MetadataRecord>) -> Result<(), ControllerError> {
+        self.image = self.preview(&records)?;
+        self.entry_bytes += encoded_len(&records);
+        self.records.extend(records);
         Ok(())
-    }
-
-    fn append_internal(&mut self, internal: impl IntoIterator<Item = InternalRecord>) {
-        let position = self.records.len();
-        self.internal.extend(internal.into_iter().map(|record| (position, record)));
     }
 
     /// The epoch of a broker that registers in this batch.
@@ -200,20 +180,10 @@ impl Batch {
 
     /// Adds a decision to one entry. Adds nothing if it is too large or cannot be replayed.
     pub(super) fn push(&mut self, cause: Cause, records: Vec<MetadataRecord>) -> Result<(), ControllerError> {
-        self.push_mixed(cause, records, Vec::new())
-    }
-
-    /// [`Self::push`] for a decision that ends with internal records.
-    pub(super) fn push_mixed(
-        &mut self,
-        cause: Cause,
-        records: Vec<MetadataRecord>,
-        internal: Vec<InternalRecord>,
-    ) -> Result<(), ControllerError> {
-        if records.is_empty() && internal.is_empty() {
+        if records.is_empty() {
             return Ok(());
         }
-        let bytes = encoded_len(&records) + internal_len(&internal);
+        let bytes = encoded_len(&records);
         let BatchLimits { decision_max, requested_max, .. } = self.limits;
         if bytes > decision_max {
             return Err(ControllerError::PolicyViolation(format!(
@@ -225,10 +195,9 @@ impl Batch {
                 "one request may write at most {requested_max} bytes of metadata: send this change in another request"
             )));
         }
-        self.image = with_internal(self.preview(&records)?, &internal)?;
+        self.image = self.preview(&records)?;
         self.requested_bytes += bytes;
         self.append(cause, records, bytes);
-        self.append_internal(internal);
         Ok(())
     }
 
@@ -285,11 +254,9 @@ impl Batch {
 
     /// The image with `records` applied. Does not change the batch.
     pub(super) fn preview(&self, records: &[MetadataRecord]) -> Result<Arc<MetadataImage>, ControllerError> {
-        let version = self.image.features.metadata_version();
-        if records.iter().any(|record| record.min_metadata_version() > version) {
-            return Err(ControllerError::UnsupportedVersion(format!(
-                "metadata.version {version} does not support this operation"
-            )));
+        let mut levels = records.iter().filter_map(MetadataRecord::level);
+        if let Some(level) = levels.find(|level| !self.image.features.is_finalized(*level)) {
+            return Err(ControllerError::UnsupportedVersion(format!("this operation needs {level}")));
         }
         let applied = self.image.offset;
         let mut delta = MetadataDelta::new(self.image.clone());
@@ -301,31 +268,4 @@ impl Batch {
         }
         Ok(Arc::new(MetadataImage { offset: applied, ..delta.apply() }))
     }
-}
-
-/// `image` with the records applied, at the same offset.
-fn with_internal(image: Arc<MetadataImage>, records: &[InternalRecord]) -> Result<Arc<MetadataImage>, ControllerError> {
-    if records.is_empty() {
-        return Ok(image);
-    }
-    let mut delta = MetadataDelta::new(image.clone());
-    for record in records {
-        if !image.features.is_finalized(record.level()) {
-            return Err(ControllerError::UnsupportedVersion(format!("this operation needs {}", record.level())));
-        }
-        let replayed = delta.replay_internal(MetadataOffset(image.offset.0 + 1), record);
-        replayed.map_err(|why| ControllerError::Internal(why.to_string()))?;
-    }
-    Ok(Arc::new(MetadataImage { offset: image.offset, ..delta.apply() }))
-}
-
-/// The size of the records in a log entry.
-fn internal_len(records: &[InternalRecord]) -> usize {
-    let frame_len = |record: &InternalRecord| {
-        let mut frame = Encoder::new();
-        record.encode(&mut frame);
-        frame.count(frame.len());
-        frame.len()
-    };
-    records.iter().map(frame_len).sum()
 }

@@ -13,7 +13,7 @@ use super::{Batch, Controller, ControllerError, ControllerRequest, ControllerRes
 use crate::ids::{BrokerEpoch, NodeId};
 use crate::image::MetadataImage;
 use crate::mirror::{MirrorCommand, Refusals};
-use crate::record::{DeadLetterOwner, FeatureLevel, InternalRecord, NodePolicy};
+use crate::record::{DeadLetterOwner, FeatureLevel, MetadataRecord, NodePolicy};
 use crate::schemas::SchemasCommand;
 use crate::tiering::{TieringCommand, TieringResponse};
 use serde::{Deserialize, Serialize};
@@ -136,7 +136,7 @@ impl Controller {
             }
             ControllerCommand::DedicatedController(node) => {
                 if batch.image().cluster.expects_broker_on(node) {
-                    batch.push_internal(InternalRecord::DedicatedController(node))?;
+                    batch.push_without_event(MetadataRecord::DedicatedController(node))?;
                 }
                 Ok(CommandResponse::Done)
             }
@@ -147,7 +147,7 @@ impl Controller {
                     return Err(ControllerError::InvalidRequest("super.users is too long".into()));
                 }
                 if batch.image().cluster.is_policy_outdated(node, settings.as_ref()) {
-                    batch.push_internal(InternalRecord::Policy { node, settings })?;
+                    batch.push_without_event(MetadataRecord::Policy { node, settings })?;
                 }
                 Ok(CommandResponse::Done)
             }

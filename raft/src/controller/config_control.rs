@@ -13,9 +13,7 @@ use crate::ids::NodeId;
 use crate::image::queue_topics::{CREATED_TOPIC_IDS, MIRRORED_TOPICS};
 use crate::image::{MetadataImage, config_def};
 use crate::mirror::READ_ONLY;
-use crate::record::{
-    Cause, ConfigResource, ConfigResourceType, DeadLetterOwner, FeatureLevel, InternalRecord, MetadataRecord,
-};
+use crate::record::{Cause, ConfigResource, ConfigResourceType, DeadLetterOwner, FeatureLevel, MetadataRecord};
 use crate::schemas::{FORMAT_VALIDATION, VALIDATION_CONFIGS};
 use crate::tiering::REMOTE_STORAGE_ENABLE;
 use crate::topic_rules;
@@ -135,7 +133,7 @@ impl ConfigControl<'_> {
         let names_dead_letter_topic = named.contains(DeadLetterOwner::TOPIC_CONFIG);
         let owner = self.new_owner(batch.image(), resource, present, wanted, names_dead_letter_topic);
         if records.is_empty() {
-            return owner.map_or(Ok(()), |owner| batch.push_internal(owner));
+            return owner.map_or(Ok(()), |owner| batch.push_without_event(owner));
         }
         let before = batch.image().clone();
         let after = batch.preview(&records)?;
@@ -143,7 +141,7 @@ impl ConfigControl<'_> {
         records.extend(PartitionControl { cluster: self.cluster }.follow_configs(&before, &after, resource));
         batch.push(cause, records)?;
         if let Some(owner) = owner {
-            batch.attach_internal(owner)?;
+            batch.attach(vec![owner])?;
         }
         tracing::info!(kind = ?resource.kind, name = %resource.name, "configs changed");
         Ok(())
@@ -158,7 +156,7 @@ impl ConfigControl<'_> {
         present: &BTreeMap<String, String>,
         wanted: &BTreeMap<String, String>,
         names_topic: bool,
-    ) -> Option<InternalRecord> {
+    ) -> Option<MetadataRecord> {
         let copies = |configs: &BTreeMap<String, String>| {
             configs.get(DeadLetterOwner::COPY_CONFIG).is_none_or(|value| value.trim() == "true")
         };
@@ -172,7 +170,7 @@ impl ConfigControl<'_> {
             false => current.map(DeadLetterOwner::suspended),
         };
         (resource.kind == ConfigResourceType::Group && (sets_topic || suspends) && current != owner.as_ref())
-            .then(|| InternalRecord::DeadLetterOwner { group: resource.name.clone(), owner })
+            .then(|| MetadataRecord::DeadLetterOwner { group: resource.name.clone(), owner })
     }
 }
 

@@ -16,7 +16,7 @@ use super::cluster_control::ClusterControl;
 use super::partition_change_builder::TopicRules;
 use super::{Batch, ControllerError};
 use crate::ids::{BrokerEpoch, DirectoryId, MetadataOffset, NodeId, PartitionEpoch, TopicIdPartition};
-use crate::record::{Cause, InternalRecord, MetadataRecord, PartitionChange};
+use crate::record::{Cause, MetadataRecord, PartitionChange};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -99,7 +99,7 @@ impl ClusterControl {
         });
         let records: Vec<MetadataRecord> = records.collect();
         for (directory, offset) in stamps {
-            batch.push_internal(InternalRecord::StampSynced { broker, directory, offset })?;
+            batch.push_without_event(MetadataRecord::StampSynced { broker, directory, offset })?;
         }
         batch.push_required(Cause::DirectoriesReported { broker, reopened: false }, records)
     }

@@ -411,7 +411,7 @@ mod tests {
     #[test]
     #[should_panic(expected = "the old member stayed in the ISR")]
     fn an_elr_winner_that_joins_the_old_isr_is_caught() {
-        let _planted = crate::planted::plant(crate::planted::Mistake::ElrWinnerJoinsOldIsr);
+        let _planted = crate::planted::Mutation::ElrWinnerJoinsOldIsr.plant();
         a_leader_from_the_elr_replaces_the_isr();
     }
 

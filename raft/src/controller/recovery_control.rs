@@ -9,10 +9,8 @@ use super::topic_control::{check_name, colliding_topic};
 use super::{Batch, Controller, ControllerError};
 use crate::ids::{LeaderEpoch, NodeId, PartitionEpoch, TopicId, TopicIdPartition};
 use crate::image::{COORDINATOR_TOPICS, MetadataImage};
-use crate::record::{
-    Cause, ConfigResource, InternalRecord, LeaderRecoveryState, MetadataRecord, PartitionRegistration, ReplicaList,
-};
-use crate::tiering::{DELETE_ON_DISABLE, REMOTE_STORAGE_ENABLE, TIERING_CHANGED};
+use crate::record::{Cause, ConfigResource, LeaderRecoveryState, MetadataRecord, PartitionRegistration, ReplicaList};
+use crate::tiering::{DELETE_ON_DISABLE, REMOTE_STORAGE_ENABLE};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -38,11 +36,10 @@ impl Controller {
     pub(super) fn recovery_command(&self, batch: &mut Batch, command: RecoveryCommand) -> Result<(), ControllerError> {
         let image = batch.image().clone();
         match (command, image.cluster.history().is_recovering()) {
-            (RecoveryCommand::Finish, true) => batch.push_internal(InternalRecord::RecoveryFinished),
+            (RecoveryCommand::Finish, true) => batch.push_without_event(MetadataRecord::RecoveryFinished),
             (RecoveryCommand::Finish | RecoveryCommand::ResumeTiering(_), false) => Ok(()),
-            (RecoveryCommand::ResumeTiering(topics), true) => {
-                batch.push(TIERING_CHANGED, topics.into_iter().filter_map(|id| resume_tiering(&image, id)).collect())
-            }
+            (RecoveryCommand::ResumeTiering(topics), true) => batch
+                .push(Cause::TieringChanged, topics.into_iter().filter_map(|id| resume_tiering(&image, id)).collect()),
             (RecoveryCommand::Adopt { .. }, false) => Err(invalid("no quorum recovery is in progress".to_owned())),
             (RecoveryCommand::Adopt { topic_id, name, holders }, true) => {
                 let mut records = topic_records(&image, topic_id, &name)?;
@@ -64,7 +61,8 @@ impl Controller {
                         histories.push(first_history(TopicIdPartition { topic_id, partition }, LeaderEpoch(0)));
                     }
                 }
-                batch.push_mixed(cause, records, histories)
+                records.extend(histories);
+                batch.push(cause, records)
             }
         }
     }

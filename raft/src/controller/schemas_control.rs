@@ -6,8 +6,8 @@ use super::{Batch, Controller, ControllerError, EnsureInternalTopicRequest};
 use crate::ids::TopicIdPartition;
 use crate::image::MetadataImage;
 use crate::mirror::WriteMode;
-use crate::record::{ConfigResource, ConfigResourceType, InternalRecord, MetadataRecord};
-use crate::schemas::{PINNED_CONFIGS, REGISTRY_CHANGED, SCHEMAS_TOPIC, SchemasCommand};
+use crate::record::{Cause, ConfigResource, ConfigResourceType, MetadataRecord};
+use crate::schemas::{PINNED_CONFIGS, SCHEMAS_TOPIC, SchemasCommand};
 use std::collections::BTreeMap;
 
 impl Controller {
@@ -46,8 +46,8 @@ impl Controller {
             let builder = TopicRules::of(&image, SCHEMAS_TOPIC).builder(id, old).new_leader_life();
             records.extend(self.cluster.build(&image, id, old, builder));
         }
-        let claim = InternalRecord::SchemaRegistry { topic: next.map(|id| id.topic_id), skips_ids };
-        batch.push_mixed(REGISTRY_CHANGED, records, vec![claim])
+        records.push(MetadataRecord::SchemaRegistry { topic: next.map(|id| id.topic_id), skips_ids });
+        batch.push(Cause::RegistryChanged, records)
     }
 
     fn create_schemas(&mut self, batch: &mut Batch, replication_factor: i16) -> Result<(), ControllerError> {
@@ -69,7 +69,7 @@ impl Controller {
         };
         self.topics().ensure_internal_topic(batch, &request)?;
         let topic = batch.image().topics.id_of(SCHEMAS_TOPIC);
-        batch.attach_internal(InternalRecord::SchemaRegistry { topic, skips_ids: false })
+        batch.attach(vec![MetadataRecord::SchemaRegistry { topic, skips_ids: false }])
     }
 }
 

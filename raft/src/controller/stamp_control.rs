@@ -21,7 +21,7 @@
 use super::{Answer, Batch, Controller, ControllerError, ControllerRequest, RegisterBrokerRequest};
 use crate::history::{Ancestry, History, Stamp};
 use crate::ids::NodeId;
-use crate::record::{DirectoryState, FeatureLevel, InternalRecord};
+use crate::record::{DirectoryState, FeatureLevel, MetadataRecord};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
@@ -134,7 +134,7 @@ fn resume_recovery_if_unlisted(
         )));
     }
     tracing::warn!(broker = request.id.0, "resuming the quorum recovery, because it has not listed this broker's logs");
-    batch.push_internal(InternalRecord::RecoveryResumed)
+    batch.push_without_event(MetadataRecord::RecoveryResumed)
 }
 
 /// Records each directory's first synced stamp that includes the broker's registration.
@@ -145,7 +145,7 @@ fn record_synced(batch: &mut Batch, broker: NodeId, stored: &[Option<Stamp>]) ->
         if let Some(stored) = stored.filter(|stored| stored.offset >= since)
             && batch.image().cluster.history().synced_offset(broker, directory) < Some(since)
         {
-            batch.push_internal(InternalRecord::StampSynced { broker, directory, offset: stored.offset })?;
+            batch.push_without_event(MetadataRecord::StampSynced { broker, directory, offset: stored.offset })?;
         }
     }
     Ok(())

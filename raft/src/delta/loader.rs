@@ -3,7 +3,7 @@
 use super::{MetadataDelta, ReplayError};
 use crate::ids::MetadataOffset;
 use crate::image::MetadataImage;
-use crate::record::{LogRecord, MetadataRecord};
+use crate::record::MetadataRecord;
 use std::sync::Arc;
 
 /// A receiver of metadata updates: the metadata cache, the replica manager, a coordinator.
@@ -51,27 +51,11 @@ impl MetadataLoader {
         &mut self,
         entries: impl IntoIterator<Item = (MetadataOffset, &'a [MetadataRecord])>,
     ) -> Result<&Arc<MetadataImage>, ReplayError> {
-        self.apply_with(entries, MetadataDelta::replay)
-    }
-
-    /// [`Self::apply`] for entries as the log holds them, with their internal records.
-    pub(crate) fn apply_log<'a>(
-        &mut self,
-        entries: impl IntoIterator<Item = (MetadataOffset, &'a [LogRecord])>,
-    ) -> Result<&Arc<MetadataImage>, ReplayError> {
-        self.apply_with(entries, MetadataDelta::replay_log)
-    }
-
-    fn apply_with<'a, R: 'a>(
-        &mut self,
-        entries: impl IntoIterator<Item = (MetadataOffset, &'a [R])>,
-        replay: fn(&mut MetadataDelta, MetadataOffset, &R) -> Result<(), ReplayError>,
-    ) -> Result<&Arc<MetadataImage>, ReplayError> {
         let mut delta = MetadataDelta::new(self.image.clone());
         for (index, records) in entries {
             delta.advance(index)?;
             for record in records {
-                replay(&mut delta, index, record)?;
+                delta.replay(index, record)?;
             }
         }
         self.publish(&delta, Arc::new(delta.apply()));

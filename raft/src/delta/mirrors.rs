@@ -1,7 +1,7 @@
 //! Replays the records of mirrors, and tracks the topics whose replicas they affect.
 
-use super::{Impossible, MetadataDelta, ReplayError};
-use crate::ids::{MetadataOffset, TopicId, TopicIdPartition};
+use super::{Impossible, MetadataDelta};
+use crate::ids::{TopicId, TopicIdPartition};
 use crate::image::MetadataImage;
 use crate::mirror::{MirrorRecord, TopicState};
 use crate::record::ConfigResource;
@@ -14,10 +14,8 @@ impl MetadataDelta {
         self.mirror_changes.iter().copied().filter(|id| self.topics.name_of(*id).is_some())
     }
 
-    /// [`Self::replay`] for a record of a mirror.
-    pub fn replay_mirror(&mut self, index: MetadataOffset, record: &MirrorRecord) -> Result<(), ReplayError> {
-        self.enter(index)?;
-        self.note_mirror_change(record).map_err(|why| ReplayError { index, why })?;
+    pub(super) fn take_mirror(&mut self, record: &MirrorRecord) -> Result<(), Impossible> {
+        self.note_mirror_change(record)?;
         if let MirrorRecord::Topic { id, topic } = record
             && topic.state.is_mirrored()
             && self.topics.registry.owns(*id)

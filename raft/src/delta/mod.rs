@@ -35,8 +35,8 @@ use crate::image::events::{Happening, cut};
 use crate::image::{AclsImage, ClientQuotasImage, FeaturesImage, MetadataImage, ScramImage};
 use crate::mirror::READ_ONLY;
 use crate::record::{
-    DirectoryState, FeatureLevel, InternalRecord, LeaderRecoveryState, LogRecord, METADATA_VERSION_FEATURE,
-    MetadataRecord, MetadataVersion, ScramMechanism, UserGroups,
+    DirectoryState, FeatureLevel, LeaderRecoveryState, METADATA_VERSION_FEATURE, MetadataRecord, ScramMechanism,
+    UserGroups,
 };
 use crate::schemas::SCHEMAS_TOPIC;
 use crate::tiering::REMOTE_STORAGE_ENABLE;
@@ -221,53 +221,11 @@ impl MetadataDelta {
 
     /// Replays one record of the entry at `index`. After an error, discard the delta.
     pub fn replay(&mut self, index: MetadataOffset, record: &MetadataRecord) -> Result<(), ReplayError> {
-        self.enter(index)?;
+        if index <= self.base.offset {
+            return Err(ReplayError { index, why: Impossible::OutOfOrder(index) });
+        }
+        self.advance(index)?;
         self.take(index, record).map_err(|why| ReplayError { index, why })
-    }
-
-    /// [`Self::replay`] for any record of the log.
-    pub(crate) fn replay_log(&mut self, index: MetadataOffset, record: &LogRecord) -> Result<(), ReplayError> {
-        match record {
-            LogRecord::Released(record) => self.replay(index, record),
-            LogRecord::Internal(record) => self.replay_internal(index, record),
-        }
-    }
-
-    /// [`Self::replay`] for an internal record.
-    pub(crate) fn replay_internal(
-        &mut self,
-        index: MetadataOffset,
-        record: &InternalRecord,
-    ) -> Result<(), ReplayError> {
-        self.enter(index)?;
-        let history = self.cluster.history();
-        match *record {
-            InternalRecord::TermStarted(id) => history.begin_term(id, index),
-            InternalRecord::RecoveryFinished => history.set_recovery_finished(true),
-            InternalRecord::RecoveryResumed => history.set_recovery_finished(false),
-            InternalRecord::StampSynced { broker, directory, offset } => history.set_synced(broker, directory, offset),
-            InternalRecord::SessionsEnded { user, until_ms } => self.scram.logouts.end(user, until_ms),
-            InternalRecord::Memberships { ref user, ref groups } => self.acls.set_groups(user, groups.clone()),
-            InternalRecord::DedicatedController(node) => self.cluster.dedicate(node),
-            InternalRecord::SlowDisk { broker, is_slow } => self.cluster.set_slow_disk(broker, is_slow),
-            InternalRecord::Mirror(ref record) => self.replay_mirror(index, record)?,
-            InternalRecord::Tiering(ref record) => self.replay_tiering(index, record)?,
-            InternalRecord::SchemaRegistry { topic, skips_ids } => {
-                if let Some(unknown) = topic.filter(|id| self.topics.name_of(*id).is_none()) {
-                    return Err(ReplayError { index, why: Impossible::UnknownTopic(unknown) });
-                }
-                self.topics.registry.set_claim(topic);
-                self.update_tiering_of(SCHEMAS_TOPIC);
-                if skips_ids {
-                    self.renew_schema_id_epoch();
-                }
-            }
-            InternalRecord::Policy { node, ref settings } => self.cluster.set_policy(node, settings.clone()),
-            InternalRecord::DeadLetterOwner { ref group, ref owner } => {
-                self.cluster.set_dead_letter_owner(group, owner.clone())
-            }
-        }
-        Ok(())
     }
 
     /// See the invariants of [`crate::schemas`].
@@ -276,13 +234,6 @@ impl MetadataDelta {
             let term_id = self.cluster.history().stamp().map_or(TermId(0), |stamp| stamp.term_id);
             self.topics.registry.renew_id_epoch(Stamp { term_id, offset: self.offset });
         }
-    }
-
-    fn enter(&mut self, index: MetadataOffset) -> Result<(), ReplayError> {
-        if index <= self.base.offset {
-            return Err(ReplayError { index, why: Impossible::OutOfOrder(index) });
-        }
-        self.advance(index)
     }
 
     fn take(&mut self, index: MetadataOffset, record: &MetadataRecord) -> Result<(), Impossible> {
@@ -401,12 +352,38 @@ impl MetadataDelta {
             }
             MetadataRecord::Observation(observation) => open.happened(|| Happening::Observed(*observation)),
             MetadataRecord::Voters(voters) => self.cluster.vote(voters),
+            MetadataRecord::TermStarted(id) => self.cluster.history().begin_term(*id, index),
+            MetadataRecord::RecoveryFinished => self.cluster.history().set_recovery_finished(true),
+            MetadataRecord::RecoveryResumed => self.cluster.history().set_recovery_finished(false),
+            MetadataRecord::StampSynced { broker, directory, offset } => {
+                self.cluster.history().set_synced(*broker, *directory, *offset)
+            }
+            MetadataRecord::SessionsEnded { user, until_ms } => self.scram.logouts.end(*user, *until_ms),
+            MetadataRecord::Memberships { user, groups } => self.acls.set_groups(user, groups.clone()),
+            MetadataRecord::DedicatedController(node) => self.cluster.dedicate(*node),
+            MetadataRecord::SlowDisk { broker, is_slow } => self.cluster.set_slow_disk(*broker, *is_slow),
+            MetadataRecord::Mirror(record) => self.take_mirror(record)?,
+            MetadataRecord::Tiering(record) => self.take_tiering(record)?,
+            MetadataRecord::SchemaRegistry { topic, skips_ids } => {
+                if let Some(unknown) = topic.filter(|id| self.topics.name_of(*id).is_none()) {
+                    return Err(Impossible::UnknownTopic(unknown));
+                }
+                self.topics.registry.set_claim(*topic);
+                self.update_tiering_of(SCHEMAS_TOPIC);
+                if *skips_ids {
+                    self.renew_schema_id_epoch();
+                }
+            }
+            MetadataRecord::Policy { node, settings } => self.cluster.set_policy(*node, settings.clone()),
+            MetadataRecord::DeadLetterOwner { group, owner } => {
+                self.cluster.set_dead_letter_owner(group, owner.clone())
+            }
         }
         Ok(())
     }
 
     fn set_feature(&mut self, name: &str, level: i16) -> Result<(), Impossible> {
-        if name == METADATA_VERSION_FEATURE && MetadataVersion::from_level(level).is_none() {
+        if name == METADATA_VERSION_FEATURE && !FeatureLevel::exists(name, level) {
             return Err(Impossible::UnknownMetadataVersion(level));
         }
         let had_unclean_epochs = self.features.is_finalized(FeatureLevel::METADATA_7);

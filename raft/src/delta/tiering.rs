@@ -2,8 +2,8 @@
 //!
 //! A pointer change is no change of a topic or config, and makes no event.
 
-use super::{Impossible, MetadataDelta, ReplayError};
-use crate::ids::{MetadataOffset, TopicId, TopicIdPartition};
+use super::{Impossible, MetadataDelta};
+use crate::ids::{TopicId, TopicIdPartition};
 use crate::image::MetadataImage;
 use crate::schemas::SCHEMAS_TOPIC;
 use crate::tiering::{REMOTE_STORAGE_ENABLE, TieringRecord};
@@ -37,13 +37,14 @@ impl MetadataDelta {
         self.tiering.topics.iter().copied()
     }
 
-    /// [`Self::replay`] for a record of tiered storage.
-    pub fn replay_tiering(&mut self, index: MetadataOffset, record: &TieringRecord) -> Result<(), ReplayError> {
-        self.enter(index)?;
+    pub(super) fn take_tiering(&mut self, record: &TieringRecord) -> Result<(), Impossible> {
         if let TieringRecord::Pointer { id, .. } = *record {
             if self.topics.partition(id).is_none() || self.topics.tiering.since(id.topic_id).is_none() {
-                let why = Impossible::BrokenPartition(id.topic_id, id.partition, "a pointer needs a tiered partition");
-                return Err(ReplayError { index, why });
+                return Err(Impossible::BrokenPartition(
+                    id.topic_id,
+                    id.partition,
+                    "a pointer needs a tiered partition",
+                ));
             }
             self.tiering.pointers.insert(id);
         }

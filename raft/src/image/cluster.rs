@@ -115,7 +115,7 @@ impl ClusterImage {
         self.has_slow_disk(replica)
             && (!partition.is_reassigning() || partition.removing.contains(&replica))
             && (isr.iter().filter(|member| **member != replica).count() >= min_isr.max(2)
-                || planted!(Mutation::ExcludeNeededSlowReplica))
+                || planted!(ExcludeNeededSlowReplica))
     }
     /// How many brokers the cluster is meant to have: its registrations or its voters with the
     /// broker role, whichever are more. While a new cluster fills up, topics wait for that many.

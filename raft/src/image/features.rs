@@ -1,6 +1,6 @@
 //! Finalized features.
 
-use crate::record::{FeatureLevel, FeatureRange, METADATA_VERSION_FEATURE, MetadataVersion};
+use crate::record::{FeatureLevel, FeatureRange, METADATA_VERSION_FEATURE};
 use rpds::RedBlackTreeMapSync;
 use std::collections::BTreeMap;
 
@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 pub fn supported_features() -> BTreeMap<String, FeatureRange> {
     let supported = |latest: FeatureLevel| {
         // Every other feature can be off.
-        let min = if latest.name == METADATA_VERSION_FEATURE { MetadataVersion::MINIMUM.level() } else { 0 };
+        let min = if latest.name == METADATA_VERSION_FEATURE { FeatureLevel::METADATA_1.level } else { 0 };
         (latest.name.to_owned(), FeatureRange { min, max: latest.level })
     };
     FeatureLevel::latest().map(supported).collect()
@@ -63,10 +63,5 @@ impl FeaturesImage {
     /// All finalized features by name.
     pub fn iter(&self) -> impl Iterator<Item = (&str, i16)> {
         self.levels.iter().map(|(name, level)| (name.as_str(), *level))
-    }
-    /// The encoding of new records. Before the first formation it is the minimum.
-    pub fn metadata_version(&self) -> MetadataVersion {
-        // The delta refuses a level this build does not know.
-        MetadataVersion::from_level(self.level(METADATA_VERSION_FEATURE)).unwrap_or(MetadataVersion::MINIMUM)
     }
 }

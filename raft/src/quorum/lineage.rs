@@ -175,7 +175,7 @@ impl Lineage {
                     difference = difference.or(Some(first));
                 }
                 if a.term == b.term && difference.is_some() {
-                    return (difference, !planted!(Mutation::SkipTermIdsOfTail));
+                    return (difference, !planted!(SkipTermIdsOfTail));
                 }
             }
             let _ = if a.last <= b.last { own.next() } else { others.next() };
@@ -268,7 +268,7 @@ mod tests {
     use super::Relation::*;
     use super::*;
     use crate::quorum::types::{CommittedLeader, Decision};
-    use crate::record::{InternalRecord, encode_entry};
+    use crate::record::{MetadataRecord, encode_records};
 
     /// Each word is an entry: its term, then a letter for the term id unless it is blank. `|`
     /// follows the committed entries and `/` the purged ones, as a restarted voter finds them.
@@ -291,10 +291,10 @@ mod tests {
                 let id = TermId(letter.into());
                 if history.stamp().is_some_and(|stamp| stamp.term_id == id) {
                     history.advance(offset_of(index));
-                    return EntryPayload::Normal(Decision(encode_entry(&[], &[])));
+                    return EntryPayload::Normal(Decision(encode_records(&[])));
                 }
                 history.begin_term(id, offset_of(index));
-                EntryPayload::Normal(Decision(encode_entry(&[], &[(0, &InternalRecord::TermStarted(id))])))
+                EntryPayload::Normal(Decision(encode_records(&[MetadataRecord::TermStarted(id)])))
             });
             terms.append(&LogEntry { log_id, payload });
             last = Some(log_id);

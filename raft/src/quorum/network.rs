@@ -105,7 +105,7 @@ impl Peers {
         timeout: Duration,
     ) -> Result<Reply, CallError> {
         let envelope = Envelope { cluster_id: *self.cluster_id.read(), target, sender: self.me };
-        let call = self.transport.call(target.node_id, node, envelope.seal_with(request, lineage));
+        let call = self.transport.call(target.node_id, node, envelope.seal(request, lineage));
         let bytes = Rt::timeout(timeout, call).await.map_err(|_| CallError::Timeout)??;
         match Reply::open(bytes)? {
             Reply::Refused(refused) => Err(CallError::Refused(refused)),

@@ -41,7 +41,7 @@ use crate::history::Stamp;
 use crate::ids::{ClusterId, DirectoryId, MetadataOffset, NodeId, QuorumNodeId};
 use crate::image::{MetadataImage, read_snapshot};
 use crate::planted::planted;
-use crate::record::{LogRecord, decode_entry};
+use crate::record::{MetadataRecord, decode_records};
 use bytes::Bytes;
 use openraft::AsyncRuntime;
 use openraft::async_runtime::Select2;
@@ -328,7 +328,7 @@ impl Task {
     }
 
     fn stamp(&self) -> Option<Stamp> {
-        self.loader.image().cluster.history().stamp().filter(|_| !planted!(Mutation::FetchWithoutStamp))
+        self.loader.image().cluster.history().stamp().filter(|_| !planted!(FetchWithoutStamp))
     }
 
     fn forked(&self, peer: NodeId, peer_at: Option<Stamp>) -> Attempt {
@@ -418,17 +418,17 @@ impl Task {
         if entries.is_empty() {
             return Ok(());
         }
-        let mut decoded: Vec<(MetadataOffset, Vec<LogRecord>)> = Vec::with_capacity(entries.len());
+        let mut decoded: Vec<(MetadataOffset, Vec<MetadataRecord>)> = Vec::with_capacity(entries.len());
         for ((index, bytes), expected) in entries.into_iter().zip(from..) {
             if index != expected || end <= 0 || index >= end as u64 {
                 return Err(CallError::Unexpected.into());
             }
-            let records = if bytes.is_empty() { Ok(Vec::new()) } else { decode_entry(&bytes) };
+            let records = if bytes.is_empty() { Ok(Vec::new()) } else { decode_records(&bytes) };
             let records = records.map_err(|e| Attempt::Fatal(format!("entry {index}: {e}")))?;
             decoded.push((offset_of(index), records));
         }
         let entries = decoded.iter().map(|(offset, records)| (*offset, records.as_slice()));
-        let image = self.loader.apply_log(entries).map_err(|e| Attempt::Fatal(e.to_string()))?.clone();
+        let image = self.loader.apply(entries).map_err(|e| Attempt::Fatal(e.to_string()))?.clone();
         self.publish(image);
         Ok(())
     }

@@ -42,7 +42,7 @@ impl MetadataPublisher for Publication {
     fn on_metadata_update(&self, delta: &MetadataDelta, image: &Arc<MetadataImage>) {
         let publishers = self.publishers.lock();
         let last = self.image.borrow().clone();
-        let is_foreign = |stamp| !continues(image.cluster.history(), stamp) && !planted!(Mutation::SkipLineageCheck);
+        let is_foreign = |stamp| !continues(image.cluster.history(), stamp) && !planted!(SkipLineageCheck);
         if image.offset <= last.offset || last.cluster.history().stamp().is_some_and(is_foreign) {
             return;
         }

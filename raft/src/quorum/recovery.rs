@@ -156,7 +156,7 @@ fn replay(delta: &mut MetadataDelta, entry: &LogEntry) -> Result<(), QuorumStora
     let offset = offset_of(entry.log_id.index);
     delta.advance(offset).map_err(corrupt)?;
     let records = records_of(entry).map_err(|error| corrupt(format!("entry {offset}: {error}")))?;
-    records.iter().try_for_each(|record| delta.replay_log(offset, record)).map_err(corrupt)
+    records.iter().try_for_each(|record| delta.replay(offset, record)).map_err(corrupt)
 }
 
 /// The quorum that a rewritten log belongs to.
@@ -259,7 +259,7 @@ impl Rewrite {
 /// A mirrored log has its source's epochs, which can exceed its leader epoch.
 fn highest_epoch(image: &MetadataImage) -> LeaderEpoch {
     let current = image.topics.partitions().map(|(_, partition)| partition.leader_epoch);
-    let pointers = image.remote_pointers().filter(|_| !planted!(Mutation::RewriteIgnoresRemoteEpochs));
+    let pointers = image.remote_pointers().filter(|_| !planted!(RewriteIgnoresRemoteEpochs));
     current.chain(pointers.map(|(_, pointer)| pointer.last_epoch)).fold(image.topics.epoch_floors.highest(), Ord::max)
 }
 

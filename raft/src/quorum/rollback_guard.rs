@@ -202,7 +202,7 @@ impl<Rt: AsyncRuntime> RollbackGuard<Rt> {
 
     fn relation(&self, other: Option<&Lineage>) -> Relation {
         match other {
-            _ if planted!(Mutation::SkipLineageCheck) => Relation::Covers,
+            _ if planted!(SkipLineageCheck) => Relation::Covers,
             Some(other) => self.lineage().relation(other),
             None if self.stamp().is_some() => Relation::Lags,
             None => Relation::Covers,

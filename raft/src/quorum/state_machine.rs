@@ -22,7 +22,7 @@ use crate::control_runtime::blocking;
 use crate::delta::MetadataLoader;
 use crate::ids::{ClusterId, MetadataOffset};
 use crate::image::{MetadataImage, SnapshotError, read_snapshot, write_snapshot};
-use crate::record::{LogRecord, RecordError, decode_entry};
+use crate::record::{MetadataRecord, RecordError, decode_records};
 use futures_util::{Stream, StreamExt};
 use openraft::storage::{ApplyResponder, EntryResponder, RaftStateMachine};
 use openraft::{AsyncRuntime, EntryPayload, OptionalSend, RaftSnapshotBuilder, Snapshot, SnapshotMeta};
@@ -150,13 +150,13 @@ impl<Rt> StateMachine<Rt> {
         &mut self,
         batch: Vec<(LogEntry, Option<ApplyResponder<C>>)>,
     ) -> io::Result<()> {
-        let mut decoded: Vec<(MetadataOffset, Vec<LogRecord>)> = Vec::with_capacity(batch.len());
+        let mut decoded: Vec<(MetadataOffset, Vec<MetadataRecord>)> = Vec::with_capacity(batch.len());
         for (entry, _) in &batch {
             let records = records_of(entry).map_err(|error| fatal(entry.log_id, error))?;
             decoded.push((offset_of(entry.log_id.index), records));
         }
         let entries = decoded.iter().map(|(offset, records)| (*offset, records.as_slice()));
-        let image = self.loader.apply_log(entries).map_err(io::Error::other)?.clone();
+        let image = self.loader.apply(entries).map_err(io::Error::other)?.clone();
         for (entry, _) in &batch {
             self.applied = Some(entry.log_id);
             if let EntryPayload::Membership(membership) = &entry.payload {
@@ -169,10 +169,10 @@ impl<Rt> StateMachine<Rt> {
     }
 }
 
-pub(super) fn records_of(entry: &LogEntry) -> Result<Vec<LogRecord>, RecordError> {
+pub(super) fn records_of(entry: &LogEntry) -> Result<Vec<MetadataRecord>, RecordError> {
     Ok(match &entry.payload {
-        EntryPayload::Normal(decision) => decode_entry(&decision.0)?,
-        EntryPayload::Membership(membership) => vec![LogRecord::Released(membership::record(membership))],
+        EntryPayload::Normal(decision) => decode_records(&decision.0)?,
+        EntryPayload::Membership(membership) => vec![membership::record(membership)],
         EntryPayload::Blank => Vec::new(),
     })
 }

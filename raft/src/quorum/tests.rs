@@ -606,7 +606,7 @@ fn a_wiped_voter_is_nobody_until_it_is_taken_in_by_its_new_name() {
         // It refuses requests for its old directory id.
         let cluster_id = cluster.voter(1).status().cluster_id.expect("formed");
         let envelope = Envelope { cluster_id, target: old, sender: cluster.id(1) };
-        let reply = cluster.voter(3).handle(envelope.seal(&Request::Ask)).await;
+        let reply = cluster.voter(3).handle(envelope.seal(&Request::Ask, None)).await;
         assert_eq!(Reply::open(reply), Ok(Reply::Refused(Refused::Identity(new))));
 
         // And does not count: with one more voter down there is no quorum.
@@ -1323,7 +1323,7 @@ fn a_request_queued_before_a_long_pause_is_refused_although_it_writes_nothing() 
 #[test]
 #[should_panic(expected = "without a lease: Ok")]
 fn a_response_without_a_lease_is_caught() {
-    let _planted = crate::planted::plant(crate::planted::Mistake::AnswerWithoutLease);
+    let _planted = crate::planted::Mutation::AnswerWithoutLease.plant();
     a_request_queued_before_a_long_pause_is_refused_although_it_writes_nothing();
 }
 
@@ -1864,11 +1864,11 @@ fn a_request_of_another_cluster_or_of_garbage_changes_nothing() {
         let foreign = ClusterId(Uuid::from_u128(4711));
         for cluster_id in [foreign, ClusterId::NONE] {
             let envelope = Envelope { cluster_id, target: cluster.id(1), sender: cluster.id(2) };
-            let reply = Reply::open(voter.handle(envelope.seal(&request)).await).expect("a reply");
+            let reply = Reply::open(voter.handle(envelope.seal(&request, None)).await).expect("a reply");
             assert!(matches!(reply, Reply::Refused(Refused::Cluster(_))), "{reply:?}");
         }
         let envelope = Envelope { cluster_id: foreign, target: cluster.id(1), sender: cluster.id(2) };
-        let bytes = envelope.seal(&request);
+        let bytes = envelope.seal(&request, None);
         for n in 0..bytes.len() {
             let reply = Reply::open(voter.handle(bytes.slice(..n)).await).expect("a reply");
             assert!(matches!(reply, Reply::Refused(_)), "{n} bytes: {reply:?}");

@@ -128,14 +128,8 @@ pub enum Refused {
 }
 
 impl Envelope {
-    /// The bytes of a request.
-    #[cfg(test)]
-    pub(crate) fn seal(&self, request: &Request) -> Bytes {
-        self.seal_with(request, None)
-    }
-
     /// The bytes of a request, followed by the sender's lineage if there is one.
-    pub(crate) fn seal_with(&self, request: &Request, lineage: Option<&Lineage>) -> Bytes {
+    pub(crate) fn seal(&self, request: &Request, lineage: Option<&Lineage>) -> Bytes {
         let mut out = BytesMut::new();
         out.put_u8(VERSION);
         self.cluster_id.encode(&mut out);
@@ -508,7 +502,7 @@ mod tests {
     fn a_request_of_another_version_is_not_read() {
         let envelope =
             Envelope { cluster_id: ClusterId::NONE, target: QuorumNodeId::default(), sender: QuorumNodeId::default() };
-        let mut bytes = envelope.seal(&Request::Ask).to_vec();
+        let mut bytes = envelope.seal(&Request::Ask, None).to_vec();
         assert!(Envelope::open(bytes.clone().into()).is_ok());
         bytes[0] = VERSION + 1;
         assert!(matches!(Envelope::open(bytes.into()), Err(DecodeError::TooNew { .. })));

@@ -187,7 +187,7 @@ fn cause() -> impl Strategy<Value = Cause> {
         (node(), prop::sample::select(DiskReport::ALL.to_vec()))
             .prop_map(|(broker, disk)| Cause::DiskReported { broker, disk }),
         Just(Cause::DisksImpaired),
-        node().prop_map(|leader| Cause::IsrProposed { leader }),
+        (0..i32::MAX).prop_map(|id| Cause::IsrProposed { leader: NodeId(id) }),
         Just(Cause::LeaderBalance),
         any::<bool>().prop_map(|unclean| Cause::ElectionRequested { unclean }),
         Just(Cause::TopicCreationRequested),

@@ -1,14 +1,16 @@
 //! Records to bytes and back: one frame each, all records of a decision in one entry.
 
 use super::broker::{decode_directories, encode_directories};
-use super::internal::{InternalRecord, LAST_KIND, LogRecord};
 use super::{
-    AccessControlEntry, ConfigResource, ConfigResourceType, Decoder, Encoder, Formation, MetadataRecord, Observation,
-    PartitionChange, PartitionRegistration, Provenance, QuotaEntity, RecordError, RegisterBroker, ScramMechanism,
-    UserScramCredential, Voter,
+    AccessControlEntry, ConfigResource, ConfigResourceType, DeadLetterOwner, Decoder, Encoder, Formation,
+    MetadataRecord, NodePolicy, Observation, PartitionChange, PartitionRegistration, Provenance, QuotaEntity,
+    RecordError, RegisterBroker, ScramMechanism, UserGroups, UserScramCredential, Voter,
 };
-use crate::ids::{BrokerEpoch, ClusterId, DirectoryId, NodeId, QuorumNodeId, TopicId};
+use crate::history::TermId;
+use crate::ids::{BrokerEpoch, ClusterId, DirectoryId, MetadataOffset, NodeId, QuorumNodeId, TopicId};
 use crate::limits::MAX_ENTRY_BYTES;
+use crate::mirror::MirrorRecord;
+use crate::tiering::TieringRecord;
 use bytes::Bytes;
 
 /// The first byte of every entry.
@@ -37,31 +39,33 @@ mod kind {
     pub(super) const PROVENANCE: u64 = 20;
     pub(super) const OBSERVATION: u64 = 21;
     pub(super) const VOTERS: u64 = 22;
+    pub(super) const TERM_STARTED: u64 = 23;
+    pub(super) const RECOVERY_FINISHED: u64 = 24;
+    pub(super) const STAMP_SYNCED: u64 = 25;
+    pub(super) const DEDICATED_CONTROLLER: u64 = 26;
+    pub(super) const POLICY: u64 = 27;
+    pub(super) const DEAD_LETTER_OWNER: u64 = 28;
+    pub(super) const SESSIONS_ENDED: u64 = 29;
+    pub(super) const SLOW_DISK: u64 = 30;
+    pub(super) const MIRROR: u64 = 31;
+    pub(super) const SCHEMA_REGISTRY: u64 = 32;
+    pub(super) const TIERING: u64 = 33;
+    pub(super) const MEMBERSHIPS: u64 = 34;
+    pub(super) const DEAD_LETTER_OWNER_IN_GROUPS: u64 = 35;
+    pub(super) const RECOVERY_RESUMED: u64 = 36;
+    /// The highest type number that this build knows.
+    pub(super) const LAST: u64 = RECOVERY_RESUMED;
 }
 
 /// The bytes of one Raft entry.
 pub fn encode_records(records: &[MetadataRecord]) -> Bytes {
-    encode_entry(records, &[])
-}
-
-/// [`encode_records`] with internal records, in order. Each comes with the number of `records`
-/// that precede it.
-pub(crate) fn encode_entry(records: &[MetadataRecord], internal: &[(usize, &InternalRecord)]) -> Bytes {
     let mut out = Encoder::new();
     let mut frame = Encoder::new();
     out.u8(ENTRY_FORMAT);
-    let count = records.len() + internal.len();
-    out.count(count);
-    let mut internal = internal.iter().peekable();
-    let mut written = 0;
-    for _ in 0..count {
+    out.count(records.len());
+    for record in records {
         frame.clear();
-        if let Some((_, record)) = internal.next_if(|(position, _)| *position <= written) {
-            record.encode(&mut frame);
-        } else {
-            encode_frame(&records[written], &mut frame);
-            written += 1;
-        }
+        encode_frame(record, &mut frame);
         out.bytes(frame.as_slice());
     }
     Bytes::from(out.into_inner())
@@ -79,18 +83,8 @@ pub(crate) fn encoded_len(records: &[MetadataRecord]) -> usize {
     records.iter().map(len).sum()
 }
 
-/// The records of one Raft entry, without the internal ones that [`MetadataRecord`] cannot express.
-/// Any error means that this build must not go on replaying the log.
+/// The records of one Raft entry. After any error, this build must not go on replaying the log.
 pub fn decode_records(bytes: &[u8]) -> Result<Vec<MetadataRecord>, RecordError> {
-    let released = |record| match record {
-        LogRecord::Released(record) => Some(record),
-        LogRecord::Internal(_) => None,
-    };
-    Ok(decode_entry(bytes)?.into_iter().filter_map(released).collect())
-}
-
-/// All records of one Raft entry.
-pub(crate) fn decode_entry(bytes: &[u8]) -> Result<Vec<LogRecord>, RecordError> {
     if bytes.len() > MAX_ENTRY_BYTES {
         return Err(RecordError::TooLong(bytes.len() as u64));
     }
@@ -104,6 +98,20 @@ pub(crate) fn decode_entry(bytes: &[u8]) -> Result<Vec<LogRecord>, RecordError> 
         0 => Ok(records),
         count => Err(RecordError::TrailingEntryBytes(count)),
     }
+}
+
+/// The term id that a log entry introduces, found without decoding its other records. `None` also
+/// for a malformed entry, which replay reports.
+pub(crate) fn term_started(entry: &[u8]) -> Option<TermId> {
+    let mut input = Decoder::new(entry);
+    let _format = input.u8().ok()?;
+    for _ in 0..input.count(1).ok()? {
+        let mut frame = Decoder::new(input.slice().ok()?);
+        if (frame.u64().ok()?, frame.u64().ok()?) == (kind::TERM_STARTED, 0) {
+            return frame.u64().ok().map(TermId);
+        }
+    }
+    None
 }
 
 /// Every type has been written in version 0 only so far.
@@ -216,21 +224,78 @@ fn encode_frame(record: &MetadataRecord, out: &mut Encoder) {
                 out.string(&voter.address);
             });
         }
+        MetadataRecord::TermStarted(id) => {
+            header(out, kind::TERM_STARTED);
+            out.u64(id.0);
+        }
+        MetadataRecord::RecoveryFinished => header(out, kind::RECOVERY_FINISHED),
+        MetadataRecord::RecoveryResumed => header(out, kind::RECOVERY_RESUMED),
+        MetadataRecord::StampSynced { broker, directory, offset } => {
+            header(out, kind::STAMP_SYNCED);
+            out.i32(broker.0);
+            out.uuid(directory.0);
+            out.i64(offset.0);
+        }
+        MetadataRecord::Policy { node, settings } => {
+            header(out, kind::POLICY);
+            out.i32(node.0);
+            out.option(settings.as_ref(), |out, settings| settings.encode(out));
+        }
+        MetadataRecord::Memberships { user, groups } => {
+            header(out, kind::MEMBERSHIPS);
+            out.string(user);
+            groups.encode(out);
+        }
+        MetadataRecord::DeadLetterOwner { group, owner: Some(owner) } if !owner.groups.is_empty() => {
+            header(out, kind::DEAD_LETTER_OWNER_IN_GROUPS);
+            out.string(group);
+            owner.encode(out);
+            owner.groups.encode(out);
+        }
+        MetadataRecord::DeadLetterOwner { group, owner } => {
+            header(out, kind::DEAD_LETTER_OWNER);
+            out.string(group);
+            out.option(owner.as_ref(), |out, owner| owner.encode(out));
+        }
+        MetadataRecord::SessionsEnded { user, until_ms } => {
+            header(out, kind::SESSIONS_ENDED);
+            out.u64(*user);
+            out.i64(*until_ms);
+        }
+        MetadataRecord::SlowDisk { broker, is_slow } => {
+            header(out, kind::SLOW_DISK);
+            out.i32(broker.0);
+            out.bool(*is_slow);
+        }
+        MetadataRecord::Mirror(record) => {
+            header(out, kind::MIRROR);
+            record.encode(out);
+        }
+        MetadataRecord::SchemaRegistry { topic, skips_ids } => {
+            header(out, kind::SCHEMA_REGISTRY);
+            out.option(topic.as_ref(), |out, topic| out.uuid(topic.0));
+            out.bool(*skips_ids);
+        }
+        MetadataRecord::Tiering(record) => {
+            header(out, kind::TIERING);
+            record.encode(out);
+        }
+        MetadataRecord::DedicatedController(node) => {
+            header(out, kind::DEDICATED_CONTROLLER);
+            out.i32(node.0);
+        }
     }
 }
 
-fn decode_frame(frame: &[u8]) -> Result<LogRecord, RecordError> {
+fn decode_frame(frame: &[u8]) -> Result<MetadataRecord, RecordError> {
     let mut input = Decoder::new(frame);
     let input = &mut input;
     let kind = input.u64()?;
     let version = input.u64()?;
-    if (kind::FORMATION..=LAST_KIND).contains(&kind) && version != 0 {
+    if (kind::FORMATION..=kind::LAST).contains(&kind) && version != 0 {
         return Err(RecordError::UnknownVersion { kind, version });
     }
-    let record = match kind {
-        ..=kind::VOTERS => LogRecord::Released(decode_fields(kind, input)?),
-        _ => LogRecord::Internal(InternalRecord::decode(kind, input)?),
-    };
+    let record = decode_fields(kind, input)?;
     match input.remaining() {
         0 => Ok(record),
         count => Err(RecordError::TrailingBytes { kind, version, count }),
@@ -278,6 +343,32 @@ fn decode_fields(kind: u64, input: &mut Decoder<'_>) -> Result<MetadataRecord, R
         kind::VOTERS => MetadataRecord::Voters(
             input.list(|input| Ok(Voter { id: decode_voter(input)?, address: input.string()? }))?,
         ),
+        kind::TERM_STARTED => MetadataRecord::TermStarted(TermId(input.u64()?)),
+        kind::RECOVERY_FINISHED => MetadataRecord::RecoveryFinished,
+        kind::RECOVERY_RESUMED => MetadataRecord::RecoveryResumed,
+        kind::STAMP_SYNCED => MetadataRecord::StampSynced {
+            broker: node(input)?,
+            directory: DirectoryId(input.uuid()?),
+            offset: MetadataOffset(input.i64()?),
+        },
+        kind::DEDICATED_CONTROLLER => MetadataRecord::DedicatedController(node(input)?),
+        kind::POLICY => MetadataRecord::Policy { node: node(input)?, settings: input.option(NodePolicy::decode)? },
+        kind::DEAD_LETTER_OWNER => {
+            MetadataRecord::DeadLetterOwner { group: input.string()?, owner: input.option(DeadLetterOwner::decode)? }
+        }
+        kind::DEAD_LETTER_OWNER_IN_GROUPS => MetadataRecord::DeadLetterOwner {
+            group: input.string()?,
+            owner: Some(DeadLetterOwner::decode(input)?.in_groups(UserGroups::decode(input)?)),
+        },
+        kind::MEMBERSHIPS => MetadataRecord::Memberships { user: input.string()?, groups: UserGroups::decode(input)? },
+        kind::SESSIONS_ENDED => MetadataRecord::SessionsEnded { user: input.u64()?, until_ms: input.i64()? },
+        kind::SLOW_DISK => MetadataRecord::SlowDisk { broker: node(input)?, is_slow: input.bool()? },
+        kind::MIRROR => MirrorRecord::decode(input)?.into(),
+        kind::SCHEMA_REGISTRY => {
+            let topic = input.option(|input| input.uuid())?.map(TopicId);
+            MetadataRecord::SchemaRegistry { topic, skips_ids: input.bool()? }
+        }
+        kind::TIERING => MetadataRecord::Tiering(TieringRecord::decode(input)?),
         unknown => return Err(RecordError::UnknownType(unknown)),
     })
 }
@@ -392,6 +483,22 @@ mod tests {
         out.u8(ENTRY_FORMAT);
         out.u64(u64::MAX);
         assert_eq!(decode_records(out.as_slice()), Err(RecordError::TooLong(u64::MAX)));
+    }
+
+    #[test]
+    fn records_of_terms_and_recoveries_keep_their_bytes() {
+        let records = vec![
+            MetadataRecord::TermStarted(TermId(5)),
+            MetadataRecord::ProducerIds { next: 1 },
+            MetadataRecord::RecoveryFinished,
+            MetadataRecord::StampSynced { broker: NodeId(2), directory: DirectoryId::NONE, offset: MetadataOffset(3) },
+            MetadataRecord::RecoveryResumed,
+        ];
+        let before_directory = [1, 5, 3, 23, 0, 5, 3, 13, 0, 2, 2, 24, 0, 20, 25, 0, 4];
+        let stored = [&before_directory[..], &[0; 16], &[6, 2, 36, 0]].concat();
+        assert_eq!(encode_records(&records), stored);
+        assert_eq!(decode_records(&stored), Ok(records));
+        assert_eq!(decode_records(&[1, 1, 2, 24, 1]), Err(RecordError::UnknownVersion { kind: 24, version: 1 }));
     }
 
     #[test]

@@ -17,39 +17,36 @@
 //! length-prefixed. An unknown type, version, enum value, flag or trailing byte is a
 //! [`RecordError`] that **stops** the node, because skipping it would make nodes diverge silently.
 //! A version's layout never changes: a new field needs a new version, written only once
-//! `metadata.version` allows it. New types go into `internal`.
+//! `metadata.version` allows it.
+//!
+//! To add a record, give it the next type number and a new [`FeatureLevel`], replay it in
+//! `MetadataDelta`, and store its result in the snapshot.
 
 mod authorization;
-mod balancer_cause;
 mod broker;
 mod codec;
 mod encoding;
 mod feature_level;
-mod internal;
-mod mirror_cause;
+mod move_reason;
 mod observation;
 mod partition;
 mod provenance;
 mod security;
 mod state_table;
 mod user_groups;
-mod version;
 
 #[cfg(test)]
 pub(crate) mod arbitrary;
 
 pub use crate::limits::MAX_ENTRY_BYTES;
 pub use authorization::{AuthorizerSettings, DeadLetterOwner, LoginDemands, NodePolicy};
-pub(crate) use balancer_cause::BalancerCause;
-pub use balancer_cause::MoveReason;
 pub use broker::{Address, Directory, DirectoryState, FeatureRange, Listener, RegisterBroker, SecurityProtocol};
 pub use codec::RecordError;
 pub(crate) use codec::{Decoder, Encoder};
-pub(crate) use encoding::{decode_entry, encode_entry, encoded_len};
 pub use encoding::{decode_records, encode_records};
+pub(crate) use encoding::{encoded_len, term_started};
 pub use feature_level::{FeatureLevel, METADATA_VERSION_FEATURE};
-pub(crate) use internal::{InternalRecord, LogRecord, term_started};
-pub(crate) use mirror_cause::MirrorCause;
+pub use move_reason::MoveReason;
 pub use observation::{Finding, Observation};
 pub use partition::{DirectoryList, LeaderRecoveryState, PartitionChange, PartitionRegistration, ReplicaList};
 pub(crate) use partition::{decode_nodes, encode_nodes};
@@ -60,14 +57,16 @@ pub use security::{
 };
 pub use state_table::StateTable;
 pub use user_groups::UserGroups;
-pub use version::MetadataVersion;
 
-use crate::ids::{BrokerEpoch, ClusterId, NodeId, QuorumNodeId, TopicId, TopicName};
+use crate::history::TermId;
+use crate::ids::{BrokerEpoch, ClusterId, DirectoryId, MetadataOffset, NodeId, QuorumNodeId, TopicId, TopicName};
+use crate::mirror::MirrorRecord;
+use crate::tiering::TieringRecord;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 /// One fact of the metadata log.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq)]
 pub enum MetadataRecord {
     /// The cluster was formed: its id and first voters. The first record of every log, written
     /// once.
@@ -188,6 +187,32 @@ pub enum MetadataRecord {
     /// The quorum's new voters. No controller writes this record: [`crate::quorum`] derives it from
     /// a Raft membership entry.
     Voters(Vec<Voter>),
+    /// A new controller writes its first decision.
+    TermStarted(TermId),
+    /// The operator ended the current recovery.
+    RecoveryFinished,
+    /// A log directory that the finished recovery never listed has returned.
+    RecoveryResumed,
+    /// A broker has synced a stamp with this offset to its directory.
+    StampSynced { broker: NodeId, directory: DirectoryId, offset: MetadataOffset },
+    /// A voter has no broker role.
+    DedicatedController(NodeId),
+    /// What a node demands of its clients, if anything.
+    Policy { node: NodeId, settings: Option<NodePolicy> },
+    /// The dead letters of a share group have this owner, or none.
+    DeadLetterOwner { group: String, owner: Option<DeadLetterOwner> },
+    /// The HTTP sessions that a user was issued up to this time have ended. See `Logouts`.
+    SessionsEnded { user: u64, until_ms: i64 },
+    /// A broker's disk is marked as slow, or no longer. A registration also clears the mark.
+    SlowDisk { broker: NodeId, is_slow: bool },
+    /// A change of a mirror, or of one of its topics or partitions.
+    Mirror(Box<MirrorRecord>),
+    /// The schema registry claims this topic, or none. `skips_ids` replaces its id epoch.
+    SchemaRegistry { topic: Option<TopicId>, skips_ids: bool },
+    /// A change of the bucket claim, or of a pointer.
+    Tiering(TieringRecord),
+    /// These are all stored groups of a user.
+    Memberships { user: String, groups: UserGroups },
 }
 
 /// How the cluster began.
@@ -260,9 +285,53 @@ impl ConfigResourceType {
     }
 }
 
+impl From<MirrorRecord> for MetadataRecord {
+    fn from(record: MirrorRecord) -> Self {
+        Self::Mirror(Box::new(record))
+    }
+}
+
 impl MetadataRecord {
-    /// The lowest finalized `metadata.version` under which this record may be written.
-    pub fn min_metadata_version(&self) -> MetadataVersion {
-        MetadataVersion::V1
+    /// The level that must be finalized before the record is written, or `None` if every release
+    /// can read its type.
+    pub(crate) fn level(&self) -> Option<FeatureLevel> {
+        Some(match self {
+            Self::Mirror(record) => record.level(),
+            Self::RecoveryResumed => FeatureLevel::METADATA_9,
+            Self::Memberships { .. } => FeatureLevel::METADATA_8,
+            Self::DeadLetterOwner { owner: Some(owner), .. } if !owner.groups.is_empty() => FeatureLevel::METADATA_8,
+            Self::TermStarted(_)
+            | Self::RecoveryFinished
+            | Self::SessionsEnded { .. }
+            | Self::SlowDisk { .. }
+            | Self::Tiering(_)
+            | Self::SchemaRegistry { .. }
+            | Self::StampSynced { .. }
+            | Self::DedicatedController(_)
+            | Self::Policy { .. }
+            | Self::DeadLetterOwner { .. } => FeatureLevel::METADATA_7,
+            Self::Formation(_)
+            | Self::RegisterBroker(_)
+            | Self::FenceBroker { .. }
+            | Self::UnfenceBroker { .. }
+            | Self::BrokerShuttingDown { .. }
+            | Self::BrokerDirectories { .. }
+            | Self::UnregisterBroker { .. }
+            | Self::Topic { .. }
+            | Self::Partition { .. }
+            | Self::PartitionChange(_)
+            | Self::RemoveTopic { .. }
+            | Self::Config { .. }
+            | Self::ProducerIds { .. }
+            | Self::ClientQuota { .. }
+            | Self::AccessControlEntry(_)
+            | Self::RemoveAccessControlEntry { .. }
+            | Self::UserScramCredential(_)
+            | Self::RemoveUserScramCredential { .. }
+            | Self::FeatureLevel { .. }
+            | Self::Provenance(_)
+            | Self::Observation(_)
+            | Self::Voters(_) => return None,
+        })
     }
 }

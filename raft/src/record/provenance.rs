@@ -4,14 +4,14 @@
 //! Its fields feed only the event log ([`crate::image::EventsImage`]), which no decision reads. Its
 //! time is one node's wall clock, so it is displayed but never compared.
 
+use super::MoveReason;
 use super::codec::{Decoder, Encoder, RecordError};
-use super::{BalancerCause, MirrorCause};
 use crate::ids::NodeId;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
 /// Who decided, when, and why.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Provenance {
     /// The active controller.
     pub controller: NodeId,
@@ -42,7 +42,7 @@ impl Provenance {
 }
 
 /// Why something was decided. Its words ([`fmt::Display`]) follow "because".
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Cause {
     /// The cluster was formed.
     Formation,
@@ -80,7 +80,7 @@ pub enum Cause {
     DisksImpaired,
     /// The leader asked for another ISR.
     IsrProposed {
-        /// Which broker. An id below -1 stands for a decision of the balancer or a mirror.
+        /// The broker.
         leader: NodeId,
     },
     /// Leadership goes back to preferred leaders, a few at a time.
@@ -106,6 +106,30 @@ pub enum Cause {
     Observed,
     /// An operator asked to move replicas.
     ReassignmentRequested,
+    /// The balancer started a reassignment.
+    BalancerMove(MoveReason),
+    /// An operator applied a plan of the balancer.
+    PlanApplied,
+    /// The balancer cancelled its reassignment.
+    BalancerCancellation,
+    /// A broker entered or left maintenance mode.
+    Maintenance,
+    /// A broker's disk was marked as slow, or has recovered.
+    SlowDisk,
+    /// An operator changed a mirror.
+    MirrorOperator,
+    /// A mirror found a new topic in its source.
+    MirrorNewTopic,
+    /// A mirror's coordinator checked the source.
+    MirrorCoordinator,
+    /// The leader of a mirrored partition reported its log.
+    MirrorLeader,
+    /// An operator changed the schema registry's claim or id epoch.
+    RegistryChanged,
+    /// Remote pointers changed, which alone makes no event, or records were restored.
+    TieringChanged,
+    /// The bucket was claimed or released.
+    BucketClaimChanged,
 }
 
 /// The evidence on which the failure watcher declared a broker dead.
@@ -193,21 +217,6 @@ impl fmt::Display for DiskReport {
 
 impl fmt::Display for Cause {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if let Some(cause) = BalancerCause::of(*self) {
-            return f.write_str(cause.text());
-        }
-        if *self == crate::schemas::REGISTRY_CHANGED {
-            return f.write_str("an operator ran `rookery schema adopt`, `release` or `skip-ids`");
-        }
-        if *self == crate::tiering::TIERING_CHANGED {
-            return f.write_str("records were restored from the bucket");
-        }
-        if *self == crate::tiering::CLAIM_CHANGED {
-            return f.write_str("the bucket was unused, or an operator ran `rookery tiering take-over` or `release`");
-        }
-        if let Some(cause) = MirrorCause::of(*self) {
-            return f.write_str(cause.text());
-        }
         let text = match self {
             Self::Formation => "the cluster was formed",
             Self::Registration => "a process registered as this broker",
@@ -238,13 +247,38 @@ impl fmt::Display for Cause {
             Self::ProducerIdsRequested => "a broker requested producer ids",
             Self::Observed => "the controller observed it",
             Self::ReassignmentRequested => "an operator requested a reassignment",
+            Self::BalancerMove(MoveReason::Repair) => "the balancer is replacing the replicas of a failed broker",
+            Self::BalancerMove(MoveReason::Racks) => "the balancer is spreading replicas over racks",
+            Self::BalancerMove(MoveReason::Disk) => "the balancer is relieving a disk that is filling up",
+            Self::BalancerMove(MoveReason::LeaderTraffic) => "the balancer is evening out leader traffic",
+            Self::BalancerMove(MoveReason::Bytes) => "the balancer is evening out stored and written bytes",
+            Self::BalancerMove(MoveReason::Counts) => "the balancer is evening out replica and leader counts",
+            Self::PlanApplied => "an operator applied a balancer plan",
+            Self::BalancerCancellation => "the balancer cancelled its reassignment",
+            Self::Maintenance => "a broker entered or left maintenance mode",
+            Self::SlowDisk => "a broker's disk became much slower than the others, or recovered",
+            Self::MirrorOperator => "an operator changed a mirror",
+            Self::MirrorNewTopic => "a mirror found the topic in its source",
+            Self::MirrorCoordinator => "a mirror's coordinator checked the source",
+            Self::MirrorLeader => "the leader of a mirrored partition reported the state of its log",
+            Self::RegistryChanged => "an operator ran `rookery schema adopt`, `release` or `skip-ids`",
+            Self::TieringChanged => "records were restored from the bucket",
+            Self::BucketClaimChanged => {
+                "the bucket was unused, or an operator ran `rookery tiering take-over` or `release`"
+            }
         };
         f.write_str(text)
     }
 }
 
 impl Cause {
+    /// Released nodes know only the tags up to 23. Further causes are therefore stored like
+    /// `IsrProposed`, with a leader id below -1, which no broker has.
     fn encode(self, out: &mut Encoder) {
+        let leader_id = |out: &mut Encoder, id: i32| {
+            out.u8(13);
+            out.i32(id);
+        };
         match self {
             Self::Formation => out.u8(1),
             Self::Registration => out.u8(2),
@@ -269,10 +303,7 @@ impl Cause {
                 out.u8(disk as u8);
             }
             Self::DisksImpaired => out.u8(12),
-            Self::IsrProposed { leader } => {
-                out.u8(13);
-                out.i32(leader.0);
-            }
+            Self::IsrProposed { leader } => leader_id(out, leader.0),
             Self::LeaderBalance => out.u8(14),
             Self::ElectionRequested { unclean } => {
                 out.u8(15);
@@ -286,6 +317,18 @@ impl Cause {
             Self::ProducerIdsRequested => out.u8(21),
             Self::Observed => out.u8(22),
             Self::ReassignmentRequested => out.u8(23),
+            Self::BalancerMove(reason) => leader_id(out, -16 - reason as i32),
+            Self::PlanApplied => leader_id(out, -2),
+            Self::BalancerCancellation => leader_id(out, -3),
+            Self::Maintenance => leader_id(out, -4),
+            Self::SlowDisk => leader_id(out, -5),
+            Self::MirrorOperator => leader_id(out, -32),
+            Self::MirrorNewTopic => leader_id(out, -33),
+            Self::MirrorCoordinator => leader_id(out, -34),
+            Self::MirrorLeader => leader_id(out, -35),
+            Self::RegistryChanged => leader_id(out, -48),
+            Self::TieringChanged => leader_id(out, -64),
+            Self::BucketClaimChanged => leader_id(out, -65),
         }
     }
 
@@ -306,7 +349,21 @@ impl Cause {
                 disk: input.known("disk report", DiskReport::from_id)?,
             },
             12 => Self::DisksImpaired,
-            13 => Self::IsrProposed { leader: NodeId(input.i32()?) },
+            13 => match input.i32()? {
+                id @ -21..=-16 => Self::BalancerMove(MoveReason::ALL[(-16 - id) as usize]),
+                -2 => Self::PlanApplied,
+                -3 => Self::BalancerCancellation,
+                -4 => Self::Maintenance,
+                -5 => Self::SlowDisk,
+                -32 => Self::MirrorOperator,
+                -33 => Self::MirrorNewTopic,
+                -34 => Self::MirrorCoordinator,
+                -35 => Self::MirrorLeader,
+                -48 => Self::RegistryChanged,
+                -64 => Self::TieringChanged,
+                -65 => Self::BucketClaimChanged,
+                id => Self::IsrProposed { leader: NodeId(id) },
+            },
             14 => Self::LeaderBalance,
             15 => Self::ElectionRequested { unclean: input.bool()? },
             16 => Self::TopicCreationRequested,
@@ -319,5 +376,42 @@ impl Cause {
             23 => Self::ReassignmentRequested,
             unknown => return Err(RecordError::UnknownValue { what: "cause", value: u64::from(unknown) }),
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn stored_causes_keep_their_ids() {
+        for (id, cause) in [
+            (3, Cause::IsrProposed { leader: NodeId(3) }),
+            (-16, Cause::BalancerMove(MoveReason::Repair)),
+            (-17, Cause::BalancerMove(MoveReason::Racks)),
+            (-18, Cause::BalancerMove(MoveReason::Disk)),
+            (-19, Cause::BalancerMove(MoveReason::LeaderTraffic)),
+            (-20, Cause::BalancerMove(MoveReason::Bytes)),
+            (-21, Cause::BalancerMove(MoveReason::Counts)),
+            (-2, Cause::PlanApplied),
+            (-3, Cause::BalancerCancellation),
+            (-4, Cause::Maintenance),
+            (-5, Cause::SlowDisk),
+            (-32, Cause::MirrorOperator),
+            (-33, Cause::MirrorNewTopic),
+            (-34, Cause::MirrorCoordinator),
+            (-35, Cause::MirrorLeader),
+            (-48, Cause::RegistryChanged),
+            (-64, Cause::TieringChanged),
+            (-65, Cause::BucketClaimChanged),
+        ] {
+            let mut stored = Encoder::new();
+            stored.u8(13);
+            stored.i32(id);
+            let mut written = Encoder::new();
+            cause.encode(&mut written);
+            assert_eq!(written.as_slice(), stored.as_slice(), "{cause:?}");
+            assert_eq!(Cause::decode(&mut Decoder::new(stored.as_slice())), Ok(cause));
+        }
     }
 }

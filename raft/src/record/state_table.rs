@@ -1,11 +1,11 @@
 //! Tables of durable controller state, with string keys and values (`metadata.version` 5).
 //!
-//! [`MetadataRecord`] was released as an exhaustive enum, so it cannot grow. A table entry is
-//! stored as a `Config` record of a broker resource whose name is `@` and the table's name. Clients
-//! cannot write it, because the controller accepts only broker ids as such names. They cannot read
-//! it either: the image keeps tables apart from configs, and a change makes no event.
+//! A table entry is stored as a `Config` record of a broker resource whose name is `@` and the
+//! table's name. Clients cannot write it, because the controller accepts only broker ids as such
+//! names. They cannot read it either: the image keeps tables apart from configs, and a change makes
+//! no event.
 //!
-//! Add no further tables: new state gets an `InternalRecord`.
+//! Add no further tables: new state gets a [`MetadataRecord`] of its own.
 
 use super::{ConfigResource, ConfigResourceType, MetadataRecord};
 

@@ -27,14 +27,9 @@ pub use configs::*;
 pub use image::RegistryClaim;
 pub(crate) use image::RegistryImage;
 
-use crate::ids::NodeId;
-use crate::record::Cause;
 use serde::{Deserialize, Serialize};
 
 pub const SCHEMAS_TOPIC: &str = "_schemas";
-
-/// The cause of an operator's command, stored like a `MirrorCause`.
-pub(crate) const REGISTRY_CHANGED: Cause = Cause::IsrProposed { leader: NodeId(-48) };
 
 /// Each command can be repeated. Its response is `CommandResponse::Done`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -34,10 +34,3 @@ pub use configs::*;
 pub(crate) use image::TieringImage;
 pub use record::TieringRecord;
 pub use state::*;
-
-use crate::ids::NodeId;
-use crate::record::Cause;
-
-/// Stored like a `MirrorCause`. A pointer change alone makes no event.
-pub const TIERING_CHANGED: Cause = Cause::IsrProposed { leader: NodeId(-64) };
-pub(crate) const CLAIM_CHANGED: Cause = Cause::IsrProposed { leader: NodeId(-65) };

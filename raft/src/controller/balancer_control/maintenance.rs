@@ -10,7 +10,7 @@ use crate::controller::{Batch, ControllerError};
 use crate::ids::{NodeId, TopicPartition};
 use crate::image::MetadataImage;
 use crate::planted::planted;
-use crate::record::{BalancerCause, StateTable};
+use crate::record::{Cause, StateTable};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -57,7 +57,7 @@ impl StopCheck {
         let voters = image.cluster.voters();
         let is_voter = voters.iter().any(|voter| voter.id.node_id == broker);
         image.cluster.broker(broker).ok_or(ControllerError::BrokerIdNotRegistered(broker))?;
-        let others = brokers_in_maintenance(image).filter(|_| !planted!(Mutation::StopCheckIgnoresMaintenance));
+        let others = brokers_in_maintenance(image).filter(|_| !planted!(StopCheckIgnoresMaintenance));
         let stopping: BTreeSet<NodeId> = others.chain([broker]).collect();
 
         let remains = |id: &NodeId| {
@@ -103,7 +103,7 @@ impl ClusterControl {
         id: NodeId,
         deadline: i64,
     ) -> Result<(), ControllerError> {
-        let cause = BalancerCause::Maintenance.into();
+        let cause = Cause::Maintenance;
         batch.push(cause, vec![TABLE.put(id.to_string(), deadline.to_string())])?;
         tracing::info!(broker = id.0, "broker entered maintenance mode; moving its partition leadership");
         self.reelect(batch, id, cause)
@@ -111,7 +111,7 @@ impl ClusterControl {
 
     pub(super) fn end_maintenance(&self, batch: &mut Batch, id: NodeId) -> Result<(), ControllerError> {
         let Some(record) = end_of_maintenance(batch.image(), id) else { return Ok(()) };
-        let cause = BalancerCause::Maintenance.into();
+        let cause = Cause::Maintenance;
         batch.push(cause, vec![record])?;
         tracing::info!(broker = id.0, "broker left maintenance mode");
         // A reassignment to this broker may have been waiting for it to be able to lead.

@@ -8,7 +8,7 @@ use crate::controller::{Batch, ControllerError, PartitionReassignment};
 use crate::ids::{NodeId, TopicIdPartition};
 use crate::image::{MetadataImage, PartitionRegistration};
 use crate::planted::planted;
-use crate::record::{BalancerCause, MetadataRecord, ReplicaList, StateTable};
+use crate::record::{Cause, MetadataRecord, ReplicaList, StateTable};
 use serde::{Deserialize, Serialize};
 
 const TABLE: StateTable = StateTable::AutomaticMoves;
@@ -121,7 +121,7 @@ pub(in crate::controller) fn overrides<'r>(
 ) -> Vec<MetadataRecord> {
     let mut records = Vec::new();
     let mut cancels_plan = false;
-    for reassignment in accepted.filter(|_| !planted!(Mutation::OperatorDoesNotOverride)) {
+    for reassignment in accepted.filter(|_| !planted!(OperatorDoesNotOverride)) {
         let Some(topic_id) = image.topics.id_of(&reassignment.partition.topic) else { continue };
         let id = TopicIdPartition { topic_id, partition: reassignment.partition.partition };
         if let Some(mark) = running_move(image, id) {
@@ -143,7 +143,7 @@ pub(super) fn forget(batch: &mut Batch, ended: &[(TopicIdPartition, MarkState)])
         MoveMark::of(image, *id).is_some_and(|mark| mark.state == *state) && running_move(image, *id).is_none()
     });
     let records = unchanged.map(|(id, _)| removal(*id)).collect();
-    batch.push(BalancerCause::Cancellation.into(), records)
+    batch.push(Cause::BalancerCancellation, records)
 }
 
 pub(super) fn queue_removals(image: &MetadataImage) -> impl Iterator<Item = MetadataRecord> {

@@ -8,7 +8,7 @@ use crate::controller::{Batch, ControllerError, Election, Fitness};
 use crate::ids::{NodeId, TopicIdPartition};
 use crate::image::{MetadataImage, PartitionRegistration, TopicImage};
 use crate::planted::planted;
-use crate::record::{BalancerCause, MetadataRecord, ReplicaList};
+use crate::record::{Cause, MetadataRecord, ReplicaList};
 use std::collections::BTreeSet;
 
 impl PartitionControl<'_> {
@@ -20,7 +20,7 @@ impl PartitionControl<'_> {
         if MoveMark::of(&image, id).is_some_and(|old| old.blocks(proposed.reason, partition)) {
             return Err(conflict(topic, id, "is left to an operator"));
         }
-        batch.push(BalancerCause::Move(mark.reason).into(), self.start_records(&image, id, &mark)?)
+        batch.push(Cause::BalancerMove(mark.reason), self.start_records(&image, id, &mark)?)
     }
 
     pub(super) fn enqueue_moves(&self, batch: &mut Batch, moves: &[ProposedMove]) -> Result<(), ControllerError> {
@@ -33,14 +33,14 @@ impl PartitionControl<'_> {
             }
             records.push(self.checked_proposal(&image, proposed, MarkState::Queued)?.record(proposed.partition));
         }
-        batch.push(BalancerCause::AppliedPlan.into(), records)
+        batch.push(Cause::PlanApplied, records)
     }
 
     pub(super) fn start_queued_move(&self, batch: &mut Batch, id: TopicIdPartition) -> Result<(), ControllerError> {
         let image = batch.image().clone();
         let queued = MoveMark::of(&image, id).filter(|mark| mark.state == MarkState::Queued);
         let mark = MoveMark { state: MarkState::Applied, ..queued.ok_or(ControllerError::NoReassignmentInProgress)? };
-        let cause = BalancerCause::AppliedPlan.into();
+        let cause = Cause::PlanApplied;
         match self.check_move(&image, id, &mark).and_then(|()| self.start_records(&image, id, &mark)) {
             Ok(records) => batch.push(cause, records),
             Err(error) => batch.push(cause, vec![removal(id)]).and(Err(error)),
@@ -52,7 +52,7 @@ impl PartitionControl<'_> {
         let mark = running_move(&image, id).ok_or(ControllerError::NoReassignmentInProgress)?;
         let change = self.change_assignment(&image, id, &mark.from, Election::Online)?;
         let records = change.map(MetadataRecord::PartitionChange).into_iter().chain([removal(id)]);
-        batch.push(BalancerCause::Cancellation.into(), records.collect())
+        batch.push(Cause::BalancerCancellation, records.collect())
     }
 
     fn checked_proposal(
@@ -63,7 +63,7 @@ impl PartitionControl<'_> {
     ) -> Result<MoveMark, ControllerError> {
         let id = proposed.partition;
         let (topic, partition) = find(image, id)?;
-        if partition.partition_epoch != proposed.partition_epoch && !planted!(Mutation::SkipPartitionEpochOfMove) {
+        if partition.partition_epoch != proposed.partition_epoch && !planted!(SkipPartitionEpochOfMove) {
             return Err(conflict(topic, id, "has changed since the plan was made"));
         }
         let to = ReplicaList::from(&proposed.target[..]);

@@ -39,7 +39,7 @@ use crate::control_runtime::blocking;
 use crate::controller::{Batch, BrokerHeartbeatRequest, ControllerError, DiskSpace, Suitability};
 use crate::ids::{BrokerEpoch, NodeId};
 use crate::image::{BrokerRegistration, MetadataImage};
-use crate::record::{BalancerCause, Cause, DiskReport, Finding, InternalRecord, Observation};
+use crate::record::{Cause, DiskReport, Finding, MetadataRecord, Observation};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -100,8 +100,8 @@ impl ClusterControl {
         if is_slow && marked >= (active().count() / 3).max(1) {
             return Err(ControllerError::PolicyViolation("too many other brokers have slow disks".to_owned()));
         }
-        batch.push_internal(InternalRecord::SlowDisk { broker, is_slow })?;
-        self.relieve(batch, Some(broker), BalancerCause::SlowDisk.into())
+        batch.push_without_event(MetadataRecord::SlowDisk { broker, is_slow })?;
+        self.relieve(batch, Some(broker), Cause::SlowDisk)
     }
 
     /// Whether most active brokers report a commit older than half of `commit_stall_max`.

@@ -195,7 +195,7 @@ impl ClusterControl {
             // A stalled leader without a replacement stays: having no leader would be no better.
             true if disk.stalled && !leads => Suitability::Unable,
             true if disk.is_out() => Suitability::ReadOnly,
-            true if maintenance_deadline(image, id).is_some() && !planted!(Mutation::MaintenanceKeepsLeaders) => {
+            true if maintenance_deadline(image, id).is_some() && !planted!(MaintenanceKeepsLeaders) => {
                 Suitability::LastResort
             }
             true if self.is_impaired(image, id) => Suitability::LastResort,

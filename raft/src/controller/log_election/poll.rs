@@ -126,7 +126,7 @@ impl<'a> Poll<'a> {
 
     fn wait(&self, skips_absent: bool) -> Duration {
         match () {
-            () if planted!(Mutation::ElectionDoesNotWait) => Duration::ZERO,
+            () if planted!(ElectionDoesNotWait) => Duration::ZERO,
             () if !self.expected.is_empty() => WAIT_FOR_RUNNING,
             () if self.is_complete || skips_absent => Duration::ZERO,
             () => WAIT_FOR_ABSENT,

@@ -48,13 +48,13 @@ impl<'a> Comparison<'a> {
     }
 
     fn is_current_at(&self, log: &LogSummary, offset: i64) -> bool {
-        log.is_current_at(offset, self.unclean_epoch) || planted!(Mutation::DiscardedHistoryCounts)
+        log.is_current_at(offset, self.unclean_epoch) || planted!(DiscardedHistoryCounts)
     }
 
     fn lacks_committed(&self, replica: &Replica<'_>) -> bool {
         let mut logs = self.replicas.iter().map(|other| other.log);
         logs.any(|log| self.is_current_at(log, log.high_watermark) && replica.log.lacks_committed_of(log))
-            && !planted!(Mutation::ElectionIgnoresHighWatermarks)
+            && !planted!(ElectionIgnoresHighWatermarks)
     }
 
     fn is_rolled_back(&self, member: &Replica<'_>) -> bool {
@@ -83,11 +83,11 @@ impl<'a> Comparison<'a> {
 
     /// The winner by rules 2 and 3.
     pub fn clean_winner(&self) -> Option<NodeId> {
-        if planted!(Mutation::ElectionIgnoresLogEnds) {
+        if planted!(ElectionIgnoresLogEnds) {
             return self.eligible().next().map(|member| member.id);
         }
         let winner = best(self.eligible())?;
-        if planted!(Mutation::ElectionRanksAllReplicas) {
+        if planted!(ElectionRanksAllReplicas) {
             return self.unclean_winner().map(|replica| replica.id);
         }
         let longer = self.available().filter(|other| {

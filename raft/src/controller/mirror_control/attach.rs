@@ -10,7 +10,7 @@ use crate::controller::cluster_control::ClusterControl;
 use crate::controller::{Batch, ControllerError};
 use crate::ids::TopicId;
 use crate::mirror::{Mirror, MirrorPhase, MirroredTopic, TopicState};
-use crate::record::MirrorCause;
+use crate::record::Cause;
 use std::collections::BTreeMap;
 
 pub(super) fn attach(
@@ -42,12 +42,13 @@ pub(super) fn attach(
     }
     // A new coordinator forgets what the last one knew about these topics' groups and returns.
     let coordinator_epoch = next_number(&image, mirror.coordinator_epoch);
-    store(batch, MirrorCause::Operator, name, Mirror { coordinator: None, coordinator_epoch, ..mirror })?;
+    store(batch, Cause::MirrorOperator, name, Mirror { coordinator: None, coordinator_epoch, ..mirror })?;
     for edit in edits {
         let read_only = clear_read_only(&image, &edit.topic.name);
-        let (mut records, internal) = edit.into_records(cluster);
+        let (mut records, states) = edit.into_records(cluster);
         records.extend(read_only);
-        batch.push_mixed(MirrorCause::Operator.into(), records, internal)?;
+        records.extend(states);
+        batch.push(Cause::MirrorOperator, records)?;
     }
     Ok(())
 }

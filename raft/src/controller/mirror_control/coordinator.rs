@@ -14,11 +14,11 @@ use crate::mirror::{
     CoordinatorChange, CopiedEntry, Mirror, MirrorPhase, MirrorRecord, MirroredTopic, READ_ONLY, Refusals,
     ResyncPosition, TopicChange, TopicState,
 };
-use crate::record::{InternalRecord, MirrorCause};
+use crate::record::{Cause, MetadataRecord};
 use std::collections::BTreeMap;
 use uuid::Uuid;
 
-const CAUSE: MirrorCause = MirrorCause::Coordinator;
+const CAUSE: Cause = Cause::MirrorCoordinator;
 
 pub(super) fn claim(
     batch: &mut Batch,
@@ -134,11 +134,11 @@ impl CoordinatorControl<'_, '_> {
         }
         check_topic(&topic.name, usize::try_from(topic.partitions).unwrap_or(0))?;
         check_configs(&topic.configs)?;
-        let id = self.topics.create_one(batch, MirrorCause::NewTopic.into(), topic, false, &mut self.budget)?.id;
+        let id = self.topics.create_one(batch, Cause::MirrorNewTopic, topic, false, &mut self.budget)?.id;
         mirrored.revision = next_number(&image, 0);
         let mut records = first_histories(batch.image(), id, 0);
         records.push(MirrorRecord::Topic { id, topic: mirrored }.into());
-        batch.attach_all(records)
+        batch.attach(records)
     }
 
     fn grow(&mut self, batch: &mut Batch, topic: &TopicImage, count: i32) -> Result<(), ControllerError> {
@@ -146,9 +146,9 @@ impl CoordinatorControl<'_, '_> {
         let Some(wanted) = usize::try_from(count).ok().filter(|wanted| *wanted > present) else { return Ok(()) };
         check_topic(&topic.name, wanted)?;
         let request = NewPartitions { topic: topic.name.to_string(), count, assignments: None };
-        self.topics.add_partitions(batch, CAUSE.into(), &request, false, &mut self.budget)?;
+        self.topics.add_partitions(batch, CAUSE, &request, false, &mut self.budget)?;
         let records = first_histories(batch.image(), topic.id, present);
-        batch.attach_all(records)
+        batch.attach(records)
     }
 
     fn change_topic(
@@ -165,7 +165,7 @@ impl CoordinatorControl<'_, '_> {
             (TopicChange::Configs(configs), state) if state.is_mirrored() => {
                 check_configs(&configs)?;
                 let control = ConfigControl { cluster, client: None };
-                return control.alter_topic(batch, CAUSE.into(), &edit.topic.name, configs);
+                return control.alter_topic(batch, CAUSE, &edit.topic.name, configs);
             }
             (TopicChange::CaughtUp { at_ms }, state) if state.is_fetching() => edit.mirrored.caught_up_ms = Some(at_ms),
             (TopicChange::ReadLimits(limits), _) if limits.len() <= edit.topic.partitions.len() => {
@@ -187,7 +187,7 @@ impl CoordinatorControl<'_, '_> {
 }
 
 /// The histories of a topic's new partitions. Their first epoch is the topic name's epoch floor.
-fn first_histories(image: &MetadataImage, topic_id: TopicId, from: usize) -> Vec<InternalRecord> {
+fn first_histories(image: &MetadataImage, topic_id: TopicId, from: usize) -> Vec<MetadataRecord> {
     let new = image.topics.by_id(topic_id).into_iter().flat_map(|topic| topic.iter()).skip(from);
     new.map(|(partition, it)| first_history(TopicIdPartition { topic_id, partition }, it.leader_epoch)).collect()
 }

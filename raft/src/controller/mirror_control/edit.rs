@@ -8,7 +8,7 @@ use crate::controller::{Batch, ControllerError};
 use crate::ids::{LeaderEpoch, TopicId, TopicIdPartition};
 use crate::image::{MetadataImage, TopicImage};
 use crate::mirror::{MirrorHistory, MirrorRecord, MirroredTopic, Truncation};
-use crate::record::{InternalRecord, MetadataRecord, MirrorCause, PartitionRegistration};
+use crate::record::{Cause, MetadataRecord, PartitionRegistration};
 use crate::topic_rules::check_unprotected;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -123,8 +123,8 @@ impl<'i> TopicEdit<'i> {
         added.map_err(|why| self.refusal(&why))
     }
 
-    /// The records of whatever differs from the image.
-    pub(super) fn into_records(self, cluster: &ClusterControl) -> (Vec<MetadataRecord>, Vec<InternalRecord>) {
+    /// The partition changes and the mirror's records for whatever differs from the image.
+    pub(super) fn into_records(self, cluster: &ClusterControl) -> (Vec<MetadataRecord>, Vec<MetadataRecord>) {
         let Self { image, topic, mut mirrored, histories, new_epochs, truncated } = self;
         let rules = TopicRules::of(image, &topic.name);
         let mut records = Vec::new();
@@ -137,11 +137,11 @@ impl<'i> TopicEdit<'i> {
             }
             records.extend(cluster.build(image, id, old, builder));
         }
-        let mut internal = Vec::new();
+        let mut states = Vec::new();
         for (partition, history) in histories {
             let id = TopicIdPartition { topic_id: topic.id, partition };
             if image.mirrors().history(id) != Some(&history) {
-                internal.push(MirrorRecord::History { id, history }.into());
+                states.push(MirrorRecord::History { id, history }.into());
             }
         }
         let old = image.mirrors().topic(topic.id);
@@ -149,22 +149,18 @@ impl<'i> TopicEdit<'i> {
             mirrored.revision = next_number(image, old.map_or(0, |old| old.revision)).max(mirrored.revision);
         }
         if old != Some(&mirrored) {
-            internal.push(MirrorRecord::Topic { id: topic.id, topic: mirrored }.into());
+            states.push(MirrorRecord::Topic { id: topic.id, topic: mirrored }.into());
         }
-        (records, internal)
+        (records, states)
     }
 
-    pub(super) fn push(
-        self,
-        cluster: &ClusterControl,
-        batch: &mut Batch,
-        cause: MirrorCause,
-    ) -> Result<(), ControllerError> {
+    pub(super) fn push(self, cluster: &ClusterControl, batch: &mut Batch, cause: Cause) -> Result<(), ControllerError> {
         if self.cancels_promotion() {
             let name = self.mirrored.mirror.clone();
             return JointEdit::new(self.image, &name, vec![self])?.push(cluster, batch, cause);
         }
-        let (records, internal) = self.into_records(cluster);
-        batch.push_mixed(cause.into(), records, internal)
+        let (mut records, states) = self.into_records(cluster);
+        records.extend(states);
+        batch.push(cause, records)
     }
 }

@@ -6,7 +6,7 @@ use crate::controller::cluster_control::ClusterControl;
 use crate::controller::{Batch, ControllerError};
 use crate::ids::{NodeId, TopicId};
 use crate::mirror::{LeaderEvent, LeaderReport, MirrorHistory, Refusals, TopicState};
-use crate::record::MirrorCause;
+use crate::record::Cause;
 use std::collections::BTreeMap;
 
 pub(super) fn apply(cluster: &ClusterControl, batch: &mut Batch, broker: NodeId, reports: &[LeaderReport]) -> Refusals {
@@ -29,7 +29,7 @@ pub(super) fn apply(cluster: &ClusterControl, batch: &mut Batch, broker: NodeId,
             {
                 edit.mirrored.state = TopicState::Switched(kind);
             }
-            edit.push(cluster, batch, MirrorCause::Leader)
+            edit.push(cluster, batch, Cause::MirrorLeader)
         });
         if let Err(error) = pushed {
             refusals.extend(indices.into_iter().map(|index| (index, error.to_string())));

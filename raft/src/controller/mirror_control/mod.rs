@@ -20,7 +20,7 @@ use crate::mirror::limits::{COPIED_ENTRIES_MAX, COPIED_KEY_BYTES_MAX, ITEMS_MAX,
 use crate::mirror::{
     CopiedEntry, EpochRange, GROWTH_REMEDY, Mirror, MirrorCommand, MirrorHistory, MirrorRecord, Refusals,
 };
-use crate::record::{InternalRecord, MirrorCause};
+use crate::record::{Cause, MetadataRecord};
 
 impl Controller {
     pub(super) fn mirror_command(
@@ -62,7 +62,7 @@ impl Controller {
 }
 
 /// The record for a new partition that is mirrored from the leader epoch `first` on.
-pub(super) fn first_history(id: TopicIdPartition, first: LeaderEpoch) -> InternalRecord {
+pub(super) fn first_history(id: TopicIdPartition, first: LeaderEpoch) -> MetadataRecord {
     let history = MirrorHistory { mirrored_epochs: vec![EpochRange { first, end: None }], ..Default::default() };
     MirrorRecord::History { id, history }.into()
 }
@@ -108,18 +108,12 @@ fn next_number(image: &MetadataImage, current: i64) -> i64 {
     current.max(image.offset.0) + 1
 }
 
-fn push(batch: &mut Batch, cause: MirrorCause, record: MirrorRecord) -> Result<(), ControllerError> {
-    batch.push_mixed(cause.into(), Vec::new(), vec![record.into()])
+fn push(batch: &mut Batch, cause: Cause, record: MirrorRecord) -> Result<(), ControllerError> {
+    batch.push(cause, vec![record.into()])
 }
 
 /// Sets or removes a mark unless that is done already.
-fn mark(
-    batch: &mut Batch,
-    cause: MirrorCause,
-    name: &str,
-    entry: CopiedEntry,
-    exists: bool,
-) -> Result<(), ControllerError> {
+fn mark(batch: &mut Batch, cause: Cause, name: &str, entry: CopiedEntry, exists: bool) -> Result<(), ControllerError> {
     let entries = batch.image().mirrors().set_for(name, &entry);
     if entries.is_some_and(|entries| entries.contains(&entry)) == exists {
         return Ok(());
@@ -140,7 +134,7 @@ fn mark(
 }
 
 /// Writes a mirror unless it is unchanged.
-fn store(batch: &mut Batch, cause: MirrorCause, name: &str, mirror: Mirror) -> Result<(), ControllerError> {
+fn store(batch: &mut Batch, cause: Cause, name: &str, mirror: Mirror) -> Result<(), ControllerError> {
     if batch.image().mirrors().get(name) == Some(&mirror) {
         return Ok(());
     }

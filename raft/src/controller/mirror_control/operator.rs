@@ -13,7 +13,7 @@ use crate::mirror::{
     Adoption, CopiedEntry, EpochRange, Mirror, MirrorAction, MirrorHistory, MirrorPhase, MirrorRecord, MirrorSpec,
     MirroredTopic, READ_ONLY, TopicState, check_mirror,
 };
-use crate::record::{ConfigResource, InternalRecord, MetadataRecord, MirrorCause, PartitionRegistration};
+use crate::record::{Cause, ConfigResource, MetadataRecord, PartitionRegistration};
 use crate::shell;
 use std::collections::BTreeSet;
 
@@ -29,9 +29,9 @@ pub(super) fn create(
     let mirror = created(&image, name, spec, source_cluster_id, !adoptions.is_empty())?;
     check_mirror(name, &mirror.spec).map_err(invalid)?;
     let mut records = Vec::new();
-    let mut internal: Vec<InternalRecord> = Vec::new();
+    let mut mirror_records: Vec<MetadataRecord> = Vec::new();
     if image.mirrors().get(name) != Some(&mirror) {
-        internal.push(MirrorRecord::Mirror { name: name.to_owned(), mirror }.into());
+        mirror_records.push(MirrorRecord::Mirror { name: name.to_owned(), mirror }.into());
     }
     let mut seen = BTreeSet::new();
     for adoption in adoptions {
@@ -40,10 +40,11 @@ pub(super) fn create(
         }
         let (partition_changes, states) = adopt(&image, name, adoption)?.into_records(cluster);
         records.extend(partition_changes);
-        internal.extend(states);
+        mirror_records.extend(states);
         records.extend(clear_read_only(&image, &adoption.topic));
     }
-    batch.push_mixed(MirrorCause::Operator.into(), records, internal)
+    records.extend(mirror_records);
+    batch.push(Cause::MirrorOperator, records)
 }
 
 pub(super) fn inherit(
@@ -57,7 +58,7 @@ pub(super) fn inherit(
     let mirror = created(&image, name, spec, source_cluster_id, true)?;
     check_mirror(name, &mirror.spec).map_err(invalid)?;
     if image.mirrors().get(name).is_none() {
-        store(batch, MirrorCause::Operator, name, Mirror { phase: MirrorPhase::Closed, ..mirror })?;
+        store(batch, Cause::MirrorOperator, name, Mirror { phase: MirrorPhase::Closed, ..mirror })?;
     }
     for entry in entries {
         // The mark of a missing entry would pass for a revocation.
@@ -68,7 +69,7 @@ pub(super) fn inherit(
             _ => false,
         };
         if is_here && !image.mirrors().iter().any(|(other, _)| image.mirrors().has_copied(other, &entry)) {
-            mark(batch, MirrorCause::Operator, name, entry, true)?;
+            mark(batch, Cause::MirrorOperator, name, entry, true)?;
         }
     }
     Ok(())
@@ -170,7 +171,7 @@ pub(super) fn begin_adoption<'i>(
 pub(super) fn alter(batch: &mut Batch, name: &str, spec: MirrorSpec) -> Result<(), ControllerError> {
     let mirror = Mirror { spec, ..existing(batch.image(), name)?.clone() };
     check_mirror(name, &mirror.spec).map_err(invalid)?;
-    store(batch, MirrorCause::Operator, name, mirror)
+    store(batch, Cause::MirrorOperator, name, mirror)
 }
 
 /// A recorded fence never blocks the deletion: only a reachable source could clear it.
@@ -180,7 +181,7 @@ pub(super) fn delete(batch: &mut Batch, name: String) -> Result<(), ControllerEr
         return Ok(());
     }
     let Some((id, topic)) = image.mirrors().topics_of(&name).find(|(_, topic)| !topic.state.is_finished()) else {
-        return push(batch, MirrorCause::Operator, MirrorRecord::Removed { name });
+        return push(batch, Cause::MirrorOperator, MirrorRecord::Removed { name });
     };
     let [pause, promote, failover] =
         ["pause", "promote", "failover"].map(|action| shell::command("rookery mirror {} {}", &[&action, &name]));
@@ -254,10 +255,10 @@ pub(super) fn act(
                 }
             }
         }
-        edit.push(cluster, batch, MirrorCause::Operator)?;
+        edit.push(cluster, batch, Cause::MirrorOperator)?;
     }
     // Last, so that a new phase proves that all topics have changed.
-    joint.push(cluster, batch, MirrorCause::Operator)
+    joint.push(cluster, batch, Cause::MirrorOperator)
 }
 
 /// The topics that an action on the whole mirror applies to.

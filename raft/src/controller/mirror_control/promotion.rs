@@ -8,7 +8,7 @@ use crate::ids::TopicId;
 use crate::image::MetadataImage;
 use crate::mirror::{Mirror, MirrorPhase, MirrorRecord, SwitchKind, TopicState, check_promotion_size};
 use crate::planted::planted;
-use crate::record::MirrorCause;
+use crate::record::{Cause, MetadataRecord};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Changes of a mirror's topics and its phase that share a log entry.
@@ -57,11 +57,11 @@ impl<'i> JointEdit<'i> {
         mut self,
         cluster: &ClusterControl,
         batch: &mut Batch,
-        cause: MirrorCause,
+        cause: Cause,
     ) -> Result<(), ControllerError> {
         let leaving: BTreeSet<_> =
             self.edits.values().filter(|edit| edit.cancels_promotion()).map(|edit| edit.topic.id).collect();
-        if !leaving.is_empty() && !planted!(Mutation::SplitPromotion) {
+        if !leaving.is_empty() && !planted!(SplitPromotion) {
             for mut edit in self.companions(&leaving)? {
                 edit.mirrored.state = TopicState::Mirroring;
                 self.edits.insert(edit.topic.id, edit);
@@ -71,16 +71,17 @@ impl<'i> JointEdit<'i> {
             }
         }
         let mut records = Vec::new();
-        let mut internal = Vec::new();
+        let mut mirror_records: Vec<MetadataRecord> = Vec::new();
         for edit in self.edits.into_values() {
             let (partition_changes, states) = edit.into_records(cluster);
             records.extend(partition_changes);
-            internal.extend(states);
+            mirror_records.extend(states);
         }
         if self.image.mirrors().get(self.name) != Some(&self.mirror) {
-            internal.push(MirrorRecord::Mirror { name: self.name.to_owned(), mirror: self.mirror }.into());
+            mirror_records.push(MirrorRecord::Mirror { name: self.name.to_owned(), mirror: self.mirror }.into());
         }
-        batch.push_mixed(cause.into(), records, internal)
+        records.extend(mirror_records);
+        batch.push(cause, records)
     }
 }
 
@@ -103,9 +104,9 @@ pub(super) fn switch(
     }
     let joint = JointEdit::new(&image, name, edits)?;
     if let Some(omitted) = joint.companions(&revisions.keys().copied().collect())?.first()
-        && !planted!(Mutation::SplitPromotion)
+        && !planted!(SplitPromotion)
     {
         return Err(omitted.refusal("the other topics of its promotion cannot switch without it"));
     }
-    joint.push(cluster, batch, MirrorCause::Coordinator)
+    joint.push(cluster, batch, Cause::MirrorCoordinator)
 }

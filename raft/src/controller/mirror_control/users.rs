@@ -6,7 +6,7 @@ use crate::controller::security_control::{MembershipChange, ScramUser, replace_u
 use crate::controller::{Batch, ControllerError};
 use crate::mirror::limits::COPIED_ENTRIES_MAX;
 use crate::mirror::{CopiedEntry, MirrorPhase, MirrorRecord};
-use crate::record::{Cause, InternalRecord};
+use crate::record::{Cause, MetadataRecord};
 
 pub(super) fn copy(batch: &mut Batch, name: &str, user: &ScramUser) -> Result<(), ControllerError> {
     let image = batch.image().clone();
@@ -25,19 +25,17 @@ pub(super) fn copy(batch: &mut Batch, name: &str, user: &ScramUser) -> Result<()
     if is_full && !stored.exists() {
         return Err(invalid(format!("a mirror copies at most {COPIED_ENTRIES_MAX} users, ACLs, quotas and configs")));
     }
-    let (records, mut internal) = replace_user(&image, user).map_err(|error| invalid(error.to_string()))?;
+    let mut records = replace_user(&image, user).map_err(|error| invalid(error.to_string()))?;
     let mark = MirrorRecord::Copied { name: name.into(), entry: CopiedEntry::User(user.name.clone()), exists: true };
-    internal.extend(user.exists().then(|| mark.into()));
-    batch.push_mixed(Cause::ConfigsRequested, records, internal)?;
+    records.extend(user.exists().then(|| mark.into()));
+    batch.push(Cause::ConfigsRequested, records)?;
     // A deletion ends memberships too, and their marks would pass for a client's revocations.
     let kept = batch.image().acls.groups_of(&user.name).clone();
     let left = image.acls.groups_of(&user.name).names().filter(|group| !kept.contains(group));
     let marks =
         left.flat_map(|group| [CopiedEntry::member(&user.name, group), CopiedEntry::shared_member(&user.name, group)]);
     let marks = marks.filter(|entry| image.mirrors().has_copied(name, entry));
-    batch.attach_all(
-        marks.map(|entry| MirrorRecord::Copied { name: name.into(), entry, exists: false }.into()).collect(),
-    )
+    batch.attach(marks.map(|entry| MirrorRecord::Copied { name: name.into(), entry, exists: false }.into()).collect())
 }
 
 pub(super) fn copy_memberships(
@@ -57,7 +55,7 @@ pub(super) fn copy_memberships(
     let stored = image.acls.groups_of(&user);
     let groups = change.result(&image).map_err(|error| invalid(error.to_string()))?;
     let mark = |group: &str, exists| MirrorRecord::Copied { name: name.into(), entry: entry(group), exists }.into();
-    let mut records: Vec<InternalRecord> =
+    let mut records: Vec<MetadataRecord> =
         groups.names().filter(|group| !stored.contains(group)).map(|group| mark(group, true)).collect();
     let marked = image.mirrors().copied_set(name).map_or(0, |entries| entries.size());
     if !records.is_empty() && marked + records.len() > COPIED_ENTRIES_MAX {
@@ -67,6 +65,6 @@ pub(super) fn copy_memberships(
     }
     let removed = change.remove.iter().filter(|group| !groups.contains(group));
     records.extend(removed.map(|group| mark(group, false)));
-    records.extend((groups != *stored).then(|| InternalRecord::Memberships { user: change.user.clone(), groups }));
-    batch.push_mixed(Cause::ConfigsRequested, Vec::new(), records)
+    records.extend((groups != *stored).then(|| MetadataRecord::Memberships { user: change.user.clone(), groups }));
+    batch.push(Cause::ConfigsRequested, records)
 }

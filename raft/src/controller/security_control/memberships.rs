@@ -12,7 +12,7 @@ use super::scram::check_user;
 use super::{SecurityControl, SecurityError, check_capacity};
 use crate::image::MetadataImage;
 use crate::mirror::{CopiedEntry, MirrorPhase};
-use crate::record::{AclPermission, InternalRecord, ResourceType, UserGroups};
+use crate::record::{AclPermission, MetadataRecord, ResourceType, UserGroups};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
@@ -64,13 +64,13 @@ impl SecurityControl<'_> {
         let keeps_all = !only_denied || has_deny("*");
         let groups = UserGroups::stored(acls.groups_of(user).names().filter(|name| keeps_all || has_deny(name)));
         if !groups.is_empty() {
-            self.internal.push(InternalRecord::Memberships { user: user.to_owned(), groups });
+            self.attached.push(MetadataRecord::Memberships { user: user.to_owned(), groups });
         }
     }
 }
 
 /// The records of a client's change.
-pub(super) fn alter(image: &MetadataImage, change: &MembershipChange) -> Result<Vec<InternalRecord>, SecurityError> {
+pub(super) fn alter(image: &MetadataImage, change: &MembershipChange) -> Result<Vec<MetadataRecord>, SecurityError> {
     let user = &change.user;
     let stored = image.acls.groups_of(user);
     let groups = change.result(image)?;
@@ -84,13 +84,13 @@ pub(super) fn alter(image: &MetadataImage, change: &MembershipChange) -> Result<
             )));
         }
     }
-    Ok(Vec::from_iter((groups != *stored).then(|| InternalRecord::Memberships { user: user.clone(), groups })))
+    Ok(Vec::from_iter((groups != *stored).then(|| MetadataRecord::Memberships { user: user.clone(), groups })))
 }
 
 /// Suspends the dead letters that rest on the groups of a user's bearer token, which may be stale.
-pub(super) fn revoke_claims(image: &MetadataImage, user: &str) -> Vec<InternalRecord> {
+pub(super) fn revoke_claims(image: &MetadataImage, user: &str) -> Vec<MetadataRecord> {
     let owners = image.cluster.dead_letter_owners.iter();
     let owned = owners.filter(|(_, it)| !it.groups.is_empty() && it.principal.strip_prefix("User:") == Some(user));
     let suspended = owned.map(|(group, it)| (group.clone(), Some(it.suspended())));
-    suspended.map(|(group, owner)| InternalRecord::DeadLetterOwner { group, owner }).collect()
+    suspended.map(|(group, owner)| MetadataRecord::DeadLetterOwner { group, owner }).collect()
 }

@@ -35,9 +35,7 @@ use super::{Batch, Controller, ControllerError};
 use crate::ids::NodeId;
 use crate::image::{AclFilter, Logouts, MetadataImage};
 use crate::limits::COMMAND_BYTES_MAX;
-use crate::record::{
-    AccessControlEntry, Cause, InternalRecord, MetadataRecord, UserGroups, UserScramCredential, encoded_len,
-};
+use crate::record::{AccessControlEntry, Cause, MetadataRecord, UserGroups, UserScramCredential, encoded_len};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
@@ -139,12 +137,12 @@ struct SecurityControl<'a> {
     unix_ms: i64,
     records: Vec<MetadataRecord>,
     /// They follow `records` in the same log entry.
-    internal: Vec<InternalRecord>,
+    attached: Vec<MetadataRecord>,
 }
 
 impl<'a> SecurityControl<'a> {
     fn new(image: &'a MetadataImage, unix_ms: i64) -> Self {
-        Self { image, unix_ms, records: Vec::new(), internal: Vec::new() }
+        Self { image, unix_ms, records: Vec::new(), attached: Vec::new() }
     }
 }
 
@@ -158,14 +156,14 @@ impl Controller {
         use SecurityCommand as Command;
         use SecurityResponse as Response;
         let mut control = SecurityControl::new(&batch.image, batch.author.unix_ms);
-        let mut internal = Vec::new();
+        let mut revocations = Vec::new();
         let response = match command {
             Command::EndSessions { user, until_ms, with_tokens } => {
                 if with_tokens {
                     control.remove_tokens_of(&[user.as_str()].into());
-                    internal = memberships::revoke_claims(control.image, &user);
+                    revocations = memberships::revoke_claims(control.image, &user);
                 }
-                internal.push(InternalRecord::SessionsEnded { user: Logouts::key(&user), until_ms });
+                revocations.push(MetadataRecord::SessionsEnded { user: Logouts::key(&user), until_ms });
                 Response::Done
             }
             Command::CreateAcls(acls) => Response::Results(control.create_acls(&bounded(acls)?, &mut self.random)),
@@ -181,7 +179,7 @@ impl Controller {
             }
             Command::AlterMemberships(change) => match memberships::alter(control.image, &change) {
                 Ok(records) => {
-                    batch.push_mixed(Cause::ConfigsRequested, Vec::new(), records)?;
+                    batch.push(Cause::ConfigsRequested, records)?;
                     return Ok(Response::Groups(Ok(batch.image.acls.groups_of(&change.user).clone())));
                 }
                 Err(error) => Response::Groups(Err(error)),
@@ -205,11 +203,12 @@ impl Controller {
                 .create_first_admin(&credentials, &mut self.random)
                 .map_err(|error| ControllerError::InvalidRequest(error.to_string()))?,
         };
-        let SecurityControl { records, internal: attached, .. } = control;
+        let SecurityControl { mut records, attached, .. } = control;
         check_size(&records)?;
-        batch.push_mixed(Cause::ConfigsRequested, records, attached)?;
-        for record in internal {
-            batch.push_internal(record)?;
+        records.extend(attached);
+        batch.push(Cause::ConfigsRequested, records)?;
+        for record in revocations {
+            batch.push_without_event(record)?;
         }
         Ok(response)
     }

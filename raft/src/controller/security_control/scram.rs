@@ -18,7 +18,7 @@
 
 use super::{NAME_BYTES_MAX, SecurityControl, SecurityError, check_capacity};
 use crate::image::MetadataImage;
-use crate::record::{FeatureLevel, InternalRecord, MetadataRecord, ScramMechanism, StateTable, UserScramCredential};
+use crate::record::{FeatureLevel, MetadataRecord, ScramMechanism, StateTable, UserScramCredential};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
@@ -109,7 +109,7 @@ impl SecurityControl<'_> {
         });
         for user in changed.collect::<BTreeSet<&str>>() {
             let marks = self.image.mirrors().user_revocations(user, deleted.contains(user));
-            self.internal.extend(marks.into_iter().map(InternalRecord::from));
+            self.attached.extend(marks.into_iter().map(MetadataRecord::from));
         }
     }
 

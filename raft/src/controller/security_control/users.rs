@@ -5,7 +5,7 @@
 use super::scram::{CREDENTIALS_MAX, ambiguous_salts, check_parameters, check_user, has_scram_pair, marker_key};
 use super::{SecurityControl, SecurityError, check_capacity};
 use crate::image::MetadataImage;
-use crate::record::{InternalRecord, MetadataRecord, ScramMechanism, StateTable, UserScramCredential};
+use crate::record::{MetadataRecord, ScramMechanism, StateTable, UserScramCredential};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
@@ -49,13 +49,10 @@ impl ScramUser {
 }
 
 /// The records that replace a user's credentials. Without credentials, they delete the user.
-pub(crate) fn replace_user(
-    image: &MetadataImage,
-    user: &ScramUser,
-) -> Result<(Vec<MetadataRecord>, Vec<InternalRecord>), SecurityError> {
+pub(crate) fn replace_user(image: &MetadataImage, user: &ScramUser) -> Result<Vec<MetadataRecord>, SecurityError> {
     let mut control = SecurityControl::new(image, 0);
     control.replace_user(user)?;
-    Ok((control.records, control.internal))
+    Ok(control.records.into_iter().chain(control.attached).collect())
 }
 
 impl SecurityControl<'_> {

@@ -6,8 +6,8 @@ use crate::ids::NodeId;
 use crate::image::{MetadataImage, read_snapshot, write_snapshot};
 use crate::record::FeatureLevel;
 use crate::record::{
-    AuthorizerSettings, Cause, ConfigResource, ConfigResourceType, DeadLetterOwner, InternalRecord, LogRecord,
-    LoginDemands, MetadataRecord, NodePolicy, decode_entry,
+    AuthorizerSettings, Cause, ConfigResource, ConfigResourceType, DeadLetterOwner, LoginDemands, MetadataRecord,
+    NodePolicy, decode_records,
 };
 
 const TOPIC: &str = DeadLetterOwner::TOPIC_CONFIG;
@@ -58,15 +58,8 @@ fn an_owner_is_in_the_log_entry_of_its_config() {
     let mut batch = batch();
     batch.limits.entry_target = 1;
     replace(&mut batch, Some("a"), &[(TOPIC, "dlq.a")]);
-    let records = decode_entry(&batch.encoded_entries().last().unwrap()).unwrap();
-    assert!(matches!(
-        records[..],
-        [
-            ..,
-            LogRecord::Released(MetadataRecord::Config { .. }),
-            LogRecord::Internal(InternalRecord::DeadLetterOwner { .. })
-        ]
-    ));
+    let records = decode_records(&batch.encoded_entries().last().unwrap()).unwrap();
+    assert!(matches!(records[..], [.., MetadataRecord::Config { .. }, MetadataRecord::DeadLetterOwner { .. }]));
 }
 
 #[test]
@@ -75,7 +68,7 @@ fn a_snapshot_keeps_owners_and_authorizer_settings() {
     assert!(replace(&mut batch, Some("a"), &[(TOPIC, "dlq.a")]).is_some());
     let settings = Some(AuthorizerSettings::new(["User:root".to_owned()].into(), true));
     let settings = NodePolicy::new(settings, LoginDemands::new(true, false, false));
-    batch.push_internal(InternalRecord::Policy { node: NodeId(1), settings }).unwrap();
+    batch.push_without_event(MetadataRecord::Policy { node: NodeId(1), settings }).unwrap();
     let mut bytes = Vec::new();
     write_snapshot(batch.image(), &mut bytes).unwrap();
     let cluster = read_snapshot(&bytes[..]).unwrap().cluster;

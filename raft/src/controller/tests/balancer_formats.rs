@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::controller::balancer_control::{MarkState, MoveReason, maintenance_deadline, marks};
-use crate::record::{BalancerCause, StateTable};
+use crate::record::StateTable;
 
 #[test]
 fn stored_marks_and_maintenance_flags_keep_their_meaning() {
@@ -22,24 +22,4 @@ fn stored_marks_and_maintenance_flags_keep_their_meaning() {
     }
     cluster.commit(vec![StateTable::Maintenance.put("2", "1800000000000")]);
     assert_eq!(maintenance_deadline(&cluster.image, NodeId(2)), Some(1_800_000_000_000));
-}
-
-#[test]
-fn stored_causes_keep_their_ids() {
-    for (id, cause) in [
-        (-2, BalancerCause::AppliedPlan),
-        (-3, BalancerCause::Cancellation),
-        (-4, BalancerCause::Maintenance),
-        (-5, BalancerCause::SlowDisk),
-        (-16, BalancerCause::Move(MoveReason::Repair)),
-        (-17, BalancerCause::Move(MoveReason::Racks)),
-        (-18, BalancerCause::Move(MoveReason::Disk)),
-        (-19, BalancerCause::Move(MoveReason::LeaderTraffic)),
-        (-20, BalancerCause::Move(MoveReason::Bytes)),
-        (-21, BalancerCause::Move(MoveReason::Counts)),
-    ] {
-        let stored = Cause::IsrProposed { leader: NodeId(id) };
-        assert_eq!(Cause::from(cause), stored);
-        assert!(!stored.to_string().contains("requested"), "{stored}");
-    }
 }

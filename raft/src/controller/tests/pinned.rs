@@ -1,13 +1,13 @@
 //! Compares records and snapshots with their stored bytes, in both directions.
 
 use crate::image::{MetadataImage, read_snapshot, write_snapshot};
-use crate::record::{InternalRecord, LogRecord, MetadataRecord, decode_entry, encode_entry, encode_records};
+use crate::record::{MetadataRecord, decode_records, encode_records};
 
 /// `frame` has the type, the version and the fields.
-pub(super) fn assert_frame(record: InternalRecord, frame: &[u8]) {
+pub(super) fn assert_frame(record: MetadataRecord, frame: &[u8]) {
     let expected = [&[1, 1, frame.len() as u8][..], frame].concat();
-    assert_eq!(encode_entry(&[], &[(0, &record)]), expected, "{record:?}");
-    assert_eq!(decode_entry(&expected), Ok(vec![LogRecord::Internal(record)]));
+    assert_eq!(encode_records(std::slice::from_ref(&record)), expected, "{record:?}");
+    assert_eq!(decode_records(&expected), Ok(vec![record]));
 }
 
 /// `item`, with its tag, is all that `image` adds to the snapshot of an empty image.

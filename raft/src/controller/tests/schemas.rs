@@ -7,7 +7,6 @@ use crate::controller::log_election::{ElectionCommand, LogReport, LogSummary};
 use crate::history::Stamp;
 use crate::ids::TopicId;
 use crate::mirror::{READ_ONLY, WriteMode};
-use crate::record::InternalRecord;
 use crate::schemas::SchemasCommand::{self, Adopt, Release, SkipIds};
 use crate::schemas::{FORMAT_VALIDATION, PAYLOAD_VALIDATION, PINNED_CONFIGS, RegistryClaim, VALUE_VALIDATION};
 
@@ -158,13 +157,12 @@ fn validation_needs_a_finalized_upgrade_and_an_ordinary_topic() {
 #[test]
 fn the_claim_keeps_its_bytes_in_the_log_and_in_snapshots() {
     let topic = Some(TopicId(Uuid::from_bytes(*b"topic-----------")));
-    assert_frame(InternalRecord::SchemaRegistry { topic, skips_ids: false }, b"\x20\x00\x01topic-----------\x00");
-    assert_frame(InternalRecord::SchemaRegistry { topic: None, skips_ids: true }, b"\x20\x00\x00\x01");
+    assert_frame(MetadataRecord::SchemaRegistry { topic, skips_ids: false }, b"\x20\x00\x01topic-----------\x00");
+    assert_frame(MetadataRecord::SchemaRegistry { topic: None, skips_ids: true }, b"\x20\x00\x00\x01");
     let mut image = MetadataImage::default();
     image.topics.registry.renew_id_epoch(Stamp { term_id: TermId(2), offset: MetadataOffset(3) });
     for (claim, id) in [(topic, *b"topic-----------"), (None, [0; 16])] {
         image.topics.registry.set_claim(claim);
         assert_snapshot_item(&image, &[&[23][..], &id, &2u64.to_be_bytes(), &3u64.to_be_bytes()].concat());
     }
-    assert_eq!(crate::schemas::REGISTRY_CHANGED, Cause::IsrProposed { leader: NodeId(-48) });
 }

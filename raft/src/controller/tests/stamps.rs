@@ -4,7 +4,7 @@ use super::*;
 use crate::delta::MetadataLoader;
 use crate::history::{Stamp, TermId};
 use crate::image::{read_snapshot, write_snapshot};
-use crate::record::{Voter, decode_entry};
+use crate::record::{Voter, decode_records};
 
 /// Decides as the controller task does. The result passes through the log and a snapshot.
 pub(super) fn submit(cluster: &mut Cluster, command: ControllerCommand) -> Result<CommandResponse, ControllerError> {
@@ -14,7 +14,7 @@ pub(super) fn submit(cluster: &mut Cluster, command: ControllerCommand) -> Resul
     let mut loader = MetadataLoader::new(cluster.image.clone());
     for entry in batch.encoded_entries() {
         let offset = MetadataOffset(loader.image().offset.0 + 1);
-        loader.apply_log([(offset, &decode_entry(&entry).unwrap()[..])]).unwrap();
+        loader.apply([(offset, &decode_records(&entry).unwrap()[..])]).unwrap();
     }
     let mut snapshot = Vec::new();
     write_snapshot(loader.image(), &mut snapshot).unwrap();

@@ -109,7 +109,8 @@ fn one_of_two_rival_commits_wins_and_changes_only_its_pointer() {
         assert_eq!((cluster.image.offset.0, &cluster.image.events), (before.offset.0 + 1, &before.events));
     }
     let mut replayed = MetadataDelta::new(before.clone());
-    replayed.replay_tiering(cluster.image.offset, &TieringRecord::Pointer { id, pointer: rivals[0].pointer }).unwrap();
+    let record = MetadataRecord::Tiering(TieringRecord::Pointer { id, pointer: rivals[0].pointer });
+    replayed.replay(cluster.image.offset, &record).unwrap();
     for delta in [replayed, MetadataDelta::between(before, &cluster.image)] {
         assert!(delta.pointer_changes().eq([id]));
         assert!(delta.topics.is_empty() && delta.configs.is_empty() && delta.tiering_changes().next().is_none());

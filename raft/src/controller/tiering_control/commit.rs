@@ -7,8 +7,8 @@ use crate::controller::{Batch, ControllerError};
 use crate::ids::NodeId;
 use crate::image::MetadataImage;
 use crate::planted::planted;
-use crate::record::InternalRecord;
-use crate::tiering::{COMMITS_MAX, PointerCommit, RemotePointer, TIERING_CHANGED, TieringRecord};
+use crate::record::{Cause, MetadataRecord};
+use crate::tiering::{COMMITS_MAX, PointerCommit, RemotePointer, TieringRecord};
 use std::collections::BTreeSet;
 
 pub(super) fn apply(
@@ -33,7 +33,7 @@ pub(super) fn apply(
         let topic = image.topics.by_id(id.topic_id).ok_or(ControllerError::UnknownTopicId)?;
         let old = topic.partition(id.partition).ok_or(ControllerError::UnknownTopicOrPartition)?;
         let is_leader = old.leader == broker && old.leader_epoch == commit.leader_epoch;
-        if !is_leader && !planted!(Mutation::PointerFromDeposedLeader) {
+        if !is_leader && !planted!(PointerFromDeposedLeader) {
             return Err(ControllerError::FencedLeaderEpoch);
         }
         check_successor(&image, commit)?;
@@ -45,21 +45,21 @@ pub(super) fn apply(
             let builder = TopicRules::of(&image, &topic.name).builder(id, old).leader_epoch_above(pointer.last_epoch);
             new_epochs.extend(cluster.build(&image, id, old, builder));
         }
-        pointers.push(InternalRecord::Tiering(TieringRecord::Pointer { id, pointer }));
+        pointers.push(MetadataRecord::Tiering(TieringRecord::Pointer { id, pointer }));
         Ok(())
     };
     let results = commits.iter().map(decide).collect();
-    batch.push_mixed(TIERING_CHANGED, new_epochs, pointers)?;
+    batch.push(Cause::TieringChanged, new_epochs.into_iter().chain(pointers).collect())?;
     Ok(results)
 }
 
 fn check_successor(image: &MetadataImage, commit: &PointerCommit) -> Result<(), ControllerError> {
     let since = image.tiered_since(commit.partition.topic_id).ok_or(ControllerError::InvalidUpdateVersion)?;
-    if commit.read_at < since && !planted!(Mutation::PointerFromEarlierTiering) {
+    if commit.read_at < since && !planted!(PointerFromEarlierTiering) {
         return Err(ControllerError::InvalidUpdateVersion);
     }
     let old = image.remote_pointer(commit.partition);
-    if old.map(|old| old.manifest) != commit.previous && !planted!(Mutation::PointerReplacesUnread) {
+    if old.map(|old| old.manifest) != commit.previous && !planted!(PointerReplacesUnread) {
         return Err(ControllerError::InvalidUpdateVersion);
     }
     let new = &commit.pointer;
@@ -69,7 +69,7 @@ fn check_successor(image: &MetadataImage, commit: &PointerCommit) -> Result<(), 
         Some(old) if new.manifest == old.manifest => *new == RemotePointer { log_start: new.log_start, ..*old },
         Some(old) => new.end >= old.end && new.manifest.generation > old.manifest.generation,
     };
-    if !advances && !planted!(Mutation::PointerMovesBack) {
+    if !advances && !planted!(PointerMovesBack) {
         return Err(invalid("a commit needs a new generation, and cannot lower the log start or the end"));
     }
     check_range(new)

@@ -10,10 +10,9 @@ use super::cluster_control::ClusterControl;
 use super::{Batch, Controller, ControllerError};
 use crate::ids::LeaderEpoch;
 use crate::image::MetadataImage;
-use crate::record::{ConfigResource, InternalRecord, MetadataRecord};
+use crate::record::{Cause, ConfigResource, MetadataRecord};
 use crate::tiering::{
-    BucketClaim, BucketSettings, CLAIM_CHANGED, REMOTE_STORAGE_ENABLE, RemotePointer, TieringCommand, TieringRecord,
-    TieringResponse,
+    BucketClaim, BucketSettings, REMOTE_STORAGE_ENABLE, RemotePointer, TieringCommand, TieringRecord, TieringResponse,
 };
 use uuid::Uuid;
 
@@ -81,7 +80,7 @@ fn set_claim(batch: &mut Batch, claim: BucketClaim) -> Result<(), ControllerErro
     if batch.image().bucket_claim() == Some(&claim) {
         return Ok(());
     }
-    batch.push_mixed(CLAIM_CHANGED, Vec::new(), vec![InternalRecord::Tiering(TieringRecord::Claim(claim))])
+    batch.push(Cause::BucketClaimChanged, vec![MetadataRecord::Tiering(TieringRecord::Claim(claim))])
 }
 
 fn release(batch: &mut Batch, image: &MetadataImage) -> Result<(), ControllerError> {
@@ -90,7 +89,7 @@ fn release(batch: &mut Batch, image: &MetadataImage) -> Result<(), ControllerErr
     if let Some(name) = names.find(|name| image.configs.topic(name, REMOTE_STORAGE_ENABLE) == Some("true")) {
         return Err(invalid(&format!("topic {name} is tiered: first delete it, or switch its tiering off")));
     }
-    batch.push_mixed(CLAIM_CHANGED, Vec::new(), vec![InternalRecord::Tiering(TieringRecord::Released(claim.id))])
+    batch.push(Cause::BucketClaimChanged, vec![MetadataRecord::Tiering(TieringRecord::Released(claim.id))])
 }
 
 fn writable_claim(image: &MetadataImage) -> Result<&BucketClaim, ControllerError> {

@@ -6,8 +6,8 @@ use crate::controller::{Batch, ControllerError, NewTopic};
 use crate::ids::{LeaderEpoch, TopicIdPartition};
 use crate::mirror::limits::{EPOCH_RANGES_MAX, RESERVED_RANGES_MAX};
 use crate::mirror::{EpochRange, MirrorHistory, MirrorRecord};
-use crate::record::{FeatureLevel, InternalRecord};
-use crate::tiering::{BucketClaim, REMOTE_STORAGE_ENABLE, RestoredTopic, TIERING_CHANGED, TieringRecord};
+use crate::record::{Cause, FeatureLevel, MetadataRecord};
+use crate::tiering::{BucketClaim, REMOTE_STORAGE_ENABLE, RestoredTopic, TieringRecord};
 
 pub(super) fn apply(
     mut topics: TopicControl<'_>,
@@ -34,13 +34,13 @@ pub(super) fn apply(
     let budget = topics.config.partitions_per_request_max;
     let mut plan = topics.plan(&image, &batch.names, &topic, budget)?;
     let unreserved = BucketClaim { reserved_topic: None, ..claim.clone() };
-    let mut internal = vec![InternalRecord::Tiering(TieringRecord::Claim(unreserved))];
+    let mut restored_state = vec![MetadataRecord::Tiering(TieringRecord::Claim(unreserved))];
     for ((partition, source), registration) in (0..).zip(partitions).zip(&mut plan.partitions) {
         let id = TopicIdPartition { topic_id, partition };
         if let Some(pointer) = source.pointer {
             check_range(&pointer)?;
             registration.leader_epoch = registration.leader_epoch.max(pointer.last_epoch.next());
-            internal.push(InternalRecord::Tiering(TieringRecord::Pointer { id, pointer }));
+            restored_state.push(MetadataRecord::Tiering(TieringRecord::Pointer { id, pointer }));
         }
         if let Some(source) = source.mirror_history {
             registration.leader_epoch = registration.leader_epoch.max(last_epoch(&source)?.next());
@@ -51,10 +51,12 @@ pub(super) fn apply(
                 let reserved = source.reserved_epochs.into_iter().filter(is_past);
                 history.reserved_epochs = reserved.take(RESERVED_RANGES_MAX).collect();
             }
-            internal.push(MirrorRecord::History { id, history }.into());
+            restored_state.push(MirrorRecord::History { id, history }.into());
         }
     }
-    batch.push_mixed(TIERING_CHANGED, plan.into_records(&topic.name, topic_id), internal)?;
+    let mut records = plan.into_records(&topic.name, topic_id);
+    records.extend(restored_state);
+    batch.push(Cause::TieringChanged, records)?;
     tracing::info!(topic = %topic.name, id = %topic_id, "topic restored from the bucket");
     Ok(())
 }

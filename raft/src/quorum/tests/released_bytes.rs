@@ -73,7 +73,7 @@ fn requests_keep_their_bytes() {
     let envelope = Envelope { cluster_id: cluster_id(), target: node(), sender };
     for (request, hex) in requests {
         let released = bytes(&format!("01 {CLUSTER} {NODE} 00000003 {CLUSTER} {hex}"));
-        assert_eq!(envelope.seal(&request), released, "{request:?}");
+        assert_eq!(envelope.seal(&request, None), released, "{request:?}");
         let (opened, mut reader) = Envelope::open(released).expect("an envelope");
         assert_eq!((opened, Request::decode(&mut reader)), (envelope, Ok(request)));
     }

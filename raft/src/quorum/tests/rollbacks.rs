@@ -175,7 +175,7 @@ fn a_rolled_back_voter_neither_follows_a_deposed_leader_nor_votes_twice() {
         for (term, expected) in [(status.leadership.term, false), (status.leadership.term + 1, true)] {
             let vote = VoteValue::new(term, status.me);
             let request = Request::Vote { vote, last: guard.log.last(), transfer: false, pre: false };
-            let reply = cluster.voter(restored).handle(envelope.seal_with(&request, Some(&guard.lineage()))).await;
+            let reply = cluster.voter(restored).handle(envelope.seal(&request, Some(&guard.lineage()))).await;
             assert!(matches!(Reply::open(reply), Ok(Reply::Vote { granted, .. }) if granted == expected), "{term}");
         }
         cluster.drop_requests(|_, _, _| false);

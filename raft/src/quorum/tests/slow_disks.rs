@@ -42,7 +42,7 @@ async fn the_controller_stays_active_while_all_followers_sync() {
     let envelope = Envelope { cluster_id: status.cluster_id.expect("formed"), target, sender: status.me };
     let request = Request::Append { vote, previous, entries: Vec::new(), commit: None };
     let lineage = leader.run().service.guard.lineage();
-    let heartbeat = tokio::spawn(followers[0].handle(envelope.seal_with(&request, Some(&lineage))));
+    let heartbeat = tokio::spawn(followers[0].handle(envelope.seal(&request, Some(&lineage))));
 
     cluster.within("both stalls are reported", || leader.replication_stalls().len() == 2).await;
     assert!(leader.replication_stalls().iter().all(|stall| stall.cause.contains("timed out")));

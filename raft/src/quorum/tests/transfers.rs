@@ -19,7 +19,7 @@ fn a_transfer_overrides_only_the_lease_of_the_leader_of_the_term_before() {
         let lineage = cluster.voter(candidate).run().service.guard.lineage();
         for (term, transfer, expected) in [(term + 1, false, false), (term + 2, true, false), (term + 1, true, true)] {
             let request = Request::Vote { vote: VoteValue::new(term, envelope.sender), last, transfer, pre: false };
-            let reply = Reply::open(cluster.voter(voter).handle(envelope.seal_with(&request, Some(&lineage))).await);
+            let reply = Reply::open(cluster.voter(voter).handle(envelope.seal(&request, Some(&lineage))).await);
             assert!(matches!(reply, Ok(Reply::Vote { granted, .. }) if granted == expected), "{request:?}: {reply:?}");
         }
     });

@@ -5,17 +5,17 @@ use crate::limits::{COMMAND_BYTES_MAX, DECISION_BYTES_MAX};
 use crate::mirror::limits::{
     EPOCH_RANGES_MAX, NAME_BYTES_MAX, PROMOTED_TOPICS_MAX, RESERVED_RANGES_MAX, SOURCE_EPOCHS_KEPT, TRUNCATIONS_MAX,
 };
-use crate::record::{InternalRecord, LogRecord, MirrorCause, decode_entry, encode_entry};
+use crate::record::{decode_records, encode_records};
 
 const ID: TopicIdPartition =
     TopicIdPartition { topic_id: TopicId(Uuid::from_bytes(*b"0123456789abcdef")), partition: 1 };
 
 fn assert_record(record: MirrorRecord, payload: &[u8]) {
-    let record = InternalRecord::from(record);
+    let record = MetadataRecord::from(record);
     let length = payload.len() as u8;
     let expected = [&[1, 1, length + 3, 31, 0, length][..], payload].concat();
-    assert_eq!(encode_entry(&[], &[(0, &record)]), expected, "{record:?}");
-    assert_eq!(decode_entry(&expected), Ok(vec![LogRecord::Internal(record)]));
+    assert_eq!(encode_records(std::slice::from_ref(&record)), expected, "{record:?}");
+    assert_eq!(decode_records(&expected), Ok(vec![record]));
 }
 
 fn assert_value(value: impl serde::Serialize, expected: &[u8]) {
@@ -115,8 +115,6 @@ fn variants_keep_their_names() {
         (SourceFence::ReadOnly, CopiedEntry::Quota("k".into()), CopiedEntry::GroupConfig("k".into())),
         b"\x93\xa8ReadOnly\x81\xa5Quota\xa1k\x81\xabGroupConfig\xa1k",
     );
-    let causes = [MirrorCause::Operator, MirrorCause::NewTopic, MirrorCause::Coordinator, MirrorCause::Leader];
-    assert_eq!(causes.map(Cause::from), [-32, -33, -34, -35].map(|id| Cause::IsrProposed { leader: NodeId(id) }));
 }
 
 #[test]
@@ -133,8 +131,8 @@ fn the_largest_change_of_a_topic_fits_into_an_entry() {
         aborted_transactions: u32::MAX,
         reserved_epochs: vec![EpochRange { first: epoch, end: Some(epoch) }; RESERVED_RANGES_MAX],
     };
-    let record = InternalRecord::from(MirrorRecord::History { id: ID, history });
-    assert!((encode_entry(&[], &[(0, &record)]).len() + PARTITION_CHANGE_BYTES) * PARTITIONS_MAX < DECISION_BYTES_MAX);
+    let record = MetadataRecord::from(MirrorRecord::History { id: ID, history });
+    assert!((encode_records(&[record]).len() + PARTITION_CHANGE_BYTES) * PARTITIONS_MAX < DECISION_BYTES_MAX);
 }
 
 #[test]
@@ -157,6 +155,6 @@ fn the_largest_promotion_fits_into_a_command_and_an_entry() {
         caught_up_ms: Some(i64::MAX),
         ..MirroredTopic::new(&"m".repeat(NAME_BYTES_MAX), Some(id.0), TopicState::Switching(SwitchKind::Promotion))
     };
-    let record = InternalRecord::from(MirrorRecord::Topic { id, topic });
-    assert!(encode_entry(&[], &[(0, &record)]).len() * PROMOTED_TOPICS_MAX < DECISION_BYTES_MAX);
+    let record = MetadataRecord::from(MirrorRecord::Topic { id, topic });
+    assert!(encode_records(&[record]).len() * PROMOTED_TOPICS_MAX < DECISION_BYTES_MAX);
 }

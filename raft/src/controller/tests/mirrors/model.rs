@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::planted::Mutation;
-use crate::record::decode_entry;
+use crate::record::decode_records;
 use std::collections::BTreeSet;
 
 const TOPICS: [&str; 3] = ["t", "u", "v"];
@@ -173,7 +173,7 @@ fn random_histories_keep_the_invariants_after_every_entry() {
             for entry in entries(&mut cluster, &command).into_iter().take(if is_complete { usize::MAX } else { 1 }) {
                 let mut delta = MetadataDelta::new(cluster.image.clone());
                 let offset = MetadataOffset(cluster.image.offset.0 + 1);
-                decode_entry(&entry).unwrap().iter().for_each(|record| delta.replay_log(offset, record).unwrap());
+                decode_records(&entry).unwrap().iter().for_each(|record| delta.replay(offset, record).unwrap());
                 cluster.image = Arc::new(delta.apply());
                 model.check_entry(&delta, &cluster.image, &command);
                 model.check_epochs(&cluster.image);

@@ -2,7 +2,6 @@
 
 use super::*;
 use crate::controller::tests::pinned::{assert_frame, assert_snapshot_item};
-use crate::record::InternalRecord;
 
 #[test]
 fn records_and_snapshots_keep_their_bytes() {
@@ -33,11 +32,9 @@ fn records_and_snapshots_keep_their_bytes() {
     ];
     for (record, payload) in cases {
         let length = payload.len() as u8;
-        assert_frame(InternalRecord::Tiering(record.clone()), &[&[33, 0, length][..], payload].concat());
+        assert_frame(MetadataRecord::Tiering(record.clone()), &[&[33, 0, length][..], payload].concat());
         let mut image = MetadataImage::default();
         image.topics.tiering.apply(record);
         assert_snapshot_item(&image, &[&[24, length][..], payload].concat());
     }
-    assert_eq!(TIERING_CHANGED, Cause::IsrProposed { leader: NodeId(-64) });
-    assert_eq!(CLAIM_CHANGED, Cause::IsrProposed { leader: NodeId(-65) });
 }
