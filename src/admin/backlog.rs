@@ -79,7 +79,7 @@ pub async fn skip_markers(kafka: &Kafka, positions: &mut Positions) -> Result<()
     for (leader, topics) in by_leader {
         let isolation_level = IsolationLevel::ReadCommitted as i8;
         let request = FetchRequest { max_bytes: 1 << 20, isolation_level, topics, ..Default::default() };
-        for topic in kafka.ask_once(leader, &request, NAMED_TOPICS_VERSION_MAX).await?.responses {
+        for topic in kafka.send_once(leader, &request, NAMED_TOPICS_VERSION_MAX).await?.responses {
             for fetched in topic.partitions {
                 let id = TopicPartition { topic: topic.topic.as_str().into(), partition: fetched.partition_index };
                 if let Some((position, next)) = positions.get_mut(&id).zip(skip_invisible(fetched)) {

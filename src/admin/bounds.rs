@@ -22,7 +22,7 @@ use std::time::Duration;
 /// The bounds.
 #[derive(Debug, Clone, Copy)]
 pub struct Bounds {
-    /// Connections on which everything is answered.
+    /// Connections that serve every route.
     pub connections: usize,
     /// Additional connections for health probes, so that a supervisor does not restart a node only
     /// because other clients keep it busy.
@@ -92,7 +92,7 @@ impl Bounds {
     }
 }
 
-/// What is answered on a connection for probes.
+/// Restricts a connection to the health probes.
 pub async fn only_probes(request: Request, next: Next) -> Response {
     if request.uri().path().starts_with("/health/") {
         return next.run(request).await;

@@ -130,7 +130,7 @@ impl Caller {
         check: fn(R::Response) -> Result<(), ClientError>,
     ) -> Result<Arc<MetadataImage>, Problem> {
         const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
-        self.kafka().ask_idempotent(probe, check).await?;
+        self.kafka().send_idempotent(probe, check).await?;
         // Then another node has made the caller's changes, and this one may not have them yet.
         let lacks_broker = self.image().cluster.broker(self.node_id()).is_none_or(|broker| broker.fenced);
         if is_first_page

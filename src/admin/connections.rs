@@ -44,7 +44,7 @@ const PROBE_HEAD_TIME: Duration = Duration::from_secs(1);
 pub(super) const BUFFER_BYTES: usize = 32 << 10;
 pub(super) const LOGIN_TIME: Duration = Duration::from_secs(10);
 
-/// Serve until told to stop; requests that are under way then get a moment.
+/// Serves until `stop` is cancelled. Requests in progress then get a short grace period.
 pub async fn serve(
     mut listener: TcpListener,
     app: Router,

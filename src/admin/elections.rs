@@ -26,9 +26,9 @@ use utoipa::ToSchema;
 use utoipa_axum::router::OpenApiRouter;
 
 const TIMEOUT_MS: i32 = 10_000;
-/// Another broker may have been asked, and its news take a moment.
+/// Another broker may have handled the request, so this node's metadata can lag behind it.
 const KNOWN_WITHIN: Duration = Duration::from_secs(5);
-const LOOK: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 pub fn routes() -> OpenApiRouter<Api> {
     OpenApiRouter::default().routes(routes!(elect_leaders))
@@ -111,9 +111,9 @@ struct RefusedPartition {
 }
 
 impl ElectionOutcome {
-    fn of(answer: ElectLeadersResponse, is_single: bool) -> Self {
+    fn of(response: ElectLeadersResponse, is_single: bool) -> Self {
         let mut outcome = Self::default();
-        for of_topic in answer.replica_election_results {
+        for of_topic in response.replica_election_results {
             for result in of_topic.partition_result {
                 let (topic, partition) = (of_topic.topic.to_string(), result.partition_id);
                 let Err(error) = check(result.error_code, result.error_message.as_ref()) else {
@@ -161,22 +161,23 @@ fn failure_of(response: &ElectLeadersResponse) -> Option<Problem> {
 )]
 async fn elect_leaders(
     caller: Caller,
-    JsonBody(asked): JsonBody<LeadersToElect>,
+    JsonBody(election): JsonBody<LeadersToElect>,
 ) -> Result<Json<ElectionOutcome>, Problem> {
-    if let Some(broker) = asked.broker {
-        let elected = elect_broker(&caller, asked, NodeId(broker)).await?;
+    if let Some(broker) = election.broker {
+        let elected = elect_broker(&caller, election, NodeId(broker)).await?;
         return Ok(Json(ElectionOutcome { elected: vec![elected], refused: Vec::new() }));
     }
     let before = caller.image();
-    let answer = caller.kafka().ask_any(&asked.request(&before)?).await?;
+    let response = caller.kafka().send_to_any(&election.request(&before)?).await?;
     // Why the whole request was refused stands with each partition that was named.
-    let why = answer.replica_election_results.first().and_then(|t| t.partition_result.first()?.error_message.as_ref());
-    check(answer.error_code, why)?;
-    if let Some(problem) = failure_of(&answer) {
+    let why =
+        response.replica_election_results.first().and_then(|t| t.partition_result.first()?.error_message.as_ref());
+    check(response.error_code, why)?;
+    if let Some(problem) = failure_of(&response) {
         return Err(problem);
     }
-    let mut outcome = ElectionOutcome::of(answer, asked.partition.is_some());
-    tell_leaders(caller.kafka(), &before, &mut outcome.elected).await;
+    let mut outcome = ElectionOutcome::of(response, election.partition.is_some());
+    await_new_leaders(caller.kafka(), &before, &mut outcome.elected).await;
     Ok(Json(outcome))
 }
 
@@ -201,8 +202,8 @@ async fn elect_broker(caller: &Caller, request: LeadersToElect, leader: NodeId) 
     }
 }
 
-/// Says who leads, once this node has heard of it.
-async fn tell_leaders(kafka: &Kafka, before: &MetadataImage, elected: &mut [ElectedPartition]) {
+/// Fills in each new leader once this node's metadata has it, waiting at most [`KNOWN_WITHIN`].
+async fn await_new_leaders(kafka: &Kafka, before: &MetadataImage, elected: &mut [ElectedPartition]) {
     let began = Instant::now();
     loop {
         let now = kafka.image();
@@ -210,7 +211,7 @@ async fn tell_leaders(kafka: &Kafka, before: &MetadataImage, elected: &mut [Elec
         if elected.iter().all(|partition| partition.leader.is_some()) || began.elapsed() > KNOWN_WITHIN {
             return;
         }
-        sleep(LOOK).await;
+        sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -242,19 +243,19 @@ mod tests {
             result(1, ErrorCode::ElectionNotNeeded),
             result(2, ErrorCode::PreferredLeaderNotAvailable),
         ];
-        let answer = ElectLeadersResponse {
+        let whole = ElectLeadersResponse {
             replica_election_results: vec![ReplicaElectionResult { topic: "t".into(), partition_result: results }],
             ..Default::default()
         };
         for (is_single, expected) in [(false, vec![2]), (true, vec![1, 2])] {
-            let outcome = ElectionOutcome::of(answer.clone(), is_single);
+            let outcome = ElectionOutcome::of(whole.clone(), is_single);
             assert_eq!(outcome.elected.iter().map(|p| p.partition).collect::<Vec<_>>(), [0]);
             assert_eq!(outcome.refused.iter().map(|p| p.partition).collect::<Vec<_>>(), expected);
             let last = outcome.refused.last().unwrap();
             assert_eq!(last.kafka_error, Some("PREFERRED_LEADER_NOT_AVAILABLE"), "{last:?}");
         }
         for (partitions, status) in [(0..3, None), (1..2, None), (1..3, Some(409))] {
-            let mut response = answer.clone();
+            let mut response = whole.clone();
             response.replica_election_results[0].partition_result.retain(|it| partitions.contains(&it.partition_id));
             assert_eq!(failure_of(&response).map(|problem| problem.status), status, "{partitions:?}");
         }

@@ -5,7 +5,7 @@
 //! and coordinators come from this node's metadata. Requests travel in envelopes, with the caller's
 //! principal.
 //!
-//! [`Kafka::ask_once`], [`Kafka::describe_groups`] and [`Kafka::log_dirs`] make one attempt at a
+//! [`Kafka::send_once`], [`Kafka::describe_groups`] and [`Kafka::log_dirs`] make one attempt at a
 //! given broker. The other requests are retried until the client's retry timeout. Requests for
 //! many partitions go through [`leaders`](super::leaders).
 
@@ -36,9 +36,9 @@ use std::time::Duration;
 use tokio::time::{Instant, timeout};
 
 /// Longer than the timeouts inside Kafka requests, and shorter than that of a whole HTTP request.
-const ANSWER_MAX: Duration = Duration::from_secs(15);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(15);
 const CONNECTIONS_MAX: usize = 16;
-/// Of a cluster that does not answer not every broker need be tried.
+/// Bounds the brokers that one attempt tries, in case the whole cluster is down.
 const BROKERS_TRIED_MAX: usize = 3;
 /// With several log directories, a new leader serves only after a few controller round trips.
 /// Commands wait 10 s for a response.
@@ -50,8 +50,12 @@ const DISKS_MAX: Duration = Duration::from_secs(5);
 
 /// The client id for quotas.
 pub const CLIENT_ID: &str = "rookery-http";
-const CONFIG: ClientConfig =
-    ClientConfig { client_id: CLIENT_ID, answer_max: ANSWER_MAX, connections_max: CONNECTIONS_MAX, silence: None };
+const CONFIG: ClientConfig = ClientConfig {
+    client_id: CLIENT_ID,
+    answer_max: RESPONSE_TIMEOUT,
+    connections_max: CONNECTIONS_MAX,
+    silence: None,
+};
 
 /// The transports from a node to the brokers of its cluster.
 pub struct Brokers {
@@ -139,21 +143,25 @@ impl Kafka {
 
     /// Sends a change that must not be applied twice to any broker. Retries only while it is
     /// unsent; the broker itself follows a controller failover.
-    pub async fn ask_any<R: Request<Response: Send> + Sync>(&self, request: &R) -> Result<R::Response, ClientError> {
-        self.retry(Repeat::IfNotApplied, None, &|| Box::pin(self.ask_any_once(request))).await
+    pub async fn send_to_any<R: Request<Response: Send> + Sync>(
+        &self,
+        request: &R,
+    ) -> Result<R::Response, ClientError> {
+        self.retry(Repeat::IfNotApplied, None, &|| Box::pin(self.send_to_any_once(request))).await
     }
 
     /// Sends an idempotent request to any broker. Also retries the errors that `content` finds.
-    pub async fn ask_idempotent<R: Request<Response: Send> + Sync, T>(
+    pub async fn send_idempotent<R: Request<Response: Send> + Sync, T>(
         &self,
         request: &R,
         content: fn(R::Response) -> Result<T, ClientError>,
     ) -> Result<T, ClientError> {
-        self.retry(Repeat::Idempotent, None, &|| Box::pin(async { content(self.ask_any_once(request).await?) })).await
+        self.retry(Repeat::Idempotent, None, &|| Box::pin(async { content(self.send_to_any_once(request).await?) }))
+            .await
     }
 
     /// Prefers the broker of this node, whose changes are then in this node's metadata.
-    async fn ask_any_once<R: Request>(&self, request: &R) -> Result<R::Response, ClientError> {
+    async fn send_to_any_once<R: Request>(&self, request: &R) -> Result<R::Response, ClientError> {
         let image = self.image();
         let mut brokers: Vec<_> = image.cluster.brokers().filter(|b| !b.fenced).collect();
         brokers.sort_by_key(|broker| broker.id() != self.brokers.node);
@@ -163,7 +171,7 @@ impl Kafka {
     }
 
     /// Makes one attempt, in a version no higher than `version_max`.
-    pub async fn ask_once<R: Request>(
+    pub async fn send_once<R: Request>(
         &self,
         broker: NodeId,
         request: &R,
@@ -197,7 +205,7 @@ impl Kafka {
         resource: &ConfigResource,
         name: Option<&str>,
     ) -> Result<DescribedConfigs, ClientError> {
-        self.ask_owner(resource, &configs::describe(resource, name), configs::described).await
+        self.send_to_owner(resource, &configs::describe(resource, name), configs::described).await
     }
 
     /// Changes the configs of `resource`, and of any further topics in `request`.
@@ -206,7 +214,7 @@ impl Kafka {
         resource: &ConfigResource,
         request: &IncrementalAlterConfigsRequest,
     ) -> Result<(), ClientError> {
-        self.ask_owner(resource, request, |response| {
+        self.send_to_owner(resource, request, |response| {
             configs::altered(&response)?;
             response.responses.iter().try_for_each(|result| check(result.error_code, result.error_message.as_ref()))
         })
@@ -214,7 +222,7 @@ impl Kafka {
     }
 
     /// Sends an idempotent request to the broker whose configs they are, or else to any.
-    async fn ask_owner<R: Request<Response: Send> + Sync, T>(
+    async fn send_to_owner<R: Request<Response: Send> + Sync, T>(
         &self,
         resource: &ConfigResource,
         request: &R,
@@ -224,8 +232,8 @@ impl Kafka {
         let attempt: &Attempt<'_, T> = &|| {
             Box::pin(async {
                 content(match owner {
-                    Some(broker) => self.ask_once(broker, request, i16::MAX).await?,
-                    None => self.ask_any_once(request).await?,
+                    Some(broker) => self.send_once(broker, request, i16::MAX).await?,
+                    None => self.send_to_any_once(request).await?,
                 })
             })
         };
@@ -241,9 +249,9 @@ impl Kafka {
     pub async fn metadata_log(&self) -> Result<ResponsePartitionData, ClientError> {
         let partitions = vec![RequestPartitionData { partition_index: 0 }];
         let topics = vec![RequestTopicData { topic_name: CLUSTER_METADATA_TOPIC.into(), partitions }];
-        self.ask_idempotent(&DescribeQuorumRequest { topics }, |answer| {
-            check(answer.error_code, answer.error_message.as_ref())?;
-            let log = answer.topics.into_iter().flat_map(|topic| topic.partitions).next();
+        self.send_idempotent(&DescribeQuorumRequest { topics }, |response| {
+            check(response.error_code, response.error_message.as_ref())?;
+            let log = response.topics.into_iter().flat_map(|topic| topic.partitions).next();
             let log = log.ok_or_else(|| ClientError::nothing_said_of("the metadata quorum"))?;
             check(log.error_code, log.error_message.as_ref()).map(|()| log)
         })
@@ -267,8 +275,8 @@ impl Kafka {
         request: &DescribeLogDirsRequest,
     ) -> Result<Vec<DescribeLogDirsResult>, ClientError> {
         let silent = |_| Err(ClientError::Interrupted(format!("no response within {} s", DISKS_MAX.as_secs())));
-        let answer = timeout(DISKS_MAX, self.ask_once(broker, request, i16::MAX)).await.unwrap_or_else(silent)?;
-        check(answer.error_code, None).map(|()| answer.results)
+        let response = timeout(DISKS_MAX, self.send_once(broker, request, i16::MAX)).await.unwrap_or_else(silent)?;
+        check(response.error_code, None).map(|()| response.results)
     }
 
     /// The coordinator and the description of a group.
@@ -309,11 +317,11 @@ impl Kafka {
         if self.image().topics.by_name(GROUP_METADATA_TOPIC).is_none() {
             return Ok(ShareOffsets::new());
         }
-        self.ask_coordinator(group, &share_groups::describe_offsets(group), version, share_groups::described).await
+        self.send_to_coordinator(group, &share_groups::describe_offsets(group), version, share_groups::described).await
     }
 
     /// Sends an idempotent request to a group's coordinator, and retries while that moves or loads.
-    pub async fn ask_coordinator<R: Request<Response: Send> + Sync, T>(
+    pub async fn send_to_coordinator<R: Request<Response: Send> + Sync, T>(
         &self,
         group: &str,
         request: &R,
@@ -323,8 +331,8 @@ impl Kafka {
         let partitions = self.image().topics.by_name(GROUP_METADATA_TOPIC).map(|topic| topic.partitions.len());
         let partitions = partitions.ok_or_else(|| refused(ErrorCode::GroupIdNotFound))?;
         let partition = partition_of(group, i32::try_from(partitions).expect("partition numbers are i32"));
-        self.ask_leader(GROUP_METADATA_TOPIC, partition, |leader| async move {
-            content(leader.ask(request, version_max).await?)
+        self.on_leader(GROUP_METADATA_TOPIC, partition, |leader| async move {
+            content(leader.send(request, version_max).await?)
         })
         .await
     }
@@ -332,7 +340,7 @@ impl Kafka {
     /// Runs `attempt` on the leader of a partition, and after a retriable error again on the
     /// current leader. `attempt` must be idempotent. Also retries an exceeded quota, so that a
     /// stream of records slows down instead of failing.
-    pub async fn ask_leader<'a, T, F: Future<Output = Result<T, ClientError>> + Send>(
+    pub async fn on_leader<'a, T, F: Future<Output = Result<T, ClientError>> + Send>(
         &'a self,
         topic: &'a str,
         partition: i32,
@@ -359,7 +367,7 @@ pub fn may_retry(repeat: Repeat, error: &ClientError, topic_exists: bool) -> boo
     error.kafka() != Some(ErrorCode::ThrottlingQuotaExceeded) && repeat.allows(error, topic_exists)
 }
 
-/// The leader of a partition, during one attempt of [`Kafka::ask_leader`].
+/// The leader of a partition, during one attempt of [`Kafka::on_leader`].
 pub struct Leader<'a> {
     kafka: &'a Kafka,
     id: NodeId,
@@ -381,7 +389,7 @@ impl Leader<'_> {
     }
 
     /// Sends a request in a version no higher than `version_max`.
-    pub async fn ask<R: Request>(&self, request: &R, version_max: i16) -> Result<R::Response, ClientError> {
+    pub async fn send<R: Request>(&self, request: &R, version_max: i16) -> Result<R::Response, ClientError> {
         self.connections.ask(&self.address, request, version_max).await
     }
 
@@ -468,15 +476,15 @@ mod tests {
     async fn an_idempotent_request_outlasts_a_lost_response_and_a_loading_coordinator() {
         let kafka = client_of_flaky_broker(&[ErrorCode::CoordinatorLoadInProgress, ErrorCode::None]).await;
         let request = InitProducerIdRequest::default();
-        assert_eq!(kafka.ask_idempotent(&request, |response| check(response.error_code, None)).await, Ok(()));
+        assert_eq!(kafka.send_idempotent(&request, |response| check(response.error_code, None)).await, Ok(()));
     }
 
     #[tokio::test]
     async fn a_deletion_is_not_repeated_after_a_lost_response() {
         let kafka = client_of_flaky_broker(&[ErrorCode::None]).await;
-        let result = kafka.ask_any(&DeleteTopicsRequest::default()).await;
+        let result = kafka.send_to_any(&DeleteTopicsRequest::default()).await;
         assert!(matches!(result, Err(ClientError::Interrupted(_))), "{result:?}");
         // A retry would have used up this response.
-        assert!(kafka.ask_once(NodeId(1), &InitProducerIdRequest::default(), i16::MAX).await.is_ok());
+        assert!(kafka.send_once(NodeId(1), &InitProducerIdRequest::default(), i16::MAX).await.is_ok());
     }
 }

@@ -13,7 +13,7 @@
 //! | `/health`, `/metrics` | `probes` | this node's readiness and metrics |
 //! | `/admin/v1/{scrub,log/level}` | `node` | operations on this node |
 //! | `/admin/v1/{cluster,brokers}` | `cluster` | nodes, controller and unhealthy partitions |
-//! | `/admin/v1/{events,why}` | [`events`], [`why`] | the event log, and explanations |
+//! | `/admin/v1/{events,why}` | `events`, [`why`] | the event log, and explanations |
 //! | `/admin/v1/quorum` | `quorum`, `voters` | positions in the metadata log; voter changes |
 //! | `/admin/v1/topics` | `topics` | health, sizes and traffic of topics and partitions |
 //! | `/admin/v1/storage` | `storage` | disk usage of the brokers |
@@ -61,7 +61,7 @@ mod cluster;
 mod connections;
 mod console;
 mod elections;
-pub mod events;
+mod events;
 mod extract;
 mod fairness;
 pub mod groups;
@@ -151,7 +151,7 @@ pub trait NodeView: Send + Sync + 'static {
     }
     /// How far the scrub of the data directory is, as JSON; nothing where there is none.
     fn scrub(&self) -> Option<serde_json::Value>;
-    /// The cluster as this node sees it; voters are asked how they are.
+    /// The cluster as this node sees it. Probes the voters.
     fn cluster(&self) -> BoxFuture<'_, ClusterView>;
     /// Metrics in the Prometheus text format. `of_partitions` adds those of each partition that
     /// this node leads and each group that it coordinates.
@@ -160,7 +160,7 @@ pub trait NodeView: Send + Sync + 'static {
     fn image(&self) -> Arc<MetadataImage>;
     /// The active controller, if this node knows one.
     fn controller(&self) -> Option<NodeId>;
-    /// What it knows when it is asked why; voters are asked how they are.
+    /// The input of an explanation or a health check. Probes the voters.
     fn scene(&self) -> BoxFuture<'_, Scene>;
     /// The peer addresses of the other nodes that gossip considers alive.
     fn live_peers(&self) -> Vec<(NodeId, std::net::SocketAddr)> {
@@ -195,7 +195,7 @@ pub trait NodeView: Send + Sync + 'static {
     }
 }
 
-/// What an operator can ask a node for.
+/// The commands that an operator can send to a node.
 pub trait NodeActions: Send + Sync + 'static {
     /// Changes the voters of the metadata quorum; any node forwards the request to the active
     /// controller. Returns whether a change was needed.
@@ -207,7 +207,7 @@ pub trait NodeActions: Send + Sync + 'static {
     fn scrub_now(&self) -> Result<bool, Problem>;
 }
 
-/// Who this node is to those who ask, and what it may spend on them.
+/// The identity of this node in the HTTP API, and the API's resource limits.
 #[derive(Debug, Clone)]
 pub struct AdminConfig {
     /// `node.id`.
@@ -272,19 +272,9 @@ const STREAMS_MAX: usize = 32;
 /// The most cores that record filters take from the broker.
 const FILTER_THREADS_MAX: usize = 2;
 
-/// Serve the API on a bound listener until told to stop.
-pub async fn serve(
-    listener: TcpListener,
-    config: AdminConfig,
-    view: Arc<dyn NodeView>,
-    actions: Arc<dyn NodeActions>,
-    stop: CancellationToken,
-) -> std::io::Result<()> {
-    serve_in_node(listener, FurtherListeners::default(), config, view, actions, None, stop).await
-}
-
-/// [`serve`], with the node's security and the services that some routes need.
-pub fn serve_in_node(
+/// Serves the API until `stop` is cancelled. `services` has the node's security and what some
+/// routes need.
+pub fn serve(
     listener: TcpListener,
     further: FurtherListeners,
     config: AdminConfig,
@@ -349,7 +339,7 @@ fn router_with(config: AdminConfig, bounds: Bounds, callers: Arc<Callers>, topic
         .layer(middleware::from_fn(access::auditing::record))
         .layer(middleware::from_fn(registry::connections::limit))
         .layer(middleware::from_fn_with_state(api.clone(), body::read_ahead))
-        .layer(middleware::from_fn_with_state(memory, memory::count_answer))
+        .layer(middleware::from_fn_with_state(memory, memory::charge_response))
         .layer(middleware::from_fn_with_state(callers.clone(), access::control));
     console::add_routes(routes)
         .layer(middleware::from_fn_with_state((config.names, callers), guard::check))

@@ -74,7 +74,7 @@ impl Admin for LocalAdmin {
     type Queues = Steps;
 
     async fn ask<R: Request>(&mut self, broker: Option<i32>, request: &R) -> Result<R::Response, ClientError> {
-        self.caller.kafka().ask_once(broker.map_or(self.caller.node_id(), NodeId), request, i16::MAX).await
+        self.caller.kafka().send_once(broker.map_or(self.caller.node_id(), NodeId), request, i16::MAX).await
     }
 
     async fn http(&mut self, method: Method, path: &str) -> Result<Value, ClientError> {

@@ -181,18 +181,18 @@ pub(super) fn used_up() -> Problem {
 
 /// Counts a large response to a GET until its last byte is written. The response to a change is
 /// never refused, because the change has already been made.
-pub async fn count_answer(
+pub async fn charge_response(
     State(memory): State<Memory>,
     caller: Caller,
     request: Request,
     next: Next,
 ) -> Result<Response, Problem> {
     // With a query, metrics are of every partition.
-    let only_looks =
+    let is_read_only =
         request.method() == Method::GET && request.uri().path_and_query().is_none_or(|all| all != "/metrics");
     let (head, mut body) = next.run(request).await.into_parts();
     if let Some(bytes) =
-        body.size_hint().exact().map(|bytes| bytes as usize).filter(|bytes| only_looks && *bytes > SMALL)
+        body.size_hint().exact().map(|bytes| bytes as usize).filter(|bytes| is_read_only && *bytes > SMALL)
     {
         let mut held = memory.hold_for((&caller).into());
         held.grow_to(bytes)?;

@@ -9,7 +9,7 @@ use std::fmt::Display;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-/// Things in one answer, if nothing is said.
+/// The default number of items in one response.
 pub const LIMIT: usize = 1_000;
 const LIMIT_MAX: usize = 10_000;
 
@@ -69,9 +69,9 @@ pub fn partition(topic: &TopicImage, number: i32) -> Result<&Arc<PartitionRegist
     })
 }
 
-/// `limit`, from 1 to 10000; 1000 if nothing is said.
-pub fn limit(asked: Option<usize>) -> Result<usize, Problem> {
-    match asked.unwrap_or(LIMIT) {
+/// `limit`, from 1 to 10000; 1000 by default.
+pub fn limit(requested: Option<usize>) -> Result<usize, Problem> {
+    match requested.unwrap_or(LIMIT) {
         limit @ 1..=LIMIT_MAX => Ok(limit),
         limit => Err(Problem::bad_request(format!("limit must be from 1 to {LIMIT_MAX}, not {limit}"))),
     }

@@ -55,10 +55,10 @@ async fn log_level(caller: Caller) -> Result<Json<LogLevel>, Problem> {
     request_body = LogLevel,
     responses((status = 200, body = LogLevel))
 )]
-async fn set_log_level(caller: Caller, JsonBody(asked): JsonBody<LogLevel>) -> Result<Json<LogLevel>, Problem> {
-    caller.set_log_level(&asked.level).map_err(|error| match error {
-        TelemetryError::Filter { reason, .. } => Problem::bad_request(format!("level: `{}`: {reason}", asked.level)),
+async fn set_log_level(caller: Caller, JsonBody(request): JsonBody<LogLevel>) -> Result<Json<LogLevel>, Problem> {
+    caller.set_log_level(&request.level).map_err(|error| match error {
+        TelemetryError::Filter { reason, .. } => Problem::bad_request(format!("level: `{}`: {reason}", request.level)),
         other => Problem::conflict(other.to_string()),
     })?;
-    Ok(Json(asked))
+    Ok(Json(request))
 }

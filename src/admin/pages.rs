@@ -57,8 +57,8 @@ impl PageQuery {
 }
 
 /// The key that stands in `after`.
-pub fn after<K: FromStr>(asked: Option<&str>) -> Result<Option<K>, Problem> {
-    let key = asked.map(str::parse).transpose();
+pub fn after<K: FromStr>(token: Option<&str>) -> Result<Option<K>, Problem> {
+    let key = token.map(str::parse).transpose();
     key.map_err(|_| Problem::bad_request("after: expected the `next` value of the previous page"))
 }
 

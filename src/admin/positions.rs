@@ -40,7 +40,8 @@ pub type Positions = BTreeMap<TopicPartition, Position>;
 /// Where a group is; fails with the first partition whose leader does not tell its end.
 pub async fn positions(kafka: &Kafka, group: &str) -> Result<Positions, ClientError> {
     let request = groups::fetch_offsets(group);
-    let committed = kafka.ask_coordinator(group, &request, groups::NAMED_TOPICS_VERSION_MAX, groups::committed).await?;
+    let committed =
+        kafka.send_to_coordinator(group, &request, groups::NAMED_TOPICS_VERSION_MAX, groups::committed).await?;
     let ends = offsets_at(kafka, committed.keys(), LATEST).await?;
     let position = |(id, committed)| {
         let end = *ends.get(&id)?;
@@ -132,13 +133,13 @@ pub async fn offsets_on(
     }
     let mut topics = BTreeMap::<&str, Vec<ListOffsetsPartition>>::new();
     for id in partitions {
-        let wanted = ListOffsetsPartition { partition_index: id.partition, timestamp, ..Default::default() };
-        topics.entry(&id.topic).or_default().push(wanted);
+        let requested = ListOffsetsPartition { partition_index: id.partition, timestamp, ..Default::default() };
+        topics.entry(&id.topic).or_default().push(requested);
     }
     let topics =
         topics.into_iter().map(|(name, partitions)| ListOffsetsTopic { name: name.into(), partitions }).collect();
     let request = ListOffsetsRequest { replica_id: -1, isolation_level: isolation as i8, topics, ..Default::default() };
-    for topic in kafka.ask_once(leader, &request, i16::MAX).await?.topics {
+    for topic in kafka.send_once(leader, &request, i16::MAX).await?.topics {
         for p in topic.partitions {
             let checked = check(p.error_code, None)
                 .map_err(|error| error.kafka().map_or(error, |e| partition_error(e, &topic.name, p.partition_index)));

@@ -76,7 +76,7 @@ impl Problem {
     }
 
     /// 400: what was sent cannot be meant; the detail names the field.
-    pub fn bad_request(detail: impl Into<String>) -> Self {
+    pub(crate) fn bad_request(detail: impl Into<String>) -> Self {
         Self::new(StatusCode::BAD_REQUEST, detail)
     }
 
@@ -91,7 +91,7 @@ impl Problem {
     }
 
     /// 404, as Kafka says it of a topic or a partition.
-    pub fn unknown_partition(detail: impl Into<String>) -> Self {
+    pub(crate) fn unknown_partition(detail: impl Into<String>) -> Self {
         let problem = Self::not_found(detail).kafka(ErrorCode::UnknownTopicOrPartition);
         Self { error_code: UNKNOWN_TOPIC_OR_PARTITION, ..problem }
     }

@@ -57,7 +57,7 @@ struct Producer {
     id: i64,
     /// The next sequence number in each partition, by topic id, because a topic can be recreated.
     next: BTreeMap<(rookery_raft::ids::TopicId, i32), i32>,
-    is_sound: bool,
+    is_valid: bool,
     used: Instant,
 }
 
@@ -75,14 +75,14 @@ impl Producers {
         let request =
             InitProducerIdRequest { transactional_id: None, transaction_timeout_ms: 60_000, ..Default::default() };
         let id = kafka
-            .ask_idempotent(&request, |response| check(response.error_code, None).map(|()| response.producer_id))
+            .send_idempotent(&request, |response| check(response.error_code, None).map(|()| response.producer_id))
             .await?;
-        Ok(Producer { id, next: BTreeMap::new(), is_sound: true, used: Instant::now() })
+        Ok(Producer { id, next: BTreeMap::new(), is_valid: true, used: Instant::now() })
     }
 
     fn give_back(&self, producer: Producer) {
         let mut kept = self.idle.lock();
-        if producer.is_sound && producer.next.len() <= PARTITIONS_MAX && kept.len() < KEPT_MAX {
+        if producer.is_valid && producer.next.len() <= PARTITIONS_MAX && kept.len() < KEPT_MAX {
             kept.push(Producer { used: Instant::now(), ..producer });
         }
     }
@@ -99,7 +99,7 @@ impl ProducerLease {
             return Vec::new();
         }
         // The future owns the producer, so a write that is cancelled discards it.
-        let mut producer = match self.producer.take().filter(|producer| producer.is_sound) {
+        let mut producer = match self.producer.take().filter(|producer| producer.is_valid) {
             Some(producer) => producer,
             None => match self.pool.take(&self.kafka).await {
                 Ok(producer) => producer,
@@ -145,7 +145,7 @@ impl Producer {
         for (partition, places, results, next) in futures_util::future::join_all(writing).await {
             match next {
                 Some(next) => drop(self.next.insert((topic.id, partition), next)),
-                None => self.is_sound = false,
+                None => self.is_valid = false,
             }
             outcome.extend(places.into_iter().zip(results));
         }
@@ -200,7 +200,7 @@ async fn append(
         batch.push(*timestamp, key.as_deref(), value.as_deref(), &headers);
     }
     let batch = batch.build().map_err(|error| ClientError::Unsayable(error.to_string()))?.into_bytes();
-    let appended = kafka.ask_leader(topic, partition, |leader| {
+    let appended = kafka.on_leader(topic, partition, |leader| {
         let batch = batch.clone();
         async move { leader.produce(batch).await }
     });

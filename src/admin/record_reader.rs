@@ -74,16 +74,21 @@ pub async fn fetch(
 ) -> Result<Fetched, Problem> {
     let expected = batch_bytes_max(api, &kafka.image(), &id.topic).max(max_bytes as usize);
     let partition = id.partition;
-    let fetched = kafka.ask_leader(&id.topic, partition, |leader| async move {
+    let fetched = kafka.on_leader(&id.topic, partition, |leader| async move {
         let fetch_offset = match offset {
             Some(offset) => offset,
             None => leader.list_offset(EARLIEST).await?,
         };
-        let wanted = FetchPartition { partition, fetch_offset, partition_max_bytes: max_bytes, ..Default::default() };
+        let fetch_partition =
+            FetchPartition { partition, fetch_offset, partition_max_bytes: max_bytes, ..Default::default() };
         let request = FetchRequest {
             max_bytes,
             isolation_level: isolation as i8,
-            topics: vec![FetchTopic { topic: (*id.topic).into(), partitions: vec![wanted], ..Default::default() }],
+            topics: vec![FetchTopic {
+                topic: (*id.topic).into(),
+                partitions: vec![fetch_partition],
+                ..Default::default()
+            }],
             ..Default::default()
         };
         let fetched = fetch_within_memory(api, &leader, &request, expected * FETCHED_COST).await?;
@@ -103,7 +108,7 @@ async fn fetch_within_memory(
         let Some(_turn) = api.memory.fetch_turn(leader.fetch_source(), expected).await else { return Ok(None) };
         leader.await_quota().await?;
         let Some(mut memory) = api.memory.for_fetch(expected).await else { return Ok(None) };
-        let mut response = pin!(leader.ask(request, NAMED_TOPICS_VERSION_MAX));
+        let mut response = pin!(leader.send(request, NAMED_TOPICS_VERSION_MAX));
         let response = match timeout(RESERVED_FOR, &mut response).await {
             Ok(response) => response?,
             Err(_) => {
@@ -150,7 +155,7 @@ fn divide(limits: DecompressionLimits) -> (usize, DecompressionLimits) {
 }
 
 /// Up to `records_max` records of a fetch at `offset`. Runs in [`Unpackers::read`].
-pub fn unpack_page(
+pub fn decode_page(
     fetched: PartitionData,
     offset: i64,
     records_max: usize,
@@ -188,14 +193,10 @@ pub struct PlainBatches {
 }
 
 impl PlainBatches {
-    /// `fetched` is the response to a fetch at the start of `wanted`.
-    pub async fn decompress(
-        unpackers: &Unpackers,
-        fetched: PartitionData,
-        wanted: Range<i64>,
-    ) -> Result<Self, Problem> {
-        let offset = wanted.start;
-        let work = move |limits| Self::within(fetched, wanted, limits);
+    /// `fetched` is the response to a fetch at the start of `range`.
+    pub async fn decompress(unpackers: &Unpackers, fetched: PartitionData, range: Range<i64>) -> Result<Self, Problem> {
+        let offset = range.start;
+        let work = move |limits| Self::within(fetched, range, limits);
         let plain = decoded(unpackers.read(work, BatchError::is_beyond_limit).await, offset)?;
         if plain.offsets.end <= offset {
             return Err(Problem::unavailable(format!("the leader does not serve offset {offset} yet: retry")));
@@ -203,18 +204,18 @@ impl PlainBatches {
         Ok(plain)
     }
 
-    fn within(fetched: PartitionData, wanted: Range<i64>, limits: DecompressionLimits) -> Result<Self, BatchError> {
+    fn within(fetched: PartitionData, range: Range<i64>, limits: DecompressionLimits) -> Result<Self, BatchError> {
         let mut filter = BatchFilter::new(fetched.aborted_transactions);
-        let mut plain = Self { offsets: wanted.start..wanted.start, ..Self::default() };
+        let mut plain = Self { offsets: range.start..range.start, ..Self::default() };
         for batch in RecordBatches::new(fetched.records.unwrap_or_default().into_bytes()).map_while(Result::ok) {
-            if batch.base_offset() >= wanted.end {
+            if batch.base_offset() >= range.end {
                 plain.offsets.end = batch.base_offset();
                 break;
             }
             if filter.is_visible(batch.header()) {
                 let window = match batch.whole_window((limits.memory_bytes / 2).saturating_sub(plain.plain_bytes)) {
                     Err(_) if plain.batch_count > 0 => break,
-                    Err(error) if error.is_beyond_limit() => return Self::streamed(&batch, wanted, limits),
+                    Err(error) if error.is_beyond_limit() => return Self::streamed(&batch, range, limits),
                     window => window?,
                 };
                 plain.plain_bytes += window.plain_bytes();
@@ -230,16 +231,16 @@ impl PlainBatches {
         Ok(plain)
     }
 
-    fn streamed(batch: &RecordBatch, wanted: Range<i64>, limits: DecompressionLimits) -> Result<Self, BatchError> {
+    fn streamed(batch: &RecordBatch, range: Range<i64>, limits: DecompressionLimits) -> Result<Self, BatchError> {
         let (record_bytes, stream) = divide(limits);
-        let window = batch.window(wanted.start, record_bytes, stream)?;
+        let window = batch.window(range.start, record_bytes, stream)?;
         let Range { start, end } = window.offsets();
-        // Records after the wanted offsets do not count, or a backward search would keep shrinking.
-        let wanted_part = (end.min(wanted.end) - start) as f64 / (end - start).max(1) as f64;
+        // Records after `range` do not count, or a backward search would keep shrinking.
+        let share_in_range = (end.min(range.end) - start) as f64 / (end - start).max(1) as f64;
         Ok(Self {
-            offsets: wanted.start..end,
+            offsets: range.start..end,
             batch_count: 0,
-            streamed_fill: Some(wanted_part * window.plain_bytes() as f64 / record_bytes as f64),
+            streamed_fill: Some(share_in_range * window.plain_bytes() as f64 / record_bytes as f64),
             stored_bytes: batch.size(),
             plain_bytes: window.plain_bytes(),
             visible: vec![window],
@@ -304,7 +305,7 @@ impl<'a> RecordReader<'a> {
             let batches = RecordBatches::new(fetched.records.clone().unwrap_or_default().into_bytes());
             let last_epoch =
                 batches.map_while(Result::ok).last().map(|it| LeaderEpoch(it.header().partition_leader_epoch));
-            unpack_page(fetched, offset, usize::MAX, limits).map(|records| (records, last_epoch))
+            decode_page(fetched, offset, usize::MAX, limits).map(|records| (records, last_epoch))
         };
         let decompressed = self.api.unpackers.read(decompress, BatchError::is_beyond_limit).await;
         let (Unpacked { records, next_offset }, last_epoch) = decoded(decompressed, offset)?;

@@ -173,13 +173,14 @@ impl FromStr for Place {
 async fn describe_storage(caller: Caller, Query(query): Query<StorageQuery>) -> Result<Json<StorageView>, Problem> {
     let (image, after, limit) = (caller.image(), pages::after(query.after.as_deref())?, named::limit(query.limit)?);
     let (brokers, request) = (query.brokers(&image)?, query.request(&image)?);
-    let asked = brokers.into_iter().map(|broker| ask(caller.kafka(), broker, &request, after.as_ref(), limit));
+    let views =
+        brokers.into_iter().map(|broker| describe_broker(caller.kafka(), broker, &request, after.as_ref(), limit));
     let mut all = StorageView::default();
-    join_all(asked).await.into_iter().for_each(|view| add(&mut all, view));
+    join_all(views).await.into_iter().for_each(|view| add(&mut all, view));
     Ok(Json(cut(all, after.as_ref(), limit)))
 }
 
-async fn ask(
+async fn describe_broker(
     kafka: &Kafka,
     broker: NodeId,
     request: &DescribeLogDirsRequest,

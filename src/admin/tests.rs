@@ -95,7 +95,8 @@ pub(super) async fn ask_of(fake: Fake, request: &str) -> String {
     let address = listener.local_addr().unwrap();
     let (fake, config) = (Arc::new(fake), config(7));
     let stop = CancellationToken::new();
-    let served = tokio::spawn(serve(listener, config, fake.clone(), fake, stop.clone()));
+    let served =
+        tokio::spawn(serve(listener, FurtherListeners::default(), config, fake.clone(), fake, None, stop.clone()));
     let mut stream = TcpStream::connect(address).await.unwrap();
     stream.write_all(request.as_bytes()).await.unwrap();
     let mut answer = String::new();

@@ -67,8 +67,9 @@ async fn finalize_upgrade(caller: Caller) -> Result<Json<UpgradeStatus>, Problem
     });
     let request =
         UpdateFeaturesRequest { timeout_ms: TIMEOUT_MS, feature_updates: updates.collect(), ..Default::default() };
-    let updated =
-        caller.kafka().ask_idempotent(&request, |response| check(response.error_code, response.error_message.as_ref()));
+    let updated = caller
+        .kafka()
+        .send_idempotent(&request, |response| check(response.error_code, response.error_message.as_ref()));
     updated.await.map_err(|error| match error.kafka() {
         Some(code @ ErrorCode::InvalidUpdateVersion) => Problem::conflict(error.to_string()).kafka(code),
         _ => error.into(),

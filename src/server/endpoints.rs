@@ -87,7 +87,7 @@ impl HttpApi {
         tracing::info!(%address, "HTTP admin API");
         let (admin, services) = admin_parts(node, view);
         let stop = CancellationToken::new();
-        let serving = rookery_admin::serve_in_node(
+        let serving = rookery_admin::serve(
             listener,
             ports.further_http,
             admin,

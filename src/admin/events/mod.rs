@@ -38,7 +38,7 @@ pub struct EventQuery {
 }
 
 impl EventQuery {
-    /// A page if no size is asked for.
+    /// The default page size.
     pub const LIMIT: usize = 100;
     /// The largest page.
     pub const LIMIT_MAX: usize = 1000;

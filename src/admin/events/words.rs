@@ -10,7 +10,7 @@ use rookery_raft::record::{Cause, ConfigResource, ConfigResourceType, DirectoryS
 use std::fmt::Write;
 
 /// Maximum number of list items that an event's text names.
-const SAID_MAX: usize = 4;
+const LISTED_MAX: usize = 4;
 
 /// What happened.
 pub fn what(happening: &Happening) -> String {
@@ -55,8 +55,8 @@ pub fn what(happening: &Happening) -> String {
         Happening::FeatureChanged { name, level } => format!("feature {name} is at level {level}"),
         Happening::SecurityChanged { rules, quotas, credentials } => {
             let parts = [(rules, "ACL"), (quotas, "quota"), (credentials, "credential")];
-            let said = parts.iter().filter(|(n, _)| **n > 0).map(|(n, what)| count(**n, what));
-            format!("changed {}", said.collect::<Vec<_>>().join(", "))
+            let counts = parts.iter().filter(|(n, _)| **n > 0).map(|(n, what)| count(**n, what));
+            format!("changed {}", counts.collect::<Vec<_>>().join(", "))
         }
         Happening::Observed(seen) => {
             let times = if seen.count > 1 { format!(" ({} times)", seen.count) } else { String::new() };
@@ -73,7 +73,7 @@ pub fn because(event: &Event) -> String {
     let about_partitions = matches!(event.what, Happening::PartitionsChanged { .. });
     // A cause's own text calls the broker "it", which in a partition event would mean the
     // partition.
-    let said = match cause {
+    let text = match cause {
         Cause::Observed => "",
         Cause::Convicted(conviction) if about_partitions => return format!("a broker was declared dead: {conviction}"),
         Cause::SessionExpired if about_partitions => "a broker's session expired without a heartbeat",
@@ -86,7 +86,7 @@ pub fn because(event: &Event) -> String {
         Cause::UnregistrationRequested if about_partitions => "an operator unregistered a broker",
         cause => return cause.to_string(),
     };
-    said.to_owned()
+    text.to_owned()
 }
 
 fn mirror_change(change: &ConfigTransition) -> String {
@@ -145,10 +145,10 @@ fn count(n: u32, what: &str) -> String {
     if n == 1 { format!("1 {what}") } else { format!("{n} {what}s") }
 }
 
-fn list<T>(bounded: &Bounded<T>, say: impl FnMut(&T) -> String) -> String {
-    let mut text = bounded.listed.iter().take(SAID_MAX).map(say).collect::<Vec<_>>().join("; ");
-    if bounded.total() > SAID_MAX {
-        let _ = write!(text, "; and {} more", bounded.total() - SAID_MAX);
+fn list<T>(bounded: &Bounded<T>, describe: impl FnMut(&T) -> String) -> String {
+    let mut text = bounded.listed.iter().take(LISTED_MAX).map(describe).collect::<Vec<_>>().join("; ");
+    if bounded.total() > LISTED_MAX {
+        let _ = write!(text, "; and {} more", bounded.total() - LISTED_MAX);
     }
     text
 }

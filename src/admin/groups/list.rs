@@ -258,11 +258,11 @@ async fn read_shards(
     Ok(shards)
 }
 
-fn select(caller: &Caller, shards: Vec<Result<Bytes, String>>, is_wanted: impl Fn(&GroupSummary) -> bool) -> Matches {
+fn select(caller: &Caller, shards: Vec<Result<Bytes, String>>, is_selected: impl Fn(&GroupSummary) -> bool) -> Matches {
     let mut matches = Matches::default();
     for shard in shards {
         match shard.and_then(|response| rpc::decode(&response)) {
-            Ok(groups) => matches.groups.extend(groups.into_iter().filter(&is_wanted)),
+            Ok(groups) => matches.groups.extend(groups.into_iter().filter(&is_selected)),
             Err(error) => matches.errors.extend([error]),
         }
     }
@@ -284,8 +284,8 @@ impl GroupFilter {
         };
         let is_internal = protocol == GroupProtocol::Share && group.id.starts_with(CURSOR_PREFIX);
         !is_internal
-            && self.protocol.is_none_or(|wanted| wanted == protocol)
-            && self.state.is_none_or(|wanted| wanted == state)
+            && self.protocol.is_none_or(|requested| requested == protocol)
+            && self.state.is_none_or(|requested| requested == state)
     }
 }
 

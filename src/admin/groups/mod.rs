@@ -89,7 +89,10 @@ impl Group {
 
     async fn committed(&self, caller: &Caller) -> Result<BTreeMap<TopicPartition, i64>, ClientError> {
         let request = groups::fetch_offsets(&self.id);
-        caller.kafka().ask_coordinator(&self.id, &request, groups::NAMED_TOPICS_VERSION_MAX, groups::committed).await
+        caller
+            .kafka()
+            .send_to_coordinator(&self.id, &request, groups::NAMED_TOPICS_VERSION_MAX, groups::committed)
+            .await
     }
 }
 
@@ -109,7 +112,7 @@ pub(super) async fn delete(caller: &Caller, id: &str) -> Result<StatusCode, Prob
     let deletion = groups::GroupDeletion::default();
     let attempt = || async {
         let coordinator = kafka.coordinator(id)?;
-        deletion.result(kafka.ask_once(coordinator, &request, i16::MAX).await)
+        deletion.result(kafka.send_once(coordinator, &request, i16::MAX).await)
     };
     kafka.retry(Repeat::Idempotent, None, &|| Box::pin(attempt())).await?;
     Ok(StatusCode::NO_CONTENT)

@@ -357,13 +357,13 @@ async fn commit(caller: &Caller, group: &Group, changes: &[OffsetChange]) -> Res
         for of_topic in by_topic(changes) {
             request.topics.extend(share_groups::alter_offsets(id, &of_topic[0].topic, &offsets(of_topic)).topics);
         }
-        return share_groups::altered(&caller.kafka().ask_once(coordinator, &request, i16::MAX).await?);
+        return share_groups::altered(&caller.kafka().send_once(coordinator, &request, i16::MAX).await?);
     }
     let mut request = OffsetCommitRequest { group_id: id.into(), ..Default::default() };
     for of_topic in by_topic(changes) {
         request.topics.extend(offset_reset::commit(id, &of_topic[0].topic, &offsets(of_topic)).topics);
     }
-    offset_reset::committed(&caller.kafka().ask_once(coordinator, &request, NAMED_TOPICS_VERSION_MAX).await?)
+    offset_reset::committed(&caller.kafka().send_once(coordinator, &request, NAMED_TOPICS_VERSION_MAX).await?)
 }
 
 fn by_topic(changes: &[OffsetChange]) -> impl Iterator<Item = &[OffsetChange]> {

@@ -21,8 +21,8 @@ pub fn node(id: NodeId, not_ready: &[String], warnings: &[String]) -> HealthChec
 }
 
 pub fn voters(scene: &Scene, lagging: &[NodeId]) -> HealthCheck {
-    let in_state = |wanted: VoterState| -> Vec<NodeId> {
-        scene.voters.iter().filter(|(_, state)| **state == wanted).map(|(id, _)| *id).collect()
+    let in_state = |expected: VoterState| -> Vec<NodeId> {
+        scene.voters.iter().filter(|(_, state)| **state == expected).map(|(id, _)| *id).collect()
     };
     let voting = in_state(VoterState::Votes);
     let unreachable = in_state(VoterState::Unreachable);

@@ -93,7 +93,11 @@ fn without_a_majority_no_repair_needs_a_controller() {
     scene.voters.extend([2, 3].map(|id| (NodeId(id), VoterState::NoVote)));
     assert_eq!(repair(&scene, "voters"), REGAIN_MAJORITY);
     assert_eq!(repair(&scene, "replication"), "repair the voters first");
-    for why in [why::broker(&scene, NodeId(2)), why::broker(&scene, NodeId(3)), why::partition(&scene, "t", 0)] {
+    for why in [
+        why::broker(&scene, NodeId(2)),
+        why::broker(&scene, NodeId(3)),
+        why::partition(&scene, "t", 0, &ClusterStalls::default()),
+    ] {
         assert!(why.unwrap().what_to_do.unwrap().starts_with(REGAIN_MAJORITY));
     }
 }
@@ -109,7 +113,7 @@ fn a_partition_whose_leader_has_a_full_disk_is_not_healthy() {
     ]);
     let scene = scenario.scene(&[]);
     assert_eq!(check(&scene, "partitions").status, Unavailable);
-    let why = why::partition(&scene, "t", 0).unwrap();
+    let why = why::partition(&scene, "t", 0, &ClusterStalls::default()).unwrap();
     assert!(!why.healthy && why.summary.contains("has a full disk"), "{why:?}");
 }
 
@@ -189,7 +193,7 @@ fn a_majority_without_a_controller_has_a_remedy() {
     let mut scenario = Scenario::with_brokers(3);
     scenario.create("t", &[1, 2, 3]);
     let scene = Scene { controller: None, ..scenario.scene(&[]) };
-    for why in [why::broker(&scene, NodeId(3)), why::partition(&scene, "t", 0)] {
+    for why in [why::broker(&scene, NodeId(3)), why::partition(&scene, "t", 0, &ClusterStalls::default())] {
         assert!(why.unwrap().what_to_do.unwrap().contains("start all voters"));
     }
 }

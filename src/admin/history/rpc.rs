@@ -100,8 +100,9 @@ impl History {
             }
             Request::Partitions { group, topic, span } => {
                 let all = store.partitions.iter();
-                let wanted = all.filter(|((of, id), _)| *of == group && topic.is_none_or(|topic| topic == id.topic_id));
-                let mut rows = wanted.map(|((_, id), series)| (*id, series.read(span)));
+                let selected =
+                    all.filter(|((of, id), _)| *of == group && topic.is_none_or(|topic| topic == id.topic_id));
+                let mut rows = selected.map(|((_, id), series)| (*id, series.read(span)));
                 let listed: Vec<_> = rows.by_ref().take(PARTITIONS_MAX).collect();
                 respond(listed, rows.next().is_some() || store.partitions.is_truncated || store.skips_offsets)
             }

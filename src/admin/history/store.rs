@@ -177,8 +177,8 @@ impl Store {
 
     /// This broker's totals, and those of `others` of which it has a copy.
     pub fn totals(&self, others: &[NodeId], span: Span) -> BTreeMap<NodeId, Rows<TOTALS>> {
-        let wanted = self.brokers.iter().filter(|(id, _)| **id == self.node || others.contains(id));
-        wanted.map(|(id, series)| (*id, series.read(span))).collect()
+        let selected = self.brokers.iter().filter(|(id, _)| **id == self.node || others.contains(id));
+        selected.map(|(id, series)| (*id, series.read(span))).collect()
     }
 
     pub fn topic(&self, topic: TopicId, span: Span) -> Rows<TRAFFIC> {

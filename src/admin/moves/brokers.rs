@@ -57,9 +57,9 @@ async fn drain_broker(
     caller: Caller,
     id: Result<Path<String>, Problem>,
     _: NoQuery,
-    JsonBody(asked): JsonBody<DrainToBegin>,
+    JsonBody(request): JsonBody<DrainToBegin>,
 ) -> Result<Json<Drain>, Problem> {
-    let rate = asked.bytes_per_second.map(rate).transpose()?;
+    let rate = request.bytes_per_second.map(rate).transpose()?;
     let image = caller.image();
     let broker = broker(&image, &id?.0)?;
     let id = broker.id();
@@ -121,8 +121,8 @@ async fn remove_broker(caller: Caller, id: Result<Path<String>, Problem>) -> Res
     }
     // Evidence: the operator's request. The disks stay, and the broker can register again. Health
     // and the command report retention defaults that the removal can shorten.
-    let answer = caller.kafka().ask_any(&UnregisterBrokerRequest { broker_id: id.0 }).await?;
-    check(answer.error_code, answer.error_message.as_ref())?;
+    let response = caller.kafka().send_to_any(&UnregisterBrokerRequest { broker_id: id.0 }).await?;
+    check(response.error_code, response.error_message.as_ref())?;
     Ok(StatusCode::NO_CONTENT)
 }
 

@@ -25,7 +25,7 @@ impl ClusterAdmin for Kafka {
             topics: topics.collect(),
             ..Default::default()
         };
-        let response = self.ask_any(&request).await?;
+        let response = self.send_to_any(&request).await?;
         check(response.error_code, response.error_message.as_ref())?;
         let mut refused = Refusals::new();
         for topic in response.responses {

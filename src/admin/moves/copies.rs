@@ -17,13 +17,13 @@ impl Sizes {
     /// Fetches the log sizes of the leaders and the new replicas. The sizes on a broker that does
     /// not respond in time are missing.
     pub(super) async fn of(kafka: &Kafka, moving: &[Moving<'_>]) -> Self {
-        let mut asked: BTreeMap<NodeId, BTreeMap<&str, Vec<i32>>> = BTreeMap::new();
+        let mut by_broker: BTreeMap<NodeId, BTreeMap<&str, Vec<i32>>> = BTreeMap::new();
         for (topic, number, partition) in moving {
             for broker in partition.adding.iter().chain([&partition.leader]) {
-                asked.entry(*broker).or_default().entry(*topic).or_default().push(*number);
+                by_broker.entry(*broker).or_default().entry(*topic).or_default().push(*number);
             }
         }
-        let answers = asked.into_iter().map(|(broker, topics)| async move {
+        let responses = by_broker.into_iter().map(|(broker, topics)| async move {
             let topics = topics
                 .into_iter()
                 .map(|(topic, partitions)| DescribableLogDirTopic { topic: SmolStr::new(topic), partitions });
@@ -31,8 +31,8 @@ impl Sizes {
             (broker, kafka.log_dirs(broker, &request).await)
         });
         let mut sizes = BTreeMap::new();
-        for (broker, answer) in join_all(answers).await {
-            for topic in answer.into_iter().flatten().flat_map(|directory| directory.topics) {
+        for (broker, response) in join_all(responses).await {
+            for topic in response.into_iter().flatten().flat_map(|directory| directory.topics) {
                 for replica in topic.partitions.iter().filter(|replica| !replica.is_future_key) {
                     let size = u64::try_from(replica.partition_size).unwrap_or_default();
                     sizes.insert((broker, topic.name.clone(), replica.partition_index), size);

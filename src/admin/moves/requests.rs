@@ -100,19 +100,19 @@ impl MovesToBegin {
         if let Some(version) = self.version.filter(|version| *version != 1) {
             return Err(Problem::bad_request(format!("version: the plan format has version 1, not {version}")));
         }
-        let Some(asked) = &self.partitions else {
+        let Some(requested) = &self.partitions else {
             if self.version.is_some() {
                 return Err(Problem::bad_request("partitions: missing from the plan"));
             }
             return plan(image, &BTreeSet::new(), true).map_err(|e| Problem::conflict(e.to_string()));
         };
-        if asked.len() > PLAN_MAX {
-            let count = asked.len();
+        if requested.len() > PLAN_MAX {
+            let count = requested.len();
             return Err(Problem::bad_request(format!("partitions: a plan can have at most {PLAN_MAX}, not {count}")));
         }
         let mut seen = BTreeSet::new();
-        let checked = asked.iter().map(|asked| {
-            let planned = validate(asked, image)?;
+        let checked = requested.iter().map(|partition| {
+            let planned = validate(partition, image)?;
             match seen.insert(planned.partition.clone()) {
                 true => Ok(planned),
                 false => {

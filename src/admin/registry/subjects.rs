@@ -338,8 +338,9 @@ async fn get_version_with_metadata(
 ) -> Result<Json<SchemaBody>, Problem> {
     let catalog = call.current().await?;
     let version = call.compute(&catalog, move |call, catalog| {
-        let all =
-            |wanted: &'static str| query.iter().filter(move |(name, _)| name == wanted).map(|(_, text)| text.clone());
+        let all = |parameter: &'static str| {
+            query.iter().filter(move |(name, _)| name == parameter).map(|(_, text)| text.clone())
+        };
         if all("key").count() != all("value").count() {
             return Err(Problem::bad_request("each `key` needs one `value`"));
         }

@@ -96,6 +96,6 @@ pub async fn alter_quotas(
         return Err(Problem::bad_request("limits: expected at least one quota"));
     }
     let request = quotas::alter(&entity, &limits, validate_only.unwrap_or_default());
-    caller.kafka().ask_idempotent(&request, |response| quotas::altered(&response)).await?;
+    caller.kafka().send_idempotent(&request, |response| quotas::altered(&response)).await?;
     Ok(StatusCode::NO_CONTENT)
 }

@@ -76,7 +76,7 @@ pub async fn set_user(
     let Json(NewPassword { password, iterations }) = body.map_err(without_values)?;
     let request = tokio::task::spawn_blocking(move || users::set_password(&name, &password, iterations)).await;
     let request = request.map_err(|_| interrupted())??;
-    match caller.kafka().ask_idempotent(&request, |response| users::altered(&response)).await {
+    match caller.kafka().send_idempotent(&request, |response| users::altered(&response)).await {
         Err(error) if users::refuses_pair(&error) => alter(caller, users::one_by_one(&request)).await,
         result => Ok(result.map(|()| StatusCode::NO_CONTENT)?),
     }
@@ -104,7 +104,7 @@ fn without_values(error: JsonRejection) -> Problem {
 }
 
 async fn all(caller: &Caller) -> Result<BTreeMap<String, users::Credentials>, Problem> {
-    Ok(caller.kafka().ask_idempotent(&users::describe_all(), users::described).await?)
+    Ok(caller.kafka().send_idempotent(&users::describe_all(), users::described).await?)
 }
 
 /// Runs in a task, so that a client that disconnects does not leave one mechanism unchanged.
@@ -112,8 +112,8 @@ async fn alter(caller: Caller, requests: Vec<AlterUserScramCredentialsRequest>) 
     let task = tokio::spawn(async move {
         for request in requests {
             match request.deletions.is_empty() {
-                true => caller.kafka().ask_idempotent(&request, |response| users::altered(&response)).await?,
-                false => users::altered(&caller.kafka().ask_any(&request).await?)?,
+                true => caller.kafka().send_idempotent(&request, |response| users::altered(&response)).await?,
+                false => users::altered(&caller.kafka().send_to_any(&request).await?)?,
             }
         }
         Ok(StatusCode::NO_CONTENT)

@@ -82,15 +82,16 @@ impl From<Stall> for Report {
 }
 
 pub(super) fn serve(stalls: &Stalls, request: Request) -> Response {
-    let is_wanted = |stall: &Stall| request.partition.zip(stall.work.partition).is_none_or(|(wanted, id)| wanted == id);
-    let mut wanted = stalls.list().into_iter().filter(is_wanted);
-    let reports = wanted.by_ref().take(REPORTS_MAX).map(Report::from).collect();
+    let is_selected =
+        |stall: &Stall| request.partition.zip(stall.work.partition).is_none_or(|(requested, id)| requested == id);
+    let mut selected = stalls.list().into_iter().filter(is_selected);
+    let reports = selected.by_ref().take(REPORTS_MAX).map(Report::from).collect();
     let mut saved_tails = stalls.saved_tails();
-    saved_tails.retain(|tail| request.partition.is_none_or(|wanted| wanted == tail.partition));
+    saved_tails.retain(|tail| request.partition.is_none_or(|requested| requested == tail.partition));
     saved_tails.truncate(SAVED_TAILS_MAX);
     let states = (!request.skips_states).then(|| stalls.states());
     let states = states.map(|states| states.into_iter().take(STATES_MAX).map(State::from).collect());
-    let omitted = u16::try_from(wanted.count()).unwrap_or(u16::MAX);
+    let omitted = u16::try_from(selected.count()).unwrap_or(u16::MAX);
     Response { reports, omitted, saved_tails, states }
 }
 

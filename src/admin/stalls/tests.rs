@@ -36,7 +36,7 @@ async fn the_cause_on_a_follower_comes_before_the_symptom_on_its_leader() {
     assert_eq!(stalls.sentences(1), [sentence, "other stalls: 1"]);
     assert_eq!(stalls.topics(), ["t"]);
 
-    let why = stalls.explain(why::partition_with_stalls(&scenario.scene(&[]), "t", 0, &stalls).unwrap());
+    let why = stalls.explain(why::partition(&scenario.scene(&[]), "t", 0, &stalls).unwrap());
     assert!(why.summary.ends_with(&format!("broker 3 is out of sync and stalled; {sentence}")), "{}", why.summary);
 }
 

@@ -158,7 +158,7 @@ async fn oldest_open(
     for (name, partition_indexes) in topics {
         request.topics.push(TopicRequest { name: name.into(), partition_indexes });
     }
-    for topic in kafka.ask_once(leader, &request, i16::MAX).await?.topics {
+    for topic in kafka.send_once(leader, &request, i16::MAX).await?.topics {
         for partition in topic.partitions {
             check(partition.error_code, partition.error_message.as_ref())?;
             let id = TopicPartition { topic: topic.name.as_str().into(), partition: partition.partition_index };

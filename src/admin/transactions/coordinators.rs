@@ -48,7 +48,7 @@ async fn list_once(kafka: &Kafka, request: &ListTransactionsRequest) -> Result<B
         return Err(refused(ErrorCode::CoordinatorNotAvailable));
     }
     let mut ids = BTreeSet::new();
-    for response in try_join_all(brokers.into_iter().map(|broker| kafka.ask_once(broker, request, i16::MAX))).await? {
+    for response in try_join_all(brokers.into_iter().map(|broker| kafka.send_once(broker, request, i16::MAX))).await? {
         check(response.error_code, None)?;
         ids.extend(response.transaction_states.into_iter().map(|listed| listed.transactional_id.into()));
     }
@@ -69,7 +69,7 @@ async fn describe_once(kafka: &Kafka, ids: &[String]) -> Result<Vec<Transaction>
         }
     }
     let responses =
-        try_join_all(requests.iter().map(|(broker, request)| kafka.ask_once(*broker, request, i16::MAX))).await?;
+        try_join_all(requests.iter().map(|(broker, request)| kafka.send_once(*broker, request, i16::MAX))).await?;
     let mut found = Vec::new();
     for (coordinator, response) in requests.keys().zip(responses) {
         for described in response.transaction_states {
@@ -95,7 +95,7 @@ async fn fence_once(kafka: &Kafka, id: &str) -> Result<(), ClientError> {
     // No transaction runs under the new epoch, and this timeout is within every maximum.
     let request =
         InitProducerIdRequest { transactional_id: Some(id.into()), transaction_timeout_ms: 1, ..Default::default() };
-    match kafka.ask_once(coordinator, &request, i16::MAX).await?.error_code {
+    match kafka.send_once(coordinator, &request, i16::MAX).await?.error_code {
         // The outcome is decided, and the markers are being written.
         code if code == ErrorCode::ConcurrentTransactions.code() => Ok(()),
         code => check(code, None),

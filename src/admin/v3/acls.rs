@@ -231,7 +231,7 @@ fn accepted<T>(scope: &Scope, body: Result<JsonBody<T>, Problem>) -> Result<T, P
 }
 
 async fn create(scope: &Scope, new: &[AclBinding]) -> Result<(), Problem> {
-    Ok(scope.caller.kafka().ask_idempotent(&acls::create(new)?, |response| acls::created(&response)).await?)
+    Ok(scope.caller.kafka().send_idempotent(&acls::create(new)?, |response| acls::created(&response)).await?)
 }
 
 /// Delete the ACLs that match a filter
@@ -264,6 +264,6 @@ async fn delete_acls(
         ));
     }
     let request = acls::delete([filter])?;
-    let deleted = acls::deleted(scope.caller.kafka().ask_any(&request).await?)?;
+    let deleted = acls::deleted(scope.caller.kafka().send_to_any(&request).await?)?;
     Ok(Json(DeletedAcls { data: deleted.into_iter().map(|acl| shown(&scope, acl)).collect() }))
 }

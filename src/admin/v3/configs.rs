@@ -226,8 +226,8 @@ async fn update(
     scope: &Scope,
     body: Result<JsonBody<UpdateConfigRequestData>, Problem>,
 ) -> Result<StatusCode, Problem> {
-    let (owner, JsonBody(asked)) = (Owner::of(scope)?, body?);
-    let value = asked.value.ok_or_else(|| Problem::bad_request("value is missing; DELETE resets a config"))?;
+    let (owner, JsonBody(request)) = (Owner::of(scope)?, body?);
+    let value = request.value.ok_or_else(|| Problem::bad_request("value is missing; DELETE resets a config"))?;
     let name = SmolStr::new(scope.text("name"));
     owner.alter(scope, [(name, Some(value.into()))], false).await
 }
@@ -243,7 +243,7 @@ async fn alter(
     scope: &Scope,
     body: Result<JsonBody<AlterConfigBatchRequestData>, Problem>,
 ) -> Result<StatusCode, Problem> {
-    let (owner, JsonBody(asked)) = (Owner::of(scope)?, body?);
+    let (owner, JsonBody(request)) = (Owner::of(scope)?, body?);
     let change = |change: ConfigChange| {
         let (name, value) = (SmolStr::from(change.name), change.value.map(SmolStr::from));
         match change.operation.unwrap_or(ConfigOperation::Set) {
@@ -252,8 +252,8 @@ async fn alter(
             ConfigOperation::Set => Err(Problem::bad_request(format!("data: the value of `{name}` is missing"))),
         }
     };
-    let changes = asked.data.into_iter().map(change).collect::<Result<Vec<_>, _>>()?;
-    owner.alter(scope, changes, asked.validate_only.unwrap_or_default()).await
+    let changes = request.data.into_iter().map(change).collect::<Result<Vec<_>, _>>()?;
+    owner.alter(scope, changes, request.validate_only.unwrap_or_default()).await
 }
 
 /// The operations on the configs at `$path`.

@@ -149,15 +149,15 @@ pub struct GroupKinds {
 pub async fn group_ids(scope: &Scope, page: &Page, kinds: GroupKinds) -> Result<BTreeSet<String>, Problem> {
     let first = page.after::<String>()?.unwrap_or_default();
     // The first one may be the last of the previous page.
-    let wanted = page.size() + 2;
-    let mut limit = wanted;
+    let needed = page.size() + 2;
+    let mut limit = needed;
     loop {
         let (ids, is_complete) = scope
             .caller
             .kafka()
             .retry(Repeat::Idempotent, None, &|| Box::pin(list_once(scope.clone(), kinds, &first, limit)))
             .await?;
-        if is_complete || ids.len() >= wanted {
+        if is_complete || ids.len() >= needed {
             return Ok(ids);
         }
         limit = limit.saturating_mul(8);
@@ -178,8 +178,8 @@ async fn list_once(
     let request = ListGroupsRequest { types_filter, ..Default::default() };
     // A broker gives no pages to a caller from which it hides groups.
     let node = scope.caller.acting_as_node();
-    let asked = scope.brokers().map(|broker| node.kafka().ask_once(broker.id(), &request, i16::MAX));
-    let responses = try_join_all(asked).await?;
+    let requests = scope.brokers().map(|broker| node.kafka().send_once(broker.id(), &request, i16::MAX));
+    let responses = try_join_all(requests).await?;
     responses.iter().try_for_each(|response| check(response.error_code, None))?;
     // A broker with a full page may have further groups, directly after its last one.
     let full = responses.iter().filter(|response| response.groups.len() == limit);
@@ -215,11 +215,11 @@ async fn describe_once(scope: &Scope, ids: &[String]) -> Result<Vec<Group>, Clie
         let Some(coordinator) = coordinator(&image, id)? else { return Ok(Vec::new()) };
         of.entry(coordinator).or_default().push(SmolStr::new(id));
     }
-    let asked = of.into_iter().map(|(coordinator, groups)| async move {
+    let requests = of.into_iter().map(|(coordinator, groups)| async move {
         let described = scope.caller.kafka().describe_groups(coordinator, groups).await?;
         Ok::<_, ClientError>(described.into_iter().map(move |described| Group { coordinator, described }))
     });
-    let groups = try_join_all(asked).await?.into_iter().flatten();
+    let groups = try_join_all(requests).await?.into_iter().flatten();
     let mut found: BTreeMap<_, _> = groups.map(|group| (group.id().to_string(), group)).collect();
     Ok(ids.iter().filter_map(|id| found.remove(id)).collect())
 }

@@ -49,7 +49,7 @@ use tokio::time::timeout;
 use utoipa_axum::router::OpenApiRouter;
 
 /// Time limit until a response begins. It covers several consecutive requests to brokers.
-const ANSWER_MAX: Duration = Duration::from_secs(40);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(40);
 
 pub fn routes() -> OpenApiRouter<Api> {
     OpenApiRouter::default()
@@ -77,9 +77,9 @@ async fn in_time(request: Request, next: Next) -> Response {
     let detail = || {
         format!(
             "the cluster did not respond within {} s; a requested change may still have been applied",
-            ANSWER_MAX.as_secs()
+            RESPONSE_TIMEOUT.as_secs()
         )
     };
-    let answered = timeout(ANSWER_MAX, next.run(request)).await;
-    answered.unwrap_or_else(|_| Problem::new(StatusCode::GATEWAY_TIMEOUT, detail()).into_response())
+    let response = timeout(RESPONSE_TIMEOUT, next.run(request)).await;
+    response.unwrap_or_else(|_| Problem::new(StatusCode::GATEWAY_TIMEOUT, detail()).into_response())
 }

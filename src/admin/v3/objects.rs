@@ -61,7 +61,7 @@ impl Objects {
             }
         }
         while self.seen < self.buffer.len() && !(self.seen > 0 && self.depth == 0) {
-            self.look_at(self.buffer[self.seen]);
+            self.scan_byte(self.buffer[self.seen]);
             self.seen += 1;
         }
         let is_whole = self.seen > 0 && self.depth == 0;
@@ -81,7 +81,7 @@ impl Objects {
         self.buffer.iter().all(u8::is_ascii_whitespace)
     }
 
-    fn look_at(&mut self, byte: u8) {
+    fn scan_byte(&mut self, byte: u8) {
         match byte {
             _ if self.escaped => self.escaped = false,
             b'\\' if self.in_text => self.escaped = true,

@@ -30,9 +30,9 @@ pub async fn on_topic(kafka: &Kafka, name: &str) -> Result<Vec<String>, ClientEr
         ..Default::default()
     };
     let attempt = || async {
-        let answer = kafka.ask_any(&request).await?.topics.into_iter().next();
-        let answer = answer.ok_or_else(|| ClientError::nothing_said_of("the topic"))?;
-        check(answer.error_code, None).map(|()| answer.topic_authorized_operations)
+        let result = kafka.send_to_any(&request).await?.topics.into_iter().next();
+        let result = result.ok_or_else(|| ClientError::nothing_said_of("the topic"))?;
+        check(result.error_code, None).map(|()| result.topic_authorized_operations)
     };
     let bits = kafka.retry(Repeat::Idempotent, Some(name), &|| Box::pin(attempt())).await?;
     Ok(ON_TOPIC.iter().filter(|(bit, _)| bits & (1 << bit) != 0).map(|(_, name)| (*name).to_owned()).collect())

@@ -137,7 +137,7 @@ async fn get_partition(scope: Scope) -> Result<Json<PartitionData>, Problem> {
 async fn get_partition_offsets(scope: Scope) -> Result<Json<PartitionWithOffsetsData>, Problem> {
     let (topic, number, _) = scope.partition()?;
     let topic = &topic.name;
-    let ends = scope.caller.kafka().ask_leader(topic, number, |leader| async move {
+    let ends = scope.caller.kafka().on_leader(topic, number, |leader| async move {
         let earliest = leader.list_offset(EARLIEST).await?;
         Ok((earliest, leader.list_offset(LATEST).await?))
     });

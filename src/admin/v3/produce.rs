@@ -39,10 +39,10 @@ pub fn routes() -> OpenApiRouter<Api> {
     OpenApiRouter::default().routes(routes!(produce_records))
 }
 
-/// What became of a record.
+/// The result for one record. Its schema is written by hand, below.
 #[derive(Serialize)]
 struct ProduceResponse {
-    /// 200 if it is written, else what went wrong, as in a problem document.
+    /// 200 if the record is written; otherwise the error, as in a problem document.
     error_code: u32,
     #[serde(skip_serializing_if = "Option::is_none")]
     message: Option<String>,
@@ -113,7 +113,7 @@ async fn produce_records(
     } else {
         (body, api.memory.hold_for((&scope.caller).into()))
     };
-    let mut writing = Writing {
+    let mut producing = ProduceStream {
         _slot: slot,
         memory,
         incoming: body.into_data_stream(),
@@ -123,31 +123,31 @@ async fn produce_records(
         ended: false,
     };
     // A body that does not even begin with a record is an error of its own.
-    let mut first = match writing.gather().await {
+    let mut first = match producing.gather().await {
         (records, Some(problem)) if records.is_empty() => {
-            writing.objects.clear();
-            writing.memory.release();
-            return Err(refuse(writing.incoming, problem).await);
+            producing.objects.clear();
+            producing.memory.release();
+            return Err(refuse(producing.incoming, problem).await);
         }
         (records, None) if records.is_empty() => {
             let detail = "the request body is empty: at least one record is needed";
             return Err(Problem::new(StatusCode::UNPROCESSABLE_ENTITY, detail));
         }
-        (records, problem) => writing.write(records, problem).await,
+        (records, problem) => producing.write(records, problem).await,
     };
     if !is_stream {
-        let has_ended = writing.continue_until_written(&mut first).await;
+        let has_ended = producing.continue_until_written(&mut first).await;
         if let Some(problem) = failure_of(&first) {
             let problem = if has_ended { problem } else { problem.with_note("the rest of the body was not read") };
-            writing.objects.clear();
-            writing.memory.release();
+            producing.objects.clear();
+            producing.memory.release();
             if problem.status != StatusCode::REQUEST_TIMEOUT {
-                discard(writing.incoming).await;
+                discard(producing.incoming).await;
             }
             return Err(problem);
         }
     }
-    let rest = stream::unfold(writing, |mut writing| async { Some((writing.next_round().await?, writing)) });
+    let rest = stream::unfold(producing, |mut producing| async { Some((producing.next_round().await?, producing)) });
     let lines = stream::iter([first]).chain(rest).map(|results| Ok::<Bytes, Infallible>(json_lines(results)));
     Ok(([(header::CONTENT_TYPE, "application/json")], Body::from_stream(lines)).into_response())
 }
@@ -167,10 +167,10 @@ fn json_lines(results: Results) -> Bytes {
     out.into()
 }
 
-/// A stream of records on its way to a topic.
-struct Writing {
+/// The state of one produce request, whose body is read and written in rounds.
+struct ProduceStream {
     _slot: Slot,
-    /// For what has come and is not written.
+    /// Covers the bytes that are received and not yet written.
     memory: Held,
     incoming: BodyDataStream,
     objects: Objects,
@@ -180,7 +180,7 @@ struct Writing {
     ended: bool,
 }
 
-impl Writing {
+impl ProduceStream {
     /// Adds rounds to `results` while all have failed, up to a limit. Returns whether the body has
     /// ended.
     async fn continue_until_written(&mut self, results: &mut Results) -> bool {
@@ -210,7 +210,7 @@ impl Writing {
     /// Writes the records of a round. A `problem` is reported after them, and ends the stream.
     async fn write(&mut self, records: Vec<Bytes>, problem: Option<Problem>) -> Results {
         self.ended |= problem.is_some();
-        let records = records.into_iter().map(|record| read(&record)).collect();
+        let records = records.into_iter().map(|record| parse_record(&record)).collect();
         if self.objects.is_at_end() {
             self.objects.clear();
         }
@@ -259,9 +259,9 @@ impl Writing {
     }
 }
 
-fn read(json: &[u8]) -> Result<ProduceRequest, Problem> {
-    let read = Json::from_bytes(json).map_err(|error| Problem::bad_request(error.body_text()));
-    let Json(record): Json<ProduceRequest> = read?;
+fn parse_record(json: &[u8]) -> Result<ProduceRequest, Problem> {
+    let parsed = Json::from_bytes(json).map_err(|error| Problem::bad_request(error.body_text()));
+    let Json(record): Json<ProduceRequest> = parsed?;
     check_formats(record.key.as_ref(), record.value.as_ref()).map_err(Problem::bad_request)?;
     Ok(record)
 }

@@ -5,7 +5,7 @@ mod download;
 mod partitions;
 mod search;
 
-use super::super::record_reader::{FETCH_BYTES, Fetched, SHOWN_COST, decoded, fetch, record_escape_bytes, unpack_page};
+use super::super::record_reader::{FETCH_BYTES, Fetched, SHOWN_COST, decode_page, decoded, fetch, record_escape_bytes};
 use super::super::{Api, Problem};
 use super::resource::{List, ListMetadata, Metadata};
 use super::schemas::{Decoder, Encoded, decoded_bytes};
@@ -105,9 +105,9 @@ async fn list_records(
     let memory = Arc::new(memory);
     let responses = api.memory.clone();
     let decoder = Decoder::new(&scope.caller, decode);
-    let unpack = move |limits: DecompressionLimits| {
+    let decompress = move |limits: DecompressionLimits| {
         // The work goes on if the client leaves.
-        unpack_page(fetched, offset, limit, limits).map(|page| (page, memory))
+        decode_page(fetched, offset, limit, limits).map(|page| (page, memory))
     };
     let respond = move |Unpacked { records, next_offset }: Unpacked, json: Vec<Option<Box<DecodedRecord>>>| {
         let path = format!("topics/{topic}/partitions/{number}/records");
@@ -125,13 +125,13 @@ async fn list_records(
     };
     let Some(decoder) = decoder else {
         let show = move |limits: DecompressionLimits| -> Result<Result<Response, Problem>, BatchError> {
-            let (page, _memory) = unpack(limits)?;
+            let (page, _memory) = decompress(limits)?;
             Ok(responses.take(record_escape_bytes(&page.records)).map(|_escapes| respond(page, Vec::new())))
         };
         return decoded(api.unpackers.read(show, BatchError::is_beyond_limit).await, offset)?;
     };
     // Decoding may wait for the registry, so it holds no unpacker and no memory for fetches.
-    let (mut page, fetch_memory) = decoded(api.unpackers.read(unpack, BatchError::is_beyond_limit).await, offset)?;
+    let (mut page, fetch_memory) = decoded(api.unpackers.read(decompress, BatchError::is_beyond_limit).await, offset)?;
     let record_bytes: usize = page.records.iter().map(size_in_memory).sum();
     let bytes = fetch_memory.bytes() + record_bytes * SHOWN_COST + record_escape_bytes(&page.records);
     let mut held = responses.take(bytes)?;

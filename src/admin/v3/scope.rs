@@ -39,8 +39,10 @@ impl FromRequestParts<Api> for Scope {
         let Some(cluster) = image.cluster.cluster_id().map(|id| id.to_string()) else {
             return Err(Problem::unavailable("this node has no cluster metadata yet: see /health/ready"));
         };
-        if let Some((_, asked)) = parameters.iter().find(|(name, asked)| name == "cluster_id" && *asked != cluster) {
-            return Err(Problem::not_found(format!("cluster_id: this is cluster {cluster}, not `{asked}`")));
+        if let Some((_, requested)) =
+            parameters.iter().find(|(name, requested)| name == "cluster_id" && *requested != cluster)
+        {
+            return Err(Problem::not_found(format!("cluster_id: this is cluster {cluster}, not `{requested}`")));
         }
         let host = parts.headers.get(header::HOST).and_then(|host| host.to_str().ok()).unwrap_or("localhost");
         let scheme = if caller.identity().remote.is_https { "https" } else { "http" };

@@ -32,7 +32,7 @@ use std::collections::BTreeMap;
 use utoipa::{IntoParams, ToSchema};
 use utoipa_axum::router::OpenApiRouter;
 
-/// Until a change is made and known to the broker that was asked for it.
+/// Time limit until a change is committed and applied by the broker that received the request.
 pub const CHANGE_MAX_MS: i32 = 10_000;
 
 pub fn routes() -> OpenApiRouter<Api> {
@@ -189,14 +189,14 @@ async fn get_topic(scope: Scope, Query(query): Query<TopicQuery>) -> Result<Json
         (status = 200, body = TopicData, description = "The request is valid; nothing was created (`validate_only`)")
     )
 )]
-async fn create_topic(scope: Scope, JsonBody(asked): JsonBody<CreateTopicRequestData>) -> Result<Response, Problem> {
-    let validate_only = asked.validate_only.unwrap_or_default();
-    let durability = asked.configs.iter().flatten().rfind(|c| c.name == DURABILITY).and_then(|c| c.value.clone());
-    let topics = vec![creatable(asked)?];
+async fn create_topic(scope: Scope, JsonBody(body): JsonBody<CreateTopicRequestData>) -> Result<Response, Problem> {
+    let validate_only = body.validate_only.unwrap_or_default();
+    let durability = body.configs.iter().flatten().rfind(|c| c.name == DURABILITY).and_then(|c| c.value.clone());
+    let topics = vec![creatable(body)?];
     let request = CreateTopicsRequest { topics, timeout_ms: CHANGE_MAX_MS, validate_only };
-    let answer = scope.caller.kafka().ask_any(&request).await?.topics.into_iter().next();
-    let answer = answer.ok_or_else(|| ClientError::nothing_said_of("the topic"))?;
-    let CreatableTopicResult { name, error_code, error_message, num_partitions, replication_factor, .. } = answer;
+    let result = scope.caller.kafka().send_to_any(&request).await?.topics.into_iter().next();
+    let result = result.ok_or_else(|| ClientError::nothing_said_of("the topic"))?;
+    let CreatableTopicResult { name, error_code, error_message, num_partitions, replication_factor, .. } = result;
     check(error_code, error_message.as_ref())?;
     let count = |count: i32| usize::try_from(count).unwrap_or(0);
     // The image here is of before.
@@ -209,7 +209,7 @@ async fn create_topic(scope: Scope, JsonBody(asked): JsonBody<CreateTopicRequest
     Ok((StatusCode::CREATED, place, Json(created)).into_response())
 }
 
-fn creatable(asked: CreateTopicRequestData) -> Result<CreatableTopic, Problem> {
+fn creatable(body: CreateTopicRequestData) -> Result<CreatableTopic, Problem> {
     let assignment = |(partition, broker_ids): (String, Vec<i32>)| match partition.parse() {
         Ok(partition_index) => Ok(CreatableReplicaAssignment { partition_index, broker_ids }),
         Err(_) => {
@@ -221,17 +221,17 @@ fn creatable(asked: CreateTopicRequestData) -> Result<CreatableTopic, Problem> {
         partition_index: one.partition_id,
         broker_ids: one.broker_ids,
     };
-    let assignments = match asked.replicas_assignments {
+    let assignments = match body.replicas_assignments {
         None => Vec::new(),
         Some(ReplicasAssignments::ByNumber(all)) => all.into_iter().map(assignment).collect::<Result<_, _>>()?,
         Some(ReplicasAssignments::List(all)) => all.into_iter().map(listed).collect(),
     };
     Ok(CreatableTopic {
-        name: asked.topic_name.into(),
-        num_partitions: asked.partitions_count.unwrap_or(-1),
-        replication_factor: asked.replication_factor.unwrap_or(-1),
+        name: body.topic_name.into(),
+        num_partitions: body.partitions_count.unwrap_or(-1),
+        replication_factor: body.replication_factor.unwrap_or(-1),
         assignments,
-        configs: asked.configs.into_iter().flatten().map(config).collect(),
+        configs: body.configs.into_iter().flatten().map(config).collect(),
     })
 }
 
@@ -244,14 +244,14 @@ fn creatable(asked: CreateTopicRequestData) -> Result<CreatableTopic, Problem> {
 )]
 async fn grow_topic(
     mut scope: Scope,
-    JsonBody(asked): JsonBody<UpdatePartitionCountRequestData>,
+    JsonBody(body): JsonBody<UpdatePartitionCountRequestData>,
 ) -> Result<Json<TopicData>, Problem> {
     let name = scope.topic()?.name.clone();
-    let topic = CreatePartitionsTopic { name: SmolStr::new(&name), count: asked.partitions_count, assignments: None };
+    let topic = CreatePartitionsTopic { name: SmolStr::new(&name), count: body.partitions_count, assignments: None };
     let request = CreatePartitionsRequest { topics: vec![topic], timeout_ms: CHANGE_MAX_MS, validate_only: false };
-    let answer = scope.caller.kafka().ask_any(&request).await?.results.into_iter().next();
-    let answer = answer.ok_or_else(|| ClientError::nothing_said_of("the topic"))?;
-    check(answer.error_code, answer.error_message.as_ref())?;
+    let result = scope.caller.kafka().send_to_any(&request).await?.results.into_iter().next();
+    let result = result.ok_or_else(|| ClientError::nothing_said_of("the topic"))?;
+    check(result.error_code, result.error_message.as_ref())?;
     scope.refresh();
     Ok(Json(known(&scope, scope.topic()?)))
 }
@@ -273,9 +273,9 @@ async fn delete_topic(scope: Scope, Query(query): Query<DeletionQuery>) -> Resul
         request.topics.push(DeleteTopicState { name: Some(name.clone()), ..Default::default() });
         request.topic_names.push(name);
     }
-    let answer = scope.caller.kafka().ask_any(&request).await?.responses.into_iter().next();
-    let answer = answer.ok_or_else(|| ClientError::nothing_said_of("the topic"))?;
-    check(answer.error_code, answer.error_message.as_ref())?;
+    let result = scope.caller.kafka().send_to_any(&request).await?.responses.into_iter().next();
+    let result = result.ok_or_else(|| ClientError::nothing_said_of("the topic"))?;
+    check(result.error_code, result.error_message.as_ref())?;
     Ok(StatusCode::NO_CONTENT)
 }
 
@@ -297,8 +297,8 @@ mod tests {
     fn assignments_from_confluents_go_client_are_accepted() {
         let [by_number, listed] =
             [json!({ "1": [3, 2] }), json!([{ "partition_id": 1, "broker_ids": [3, 2] }])].map(|replicas| {
-                let asked = serde_json::from_value(json!({ "topic_name": "t", "replicas_assignments": replicas }));
-                creatable(asked.unwrap()).unwrap().assignments
+                let body = serde_json::from_value(json!({ "topic_name": "t", "replicas_assignments": replicas }));
+                creatable(body.unwrap()).unwrap().assignments
             });
         assert_eq!(listed, [CreatableReplicaAssignment { partition_index: 1, broker_ids: vec![3, 2] }]);
         assert_eq!(by_number, listed);

@@ -210,7 +210,7 @@ impl Writer {
         }
         let mut written = self.producer.write(&topic, &new).await.into_iter().zip(new.iter().zip(sizes));
         memory.keep(held_before);
-        let answer = |problem: Option<Problem>| {
+        let result_of = |problem: Option<Problem>| {
             let (result, ((partition, _), (key, value))) = match problem {
                 Some(problem) => return Err(problem),
                 None => written.next().expect("there is a result for each record"),
@@ -226,11 +226,11 @@ impl Writer {
                 value,
             })
         };
-        problems.into_iter().map(answer).collect()
+        problems.into_iter().map(result_of).collect()
     }
 }
 
-/// A record that can be written, and what is told of it.
+/// A validated record, and the summaries of its key and value for the response.
 struct Read {
     partition: i32,
     record: NewRecord,
@@ -238,17 +238,17 @@ struct Read {
     value: Option<ProduceResponseData>,
 }
 
-fn read(mut asked: ProduceRequest, topic: &TopicImage, any: i32) -> Result<Read, Problem> {
+fn read(mut request: ProduceRequest, topic: &TopicImage, any: i32) -> Result<Read, Problem> {
     // Readers would prefer an id in a header to the prefix that encoding has added.
-    for (part, data) in [(Part::Key, &asked.key), (Part::Value, &asked.value)] {
-        if let (Some(headers), Some(ProduceRequestData { encoded: Some(_), .. })) = (&mut asked.headers, data) {
+    for (part, data) in [(Part::Key, &request.key), (Part::Value, &request.value)] {
+        if let (Some(headers), Some(ProduceRequestData { encoded: Some(_), .. })) = (&mut request.headers, data) {
             headers.items.retain(|header| header.name != part.header());
         }
     }
-    let Content { bytes: key, summary: key_summary } = content("key", asked.key)?;
-    let Content { bytes: value, summary: value_summary } = content("value", asked.value)?;
+    let Content { bytes: key, summary: key_summary } = content("key", request.key)?;
+    let Content { bytes: value, summary: value_summary } = content("value", request.value)?;
     let count = u32::try_from(topic.partitions.len()).expect("partition numbers are i32");
-    let partition = match (asked.partition_id, &key) {
+    let partition = match (request.partition_id, &key) {
         (Some(number), _) if topic.partition(number).is_none() => {
             let detail =
                 format!("partition_id: topic `{}` has no partition {number} (partition count: {count})", topic.name);
@@ -258,7 +258,7 @@ fn read(mut asked: ProduceRequest, topic: &TopicImage, any: i32) -> Result<Read,
         (None, Some(key)) => partition_of_key(key, count).cast_signed(),
         (None, None) => any,
     };
-    let timestamp = match &asked.timestamp {
+    let timestamp = match &request.timestamp {
         None => now_ms(),
         Some(text) => parse_rfc3339(text).filter(|ms| *ms >= 0).ok_or_else(|| {
             Problem::bad_request(format!(
@@ -270,10 +270,11 @@ fn read(mut asked: ProduceRequest, topic: &TopicImage, any: i32) -> Result<Read,
         Ok(value) => Ok((header.name, value)),
         Err(error) => Err(Problem::bad_request(format!("headers: `{}` is not valid base64: {error}", header.name))),
     };
-    if asked.headers.as_ref().is_some_and(|headers| headers.total > HEADERS_MAX) {
+    if request.headers.as_ref().is_some_and(|headers| headers.total > HEADERS_MAX) {
         return Err(Problem::bad_request(format!("headers: a record may have at most {HEADERS_MAX}")));
     }
-    let headers = asked.headers.into_iter().flat_map(|headers| headers.items).map(header).collect::<Result<_, _>>()?;
+    let headers =
+        request.headers.into_iter().flat_map(|headers| headers.items).map(header).collect::<Result<_, _>>()?;
     Ok(Read { partition, record: NewRecord { timestamp, key, value, headers }, key: key_summary, value: value_summary })
 }
 

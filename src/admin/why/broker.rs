@@ -68,7 +68,7 @@ pub fn broker(scene: &Scene, id: NodeId) -> Result<Why, Problem> {
     };
     let (waiting_for, what_to_do) = match () {
         () if healthy => (None, None),
-        () if is_undecidable.is_some() => (Some("the metadata quorum".to_owned()), scene.quorum_to_mend()),
+        () if is_undecidable.is_some() => (Some("the metadata quorum".to_owned()), scene.quorum_remedy()),
         () if broker.fenced && scene.image.is_drained(id) && !scene.voters.contains_key(&id) => {
             (None, Some(format!("broker {id} is drained: `rookery broker remove {id}` unregisters it")))
         }
@@ -82,17 +82,17 @@ pub fn broker(scene: &Scene, id: NodeId) -> Result<Why, Problem> {
         () if broker.fenced => (Some(format!("broker {id} to apply the metadata log up to its registration")), None),
         () if broker.shutting_down => (Some("partition leadership to move to other brokers".to_owned()), None),
         () if scene.accused(id).is_some() => {
-            (Some("the active controller to check whether the broker is down".to_owned()), scene.quorum_to_mend())
+            (Some("the active controller to check whether the broker is down".to_owned()), scene.quorum_remedy())
         }
         () => (None, Some(format!("check the disk and the server log of broker {id}"))),
     };
-    let what_to_do = scene.quorum_to_mend().or(what_to_do);
-    let mut answer = chain.answer(scene, format!("broker {id}"), summary, last);
+    let what_to_do = scene.quorum_remedy().or(what_to_do);
+    let mut explanation = chain.into_why(scene, format!("broker {id}"), summary, last);
     if healthy && scene.voters.get(&id) == Some(&VoterState::NoVote) {
-        answer.summary += "; but it has no vote in the metadata quorum: its metadata log was replaced";
-        return Ok(Why { what_to_do: Some(regain_vote(id)), ..answer });
+        explanation.summary += "; but it has no vote in the metadata quorum: its metadata log was replaced";
+        return Ok(Why { what_to_do: Some(regain_vote(id)), ..explanation });
     }
-    Ok(Why { healthy, waiting_for, what_to_do, ..answer })
+    Ok(Why { healthy, waiting_for, what_to_do, ..explanation })
 }
 
 /// What is wrong with a broker, each in a clause; nothing if it serves, or is not registered.
@@ -140,14 +140,14 @@ pub(super) fn troubles(scene: &Scene, broker: &BrokerRegistration, chain: &mut C
         troubles.push(format!("{accused}; it is not fenced"));
     }
     for directory in broker.record.directories.iter().filter(|d| d.state != DirectoryState::Online) {
-        let said = |event: &Event| match &event.what {
+        let is_relevant = |event: &Event| match &event.what {
             Happening::BrokerRegistered { id: of, directories, .. }
             | Happening::DirectoriesChanged { id: of, directories, .. } => {
                 *of == id && directories.listed.iter().any(|d| d.id == directory.id)
             }
             _ => false,
         };
-        if let Some(found) = scene.newest(said) {
+        if let Some(found) = scene.newest(is_relevant) {
             chain.event(found);
         }
         troubles.push(match directory.state {

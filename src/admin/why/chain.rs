@@ -119,7 +119,7 @@ impl Chain {
         }
     }
 
-    pub(super) fn answer(self, scene: &Scene, subject: String, summary: String, last: Option<Found<'_>>) -> Why {
+    pub(super) fn into_why(self, scene: &Scene, subject: String, summary: String, last: Option<Found<'_>>) -> Why {
         let mut times = self.times;
         let events = self.events.into_iter().map(|(number, text)| Reason {
             time: times.remove(&number),

@@ -6,6 +6,7 @@ use super::{Scene, Why};
 use crate::Problem;
 use crate::backlog::{Backlog, OVERDUE_MINUTES};
 use crate::positions::{Position, Positions};
+use crate::stalls::ClusterStalls;
 use rookery_base::text::escape;
 use rookery_client::ClientError;
 use rookery_client::group_description::{GroupDescription, GroupType};
@@ -16,12 +17,13 @@ use rookery_protocol::topics::GROUP_METADATA_TOPIC;
 use rookery_raft::ids::NodeId;
 use rookery_raft::shell;
 
-/// What is known of a group whose coordinator answers.
+/// What is known of a group whose coordinator responds.
 pub struct GroupState {
     /// Its members, and what they do.
     pub described: DescribedGroup,
-    /// How far it is.
+    /// Its committed offsets, and the ends of those partitions.
     pub positions: Result<Positions, ClientError>,
+    pub backlog: Backlog,
 }
 
 /// The leader of the partition a group's state is in: its coordinator. `None` while there is none.
@@ -75,17 +77,8 @@ fn is_beyond_end(at: &Position) -> bool {
     at.committed > at.end && at.end > 0
 }
 
-/// Why a group is as it is. Only its coordinator knows its members: `state` is what that said.
+/// Explains a group's state. Only its coordinator knows its members: `state` is from its response.
 pub fn group(scene: &Scene, id: &str, state: Result<GroupState, ClientError>) -> Result<Why, Problem> {
-    group_with_backlog(scene, id, state.map(|state| (state, Backlog::default())))
-}
-
-/// [`group`], also considering the records that committed offsets do not account for.
-pub fn group_with_backlog(
-    scene: &Scene,
-    id: &str,
-    state: Result<(GroupState, Backlog), ClientError>,
-) -> Result<Why, Problem> {
     let Some(topic) = scene.image.topics.by_name(GROUP_METADATA_TOPIC) else {
         let why = format!(
             "there is no group `{id}`: {GROUP_METADATA_TOPIC} does not exist, because no client has used a \
@@ -95,7 +88,7 @@ pub fn group_with_backlog(
     };
     let number = partition_of(id, i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX));
     let place = format!("its state is in {GROUP_METADATA_TOPIC}-{number}");
-    let below = partition(scene, GROUP_METADATA_TOPIC, number)?;
+    let below = partition(scene, GROUP_METADATA_TOPIC, number, &ClusterStalls::default())?;
     let subject = format!("group {}", escape(id));
     let Some(coordinator) = coordinator(scene, number) else {
         let summary = format!("no coordinator: {place}, which has no leader; {}", below.summary);
@@ -121,7 +114,7 @@ pub fn group_with_backlog(
             Some(_) => (false, format!("its coordinator returned an error: {error}"), None),
             None => (false, format!("its coordinator does not respond: {error}"), None),
         },
-        Ok((GroupState { described, positions }, backlog)) => match described.group_state.as_str() {
+        Ok(GroupState { described, positions, backlog }) => match described.group_state.as_str() {
             "Dead" => return unknown(),
             "PreparingRebalance" => (false, "it is rebalancing".to_owned(), Some("every member to rejoin")),
             "CompletingRebalance" => {
@@ -163,9 +156,9 @@ pub fn group_with_backlog(
             }
         },
     };
-    let what_to_do = state.as_ref().ok().and_then(|(state, _)| rewind(id, state.positions.as_ref().ok()?));
-    let members = state.map(|(state, _)| state.described.members).unwrap_or_default();
-    let said = match members.len() {
+    let what_to_do = state.as_ref().ok().and_then(|state| rewind(id, state.positions.as_ref().ok()?));
+    let members = state.map(|state| state.described.members).unwrap_or_default();
+    let description = match members.len() {
         0 => format!("{how}; coordinated by broker {coordinator}: {place}"),
         count => format!("{how}; {count} members; coordinated by broker {coordinator}: {place}"),
     };
@@ -173,11 +166,11 @@ pub fn group_with_backlog(
     let p = topic.partition(number).expect("it was found");
     let below = (!serves(scene, GROUP_METADATA_TOPIC, p)).then_some(below);
     let (healthy, summary) = match &below {
-        Some(below) => (false, format!("{said}; {}", below.summary)),
-        None if healthy => (true, format!("{label}: {said}")),
-        None => (false, said),
+        Some(below) => (false, format!("{description}; {}", below.summary)),
+        None if healthy => (true, format!("{label}: {description}")),
+        None => (false, description),
     };
-    let members = members.iter().take(MEMBERS_SAID).map(|member| super::Reason {
+    let members = members.iter().take(MEMBERS_LISTED_MAX).map(|member| super::Reason {
         time: None,
         event: None,
         text: format!(
@@ -188,12 +181,12 @@ pub fn group_with_backlog(
         ),
     });
     let waiting_for = waiting_for.map(str::to_owned);
-    let answer = match below {
+    let explanation = match below {
         Some(below) => Why { subject, waiting_for: waiting_for.or(below.waiting_for.clone()), ..below },
-        None => Why { waiting_for, what_to_do, ..Chain::default().answer(scene, subject, String::new(), None) },
+        None => Why { waiting_for, what_to_do, ..Chain::default().into_why(scene, subject, String::new(), None) },
     };
-    let because = answer.because.into_iter().chain(members).collect();
-    Ok(Why { healthy, summary, because, ..answer })
+    let because = explanation.because.into_iter().chain(members).collect();
+    Ok(Why { healthy, summary, because, ..explanation })
 }
 
 /// The type of a group that is not classic, and the members that hold up its rebalance.
@@ -207,11 +200,11 @@ pub fn group_protocol(group: &GroupDescription) -> impl Iterator<Item = super::R
         GroupType::Streams => Some("the group uses the streams protocol (KIP-1071)"),
         GroupType::Share => Some("the group is a share group (KIP-932)"),
     };
-    let behind = group.members_behind.iter().take(MEMBERS_SAID);
+    let behind = group.members_behind.iter().take(MEMBERS_LISTED_MAX);
     let behind =
         behind.map(|id| format!("member {} is away or has not acknowledged the latest assignment", escape(id)));
     protocol.map(str::to_owned).into_iter().chain(behind).map(|text| super::Reason { time: None, event: None, text })
 }
 
 /// The maximum number of members that are listed.
-const MEMBERS_SAID: usize = 20;
+const MEMBERS_LISTED_MAX: usize = 20;

@@ -15,11 +15,9 @@ pub(crate) mod routes;
 mod share_group;
 mod tiering;
 
-pub use broker::{broker, broker_troubles};
-pub use group::{GroupState, group};
-pub(super) use group::{group_protocol, group_with_backlog};
-pub use partition::partition;
-pub(super) use partition::partition_with_stalls;
+pub(super) use broker::{broker, broker_troubles};
+pub(super) use group::{GroupState, group, group_protocol};
+pub(super) use partition::partition;
 pub use rookery_api::{Reason, Why};
 pub(super) use share_group::share_group;
 
@@ -32,16 +30,16 @@ use rookery_raft::image::{MetadataImage, PartitionRegistration};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// What a node knows when it is asked.
+/// What a node knows at the time of a request.
 #[derive(Debug, Clone)]
 pub struct Scene {
-    /// Who answers.
+    /// The responding node.
     pub node: NodeId,
     /// The metadata it has applied.
     pub image: Arc<MetadataImage>,
     /// The active controller, if it knows one.
     pub controller: Option<NodeId>,
-    /// How each voter answers; empty where they are not known.
+    /// The result of probing each voter; empty if the voters are unknown.
     pub voters: BTreeMap<NodeId, VoterState>,
     /// The liveness of other nodes according to gossip; a broker that fails a probe is suspect.
     pub liveness: BTreeMap<NodeId, Liveness>,
@@ -91,7 +89,7 @@ impl Scene {
     }
 
     /// What to do where nothing can be decided.
-    fn quorum_to_mend(&self) -> Option<String> {
+    fn quorum_remedy(&self) -> Option<String> {
         if self.has_lost_majority() {
             return Some(format!("{REGAIN_MAJORITY}; `rookery quorum status` shows which voters are missing"));
         }

@@ -13,18 +13,8 @@ use rookery_raft::image::events::{Event, Happening, PartitionChangeKind};
 use rookery_raft::record::{FeatureLevel, Finding, LeaderRecoveryState, PartitionRegistration};
 use rookery_raft::shell;
 
-/// Why a partition is as it is.
-pub fn partition(scene: &Scene, topic: &str, number: i32) -> Result<Why, Problem> {
-    partition_with_stalls(scene, topic, number, &ClusterStalls::default())
-}
-
-/// The same, but a stalled replica is not said to be catching up.
-pub(crate) fn partition_with_stalls(
-    scene: &Scene,
-    topic: &str,
-    number: i32,
-    stalls: &ClusterStalls,
-) -> Result<Why, Problem> {
+/// Explains a partition's state. A replica that `stalls` names is not reported as catching up.
+pub(crate) fn partition(scene: &Scene, topic: &str, number: i32, stalls: &ClusterStalls) -> Result<Why, Problem> {
     let image = &scene.image;
     let found = image.topics.by_name(topic);
     let found = found.ok_or_else(|| Problem::not_found(format!("there is no topic `{topic}`")))?;
@@ -33,8 +23,9 @@ pub(crate) fn partition_with_stalls(
         Problem::not_found(format!("topic {topic} has no partition {number} (valid range: 0 to {})", count - 1))
     })?;
     let stalled = stalls.stalled_replicas(TopicIdPartition { topic_id: found.id, partition: number }, p);
-    let asked = Asked { scene, topic, number, p, stalled, min_isr: image.min_isr(topic, p.replication_factor()) };
-    Ok(if p.has_leader() { asked.with_leader() } else { asked.without_leader() })
+    let diagnosis =
+        Diagnosis { scene, topic, number, p, stalled, min_isr: image.min_isr(topic, p.replication_factor()) };
+    Ok(if p.has_leader() { diagnosis.with_leader() } else { diagnosis.without_leader() })
 }
 
 /// Whether it takes records with `acks=all`, as far as is known here.
@@ -45,7 +36,8 @@ pub(super) fn serves(scene: &Scene, topic: &str, p: &PartitionRegistration) -> b
     p.has_leader() && in_sync && can_write && scene.accused(p.leader).is_none() && scene.unconfirmed(p).is_none()
 }
 
-struct Asked<'s> {
+/// The partition that is being explained, and what is known about it.
+struct Diagnosis<'s> {
     scene: &'s Scene,
     topic: &'s str,
     number: i32,
@@ -54,7 +46,7 @@ struct Asked<'s> {
     min_isr: usize,
 }
 
-impl Asked<'_> {
+impl Diagnosis<'_> {
     fn subject(&self) -> String {
         format!("partition {}-{}", self.topic, self.number)
     }
@@ -126,14 +118,14 @@ impl Asked<'_> {
         let holders: Vec<NodeId> = p.isr.iter().chain(&p.elr).copied().collect();
         let troubles: Vec<String> = holders.iter().filter_map(|id| self.trouble(&mut chain, *id)).collect();
         chain.undecided(scene, holders.iter().copied());
-        let mut said = vec![format!("leader none: ISR was {}", set(&was))];
+        let mut clauses = vec![format!("leader none: ISR was {}", set(&was))];
         let others = p.replicas.iter().any(|id| !holders.contains(id));
         let unclean =
             format!("`{}`", shell::command("rookery topic elect {} {} --unclean", &[&self.topic, &self.number]));
         let is_lost = |id: &&NodeId| self.p.directory_of(**id) == Some(DirectoryId::LOST);
         let (given_up, rest): (Vec<NodeId>, Vec<NodeId>) = p.replicas.iter().partition(is_lost);
         for replica in &given_up {
-            said.extend(self.trouble(&mut chain, *replica));
+            clauses.extend(self.trouble(&mut chain, *replica));
         }
         let can_lead = |id: &NodeId| {
             let broker = scene.image.cluster.broker(*id).zip(p.directory_of(*id));
@@ -149,7 +141,7 @@ impl Asked<'_> {
                 true => "after a quorum recovery, no replica is known to have all committed records",
                 false => "no remaining replica has all committed records: the replicas lost data or their disks",
             });
-            said.push("no remaining replica has all committed records".to_owned());
+            clauses.push("no remaining replica has all committed records".to_owned());
             let lost = format!("{unclean} elects a remaining replica, which loses committed records");
             let lost = match given_up.is_empty() {
                 true if absent.is_empty() => lost,
@@ -176,7 +168,7 @@ impl Asked<'_> {
             };
             (waiting_for, lost)
         } else if self.compares_logs() && holders.iter().any(can_lead) {
-            said.push("the controller compares the replicas' logs, in case a disk was rolled back".to_owned());
+            clauses.push("the controller compares the replicas' logs, in case a disk was rolled back".to_owned());
             let brokers = set(if absent.is_empty() { &rest } else { &absent });
             let advice = format!(
                 "wait: the election takes up to {} s if a broker is down, and {} s if one is starting",
@@ -203,21 +195,21 @@ impl Asked<'_> {
             (format!("{names}{or_unclean}"), format!("bring {names} back{alternative}"))
         };
         if troubles.is_empty() && !holders.is_empty() {
-            said.push(scene.undecidable().unwrap_or("an election is pending").to_owned());
+            clauses.push(scene.undecidable().unwrap_or("an election is pending").to_owned());
         }
-        said.extend(troubles);
-        said.push(format!("waiting for {waiting_for}"));
-        let answer = chain.answer(scene, self.subject(), said.join("; "), self.last());
-        Why { waiting_for: Some(waiting_for), what_to_do: scene.quorum_to_mend().or(Some(what_to_do)), ..answer }
+        clauses.extend(troubles);
+        clauses.push(format!("waiting for {waiting_for}"));
+        let explanation = chain.into_why(scene, self.subject(), clauses.join("; "), self.last());
+        Why { waiting_for: Some(waiting_for), what_to_do: scene.quorum_remedy().or(Some(what_to_do)), ..explanation }
     }
 
     /// Where its replicas move, what holds that up, and what it waits for.
-    fn moving(&self, chain: &mut Chain, said: &mut Vec<String>, waiting: &mut Vec<String>) -> String {
+    fn moving(&self, chain: &mut Chain, clauses: &mut Vec<String>, waiting: &mut Vec<String>) -> String {
         let p = self.p;
         for replica in p.adding.iter().copied().filter(|id| !p.isr.contains(id)) {
             waiting.push(match self.trouble(chain, replica) {
                 Some(trouble) => {
-                    said.push(format!("the reassignment is blocked: {trouble}"));
+                    clauses.push(format!("the reassignment is blocked: {trouble}"));
                     format!("broker {replica} to come back and copy the log")
                 }
                 None => format!("broker {replica} to copy the log"),
@@ -229,10 +221,10 @@ impl Asked<'_> {
     fn with_leader(&self) -> Why {
         let (scene, p) = (self.scene, self.p);
         let mut chain = Chain::default();
-        let mut said = Vec::new();
+        let mut clauses = Vec::new();
         let unrecovered = p.recovery_state == LeaderRecoveryState::Recovering;
         if unrecovered {
-            said.push("its leader was elected UNCLEANLY: committed records may be lost".to_owned());
+            clauses.push("its leader was elected UNCLEANLY: committed records may be lost".to_owned());
         }
         // Also once all is well again: it is why records are missing.
         if let Some(found) = self.newest(|kind, _| kind == PartitionChangeKind::UncleanLeader) {
@@ -250,16 +242,16 @@ impl Asked<'_> {
             }
             match self.trouble(&mut chain, replica) {
                 Some(trouble) => {
-                    said.push(trouble);
+                    clauses.push(trouble);
                     waiting.push(format!("broker {replica} to come back and catch up"));
                 }
                 None if scene.image.cluster.excludes_slow_replica(p, replica, &p.isr, self.min_isr) => {
-                    said.push(format!("broker {replica} stays out of the ISR because its disk is slow"));
+                    clauses.push(format!("broker {replica} stays out of the ISR because its disk is slow"));
                     waiting.push(format!("the disk of broker {replica} to recover"));
                 }
                 None => {
                     let state = if self.stalled.contains(&replica) { "stalled" } else { "catching up" };
-                    said.push(format!("broker {replica} is out of sync and {state}"));
+                    clauses.push(format!("broker {replica} is out of sync and {state}"));
                     waiting.push(format!("broker {replica} to catch up"));
                 }
             }
@@ -271,28 +263,29 @@ impl Asked<'_> {
                 p.replicas.len(),
                 self.min_isr
             ));
-            said.push("below min.insync.replicas: writes with acks=all are refused".to_owned());
+            clauses.push("below min.insync.replicas: writes with acks=all are refused".to_owned());
         }
         // A fenced or unregistered broker loses its leadership, but a suspected one keeps it.
         if let Some(accused) = scene.accused(p.leader) {
-            said.push(format!("{accused}, and it is still the leader"));
+            clauses.push(format!("{accused}, and it is still the leader"));
             waiting.push("the active controller to check whether the broker is down".to_owned());
         }
         if let Some((found, finding)) = scene.bad_disk(p.leader) {
             chain.event(found);
-            said.push(format!("its leader {finding}"));
+            clauses.push(format!("its leader {finding}"));
         }
         for follower in p.isr.iter().filter(|id| **id != p.leader) {
-            said.extend(scene.accused(*follower).map(|evidence| format!("{evidence}, and it is still in the ISR")));
+            clauses.extend(scene.accused(*follower).map(|evidence| format!("{evidence}, and it is still in the ISR")));
         }
-        said.extend(scene.unconfirmed(p));
-        let moving = if p.is_reassigning() { self.moving(&mut chain, &mut said, &mut waiting) } else { String::new() };
-        let healthy = said.is_empty() && scene.undecidable().is_none();
+        clauses.extend(scene.unconfirmed(p));
+        let moving =
+            if p.is_reassigning() { self.moving(&mut chain, &mut clauses, &mut waiting) } else { String::new() };
+        let healthy = clauses.is_empty() && scene.undecidable().is_none();
         if !healthy {
             chain.undecided(scene, p.isr.iter().copied());
         }
-        if said.is_empty() {
-            said.extend(scene.undecidable().map(str::to_owned));
+        if clauses.is_empty() {
+            clauses.extend(scene.undecidable().map(str::to_owned));
         }
         let state = format!(
             "leader {} (epoch {}), in sync {} of {}{moving}",
@@ -307,7 +300,7 @@ impl Asked<'_> {
             && !scene.image.cluster.has_slow_disk(preferred)
             && scene.bad_disk(preferred).is_none();
         let summary = match () {
-            () if !healthy => format!("{state}; {}", said.join("; ")),
+            () if !healthy => format!("{state}; {}", clauses.join("; ")),
             () if p.leader != preferred && !can_return => {
                 format!("healthy: {state}; preferred replica {preferred} cannot lead now")
             }
@@ -324,9 +317,9 @@ impl Asked<'_> {
         let fenced = |id: &NodeId| scene.image.cluster.broker(*id).is_none_or(|b| b.fenced);
         let missing: Vec<String> = p.target().into_iter().filter(fenced).map(|id| format!("broker {id}")).collect();
         let what_to_do = (!missing.is_empty()).then(|| format!("bring {} back", missing.join(" and ")));
-        let what_to_do = scene.quorum_to_mend().or(what_to_do);
+        let what_to_do = scene.quorum_remedy().or(what_to_do);
         let waiting_for = (!waiting.is_empty()).then(|| waiting.join(", "));
-        let answer = chain.answer(scene, self.subject(), summary, self.last());
-        Why { healthy, waiting_for, what_to_do, ..answer }
+        let explanation = chain.into_why(scene, self.subject(), summary, self.last());
+        Why { healthy, waiting_for, what_to_do, ..explanation }
     }
 }

@@ -27,7 +27,7 @@ use tokio::time::timeout;
 use utoipa_axum::router::OpenApiRouter;
 
 /// Limits each request to the coordinator, which may itself be why the group is stuck.
-const ANSWER_MAX: Duration = Duration::from_secs(5);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub fn routes() -> OpenApiRouter<Api> {
     OpenApiRouter::default()
@@ -72,7 +72,7 @@ async fn why_partition(caller: Caller, Path((topic, partition)): Path<(String, S
         TopicInMirror::find(&caller, &topic),
         why::tiering::partition_status(&caller, &topic, partition)
     );
-    let mut why = why::partition_with_stalls(&scene, &topic, partition, &stalls)?;
+    let mut why = why::partition(&scene, &topic, partition, &stalls)?;
     if let Some(mirrored) = mirrored {
         mirrored.explain(&mut why);
     }
@@ -117,7 +117,7 @@ async fn why_group(State(api): State<Api>, caller: Caller, Path(id): Path<String
     let kafka = caller.kafka().without_retries();
     let (scene, described, stalls) = tokio::join!(
         visible_scene(&caller),
-        soon(kafka.describe_group(&id)),
+        with_timeout(kafka.describe_group(&id)),
         ClusterStalls::of_coordinator(&caller, &id)
     );
     let (_, group) = match described {
@@ -127,18 +127,18 @@ async fn why_group(State(api): State<Api>, caller: Caller, Path(id): Path<String
     if group.group_type == GroupType::Share {
         return Ok(dated(&caller, stalls.explain(why::share_group(&api, &caller, &scene, &group).await?)));
     }
-    let (state, backlog) = group_state(&caller, &kafka, &group).await;
+    let state = group_state(&caller, &kafka, &group).await;
     let mut partitions: BTreeSet<_> = group.assignments.values().flatten().cloned().collect();
     partitions.extend(state.positions.iter().flatten().map(|(id, _)| id.clone()));
     let blocking = blocking::in_partitions(caller.kafka(), Vec::from_iter(partitions)).await;
-    let mut why = why::group_with_backlog(&scene, &id, Ok((state, backlog)))?;
+    let mut why = why::group(&scene, &id, Ok(state))?;
     why.because.extend(why::group_protocol(&group));
     Ok(dated(&caller, explanation::explain(&blocking, stalls.explain(why))))
 }
 
-async fn group_state(caller: &Caller, kafka: &Kafka, group: &GroupDescription) -> (GroupState, Backlog) {
+async fn group_state(caller: &Caller, kafka: &Kafka, group: &GroupDescription) -> GroupState {
     let mut backlog = Backlog::default();
-    let mut positions = soon(async {
+    let mut positions = with_timeout(async {
         let mut positions = positions(kafka, &group.common.group_id).await?;
         skip_markers(kafka, &mut positions).await?;
         backlog = Backlog::fetch(kafka, group, &positions).await?;
@@ -155,10 +155,10 @@ async fn group_state(caller: &Caller, kafka: &Kafka, group: &GroupDescription) -
             positions = Err(ClientError::Interrupted("the age of the unread records is unknown".to_owned()));
         }
     }
-    (GroupState { described: group.common.clone(), positions }, backlog)
+    GroupState { described: group.common.clone(), positions, backlog }
 }
 
-async fn soon<T>(asked: impl Future<Output = Result<T, ClientError>>) -> Result<T, ClientError> {
-    let silent = |_| Err(ClientError::Interrupted(format!("no response within {} s", ANSWER_MAX.as_secs())));
-    timeout(ANSWER_MAX, asked).await.unwrap_or_else(silent)
+async fn with_timeout<T>(request: impl Future<Output = Result<T, ClientError>>) -> Result<T, ClientError> {
+    let silent = |_| Err(ClientError::Interrupted(format!("no response within {} s", RESPONSE_TIMEOUT.as_secs())));
+    timeout(RESPONSE_TIMEOUT, request).await.unwrap_or_else(silent)
 }

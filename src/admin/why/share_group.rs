@@ -95,7 +95,7 @@ fn explain(scene: &Scene, group: &GroupDescription, partitions: &[PartitionFacts
     if queues::dead_letter_topic(&scene.image, &group.common.group_id).is_none() {
         chain.now("the group has no dead-letter topic, so it discards rejected and exhausted records");
     }
-    let why = chain.answer(scene, format!("share group {}", escape(&group.common.group_id)), summary, None);
+    let why = chain.into_why(scene, format!("share group {}", escape(&group.common.group_id)), summary, None);
     let what_to_do = trouble.map(|(_, trouble)| trouble.remedy).or(risk.map(|_| queues::RETENTION_REMEDY.to_owned()));
     Why { healthy: what_to_do.is_none(), what_to_do, ..why }
 }

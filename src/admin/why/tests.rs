@@ -1,6 +1,7 @@
 use super::*;
 use crate::backlog::Backlog;
 use crate::positions::Position;
+use crate::stalls::ClusterStalls;
 use crate::tests::AsScene;
 use rookery_client::ClientError;
 use rookery_coordinator::group::partition_of;
@@ -25,7 +26,7 @@ fn a_partition_whose_only_replica_was_killed() {
     scenario.create("t", &[2]);
     scenario.now += Duration::from_secs(7);
     scenario.kill(2);
-    let why = partition(&scenario.scene(&[(2, Liveness::Down)]), "t", 0).unwrap();
+    let why = partition(&scenario.scene(&[(2, Liveness::Down)]), "t", 0, &ClusterStalls::default()).unwrap();
     let because = "its connection closed and its port refuses connections";
     assert_eq!(
         why.summary,
@@ -47,7 +48,7 @@ fn a_partition_whose_only_replica_was_killed() {
     assert_eq!(why.because[0].time.as_deref(), Some("1970-01-01T12:00:07.000Z"));
     // When the broker returns, the partition is healthy again.
     scenario.start(2);
-    let why = partition(&scenario.scene(&[(2, Liveness::Alive)]), "t", 0).unwrap();
+    let why = partition(&scenario.scene(&[(2, Liveness::Alive)]), "t", 0, &ClusterStalls::default()).unwrap();
     assert_eq!((why.healthy, why.summary.as_str()), (true, "healthy: leader 2 (epoch 2), in sync {2} of {2}"));
     assert_eq!(why.last_event.map(|event| event.kind), Some("leader_elected"));
 }
@@ -58,7 +59,7 @@ fn a_partition_that_waits_for_the_right_one_of_two() {
     scenario.create("t", &[2, 3]);
     scenario.alter_isr("t", &[2]);
     scenario.kill(2);
-    let why = partition(&scenario.scene(&[]), "t", 0).unwrap();
+    let why = partition(&scenario.scene(&[]), "t", 0, &ClusterStalls::default()).unwrap();
     // Both are needed by min.insync.replicas, so nothing was committed without broker 3: it leads.
     assert!(why.summary.starts_with("leader 3 (epoch 1), in sync {3} of {2, 3}; broker 2 fenced"), "{}", why.summary);
     assert!(why.summary.ends_with("writes with acks=all are refused"), "{}", why.summary);
@@ -70,7 +71,7 @@ fn a_partition_that_waits_for_the_right_one_of_two() {
     scenario.alter_isr("three", &[1, 3]);
     scenario.alter_isr("three", &[1, 3, 2]);
     scenario.alter_isr("three", &[1, 3]);
-    let why = partition(&scenario.scene(&[]), "three", 0).unwrap();
+    let why = partition(&scenario.scene(&[]), "three", 0, &ClusterStalls::default()).unwrap();
     let state = "leader 1 (epoch 0), in sync {1, 3} of {1, 2, 3}";
     assert_eq!(why.summary, format!("{state}; broker 2 is out of sync and catching up"));
     assert!(texts(&why).contains("three-0 ISR {1, 3, 2} → {1, 3}, because leader 1 requested it"), "{}", texts(&why));
@@ -82,16 +83,16 @@ fn data_that_is_lost_and_an_unclean_election_are_said_loudly() {
     scenario.create("t", &[2]);
     scenario.kill(2);
     scenario.register(2, DirectoryState::LogLost);
-    let while_fenced = partition(&scenario.scene(&[]), "t", 0).unwrap().what_to_do.unwrap();
+    let while_fenced = partition(&scenario.scene(&[]), "t", 0, &ClusterStalls::default()).unwrap().what_to_do.unwrap();
     assert!(while_fenced.starts_with("start brokers {2}"), "{while_fenced}");
     scenario.beat(2, false);
-    let why = partition(&scenario.scene(&[]), "t", 0).unwrap();
+    let why = partition(&scenario.scene(&[]), "t", 0, &ClusterStalls::default()).unwrap();
     assert!(why.summary.contains("no remaining replica has all committed records"), "{}", why.summary);
     assert_eq!(why.waiting_for.as_deref(), Some("an unclean election"));
     let to_do = why.what_to_do.unwrap();
     assert!(to_do.starts_with("`rookery topic elect t 0 --unclean` elects a remaining replica"), "{to_do}");
     scenario.elect_uncleanly();
-    let why = partition(&scenario.scene(&[]), "t", 0).unwrap();
+    let why = partition(&scenario.scene(&[]), "t", 0, &ClusterStalls::default()).unwrap();
     assert!(!why.healthy && why.summary.contains("elected UNCLEANLY"), "{}", why.summary);
     assert!(texts(&why).contains("committed records may be LOST"), "{}", texts(&why));
     let why = broker(&scenario.scene(&[]), NodeId(2)).unwrap();
@@ -106,7 +107,7 @@ fn what_to_do_names_the_command_that_does_it() {
         scenario.kill(id);
     }
     scenario.start(1);
-    let why = partition(&scenario.scene(&[]), "t", 0).unwrap();
+    let why = partition(&scenario.scene(&[]), "t", 0, &ClusterStalls::default()).unwrap();
     assert_eq!(why.waiting_for.as_deref(), Some("broker 3 or broker 2, or an unclean election"));
     let to_do = why.what_to_do.unwrap();
     assert!(to_do.starts_with("bring broker 3 or broker 2 back; "), "{to_do}");
@@ -116,7 +117,7 @@ fn what_to_do_names_the_command_that_does_it() {
     }
     scenario.alter_isr("t", &[2, 1]);
     scenario.alter_isr("t", &[2, 1, 3]);
-    let why = partition(&scenario.scene(&[]), "t", 0).unwrap();
+    let why = partition(&scenario.scene(&[]), "t", 0, &ClusterStalls::default()).unwrap();
     let by_hand =
         "leadership returns to preferred replica 1 at the next leader rebalance, or with `rookery topic elect t 0`";
     assert!(why.healthy && why.summary.ends_with(by_hand), "{}", why.summary);
@@ -127,17 +128,17 @@ fn a_leader_that_nobody_can_depose_yet() {
     let mut scenario = Scenario::with_brokers(3);
     scenario.create("t", &[2, 3]);
     let mut scene = scenario.scene(&[(2, Liveness::Down)]);
-    let why = partition(&scene, "t", 0).unwrap();
+    let why = partition(&scene, "t", 0, &ClusterStalls::default()).unwrap();
     assert!(
         !why.healthy && why.summary.contains("reports broker 2 down, and it is still the leader"),
         "{}",
         why.summary
     );
     scene.voters.extend([2, 3].map(|id| (NodeId(id), VoterState::NoVote)));
-    let why = partition(&scene, "t", 0).unwrap();
+    let why = partition(&scene, "t", 0, &ClusterStalls::default()).unwrap();
     assert!(texts(&why).contains("the metadata quorum has no majority"), "{}", texts(&why));
     scene.liveness.clear();
-    assert!(!partition(&scene, "t", 0).unwrap().healthy);
+    assert!(!partition(&scene, "t", 0, &ClusterStalls::default()).unwrap().healthy);
 }
 
 /// Each of them said "serves", and none did.
@@ -154,9 +155,12 @@ fn leaders_that_nobody_confirms_do_not_serve() {
     let why = broker(&scene, NodeId(1)).unwrap();
     assert!(why.summary.contains("broker 1 cannot serve 1 of the 2 partitions that it leads"), "{}", why.summary);
     assert!(why.what_to_do.unwrap().starts_with("start more voters"));
-    let why = partition(&scene, "t", 0).unwrap();
+    let why = partition(&scene, "t", 0, &ClusterStalls::default()).unwrap();
     assert!(why.summary.contains("cannot serve") && why.summary.ends_with("replicas {2, 3} do not respond"), "{why:?}");
-    assert!(!partition(&scene, "lonely", 0).unwrap().summary.contains("cannot serve"), "it needs nobody");
+    assert!(
+        !partition(&scene, "lonely", 0, &ClusterStalls::default()).unwrap().summary.contains("cannot serve"),
+        "it needs nobody"
+    );
 }
 
 #[test]
@@ -189,7 +193,7 @@ fn a_broker_through_its_life() {
     scenario.ask(ControllerRequest::UnregisterBroker { id: NodeId(2) });
     let problem = broker(&scenario.scene(&[]), NodeId(2)).unwrap_err();
     assert_eq!((problem.status, problem.detail.contains("an operator unregistered it")), (404, true), "{problem:?}");
-    let of_partition = partition(&scenario.scene(&[]), "t", 0).unwrap();
+    let of_partition = partition(&scenario.scene(&[]), "t", 0, &ClusterStalls::default()).unwrap();
     assert!(of_partition.summary.contains("broker 2 is not registered"), "{}", of_partition.summary);
 }
 
@@ -215,7 +219,7 @@ fn lagging(state: &str, lags: &[i64]) -> Result<GroupState, ClientError> {
         (TopicPartition { topic: "t".into(), partition }, Position { committed: 7, end: 7 + lag })
     };
     let described = DescribedGroup { group_state: state.into(), ..Default::default() };
-    Ok(GroupState { described, positions: Ok((0..).zip(lags).map(position).collect()) })
+    Ok(GroupState { described, positions: Ok((0..).zip(lags).map(position).collect()), backlog: Backlog::default() })
 }
 
 fn create_group_topic(scenario: &mut Scenario) {
@@ -295,11 +299,11 @@ fn what_is_well_says_so_and_what_is_unknown_is_not_found() {
     let mut scenario = Scenario::with_brokers(3);
     scenario.create("t", &[2, 1]);
     let scene = scenario.scene(&[]);
-    let why = partition(&scene, "t", 0).unwrap();
+    let why = partition(&scene, "t", 0, &ClusterStalls::default()).unwrap();
     assert_eq!((why.healthy, why.because.len()), (true, 0));
     assert_eq!(why.last_event.map(|event| event.kind), Some("topics_created"));
-    assert_eq!(partition(&scene, "t", 1).unwrap_err().status, 404);
-    assert_eq!(partition(&scene, "x", 0).unwrap_err().status, 404);
+    assert_eq!(partition(&scene, "t", 1, &ClusterStalls::default()).unwrap_err().status, 404);
+    assert_eq!(partition(&scene, "x", 0, &ClusterStalls::default()).unwrap_err().status, 404);
     assert_eq!(broker(&scene, NodeId(9)).unwrap_err().status, 404);
 }
 
@@ -312,7 +316,7 @@ fn the_last_node_does_not_report_dead_brokers_as_serving() {
     let why = broker(&scene, NodeId(2)).unwrap();
     assert_eq!(why.summary, "broker 2 does not respond to node 1; it is not fenced");
     assert!(why.what_to_do.unwrap().starts_with("start more voters"));
-    assert!(partition(&scene, "t", 0).unwrap().summary.contains("cannot serve"));
+    assert!(partition(&scene, "t", 0, &ClusterStalls::default()).unwrap().summary.contains("cannot serve"));
 }
 
 #[test]
@@ -325,9 +329,9 @@ fn a_reassignment_to_a_dead_broker_is_reported() {
     }];
     let request = AlterPartitionReassignmentsRequest { partitions, allow_replication_factor_change: false };
     scenario.ask(ControllerRequest::AlterPartitionReassignments(request));
-    assert!(partition(&scenario.scene(&[]), "t", 0).unwrap().healthy);
+    assert!(partition(&scenario.scene(&[]), "t", 0, &ClusterStalls::default()).unwrap().healthy);
     scenario.kill(3);
-    let why = partition(&scenario.scene(&[]), "t", 0).unwrap();
+    let why = partition(&scenario.scene(&[]), "t", 0, &ClusterStalls::default()).unwrap();
     assert!(!why.healthy && why.summary.contains("the reassignment is blocked: broker 3 fenced"), "{why:?}");
 }
 
@@ -347,7 +351,7 @@ fn an_unclean_election_is_still_reported_once_its_leader_serves() {
     scenario.start(1);
     scenario.elect_uncleanly();
     scenario.alter_isr("t", &[1]);
-    let why = partition(&scenario.scene(&[]), "t", 0).unwrap();
+    let why = partition(&scenario.scene(&[]), "t", 0, &ClusterStalls::default()).unwrap();
     assert!(!why.summary.contains("UNCLEANLY") && texts(&why).contains("committed records may be LOST"), "{why:?}");
 }
 
@@ -364,7 +368,7 @@ fn uncommitted_partitions_old_records_and_offsets_beyond_the_end_make_a_group_un
         (lagging("Stable", &[9]), Backlog { lag_seconds: 400, ..Default::default() }, "has waited for 6 minutes"),
         (lagging("Stable", &[-2]), Backlog::default(), "committed offset 7 is beyond the end of t-0 (5)"),
     ] {
-        let why = group_with_backlog(&scenario.scene(&[]), "g", Ok((state.unwrap(), backlog))).unwrap();
+        let why = group(&scenario.scene(&[]), "g", Ok(GroupState { backlog, ..state.unwrap() })).unwrap();
         assert!(!why.healthy && why.summary.starts_with("lagging: ") && why.summary.contains(expected), "{why:?}");
         let rewinds = why.what_to_do.is_some_and(|text| text.contains("group reset g t --partition 0 --to earliest`"));
         assert_eq!(rewinds, expected.contains("beyond the end"));
@@ -375,7 +379,7 @@ fn uncommitted_partitions_old_records_and_offsets_beyond_the_end_make_a_group_un
 fn a_partition_with_a_dead_follower_in_its_isr_is_not_healthy() {
     let mut scenario = Scenario::with_brokers(3);
     scenario.create("t", &[1, 2, 3]);
-    let why = partition(&scenario.scene(&[(3, Liveness::Down)]), "t", 0).unwrap();
+    let why = partition(&scenario.scene(&[(3, Liveness::Down)]), "t", 0, &ClusterStalls::default()).unwrap();
     assert!(!why.healthy && why.summary.ends_with("broker 3 down, and it is still in the ISR"), "{why:?}");
 }
 

@@ -48,7 +48,7 @@ pub(super) fn cluster(scene: &Scene, status: Option<&TieringStatus>) -> Why {
     Why {
         healthy: problems.is_empty(),
         what_to_do: (!remedies.is_empty()).then(|| remedies.join("; ")),
-        ..chain.answer(scene, "tiered storage".to_owned(), summary, None)
+        ..chain.into_why(scene, "tiered storage".to_owned(), summary, None)
     }
 }
 

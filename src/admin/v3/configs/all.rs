@@ -100,7 +100,7 @@ async fn list_configs_of_all_topics(scope: Scope, page: Page) -> Result<Json<Lis
         // The first text that sorts after the name.
         from = format!("{}\0", last.name);
         let request = configs::describe_each(&topics, None);
-        let mut described = scope.caller.kafka().ask_idempotent(&request, configs::described_topics).await?;
+        let mut described = scope.caller.kafka().send_idempotent(&request, configs::described_topics).await?;
         for topic in &topics {
             found.add(&topic.name, described.remove(&topic.name).unwrap_or_default());
         }

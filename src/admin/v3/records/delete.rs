@@ -101,6 +101,6 @@ async fn delete_records(
 async fn send(kafka: &Kafka, leader: NodeId, topic: DeleteRecordsTopic) -> Result<PartitionResults<i64>, ClientError> {
     let request = DeleteRecordsRequest { topics: vec![topic], timeout_ms: TIMEOUT_MS };
     let results =
-        kafka.ask_once(leader, &request, i16::MAX).await?.topics.into_iter().flat_map(|topic| topic.partitions);
+        kafka.send_once(leader, &request, i16::MAX).await?.topics.into_iter().flat_map(|topic| topic.partitions);
     Ok(results.map(|p| (p.partition_index, check(p.error_code, None).map(|()| p.low_watermark))).collect())
 }

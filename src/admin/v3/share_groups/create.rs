@@ -247,7 +247,7 @@ impl QueueAdmin for Steps {
     }
 
     async fn alter_configs(&mut self, request: IncrementalAlterConfigsRequest) -> Result<(), Problem> {
-        Ok(self.0.kafka().ask_idempotent(&request, |response| configs::altered(&response)).await?)
+        Ok(self.0.kafka().send_idempotent(&request, |response| configs::altered(&response)).await?)
     }
 
     async fn create_topic(&mut self, topic: CreatableTopic) -> Result<Option<TopicId>, Problem> {
@@ -258,7 +258,7 @@ impl QueueAdmin for Steps {
         }
         let request = CreateTopicsRequest { topics: vec![topic], timeout_ms: CHANGE_MAX_MS, validate_only: false };
         let kafka = self.0.kafka();
-        let created = kafka.ask_idempotent(&request, |response| {
+        let created = kafka.send_idempotent(&request, |response| {
             let result = response.topics.first().ok_or_else(|| ClientError::nothing_said_of("the topic"))?;
             if result.error_code == ErrorCode::TopicAlreadyExists.code() {
                 return Ok(None);
@@ -285,10 +285,10 @@ impl QueueAdmin for Steps {
         let attempt = || async {
             let Some(node) = coordinator(&kafka.image(), group)? else {
                 // This creates `__consumer_offsets` in a new cluster.
-                kafka.ask_any(&find).await?;
+                kafka.send_to_any(&find).await?;
                 return Err(refused(ErrorCode::CoordinatorNotAvailable));
             };
-            share_groups::altered(&kafka.ask_once(node, &alter, i16::MAX).await?)
+            share_groups::altered(&kafka.send_once(node, &alter, i16::MAX).await?)
         };
         Ok(kafka.retry(Repeat::Idempotent, Some(topic), &|| Box::pin(attempt())).await?)
     }

@@ -45,14 +45,14 @@ impl Cursors {
             return Ok(start);
         }
         let (_, LoadedState { end: cursor, .. }) = self.load(id).await?;
-        let valid_end = self.node.kafka().ask_leader(&id.topic, id.partition, |leader| async move {
+        let valid_end = self.node.kafka().on_leader(&id.topic, id.partition, |leader| async move {
             let Some(LeaderEpoch(leader_epoch)) = cursor.epoch else {
                 return Ok(Some(leader.list_offset(LATEST).await?).filter(|end| *end >= cursor.offset));
             };
             let partitions =
                 vec![OffsetForLeaderPartition { partition: id.partition, current_leader_epoch: -1, leader_epoch }];
             let topics = vec![OffsetForLeaderTopic { topic: (*id.topic).into(), partitions }];
-            let response = leader.ask(&OffsetForLeaderEpochRequest { replica_id: -1, topics }, i16::MAX).await?;
+            let response = leader.send(&OffsetForLeaderEpochRequest { replica_id: -1, topics }, i16::MAX).await?;
             let found = response.topics.into_iter().flat_map(|topic| topic.partitions).next();
             let found = found.ok_or_else(|| ClientError::nothing_said_of("the partition"))?;
             check(found.error_code, None)?;
@@ -69,7 +69,7 @@ impl Cursors {
         // This request creates the group and is audited, but has no field for the epoch.
         let request = share_groups::alter_offsets(&self.owner, &id.topic, &[(id.partition, end.offset)]);
         let kafka = self.node.kafka();
-        kafka.ask_coordinator(&self.owner, &request, i16::MAX, |response| share_groups::altered(&response)).await?;
+        kafka.send_to_coordinator(&self.owner, &request, i16::MAX, |response| share_groups::altered(&response)).await?;
         for _ in 0..WRITE_ATTEMPTS {
             let (key, loaded) = self.load(id).await?;
             if loaded.end.offset != end.offset {

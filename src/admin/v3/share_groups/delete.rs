@@ -195,7 +195,7 @@ async fn other_user(api: &Api, scope: &Scope, queue: &str, topic: &str) -> Resul
 async fn delete_topic(caller: &Caller, id: TopicId) -> Result<(), ClientError> {
     let topics = vec![DeleteTopicState { name: None, topic_id: id.0 }];
     let request = DeleteTopicsRequest { topics, timeout_ms: CHANGE_MAX_MS, ..Default::default() };
-    let result = caller.kafka().ask_any(&request).await?.responses.pop();
+    let result = caller.kafka().send_to_any(&request).await?.responses.pop();
     let result = result.ok_or_else(|| ClientError::nothing_said_of("the topic"))?;
     check(result.error_code, result.error_message.as_ref())
 }

@@ -136,8 +136,9 @@ pub async fn list_unfinished_records(
     let mut next = if with_unread { from.max(report.inspection.end_offset) } else { report.log_end };
     if data.len() < size && next < report.log_end {
         let unread = reader.page(&id, next).await?;
-        let wanted = unread.records.partition_point(|record| record.offset < report.log_end).min(size - data.len());
-        for record in &unread.records[..wanted] {
+        let unread_count =
+            unread.records.partition_point(|record| record.offset < report.log_end).min(size - data.len());
+        for record in &unread.records[..unread_count] {
             let shown = shown_record(&scope, &id, record.offset, None, Some(record));
             data.push(with_decoded(shown, decoder.as_ref(), Some(record)).await?);
         }

@@ -280,11 +280,11 @@ impl<'de> Visitor<'de> for Children<'_> {
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut elements: A) -> Result<Self::Value, A::Error> {
         let name = self.0.split('.').next().unwrap_or_default();
-        let wanted = name.parse::<usize>().ok();
+        let target = name.parse::<usize>().ok();
         let mut found = BTreeMap::new();
         let mut index = 0;
         while let Some(element) = elements.next_element::<&RawValue>()? {
-            if wanted == Some(index) {
+            if target == Some(index) {
                 found.insert(name.len(), element);
             }
             index += 1;
