@@ -170,7 +170,7 @@ impl BrokerRole {
         node.transaction_service.open(transactions.clone());
         let shares = wiring.start_share_manager(&broker, &groups, share_budget.clone());
 
-        let admission = Admission::reporting_to(node.pool.stalls().clone(), ConnectionBounds::default());
+        let admission = Admission::new(node.pool.stalls().clone(), ConnectionBounds::default());
         let bounds = Arc::new(FollowedBounds::new(config, admission.clone()));
         if let Some((metadata, stamp)) = node.metadata.get().zip(replicas.directory().stamp().synced()) {
             metadata.note_store(

@@ -19,12 +19,12 @@ pub async fn handle(
     request: AlterConfigsRequest,
 ) -> AlterConfigsResponse {
     let validate_only = request.validate_only;
-    let wanted = request.resources.iter().map(|resource| ResourceEdit {
+    let edits = request.resources.iter().map(|resource| ResourceEdit {
         resource_type: resource.resource_type,
         name: &resource.resource_name,
         changes: configs(handlers, resource),
     });
-    let outcomes = change(handlers, context, wanted.collect(), |resources| {
+    let outcomes = change(handlers, context, edits.collect(), |resources| {
         ControllerRequest::AlterConfigs(Alter { resources, validate_only })
     })
     .await;

@@ -33,7 +33,7 @@ pub async fn handle(
     }
     // Only the frame's size limits an illegal topic name, so it is not sent to the controller.
     let legal = |topic: &&ReassignableTopic| is_legal_topic_name(&topic.name);
-    let partitions: Vec<_> = request.topics.iter().filter(legal).flat_map(asked).collect();
+    let partitions: Vec<_> = request.topics.iter().filter(legal).flat_map(reassignments).collect();
     let count = partitions.len();
     let allow_replication_factor_change = request.allow_replication_factor_change;
     let alter = ControllerRequest::AlterPartitionReassignments(Alter { partitions, allow_replication_factor_change });
@@ -44,9 +44,9 @@ pub async fn handle(
     };
     let mut outcomes = outcomes.into_iter();
     let responses = request.topics.iter().map(|topic| {
-        let is_asked = legal(&topic);
+        let was_forwarded = legal(&topic);
         let of_partition = |p: &ReassignablePartition| {
-            let outcome = if is_asked { outcomes.next() } else { None };
+            let outcome = if was_forwarded { outcomes.next() } else { None };
             response(p.partition_index, outcome.unwrap_or(Err(ControllerError::UnknownTopicOrPartition)))
         };
         let partitions = topic.partitions.iter().map(of_partition).collect();
@@ -60,7 +60,7 @@ pub async fn handle(
     }
 }
 
-fn asked(topic: &ReassignableTopic) -> impl Iterator<Item = PartitionReassignment> {
+fn reassignments(topic: &ReassignableTopic) -> impl Iterator<Item = PartitionReassignment> {
     let name: Arc<str> = topic.name.as_str().into();
     topic.partitions.iter().map(move |p| PartitionReassignment {
         partition: TopicPartition { topic: name.clone(), partition: p.partition_index },

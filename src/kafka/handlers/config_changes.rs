@@ -103,30 +103,30 @@ pub struct ResourceEdit<'r, C> {
 pub async fn change<C: ConfigEdit>(
     handlers: &Handlers,
     context: &RequestContext,
-    wanted: Vec<ResourceEdit<'_, C>>,
+    edits: Vec<ResourceEdit<'_, C>>,
     request: impl FnOnce(Vec<(ConfigResource, C)>) -> ControllerRequest,
 ) -> Vec<(i16, Option<SmolStr>)> {
     let mut times: BTreeMap<(i8, &str), u32> = BTreeMap::new();
-    wanted.iter().for_each(|w| *times.entry((w.resource_type, w.name)).or_default() += 1);
-    let mut outcomes: Vec<Result<(), Refusal>> = Vec::with_capacity(wanted.len());
-    let (mut places, mut asked) = (Vec::new(), Vec::new());
-    for (place, wanted) in wanted.into_iter().enumerate() {
-        let resource = match times[&(wanted.resource_type, wanted.name.as_str())] {
-            1 => resource(handlers, wanted.resource_type, wanted.name),
+    edits.iter().for_each(|edit| *times.entry((edit.resource_type, edit.name)).or_default() += 1);
+    let mut outcomes: Vec<Result<(), Refusal>> = Vec::with_capacity(edits.len());
+    let (mut places, mut valid) = (Vec::new(), Vec::new());
+    for (place, edit) in edits.into_iter().enumerate() {
+        let resource = match times[&(edit.resource_type, edit.name.as_str())] {
+            1 => resource(handlers, edit.resource_type, edit.name),
             _ => repeated(),
         };
-        let switch = match (&resource, &wanted.changes) {
+        let switch = match (&resource, &edit.changes) {
             (Ok(resource), Ok(changes)) => Box::pin(tiering_switch::check(handlers, resource, changes)).await,
             _ => Ok(()),
         };
         outcomes.push(switch.and(resource).and_then(|resource| {
-            asked.push((resource, wanted.changes?));
+            valid.push((resource, edit.changes?));
             places.push(place);
             Ok(())
         }));
     }
-    if !asked.is_empty() {
-        let reply = send(handlers, context, request(asked)).await;
+    if !valid.is_empty() {
+        let reply = send(handlers, context, request(valid)).await;
         let results = match reply {
             Ok(ControllerResponse::AlterConfigs(results)) if results.len() == places.len() => {
                 results.into_iter().map(|r| r.map_err(|error| (controller_code(&error), error.to_string()))).collect()

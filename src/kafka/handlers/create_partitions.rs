@@ -3,7 +3,7 @@
 use super::Handlers;
 use super::context::RequestContext;
 use super::errors::{channel_code, controller_code};
-use super::request::{bounded_timeout, named_twice};
+use super::request::{bounded_timeout, find_duplicates};
 use super::throttling::mutations::{EXCEEDED, MutationQuota};
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::error::ErrorCode;
@@ -21,32 +21,36 @@ pub async fn handle(
     request: CreatePartitionsRequest,
 ) -> CreatePartitionsResponse {
     // As in Kafka, a duplicate topic name is refused with a single result.
-    let twice = named_twice(request.topics.iter().map(|topic| &topic.name));
+    let duplicate_names = find_duplicates(request.topics.iter().map(|topic| &topic.name));
     let refused = |error: ErrorCode, message: &str| (error, Some(SmolStr::new(message)));
-    let mut results: Vec<_> =
-        twice.iter().map(|name| result(name, refused(ErrorCode::InvalidRequest, "Duplicate topic name."))).collect();
+    let mut results: Vec<_> = duplicate_names
+        .iter()
+        .map(|name| result(name, refused(ErrorCode::InvalidRequest, "Duplicate topic name.")))
+        .collect();
     // Kafka allows more partitions for internal topics, after which a group maps to a partition
     // that does not have its offsets.
-    let (internal, asked): (Vec<_>, Vec<_>) =
-        request.topics.iter().filter(|t| !twice.contains(&t.name)).partition(|t| is_internal(&t.name));
+    let (internal, accepted): (Vec<_>, Vec<_>) =
+        request.topics.iter().filter(|t| !duplicate_names.contains(&t.name)).partition(|t| is_internal(&t.name));
     let message = "an internal topic cannot get more partitions: coordinators would no longer find their stored state";
     results.extend(internal.iter().map(|topic| result(&topic.name, refused(ErrorCode::InvalidRequest, message))));
     let mut quota = MutationQuota::new(context);
     let image = handlers.broker.image();
-    let (asked, throttled): (Vec<_>, Vec<_>) = asked.into_iter().partition(|topic: &&CreatePartitionsTopic| {
+    let (accepted, throttled): (Vec<_>, Vec<_>) = accepted.into_iter().partition(|topic: &&CreatePartitionsTopic| {
         let known = image.topics.by_name(&topic.name).filter(|_| !request.validate_only);
         let count = usize::try_from(topic.count).unwrap_or(0);
         quota.admit(known.map_or(0, |known| count.saturating_sub(known.partitions.len())))
     });
     results.extend(throttled.iter().map(|topic| result(&topic.name, refused(EXCEEDED, EXCEEDED.message()))));
-    if !asked.is_empty() {
-        let create =
-            Create { topics: asked.iter().map(|topic| wanted(topic)).collect(), validate_only: request.validate_only };
+    if !accepted.is_empty() {
+        let create = Create {
+            topics: accepted.iter().map(|topic| new_partitions(topic)).collect(),
+            validate_only: request.validate_only,
+        };
         let timeout = bounded_timeout(request.timeout_ms);
         let reply = handlers.broker.ask_controller(ControllerRequest::CreatePartitions(create), timeout).await;
         match reply {
-            Ok(ControllerResponse::CreatePartitions(outcomes)) if outcomes.len() == asked.len() => {
-                results.extend(asked.iter().zip(outcomes).map(|(topic, outcome)| {
+            Ok(ControllerResponse::CreatePartitions(outcomes)) if outcomes.len() == accepted.len() => {
+                results.extend(accepted.iter().zip(outcomes).map(|(topic, outcome)| {
                     let outcome = match outcome {
                         Ok(()) => (ErrorCode::None, None),
                         Err(error) => refused(controller_code(&error), &error.to_string()),
@@ -59,15 +63,15 @@ pub async fn handle(
                     Ok(_) => refused(ErrorCode::UnknownServerError, "unexpected response from the controller"),
                     Err(error) => refused(channel_code(&error), &error.to_string()),
                 };
-                results.extend(asked.iter().map(|topic| result(&topic.name, outcome.clone())));
+                results.extend(accepted.iter().map(|topic| result(&topic.name, outcome.clone())));
             }
         }
-        quota.refund_failed(results[results.len() - asked.len()..].iter().map(|result| result.error_code));
+        quota.refund_failed(results[results.len() - accepted.len()..].iter().map(|result| result.error_code));
     }
     CreatePartitionsResponse { results, ..Default::default() }
 }
 
-fn wanted(topic: &CreatePartitionsTopic) -> NewPartitions {
+fn new_partitions(topic: &CreatePartitionsTopic) -> NewPartitions {
     let brokers = |ids: &[i32]| ids.iter().copied().map(NodeId).collect();
     NewPartitions {
         topic: topic.name.to_string(),

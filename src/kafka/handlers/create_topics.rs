@@ -5,7 +5,7 @@ use super::config_changes::{OFFSETS_POLICY, check_offsets_policy};
 use super::context::RequestContext;
 use super::effective_configs;
 use super::errors::{channel_code, controller_code};
-use super::request::{bounded_timeout, named_twice, source_number};
+use super::request::{bounded_timeout, find_duplicates, source_number};
 use super::throttling::mutations::{EXCEEDED, MutationQuota};
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::error::ErrorCode;
@@ -26,9 +26,9 @@ pub async fn handle(
     request: CreateTopicsRequest,
 ) -> CreateTopicsResponse {
     // As in Kafka, a duplicate name is refused, and the request's other topics are created.
-    let twice = named_twice(request.topics.iter().map(|topic| &topic.name));
+    let duplicate_names = find_duplicates(request.topics.iter().map(|topic| &topic.name));
     let mut results = Vec::with_capacity(request.topics.len());
-    let mut asked = Vec::with_capacity(request.topics.len());
+    let mut accepted = Vec::with_capacity(request.topics.len());
     let mut quota = MutationQuota::new(context);
     let image = handlers.broker.image();
     let cost = |new: &NewTopic| match new.partitions {
@@ -38,49 +38,51 @@ pub async fn handle(
         count => usize::try_from(count).unwrap_or(0),
     };
     for topic in &request.topics {
-        match wanted(topic) {
+        match new_topic(topic) {
             _ if is_reserved(&topic.name) && topic.name != GROUP_METADATA_TOPIC => {
                 let message = "this name is reserved for an internal topic";
                 results.push(refused(topic, ErrorCode::InvalidRequest, message));
             }
-            _ if twice.contains(&topic.name) => {
+            _ if duplicate_names.contains(&topic.name) => {
                 results.push(refused(topic, ErrorCode::InvalidRequest, "the topic is named twice in the request"));
             }
             Err((error, message)) => results.push(refused(topic, error, message)),
-            Ok(new) if quota.admit(cost(&new)) => asked.push((topic, new)),
+            Ok(new) if quota.admit(cost(&new)) => accepted.push((topic, new)),
             Ok(_) => results.push(refused(topic, EXCEEDED, EXCEEDED.message())),
         }
     }
-    if !asked.is_empty() {
-        let create =
-            Create { topics: asked.iter().map(|(_, new)| new.clone()).collect(), validate_only: request.validate_only };
+    if !accepted.is_empty() {
+        let create = Create {
+            topics: accepted.iter().map(|(_, new)| new.clone()).collect(),
+            validate_only: request.validate_only,
+        };
         let timeout = bounded_timeout(request.timeout_ms);
         let reply = handlers.broker.ask_controller(ControllerRequest::CreateTopics(create), timeout).await;
         match reply {
-            Ok(ControllerResponse::CreateTopics(outcomes)) if outcomes.len() == asked.len() => {
-                for ((topic, new), outcome) in asked.iter().zip(outcomes) {
+            Ok(ControllerResponse::CreateTopics(outcomes)) if outcomes.len() == accepted.len() => {
+                for ((topic, new), outcome) in accepted.iter().zip(outcomes) {
                     results.push(match outcome {
-                        Ok(made) => created(handlers, topic, new, &made),
+                        Ok(registered) => created(handlers, topic, new, &registered),
                         Err(error) => refused(topic, controller_code(&error), &error.to_string()),
                     });
                 }
             }
             Ok(_) => results.extend(
-                asked
+                accepted
                     .iter()
                     .map(|(t, _)| refused(t, ErrorCode::UnknownServerError, "unexpected response from the controller")),
             ),
             Err(error) => {
                 let (code, message) = (channel_code(&error), error.to_string());
-                results.extend(asked.iter().map(|(t, _)| refused(t, code, &message)));
+                results.extend(accepted.iter().map(|(t, _)| refused(t, code, &message)));
             }
         }
-        quota.refund_failed(results[results.len() - asked.len()..].iter().map(|result| result.error_code));
+        quota.refund_failed(results[results.len() - accepted.len()..].iter().map(|result| result.error_code));
     }
     CreateTopicsResponse { topics: results, ..Default::default() }
 }
 
-fn wanted(topic: &CreatableTopic) -> Result<NewTopic, (ErrorCode, &'static str)> {
+fn new_topic(topic: &CreatableTopic) -> Result<NewTopic, (ErrorCode, &'static str)> {
     let mut assignments = BTreeMap::new();
     for assignment in &topic.assignments {
         let brokers = assignment.broker_ids.iter().map(|id| NodeId(*id)).collect();
@@ -119,10 +121,15 @@ fn refused(topic: &CreatableTopic, error: ErrorCode, message: &str) -> Creatable
     }
 }
 
-fn created(handlers: &Handlers, topic: &CreatableTopic, new: &NewTopic, made: &TopicCreated) -> CreatableTopicResult {
+fn created(
+    handlers: &Handlers,
+    topic: &CreatableTopic,
+    new: &NewTopic,
+    registered: &TopicCreated,
+) -> CreatableTopicResult {
     let image = handlers.broker.image();
     let effective = &handlers.broker.config.topic_configs;
-    let replicas = usize::try_from(made.replication_factor).unwrap_or(1);
+    let replicas = usize::try_from(registered.replication_factor).unwrap_or(1);
     let configs = TOPIC_CONFIGS.iter().map(|def| {
         // This broker's image may not have the topic yet, so its configs come from the request.
         let own = new.configs.get(def.name).and_then(Option::as_deref);
@@ -138,10 +145,10 @@ fn created(handlers: &Handlers, topic: &CreatableTopic, new: &NewTopic, made: &T
     });
     CreatableTopicResult {
         name: topic.name.clone(),
-        topic_id: made.id.0,
+        topic_id: registered.id.0,
         error_message: None,
-        num_partitions: made.partitions,
-        replication_factor: made.replication_factor,
+        num_partitions: registered.partitions,
+        replication_factor: registered.replication_factor,
         configs: Some(configs.collect()),
         ..Default::default()
     }

@@ -19,13 +19,13 @@ pub async fn handle(
 ) -> DeleteRecordsResponse {
     let image = handlers.broker.image();
     // As in Kafka, if a partition is listed more than once, its last offset applies.
-    let mut asked: BTreeMap<SmolStr, BTreeMap<i32, i64>> = BTreeMap::new();
+    let mut requested: BTreeMap<SmolStr, BTreeMap<i32, i64>> = BTreeMap::new();
     for topic in request.topics {
-        asked.entry(topic.name).or_default().extend(topic.partitions.iter().map(|p| (p.partition_index, p.offset)));
+        requested.entry(topic.name).or_default().extend(topic.partitions.iter().map(|p| (p.partition_index, p.offset)));
     }
     let mut deletions = Vec::new();
-    let mut topics = Vec::with_capacity(asked.len());
-    for (name, offsets) in asked {
+    let mut topics = Vec::with_capacity(requested.len());
+    for (name, offsets) in requested {
         let known = image.topics.by_name(&name);
         let mut partitions = Vec::with_capacity(offsets.len());
         for (partition, offset) in offsets {

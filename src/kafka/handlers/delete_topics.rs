@@ -3,7 +3,7 @@
 use super::Handlers;
 use super::context::RequestContext;
 use super::errors::{channel_code, controller_code};
-use super::request::{bounded_timeout, named_twice};
+use super::request::{bounded_timeout, find_duplicates};
 use super::throttling::mutations::{EXCEEDED, MutationQuota};
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::error::ErrorCode;
@@ -18,7 +18,7 @@ pub async fn handle(
     request: DeleteTopicsRequest,
 ) -> DeleteTopicsResponse {
     let version = context.version;
-    let mut asked: Vec<DeleteTopicState> = if version >= 6 {
+    let mut requested: Vec<DeleteTopicState> = if version >= 6 {
         request.topics
     } else {
         let by_name = |name| DeleteTopicState { name: Some(name), ..Default::default() };
@@ -26,18 +26,18 @@ pub async fn handle(
     };
     if !handlers.broker.config.topics.may_delete {
         let code = if version < 3 { ErrorCode::InvalidRequest } else { ErrorCode::TopicDeletionDisabled };
-        let responses = asked.iter().map(|t| refused(version, t, code, "Topic deletion is disabled.")).collect();
+        let responses = requested.iter().map(|t| refused(version, t, code, "Topic deletion is disabled.")).collect();
         return DeleteTopicsResponse { responses, ..Default::default() };
     }
-    let invalid = take_invalid(&mut asked);
+    let invalid = take_invalid(&mut requested);
     let mut quota = MutationQuota::new(context);
     let image = handlers.broker.image();
-    let (asked, throttled): (Vec<_>, Vec<_>) = asked.into_iter().partition(|topic: &DeleteTopicState| {
+    let (requested, throttled): (Vec<_>, Vec<_>) = requested.into_iter().partition(|topic: &DeleteTopicState| {
         let id = topic.name.as_ref().and_then(|name| image.topics.id_of(name)).unwrap_or(TopicId(topic.topic_id));
         quota.admit(image.topics.by_id(id).map_or(0, |known| known.partitions.len()))
     });
     let mut responses =
-        if asked.is_empty() { Vec::new() } else { delete(handlers, version, &asked, request.timeout_ms).await };
+        if requested.is_empty() { Vec::new() } else { delete(handlers, version, &requested, request.timeout_ms).await };
     quota.refund_failed(responses.iter().map(|response| response.error_code));
     responses.extend(throttled.iter().map(|topic| refused(version, topic, EXCEEDED, EXCEEDED.message())));
     responses.extend(invalid);
@@ -47,8 +47,8 @@ pub async fn handle(
 /// Removes and refuses duplicates, and entries with both or neither of name and id.
 pub(super) fn take_invalid(topics: &mut Vec<DeleteTopicState>) -> Vec<DeletableTopicResult> {
     let named = |topic: &DeleteTopicState| (topic.name.clone(), topic.topic_id);
-    let twice = named_twice(topics.iter().map(named));
-    let is_clear = |t: &DeleteTopicState| t.name.is_some() == t.topic_id.is_nil() && !twice.contains(&named(t));
+    let repeated = find_duplicates(topics.iter().map(named));
+    let is_clear = |t: &DeleteTopicState| t.name.is_some() == t.topic_id.is_nil() && !repeated.contains(&named(t));
     let refusal = |topic: DeleteTopicState| DeletableTopicResult {
         name: topic.name,
         topic_id: topic.topic_id,
@@ -61,10 +61,10 @@ pub(super) fn take_invalid(topics: &mut Vec<DeleteTopicState>) -> Vec<DeletableT
 async fn delete(
     handlers: &Handlers,
     version: i16,
-    asked: &[DeleteTopicState],
+    requested: &[DeleteTopicState],
     timeout_ms: i32,
 ) -> Vec<DeletableTopicResult> {
-    let topics = asked
+    let topics = requested
         .iter()
         .map(|topic| match &topic.name {
             Some(name) => TopicRef::Name(name.to_string()),
@@ -74,7 +74,7 @@ async fn delete(
     let reply =
         handlers.broker.ask_controller(ControllerRequest::DeleteTopics { topics }, bounded_timeout(timeout_ms)).await;
     match reply {
-        Ok(ControllerResponse::DeleteTopics(outcomes)) if outcomes.len() == asked.len() => asked
+        Ok(ControllerResponse::DeleteTopics(outcomes)) if outcomes.len() == requested.len() => requested
             .iter()
             .zip(outcomes)
             .map(|(topic, outcome)| match outcome {
@@ -86,13 +86,13 @@ async fn delete(
                 Err(error) => refused(version, topic, controller_code(&error), &error.to_string()),
             })
             .collect(),
-        Ok(_) => asked
+        Ok(_) => requested
             .iter()
             .map(|t| refused(version, t, ErrorCode::UnknownServerError, "unexpected response from the controller"))
             .collect(),
         Err(error) => {
             let (code, message) = (channel_code(&error), error.to_string());
-            asked.iter().map(|t| refused(version, t, code, &message)).collect()
+            requested.iter().map(|t| refused(version, t, code, &message)).collect()
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use super::Handlers;
 use super::context::RequestContext;
-use super::request::named_twice;
+use super::request::find_duplicates;
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::describe_client_quotas::{ComponentData, EntityData, EntryData, ValueData};
@@ -60,7 +60,7 @@ fn validate(components: &[ComponentData]) -> Result<(), (ErrorCode, &'static str
             return invalid("the match type must be 0 with a name, or 1 or 2 without one");
         }
     }
-    if !named_twice(components.iter().map(|component| &component.entity_type)).is_empty() {
+    if !find_duplicates(components.iter().map(|component| &component.entity_type)).is_empty() {
         return invalid("the filter names an entity type more than once");
     }
     Ok(())

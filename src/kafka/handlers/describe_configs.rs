@@ -113,7 +113,7 @@ impl Described {
 type Outcome = Result<Vec<Described>, Refusal>;
 
 /// Whether the request selects this config. A null or empty list of keys selects all.
-fn is_asked(resource: &DescribeConfigsResource, name: &str) -> bool {
+fn is_requested(resource: &DescribeConfigsResource, name: &str) -> bool {
     resource.configuration_keys.as_ref().is_none_or(|keys| keys.is_empty() || keys.iter().any(|k| k == name))
 }
 
@@ -125,7 +125,7 @@ fn topic(configs: &TopicConfigs, image: &MetadataImage, resource: &DescribeConfi
         return Err((error, error.message().to_owned()));
     };
     let replicas = effective_configs::replication_factor(topic);
-    let described = TOPIC_CONFIGS.iter().filter(|def| is_asked(resource, def.name)).map(|def| {
+    let described = TOPIC_CONFIGS.iter().filter(|def| is_requested(resource, def.name)).map(|def| {
         let values: Vec<_> = configs.values(image, name, def).collect();
         let effective = values.first().and_then(|first| effective_configs::of_topic(image, name, replicas, first));
         entry(def, def.name, &values).with_effective(effective)
@@ -172,7 +172,7 @@ fn broker(handlers: &Handlers, image: &MetadataImage, resource: &DescribeConfigs
             }
         }
     }
-    let configs = values.into_iter().filter(|(name, _)| is_asked(resource, name)).filter_map(|(name, values)| {
+    let configs = values.into_iter().filter(|(name, _)| is_requested(resource, name)).filter_map(|(name, values)| {
         let def = definitions::find(name)?;
         let mut described =
             entry(def, name, &values).with_effective(effective_configs::of_broker(config, image, values.first()?));
@@ -184,7 +184,7 @@ fn broker(handlers: &Handlers, image: &MetadataImage, resource: &DescribeConfigs
 
 fn loggers(handlers: &Handlers, resource: &DescribeConfigsResource) -> Outcome {
     let levels = broker_loggers::describe(handlers, &resource.resource_name)?;
-    let configs = levels.into_iter().filter(|(name, _)| is_asked(resource, name)).map(|(name, level)| {
+    let configs = levels.into_iter().filter(|(name, _)| is_requested(resource, name)).map(|(name, level)| {
         DescribeConfigsResourceResult {
             name: name.into(),
             value: Some(level.into()),
@@ -202,7 +202,7 @@ fn group(handlers: &Handlers, image: &MetadataImage, resource: &DescribeConfigsR
         return invalid("Group name must not be empty");
     }
     let set = image.configs.of(&ConfigResource { kind: ConfigResourceType::Group, name });
-    let configs = GROUP_CONFIGS.iter().filter(|def| is_asked(resource, def.name)).map(|def| {
+    let configs = GROUP_CONFIGS.iter().filter(|def| is_requested(resource, def.name)).map(|def| {
         let value = handlers.groups.protocol_configs().group_default(image, def.name);
         let default = SourcedValue { source: ConfigSource::Default, name: def.name, value };
         let mut described = entry(def, def.name, &[default]);

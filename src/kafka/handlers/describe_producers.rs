@@ -21,11 +21,11 @@ pub async fn handle(
 ) -> DescribeProducersResponse {
     let image = handlers.broker.image();
     // Skip repeated partitions: each costs a few bytes, but adds many producers to the response.
-    let mut asked: BTreeMap<SmolStr, BTreeSet<i32>> = BTreeMap::new();
+    let mut requested: BTreeMap<SmolStr, BTreeSet<i32>> = BTreeMap::new();
     for topic in request.topics {
-        asked.entry(topic.name).or_default().extend(topic.partition_indexes);
+        requested.entry(topic.name).or_default().extend(topic.partition_indexes);
     }
-    let topics = asked.into_iter().map(|(name, partitions)| {
+    let topics = requested.into_iter().map(|(name, partitions)| {
         let topic = match image.topics.by_name(&name) {
             _ if !is_legal_topic_name(&name) => Err(ErrorCode::InvalidTopicException),
             None => Err(ErrorCode::UnknownTopicOrPartition),

@@ -2,7 +2,7 @@
 
 use super::Handlers;
 use super::context::RequestContext;
-use super::request::named_twice;
+use super::request::find_duplicates;
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::describe_user_scram_credentials::{CredentialInfo, DescribeUserScramCredentialsResult};
 use rookery_protocol::messages::{DescribeUserScramCredentialsRequest, DescribeUserScramCredentialsResponse};
@@ -16,7 +16,7 @@ pub async fn handle(
 ) -> DescribeUserScramCredentialsResponse {
     let image = handlers.broker.image();
     let named = || request.users.iter().flatten().map(|user| user.name.as_str());
-    let duplicates = named_twice(named());
+    let duplicates = find_duplicates(named());
     let mut users: BTreeSet<&str> = named().collect();
     if users.is_empty() {
         users.extend(image.scram.iter().map(|credential| credential.user.as_str()));

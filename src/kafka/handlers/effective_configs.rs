@@ -31,7 +31,7 @@ pub fn of_topic(image: &MetadataImage, topic: &str, replicas: usize, resolved: &
 }
 
 pub fn of_broker(config: &ServerConfig, image: &MetadataImage, resolved: &SourcedValue<'_>) -> Option<String> {
-    let capped = |wanted: &str| Some(wanted.parse::<usize>().ok()?.min(image.cluster.expected_brokers()));
+    let capped = |configured: &str| Some(configured.parse::<usize>().ok()?.min(image.cluster.expected_brokers()));
     let partitions = |topic: &str| Some(image.topics.by_name(topic)?.partitions.len());
     let replicas = |topic: &str, setting: &str| match image.topics.by_name(topic) {
         Some(topic) => Some(replication_factor(topic)),

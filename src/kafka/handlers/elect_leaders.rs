@@ -52,7 +52,7 @@ pub async fn handle(
         };
         topics.into_iter().flat_map(of_topic).collect()
     });
-    let asked = partitions.clone().unwrap_or_default();
+    let requested = partitions.clone().unwrap_or_default();
     let elect = ControllerRequest::ElectLeaders(Elect { election, partitions });
     match handlers.broker.ask_controller(elect, bounded_timeout(request.timeout_ms)).await {
         Ok(ControllerResponse::ElectLeaders(outcomes)) => {
@@ -63,8 +63,8 @@ pub async fn handle(
             replica_election_results.extend(illegal.into_iter().map(unknown));
             ElectLeadersResponse { replica_election_results, ..Default::default() }
         }
-        Ok(_) => refused(version, &asked, ErrorCode::UnknownServerError, "unexpected response from the controller"),
-        Err(error) => refused(version, &asked, channel_code(&error), &error.to_string()),
+        Ok(_) => refused(version, &requested, ErrorCode::UnknownServerError, "unexpected response from the controller"),
+        Err(error) => refused(version, &requested, channel_code(&error), &error.to_string()),
     }
 }
 
@@ -97,9 +97,9 @@ fn by_topic(results: impl Iterator<Item = (impl AsRef<str>, PartitionResult)>) -
     topics
 }
 
-/// The response when the whole request fails. Each partition in `asked` has the error, and so has
-/// the top level if the version allows.
-fn refused(version: i16, asked: &[TopicPartition], error: ErrorCode, message: &str) -> ElectLeadersResponse {
+/// The response when the whole request fails. Each partition in `requested` has the error, and so
+/// has the top level if the version allows.
+fn refused(version: i16, requested: &[TopicPartition], error: ErrorCode, message: &str) -> ElectLeadersResponse {
     let of = |partition_id| PartitionResult {
         partition_id,
         error_code: error.code(),
@@ -107,7 +107,7 @@ fn refused(version: i16, asked: &[TopicPartition], error: ErrorCode, message: &s
     };
     ElectLeadersResponse {
         error_code: if version >= KINDS_FROM { error.code() } else { ErrorCode::None.code() },
-        replica_election_results: by_topic(asked.iter().map(|p| (&p.topic, of(p.partition)))),
+        replica_election_results: by_topic(requested.iter().map(|p| (&p.topic, of(p.partition)))),
         ..Default::default()
     }
 }

@@ -48,11 +48,11 @@ pub async fn handle(handlers: &Handlers, context: &mut RequestContext, request: 
     }
     let turn = if context.version >= 7 { (request.session_id, request.session_epoch) } else { (0, -1) };
     let by_id = context.version >= TOPIC_IDS_FROM;
-    let (mut asked, mut forgotten) = (Vec::new(), Vec::new());
+    let (mut requested, mut forgotten) = (Vec::new(), Vec::new());
     for of in &request.topics {
         let topic = NamedTopic::new(by_id, &of.topic, of.topic_id);
         let named = |partition| NamedPartition { topic: topic.clone(), partition };
-        asked.extend(of.partitions.iter().map(|p| (named(p.partition), consumer_fetch(p))));
+        requested.extend(of.partitions.iter().map(|p| (named(p.partition), consumer_fetch(p))));
     }
     for of in &request.forgotten_topics_data {
         let topic = NamedTopic::new(by_id, &of.topic, of.topic_id);
@@ -61,7 +61,8 @@ pub async fn handle(handlers: &Handlers, context: &mut RequestContext, request: 
     let sessions = &handlers.fetch_sessions;
     let client_id = context.client_id.as_deref().unwrap_or_default();
     let client = SessionClient { principal: &context.session.principal, client_id, uses_topic_ids: by_id };
-    let begun = sessions.cache.lock().begin_as(client, turn, asked, &forgotten, sessions.began.elapsed(), rand::random);
+    let begun =
+        sessions.cache.lock().begin_as(client, turn, requested, &forgotten, sessions.began.elapsed(), rand::random);
     let mut fetch = match begun {
         Ok(fetch) => fetch,
         Err(error) => return refused(error.code()),
@@ -88,26 +89,26 @@ pub async fn handle(handlers: &Handlers, context: &mut RequestContext, request: 
     let version = context.version;
     let metadata = &*image;
     let reads = fetched.reads.into_iter().map(move |read| {
-        let asked = read.asked.clone();
-        let data = match denial(&asked.name.topic) {
-            Some(error_code) => failed(&asked, error_code),
+        let requested = read.asked.clone();
+        let data = match denial(&requested.name.topic) {
+            Some(error_code) => failed(&requested, error_code),
             None => partition_data(metadata, advertising, version, read),
         };
-        (data, asked)
+        (data, requested)
     });
-    let withheld = withheld.into_iter().map(|(asked, error_code)| (failed(&asked, error_code), asked));
-    for (data, asked) in reads.chain(withheld) {
+    let withheld = withheld.into_iter().map(|(requested, error_code)| (failed(&requested, error_code), requested));
+    for (data, requested) in reads.chain(withheld) {
         let news = FetchNews {
             high_watermark: data.high_watermark,
             log_start: data.log_start_offset,
             has_records: data.records.as_ref().is_some_and(|r| !r.is_empty()),
             must_say: data.error_code != 0 || data.diverging_epoch.epoch >= 0 || data.preferred_read_replica >= 0,
         };
-        if !fetch.must_mention_isolated(asked.slot, news, data.last_stable_offset) {
+        if !fetch.must_mention_isolated(requested.slot, news, data.last_stable_offset) {
             continue;
         }
         leaders.extend(Some(data.current_leader.leader_id).filter(|l| *l >= 0));
-        let (topic, topic_id) = match asked.name.topic {
+        let (topic, topic_id) = match requested.name.topic {
             NamedTopic::Name(name) => (name, Uuid::nil()),
             NamedTopic::Id(id) => (SmolStr::default(), id.0),
         };
@@ -152,9 +153,9 @@ fn consumer_fetch(p: &FetchPartition) -> ConsumerFetch {
     }
 }
 
-fn failed(asked: &Asked, error_code: i16) -> PartitionData {
+fn failed(requested: &Asked, error_code: i16) -> PartitionData {
     PartitionData {
-        partition_index: asked.name.partition,
+        partition_index: requested.name.partition,
         error_code,
         high_watermark: -1,
         records: Some(Records::new()),

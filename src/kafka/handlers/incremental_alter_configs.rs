@@ -7,7 +7,7 @@ use super::config_changes::{
     is_offsets_topic, no_value, repeated,
 };
 use super::context::RequestContext;
-use super::request::named_twice;
+use super::request::find_duplicates;
 use rookery_protocol::messages::incremental_alter_configs::{AlterConfigsResource, AlterConfigsResourceResponse};
 use rookery_protocol::messages::{IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse};
 use rookery_raft::controller::{ConfigChange, ConfigOp, ControllerRequest, IncrementalAlterConfigsRequest as Alter};
@@ -21,19 +21,19 @@ pub async fn handle(
     // Log levels belong to this node; all other configs go to the controller.
     let (loggers, stored): (Vec<_>, Vec<_>) =
         request.resources.iter().partition(|resource| resource.resource_type == BROKER_LOGGER);
-    let wanted = stored.iter().map(|resource| ResourceEdit {
+    let edits = stored.iter().map(|resource| ResourceEdit {
         resource_type: resource.resource_type,
         name: &resource.resource_name,
         changes: bounded_changes(handlers, resource),
     });
-    let outcomes = change(handlers, context, wanted.collect(), |resources| {
+    let outcomes = change(handlers, context, edits.collect(), |resources| {
         ControllerRequest::IncrementalAlterConfigs(Alter { resources, validate_only })
     });
     let mut outcomes: Vec<_> = stored.iter().copied().zip(outcomes.await).collect();
-    let twice = named_twice(loggers.iter().map(|resource| &resource.resource_name));
+    let duplicate_names = find_duplicates(loggers.iter().map(|resource| &resource.resource_name));
     for resource in loggers {
         let broker = &resource.resource_name;
-        let changes = if twice.contains(broker) { repeated() } else { changes(resource) };
+        let changes = if duplicate_names.contains(broker) { repeated() } else { changes(resource) };
         let outcome = changes.and_then(|changes| broker_loggers::alter(handlers, broker, &changes, validate_only));
         outcomes.push((resource, code_and_message(outcome)));
     }

@@ -20,12 +20,12 @@ pub async fn handle(
     context: &mut RequestContext,
     request: ListConfigResourcesRequest,
 ) -> ListConfigResourcesResponse {
-    let asked: BTreeSet<i8> = match request.resource_types.as_slice() {
+    let requested: BTreeSet<i8> = match request.resource_types.as_slice() {
         _ if context.version == 0 => BTreeSet::from([Type::ClientMetrics as i8]),
         [] => BTreeSet::from(ALL),
         some => some.iter().copied().collect(),
     };
-    if asked.iter().any(|resource_type| !ALL.contains(resource_type)) {
+    if requested.iter().any(|resource_type| !ALL.contains(resource_type)) {
         return ListConfigResourcesResponse { error_code: ErrorCode::UnsupportedVersion.code(), ..Default::default() };
     }
     let image = handlers.broker.image();
@@ -33,7 +33,10 @@ pub async fn handle(
         let resource = move |name| ConfigResource { resource_name: SmolStr::new(name), resource_type };
         names(&image, resource_type).into_iter().map(resource)
     };
-    ListConfigResourcesResponse { config_resources: asked.into_iter().flat_map(named).collect(), ..Default::default() }
+    ListConfigResourcesResponse {
+        config_resources: requested.into_iter().flat_map(named).collect(),
+        ..Default::default()
+    }
 }
 
 fn names(image: &MetadataImage, resource_type: i8) -> Vec<String> {

@@ -37,9 +37,9 @@ pub async fn handle(
         let topic_id = image.topics.id_of(&topic.name);
         let max_wait = topic_id.is_some_and(|id| image.is_tiered(id)).then_some(max_wait);
         let mut lookups = Vec::with_capacity(topic.partitions.len());
-        for asked in topic.partitions {
+        for requested in topic.partitions {
             let mut lookup =
-                Lookup { target: target(&image, version, topic_id, &asked), asked, max_wait, search: None };
+                Lookup { target: target(&image, version, topic_id, &requested), requested, max_wait, search: None };
             if let Some(search) = lookup.local_search() {
                 lookup.search = Some(searches.len());
                 searches.push(search);
@@ -61,7 +61,7 @@ pub async fn handle(
 
 /// One partition of a request.
 struct Lookup {
-    asked: ListOffsetsPartition,
+    requested: ListOffsetsPartition,
     target: Result<(TopicIdPartition, OffsetSpec), ErrorCode>,
     /// Set for a tiered topic.
     max_wait: Option<Duration>,
@@ -73,7 +73,7 @@ impl Lookup {
     /// A search in a tiered topic runs on its own, because it has a timeout.
     fn local_search(&self) -> Option<TimeSearch> {
         let (id, spec) = self.target.ok().filter(|_| self.max_wait.is_none())?;
-        let current_leader_epoch = LeaderEpoch(self.asked.current_leader_epoch);
+        let current_leader_epoch = LeaderEpoch(self.requested.current_leader_epoch);
         let is_by_time = matches!(spec, OffsetSpec::Timestamp(_) | OffsetSpec::MaxTimestamp);
         is_by_time.then_some(TimeSearch { id, current_leader_epoch, spec })
     }
@@ -83,11 +83,12 @@ fn target(
     image: &MetadataImage,
     version: i16,
     topic_id: Option<TopicId>,
-    asked: &ListOffsetsPartition,
+    requested: &ListOffsetsPartition,
 ) -> Result<(TopicIdPartition, OffsetSpec), ErrorCode> {
-    let id = topic_id.map(|topic_id| TopicIdPartition { topic_id, partition: asked.partition_index });
+    let id = topic_id.map(|topic_id| TopicIdPartition { topic_id, partition: requested.partition_index });
     let id = id.filter(|id| image.partition(*id).is_some()).ok_or(ErrorCode::UnknownTopicOrPartition)?;
-    let spec = OffsetSpec::from_wire(asked.timestamp).filter(|spec| is_known_to(*spec, version, asked.timestamp));
+    let spec =
+        OffsetSpec::from_wire(requested.timestamp).filter(|spec| is_known_to(*spec, version, requested.timestamp));
     Ok((id, spec.ok_or(ErrorCode::UnsupportedVersion)?))
 }
 
@@ -96,18 +97,18 @@ async fn partition(
     handlers: &Handlers,
     version: i16,
     isolation: IsolationLevel,
-    Lookup { asked, target, max_wait, .. }: Lookup,
+    Lookup { requested, target, max_wait, .. }: Lookup,
     searched: Option<Result<FoundOffset, ReplicaError>>,
 ) -> ListOffsetsPartitionResponse {
-    let partition_index = asked.partition_index;
+    let partition_index = requested.partition_index;
     let refused = |error_code: i16| ListOffsetsPartitionResponse { partition_index, error_code, ..Default::default() };
     let (id, spec) = match target {
         Ok(target) => target,
         Err(error) => return refused(error.code()),
     };
-    let epoch = LeaderEpoch(asked.current_leader_epoch);
+    let epoch = LeaderEpoch(requested.current_leader_epoch);
     let find = || handlers.replicas.find_offset_isolated(id, epoch, spec, isolation);
-    let found = match (searched, TierBoundary::from_wire(asked.timestamp), max_wait) {
+    let found = match (searched, TierBoundary::from_wire(requested.timestamp), max_wait) {
         (Some(found), ..) => found,
         (None, Some(boundary), _) => match handlers.replicas.partition(id) {
             Some(replica) => replica.tier_boundary(epoch, boundary),

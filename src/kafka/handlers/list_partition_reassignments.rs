@@ -22,13 +22,13 @@ pub async fn handle(
     let topics = match &request.topics {
         None => image.topics.iter_by_name().filter_map(|topic| of_topic(topic, topic.iter())).collect(),
         // Unknown topics and partitions are omitted, without an error.
-        Some(asked) => {
-            let named = |asked: &ListPartitionReassignmentsTopics| {
-                let topic = image.topics.by_name(&asked.name)?;
-                let numbers: BTreeSet<i32> = asked.partition_indexes.iter().copied().collect();
+        Some(requested) => {
+            let named = |requested: &ListPartitionReassignmentsTopics| {
+                let topic = image.topics.by_name(&requested.name)?;
+                let numbers: BTreeSet<i32> = requested.partition_indexes.iter().copied().collect();
                 of_topic(topic, numbers.into_iter().filter_map(|number| Some((number, topic.partition(number)?))))
             };
-            asked.iter().filter_map(named).collect()
+            requested.iter().filter_map(named).collect()
         }
     };
     ListPartitionReassignmentsResponse { error_message: None, topics, ..Default::default() }

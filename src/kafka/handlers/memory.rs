@@ -90,10 +90,10 @@ impl Memory {
     }
 
     /// How long a fetch may wait for records, given its reservation `held` and its `max_wait_ms`,
-    /// `asked`.
-    pub fn wait_ms(&self, held: &Held, asked: i32) -> i32 {
+    /// `requested_ms`.
+    pub fn wait_ms(&self, held: &Held, requested_ms: i32) -> i32 {
         let is_crowded = held.bytes() > 0 && self.fetches.in_use() > self.fetches.total() / 2;
-        if is_crowded { asked.min(CROWDED_WAIT_MS) } else { asked }
+        if is_crowded { requested_ms.min(CROWDED_WAIT_MS) } else { requested_ms }
     }
 }
 

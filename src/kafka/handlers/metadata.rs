@@ -46,13 +46,13 @@ pub async fn handle(
     let brokers = Brokers::new(&image, &connection.listener);
     let mut topics = match &request.topics {
         None => all_topics(&image, &brokers),
-        Some(asked) if asked.is_empty() && version == 0 => all_topics(&image, &brokers),
-        Some(asked) => {
+        Some(requested) if requested.is_empty() && version == 0 => all_topics(&image, &brokers),
+        Some(requested) => {
             let create = request.allow_auto_topic_creation && handlers.broker.config.topics.auto_create;
-            let mut results = Vec::with_capacity(asked.len());
+            let mut results = Vec::with_capacity(requested.len());
             let mut missing = Vec::new();
-            for topic in asked {
-                let mut result = asked_topic(&image, &brokers, version, topic);
+            for topic in requested {
+                let mut result = requested_topic(&image, &brokers, version, topic);
                 if result.error_code == ErrorCode::UnknownTopicOrPartition.code() && create {
                     match &topic.name {
                         Some(name) if !in_handler::may_create_topic(handlers, context, name) => {
@@ -184,18 +184,18 @@ fn withhold_stale_leaders(broker: &Broker, image: &MetadataImage, response: &mut
 /// The brokers that the response will name as leaders.
 fn leaders(image: &MetadataImage, version: i16, request: &MetadataRequest) -> BTreeSet<NodeId> {
     match &request.topics {
-        Some(asked) if version > 0 || !asked.is_empty() => {
-            let found = asked.iter().filter_map(|topic| find(image, topic));
+        Some(requested) if version > 0 || !requested.is_empty() => {
+            let found = requested.iter().filter_map(|topic| find(image, topic));
             found.flat_map(|t| t.iter()).map(|(_, p)| p.leader).collect()
         }
         _ => image.topics.partitions().map(|(_, p)| p.leader).collect(),
     }
 }
 
-fn find<'a>(image: &'a MetadataImage, asked: &MetadataRequestTopic) -> Option<&'a Arc<TopicImage>> {
-    match &asked.name {
+fn find<'a>(image: &'a MetadataImage, requested: &MetadataRequestTopic) -> Option<&'a Arc<TopicImage>> {
+    match &requested.name {
         Some(name) => image.topics.by_name(name),
-        None => image.topics.by_id(TopicId(asked.topic_id)),
+        None => image.topics.by_id(TopicId(requested.topic_id)),
     }
 }
 
@@ -203,25 +203,25 @@ fn all_topics(image: &MetadataImage, brokers: &Brokers<'_>) -> Vec<MetadataRespo
     image.topics.iter_by_name().map(|t| topic(brokers, t)).collect()
 }
 
-fn asked_topic(
+fn requested_topic(
     image: &MetadataImage,
     brokers: &Brokers<'_>,
     version: i16,
-    asked: &MetadataRequestTopic,
+    requested: &MetadataRequestTopic,
 ) -> MetadataResponseTopic {
-    let by_id = asked.name.is_none();
-    if let Some(found) = find(image, asked) {
+    let by_id = requested.name.is_none();
+    if let Some(found) = find(image, requested) {
         return topic(brokers, found);
     }
-    let error = match &asked.name {
+    let error = match &requested.name {
         Some(name) if !is_legal_topic_name(name) => ErrorCode::InvalidTopicException,
         Some(_) => ErrorCode::UnknownTopicOrPartition,
         None => ErrorCode::UnknownTopicId,
     };
     MetadataResponseTopic {
         error_code: error.code(),
-        name: asked.name.clone().or_else(|| (version < NO_NAME_FROM).then(SmolStr::default)),
-        topic_id: if by_id { asked.topic_id } else { Default::default() },
+        name: requested.name.clone().or_else(|| (version < NO_NAME_FROM).then(SmolStr::default)),
+        topic_id: if by_id { requested.topic_id } else { Default::default() },
         ..Default::default()
     }
 }

@@ -38,10 +38,10 @@ pub async fn handle(
         codes.extend(partitions.iter().map(|(partition, error)| ((&**topic, *partition), error.map_or(0, code_of))));
     }
     let topics = request.topics.iter().map(|topic| {
-        let partitions = topic.partitions.iter().map(|asked| OffsetDeleteResponsePartition {
-            partition_index: asked.partition_index,
+        let partitions = topic.partitions.iter().map(|requested| OffsetDeleteResponsePartition {
+            partition_index: requested.partition_index,
             error_code: codes
-                .get(&(topic.name.as_str(), asked.partition_index))
+                .get(&(topic.name.as_str(), requested.partition_index))
                 .copied()
                 .unwrap_or(ErrorCode::UnknownTopicOrPartition.code()),
         });

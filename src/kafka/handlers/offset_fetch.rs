@@ -33,7 +33,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// What earlier entries of the request have selected from one group.
 #[derive(Default)]
-struct Asked {
+struct Selection {
     everything: bool,
     partitions: BTreeMap<TopicName, BTreeSet<i32>>,
 }
@@ -47,7 +47,7 @@ pub async fn handle(
     let image = handlers.broker.image();
     if version >= 8 {
         let mut groups = Vec::with_capacity(request.groups.len());
-        let mut by_group = BTreeMap::<&SmolStr, Asked>::new();
+        let mut by_group = BTreeMap::<&SmolStr, Selection>::new();
         for group in &request.groups {
             let before = by_group.entry(&group.group_id).or_default();
             if group.topics.is_some() || !std::mem::replace(&mut before.everything, true) {
@@ -64,7 +64,7 @@ pub async fn handle(
             topics.into_iter().map(renamed).collect()
         });
     let group = OffsetFetchRequestGroup { group_id: request.group_id, topics, ..Default::default() };
-    single(fetch(handlers, &image, version, (&group, &mut Asked::default()), request.require_stable).await)
+    single(fetch(handlers, &image, version, (&group, &mut Selection::default()), request.require_stable).await)
 }
 
 /// Converts one group's result to a response of a version below 8.
@@ -90,16 +90,16 @@ async fn fetch(
     handlers: &Handlers,
     image: &MetadataImage,
     version: i16,
-    (group, before): (&OffsetFetchRequestGroup, &mut Asked),
+    (group, before): (&OffsetFetchRequestGroup, &mut Selection),
     require_stable: bool,
 ) -> OffsetFetchResponseGroup {
-    let mut asked: Option<Vec<FetchTopic>> =
+    let mut requested: Option<Vec<FetchTopic>> =
         group.topics.as_ref().map(|topics| topics.iter().filter_map(|t| known_topic(image, version, t)).collect());
-    for FetchTopic { name, partitions, .. } in asked.iter_mut().flatten() {
+    for FetchTopic { name, partitions, .. } in requested.iter_mut().flatten() {
         let seen = before.partitions.entry(name.clone()).or_default();
         partitions.retain(|partition| seen.insert(*partition));
     }
-    let request = FetchOffsets { group_id: shared(&group.group_id), topics: asked, require_stable };
+    let request = FetchOffsets { group_id: shared(&group.group_id), topics: requested, require_stable };
     let mut response = OffsetFetchResponseGroup { group_id: group.group_id.clone(), ..Default::default() };
     let member = FetchingMember { id: shared_option(group.member_id.as_ref()), epoch: group.member_epoch };
     let uses_transactions = image.topics.by_name(TRANSACTION_STATE_TOPIC).is_some();

@@ -26,21 +26,21 @@ pub async fn handle(
     OffsetForLeaderEpochResponse { topics: topics.collect(), ..Default::default() }
 }
 
-fn partition(handlers: &Handlers, topic_id: Option<TopicId>, asked: &OffsetForLeaderPartition) -> EpochEndOffset {
+fn partition(handlers: &Handlers, topic_id: Option<TopicId>, requested: &OffsetForLeaderPartition) -> EpochEndOffset {
     let result = |error: i16, leader_epoch: i32, end_offset: i64| EpochEndOffset {
         error_code: error,
-        partition: asked.partition,
+        partition: requested.partition,
         leader_epoch,
         end_offset,
     };
-    let id = topic_id.map(|topic_id| TopicIdPartition { topic_id, partition: asked.partition });
+    let id = topic_id.map(|topic_id| TopicIdPartition { topic_id, partition: requested.partition });
     let Some(id) = id.filter(|id| handlers.broker.image().partition(*id).is_some()) else {
         return result(ErrorCode::UnknownTopicOrPartition.code(), -1, -1);
     };
     let Some(partition) = handlers.replicas.partition(id) else {
         return result(ErrorCode::NotLeaderOrFollower.code(), -1, -1);
     };
-    match partition.epoch_end(LeaderEpoch(asked.current_leader_epoch), LeaderEpoch(asked.leader_epoch)) {
+    match partition.epoch_end(LeaderEpoch(requested.current_leader_epoch), LeaderEpoch(requested.leader_epoch)) {
         Ok(Some(end)) => result(0, end.epoch.0, end.end_offset),
         Ok(None) => result(0, -1, -1),
         Err(error) => result(error.kafka_code(), -1, -1),

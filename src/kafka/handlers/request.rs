@@ -16,15 +16,15 @@ pub fn bounded_timeout(timeout_ms: i32) -> Duration {
 }
 
 /// The items that a request names more than once.
-pub fn named_twice<T: Ord>(named: impl Iterator<Item = T>) -> BTreeSet<T> {
+pub fn find_duplicates<T: Ord>(named: impl Iterator<Item = T>) -> BTreeSet<T> {
     let mut seen = BTreeSet::new();
     named.filter_map(|one| seen.replace(one)).collect()
 }
 
 /// Whether a request names a cluster id that differs from this cluster's.
-pub fn is_other_cluster(handlers: &Handlers, asked: Option<&str>) -> bool {
+pub fn is_other_cluster(handlers: &Handlers, requested: Option<&str>) -> bool {
     let ours = handlers.broker.image().cluster.cluster_id().map(|id| id.to_string());
-    asked.is_some_and(|asked| Some(asked) != ours.as_deref())
+    requested.is_some_and(|requested| Some(requested) != ours.as_deref())
 }
 
 /// The controller id for clients: the active controller if it is also a broker, otherwise any

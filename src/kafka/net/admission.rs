@@ -103,13 +103,8 @@ pub(super) enum ConnectionRefusal {
 }
 
 impl Admission {
-    /// Creates an instance with these initial limits.
-    pub fn new(bounds: ConnectionBounds) -> Arc<Self> {
-        Self::reporting_to(Stalls::default(), bounds)
-    }
-
-    /// [`Self::new`] for the listeners of a node, which report repeated refusals to its `stalls`.
-    pub fn reporting_to(stalls: Stalls, bounds: ConnectionBounds) -> Arc<Self> {
+    /// Creates an instance with these initial limits. It reports repeated refusals to `stalls`.
+    pub fn new(stalls: Stalls, bounds: ConnectionBounds) -> Arc<Self> {
         Arc::new(Self {
             bounds: watch::Sender::new(bounds),
             open: watch::Sender::new(0),
@@ -147,7 +142,7 @@ impl Admission {
     }
 
     /// Waits until the node is below `max.connections`, or may evict a connection for a new one.
-    pub async fn room(&self) {
+    pub(crate) async fn wait_for_capacity(&self) {
         let (mut open, mut bounds) = (self.open.subscribe(), self.bounds.subscribe());
         loop {
             let count = *open.borrow_and_update();
@@ -205,13 +200,9 @@ pub struct Place {
 }
 
 impl Place {
-    /// Assigns the slot to a client at `address`. Returns false if the limits refuse the client.
-    pub fn take(&mut self, address: IpAddr) -> bool {
-        self.take_closable(address, CancellationToken::new()).is_ok()
-    }
-
-    /// Like [`take`](Self::take). `close` is cancelled if the connection is evicted for another.
-    pub(super) fn take_closable(&mut self, address: IpAddr, close: CancellationToken) -> Result<(), ConnectionRefusal> {
+    /// Assigns the slot to a client at `address`, unless the limits refuse it. `close` is cancelled
+    /// if the connection is evicted for another.
+    pub(super) fn take(&mut self, address: IpAddr, close: CancellationToken) -> Result<(), ConnectionRefusal> {
         // An IPv4 client of an IPv6 socket is the same client.
         let address = address.to_canonical();
         let max = self.admission.bounds.borrow().of(address);
@@ -266,15 +257,15 @@ mod tests {
     #[tokio::test]
     async fn a_place_is_free_when_one_is_given_back_or_the_bound_is_raised() {
         let bounds = |connections| ConnectionBounds { connections, ..Default::default() };
-        let admission = Admission::new(bounds(1));
-        admission.room().await;
+        let admission = Admission::new(Default::default(), bounds(1));
+        admission.wait_for_capacity().await;
         let first = admission.place();
-        let mut waiting = Box::pin(admission.room());
+        let mut waiting = Box::pin(admission.wait_for_capacity());
         assert!(waiting.as_mut().now_or_never().is_none());
         admission.bound(bounds(2));
         waiting.await;
         let second = admission.place();
-        let mut waiting = Box::pin(admission.room());
+        let mut waiting = Box::pin(admission.wait_for_capacity());
         assert!(waiting.as_mut().now_or_never().is_none());
         admission.bound(bounds(1));
         drop(first);
@@ -287,11 +278,12 @@ mod tests {
     async fn stalled_logins_give_way_at_both_bounds_and_authenticated_connections_do_not() {
         let address = IpAddr::from([127, 0, 0, 1]);
         for (connections, per_address, wait) in [(1, 9, LOGIN_GRACE), (9, 1, Duration::ZERO)] {
-            let admission = Admission::new(ConnectionBounds { connections, per_address, ..Default::default() });
+            let admission =
+                Admission::new(Default::default(), ConnectionBounds { connections, per_address, ..Default::default() });
             let connect = async || {
-                tokio::time::timeout(LOGIN_TIME_MAX, admission.room()).await.ok()?;
+                tokio::time::timeout(LOGIN_TIME_MAX, admission.wait_for_capacity()).await.ok()?;
                 let mut place = admission.place();
-                place.take(address).then(|| (place, admission.begin_login(address)))
+                place.take(address, CancellationToken::new()).is_ok().then(|| (place, admission.begin_login(address)))
             };
             let began = Instant::now();
             let stalled = connect().await.unwrap();
@@ -306,11 +298,13 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn an_address_that_holds_every_connection_makes_way_for_another() {
-        let admission = Admission::new(ConnectionBounds { connections: 20, ..Default::default() });
+        let admission = Admission::new(Default::default(), ConnectionBounds { connections: 20, ..Default::default() });
         let connect = async |host: u8| {
-            tokio::time::timeout(2 * CROWDED_AFTER, admission.room()).await.expect("the client waits for ever");
+            tokio::time::timeout(2 * CROWDED_AFTER, admission.wait_for_capacity())
+                .await
+                .expect("the client waits for ever");
             let (mut place, close) = (admission.place(), CancellationToken::new());
-            place.take_closable([10, 0, 0, host].into(), close.clone()).map(|()| (place, close))
+            place.take([10, 0, 0, host].into(), close.clone()).map(|()| (place, close))
         };
         let mut leaked = Vec::new();
         for _ in 0..20 {
@@ -337,19 +331,22 @@ mod tests {
     #[tokio::test]
     async fn an_address_has_its_share() {
         let [plain, other]: [IpAddr; 2] = ["10.0.0.1", "10.0.0.2"].map(|a| a.parse().unwrap());
-        let admission =
-            Admission::new(ConnectionBounds { per_address: 1, overrides: [(other, 0)].into(), ..Default::default() });
+        let admission = Admission::new(
+            Default::default(),
+            ConnectionBounds { per_address: 1, overrides: [(other, 0)].into(), ..Default::default() },
+        );
         let mut first = admission.place();
-        assert!(first.take(plain));
-        assert!(!admission.place().take(plain) && !admission.place().take(other));
+        let admits = |address| admission.place().take(address, CancellationToken::new()).is_ok();
+        assert!(first.take(plain, CancellationToken::new()).is_ok());
+        assert!(!admits(plain) && !admits(other));
         drop(first);
-        assert!(admission.place().take(plain));
+        assert!(admits(plain));
         assert_eq!((*admission.open.borrow(), admission.clients.lock().by_address.len()), (0, 0));
     }
 
     #[tokio::test(start_paused = true)]
     async fn connections_come_at_their_rate() {
-        let admission = Admission::new(ConnectionBounds { per_second: 10, ..Default::default() });
+        let admission = Admission::new(Default::default(), ConnectionBounds { per_second: 10, ..Default::default() });
         let began = Instant::now();
         for _ in 0..31 {
             admission.due().await;

@@ -446,9 +446,9 @@ pub(super) async fn wait_for_memory(
         record_memory_wait(Duration::ZERO);
         return Ok(held);
     }
-    let asked = Instant::now();
+    let wait_began = Instant::now();
     let held = timeout(MEMORY_WAIT_MAX, taken).await.map_err(|_| Ended::MemoryTimeout { bytes })?;
-    let waited = asked.elapsed();
+    let waited = wait_began.elapsed();
     record_memory_wait(waited);
     pace.exclude(waited);
     Ok(held)

@@ -174,7 +174,7 @@ async fn accept_all(
     loop {
         // Wait before accepting: at the limit, new clients stay in the TCP backlog and cost
         // nothing.
-        config.admission.room().await;
+        config.admission.wait_for_capacity().await;
         config.admission.due().await;
         let (mut stream, peer) = match listener.accept().await {
             Ok(accepted) => accepted,
@@ -192,7 +192,7 @@ async fn accept_all(
         let peer = SocketAddr::new(peer.ip().to_canonical(), peer.port());
         let mut place = config.admission.place();
         let stop = stop.child_token();
-        if let Err(refusal) = place.take_closable(peer.ip(), stop.clone()) {
+        if let Err(refusal) = place.take(peer.ip(), stop.clone()) {
             tracing::debug!(%peer, "connection refused: {refusal}");
             metrics::counter!("rookery_net_connections_refused_total").increment(1);
             let work = Work::new(Kind::Client, format!("accept connections from {}", peer.ip()));
@@ -279,7 +279,7 @@ mod tests {
         // On Linux, every accept now fails with EINVAL.
         socket2::SockRef::from(&listener).shutdown(std::net::Shutdown::Read).unwrap();
         let config = NetConfig {
-            admission: Admission::new(Default::default()),
+            admission: Admission::new(Default::default(), Default::default()),
             budget: RequestBudget::new(8 << 20),
             backlog: Backlog::new(1 << 20),
             frame_bytes_max: 1,

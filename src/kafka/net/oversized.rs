@@ -2,7 +2,7 @@
 //!
 //! A client that is disconnected sends the same request again, so each of them gets a response.
 //! Produce is written in parts (`produce_parts.rs`). Any other request is read, discarded and
-//! answered with an error (`refusal.rs`).
+//! refused with an error (`refusal.rs`).
 
 use super::authenticator::Route;
 use super::budget::RequestBudget;
@@ -130,8 +130,8 @@ impl<'a, R: AsyncBufRead + Unpin> FrameStream<'a, R> {
         let end = self.end_of(count)?;
         while self.position < end {
             let buffered = self.pace.transfer(self.position, self.input.fill_buf()).await;
-            let wanted = end - self.position;
-            let read = buffered.map(|buffered| buffered.map(|bytes| bytes.len().min(wanted)));
+            let bytes_left = end - self.position;
+            let read = buffered.map(|buffered| buffered.map(|bytes| bytes.len().min(bytes_left)));
             let read = self.count_read(read)?;
             self.input.consume(read);
         }

@@ -21,7 +21,7 @@ pub(super) fn metadata(caller: &Caller<'_>, request: &mut MetadataRequest) -> Ru
     let lists_all = |topics: &Option<Vec<MetadataRequestTopic>>| {
         topics.as_ref().is_none_or(|topics| topics.is_empty() && version == 0)
     };
-    let wants_all = lists_all(&request.topics);
+    let is_full_listing = lists_all(&request.topics);
     let denied = request.topics.as_mut().map(|topics| take_denied(topics, |topic| metadata_refusal(caller, topic)));
     // In version 0 an empty list means all topics, also if the denials have emptied it.
     let gets_all = lists_all(&request.topics);
@@ -29,7 +29,7 @@ pub(super) fn metadata(caller: &Caller<'_>, request: &mut MetadataRequest) -> Ru
         if gets_all {
             response
                 .topics
-                .retain(|topic| wants_all && topic.name.as_ref().is_some_and(|name| caller.sees_topic(name)));
+                .retain(|topic| is_full_listing && topic.name.as_ref().is_some_and(|name| caller.sees_topic(name)));
         }
         for topic in &mut response.topics {
             let name = topic.name.as_deref().unwrap_or_default();

@@ -101,7 +101,7 @@ async fn start_with(idle_max: Duration) -> Fixture {
     let (echo, stop, tracker) = (Arc::new(Echo::default()), CancellationToken::new(), TaskTracker::new());
     let budget = RequestBudget::of_parts([TINY_BYTES, LARGE_HALF, 4 * FRAME_STEP_BYTES, LARGE_HALF]);
     let config = NetConfig {
-        admission: Admission::new(ConnectionBounds { connections: 8, ..Default::default() }),
+        admission: Admission::new(Default::default(), ConnectionBounds { connections: 8, ..Default::default() }),
         budget: budget.clone(),
         backlog: Backlog::new(1 << 20),
         frame_bytes_max: LARGE,
