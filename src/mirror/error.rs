@@ -32,7 +32,7 @@ pub enum MirrorError {
 }
 
 impl MirrorError {
-    pub fn unknown_mirror(name: &str) -> Self {
+    pub(crate) fn unknown_mirror(name: &str) -> Self {
         Self::NotFound(format!("there is no mirror named {}", printable(name)))
     }
 

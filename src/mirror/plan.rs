@@ -7,7 +7,7 @@ use crate::coordinator::{bounded, listed, notice, problem};
 use crate::error::{MirrorError, read_remedy};
 use crate::groups;
 use crate::remote::{OffsetKind, Remote};
-use crate::sync::configs::{self, Omissions, TOPICS_PER_READ, WantedConfigs};
+use crate::sync::configs::{self, DesiredConfigs, Omissions, TOPICS_PER_READ};
 use crate::sync::handover::Handover;
 use crate::sync::hidden_schemas::HiddenSchemas;
 use crate::sync::listing::{Listing, Presence, metadata_request, partition_count, topic_id};
@@ -122,11 +122,11 @@ fn replication_factor(ctx: &MirrorContext, image: &MetadataImage) -> usize {
 }
 
 /// Predicts whether a rule for topics would refuse the copy.
-fn check_rules(ctx: &MirrorContext, listing: &Listing, name: &str, wanted: &WantedConfigs) -> Option<MirrorFinding> {
+fn check_rules(ctx: &MirrorContext, listing: &Listing, name: &str, desired: &DesiredConfigs) -> Option<MirrorFinding> {
     let image = ctx.image();
     let partitions = listing.topics.get(name).filter(|_| image.topics.id_of(name).is_none())?.partitions.len();
     let replicas = replication_factor(ctx, &image);
-    let refusal = topic_rules::check_new_topic(&image, name, partitions, replicas, &wanted.initial()).err()?;
+    let refusal = topic_rules::check_new_topic(&image, name, partitions, replicas, &desired.initial()).err()?;
     Some(problem("topic", name, refusal))
 }
 
@@ -162,11 +162,11 @@ async fn check_topics(
 ) -> Vec<PlannedMirrorTopic> {
     let mut omissions = Omissions::default();
     for chunk in names.chunks(TOPICS_PER_READ) {
-        for (name, wanted) in configs::read(ctx, source, chunk).await {
-            match wanted {
-                Ok(wanted) => {
-                    omissions.add(&name, &wanted);
-                    findings.extend(check_rules(ctx, listing, &name, &wanted));
+        for (name, desired) in configs::read(ctx, source, chunk).await {
+            match desired {
+                Ok(desired) => {
+                    omissions.add(&name, &desired);
+                    findings.extend(check_rules(ctx, listing, &name, &desired));
                 }
                 Err(error) => findings.push(problem("topic", name, configs::unreadable(&error))),
             }

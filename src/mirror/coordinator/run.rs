@@ -103,11 +103,11 @@ impl MirrorRun {
         self.ctx.image().mirrors().get(&self.name).filter(|mirror| mirror.coordinator_epoch == self.epoch).cloned()
     }
 
-    /// The mirror's topics in the wanted states, sorted by name.
-    pub fn topics(&self, is_wanted: impl Fn(&TopicState) -> bool) -> Vec<LocalTopic> {
+    /// The mirror's topics in the selected states, sorted by name.
+    pub fn topics(&self, is_selected: impl Fn(&TopicState) -> bool) -> Vec<LocalTopic> {
         let image = self.ctx.image();
-        let wanted = image.mirrors().topics_of(&self.name).filter(|(_, topic)| is_wanted(&topic.state));
-        local_topics(&image, wanted.map(|(id, _)| id))
+        let selected = image.mirrors().topics_of(&self.name).filter(|(_, topic)| is_selected(&topic.state));
+        local_topics(&image, selected.map(|(id, _)| id))
     }
 
     /// False once every topic has switched.

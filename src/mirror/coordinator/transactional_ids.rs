@@ -44,7 +44,7 @@ pub(super) async fn notices(source: &Remote) -> Vec<MirrorFinding> {
 }
 
 async fn list_at(source: &Remote, broker: i32) -> Result<Vec<String>, MirrorError> {
-    let response = source.node(broker, &ListTransactionsRequest::default()).await?;
+    let response = source.node(broker, &ListTransactionsRequest::default(), i16::MAX).await?;
     check(response.error_code, None)?;
     let ids = response.transaction_states.into_iter().map(|state| state.transactional_id);
     Ok(ids.filter(|id| !id.starts_with(OWN_GROUP_PREFIX)).map(String::from).collect())

@@ -5,7 +5,7 @@ use super::batches::Prefix;
 use super::cursor::{Cursor, Fetched, LocalLog, Phase, Rules, Setback, Step};
 use super::pacing::{Append, BACKOFF, Window, committed};
 use super::router::{Link, Route};
-use super::session::Wanted;
+use super::session::FetchPosition;
 use crate::context::MirrorContext;
 use crate::error::read_remedy;
 use crate::sync::configs::DELETE_RETENTION;
@@ -93,7 +93,7 @@ impl Copier {
         }
     }
 
-    pub fn wanted(&self) -> Option<Wanted> {
+    pub fn fetch_position(&self) -> Option<FetchPosition> {
         let (offset, bytes) = match self.cursor.phase() {
             Phase::Unvalidated => return None,
             Phase::Comparing(last) => {
@@ -103,7 +103,7 @@ impl Copier {
                 (offset, if self.expects_append { PARTITION_FETCH_BYTES } else { TRIAL_FETCH_BYTES })
             }
         };
-        Some(Wanted { offset, leader_epoch: self.route.leader.epoch, max_bytes: bytes as i32 })
+        Some(FetchPosition { offset, leader_epoch: self.route.leader.epoch, max_bytes: bytes as i32 })
     }
 
     pub fn receive(

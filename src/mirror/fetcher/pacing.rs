@@ -46,8 +46,8 @@ impl Default for FetchLimit {
 
 impl FetchLimit {
     /// The size of the next fetch. Unless that fetch completes, the following one is smaller.
-    pub fn begin(&mut self, wanted_bytes: usize) -> usize {
-        let bytes = wanted_bytes.min(self.0);
+    pub fn begin(&mut self, requested_bytes: usize) -> usize {
+        let bytes = requested_bytes.min(self.0);
         self.0 = (bytes / 4).max(FETCH_BYTES_MIN);
         bytes
     }

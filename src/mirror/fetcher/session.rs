@@ -18,14 +18,15 @@ pub struct SourceTopic {
     pub id: Uuid,
 }
 
+/// Where the next fetch of a partition begins, and its size limit.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub struct Wanted {
+pub struct FetchPosition {
     pub offset: i64,
     pub leader_epoch: i32,
     pub max_bytes: i32,
 }
 
-impl Wanted {
+impl FetchPosition {
     fn request(&self, partition: i32) -> FetchPartition {
         FetchPartition {
             partition,
@@ -45,7 +46,7 @@ pub struct FetchSession {
     topics: BTreeMap<TopicId, SourceTopic>,
     by_name: BTreeMap<SmolStr, TopicId>,
     by_id: BTreeMap<Uuid, TopicId>,
-    wanted: BTreeMap<TopicIdPartition, Wanted>,
+    positions: BTreeMap<TopicIdPartition, FetchPosition>,
     changed: BTreeSet<TopicIdPartition>,
 }
 
@@ -68,18 +69,18 @@ impl FetchSession {
     }
 
     /// `id` must belong to a topic of [`Self::set_topics`].
-    pub fn set(&mut self, id: TopicIdPartition, wanted: Option<Wanted>) {
-        let before = match wanted {
-            Some(wanted) => self.wanted.insert(id, wanted),
-            None => self.wanted.remove(&id),
+    pub fn set(&mut self, id: TopicIdPartition, position: Option<FetchPosition>) {
+        let before = match position {
+            Some(position) => self.positions.insert(id, position),
+            None => self.positions.remove(&id),
         };
-        if before != wanted {
+        if before != position {
             self.changed.insert(id);
         }
     }
 
     pub fn contains(&self, id: TopicIdPartition) -> bool {
-        self.wanted.contains_key(&id)
+        self.positions.contains_key(&id)
     }
 
     /// Whether the source has yet to learn of a change to this partition.
@@ -88,7 +89,7 @@ impl FetchSession {
     }
 
     pub fn is_empty(&self) -> bool {
-        self.wanted.is_empty()
+        self.positions.is_empty()
     }
 
     pub fn restart(&mut self) {
@@ -104,16 +105,16 @@ impl FetchSession {
         let mut order = Vec::new();
         if self.epoch == 0 {
             self.changed.clear();
-            order.extend(self.wanted.keys().copied());
+            order.extend(self.positions.keys().copied());
             order.sort_by_cached_key(served_at);
         }
         for id in order.iter().chain(&self.changed) {
             let SourceTopic { name: topic, id: topic_id } = self.topics[&id.topic_id].clone();
-            let Some(wanted) = self.wanted.get(id) else {
+            let Some(position) = self.positions.get(id) else {
                 request.forgotten_topics_data.push(ForgottenTopic { topic, topic_id, partitions: vec![id.partition] });
                 continue;
             };
-            let partition = wanted.request(id.partition);
+            let partition = position.request(id.partition);
             match request.topics.last_mut() {
                 Some(last) if last.topic == topic => last.partitions.push(partition),
                 _ => request.topics.push(FetchTopic { topic, topic_id, partitions: vec![partition] }),
@@ -125,7 +126,7 @@ impl FetchSession {
 
     /// A request for one of the session's partitions, which leaves the session unchanged.
     pub fn request_alone(&self, id: TopicIdPartition) -> FetchRequest {
-        let partitions = vec![self.wanted[&id].request(id.partition)];
+        let partitions = vec![self.positions[&id].request(id.partition)];
         let SourceTopic { name: topic, id: topic_id } = self.topics[&id.topic_id].clone();
         let topics = vec![FetchTopic { topic, topic_id, partitions }];
         FetchRequest { session_id: 0, session_epoch: -1, topics, ..Default::default() }
@@ -152,7 +153,7 @@ mod tests {
 
     #[test]
     fn a_session_sends_only_changes_and_without_one_the_served_partitions_go_last() {
-        let from = |offset| Some(Wanted { offset, leader_epoch: 0, max_bytes: 1 });
+        let from = |offset| Some(FetchPosition { offset, leader_epoch: 0, max_bytes: 1 });
         let served_at = |id: &TopicIdPartition| Duration::from_secs(u64::from(id.partition == 0));
         let mut session = FetchSession::default();
         session.set_topics([(TopicId::NONE, SourceTopic { name: "t".into(), id: Uuid::nil() })].into());

@@ -164,15 +164,15 @@ impl Worker {
             Err(setback) => Some(copier.set_back(setback)),
         };
         copier.publish(sent_at);
-        let wanted = copier.wanted();
-        self.session.set(id, wanted.filter(|_| wait.is_none()));
+        let position = copier.fetch_position();
+        self.session.set(id, position.filter(|_| wait.is_none()));
         if let Some(wait) = wait {
             copier.waiting_since = Some(now);
             if copier.error.is_none() {
                 self.short_wait_at = now;
             }
             self.waits.push(wait.map(move |result| (id, result)).boxed());
-        } else if wanted.is_none() {
+        } else if position.is_none() {
             self.unvalidated.insert(id);
         }
     }
@@ -326,9 +326,9 @@ impl Worker {
         if !is_alone && self.unserved.is_empty() {
             let in_turn = &order[..first_served.map_or(order.len(), |index| index + 1)];
             let is_unserved = |id: &TopicIdPartition| {
-                received.get(id).zip(self.copiers[id].wanted()).is_some_and(|(data, wanted)| {
+                received.get(id).zip(self.copiers[id].fetch_position()).is_some_and(|(data, position)| {
                     let records = data.records.clone().unwrap_or_default().into_bytes();
-                    data.high_watermark > wanted.offset && whole_batch(&records).is_err()
+                    data.high_watermark > position.offset && whole_batch(&records).is_err()
                 })
             };
             self.unserved = in_turn.iter().rev().copied().filter(is_unserved).collect();

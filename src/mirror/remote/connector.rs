@@ -68,7 +68,7 @@ impl SourceConnector {
                 "users are copied only over TLS: set security.protocol to SASL_SSL or SSL in {CONFIG_FILE}"
             )));
         }
-        let opened = timeout(REQUEST_TIMEOUT, self.open_with(address, CLIENT_ID, &security)).await;
+        let opened = timeout(REQUEST_TIMEOUT, self.open(address, CLIENT_ID, &security)).await;
         opened.unwrap_or_else(|_| Err(ClientError::Unreachable(format!("{address} does not respond"))))
     }
 
@@ -105,11 +105,7 @@ impl SourceConnector {
         Ok(security)
     }
 
-    async fn open(&self, address: &str, client_id: &'static str) -> Result<Connection<Stream>, ClientError> {
-        self.open_with(address, client_id, &self.security().await?).await
-    }
-
-    async fn open_with(
+    async fn open(
         &self,
         address: &str,
         client_id: &'static str,
@@ -154,7 +150,8 @@ impl Connector for SourceConnector {
             self.sources.check_allowed(address)?;
             self.check_backoff(address)?;
             let began = Instant::now();
-            let opened = timeout(REQUEST_TIMEOUT, self.open(address, client_id)).await;
+            let opening = async { self.open(address, client_id, &self.security().await?).await };
+            let opened = timeout(REQUEST_TIMEOUT, opening).await;
             let opened =
                 opened.unwrap_or_else(|_| Err(ClientError::Unreachable(format!("{address} does not respond"))));
             let connection = opened.inspect_err(|error| self.back_off(address, began, error))?;

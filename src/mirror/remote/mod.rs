@@ -83,18 +83,8 @@ impl Remote {
         }
     }
 
-    /// Sends a request to one broker, in the highest common version.
-    pub async fn node<R: Request>(&self, id: i32, request: &R) -> Result<R::Response, MirrorError> {
-        self.node_up_to(id, request, i16::MAX).await
-    }
-
-    /// Like [`Self::node`], at most in `version_max`.
-    pub async fn node_up_to<R: Request>(
-        &self,
-        id: i32,
-        request: &R,
-        version_max: i16,
-    ) -> Result<R::Response, MirrorError> {
+    /// Sends a request to one broker, in the highest common version up to `version_max`.
+    pub async fn node<R: Request>(&self, id: i32, request: &R, version_max: i16) -> Result<R::Response, MirrorError> {
         match &self.0 {
             Target::Source(source) => Ok(source.send(&source.address_of(id).await?, request, version_max).await?),
             Target::Local(local) => Ok(local.send(NodeId(id), request, version_max).await?),
@@ -110,7 +100,7 @@ impl Remote {
             ..Default::default()
         };
         let response = match id {
-            Some(id) => self.node(id, &request).await?,
+            Some(id) => self.node(id, &request, i16::MAX).await?,
             None => self.any(&request).await?,
         };
         rookery_client::check(response.error_code, None)?;

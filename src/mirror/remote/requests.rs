@@ -82,13 +82,13 @@ impl Remote {
             found.insert(TopicPartition { topic: topic.into(), partition }, checked(code, None, offset));
         };
         let sent = if kind == OffsetKind::LogEnd {
-            self.node(leader, &log_ends_request(&led)).await.map(|response| {
+            self.node(leader, &log_ends_request(&led), i16::MAX).await.map(|response| {
                 for topic in &response.topics {
                     topic.partitions.iter().for_each(|p| add(&topic.topic, p.partition, p.error_code, p.end_offset));
                 }
             })
         } else {
-            self.node(leader, &list_offsets_request(&led, kind)).await.map(|response| {
+            self.node(leader, &list_offsets_request(&led, kind), i16::MAX).await.map(|response| {
                 for topic in &response.topics {
                     topic.partitions.iter().for_each(|p| add(&topic.name, p.partition_index, p.error_code, p.offset));
                 }
@@ -110,22 +110,25 @@ impl Remote {
         isolation: IsolationLevel,
     ) -> Result<PartitionData, MirrorError> {
         let leader = self.leader(partition).await?;
-        let wanted = FetchPartition {
+        let fetch_partition = FetchPartition {
             partition: partition.partition,
             current_leader_epoch: leader.epoch,
             fetch_offset: offset,
             partition_max_bytes: FETCH_BYTES,
             ..Default::default()
         };
-        let topic =
-            FetchTopic { topic: SmolStr::new(&partition.topic), partitions: vec![wanted], ..Default::default() };
+        let topic = FetchTopic {
+            topic: SmolStr::new(&partition.topic),
+            partitions: vec![fetch_partition],
+            ..Default::default()
+        };
         let request = FetchRequest {
             max_bytes: FETCH_BYTES,
             isolation_level: isolation as i8,
             topics: vec![topic],
             ..Default::default()
         };
-        let fetched = self.node_up_to(leader.id, &request, NAMED_TOPICS_VERSION_MAX).await.and_then(|response| {
+        let fetched = self.node(leader.id, &request, NAMED_TOPICS_VERSION_MAX).await.and_then(|response| {
             check(response.error_code, None)?;
             let data = response.responses.into_iter().flat_map(|topic| topic.partitions).next();
             let data = data.ok_or_else(|| ClientError::nothing_said_of(partition))?;

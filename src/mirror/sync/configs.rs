@@ -29,13 +29,13 @@ const BUILT_IN: i8 = 5;
 const OMISSIONS_PER_TOPIC_MAX: usize = 64;
 
 #[derive(Debug, Default)]
-pub struct WantedConfigs {
+pub struct DesiredConfigs {
     /// `None` where the local default applies.
     values: BTreeMap<&'static str, Option<String>>,
     omitted: Vec<MirrorFinding>,
 }
 
-impl WantedConfigs {
+impl DesiredConfigs {
     pub fn initial(&self) -> BTreeMap<String, String> {
         self.values.iter().filter_map(|(name, value)| Some(((*name).to_owned(), value.clone()?))).collect()
     }
@@ -68,8 +68,8 @@ impl WantedConfigs {
 pub struct Omissions(BTreeMap<MirrorFinding, Vec<String>>);
 
 impl Omissions {
-    pub fn add(&mut self, topic: &str, wanted: &WantedConfigs) {
-        for finding in &wanted.omitted {
+    pub fn add(&mut self, topic: &str, desired: &DesiredConfigs) {
+        for finding in &desired.omitted {
             self.0.entry(finding.clone()).or_default().push(topic.to_owned());
         }
     }
@@ -85,12 +85,12 @@ pub async fn read(
     ctx: &MirrorContext,
     source: &Remote,
     names: &[String],
-) -> BTreeMap<String, Result<WantedConfigs, MirrorError>> {
+) -> BTreeMap<String, Result<DesiredConfigs, MirrorError>> {
     let described = source.topic_configs(names).await;
     let image = ctx.image();
     let default = |name: &str| local_default(ctx, &image, name).to_owned();
-    let wanted = |all: Vec<_>| Ok(translate(&all, &default)?.noting_missing_schemas(&image));
-    described.into_iter().map(|(name, configs)| (name, configs.and_then(wanted))).collect()
+    let to_desired = |all: Vec<_>| Ok(translate(&all, &default)?.noting_missing_schemas(&image));
+    described.into_iter().map(|(name, configs)| (name, configs.and_then(to_desired))).collect()
 }
 
 /// `name` must be a known topic config.
@@ -114,7 +114,7 @@ fn belongs_to_cluster(name: &str) -> bool {
 fn translate(
     source: &[DescribeConfigsResourceResult],
     local_default: &dyn Fn(&str) -> String,
-) -> Result<WantedConfigs, MirrorError> {
+) -> Result<DesiredConfigs, MirrorError> {
     let mut described = BTreeMap::new();
     for config in source.iter().filter(|config| !config.is_sensitive) {
         if let Some(value) = &config.value {
@@ -131,13 +131,13 @@ fn translate(
             }
         }
     }
-    let mut wanted = WantedConfigs::default();
+    let mut desired = DesiredConfigs::default();
     for (name, (value, origin)) in described {
         let Some(def) = config_def::topic_config(name) else {
             if name == "message.format.version" && ["0.8", "0.9", "0.10"].iter().any(|old| value.starts_with(old)) {
-                wanted.omit(name, value, "the copy stops at a batch in a message format before Kafka 0.11", true);
+                desired.omit(name, value, "the copy stops at a batch in a message format before Kafka 0.11", true);
             } else if origin != BUILT_IN {
-                wanted.omit(name, value, "Rookery has no such config", false);
+                desired.omit(name, value, "Rookery has no such config", false);
             }
             continue;
         };
@@ -146,21 +146,21 @@ fn translate(
         let differs = value != local_default(name);
         if name == READ_ONLY || belongs_to_cluster(name) {
             if differs && origin != BUILT_IN {
-                wanted.omit(name, &value, "each cluster has its own value", false);
+                desired.omit(name, &value, "each cluster has its own value", false);
             }
             continue;
         }
         let is_needed = ALWAYS_SET.contains(&name) || (has_effect && (differs || value != def.default));
         if origin != SET_ON_TOPIC && !is_needed {
-            wanted.values.insert(def.name, None);
+            desired.values.insert(def.name, None);
         } else if let Err(why) = def.kind.check(&value) {
             // Kafka 3 allows smaller segments. Without the value, compaction only comes later.
-            wanted.omit(name, &value, &why, has_effect && name != "segment.bytes");
+            desired.omit(name, &value, &why, has_effect && name != "segment.bytes");
         } else {
-            wanted.values.insert(def.name, Some(value));
+            desired.values.insert(def.name, Some(value));
         }
     }
-    Ok(wanted)
+    Ok(desired)
 }
 
 #[cfg(test)]
@@ -172,7 +172,7 @@ mod tests {
         value.to_owned()
     }
 
-    fn wanted(configs: &[(&str, &str, i8)]) -> WantedConfigs {
+    fn desired(configs: &[(&str, &str, i8)]) -> DesiredConfigs {
         let required = [("cleanup.policy", "delete", BUILT_IN), ("retention.ms", "604800000", BUILT_IN)];
         let all = required.iter().chain(configs).map(|&(name, value, config_source)| DescribeConfigsResourceResult {
             name: name.into(),
@@ -185,7 +185,7 @@ mod tests {
 
     #[test]
     fn an_inherited_value_is_set_where_the_local_default_differs() {
-        let set = wanted(&[
+        let set = desired(&[
             ("compression.type", "producer", BUILT_IN),
             ("min.compaction.lag.ms", "0", BUILT_IN),
             (TIMESTAMP_DIFFERENCE, "9223372036854775807", BUILT_IN),
@@ -197,7 +197,7 @@ mod tests {
 
     #[test]
     fn an_omitted_config_is_a_finding_and_does_not_block_the_others() {
-        let set = wanted(&[
+        let set = desired(&[
             ("min.insync.replicas", "3", SET_ON_TOPIC),
             (READ_ONLY, "true", SET_ON_TOPIC),
             (DELETION_PROTECTION, "true", SET_ON_TOPIC),

@@ -82,7 +82,7 @@ impl Listing {
             return Vec::new();
         }
         let request = metadata_request(&names_of(topics));
-        let requests: Vec<_> = self.brokers.iter().map(|id| source.node(*id, &request)).collect();
+        let requests: Vec<_> = self.brokers.iter().map(|id| source.node(*id, &request, i16::MAX)).collect();
         let responses = join_all(requests).await;
         let views: Vec<_> = responses.into_iter().map(|response| Self::checked(response?)).collect();
         let of_topic = |topic: &LocalTopic| {

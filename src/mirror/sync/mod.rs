@@ -50,7 +50,7 @@ pub async fn differences(run: &MirrorRun, names: &[String]) -> Result<Vec<Mirror
     let mut found = Vec::new();
     for chunk in topics.chunks(configs::TOPICS_PER_READ) {
         let listing = Listing::read(&run.source, Some(&names_of(chunk))).await?;
-        let mut wanted = configs::read(&run.ctx, &run.source, &names_of(chunk)).await;
+        let mut desired = configs::read(&run.ctx, &run.source, &names_of(chunk)).await;
         let image = run.ctx.image();
         for topic in chunk {
             match listing.presence(topic) {
@@ -61,8 +61,8 @@ pub async fn differences(run: &MirrorRun, names: &[String]) -> Result<Vec<Mirror
                     continue;
                 }
             }
-            let Some(wanted) = wanted.remove(&topic.name).transpose()? else { continue };
-            for (name, value) in wanted.changes(&image, &topic.name) {
+            let Some(desired) = desired.remove(&topic.name).transpose()? else { continue };
+            for (name, value) in desired.changes(&image, &topic.name) {
                 let here = run.ctx.config.topic_configs.text(&image, &topic.name, &name);
                 let there = value.as_deref().unwrap_or_else(|| configs::local_default(&run.ctx, &image, &name));
                 if here != there {

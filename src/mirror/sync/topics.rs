@@ -144,14 +144,14 @@ async fn create(run: &MirrorRun, listing: &Listing, omissions: &mut Omissions) -
     for chunk in new.chunks(TOPICS_PER_READ) {
         let mut names = Vec::new();
         let mut changes = Vec::new();
-        for (name, wanted) in configs::read(&run.ctx, &run.source, chunk).await {
+        for (name, desired) in configs::read(&run.ctx, &run.source, chunk).await {
             let Some(topic) = listing.topics.get(&name) else { continue };
-            match (partition_count(topic), wanted) {
-                (Ok(partitions), Ok(wanted)) => {
-                    omissions.add(&name, &wanted);
+            match (partition_count(topic), desired) {
+                (Ok(partitions), Ok(desired)) => {
+                    omissions.add(&name, &desired);
                     names.push(name.clone());
                     let source_topic_id = topic_id(topic);
-                    let configs = wanted.initial();
+                    let configs = desired.initial();
                     changes.push(CoordinatorChange::CreateTopic { name, source_topic_id, partitions, configs });
                 }
                 (Err(error), _) => uncreated.add(name, error.is_retriable(), Presence::Unknown(error).to_string()),
@@ -185,9 +185,9 @@ pub async fn update(
                 changes.push((topic, TopicChange::Grow { partitions }));
             }
             match described.get(&topic.name) {
-                Some(Ok(wanted)) => {
-                    omissions.add(&topic.name, wanted);
-                    let changed = wanted.changes(&image, &topic.name);
+                Some(Ok(desired)) => {
+                    omissions.add(&topic.name, desired);
+                    let changed = desired.changes(&image, &topic.name);
                     if !changed.is_empty() {
                         changes.push((topic, TopicChange::Configs(changed)));
                     }

@@ -62,7 +62,7 @@ pub(super) async fn read(log: &dyn Log, unpackers: &Unpackers, limits: &ChunkLim
         let read = reader.next().await?;
         chunk.has_skipped |= reader.log_start > position && position < limits.range.end;
         let Some(read) = read else { break };
-        let wanted = position.max(reader.log_start)..limits.range.end;
+        let offsets = position.max(reader.log_start)..limits.range.end;
         position = read.batch.next_offset();
         if !read.is_visible {
             continue;
@@ -73,7 +73,7 @@ pub(super) async fn read(log: &dyn Log, unpackers: &Unpackers, limits: &ChunkLim
         for record in read.batch.walk(&plain) {
             let record = record.map_err(|error| invalid(header.base_offset, &error))?;
             let offset = record.offset(header);
-            if !wanted.contains(&offset) {
+            if !offsets.contains(&offset) {
                 continue;
             }
             let size = size_bound(&record);

@@ -218,14 +218,14 @@ impl Commit {
             let offsets: Vec<_> =
                 self.topic.partitions.iter().map(|p| (p.partition_index, p.committed_offset)).collect();
             let request = share_groups::alter_offsets(&self.group, &self.topic.name, &offsets);
-            return match share_groups::altered(&source.node(coordinator, &request).await?) {
+            return match share_groups::altered(&source.node(coordinator, &request, i16::MAX).await?) {
                 Err(error) if error.kafka() == Some(ErrorCode::UnsupportedVersion) => Ok(false),
                 result => result.map(|()| true).map_err(MirrorError::from),
             };
         }
         let topics = vec![self.topic.clone()];
         let request = OffsetCommitRequest { group_id: self.group.as_str().into(), topics, ..Default::default() };
-        let response = source.node_up_to(coordinator, &request, NAMED_TOPICS_VERSION_MAX).await?;
+        let response = source.node(coordinator, &request, NAMED_TOPICS_VERSION_MAX).await?;
         for result in response.topics.iter().flat_map(|topic| &topic.partitions) {
             check(result.error_code, None)?;
         }

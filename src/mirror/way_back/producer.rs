@@ -100,7 +100,7 @@ impl Producer {
         }
         let group_id = self.name.clone();
         let request = OffsetFetchRequest { group_id, topics: None, require_stable, ..Default::default() };
-        let response = self.source.node_up_to(self.group_coordinator, &request, STABLE_OFFSETS_VERSION).await?;
+        let response = self.source.node(self.group_coordinator, &request, STABLE_OFFSETS_VERSION).await?;
         check(response.error_code, None)?;
         for topic in response.topics {
             for offset in topic.partitions {
@@ -122,7 +122,7 @@ impl Producer {
         let deadline = Instant::now() + RETRY_TIMEOUT;
         let busy = [ErrorCode::ConcurrentTransactions.code(), ErrorCode::CoordinatorLoadInProgress.code()];
         loop {
-            let sent = self.source.node_up_to(self.transaction_coordinator, request, TRANSACTION_VERSION_MAX);
+            let sent = self.source.node(self.transaction_coordinator, request, TRANSACTION_VERSION_MAX);
             let response = sent.await?;
             let code = error_code(&response);
             if !busy.contains(&code) || Instant::now() >= deadline {
@@ -221,7 +221,7 @@ impl Producer {
                 by_topic(data, |name, partition_data| TopicProduceData { name, partition_data, ..Default::default() });
             let transactional_id = Some(self.name.clone());
             let request = ProduceRequest { transactional_id, acks: -1, timeout_ms: PRODUCE_TIMEOUT_MS, topic_data };
-            requests.push(async move { self.source.node_up_to(leader, &request, PRODUCE_VERSION_MAX).await });
+            requests.push(async move { self.source.node(leader, &request, PRODUCE_VERSION_MAX).await });
         }
         let mut failure = MirrorError::from(ClientError::nothing_said_of("the offset of a batch"));
         for response in join_all(requests).await {
@@ -270,7 +270,7 @@ impl Producer {
             topics,
             ..Default::default()
         };
-        let response = self.source.node_up_to(self.group_coordinator, &request, TRANSACTION_VERSION_MAX).await?;
+        let response = self.source.node(self.group_coordinator, &request, TRANSACTION_VERSION_MAX).await?;
         for result in response.topics.iter().flat_map(|topic| &topic.partitions) {
             check(result.error_code, None)?;
         }

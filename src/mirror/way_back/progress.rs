@@ -14,7 +14,7 @@ pub async fn returned_ends(run: &MirrorRun) -> Option<BTreeMap<TopicPartition, i
     let group = format!("{OWN_GROUP_PREFIX}{}", run.name);
     let coordinator = run.source.coordinators(std::slice::from_ref(&group)).await.remove(&group)?.ok()?;
     let request = OffsetFetchRequest { group_id: group.into(), topics: None, ..Default::default() };
-    let response = run.source.node_up_to(coordinator, &request, SINGLE_GROUP_VERSION_MAX).await.ok()?;
+    let response = run.source.node(coordinator, &request, SINGLE_GROUP_VERSION_MAX).await.ok()?;
     let mut ends = BTreeMap::new();
     for topic in &response.topics {
         for offset in topic.partitions.iter().filter(|offset| offset.committed_offset >= 0) {

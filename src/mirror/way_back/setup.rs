@@ -83,7 +83,7 @@ async fn grow(run: &MirrorRun, topic: &LocalTopic) -> Result<(), MirrorError> {
     let request = CreatePartitionsRequest { topics, timeout_ms: CREATE_TIMEOUT_MS, validate_only: false };
     // With ZooKeeper, only the controller accepts it.
     let controller = run.source.metadata(Some(std::slice::from_ref(&topic.name))).await?.controller_id;
-    for result in run.source.node(controller, &request).await?.results {
+    for result in run.source.node(controller, &request, i16::MAX).await?.results {
         check(result.error_code, result.error_message.as_ref())?;
     }
     Ok(())

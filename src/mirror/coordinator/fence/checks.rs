@@ -176,7 +176,7 @@ async fn views_of(
     for name in names_of(topics) {
         request.resources.extend(configs::describe(&ConfigResource::topic(name), Some(READ_ONLY)).resources);
     }
-    let response = match source.node(leader, &request).await {
+    let response = match source.node(leader, &request, i16::MAX).await {
         Ok(response) => response,
         Err(error) => return topics.iter().map(|topic| (topic.id, Err(error.clone()))).collect(),
     };
@@ -204,7 +204,7 @@ async fn views_of(
 
 async fn denied_on(source: &Remote, leader: i32) -> Result<BTreeSet<AclBinding>, MirrorError> {
     let request = acls::describe(Filter { resource_name: None, ..Filter::exact(&deny_writes("")) })?;
-    Ok(acls::described(&source.node(leader, &request).await?)?.into_iter().collect())
+    Ok(acls::described(&source.node(leader, &request, i16::MAX).await?)?.into_iter().collect())
 }
 
 #[cfg(test)]

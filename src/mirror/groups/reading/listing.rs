@@ -51,7 +51,7 @@ async fn list_at(
     selection: &Selection,
     budget: &ReadBudget,
 ) -> Result<GroupMap, MirrorError> {
-    let response = remote.node(broker, &ListGroupsRequest::default()).await?;
+    let response = remote.node(broker, &ListGroupsRequest::default(), i16::MAX).await?;
     check(response.error_code, None)?;
     let mut groups = GroupMap::new();
     for listed in response.groups.into_iter().filter(|listed| selection.group(&listed.group_id)) {

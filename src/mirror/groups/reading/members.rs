@@ -89,19 +89,19 @@ impl BrokerRead<'_> {
         Ok(match group_type {
             GroupType::Classic => {
                 let request = DescribeGroupsRequest { groups: group_ids, ..Default::default() };
-                self.remote.node(self.broker, &request).await?.groups.iter().map(classic).collect()
+                self.remote.node(self.broker, &request, i16::MAX).await?.groups.iter().map(classic).collect()
             }
             GroupType::Consumer => {
                 let request = ConsumerGroupDescribeRequest { group_ids, ..Default::default() };
-                self.remote.node(self.broker, &request).await?.groups.iter().map(consumer).collect()
+                self.remote.node(self.broker, &request, i16::MAX).await?.groups.iter().map(consumer).collect()
             }
             GroupType::Streams => {
                 let request = StreamsGroupDescribeRequest { group_ids, ..Default::default() };
-                self.remote.node(self.broker, &request).await?.groups.iter().map(streams).collect()
+                self.remote.node(self.broker, &request, i16::MAX).await?.groups.iter().map(streams).collect()
             }
             GroupType::Share => {
                 let request = ShareGroupDescribeRequest { group_ids, ..Default::default() };
-                self.remote.node(self.broker, &request).await?.groups.iter().map(share).collect()
+                self.remote.node(self.broker, &request, i16::MAX).await?.groups.iter().map(share).collect()
             }
         })
     }

@@ -238,9 +238,9 @@ impl BrokerRead<'_> {
     }
 
     /// Omits the groups that have failed.
-    fn ids(&self, is_wanted: impl Fn(&Group) -> bool) -> Vec<SmolStr> {
-        let wanted = self.groups.iter().filter(|(_, group)| group.error.is_none() && is_wanted(group));
-        wanted.map(|(id, _)| SmolStr::new(id)).collect()
+    fn ids(&self, is_selected: impl Fn(&Group) -> bool) -> Vec<SmolStr> {
+        let selected = self.groups.iter().filter(|(_, group)| group.error.is_none() && is_selected(group));
+        selected.map(|(id, _)| SmolStr::new(id)).collect()
     }
 
     fn fail(&mut self, ids: &[SmolStr], error: &MirrorError) {

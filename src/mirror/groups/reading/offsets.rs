@@ -93,7 +93,7 @@ impl BrokerRead<'_> {
     /// Sends the requests at once, and adds their results. A group keeps its first error.
     async fn fetch(&mut self, requests: &[OffsetFetchRequest], version: i16) -> Result<(), MirrorError> {
         let budget = self.budget;
-        let sent: Vec<_> = requests.iter().map(|one| self.remote.node_up_to(self.broker, one, version)).collect();
+        let sent: Vec<_> = requests.iter().map(|one| self.remote.node(self.broker, one, version)).collect();
         for (request, response) in requests.iter().zip(join_all(sent).await) {
             let mut ids: Vec<_> = request.groups.iter().map(|group| group.group_id.clone()).collect();
             ids.extend(request.groups.is_empty().then(|| request.group_id.clone()));
@@ -114,7 +114,7 @@ impl BrokerRead<'_> {
             let whole = |id: &SmolStr| DescribeShareGroupOffsetsRequestGroup { group_id: id.clone(), topics: None };
             let request = DescribeShareGroupOffsetsRequest { groups: ids.iter().map(whole).collect() };
             let mut results = BTreeMap::new();
-            for group in self.remote.node_up_to(self.broker, &request, WITHOUT_LAG).await?.groups {
+            for group in self.remote.node(self.broker, &request, WITHOUT_LAG).await?.groups {
                 let topics = group.topics.iter().map(|topic| {
                     let partitions = topic.partitions.iter().map(|p| FetchedPartition {
                         partition: p.partition_index,
