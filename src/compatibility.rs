@@ -400,7 +400,7 @@ fn difference(key: ApiKey) -> &'static str {
     }
 }
 
-/// Why a request is not answered yet.
+/// Why a request is not supported yet.
 fn missing(key: ApiKey) -> &'static str {
     match key as i16 {
         71 | 72 => "no client metrics yet; Kafka also offers it only with a metrics plugin",

@@ -35,7 +35,7 @@ const UNCLAIMED_FACTOR: usize = 2;
 
 #[derive(Default)]
 pub(crate) struct Reader {
-    wanted: Notify,
+    started: Notify,
     view: watch::Sender<View>,
     error: Mutex<Option<String>>,
 }
@@ -58,7 +58,7 @@ enum View {
 
 impl Reader {
     pub fn start(&self) {
-        self.wanted.notify_one();
+        self.started.notify_one();
     }
 
     pub fn catalog(&self) -> Option<Arc<Catalog>> {
@@ -70,15 +70,15 @@ impl Reader {
         self.error.lock().clone()
     }
 
-    /// Waits until the catalog has the log of `wanted` up to `end`. The caller limits the time.
-    pub async fn reach(&self, wanted: Route, end: i64) -> Result<Arc<Catalog>, String> {
+    /// Waits until the catalog has the log of `target` up to `end`. The caller limits the time.
+    pub async fn reach(&self, target: Route, end: i64) -> Result<Arc<Catalog>, String> {
         let mut views = self.view.subscribe();
         loop {
             match &*views.borrow_and_update() {
-                View::Loaded { route, offset, catalog } if *route == wanted && *offset >= end => {
+                View::Loaded { route, offset, catalog } if *route == target && *offset >= end => {
                     return Ok(catalog.clone());
                 }
-                View::Failed { route, cause } if *route == wanted => return Err(cause.clone()),
+                View::Failed { route, cause } if *route == target => return Err(cause.clone()),
                 _ => self.start(),
             }
             views.changed().await.expect("the reader holds the sender");
@@ -86,7 +86,7 @@ impl Reader {
     }
 
     pub async fn run(&self, registry: &Registry) {
-        self.wanted.notified().await;
+        self.started.notified().await;
         let parts = &registry.parts;
         let mut images = parts.images.subscribe();
         let mut stall = parts.pool.stalls().guard(Work::new(Kind::Coordinator, "read the schema registry's topic"));

@@ -96,8 +96,8 @@ impl ControllerWatch {
 
 async fn warn_of_outage(admin: &QuorumAdmin, duration: Duration) {
     let voters = admin.voters().await;
-    let in_state = |wanted: VoterState| -> Vec<i32> {
-        voters.iter().filter(|(_, state)| **state == wanted).map(|(id, _)| id.0).collect()
+    let in_state = |expected: VoterState| -> Vec<i32> {
+        voters.iter().filter(|(_, state)| **state == expected).map(|(id, _)| id.0).collect()
     };
     tracing::warn!(
         voters = voters.len(),

@@ -38,14 +38,14 @@ pub fn build() -> io::Result<Runtime> {
     with_shrinking_pool(&mut builder)
 }
 
-/// How many threads can run at once, up to `wanted`. Only trying shows the limits of outer control
+/// How many threads can run at once, up to `desired`. Only trying shows the limits of outer control
 /// groups, and what the user's other processes have left.
-fn startable_threads(wanted: usize) -> usize {
+fn startable_threads(desired: usize) -> usize {
     let gate = RwLock::new(());
     thread::scope(|scope| {
         let closed = gate.write();
         let start = |_| thread::Builder::new().spawn_scoped(scope, || drop(gate.read())).ok();
-        let started: Vec<_> = (1..wanted).map_while(start).collect();
+        let started: Vec<_> = (1..desired).map_while(start).collect();
         drop(closed);
         // The end of the scope would not wait for the threads to exit.
         1 + started.into_iter().filter_map(|thread| thread.join().ok()).count()

@@ -47,9 +47,9 @@ impl IdentityCheck {
         let mut foreign_since = None;
         loop {
             let unknown: Vec<&Voter> = self.voters.iter().filter(|v| !confirmed.contains(&v.node_id)).collect();
-            let asked = join_all(unknown.iter().map(|v| self.ask(v.node_id, v.address.to_string()))).await;
+            let results = join_all(unknown.iter().map(|v| self.probe_voter(v.node_id, v.address.to_string()))).await;
             let mut foreign = Vec::new();
-            for (voter, result) in unknown.into_iter().zip(asked) {
+            for (voter, result) in unknown.into_iter().zip(results) {
                 match result {
                     ProbeResult::Silent => {}
                     ProbeResult::SameCluster => {
@@ -102,15 +102,15 @@ impl IdentityCheck {
     async fn other_voters(&self) -> OtherVoters {
         let image = self.metadata.image();
         let others = image.cluster.voters().iter().filter(|voter| voter.id.node_id != self.me);
-        let asked = join_all(others.map(|voter| self.ask(voter.id.node_id, voter.address.clone()))).await;
-        match asked.iter().any(|result| matches!(result, ProbeResult::SameCluster)) {
+        let results = join_all(others.map(|voter| self.probe_voter(voter.id.node_id, voter.address.clone()))).await;
+        match results.iter().any(|result| matches!(result, ProbeResult::SameCluster)) {
             true => OtherVoters::SameCluster,
-            false if asked.is_empty() => OtherVoters::None,
+            false if results.is_empty() => OtherVoters::None,
             false => OtherVoters::Silent,
         }
     }
 
-    async fn ask(&self, node: NodeId, address: String) -> ProbeResult {
+    async fn probe_voter(&self, node: NodeId, address: String) -> ProbeResult {
         let outcome = self.pool.probe_at(node, &address, RESPONSE_MAX).await;
         let identity = match outcome {
             ProbeOutcome::Rejected { refusal: Refusal::ShuttingDown, .. } => return ProbeResult::Silent,

@@ -86,12 +86,12 @@ async fn wait_for_majority(node: &NodeContext, disk: &Disk, error: &QuorumStorag
     disk.obstacle.send_replace(Some(reason.clone()));
     let mut stall = node.pool.stalls().guard(Work::new(Kind::Metadata, "open the metadata log"));
     let addresses = controller_addresses(&node.config);
-    let mut heard = Instant::now();
-    while heard.elapsed() < SILENCE_MAX {
+    let mut last_response = Instant::now();
+    while last_response.elapsed() < SILENCE_MAX {
         for response in join_all(addresses.iter().map(|address| may_rebuild(node, address))).await {
             match response {
                 Some(MayRebuild::Yes(voters)) => return Some(voters.into_iter().collect()),
-                Some(MayRebuild::NoMajority) => heard = Instant::now(),
+                Some(MayRebuild::NoMajority) => last_response = Instant::now(),
                 Some(MayRebuild::Unsupported) | None => {}
             }
         }

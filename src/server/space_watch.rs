@@ -74,8 +74,8 @@ impl SpaceWatch {
         // the index, and releases the reserve itself if that does not fit.
         let replay = write_ahead_bytes(&path.join("quorum/log"));
         let headroom = space.available.saturating_sub(replay.saturating_add(reserve.owed()));
-        let cannot_be_made = reserve.owed() > 0 && !reserve.is_due(headroom, watermarks.within(space.total).soft);
-        if cannot_be_made || !reserve.is_enough_to_open(space.available, replay) {
+        let cannot_be_created = reserve.owed() > 0 && !reserve.is_due(headroom, watermarks.within(space.total).soft);
+        if cannot_be_created || !reserve.is_enough_to_open(space.available, replay) {
             reserve.release()?;
         }
         let (gauge, reading) = (Mutex::new(SpaceGauge::new(watermarks)), watch::Sender::default());
@@ -169,12 +169,12 @@ impl SpaceWatch {
     async fn make_reserve(self: Arc<Self>, stalls: Stalls) {
         let this = self.clone();
         let make = move || {
-            let made = this.reserve.make();
-            if made.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::QuotaExceeded) {
+            let created = this.reserve.make();
+            if created.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::QuotaExceeded) {
                 // Otherwise records would use up the quota, with no reserve to recover from that.
                 this.release_reserve()?;
             }
-            made
+            created
         };
         let work = Work::new(Kind::Storage, "create the disk reserve file");
         match tokio::task::spawn_blocking(make).await {
