@@ -13,7 +13,7 @@
 //! 3. **The history is bounded.** It keeps the last `TERMS_MAX` terms, and takes older stamps on
 //!    trust. That constant is part of the format.
 
-use crate::ids::{DirectoryId, MetadataOffset, NodeId};
+use crate::ids::{DirectoryId, MetadataOffset, NodeId, TermId};
 use crate::planted::planted;
 use crate::record::{Decoder, Encoder, RecordError};
 use rpds::RedBlackTreeMapSync;
@@ -23,11 +23,6 @@ use std::fmt;
 const TERMS_MAX: usize = 10_000;
 /// Per broker, including replaced disks. The one with the oldest record is forgotten first.
 const SYNCED_DIRECTORIES_MAX: usize = 256;
-
-/// The random id of one controller's leadership.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(transparent)]
-pub struct TermId(pub u64);
 
 /// Identifies one controller decision, and with it the whole log before it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -217,6 +217,11 @@ fn parse_base64(text: &str) -> Option<Uuid> {
     Uuid::from_slice(&URL_SAFE_NO_PAD.decode(text).ok()?).ok()
 }
 
+/// The random id of one controller's leadership.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct TermId(pub u64);
+
 #[cfg(test)]
 mod tests {
     use super::*;

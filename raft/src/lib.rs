@@ -11,16 +11,20 @@
 //! | [`delta`] | `MetadataDelta`, the changes between two images; the loader and its publishers |
 //! | [`controller`] | the active controller, a state machine without I/O |
 //! | [`quorum`] | openraft behind `MetadataQuorum`: log, network, cluster formation, observers |
-//! | `history` | stamps, which detect rolled-back and forked metadata; not a supported API |
-//! | `mirror` | the states, records and commands of mirrors; not a supported API |
-//! | `schemas` | the schema registry's claim on its topic; not a supported API |
-//! | `tiering` | the claim on a bucket, and the pointers of tiered topics; not a supported API |
-//! | `topic_rules` | the rules for topics, and the protection against deletion; not a supported API |
-//! | `limits` | the sizes of entries, messages and frames; not a supported API |
-//! | `blocking_pool` | how many threads a runtime keeps for blocking work; not a supported API |
-//! | `control_runtime` | the thread that runs the quorum in a server; not a supported API |
-//! | `shell` | quotes the names in suggested commands; not a supported API |
+//! | [`history`] | stamps, which detect rolled-back and forked metadata |
+//! | [`mirror`] | the states, records and commands of mirrors |
+//! | [`schemas`] | the schema registry's claim on its topic |
+//! | [`tiering`] | the claim on a bucket, and the pointers of tiered topics |
+//! | [`topic_rules`] | the controller's rules for topics, and the protection against deletion |
+//! | [`limits`] | the sizes of entries, messages and frames |
+//! | [`blocking_pool`] | how many threads a runtime keeps for blocking work |
+//! | [`control_runtime`] | the thread that runs the quorum in a server |
+//! | [`shell`] | quotes the names in suggested commands |
 //! | [`planted`] | mutations that tests switch on to check that the simulations detect them |
+//!
+//! Each of `ids`, `record`, `history`, `image`, `delta`, `controller` and `quorum` imports only
+//! those before it. `mirror`, `schemas` and `tiering` have a part in several of these layers. Their
+//! modules state the invariants and export those parts, and no layer imports them.
 //!
 //! To add a stored format, a message between nodes or a feature, start at [`record::FeatureLevel`].
 //!

@@ -1,29 +1,12 @@
-//! The rule for topic names ([`crate::topic_rules`]), compiled, and matched outside the controller.
-//!
-//! A match takes time in proportion to the name's length times the pattern's compiled size, which
-//! can be seconds for the names of one request. The controller decides one request at a time, and
-//! heartbeats wait behind it.
-//!
-//! # Invariants
-//!
-//! 1. An image shares the compiled pattern with the next one, until the rule changes.
-//! 2. A request's names are matched before it is queued. The controller matches them itself only if
-//!    the rule changes while the request is in the queue.
-//! 3. A result counts only for the pattern that produced it. So it changes no decision.
+//! The rule for topic names ([`crate::topic_rules`]), compiled.
 
-use crate::controller::{ControllerCommand, ControllerRequest, check_name};
-use crate::image::MetadataImage;
-use crate::mirror::{CoordinatorChange, MirrorCommand};
 use regex_lite::{Regex, RegexBuilder};
-use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::{Arc, OnceLock};
+use std::sync::OnceLock;
 
 /// With [`COMPILED_BYTES_MAX`], bounds the time for each name.
 const PATTERN_BYTES_MAX: usize = 1024;
 const COMPILED_BYTES_MAX: usize = 256 << 10;
-/// A request whose client has left stops after this many names.
-const NAMES_PER_JOB: usize = 256;
 
 /// A pattern, which is compiled at its first use.
 pub(crate) struct NamePattern {
@@ -41,7 +24,12 @@ impl NamePattern {
         &self.text
     }
 
-    fn matches(&self, name: &str) -> bool {
+    #[cfg(test)]
+    pub(crate) fn is_compiled(&self) -> bool {
+        self.compiled.get().is_some()
+    }
+
+    pub(crate) fn matches(&self, name: &str) -> bool {
         self.compiled.get_or_init(|| compile(&self.text).ok()).as_ref().is_some_and(|regex| regex.is_match(name))
     }
 }
@@ -60,71 +48,6 @@ impl fmt::Debug for NamePattern {
     }
 }
 
-/// Which names of one request match a pattern.
-#[derive(Default)]
-pub(crate) struct MatchedNames {
-    pattern: Option<Arc<NamePattern>>,
-    results: BTreeMap<String, bool>,
-}
-
-impl MatchedNames {
-    /// Matches the topics that `request` creates. `image` returns the current image.
-    pub(crate) async fn of_request(request: &ControllerRequest, image: impl Fn() -> Arc<MetadataImage>) -> Self {
-        let ControllerRequest::CreateTopics(request) = request else { return Self::default() };
-        let names = request.topics.iter().map(|topic| topic.name.as_str()).collect();
-        Self::of(names, image).await
-    }
-
-    /// [`Self::of_request`] for a command.
-    pub(crate) async fn of_command(command: &ControllerCommand, image: impl Fn() -> Arc<MetadataImage>) -> Self {
-        let ControllerCommand::Mirror(MirrorCommand::Coordinator { changes, .. }) = command else {
-            return Self::default();
-        };
-        let mut names = Vec::new();
-        for change in changes {
-            if let CoordinatorChange::CreateTopic { name, .. } = change {
-                names.push(name.as_str());
-            }
-        }
-        Self::of(names, image).await
-    }
-
-    /// Returns without waiting if there is no rule.
-    async fn of(mut names: Vec<&str>, image: impl Fn() -> Arc<MetadataImage>) -> Self {
-        names.retain(|name| check_name(name).is_ok());
-        let mut matched = Self::default();
-        loop {
-            let current = image().configs.name_pattern().cloned();
-            let Some(pattern) = current.filter(|current| matched.pattern.as_ref() != Some(current)) else {
-                return matched;
-            };
-            matched = Self { pattern: Some(pattern.clone()), results: BTreeMap::new() };
-            for names in names.chunks(NAMES_PER_JOB) {
-                let job = job(pattern.clone(), names);
-                // The job fails only while the runtime stops.
-                let results = tokio::task::spawn_blocking(job).await.unwrap_or_default();
-                matched.results.extend(results);
-            }
-        }
-    }
-
-    /// Whether the whole of `name` matches `pattern`.
-    pub(crate) fn matches(&self, pattern: &NamePattern, name: &str) -> bool {
-        let known = self.results.get(name).filter(|_| self.pattern.as_deref() == Some(pattern));
-        known.copied().unwrap_or_else(|| pattern.matches(name))
-    }
-}
-
-fn job(pattern: Arc<NamePattern>, names: &[&str]) -> impl FnOnce() -> Vec<(String, bool)> + Send + use<> {
-    let mut results: Vec<_> = names.iter().map(|name| ((*name).to_owned(), false)).collect();
-    move || {
-        for (name, is_match) in &mut results {
-            *is_match = pattern.matches(name);
-        }
-        results
-    }
-}
-
 /// The expression that matches whole names. The error says what the pattern must be.
 pub(crate) fn compile(pattern: &str) -> Result<Regex, String> {
     // Refusals quote the pattern, and no topic name has other characters.
@@ -135,44 +58,4 @@ pub(crate) fn compile(pattern: &str) -> Result<Regex, String> {
     // On its own first, because `a)|(b` would escape from the anchors.
     let anchored = build(pattern).and_then(|_| build(&format!("^(?:{pattern})$")));
     anchored.map_err(|error| format!("must be a regular expression ({error})"))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::record::ConfigResource;
-    use crate::topic_rules::{MAX_PARTITIONS, NAME_PATTERN};
-    use std::cell::RefCell;
-
-    fn with(image: &MetadataImage, configs: &[(&str, &str)]) -> Arc<MetadataImage> {
-        let mut image = image.clone();
-        let configs = configs.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
-        image.configs.replace(&ConfigResource::cluster(), configs);
-        Arc::new(image)
-    }
-
-    #[test]
-    fn images_share_the_compiled_pattern_until_the_rule_changes() {
-        let first = with(&MetadataImage::default(), &[(NAME_PATTERN, "a+")]);
-        assert!(first.configs.name_pattern().unwrap().matches("aa"));
-        let second = with(&first, &[(NAME_PATTERN, "a+"), (MAX_PARTITIONS, "3")]);
-        assert!(second.configs.name_pattern().unwrap().compiled.get().is_some());
-        let third = with(&second, &[(NAME_PATTERN, "b+")]);
-        assert!(!third.configs.name_pattern().unwrap().matches("aa"));
-        assert!(with(&third, &[(NAME_PATTERN, "")]).configs.name_pattern().is_none());
-        assert!(with(&third, &[]).configs.name_pattern().is_none());
-    }
-
-    #[tokio::test]
-    async fn names_are_matched_ahead_with_the_latest_rule_and_count_only_for_it() {
-        let old = with(&MetadataImage::default(), &[(NAME_PATTERN, "a+")]);
-        let new = with(&old, &[(NAME_PATTERN, "b+")]);
-        let image = RefCell::new(old.clone());
-        let matched = MatchedNames::of(vec!["aa", "bb"], || image.replace(new.clone())).await;
-        let unused = NamePattern::new("b+");
-        assert!(matched.matches(&unused, "bb") && !matched.matches(&unused, "aa"));
-        assert!(unused.compiled.get().is_none(), "the results are used");
-        assert!(matched.matches(&unused, "b"));
-        assert!(matched.matches(old.configs.name_pattern().unwrap(), "aa"));
-    }
 }

@@ -20,26 +20,16 @@
 //! a cluster and quorum recovery ignore the rules. A queue's dead-letter topic gets the longest
 //! retention that they allow.
 
+pub use crate::image::config_def::topic_rules::*;
+
 use crate::controller::ControllerError;
+use crate::controller::matched_names::MatchedNames;
 use crate::image::retention_defaults::{self, limit};
+use crate::image::schemas::SCHEMAS_TOPIC;
 use crate::image::{COORDINATOR_TOPICS, MetadataImage};
-use crate::name_pattern::{MatchedNames, compile};
 use crate::record::{ConfigResource, PartitionRegistration};
-use crate::schemas::SCHEMAS_TOPIC;
 use crate::shell;
 use std::collections::BTreeMap;
-
-/// How the name of every rule starts.
-pub const PREFIX: &str = "topic.rules.";
-pub(crate) const NAME_PATTERN: &str = "topic.rules.name.pattern";
-pub(crate) const MAX_PARTITIONS: &str = "topic.rules.max.partitions";
-pub(crate) const MIN_REPLICATION_FACTOR: &str = "topic.rules.min.replication.factor";
-pub(crate) const MIN_RETENTION_MS: &str = "topic.rules.min.retention.ms";
-pub(crate) const MAX_RETENTION_MS: &str = "topic.rules.max.retention.ms";
-pub(crate) const MIN_RETENTION_BYTES: &str = "topic.rules.min.retention.bytes";
-pub(crate) const MAX_RETENTION_BYTES: &str = "topic.rules.max.retention.bytes";
-/// The topic config that protects against deletion.
-pub const DELETION_PROTECTION: &str = "deletion.protection.enable";
 
 /// The rules on retention by time and by size.
 pub const RETENTION_RULES: [RetentionRule; 2] = [
@@ -150,11 +140,6 @@ pub(crate) fn check_broker_configs(before: &MetadataImage, after: &MetadataImage
         rule.check_defaults(before, after)?;
     }
     Ok(())
-}
-
-/// Checks the value of a broker config, if it is the name pattern.
-pub(crate) fn check_syntax(name: &str, value: &str) -> Result<(), String> {
-    if name == NAME_PATTERN { compile(value).map(drop) } else { Ok(()) }
 }
 
 /// Whether the topic has [`DELETION_PROTECTION`].

@@ -22,12 +22,11 @@
 //! if the decision were one entry.
 
 use super::ControllerError;
+use crate::controller::matched_names::MatchedNames;
 use crate::delta::MetadataDelta;
-use crate::history::TermId;
-use crate::ids::{BrokerEpoch, MetadataOffset, NodeId};
+use crate::ids::{BrokerEpoch, MetadataOffset, NodeId, TermId};
 use crate::image::MetadataImage;
 use crate::limits::{DECISION_BYTES_MAX, ENTRY_TARGET_BYTES, REQUESTED_BYTES_MAX};
-use crate::name_pattern::MatchedNames;
 use crate::record::{Cause, FeatureLevel, MetadataRecord, Observation, Provenance, encode_records, encoded_len};
 use bytes::Bytes;
 use std::sync::Arc;

@@ -16,9 +16,9 @@ use super::partition_control::PartitionControl;
 use super::reassignment_plan::plan_replication_factor;
 use super::{Batch, ControllerError, PartitionReassignment};
 use crate::ids::TopicId;
+use crate::image::schemas::SCHEMAS_TOPIC;
 use crate::image::{COORDINATOR_TOPICS, MetadataImage, TopicImage, retention_defaults};
 use crate::record::{Cause, FeatureLevel, MetadataRecord, StateTable};
-use crate::schemas::SCHEMAS_TOPIC;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The setting, which brokers [declare](retention_defaults) if it is set.

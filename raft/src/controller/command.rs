@@ -10,12 +10,12 @@ use super::log_election::ElectionCommand;
 use super::recovery_control::RecoveryCommand;
 use super::security_control::{NAME_BYTES_MAX, SecurityCommand, SecurityResponse};
 use super::{Batch, Controller, ControllerError, ControllerRequest, ControllerResponse, StampedRequest};
+use crate::controller::mirror_control::command::{MirrorCommand, Refusals};
+use crate::controller::schemas_control::SchemasCommand;
+use crate::controller::tiering_control::command::{TieringCommand, TieringResponse};
 use crate::ids::{BrokerEpoch, NodeId};
 use crate::image::MetadataImage;
-use crate::mirror::{MirrorCommand, Refusals};
 use crate::record::{DeadLetterOwner, FeatureLevel, MetadataRecord, NodePolicy};
-use crate::schemas::SchemasCommand;
-use crate::tiering::{TieringCommand, TieringResponse};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 

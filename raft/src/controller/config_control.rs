@@ -10,12 +10,12 @@ use super::{
     IncrementalAlterConfigsRequest,
 };
 use crate::ids::NodeId;
+use crate::image::mirrors::READ_ONLY;
 use crate::image::queue_topics::{CREATED_TOPIC_IDS, MIRRORED_TOPICS};
+use crate::image::schema_configs::{FORMAT_VALIDATION, VALIDATION_CONFIGS};
+use crate::image::tiering_configs::REMOTE_STORAGE_ENABLE;
 use crate::image::{MetadataImage, config_def};
-use crate::mirror::READ_ONLY;
 use crate::record::{Cause, ConfigResource, ConfigResourceType, DeadLetterOwner, FeatureLevel, MetadataRecord};
-use crate::schemas::{FORMAT_VALIDATION, VALIDATION_CONFIGS};
-use crate::tiering::REMOTE_STORAGE_ENABLE;
 use crate::topic_rules;
 use std::collections::{BTreeMap, BTreeSet};
 

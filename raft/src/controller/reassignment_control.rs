@@ -29,7 +29,7 @@ impl PartitionControl<'_> {
         };
         let results: Vec<_> = request.partitions.iter().map(&mut reassign).collect();
         let accepted = request.partitions.iter().zip(&results).filter(|(_, result)| result.is_ok());
-        let claimed = image.schema_registry().map(|_| crate::schemas::SCHEMAS_TOPIC);
+        let claimed = image.schema_registry().map(|_| crate::image::schemas::SCHEMAS_TOPIC);
         for topic in crate::image::COORDINATOR_TOPICS.into_iter().chain(claimed) {
             changes.extend(suspension_change(&image, topic, accepted.clone().map(|(reassignment, _)| reassignment)));
         }

@@ -8,9 +8,9 @@ use super::tiering_control::enable_tiering;
 use super::topic_control::{check_name, colliding_topic};
 use super::{Batch, Controller, ControllerError};
 use crate::ids::{LeaderEpoch, NodeId, PartitionEpoch, TopicId, TopicIdPartition};
+use crate::image::tiering_configs::{DELETE_ON_DISABLE, REMOTE_STORAGE_ENABLE};
 use crate::image::{COORDINATOR_TOPICS, MetadataImage};
 use crate::record::{Cause, ConfigResource, LeaderRecoveryState, MetadataRecord, PartitionRegistration, ReplicaList};
-use crate::tiering::{DELETE_ON_DISABLE, REMOTE_STORAGE_ENABLE};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 

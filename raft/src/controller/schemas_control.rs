@@ -5,10 +5,26 @@ use super::tiering_control::enable_tiering;
 use super::{Batch, Controller, ControllerError, EnsureInternalTopicRequest};
 use crate::ids::TopicIdPartition;
 use crate::image::MetadataImage;
-use crate::mirror::WriteMode;
+use crate::image::schema_configs::PINNED_CONFIGS;
+use crate::image::schemas::SCHEMAS_TOPIC;
+use crate::record::mirror::WriteMode;
 use crate::record::{Cause, ConfigResource, ConfigResourceType, MetadataRecord};
-use crate::schemas::{PINNED_CONFIGS, SCHEMAS_TOPIC, SchemasCommand};
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+
+/// Each command can be repeated. Its response is `CommandResponse::Done`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum SchemasCommand {
+    /// Creates and claims the topic, with `offsets.topic.replication.factor`. Fails with `NotReady`
+    /// while too few brokers are active. Does nothing if the topic exists, even unclaimed.
+    Create { replication_factor: i16 },
+    /// Claims the existing topic, with a new id epoch.
+    Adopt,
+    /// Makes it an ordinary topic.
+    Release,
+    /// Replaces the id epoch, after a loss that the cluster cannot detect.
+    SkipIds,
+}
 
 impl Controller {
     pub(super) fn schemas_command(

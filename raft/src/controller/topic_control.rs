@@ -12,9 +12,9 @@ use super::{
     EnsureInternalTopicRequest, Fitness, NewPartitions, NewTopic, Placement, PlacementBroker, TopicCreated,
     TopicDeleted, TopicRef,
 };
+use crate::controller::matched_names::MatchedNames;
 use crate::ids::{DirectoryId, NodeId, PartitionEpoch, TopicId};
 use crate::image::{BrokerRegistration, MetadataImage, TopicImage, config_def};
-use crate::name_pattern::MatchedNames;
 use crate::record::{
     Cause, ConfigResource, DirectoryList, LeaderRecoveryState, MetadataRecord, PartitionRegistration, ReplicaList,
 };

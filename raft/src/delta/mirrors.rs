@@ -3,8 +3,8 @@
 use super::{Impossible, MetadataDelta};
 use crate::ids::{TopicId, TopicIdPartition};
 use crate::image::MetadataImage;
-use crate::mirror::{MirrorRecord, TopicState};
 use crate::record::ConfigResource;
+use crate::record::mirror::{MirrorRecord, TopicState};
 use std::collections::BTreeSet;
 
 impl MetadataDelta {

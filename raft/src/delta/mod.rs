@@ -29,17 +29,17 @@ pub use topics::{TopicDelta, TopicsDelta};
 use events::EventsDelta;
 use tiering::TieringChanges;
 
-use crate::history::{Stamp, TermId};
-use crate::ids::{BrokerEpoch, MetadataOffset, NodeId, TopicId, TopicIdPartition};
+use crate::history::Stamp;
+use crate::ids::{BrokerEpoch, MetadataOffset, NodeId, TermId, TopicId, TopicIdPartition};
 use crate::image::events::{Happening, cut};
+use crate::image::mirrors::READ_ONLY;
+use crate::image::schemas::SCHEMAS_TOPIC;
+use crate::image::tiering_configs::REMOTE_STORAGE_ENABLE;
 use crate::image::{AclsImage, ClientQuotasImage, FeaturesImage, MetadataImage, ScramImage};
-use crate::mirror::READ_ONLY;
 use crate::record::{
     DirectoryState, FeatureLevel, LeaderRecoveryState, METADATA_VERSION_FEATURE, MetadataRecord, ScramMechanism,
     UserGroups,
 };
-use crate::schemas::SCHEMAS_TOPIC;
-use crate::tiering::REMOTE_STORAGE_ENABLE;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 

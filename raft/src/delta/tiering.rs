@@ -5,8 +5,9 @@
 use super::{Impossible, MetadataDelta};
 use crate::ids::{TopicId, TopicIdPartition};
 use crate::image::MetadataImage;
-use crate::schemas::SCHEMAS_TOPIC;
-use crate::tiering::{REMOTE_STORAGE_ENABLE, TieringRecord};
+use crate::image::schemas::SCHEMAS_TOPIC;
+use crate::image::tiering_configs::REMOTE_STORAGE_ENABLE;
+use crate::record::tiering::TieringRecord;
 use std::collections::BTreeSet;
 
 #[derive(Clone, Debug, Default)]

@@ -2,11 +2,11 @@
 
 use super::Impossible;
 use crate::ids::{LeaderEpoch, TopicId, TopicIdPartition, TopicName};
+use crate::image::mirrors::MirrorsImage;
+use crate::image::schemas::RegistryImage;
+use crate::image::tiering::TieringImage;
 use crate::image::{EpochFloors, TopicImage, TopicsImage};
-use crate::mirror::MirrorsImage;
 use crate::record::{PartitionChange, PartitionRegistration};
-use crate::schemas::RegistryImage;
-use crate::tiering::TieringImage;
 use rpds::RedBlackTreeMapSync;
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,8 +1,8 @@
 //! The dynamic configs that are set. [`super::config_def`] has the defaults.
 
+use crate::image::config_def::topic_rules::NAME_PATTERN;
 use crate::name_pattern::NamePattern;
 use crate::record::{ConfigResource, ConfigResourceType};
-use crate::topic_rules::NAME_PATTERN;
 use rpds::RedBlackTreeMapSync;
 use std::collections::BTreeMap;
 use std::sync::Arc;

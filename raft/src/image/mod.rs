@@ -18,12 +18,18 @@ mod epoch_floors;
 pub mod events;
 mod features;
 mod logouts;
+pub(crate) mod mirrors;
 pub mod queue_topics;
 mod replica_index;
+mod reserved_epochs;
 pub mod retention_defaults;
+pub(crate) mod schema_configs;
+pub(crate) mod schemas;
 mod security;
 mod snapshot;
 mod state_table;
+pub(crate) mod tiering;
+pub(crate) mod tiering_configs;
 pub mod topic_configs;
 mod topics;
 

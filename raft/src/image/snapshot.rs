@@ -16,14 +16,14 @@ use super::events::Event;
 use super::{BrokerRegistration, Logouts, MetadataImage, TopicImage};
 use crate::history::History;
 use crate::ids::{LeaderEpoch, MetadataOffset, NodeId, TopicId, TopicIdPartition, TopicName};
-use crate::mirror::MirrorRecord;
+use crate::image::schemas::RegistryImage;
+use crate::record::mirror::MirrorRecord;
+use crate::record::tiering::TieringRecord;
 use crate::record::{
     AccessControlEntry, ConfigResource, ConfigResourceType, DeadLetterOwner, Decoder, Encoder, FeatureLevel,
     METADATA_VERSION_FEATURE, MetadataRecord, NodePolicy, PartitionRegistration, QuotaEntity, RecordError,
     RegisterBroker, UserGroups, UserScramCredential, decode_records, encode_records,
 };
-use crate::schemas::RegistryImage;
-use crate::tiering::TieringRecord;
 use std::collections::BTreeMap;
 use std::io::{self, Read, Write};
 use std::sync::Arc;

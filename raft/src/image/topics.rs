@@ -3,10 +3,10 @@
 use super::EpochFloors;
 use super::replica_index::ReplicaIndex;
 use crate::ids::{LeaderEpoch, TopicId, TopicIdPartition, TopicName};
-use crate::mirror::MirrorsImage;
+use crate::image::mirrors::MirrorsImage;
+use crate::image::schemas::RegistryImage;
+use crate::image::tiering::TieringImage;
 use crate::record::PartitionRegistration;
-use crate::schemas::RegistryImage;
-use crate::tiering::TieringImage;
 use rpds::{RedBlackTreeMapSync, VectorSync};
 use std::ops::Bound;
 use std::sync::Arc;

@@ -40,13 +40,13 @@ use super::raft_handle::Raft;
 use super::status::Leadership;
 use super::types::Decision;
 use crate::control_runtime::{blocking, until_tick};
+use crate::controller::matched_names::MatchedNames;
 use crate::controller::{
     Author, Batch, CommandResponse, Controller, ControllerCommand, ControllerError, ControllerRequest,
     ControllerResponse, FormRequest,
 };
 use crate::ids::{BrokerEpoch, NodeId};
 use crate::image::MetadataImage;
-use crate::name_pattern::MatchedNames;
 use crate::planted::planted;
 use crate::record::{Finding, MAX_ENTRY_BYTES, Observation};
 use bytes::Bytes;

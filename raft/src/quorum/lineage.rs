@@ -17,8 +17,8 @@
 use super::codec::{DecodeError, Encode, Reader};
 use super::state_machine::offset_of;
 use super::types::{LogEntry, LogIndexId};
-use crate::history::{Ancestry, History, Stamp, TermId};
-use crate::ids::MetadataOffset;
+use crate::history::{Ancestry, History, Stamp};
+use crate::ids::{MetadataOffset, TermId};
 use crate::planted::planted;
 use crate::record::{Decoder, Encoder, term_started};
 use bytes::{Bytes, BytesMut};

@@ -36,6 +36,7 @@ use super::storage::{QuorumStorage, QuorumStorageError};
 use super::transport::QuorumTransport;
 use super::types::TokioRuntime;
 use super::wire::{Refused, Reply};
+use crate::controller::matched_names::MatchedNames;
 use crate::controller::{
     CommandResponse, Controller, ControllerCommand, ControllerError, ControllerRequest, ControllerResponse,
 };
@@ -43,7 +44,6 @@ use crate::delta::MetadataPublisher;
 use crate::history::Stamp;
 use crate::ids::{BrokerEpoch, ClusterId, DirectoryId, IncarnationId, MetadataOffset, NodeId, QuorumNodeId};
 use crate::image::MetadataImage;
-use crate::name_pattern::MatchedNames;
 use crate::record::Observation;
 use bytes::Bytes;
 use futures_util::FutureExt;

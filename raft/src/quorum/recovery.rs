@@ -37,8 +37,8 @@ use super::types::{
     CommittedLeader, LogEntry, LogIndexId, MembershipConfig, QuorumNode, StoredMembershipConfig, VoteValue,
 };
 use crate::delta::MetadataDelta;
-use crate::history::{Stamp, TermId};
-use crate::ids::{BrokerEpoch, ClusterId, LeaderEpoch, MetadataOffset, NodeId};
+use crate::history::Stamp;
+use crate::ids::{BrokerEpoch, ClusterId, LeaderEpoch, MetadataOffset, NodeId, TermId};
 use crate::image::{BrokerRegistration, MetadataImage, SnapshotError, TopicImage, read_snapshot, write_snapshot};
 use crate::planted::planted;
 use crate::record::{FeatureLevel, Formation, LeaderRecoveryState, PartitionRegistration, ReplicaList, Voter};

@@ -6,11 +6,10 @@ use super::{
     MetadataRecord, NodePolicy, Observation, PartitionChange, PartitionRegistration, Provenance, QuotaEntity,
     RecordError, RegisterBroker, ScramMechanism, UserGroups, UserScramCredential, Voter,
 };
-use crate::history::TermId;
-use crate::ids::{BrokerEpoch, ClusterId, DirectoryId, MetadataOffset, NodeId, QuorumNodeId, TopicId};
+use crate::ids::{BrokerEpoch, ClusterId, DirectoryId, MetadataOffset, NodeId, QuorumNodeId, TermId, TopicId};
 use crate::limits::MAX_ENTRY_BYTES;
-use crate::mirror::MirrorRecord;
-use crate::tiering::TieringRecord;
+use crate::record::mirror::MirrorRecord;
+use crate::record::tiering::TieringRecord;
 use bytes::Bytes;
 
 /// The first byte of every entry.

@@ -27,12 +27,14 @@ mod broker;
 mod codec;
 mod encoding;
 mod feature_level;
+pub(crate) mod mirror;
 mod move_reason;
 mod observation;
 mod partition;
 mod provenance;
 mod security;
 mod state_table;
+pub(crate) mod tiering;
 mod user_groups;
 
 #[cfg(test)]
@@ -58,10 +60,11 @@ pub use security::{
 pub use state_table::StateTable;
 pub use user_groups::UserGroups;
 
-use crate::history::TermId;
-use crate::ids::{BrokerEpoch, ClusterId, DirectoryId, MetadataOffset, NodeId, QuorumNodeId, TopicId, TopicName};
-use crate::mirror::MirrorRecord;
-use crate::tiering::TieringRecord;
+use crate::ids::{
+    BrokerEpoch, ClusterId, DirectoryId, MetadataOffset, NodeId, QuorumNodeId, TermId, TopicId, TopicName,
+};
+use crate::record::mirror::MirrorRecord;
+use crate::record::tiering::TieringRecord;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 

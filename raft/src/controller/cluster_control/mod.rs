@@ -43,10 +43,10 @@ use super::{
     Suitability,
 };
 use crate::ids::{BrokerEpoch, DirectoryId, MetadataOffset, NodeId};
+use crate::image::tiering_configs::BucketSettings;
 use crate::image::{BrokerRegistration, MetadataImage};
 use crate::planted::planted;
 use crate::record::{Directory, DiskReport, MetadataRecord, PartitionRegistration, StateTable};
-use crate::tiering::BucketSettings;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;

@@ -9,8 +9,8 @@ use super::{existing, invalid, next_number, store};
 use crate::controller::cluster_control::ClusterControl;
 use crate::controller::{Batch, ControllerError};
 use crate::ids::TopicId;
-use crate::mirror::{Mirror, MirrorPhase, MirroredTopic, TopicState};
 use crate::record::Cause;
+use crate::record::mirror::{Mirror, MirrorPhase, MirroredTopic, TopicState};
 use std::collections::BTreeMap;
 
 pub(super) fn attach(

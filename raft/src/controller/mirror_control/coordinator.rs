@@ -4,16 +4,15 @@ use super::edit::TopicEdit;
 use super::{check_topic, existing, first_history, invalid, mark, next_number, promotion, push, store, users};
 use crate::controller::cluster_control::ClusterControl;
 use crate::controller::config_control::ConfigControl;
+use crate::controller::mirror_control::command::{CoordinatorChange, Refusals, ResyncPosition, TopicChange};
 use crate::controller::topic_control::TopicControl;
 use crate::controller::{Batch, ControllerError, NewPartitions, NewTopic};
 use crate::ids::{BrokerEpoch, NodeId, TopicId, TopicIdPartition};
 use crate::image::events::cut;
+use crate::image::mirrors::READ_ONLY;
 use crate::image::{MetadataImage, TopicImage};
-use crate::mirror::limits::SETTINGS_BYTES_MAX;
-use crate::mirror::{
-    CoordinatorChange, CopiedEntry, Mirror, MirrorPhase, MirrorRecord, MirroredTopic, READ_ONLY, Refusals,
-    ResyncPosition, TopicChange, TopicState,
-};
+use crate::record::mirror::limits::SETTINGS_BYTES_MAX;
+use crate::record::mirror::{CopiedEntry, Mirror, MirrorPhase, MirrorRecord, MirroredTopic, TopicState};
 use crate::record::{Cause, MetadataRecord};
 use std::collections::BTreeMap;
 use uuid::Uuid;

@@ -7,7 +7,7 @@ use crate::controller::partition_change_builder::TopicRules;
 use crate::controller::{Batch, ControllerError};
 use crate::ids::{LeaderEpoch, TopicId, TopicIdPartition};
 use crate::image::{MetadataImage, TopicImage};
-use crate::mirror::{MirrorHistory, MirrorRecord, MirroredTopic, Truncation};
+use crate::record::mirror::{MirrorHistory, MirrorRecord, MirroredTopic, Truncation};
 use crate::record::{Cause, MetadataRecord, PartitionRegistration};
 use crate::topic_rules::check_unprotected;
 use std::collections::{BTreeMap, BTreeSet};

@@ -3,10 +3,11 @@
 use super::edit::TopicEdit;
 use super::invalid;
 use crate::controller::cluster_control::ClusterControl;
+use crate::controller::mirror_control::command::{LeaderEvent, LeaderReport, Refusals};
 use crate::controller::{Batch, ControllerError};
 use crate::ids::{NodeId, TopicId};
-use crate::mirror::{LeaderEvent, LeaderReport, MirrorHistory, Refusals, TopicState};
 use crate::record::Cause;
+use crate::record::mirror::{MirrorHistory, TopicState};
 use std::collections::BTreeMap;
 
 pub(super) fn apply(cluster: &ClusterControl, batch: &mut Batch, broker: NodeId, reports: &[LeaderReport]) -> Refusals {

@@ -6,6 +6,7 @@
 //! each change of a promotion (`promotion`).
 
 mod attach;
+pub(crate) mod command;
 mod coordinator;
 mod edit;
 mod leader;
@@ -14,12 +15,11 @@ mod promotion;
 mod users;
 
 use super::{Batch, Controller, ControllerError};
+use crate::controller::mirror_control::command::{GROWTH_REMEDY, MirrorCommand, Refusals};
 use crate::ids::{LeaderEpoch, TopicIdPartition};
 use crate::image::{COORDINATOR_TOPICS, MetadataImage};
-use crate::mirror::limits::{COPIED_ENTRIES_MAX, COPIED_KEY_BYTES_MAX, ITEMS_MAX, PARTITIONS_MAX};
-use crate::mirror::{
-    CopiedEntry, EpochRange, GROWTH_REMEDY, Mirror, MirrorCommand, MirrorHistory, MirrorRecord, Refusals,
-};
+use crate::record::mirror::limits::{COPIED_ENTRIES_MAX, COPIED_KEY_BYTES_MAX, ITEMS_MAX, PARTITIONS_MAX};
+use crate::record::mirror::{CopiedEntry, EpochRange, Mirror, MirrorHistory, MirrorRecord};
 use crate::record::{Cause, MetadataRecord};
 
 impl Controller {

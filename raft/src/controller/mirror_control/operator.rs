@@ -4,14 +4,16 @@ use super::edit::TopicEdit;
 use super::promotion::JointEdit;
 use super::{check_topic, existing, invalid, mark, next_number, push, store};
 use crate::controller::cluster_control::ClusterControl;
+use crate::controller::mirror_control::command::Adoption;
 use crate::controller::security_control::ScramUser;
 use crate::controller::{Batch, ControllerError};
 use crate::ids::TopicId;
 use crate::image::MetadataImage;
-use crate::mirror::limits::{EPOCH_RANGES_MAX, MIRRORS_MAX, NAME_BYTES_MAX};
-use crate::mirror::{
-    Adoption, CopiedEntry, EpochRange, Mirror, MirrorAction, MirrorHistory, MirrorPhase, MirrorRecord, MirrorSpec,
-    MirroredTopic, READ_ONLY, TopicState, check_mirror,
+use crate::image::mirrors::READ_ONLY;
+use crate::record::mirror::limits::{EPOCH_RANGES_MAX, MIRRORS_MAX, NAME_BYTES_MAX, check_mirror};
+use crate::record::mirror::{
+    CopiedEntry, EpochRange, Mirror, MirrorAction, MirrorHistory, MirrorPhase, MirrorRecord, MirrorSpec, MirroredTopic,
+    TopicState,
 };
 use crate::record::{Cause, ConfigResource, MetadataRecord, PartitionRegistration};
 use crate::shell;

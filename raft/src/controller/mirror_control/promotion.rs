@@ -6,8 +6,9 @@ use crate::controller::cluster_control::ClusterControl;
 use crate::controller::{Batch, ControllerError};
 use crate::ids::TopicId;
 use crate::image::MetadataImage;
-use crate::mirror::{Mirror, MirrorPhase, MirrorRecord, SwitchKind, TopicState, check_promotion_size};
 use crate::planted::planted;
+use crate::record::mirror::limits::check_promotion_size;
+use crate::record::mirror::{Mirror, MirrorPhase, MirrorRecord, SwitchKind, TopicState};
 use crate::record::{Cause, MetadataRecord};
 use std::collections::{BTreeMap, BTreeSet};
 

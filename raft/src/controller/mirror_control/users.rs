@@ -4,8 +4,8 @@
 use super::{existing, invalid};
 use crate::controller::security_control::{MembershipChange, ScramUser, replace_user};
 use crate::controller::{Batch, ControllerError};
-use crate::mirror::limits::COPIED_ENTRIES_MAX;
-use crate::mirror::{CopiedEntry, MirrorPhase, MirrorRecord};
+use crate::record::mirror::limits::COPIED_ENTRIES_MAX;
+use crate::record::mirror::{CopiedEntry, MirrorPhase, MirrorRecord};
 use crate::record::{Cause, MetadataRecord};
 
 pub(super) fn copy(batch: &mut Batch, name: &str, user: &ScramUser) -> Result<(), ControllerError> {

@@ -11,7 +11,7 @@
 use super::scram::check_user;
 use super::{SecurityControl, SecurityError, check_capacity};
 use crate::image::MetadataImage;
-use crate::mirror::{CopiedEntry, MirrorPhase};
+use crate::record::mirror::{CopiedEntry, MirrorPhase};
 use crate::record::{AclPermission, MetadataRecord, ResourceType, UserGroups};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;

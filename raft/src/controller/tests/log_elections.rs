@@ -6,7 +6,7 @@ use super::*;
 use crate::controller::log_election::{
     ElectionCommand, LogReport, LogSummary, REPORTS_MAX, WAIT_FOR_ABSENT, WAIT_FOR_RUNNING,
 };
-use crate::history::TermId;
+use crate::ids::TermId;
 
 /// Three brokers with one partition.
 struct Fixture {

@@ -2,7 +2,8 @@
 
 use super::*;
 use crate::delta::MetadataLoader;
-use crate::history::{Stamp, TermId};
+use crate::history::Stamp;
+use crate::ids::TermId;
 use crate::image::{read_snapshot, write_snapshot};
 use crate::record::{Voter, decode_records};
 

@@ -3,12 +3,13 @@
 use super::{check_range, invalid};
 use crate::controller::cluster_control::ClusterControl;
 use crate::controller::partition_change_builder::TopicRules;
+use crate::controller::tiering_control::command::{COMMITS_MAX, PointerCommit};
 use crate::controller::{Batch, ControllerError};
 use crate::ids::NodeId;
 use crate::image::MetadataImage;
 use crate::planted::planted;
+use crate::record::tiering::{RemotePointer, TieringRecord};
 use crate::record::{Cause, MetadataRecord};
-use crate::tiering::{COMMITS_MAX, PointerCommit, RemotePointer, TieringRecord};
 use std::collections::BTreeSet;
 
 pub(super) fn apply(

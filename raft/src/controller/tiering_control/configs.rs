@@ -7,12 +7,12 @@ use super::RELEASED;
 use crate::controller::ControllerError::{self, InvalidConfig, InvalidRequest};
 use crate::controller::cluster_control::ClusterControl;
 use crate::ids::NodeId;
+use crate::image::tiering_configs::{
+    BucketSettings, COPY_DISABLE, DELETE_ON_DISABLE, LimitNames, REMOTE_STORAGE_ENABLE, SIZE_LIMITS, TIME_LIMITS,
+};
 use crate::image::topic_configs::{ConfigSource, TopicConfigs};
 use crate::image::{COORDINATOR_TOPICS, MetadataImage, config_def};
 use crate::record::{ConfigResource, ConfigResourceType, FeatureLevel};
-use crate::tiering::{
-    BucketSettings, COPY_DISABLE, DELETE_ON_DISABLE, LimitNames, REMOTE_STORAGE_ENABLE, SIZE_LIMITS, TIME_LIMITS,
-};
 use std::collections::BTreeMap;
 
 const CLEANUP_POLICY: &str = "cleanup.policy";

@@ -1,5 +1,6 @@
 //! Decides the commands of tiered storage, and validates its configs. See [`crate::tiering`].
 
+pub(crate) mod command;
 mod commit;
 mod configs;
 mod restore;
@@ -8,12 +9,12 @@ pub(super) use configs::TieringRules;
 
 use super::cluster_control::ClusterControl;
 use super::{Batch, Controller, ControllerError};
+use crate::controller::tiering_control::command::{TieringCommand, TieringResponse};
 use crate::ids::LeaderEpoch;
 use crate::image::MetadataImage;
+use crate::image::tiering_configs::{BucketSettings, REMOTE_STORAGE_ENABLE};
+use crate::record::tiering::{BucketClaim, RemotePointer, TieringRecord};
 use crate::record::{Cause, ConfigResource, MetadataRecord};
-use crate::tiering::{
-    BucketClaim, BucketSettings, REMOTE_STORAGE_ENABLE, RemotePointer, TieringCommand, TieringRecord, TieringResponse,
-};
 use uuid::Uuid;
 
 /// An epoch from the bucket must leave some for later elections.

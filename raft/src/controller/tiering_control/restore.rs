@@ -1,13 +1,15 @@
 //! Creates a reserved topic together with its pointers, so that no leader starts without them.
 
 use super::{LAST_EPOCH_MAX, check_range, invalid, writable_claim};
+use crate::controller::tiering_control::command::RestoredTopic;
 use crate::controller::topic_control::TopicControl;
 use crate::controller::{Batch, ControllerError, NewTopic};
 use crate::ids::{LeaderEpoch, TopicIdPartition};
-use crate::mirror::limits::{EPOCH_RANGES_MAX, RESERVED_RANGES_MAX};
-use crate::mirror::{EpochRange, MirrorHistory, MirrorRecord};
+use crate::image::tiering_configs::REMOTE_STORAGE_ENABLE;
+use crate::record::mirror::limits::{EPOCH_RANGES_MAX, RESERVED_RANGES_MAX};
+use crate::record::mirror::{EpochRange, MirrorHistory, MirrorRecord};
+use crate::record::tiering::{BucketClaim, TieringRecord};
 use crate::record::{Cause, FeatureLevel, MetadataRecord};
-use crate::tiering::{BucketClaim, REMOTE_STORAGE_ENABLE, RestoredTopic, TieringRecord};
 
 pub(super) fn apply(
     mut topics: TopicControl<'_>,

@@ -27,7 +27,7 @@ mod slow_disk;
 pub(crate) mod state_limits;
 mod syntax;
 mod topic;
-mod topic_rules;
+pub(crate) mod topic_rules;
 pub mod units;
 
 pub(crate) use balancer::BALANCER_PREFIX;
@@ -39,13 +39,14 @@ pub use saved_tails::SAVED_TAIL_RETENTION;
 pub use slow_disk::SLOW_DISK_THRESHOLD;
 pub use topic::TOPIC_CONFIGS;
 
-use crate::mirror::READ_ONLY;
+use crate::image::mirrors::READ_ONLY;
+use crate::image::schema_configs::VALIDATION_CONFIGS;
+use crate::image::schemas::SCHEMAS_TOPIC;
+use crate::image::tiering_configs::REMOTE_STORAGE_ENABLE;
 use crate::record::{ConfigResource, ConfigResourceType};
-use crate::schemas::{SCHEMAS_TOPIC, VALIDATION_CONFIGS};
-use crate::tiering::REMOTE_STORAGE_ENABLE;
-use crate::topic_rules::{PREFIX as RULE_PREFIX, check_syntax};
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
+use topic_rules::{PREFIX as RULE_PREFIX, check_syntax};
 
 /// `min.insync.replicas`.
 pub const MIN_INSYNC_REPLICAS: &str = "min.insync.replicas";

@@ -3,8 +3,8 @@
 use super::{APPLY_CREATED, APPLY_PASSWORDS, OFFSET_RESET, OffsetReset};
 use crate::ids::TopicId;
 use crate::image::queue_topics::{CREATED_TOPIC_IDS, MIRRORED_TOPICS, parse_mirrored_topic};
+use crate::image::schema_configs::CONTEXT_NAME;
 use crate::record::DeadLetterOwner;
-use crate::schemas::CONTEXT_NAME;
 
 const DEAD_LETTER_PREFIX: &str = "errors.deadletterqueue.topic.name.prefix";
 
@@ -52,7 +52,11 @@ mod tests {
     fn every_dynamic_config_with_an_effect_refuses_nonsense() {
         // A broker checks its own directories, clients choose their tags freely, and `a*b` is a
         // regular expression.
-        let exempt = [CORDONED_LOG_DIRS, "streams.rack.aware.assignment.tags", crate::topic_rules::NAME_PATTERN];
+        let exempt = [
+            CORDONED_LOG_DIRS,
+            "streams.rack.aware.assignment.tags",
+            crate::image::config_def::topic_rules::NAME_PATTERN,
+        ];
         let all = TOPIC_CONFIGS.iter().chain(GROUP_CONFIGS).chain(broker_configs());
         for def in all.filter(|def| def.is_dynamic && matches!(def.effect, Effect::Does(_))) {
             let is_refused = match def.kind {

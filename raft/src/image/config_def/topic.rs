@@ -7,12 +7,12 @@ use super::{
     ConfigDef, DURABILITY, DURABILITY_FSYNC, DURABILITY_OS, FOLLOWER_THROTTLED_REPLICAS, INT, LOG_CLEANUP_POLICY, LONG,
     MIN_INSYNC_REPLICAS, UNCLEAN_LEADER_ELECTION_ENABLE,
 };
-use crate::mirror::READ_ONLY;
-use crate::schemas::{
+use crate::image::config_def::topic_rules::DELETION_PROTECTION;
+use crate::image::mirrors::READ_ONLY;
+use crate::image::schema_configs::{
     CONTEXT_NAME, FORMAT_VALIDATION, KEY_STRATEGY, KEY_VALIDATION, PAYLOAD_VALIDATION, STRATEGIES, VALUE_STRATEGY,
     VALUE_VALIDATION,
 };
-use crate::topic_rules::DELETION_PROTECTION;
 
 const CODECS: &[&str] = &["uncompressed", "zstd", "lz4", "snappy", "gzip", "producer"];
 const NEVER: &str = "9223372036854775807";

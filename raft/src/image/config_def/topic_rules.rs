@@ -4,10 +4,19 @@ use super::ConfigType::{Int, Long, Text};
 use super::Effect::Does;
 use super::broker::live;
 use super::{ConfigDef, INT, LONG};
-use crate::topic_rules::{
-    MAX_PARTITIONS, MAX_RETENTION_BYTES, MAX_RETENTION_MS, MIN_REPLICATION_FACTOR, MIN_RETENTION_BYTES,
-    MIN_RETENTION_MS, NAME_PATTERN,
-};
+use crate::name_pattern::compile;
+
+/// How the name of every rule starts.
+pub const PREFIX: &str = "topic.rules.";
+pub(crate) const NAME_PATTERN: &str = "topic.rules.name.pattern";
+pub(crate) const MAX_PARTITIONS: &str = "topic.rules.max.partitions";
+pub(crate) const MIN_REPLICATION_FACTOR: &str = "topic.rules.min.replication.factor";
+pub(crate) const MIN_RETENTION_MS: &str = "topic.rules.min.retention.ms";
+pub(crate) const MAX_RETENTION_MS: &str = "topic.rules.max.retention.ms";
+pub(crate) const MIN_RETENTION_BYTES: &str = "topic.rules.min.retention.bytes";
+pub(crate) const MAX_RETENTION_BYTES: &str = "topic.rules.max.retention.bytes";
+/// The topic config that protects against deletion.
+pub const DELETION_PROTECTION: &str = "deletion.protection.enable";
 
 /// Sorted by name. The defaults refuse nothing.
 #[rustfmt::skip]
@@ -20,3 +29,8 @@ pub(super) const CONFIGS: &[ConfigDef] = &[
     live(MIN_RETENTION_MS, Long(0, LONG), "0", Does("Rookery extension: lowest `retention.ms` of a topic; only as a dynamic config of the whole cluster")),
     live(NAME_PATTERN, Text, "", Does("Rookery extension: regular expression that the whole name of a new topic must match, or empty for any name; only as a dynamic config of the whole cluster")),
 ];
+
+/// Checks the value of a broker config, if it is the name pattern.
+pub(super) fn check_syntax(name: &str, value: &str) -> Result<(), String> {
+    if name == NAME_PATTERN { compile(value).map(drop) } else { Ok(()) }
+}

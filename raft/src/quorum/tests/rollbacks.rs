@@ -1,7 +1,8 @@
 //! Voters that return with an older copy of their disk: the restart poll, and forks of the log.
 
 use super::*;
-use crate::history::{Ancestry, TermId};
+use crate::history::Ancestry;
+use crate::ids::TermId;
 use crate::planted::Mutation;
 use crate::quorum::recovery::{Rewrite, StoredMetadata};
 use crate::quorum::types::VoteValue;

@@ -1,7 +1,7 @@
 //! Switched and returned topics follow their source again.
 
 use super::*;
-use crate::mirror::limits::EPOCH_RANGES_MAX;
+use crate::record::mirror::limits::EPOCH_RANGES_MAX;
 
 impl Cluster {
     pub(super) fn attachment(&self, ids: &[TopicIdPartition]) -> MirrorCommand {

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::limits::{COMMAND_BYTES_MAX, DECISION_BYTES_MAX};
-use crate::mirror::limits::{
+use crate::record::mirror::limits::{
     EPOCH_RANGES_MAX, NAME_BYTES_MAX, PROMOTED_TOPICS_MAX, RESERVED_RANGES_MAX, SOURCE_EPOCHS_KEPT, TRUNCATIONS_MAX,
 };
 use crate::record::{decode_records, encode_records};

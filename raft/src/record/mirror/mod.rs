@@ -2,12 +2,18 @@
 //!
 //! A record is MessagePack with structs as arrays, so an unknown field or variant is an error.
 
-use super::{CopiedEntry, Mirror, MirrorHistory, MirroredTopic};
+pub(crate) mod limits;
+mod state;
+mod transitions;
+
+pub use state::*;
+pub use transitions::MirrorAction;
+
 use crate::ids::{TopicId, TopicIdPartition};
 use crate::record::{Decoder, Encoder, FeatureLevel, RecordError};
 use serde::{Deserialize, Serialize};
 
-/// Sets or removes one value of the [`super::MirrorsImage`].
+/// Sets or removes one value of the [`crate::mirror::MirrorsImage`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MirrorRecord {
     Mirror {

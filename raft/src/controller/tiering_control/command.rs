@@ -1,9 +1,9 @@
 //! The controller commands of tiered storage.
 
-use super::{ObjectId, RemotePointer};
 use crate::controller::ControllerError;
 use crate::ids::{BrokerEpoch, LeaderEpoch, MetadataOffset, NodeId, TopicId, TopicIdPartition};
-use crate::mirror::MirrorHistory;
+use crate::record::mirror::MirrorHistory;
+use crate::record::tiering::{ObjectId, RemotePointer};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use uuid::Uuid;

@@ -16,11 +16,11 @@
 //!    either cluster. It counts as reserved only until the mirror first truncates the log, because
 //!    local consumers must learn of that. Then a consumer from the source may read records again.
 
-use super::limits::RESERVED_RANGES_MAX;
-use super::{EpochRange, MirrorHistory};
 use crate::ids::{LeaderEpoch, TopicIdPartition};
 use crate::image::MetadataImage;
 use crate::record::FeatureLevel;
+use crate::record::mirror::limits::RESERVED_RANGES_MAX;
+use crate::record::mirror::{EpochRange, MirrorHistory};
 
 /// The epochs that are reserved above the source's. Half of them remain for elections that the
 /// mirror never sees, such as those after a failover.

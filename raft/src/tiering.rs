@@ -23,14 +23,6 @@
 //! 5. **A partition's leader epoch is at least its pointer's last epoch.**
 //! 6. **A tiered topic neither gains nor loses `compact`.**
 
-mod command;
-mod configs;
-mod image;
-mod record;
-mod state;
-
-pub use command::*;
-pub use configs::*;
-pub(crate) use image::TieringImage;
-pub use record::TieringRecord;
-pub use state::*;
+pub use crate::controller::tiering_control::command::*;
+pub use crate::image::tiering_configs::*;
+pub use crate::record::tiering::*;

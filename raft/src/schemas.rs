@@ -20,27 +20,6 @@
 //! 5. **Only a cluster's first registry has the nil id epoch.** A deleted `_schemas`, a recovery or
 //!    a restored broker means that there may have been an earlier one.
 
-mod configs;
-mod image;
-
-pub use configs::*;
-pub use image::RegistryClaim;
-pub(crate) use image::RegistryImage;
-
-use serde::{Deserialize, Serialize};
-
-pub const SCHEMAS_TOPIC: &str = "_schemas";
-
-/// Each command can be repeated. Its response is `CommandResponse::Done`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum SchemasCommand {
-    /// Creates and claims the topic, with `offsets.topic.replication.factor`. Fails with `NotReady`
-    /// while too few brokers are active. Does nothing if the topic exists, even unclaimed.
-    Create { replication_factor: i16 },
-    /// Claims the existing topic, with a new id epoch.
-    Adopt,
-    /// Makes it an ordinary topic.
-    Release,
-    /// Replaces the id epoch, after a loss that the cluster cannot detect.
-    SkipIds,
-}
+pub use crate::controller::schemas_control::SchemasCommand;
+pub use crate::image::schema_configs::*;
+pub use crate::image::schemas::{RegistryClaim, SCHEMAS_TOPIC};

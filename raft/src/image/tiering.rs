@@ -1,8 +1,8 @@
-//! The claim, the tiered topics and their pointers at one metadata offset.
+//! The bucket claim, the tiered topics and their pointers at one metadata offset.
 
-use super::{BucketClaim, RemotePointer, TieringRecord};
 use crate::ids::{MetadataOffset, TopicId, TopicIdPartition};
 use crate::image::MetadataImage;
+use crate::record::tiering::{BucketClaim, RemotePointer, TieringRecord};
 use rpds::RedBlackTreeMapSync;
 use uuid::Uuid;
 

@@ -1,10 +1,12 @@
-//! The claim at one metadata offset.
+//! The schema registry's claim at one metadata offset.
 
 use crate::history::Stamp;
 use crate::ids::{TopicId, TopicIdPartition};
 use crate::image::MetadataImage;
 use crate::record::{Decoder, Encoder, RecordError};
 use uuid::Uuid;
+
+pub const SCHEMAS_TOPIC: &str = "_schemas";
 
 /// The built-in registry owns `_schemas`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

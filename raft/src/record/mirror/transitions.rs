@@ -1,10 +1,20 @@
-//! How phases, topic states and partition histories change. The table is in [`super`].
+//! How phases, topic states and partition histories change. The table is in [`crate::mirror`].
 
 use super::limits::{MESSAGE_BYTES_MAX, REPORTED_EPOCHS_MAX, SOURCE_EPOCHS_KEPT, TRUNCATIONS_MAX};
-use super::{
-    MirrorAction, MirrorHistory, MirrorPhase, MirroredTopic, SourceEpoch, StopCause, SwitchKind, TopicState, Truncation,
-};
+use super::{MirrorHistory, MirrorPhase, MirroredTopic, SourceEpoch, StopCause, SwitchKind, TopicState, Truncation};
+use serde::{Deserialize, Serialize};
 use uuid::Uuid;
+
+/// What an operator can do to a mirror or its topics.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum MirrorAction {
+    Pause,
+    Resume,
+    Resync,
+    Promote { fence: bool },
+    Failover,
+    Return { finish: bool },
+}
 
 impl MirrorPhase {
     /// The name in the HTTP API.
@@ -154,7 +164,7 @@ impl MirroredTopic {
     }
 
     /// Ends all copying after a quorum recovery. The logs may hold local records by now.
-    pub(super) fn halt(&mut self) {
+    pub(crate) fn halt(&mut self) {
         if let TopicState::Returning { kind, .. } = self.state {
             self.state = TopicState::Switched(kind);
         } else if self.state.is_mirrored() {

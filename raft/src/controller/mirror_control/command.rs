@@ -1,11 +1,15 @@
 //! The requests that change mirrors. Each one is safe to repeat.
 
-use super::{CopiedEntry, MirrorSpec, SourceEpoch, SourceFence, StopCause};
 use crate::controller::security_control::{MembershipChange, ScramUser};
 use crate::ids::{BrokerEpoch, LeaderEpoch, NodeId, TopicId, TopicIdPartition};
+use crate::record::mirror::{CopiedEntry, MirrorAction, MirrorSpec, SourceEpoch, SourceFence, StopCause};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use uuid::Uuid;
+
+/// Ends the refusal of CreatePartitions for a mirrored topic, except for the source's cluster id,
+/// which follows since 0.4. Other clusters parse that message before an attach.
+pub const GROWTH_REMEDY: &str = "add the partitions in the source cluster";
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum MirrorCommand {
@@ -89,16 +93,6 @@ pub struct Adoption {
     pub switch_offsets: Vec<i64>,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum MirrorAction {
-    Pause,
-    Resume,
-    Resync,
-    Promote { fence: bool },
-    Failover,
-    Return { finish: bool },
-}
-
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum CoordinatorChange {
     /// Creates a topic that is mirrored from its first leader epoch.
@@ -153,7 +147,7 @@ pub enum TopicChange {
     /// command succeed or fail together, after its other changes.
     Switch,
     Returned,
-    /// Replaces [`super::MirroredTopic::read_limits`]. Needs `metadata.version` 9.
+    /// Replaces [`crate::record::mirror::MirroredTopic::read_limits`]. Needs `metadata.version` 9.
     ReadLimits(Vec<Option<i64>>),
 }
 

@@ -1,14 +1,16 @@
 //! [`MirrorsImage`], the mirrors at one metadata offset, and the write mode that follows from it.
 
-use super::limits::EPOCH_RANGES_MAX;
-use super::{
-    CopiedEntry, Mirror, MirrorAction, MirrorHistory, MirrorPhase, MirrorRecord, MirroredTopic, READ_ONLY, TopicState,
-    WriteMode,
-};
 use crate::ids::{MetadataOffset, TopicId, TopicIdPartition};
 use crate::image::MetadataImage;
+use crate::record::mirror::limits::EPOCH_RANGES_MAX;
+use crate::record::mirror::{
+    CopiedEntry, Mirror, MirrorAction, MirrorHistory, MirrorPhase, MirrorRecord, MirroredTopic, TopicState, WriteMode,
+};
 use rpds::{RedBlackTreeMapSync, RedBlackTreeSetSync};
 use std::collections::{BTreeMap, BTreeSet};
+
+/// The topic config that refuses clients' writes. A promotion sets it on a Rookery source.
+pub const READ_ONLY: &str = "read.only";
 
 /// A clone shares the entries.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -54,23 +54,9 @@
 //! 12. Read limits apply only to a mirrored topic whose mirror copies ACLs. So every switch lifts
 //!     them, without the coordinator.
 
-mod command;
-mod image;
-pub(crate) mod limits;
-mod record;
-mod reserved_epochs;
-mod state;
-mod transitions;
-
-pub use command::*;
-pub use image::MirrorsImage;
-pub use limits::{PARTITIONS_MAX, REPORTED_EPOCHS_MAX, USERS_MAX, check_mirror, check_promotion_size};
-pub use record::MirrorRecord;
-pub use state::*;
-
-/// The topic config that refuses clients' writes. A promotion sets it on a Rookery source.
-pub const READ_ONLY: &str = "read.only";
-
-/// Ends the refusal of CreatePartitions for a mirrored topic, except for the source's cluster id,
-/// which follows since 0.4. Other clusters parse that message before an attach.
-pub const GROWTH_REMEDY: &str = "add the partitions in the source cluster";
+pub use crate::controller::mirror_control::command::*;
+pub use crate::image::mirrors::{MirrorsImage, READ_ONLY};
+pub use crate::record::mirror::limits::{
+    PARTITIONS_MAX, REPORTED_EPOCHS_MAX, USERS_MAX, check_mirror, check_promotion_size,
+};
+pub use crate::record::mirror::*;
