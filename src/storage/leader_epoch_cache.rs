@@ -8,6 +8,7 @@
 
 use bytes::{Buf, BufMut};
 use rookery_raft::ids::LeaderEpoch;
+use smallvec::SmallVec;
 use std::fmt;
 
 /// The first offset written in an epoch.
@@ -48,14 +49,15 @@ impl fmt::Display for OffsetAndEpoch {
 /// The epochs of one log.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct LeaderEpochCache {
-    entries: Vec<EpochEntry>,
+    /// Inline, because every append and every fetch reads the newest.
+    entries: SmallVec<EpochEntry, 2>,
 }
 
 impl LeaderEpochCache {
     /// From stored entries; `None` if they do not ascend.
     pub fn from_entries(entries: Vec<EpochEntry>) -> Option<Self> {
         let ascending = |w: &[EpochEntry]| w[0].epoch < w[1].epoch && w[0].start_offset < w[1].start_offset;
-        entries.windows(2).all(ascending).then_some(Self { entries })
+        entries.windows(2).all(ascending).then(|| Self { entries: entries.into_iter().collect() })
     }
 
     /// Writes `count u32, (epoch i32, start offset i64)*`.

@@ -31,6 +31,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 pub(crate) const APPEND_BYTES: usize = 150;
 /// A queue with more free places than this gives them back once it is three quarters empty.
 const SPARE_PLACES_MAX: usize = 1024;
+/// A read compares this many of the newest batches before it searches.
+const NEAR_END: usize = 4;
 
 /// No budget counts the places that a queue has needed in the past.
 fn shrink<T>(queue: &mut VecDeque<T>) {
@@ -76,8 +78,10 @@ impl Tail {
 
     /// The batches that end at or after `offset`.
     pub fn from(&self, offset: i64) -> impl Iterator<Item = &TailBatch> {
-        let first = self.batches.partition_point(|b| b.last_offset < offset);
-        self.batches.range(first..)
+        // Most readers are near the end, and each step of a binary search is a cache miss.
+        let near_end = self.batches.iter().rev().take(NEAR_END).position(|b| b.last_offset < offset);
+        let search = || self.batches.partition_point(|b| b.last_offset < offset);
+        self.batches.range(near_end.map_or_else(search, |later| self.batches.len() - later)..)
     }
 
     /// Drops batches that end at or after `offset`.

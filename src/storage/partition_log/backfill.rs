@@ -243,7 +243,7 @@ impl LogBackfill {
                 chunk.add(header, now_ms).or_else(|| (number + 1 == piece.len()).then(|| chunk.entry_at(last_offset)));
             ops.extend(entry.map(|entry| self.put_bounded(entry)));
         }
-        let needs_snapshot = state.snapshots.front().is_none_or(|oldest| oldest.0 > state.high_watermark.max(end));
+        let needs_snapshot = state.snapshots.first().is_none_or(|oldest| oldest.0 > state.high_watermark.max(end));
         let snapshot = needs_snapshot.then(|| ProducerState::default().encode());
         ops.extend(snapshot.clone().map(|snapshot| StoreOp::PutProducerSnapshot { offset: end, snapshot }));
         ops.push(StoreOp::PutMeta(meta.encode()));
@@ -260,7 +260,7 @@ impl LogBackfill {
         state.cleaner.stored = meta.cleaner;
         state.class_ranges = meta.class_ranges;
         if let Some(snapshot) = snapshot {
-            state.snapshots.push_front((end, snapshot));
+            state.snapshots.insert(0, (end, snapshot));
         }
         if has_aborted {
             state.aborted.note_stored_below(end);

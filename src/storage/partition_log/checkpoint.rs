@@ -73,7 +73,7 @@ impl LogState {
 
     /// Requests a snapshot, unless the newest one includes the batch at `offset`.
     pub(super) fn request_snapshot_of(&mut self, offset: i64) {
-        self.since_snapshot.is_requested |= self.snapshots.back().map_or(0, |newest| newest.0) <= offset;
+        self.since_snapshot.is_requested |= self.snapshots.last().map_or(0, |newest| newest.0) <= offset;
     }
 
     /// Snapshots the producer state at the log end offset, and picks the older snapshots to delete.
@@ -94,7 +94,7 @@ impl LogState {
     /// Records a snapshot after its write was queued.
     pub(super) fn take_snapshot(&mut self, snapshot: ProducerSnapshot) {
         self.snapshots.retain(|s| s.0 != snapshot.offset && !snapshot.replaced.contains(&s.0));
-        self.snapshots.push_back((snapshot.offset, snapshot.bytes));
+        self.snapshots.push((snapshot.offset, snapshot.bytes));
         self.since_snapshot = SinceSnapshot::default();
     }
 }
@@ -144,7 +144,7 @@ impl PartitionLog {
         {
             let offset = state.snapshots[0].0;
             self.submit(&mut state, SmallVec::from([StoreOp::DeleteProducerSnapshot { offset }]), None, None)?;
-            state.snapshots.pop_front();
+            state.snapshots.remove(0);
         }
         Ok(())
     }

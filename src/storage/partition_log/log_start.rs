@@ -145,7 +145,7 @@ impl PartitionLog {
         snapshots.retain(|s| s.0 >= offset);
         if let Some(snapshot) = snapshot {
             ops.push(StoreOp::PutProducerSnapshot { offset, snapshot: snapshot.clone() });
-            snapshots.push_front((offset, snapshot));
+            snapshots.insert(0, (offset, snapshot));
         }
         let spent = state.snapshots.iter().filter(|s| s.0 < offset);
         ops.extend(spent.map(|s| StoreOp::DeleteProducerSnapshot { offset: s.0 }));

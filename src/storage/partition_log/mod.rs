@@ -131,7 +131,7 @@ use super::log_store::{
 };
 use super::mirror_meta::MirrorMeta;
 use super::partition_meta::{ClassRange, PartitionMeta};
-use super::producer_state::ProducerState;
+use super::producer_state::{ProducerState, USUAL_SNAPSHOTS};
 use super::tail_cache::{EvictTail, Tail};
 use super::time_index::OpenChunk;
 use super::verification::{GuardFences, TransactionCheck};
@@ -249,7 +249,7 @@ struct LogState {
     aborted: AbortedCache,
     fences: GuardFences,
     /// Stored and queued producer snapshots, ascending by offset.
-    snapshots: VecDeque<(i64, Bytes)>,
+    snapshots: SmallVec<(i64, Bytes), USUAL_SNAPSHOTS>,
     since_snapshot: checkpoint::SinceSnapshot,
     chunk: OpenChunk,
     arrivals: arrivals::Arrivals,
@@ -317,7 +317,7 @@ impl LogState {
             producers: ProducerState::default(),
             aborted: AbortedCache::default(),
             fences: GuardFences::default(),
-            snapshots: VecDeque::new(),
+            snapshots: SmallVec::new(),
             since_snapshot: checkpoint::SinceSnapshot::default(),
             chunk: OpenChunk::at_position(meta.start_position),
             arrivals: arrivals::Arrivals::default(),

@@ -27,7 +27,7 @@ use std::ops::Range;
 impl LogState {
     /// Keeps the usable snapshots of a log that is being loaded.
     pub(super) fn load_snapshots(&mut self, stored: &[(i64, Bytes)]) {
-        self.snapshots = stored.to_vec().into();
+        self.snapshots = stored.iter().cloned().collect();
         self.snapshots.retain(|(_, snapshot)| ProducerState::decode(snapshot).is_some());
         self.derived_damage.snapshots = self.snapshots.len() < stored.len();
         // Evidence: the cleaner has changed no batch at or above its committed end.
