@@ -22,7 +22,6 @@ use crate::message::{
 use crate::table::PartitionMap;
 use rookery_raft::ids::{BrokerEpoch, TopicIdPartition};
 use rookery_storage::CompactionState;
-use std::collections::BTreeSet;
 
 #[derive(Debug, Clone)]
 struct Known {
@@ -46,6 +45,34 @@ struct Known {
     is_copying: bool,
     /// The last response for this position was `COPY_REQUIRED`.
     awaits_copy: bool,
+    is_ready: bool,
+    is_quiet: bool,
+}
+
+/// The partitions that have one kind of mark. The mark itself is a flag in [`Known`], so an entry
+/// whose flag has been cleared since counts for nothing.
+#[derive(Debug, Default)]
+struct Marked(Vec<TopicIdPartition>);
+
+impl Marked {
+    /// Sets `flag`, and returns whether it was clear.
+    fn add(&mut self, id: TopicIdPartition, flag: &mut bool) -> bool {
+        let is_new = !std::mem::replace(flag, true);
+        if is_new {
+            self.0.push(id);
+        }
+        is_new
+    }
+
+    /// Clears every mark. Returns the marked positions that can be served, in order.
+    fn take(&mut self, known: &mut PartitionMap<Known>, flag: fn(&mut Known) -> &mut bool) -> Vec<FetchPartition> {
+        self.0.sort_unstable();
+        let position = |id| {
+            let known = known.get_mut(&id)?;
+            (std::mem::take(flag(known)) && !known.answered).then_some(known.asked)
+        };
+        self.0.drain(..).filter_map(position).collect()
+    }
 }
 
 /// The leader's fetch session for one follower broker.
@@ -56,8 +83,8 @@ pub struct ReplicaSession {
     /// The session epoch of the latest fetch.
     epoch: u32,
     known: PartitionMap<Known>,
-    ready: BTreeSet<TopicIdPartition>,
-    quiet: BTreeSet<TopicIdPartition>,
+    ready: Marked,
+    quiet: Marked,
     /// Respond to the current fetch at once, even if the response is empty.
     called_back: bool,
 }
@@ -70,8 +97,8 @@ impl ReplicaSession {
             broker_epoch: request.broker_epoch,
             epoch: 0,
             known: PartitionMap::default(),
-            ready: BTreeSet::new(),
-            quiet: BTreeSet::new(),
+            ready: Marked::default(),
+            quiet: Marked::default(),
             // The follower needs the session id from the first response to send progress messages.
             called_back: true,
         };
@@ -105,17 +132,16 @@ impl ReplicaSession {
     fn absorb(&mut self, request: &ReplicaFetchRequest, states: &CompactionStates) {
         for id in &request.forgotten {
             self.known.remove(id);
-            self.ready.remove(id);
-            self.quiet.remove(id);
         }
         for asked in &request.changed {
-            let told = self.known.get(&asked.id).filter(|known| known.asked.leader_epoch == asked.leader_epoch);
+            let before = self.known.get(&asked.id);
+            let told = before.filter(|known| known.asked.leader_epoch == asked.leader_epoch);
             let is_copying = told.is_some_and(|known| known.is_copying && known.asked.wanted == asked.wanted);
             // A follower that has not advanced may have truncated, or dropped the last response.
             let progress = |position: &FetchPartition| (position.wanted, position.synced, position.log_start);
             let told = told.filter(|known| progress(asked) > progress(&known.asked) && !known.is_copying);
             let told = told.and_then(|known| known.told);
-            let known = Known {
+            let mut known = Known {
                 asked: *asked,
                 reported: states.get(asked.id),
                 read_in: CompactionState::default(),
@@ -126,9 +152,11 @@ impl ReplicaSession {
                 is_consumed: false,
                 is_copying,
                 awaits_copy: false,
+                is_ready: before.is_some_and(|known| known.is_ready),
+                is_quiet: before.is_some_and(|known| known.is_quiet),
             };
+            self.ready.add(asked.id, &mut known.is_ready);
             self.known.insert(asked.id, known);
-            self.ready.insert(asked.id);
         }
     }
 
@@ -182,7 +210,7 @@ impl ReplicaSession {
         if let Some(known) = self.known.get_mut(&id).filter(|known| known.awaits_copy) {
             known.awaits_copy = false;
             known.answered = false;
-            self.ready.insert(id);
+            self.ready.add(id, &mut known.is_ready);
         }
     }
 
@@ -211,13 +239,13 @@ impl ReplicaSession {
 
     /// Marks a change of log end or leadership. Returns whether to wake a parked fetch.
     pub fn mark_ready(&mut self, id: TopicIdPartition) -> bool {
-        self.known.get(&id).is_some_and(|known| !known.answered) && self.ready.insert(id)
+        self.known.get_mut(&id).is_some_and(|known| !known.answered && self.ready.add(id, &mut known.is_ready))
     }
 
     /// Marks a change of the high watermark or the log start offset.
     pub fn mark_quiet(&mut self, id: TopicIdPartition) {
-        if self.known.contains_key(&id) {
-            self.quiet.insert(id);
+        if let Some(known) = self.known.get_mut(&id) {
+            self.quiet.add(id, &mut known.is_quiet);
         }
     }
 
@@ -230,10 +258,10 @@ impl ReplicaSession {
 
     /// Marks the partition as quiet or ready. Returns whether to wake a parked fetch.
     pub(super) fn high_watermark_moved(&mut self, id: TopicIdPartition) -> bool {
-        match self.known.get(&id) {
+        match self.known.get_mut(&id) {
             Some(known) if known.is_consumed => self.mark_ready(id),
-            Some(_) => {
-                self.quiet.insert(id);
+            Some(known) => {
+                self.quiet.add(id, &mut known.is_quiet);
                 false
             }
             None => false,
@@ -242,23 +270,29 @@ impl ReplicaSession {
 
     /// Takes the partitions to read now.
     pub fn take_ready(&mut self) -> Vec<FetchPartition> {
-        take_marked(&mut self.ready, &self.known)
+        self.ready.take(&mut self.known, |known| &mut known.is_ready)
     }
 
     /// Marks partitions as ready again, because they did not fit into the response.
     pub fn put_back(&mut self, ids: impl IntoIterator<Item = TopicIdPartition>) {
-        self.ready.extend(ids.into_iter().filter(|id| self.known.contains_key(id)));
+        for id in ids {
+            if let Some(known) = self.known.get_mut(&id) {
+                self.ready.add(id, &mut known.is_ready);
+            }
+        }
     }
 
     /// Takes the partitions to include only if a response is sent anyway.
     pub fn take_quiet(&mut self) -> Vec<FetchPartition> {
-        take_marked(&mut self.quiet, &self.known)
+        self.quiet.take(&mut self.known, |known| &mut known.is_quiet)
     }
 
     /// [`take_quiet`](Self::take_quiet), without the partitions that the response already has.
     pub(super) fn take_quiet_except(&mut self, response: &[FetchedPartition]) -> Vec<FetchPartition> {
         for read in response {
-            self.quiet.remove(&read.id);
+            if let Some(known) = self.known.get_mut(&read.id) {
+                known.is_quiet = false;
+            }
         }
         self.take_quiet()
     }
@@ -267,11 +301,11 @@ impl ReplicaSession {
     /// not, and becomes a quiet mark, unless consumers on the follower wait for that high
     /// watermark.
     pub fn is_news(&mut self, read: &FetchedPartition) -> bool {
-        let Some(known) = self.known.get(&read.id) else { return false };
+        let Some(known) = self.known.get_mut(&read.id) else { return false };
         let is_awaited = known.is_consumed && known.told.is_none_or(|(sent, ..)| sent != read.high_watermark);
         let speaks = is_awaited || read.error != 0 || read.diverging.is_some() || !read.batches.is_empty();
         if !speaks && known.told != Some((read.high_watermark, read.log_start, known.read_in)) {
-            self.quiet.insert(read.id);
+            self.quiet.add(read.id, &mut known.is_quiet);
         }
         speaks
     }
@@ -292,13 +326,6 @@ impl ReplicaSession {
             .get(&read.id)
             .is_some_and(|known| known.told == Some((read.high_watermark, read.log_start, known.read_in)))
     }
-}
-
-/// Empties `marks`, and returns the positions of the marked partitions that can be served.
-fn take_marked(marks: &mut BTreeSet<TopicIdPartition>, known: &PartitionMap<Known>) -> Vec<FetchPartition> {
-    // Popping keeps the set's root node, so the next mark allocates nothing.
-    let marked = std::iter::from_fn(|| marks.pop_first()).filter_map(|id| known.get(&id));
-    marked.filter(|known| !known.answered).map(|known| known.asked).collect()
 }
 
 #[cfg(test)]
