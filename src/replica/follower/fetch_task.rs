@@ -236,6 +236,23 @@ type FetchResult = Result<Fetched, String>;
 /// Completes when a write is on disk.
 type Written = oneshot::Receiver<Result<(), StorageError>>;
 
+/// What the next fetch waits for. Copies go on meanwhile, because one may hold its disk's turn.
+struct FetchWrites {
+    required: Vec<Written>,
+    /// The writes of the large response before the last.
+    earlier: Vec<Written>,
+}
+
+impl FetchWrites {
+    /// Ignores errors, because a failed log reports no position.
+    async fn finish(self) {
+        for written in self.required {
+            let _failed = written.await;
+        }
+        let _is_slow = tokio::time::timeout(EARLIER_WRITE_WAIT, join_all(self.earlier)).await;
+    }
+}
+
 fn replication(leader: NodeId, id: TopicIdPartition) -> Work {
     Work::new(Kind::Replication, "replicate").on(id).with_peer(leader)
 }
@@ -257,6 +274,7 @@ impl Stream {
         let mut log_starts = None;
         let mut copy = None;
         let mut copy_writes = None;
+        let mut fetch_writes = None;
         let mut large_writes = Vec::new();
         let work = Work::new(Kind::Replication, format!("fetch from broker {}", self.source));
         let mut stall = self.stalls().guard(work.with_peer(self.source));
@@ -264,7 +282,7 @@ impl Stream {
             let due = {
                 let now = self.surroundings.clock.now();
                 let mut fetcher = self.fetcher.lock();
-                if fetch.is_none() {
+                if fetch.is_none() && fetch_writes.is_none() {
                     fetch =
                         fetcher.next_request(now).map(|request| Box::pin(self.fetch(request, fetcher.has_copies())));
                 }
@@ -279,14 +297,15 @@ impl Stream {
                 if let Some(group) = fetcher.next_log_starts(now) {
                     log_starts = Some(Box::pin(self.advance_log_starts(group)));
                 }
-                // With both in flight, nothing can be sent when a pause ends.
-                let due = fetcher.next_due().filter(|_| fetch.is_none() || progress.is_none());
+                let can_send = fetch_writes.is_none() && (fetch.is_none() || progress.is_none());
+                let due = fetcher.next_due().filter(|_| can_send);
                 due.into_iter().chain(fetcher.log_starts_due()).min()
             };
             tokio::select! {
                 biased;
                 () = wait_for(&mut log_starts) => log_starts = None,
                 () = wait_for(&mut copy_writes) => copy_writes = None,
+                () = wait_for(&mut fetch_writes) => fetch_writes = None,
                 (response, turn) = wait_for(&mut copy) => {
                     copy = None;
                     copy_writes = Some(Box::pin(self.copied(response, turn).await.finish()));
@@ -294,7 +313,8 @@ impl Stream {
                 response = wait_for(&mut fetch) => {
                     fetch = None;
                     self.report_refusals(&response, &mut stall);
-                    self.answered(response.ok(), &mut large_writes).await;
+                    let writes = self.apply_response(response.ok(), &mut large_writes).await;
+                    fetch_writes = writes.map(|writes| Box::pin(writes.finish()));
                 }
                 lost = wait_for(&mut progress) => {
                     progress = None;
@@ -397,10 +417,14 @@ impl Stream {
         }
     }
 
-    /// `large_writes` are those of the last large response.
-    async fn answered(&self, response: Option<Fetched>, large_writes: &mut Vec<Written>) {
+    /// Returns the writes that the next fetch must wait for. `large_writes` are those of the last
+    /// large response.
+    async fn apply_response(&self, response: Option<Fetched>, large_writes: &mut Vec<Written>) -> Option<FetchWrites> {
         let now = self.surroundings.clock.now();
-        let Some(fetched) = response else { return self.fetcher.lock().on_failure(now) };
+        let Some(fetched) = response else {
+            self.fetcher.lock().on_failure(now);
+            return None;
+        };
         let is_large = fetched.bytes() >= LARGE_RESPONSE_BYTES;
         let Fetched { response, states, producers, times } = fetched;
         let events = self.fetcher.lock().on_response(response, now);
@@ -421,18 +445,14 @@ impl Stream {
         } else {
             apply_all.await;
         }
-        // These writes share one or a few commits. Errors are ignored, because a failed log reports
-        // no position.
-        for written in writing {
-            let _failed = written.await;
-        }
-        if !earlier_writes.is_empty() {
-            let _is_slow = tokio::time::timeout(EARLIER_WRITE_WAIT, join_all(earlier_writes)).await;
+        if !writing.is_empty() || !earlier_writes.is_empty() {
+            return Some(FetchWrites { required: writing, earlier: earlier_writes });
         }
         if awaits_sync {
             // Any other wake-up also ends the wait.
             let _is_slow = tokio::time::timeout(SYNC_WAIT, self.wake.notified()).await;
         }
+        None
     }
 
     /// Applies one event. Returns the write, if any, that must complete before the next fetch.
@@ -507,16 +527,13 @@ impl Stream {
                 if ends_stall {
                     self.stalls().clear(replication(self.source, id));
                 }
-                let now = self.surroundings.clock.now();
-                let pause = self.surroundings.replicas.pause_after_copying(id, copied, now);
-                // Do not throttle a replica that has caught up: producers may be waiting for it.
-                let is_throttled = !pause.is_zero() && partition.lag() > 0;
+                let throttled_until = self.throttle(&partition, copied);
                 let mut fetcher = self.fetcher.lock();
                 if fetcher.moved(id, leader_epoch, position) {
                     tracing::info!(partition = %id, source = self.source.0, "replication of this partition resumed");
                 }
-                if is_throttled {
-                    fetcher.hold(id, leader_epoch, now + pause);
+                if let Some(until) = throttled_until {
+                    fetcher.hold(id, leader_epoch, until);
                 }
             }
             Err(ReplicaError::NotLeaderOrFollower) => {} // the partition was restarted or stopped
@@ -542,6 +559,17 @@ impl Stream {
             }
         }
         written
+    }
+
+    /// Charges `bytes` to the replica's throttle, and returns the end of its pause.
+    fn throttle(&self, replica: &Partition, bytes: usize) -> Option<Duration> {
+        if replica.is_in_isr() {
+            return None;
+        }
+        let now = self.surroundings.clock.now();
+        let pause = self.surroundings.replicas.pause_after_copying(replica.id(), bytes, now);
+        // Do not throttle a replica that has caught up: producers may be waiting for it.
+        (!pause.is_zero() && replica.lag() > 0).then(|| now + pause)
     }
 }
 

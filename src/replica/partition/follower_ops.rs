@@ -201,6 +201,11 @@ impl Partition {
         gives_up
     }
 
+    /// Whether the last metadata that this replica has applied lists it in the ISR.
+    pub(crate) fn is_in_isr(&self) -> bool {
+        self.role.read().is_in_isr
+    }
+
     /// The current fetch position. Fails unless this replica follows in `leader_epoch`.
     pub fn follower_position(&self, leader_epoch: LeaderEpoch) -> Result<FetchPosition, ReplicaError> {
         Ok(position(&self.follows(leader_epoch)?.log))

@@ -32,7 +32,10 @@ impl Carrier for Link {
         self.copies.fetch_add(usize::from(kind == kind::COPY), Ordering::Relaxed);
         let lane = self.lane.clone();
         Box::pin(async move {
-            tokio::task::yield_now().await;
+            match kind {
+                kind::COPY => sleep(Duration::from_millis(10)).await,
+                _ => tokio::task::yield_now().await,
+            }
             Ok(lane.call(peer(OTHER), kind, body).await?.concat().into())
         })
     }
@@ -103,6 +106,17 @@ impl Pair {
         end
     }
 
+    /// Appends several large responses' worth of records to [`Q`].
+    fn append_large(&self) {
+        let mut batch = RecordBatchBuilder::new();
+        batch.push(1000, None, Some(&vec![7; 600_000]), &[]);
+        let batch = batch.build().unwrap().into_bytes();
+        let led = self.leader.partition(Q).unwrap();
+        for _ in 0..12 {
+            led.append_as_leader(batch.clone(), acks_of_leader(LeaderEpoch(0))).unwrap();
+        }
+    }
+
     fn copy(&self) -> LogOffsets {
         self.follower.partition(P).unwrap().log().offsets()
     }
@@ -134,46 +148,75 @@ async fn a_disk_with_producers_grants_one_copy_turn_at_a_time() {
     assert!(second.now_or_never().flatten().is_some());
 }
 
+type Hook = Box<dyn FnOnce() + Send>;
+
+/// Runs a hook at the next lookup of [`Q`], which a response reads after [`P`].
+struct HookedLookup(Arc<ReplicaManager>, parking_lot::Mutex<Option<Hook>>);
+
+impl Replicas for HookedLookup {
+    fn replica(&self, id: TopicIdPartition) -> Option<Arc<Partition>> {
+        let hook = self.1.lock().take_if(|_| id == Q);
+        hook.into_iter().for_each(|hook| hook());
+        self.0.replica(id)
+    }
+}
+
 #[tokio::test]
 async fn a_follower_that_catches_up_does_not_wait_for_its_queued_copy() {
-    let pair = Pair::new(alone_of_two("p", TOPIC));
-    append(&pair.leader, P, 0).unwrap();
-    let replicas: Arc<dyn Replicas> = pair.leader.clone();
-    let service = ReplicaService::new(ClusterId::NONE, pair.leader.context.clone(), replicas, 1, (Duration::ZERO, 999));
-    let (leader_epoch, broker_epoch) = (LeaderEpoch(0), BrokerEpoch(1));
-    let asked = FetchPartition {
-        id: P,
-        leader_epoch,
-        wanted: 4,
-        synced: 0,
-        last_fetched_epoch: leader_epoch,
-        log_start: 0,
-        max_bytes: 999,
-    };
-    let request = ReplicaFetchRequest {
-        cluster: ClusterId::NONE,
-        broker: OTHER,
-        broker_epoch,
-        session: SessionTurn::default(),
-        max_wait_ms: 0,
-        max_bytes: 999,
-        changed: vec![asked],
-        forgotten: Vec::new(),
-    };
-    let slot = service.begin(&request).unwrap();
-    let response = || match service.collect(&slot, 999, true, true) {
-        Collected::Answer(partitions) => Vec::from_iter(partitions.iter().map(|it| (it.error, it.batches.len()))),
-        other => panic!("{other:?}"),
-    };
-    append(&pair.leader, P, 0).unwrap();
-    pair.stores[0].commit();
-    pair.leader.partition(P).unwrap().log().evict_tail(i64::MAX);
-    assert_eq!(response(), [(COPY_REQUIRED, 0)]);
-    assert_eq!(response(), []);
-    let session = SessionTurn { id: slot.session_id(), epoch: 0 };
-    let synced = [(P, leader_epoch, 4)].into_iter().collect();
-    service.progress(&ReplicaProgress { broker: OTHER, broker_epoch, session, synced }).unwrap();
-    assert_eq!(response(), [(0, 1)]);
+    for is_during_read in [false, true] {
+        let pair = Pair::new(alone_of_two("p", TOPIC));
+        append(&pair.leader, P, 0).unwrap();
+        let replicas = Arc::new(HookedLookup(pair.leader.clone(), None.into()));
+        let context = pair.leader.context.clone();
+        let service =
+            Arc::new(ReplicaService::new(ClusterId::NONE, context, replicas.clone(), 1, (Duration::ZERO, 999)));
+        let (leader_epoch, broker_epoch) = (LeaderEpoch(0), BrokerEpoch(1));
+        let of_p = FetchPartition {
+            id: P,
+            leader_epoch,
+            wanted: 4,
+            synced: 0,
+            last_fetched_epoch: leader_epoch,
+            log_start: 0,
+            max_bytes: 999,
+        };
+        let of_q = FetchPartition { id: Q, wanted: 0, last_fetched_epoch: LeaderEpoch::NONE, ..of_p };
+        let request = ReplicaFetchRequest {
+            cluster: ClusterId::NONE,
+            broker: OTHER,
+            broker_epoch,
+            session: SessionTurn::default(),
+            max_wait_ms: 0,
+            max_bytes: 999,
+            changed: vec![of_p, of_q],
+            forgotten: Vec::new(),
+        };
+        let slot = service.begin(&request).unwrap();
+        let response = || match service.collect(&slot, 999, true, true) {
+            Collected::Answer(all) => {
+                Vec::from_iter(all.iter().filter(|it| it.id == P).map(|it| (it.error, it.batches.len())))
+            }
+            other => panic!("{other:?}"),
+        };
+        append(&pair.leader, P, 0).unwrap();
+        pair.stores[0].commit();
+        pair.leader.partition(P).unwrap().log().evict_tail(i64::MAX);
+
+        let session = SessionTurn { id: slot.session_id(), epoch: 0 };
+        let synced = [(P, leader_epoch, 4)].into_iter().collect();
+        let progress = ReplicaProgress { broker: OTHER, broker_epoch, session, synced };
+        let leader = service.clone();
+        let catch_up = move || leader.progress(&progress).unwrap();
+        if is_during_read {
+            *replicas.1.lock() = Some(Box::new(catch_up));
+            assert_eq!(response(), [(COPY_REQUIRED, 0)]);
+        } else {
+            assert_eq!(response(), [(COPY_REQUIRED, 0)]);
+            assert_eq!(response(), []);
+            catch_up();
+        }
+        assert_eq!(response(), [(0, 1)], "during the read: {is_during_read}");
+    }
 }
 
 #[tokio::test]
@@ -196,19 +239,22 @@ async fn the_fetch_stream_serves_in_sync_replicas() {
 #[tokio::test(start_paused = true)]
 async fn a_follower_fetches_one_large_response_ahead_of_its_disk() {
     let pair = Pair::new(topic("p", TOPIC, ME));
-    let mut batch = RecordBatchBuilder::new();
-    batch.push(1000, None, Some(&vec![7; 600_000]), &[]);
-    let batch = batch.build().unwrap().into_bytes();
-    let led = pair.leader.partition(Q).unwrap();
-    for _ in 0..12 {
-        led.append_as_leader(batch.clone(), acks_of_leader(LeaderEpoch(0))).unwrap();
-    }
+    pair.append_large();
     let followed = || pair.follower.partition(Q).unwrap().log().offsets();
     sleep(Duration::from_millis(100)).await;
     assert_eq!((followed().log_end, followed().synced_end), (4, 0), "responses of 1 MiB and 2 MiB");
     sleep(Duration::from_millis(200)).await;
     assert_eq!(followed().log_end, 10, "a hung disk does not stop the stream");
     pair.until(|| followed().synced_end == 12).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_copy_proceeds_while_the_next_fetch_waits_for_the_disk() {
+    let pair = Pair::new(alone_of_two("p", TOPIC));
+    pair.append_large();
+    sleep(Duration::from_millis(100)).await;
+    assert_eq!(pair.follower.partition(Q).unwrap().log().offsets().log_end, 4, "the third fetch waits");
+    assert_eq!(pair.copy().log_end, 3);
 }
 
 #[tokio::test]
