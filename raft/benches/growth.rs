@@ -12,7 +12,7 @@ use cluster::{EPOCH, Log};
 use rookery_raft::controller::{Controller, ControllerConfig, ControllerRequest};
 use rookery_raft::ids::{NodeId, PartitionEpoch};
 use rookery_raft::image::{read_snapshot, write_snapshot};
-use rookery_raft::record::{Conviction, MetadataRecord, PartitionChange};
+use rookery_raft::record::{FenceReason, MetadataRecord, PartitionChange};
 use std::fs;
 use std::time::{Duration, Instant};
 
@@ -74,7 +74,7 @@ fn measure(partitions: usize) {
     });
     let mut moved = 0;
     let fence = timed(|n| {
-        let (id, why) = (NodeId(n as i32 + 1), Conviction::ConnectionClosedAndRefused);
+        let (id, why) = (NodeId(n as i32 + 1), FenceReason::ConnectionClosedAndRefused);
         let request = ControllerRequest::FenceBroker { id, epoch: EPOCH, why };
         moved = controller.decide(&log.0, &request, Duration::ZERO).records.len();
     });

@@ -114,15 +114,15 @@ pub fn min_replicas(image: &MetadataImage) -> usize {
     number(image, MIN_REPLICATION_FACTOR).map_or(1, |min| usize::try_from(min).unwrap_or(usize::MAX))
 }
 
-/// Checks a change of a topic's configs from `present` to `wanted`.
+/// Checks a change of a topic's configs from `present` to `desired`.
 pub(crate) fn check_topic_configs(
     image: &MetadataImage,
     topic: &str,
     present: &Configs,
-    wanted: &Configs,
+    desired: &Configs,
 ) -> Result<(), ControllerError> {
     let mut rules = RETENTION_RULES.iter().filter(|rule| rule.is_set(image) && !is_exempt(topic));
-    rules.try_for_each(|rule| rule.check_topic(image, topic, rule.kept(image, present), wanted))
+    rules.try_for_each(|rule| rule.check_topic(image, topic, rule.kept(image, present), desired))
 }
 
 /// Checks a change of broker configs, which include the rules and the defaults of topics.

@@ -151,7 +151,7 @@ impl Balancer {
         let applied = self.0.metadata.image().offset;
         // An entry that was committed just now may still be on its way to a healthy voter.
         sleep(RETRY_PAUSE).await;
-        let response = self.0.channel.ask(ControllerRequest::DescribeQuorum, COMMAND_TIMEOUT).await?;
+        let response = self.0.channel.send(ControllerRequest::DescribeQuorum, COMMAND_TIMEOUT).await?;
         let ControllerResponse::DescribeQuorum(quorum) = response else { return Err(unexpected_response()) };
         let voters = quorum.voters.iter();
         let lagging = voters.filter(|v| v.log_end < applied || v.heard.is_some_and(|age| age > VOTER_SILENCE_MAX));

@@ -59,7 +59,7 @@ impl Balancer {
                 // If a panic stopped the node, the same input would stop each controller in turn.
                 let result = tokio::select! {
                     biased;
-                    () = leadership.wait_for(|now| !now.in_office || now.term != term).map(drop) => None,
+                    () = leadership.wait_for(|now| !now.is_controller || now.term != term).map(drop) => None,
                     result = AssertUnwindSafe(task.run()).catch_unwind() => Some(result.is_err()),
                 };
                 self.set_active(None);

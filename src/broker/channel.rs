@@ -7,7 +7,7 @@
 //! client's next request to this node sees it.
 
 use super::Metadata;
-use super::service::{Answer, KIND_COMMAND, KIND_CONTROLLER};
+use super::service::{ControllerResult, KIND_COMMAND, KIND_CONTROLLER};
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use rookery_base::backoff::Backoff;
@@ -69,13 +69,17 @@ impl ControllerChannel {
     }
 
     /// Sends a request on the controller lane.
-    pub async fn ask(&self, request: ControllerRequest, timeout: Duration) -> Result<ControllerResponse, ChannelError> {
-        self.ask_on(Lane::Controller, request, timeout).await.map(|(_, answer)| answer)
+    pub async fn send(
+        &self,
+        request: ControllerRequest,
+        timeout: Duration,
+    ) -> Result<ControllerResponse, ChannelError> {
+        self.send_on(Lane::Controller, request, timeout).await.map(|(_, response)| response)
     }
 
     /// Sends a request on `lane`, and also returns the controller's applied offset. Heartbeats use
     /// their own lane, because the end of its connection is evidence of a failure.
-    pub async fn ask_on(
+    pub async fn send_on(
         &self,
         lane: Lane,
         request: ControllerRequest,
@@ -118,7 +122,7 @@ impl ControllerChannel {
     /// `timeout`, or if the controller refuses.
     pub async fn catch_up(&self, timeout: Duration) -> bool {
         let deadline = Instant::now() + timeout;
-        let response = self.ask(ControllerRequest::DescribeQuorum, timeout).await;
+        let response = self.send(ControllerRequest::DescribeQuorum, timeout).await;
         let Ok(ControllerResponse::DescribeQuorum(quorum)) = response else { return false };
         timeout_at(deadline, self.metadata.applied(quorum.committed)).await.is_ok()
     }
@@ -155,14 +159,14 @@ impl ControllerChannel {
                             Tried::Again(format!("node {node} is no longer the controller"))
                         }
                     };
-                    if !matches!(tried, Tried::Answered(..)) {
+                    if !matches!(tried, Tried::Responded(..)) {
                         self.metadata.controller_was_wrong(node);
                     }
                     tried
                 }
             };
             last = match tried {
-                Tried::Answered(applied, answer) => return Ok((applied, answer?)),
+                Tried::Responded(applied, response) => return Ok((applied, response?)),
                 Tried::Unknown(why) if !repeatable => return Err(ChannelError::TimedOut(why)),
                 Tried::Again(why) | Tried::Unknown(why) => why,
             };
@@ -186,7 +190,7 @@ impl ControllerChannel {
                 Ok(Err(ControllerError::NotController)) => {
                     Tried::Again("this node is no longer the controller".to_owned())
                 }
-                Ok(answer) => Tried::Answered(self.metadata.image().offset, answer),
+                Ok(response) => Tried::Responded(self.metadata.image().offset, response),
                 Err(_) => Tried::Unknown("the local controller did not respond".to_owned()),
             };
         }
@@ -194,16 +198,16 @@ impl ControllerChannel {
         let body = message::to_bytes(request);
         let request_bytes = body.len();
         match self.pool.call(node, lane, C::KIND, vec![body], left).await {
-            Ok(body) => match rmp_serde::from_slice::<(MetadataOffset, Answer<C::Response>)>(&body) {
+            Ok(body) => match rmp_serde::from_slice::<(MetadataOffset, ControllerResult<C::Response>)>(&body) {
                 Ok((_, Err(ControllerError::NotController))) => {
                     Tried::Again(format!("node {node} is not the controller"))
                 }
-                Ok((applied, answer)) => {
+                Ok((applied, response)) => {
                     if request.awaits_local_apply() {
                         // The change is committed, so report success even if this node lags.
                         let _ = timeout_at(deadline, self.metadata.applied(applied)).await;
                     }
-                    Tried::Answered(applied, answer)
+                    Tried::Responded(applied, response)
                 }
                 Err(error) => Tried::Unknown(format!("cannot decode the response of node {node}: {error}")),
             },
@@ -215,7 +219,7 @@ impl ControllerChannel {
             // Another try would be as large.
             Err(error @ PeerError::TooLarge { .. }) => {
                 let refusal = ControllerError::InvalidRequest(format!("the request is too large: {error}"));
-                Tried::Answered(self.metadata.image().offset, Err(refusal))
+                Tried::Responded(self.metadata.image().offset, Err(refusal))
             }
             Err(error) => Tried::Again(error.to_string()),
         }
@@ -232,7 +236,7 @@ impl IsrChannel for ControllerChannel {
     ) -> BoxFuture<'static, Option<Vec<Result<(), ControllerError>>>> {
         let (channel, count) = (self.clone(), request.partitions.len());
         async move {
-            match channel.ask(ControllerRequest::AlterPartition(request), ALTER_PARTITION_MAX).await {
+            match channel.send(ControllerRequest::AlterPartition(request), ALTER_PARTITION_MAX).await {
                 Ok(ControllerResponse::AlterPartition(results)) => {
                     Some(results.into_iter().map(|result| result.map(drop)).collect())
                 }
@@ -249,7 +253,7 @@ impl IsrChannel for ControllerChannel {
 trait Call: Serialize {
     type Response: DeserializeOwned;
     const KIND: u16;
-    fn submit_locally(&self, metadata: &dyn Metadata) -> BoxFuture<'static, Answer<Self::Response>>;
+    fn submit_locally(&self, metadata: &dyn Metadata) -> BoxFuture<'static, ControllerResult<Self::Response>>;
     fn is_repeatable(&self) -> bool;
     fn awaits_local_apply(&self) -> bool;
 }
@@ -257,7 +261,7 @@ trait Call: Serialize {
 impl Call for ControllerRequest {
     type Response = ControllerResponse;
     const KIND: u16 = KIND_CONTROLLER;
-    fn submit_locally(&self, metadata: &dyn Metadata) -> BoxFuture<'static, Answer<ControllerResponse>> {
+    fn submit_locally(&self, metadata: &dyn Metadata) -> BoxFuture<'static, ControllerResult<ControllerResponse>> {
         metadata.submit(self.clone())
     }
     fn is_repeatable(&self) -> bool {
@@ -271,7 +275,7 @@ impl Call for ControllerRequest {
 impl Call for ControllerCommand {
     type Response = CommandResponse;
     const KIND: u16 = KIND_COMMAND;
-    fn submit_locally(&self, metadata: &dyn Metadata) -> BoxFuture<'static, Answer<CommandResponse>> {
+    fn submit_locally(&self, metadata: &dyn Metadata) -> BoxFuture<'static, ControllerResult<CommandResponse>> {
         metadata.submit_command(self.clone())
     }
     fn is_repeatable(&self) -> bool {
@@ -284,7 +288,7 @@ impl Call for ControllerCommand {
 
 enum Tried<T> {
     /// With the controller's applied offset.
-    Answered(MetadataOffset, Answer<T>),
+    Responded(MetadataOffset, ControllerResult<T>),
     /// The request had no effect, and can be retried.
     Again(String),
     /// The request may have taken effect.

@@ -223,7 +223,7 @@ mod tests {
     const NODE: NodeId = NodeId(2);
     const EPOCH: BrokerEpoch = BrokerEpoch(5);
 
-    fn life(n: u128) -> IncarnationId {
+    fn incarnation(n: u128) -> IncarnationId {
         IncarnationId(Uuid::from_u128(n))
     }
 
@@ -245,7 +245,7 @@ mod tests {
     fn replay(departures: &Departures, then: &[MetadataRecord]) -> Arc<MetadataImage> {
         let first = [
             MetadataRecord::Formation(Formation { cluster_id: ClusterId::NONE, voters: vec![] }),
-            register(EPOCH, life(1)),
+            register(EPOCH, incarnation(1)),
             MetadataRecord::UnfenceBroker { id: NODE, epoch: EPOCH },
         ];
         let mut delta = MetadataDelta::new(MetadataImage::empty());
@@ -286,17 +286,18 @@ mod tests {
         let image = replay(&departures, &[]);
         let now = Instant::now();
         assert!(!is_doubted(&departures, &image));
-        departures.on_connection(&closed(life(1), Lane::Probe, ClosedReason::Lost), now);
-        departures.on_connection(&closed(life(1), Lane::Control, ClosedReason::Goodbye), now);
+        departures.on_connection(&closed(incarnation(1), Lane::Probe, ClosedReason::Lost), now);
+        departures.on_connection(&closed(incarnation(1), Lane::Control, ClosedReason::Goodbye), now);
         assert!(!is_doubted(&departures, &image), "neither is a sign of anything");
-        departures.on_connection(&closed(life(1), Lane::Control, ClosedReason::Lost), now);
+        departures.on_connection(&closed(incarnation(1), Lane::Control, ClosedReason::Lost), now);
         assert!(is_doubted(&departures, &image));
-        assert_eq!(departures.lost(), [(NODE, life(1))]);
+        assert_eq!(departures.lost(), [(NODE, incarnation(1))]);
         assert!(
             departures.doubted_until(&image, || BTreeSet::from([NodeId(1)])).is_none(),
             "an answer that does not name it waits for nothing"
         );
-        let opened = PeerEvent::Opened { peer: peer(life(1)), lane: Lane::Control, direction: Direction::Inbound };
+        let opened =
+            PeerEvent::Opened { peer: peer(incarnation(1)), lane: Lane::Control, direction: Direction::Inbound };
         departures.on_connection(&opened, now);
         assert!(!is_doubted(&departures, &image), "it is there");
     }
@@ -305,39 +306,40 @@ mod tests {
     fn one_connection_of_several_is_no_departure_and_a_flapping_one_is_doubted_once() {
         let departures = Departures::new();
         let image = replay(&departures, &[]);
-        let open = |lane| PeerEvent::Opened { peer: peer(life(1)), lane, direction: Direction::Inbound };
+        let open = |lane| PeerEvent::Opened { peer: peer(incarnation(1)), lane, direction: Direction::Inbound };
         let now = Instant::now();
         departures.on_connection(&open(Lane::Control), now);
         departures.on_connection(&open(Lane::Replication), now);
-        departures.on_connection(&closed(life(1), Lane::Replication, ClosedReason::Lost), now);
+        departures.on_connection(&closed(incarnation(1), Lane::Replication, ClosedReason::Lost), now);
         let soon = now + OTHERS_FOLLOW;
         let until = departures.doubted_until(&image, || BTreeSet::from([NODE])).expect("the other one may follow");
         assert!(until == soon && departures.lost().is_empty(), "it is open yet");
-        departures.on_connection(&closed(life(1), Lane::Control, ClosedReason::Lost), now);
+        departures.on_connection(&closed(incarnation(1), Lane::Control, ClosedReason::Lost), now);
         assert!(departures.doubted_until(&image, || BTreeSet::from([NODE])).expect("doubted") > soon);
-        assert_eq!(departures.lost(), [(NODE, life(1))]);
+        assert_eq!(departures.lost(), [(NODE, incarnation(1))]);
         // A connection with another incarnation does not end the doubt.
-        let other = PeerEvent::Opened { peer: peer(life(2)), lane: Lane::Control, direction: Direction::Inbound };
+        let other =
+            PeerEvent::Opened { peer: peer(incarnation(2)), lane: Lane::Control, direction: Direction::Inbound };
         departures.on_connection(&other, now);
         assert!(is_doubted(&departures, &image));
         departures.on_connection(&open(Lane::Control), now);
         assert!(!is_doubted(&departures, &image));
-        departures.on_connection(&closed(life(1), Lane::Control, ClosedReason::Lost), now);
+        departures.on_connection(&closed(incarnation(1), Lane::Control, ClosedReason::Lost), now);
         assert!(!is_doubted(&departures, &image), "it flaps");
     }
 
     #[test]
     fn a_doubt_ends_with_the_verdict_with_another_life_and_with_time() {
         let departures = Departures::new();
-        departures.on_connection(&closed(life(1), Lane::Control, ClosedReason::Lost), Instant::now());
+        departures.on_connection(&closed(incarnation(1), Lane::Control, ClosedReason::Lost), Instant::now());
         let fenced = replay(&departures, &[MetadataRecord::FenceBroker { id: NODE, epoch: EPOCH }]);
         assert!(!is_doubted(&departures, &fenced));
         let again = BrokerEpoch(9);
-        let back = [register(again, life(2)), MetadataRecord::UnfenceBroker { id: NODE, epoch: again }];
+        let back = [register(again, incarnation(2)), MetadataRecord::UnfenceBroker { id: NODE, epoch: again }];
         assert!(!is_doubted(&departures, &replay(&departures, &back)));
         let late = Departures::new();
         let long_ago = Instant::now().checked_sub(PATIENCE).expect("the machine runs longer than that");
-        late.on_connection(&closed(life(1), Lane::Control, ClosedReason::Lost), long_ago);
+        late.on_connection(&closed(incarnation(1), Lane::Control, ClosedReason::Lost), long_ago);
         assert!(!is_doubted(&late, &replay(&late, &[])));
     }
 
@@ -355,7 +357,7 @@ mod tests {
         let strange = Departures::new();
         assert!(!strange.is_just_fenced(image.cluster.broker(NODE).expect("registered")), "fenced long before");
         // Back at once, and fenced until it has caught up.
-        let registered = replay(&departures, &[register(BrokerEpoch(9), life(2))]);
+        let registered = replay(&departures, &[register(BrokerEpoch(9), incarnation(2))]);
         assert!(departures.is_just_fenced(registered.cluster.broker(NODE).expect("registered")));
     }
 }

@@ -18,7 +18,7 @@ use rookery_gossip::{GossipEvent, Liveness};
 use rookery_peer::{ClosedReason, Direction, Lane, PeerError, PeerEvent, PeerPool, ProbeOutcome};
 use rookery_raft::control_runtime::until_tick;
 use rookery_raft::controller::ControllerRequest;
-use rookery_raft::controller::failure_watcher::{Evidence, FailureWatcher, FailureWatcherConfig, Verdict};
+use rookery_raft::controller::failure_watcher::{Evidence, FailureWatcher, FailureWatcherConfig, WatchAction};
 use rookery_raft::controller::leader_watch::{Followed, LeaderWatch};
 use rookery_raft::ids::{BrokerEpoch, IncarnationId, NodeId};
 use rookery_raft::image::EventsImage;
@@ -39,8 +39,8 @@ const TICK: Duration = Duration::from_millis(20);
 const ALERT_AFTER_PAUSE: Duration = Duration::from_secs(2);
 
 /// The delay before repeating a ping: a dying process briefly accepts and then drops connections.
-const ASK_AGAIN: Duration = Duration::from_millis(5);
-const ASK_AGAIN_MAX: u32 = 10;
+const PING_RETRY_DELAY: Duration = Duration::from_millis(5);
+const PING_RETRIES_MAX: u32 = 10;
 
 /// Watches brokers while this node is the active controller, and the controller while it is not.
 pub struct FailureWatch {
@@ -98,7 +98,7 @@ impl FailureWatch {
             let mut before = Before::default();
             let mut counted = images.borrow().events.next_number();
             loop {
-                let verdicts = tokio::select! {
+                let actions = tokio::select! {
                     // The timer comes first, so that frequent events cannot starve it.
                     biased;
                     () = stop.cancelled() => return,
@@ -107,9 +107,9 @@ impl FailureWatch {
                         if now > tick.deadline() + self.config.heartbeat_interval {
                             alert_until = now + ALERT_AFTER_PAUSE;
                         }
-                        let (verdicts, is_idle) = self.tick(&quorum);
-                        self.tell_findings(&quorum);
-                        verdicts.into_iter().for_each(|verdict| self.carry_out(verdict, &quorum));
+                        let (actions, is_idle) = self.tick(&quorum);
+                        self.report_findings(&quorum);
+                        actions.into_iter().for_each(|action| self.carry_out(action, &quorum));
                         let period = if is_idle && now >= alert_until { self.config.heartbeat_interval } else { TICK };
                         tick.as_mut().reset(Instant::now() + until_tick(period.max(TICK)));
                         continue;
@@ -119,10 +119,10 @@ impl FailureWatch {
                             return;
                         }
                         let leadership = leadership.borrow_and_update().clone();
-                        let verdicts = self.follow_leadership(&leadership, &before, &quorum);
+                        let actions = self.follow_leadership(&leadership, &before, &quorum);
                         let leader = leadership.leader.map(|leader| leader.id.node_id);
                         before.leader = leader.filter(|leader| *leader != self.me).or(before.leader);
-                        verdicts
+                        actions
                     }
                     changed = images.changed() => {
                         if changed.is_err() {
@@ -134,7 +134,7 @@ impl FailureWatch {
                     }
                     event = connections.recv() => match event {
                         Ok(event) => {
-                            tell_of_heartbeats(&quorum, &event);
+                            report_lost_heartbeat_connection(&quorum, &event);
                             Vec::new()
                         }
                         Err(RecvError::Lagged(missed)) => {
@@ -161,20 +161,20 @@ impl FailureWatch {
                 // The event may have started a suspicion.
                 let next_tick = tick.deadline().min(Instant::now() + TICK);
                 tick.as_mut().reset(next_tick);
-                for verdict in verdicts {
-                    self.carry_out(verdict, &quorum);
+                for action in actions {
+                    self.carry_out(action, &quorum);
                 }
             }
         })
     }
 
-    fn with(&self, act: impl FnOnce(&mut FailureWatcher, Duration) -> Vec<Verdict>) -> Vec<Verdict> {
+    fn with(&self, act: impl FnOnce(&mut FailureWatcher, Duration) -> Vec<WatchAction>) -> Vec<WatchAction> {
         let now = self.began.elapsed();
         self.watching.lock().brokers.as_mut().map_or_else(Vec::new, |watcher| act(watcher, now))
     }
 
     /// Also returns whether the next tick can wait for a heartbeat interval.
-    fn tick(&self, quorum: &MetadataQuorum) -> (Vec<Verdict>, bool) {
+    fn tick(&self, quorum: &MetadataQuorum) -> (Vec<WatchAction>, bool) {
         let (heard, image) = (quorum.leader_heard(), quorum.image());
         let now = self.began.elapsed();
         let mut watching = self.watching.lock();
@@ -190,14 +190,14 @@ impl FailureWatch {
         let ping = watching.leader.tick(followed, now);
         let is_idle = watching.leader.is_idle(followed, now);
         drop(watching);
-        if let Some(Verdict::Ping { id, .. }) = ping {
+        if let Some(WatchAction::Ping { id, .. }) = ping {
             quorum.leader_is_silent(id);
         }
         (ping.into_iter().collect(), is_idle)
     }
 
     /// Records the result of a ping.
-    fn on_ping(&self, evidence: Evidence) -> Vec<Verdict> {
+    fn on_ping(&self, evidence: Evidence) -> Vec<WatchAction> {
         let now = self.began.elapsed();
         let mut watching = self.watching.lock();
         match &mut watching.brokers {
@@ -209,7 +209,7 @@ impl FailureWatch {
         }
     }
 
-    fn tell_findings(&self, quorum: &MetadataQuorum) {
+    fn report_findings(&self, quorum: &MetadataQuorum) {
         let findings = self.watching.lock().brokers.as_mut().map(FailureWatcher::take_findings).unwrap_or_default();
         for seen in &findings {
             let count = u64::from(seen.count);
@@ -232,10 +232,10 @@ impl FailureWatch {
         }
     }
 
-    fn follow_leadership(&self, leadership: &Leadership, before: &Before, quorum: &MetadataQuorum) -> Vec<Verdict> {
+    fn follow_leadership(&self, leadership: &Leadership, before: &Before, quorum: &MetadataQuorum) -> Vec<WatchAction> {
         let mut watching = self.watching.lock();
         let now = self.began.elapsed();
-        if !leadership.in_office || leadership.term != watching.term {
+        if !leadership.is_controller || leadership.term != watching.term {
             (watching.brokers, watching.stands_by, watching.term) = (None, None, leadership.term);
         }
         if !leadership.active {
@@ -264,7 +264,7 @@ impl FailureWatch {
     }
 
     /// Reports the incarnations whose connections have all ended abruptly, as when a process dies.
-    fn on_departures(&self, quorum: &MetadataQuorum) -> Vec<Verdict> {
+    fn on_departures(&self, quorum: &MetadataQuorum) -> Vec<WatchAction> {
         let (lost, image) = (self.departures.lost(), quorum.image());
         if let Some((leader, _)) = quorum.leader_heard()
             && let Some(broker) = image.cluster.broker(leader)
@@ -278,7 +278,7 @@ impl FailureWatch {
         })
     }
 
-    fn on_gossip(&self, event: GossipEvent) -> Vec<Verdict> {
+    fn on_gossip(&self, event: GossipEvent) -> Vec<WatchAction> {
         if !event.liveness.is_accusation() {
             return Vec::new();
         }
@@ -286,39 +286,39 @@ impl FailureWatch {
         self.with(|watcher, now| watcher.on_evidence(evidence, now))
     }
 
-    fn carry_out(self: &Arc<Self>, verdict: Verdict, quorum: &MetadataQuorum) {
+    fn carry_out(self: &Arc<Self>, action: WatchAction, quorum: &MetadataQuorum) {
         let (this, quorum) = (Arc::clone(self), quorum.clone());
-        match verdict {
-            Verdict::Ping { id, epoch } => {
+        match action {
+            WatchAction::Ping { id, epoch } => {
                 metrics::counter!("rookery_broker_failure_pings_total").increment(1);
                 tokio::spawn(async move {
-                    let mut outcome = this.pool.probe(id, this.config.answer_within).await;
-                    for _ in 0..ASK_AGAIN_MAX {
+                    let mut outcome = this.pool.probe(id, this.config.ping_timeout).await;
+                    for _ in 0..PING_RETRIES_MAX {
                         if !matches!(outcome, ProbeOutcome::Failed(PeerError::Handshake { .. })) {
                             break;
                         }
-                        sleep(ASK_AGAIN).await;
-                        outcome = this.pool.probe(id, this.config.answer_within).await;
+                        sleep(PING_RETRY_DELAY).await;
+                        outcome = this.pool.probe(id, this.config.ping_timeout).await;
                     }
                     let evidence = match outcome {
                         ProbeOutcome::ConnectionRefused => Some(Evidence::PingRefused { id, epoch }),
                         ProbeOutcome::Answered { identity, .. } | ProbeOutcome::Rejected { identity, .. }
                             if identity.node_id == id =>
                         {
-                            Some(Evidence::PingAnswered { id, incarnation: identity.incarnation })
+                            Some(Evidence::PingResponse { id, incarnation: identity.incarnation })
                         }
                         // The watcher's timeout covers silence and local errors.
                         _ => None,
                     };
                     let Some(evidence) = evidence else { return };
-                    for verdict in this.on_ping(evidence) {
-                        this.carry_out(verdict, &quorum);
+                    for action in this.on_ping(evidence) {
+                        this.carry_out(action, &quorum);
                     }
                 });
             }
-            Verdict::Fence { id, epoch, why } => {
+            WatchAction::Fence { id, epoch, why } => {
                 // The event log shows the evidence before the fencing.
-                self.tell_findings(&quorum);
+                self.report_findings(&quorum);
                 metrics::counter!("rookery_broker_failure_verdicts_total", "why" => why.name()).increment(1);
                 tracing::warn!(node = id.0, epoch = epoch.0, %why, "broker declared dead; fencing it");
                 tokio::spawn(async move {
@@ -326,7 +326,7 @@ impl FailureWatch {
                         tracing::warn!(node = id.0, epoch = epoch.0, %error, "failed to fence the broker");
                     }
                     this.with(|watcher, now| {
-                        watcher.on_answer(id, epoch, now);
+                        watcher.on_fence_response(id, epoch, now);
                         Vec::new()
                     });
                 });
@@ -361,14 +361,15 @@ impl Before {
     }
 
     fn evidence(&self) -> impl Iterator<Item = Evidence> + '_ {
-        let suspects = self.suspects.iter().map(|(id, (life, liveness))| accusation(*id, *life, *liveness));
+        let suspects =
+            self.suspects.iter().map(|(id, (incarnation, liveness))| accusation(*id, *incarnation, *liveness));
         self.leader.map(|id| Evidence::WasDeposed { id }).into_iter().chain(suspects)
     }
 }
 
 /// Reports a lost heartbeat connection, so that a restarted broker need not wait for its old
 /// session.
-fn tell_of_heartbeats(quorum: &MetadataQuorum, event: &PeerEvent) {
+fn report_lost_heartbeat_connection(quorum: &MetadataQuorum, event: &PeerEvent) {
     if let PeerEvent::Closed {
         peer,
         lane: Lane::Heartbeat,

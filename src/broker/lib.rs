@@ -99,7 +99,7 @@ pub struct Broker {
     metadata: Arc<dyn Metadata>,
     channel: ControllerChannel,
     producer_ids: Arc<ProducerIds>,
-    asked_topics: topics::AskedTopics,
+    topic_creator: topics::TopicCreator,
     declared_topics: OnceLock<BTreeSet<String>>,
     departures: Arc<Departures>,
     connectivity: Mutex<Connectivity>,
@@ -117,14 +117,14 @@ impl Broker {
         producer_ids: Arc<ProducerIds>,
         departures: Arc<Departures>,
     ) -> Arc<Self> {
-        let asked_topics = topics::AskedTopics::new(channel.clone());
+        let topic_creator = topics::TopicCreator::new(channel.clone());
         Arc::new(Self {
             config,
             quorum,
             metadata,
             channel,
             producer_ids,
-            asked_topics,
+            topic_creator,
             declared_topics: OnceLock::new(),
             departures,
             connectivity: Mutex::default(),
@@ -180,12 +180,12 @@ impl Broker {
     }
 
     /// Sends a request to the active controller.
-    pub async fn ask_controller(
+    pub async fn call_controller(
         &self,
         request: ControllerRequest,
         timeout: Duration,
     ) -> Result<ControllerResponse, ChannelError> {
-        self.channel.ask(request, timeout).await
+        self.channel.send(request, timeout).await
     }
 
     /// See [`ControllerChannel::catch_up`].
@@ -218,8 +218,8 @@ impl Broker {
     }
 
     /// Creates topics automatically. Returns the client's error code for each.
-    pub async fn create_asked_topics(&self, names: Vec<SmolStr>) -> Vec<ErrorCode> {
-        self.asked_topics.create(names, &self.config.topics).await
+    pub async fn auto_create_topics(&self, names: Vec<SmolStr>) -> Vec<ErrorCode> {
+        self.topic_creator.create(names, &self.config.topics).await
     }
 
     /// Starts creating `__consumer_offsets` in the background. The client retries meanwhile.
@@ -229,6 +229,6 @@ impl Broker {
 
     /// Begins to create an internal topic, or to add its missing replicas. Does not wait.
     pub fn ensure_internal_topic(&self, topic: &topics::InternalTopic) {
-        self.asked_topics.ensure_internal(topic);
+        self.topic_creator.ensure_internal(topic);
     }
 }

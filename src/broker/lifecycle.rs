@@ -152,7 +152,7 @@ impl Confirmations {
     }
 
     /// Records the response to the heartbeat sent at `sent`. `there` is the controller's offset.
-    fn answered(&mut self, sent: Instant, there: MetadataOffset) {
+    fn responded(&mut self, sent: Instant, there: MetadataOffset) {
         while self.waiting.pop_front_if(|(_, earlier)| sent.duration_since(*earlier) > self.session).is_some() {}
         while self.waiting.pop_back_if(|(earlier, _)| *earlier >= there).is_some() {}
         self.waiting.push_back((there, sent));
@@ -303,13 +303,13 @@ impl Lifecycle {
                 ..self.template.clone()
             };
             let request = ControllerRequest::RegisterBroker(request);
-            let asked = self.channel.send_stamped(Lane::Controller, request, self.hooks.stamps(), self.config.session);
-            let answer = tokio::select! {
+            let call = self.channel.send_stamped(Lane::Controller, request, self.hooks.stamps(), self.config.session);
+            let reply = tokio::select! {
                 biased;
-                answer = asked => answer.map(|(_, response)| response),
+                reply = call => reply.map(|(_, response)| response),
                 () = stop.cancelled() => return Ok(None),
             };
-            match answer {
+            match reply {
                 Ok(ControllerResponse::RegisterBroker { epoch }) => {
                     let registration = Registration { id: self.template.id, epoch };
                     self.identity.set_broker_epoch(epoch);
@@ -358,7 +358,7 @@ impl Lifecycle {
     async fn heartbeat_until_refused(&self, registration: Registration, stop: &CancellationToken) -> bool {
         let mut next_beat = Instant::now();
         let mut leave_by: Option<Instant> = None;
-        let mut answered = Instant::now();
+        let mut responded = Instant::now();
         let mut confirmations = Confirmations::new(self.config.session);
         let mut standstill = Standstill::default();
         loop {
@@ -381,18 +381,18 @@ impl Lifecycle {
             }
             let sent = Instant::now();
             match self.beat(registration, leave_by.is_some()).await {
-                Ok((there, answer)) => {
-                    answered = Instant::now();
-                    if answer.is_fenced {
+                Ok((there, reply)) => {
+                    responded = Instant::now();
+                    if reply.is_fenced {
                         confirmations.withdraw();
                     } else {
-                        confirmations.answered(sent, there);
+                        confirmations.responded(sent, there);
                     }
                     let here = self.metadata.image().offset;
                     if let Some(sent) = confirmations.covered(here) {
                         self.hooks.confirmed(sent);
                     }
-                    if standstill.lasts(answered, here, there) {
+                    if standstill.lasts(responded, here, there) {
                         tracing::warn!(
                             here = here.0,
                             there = there.0,
@@ -400,7 +400,7 @@ impl Lifecycle {
                         );
                         self.metadata.stands_still();
                     }
-                    match (leave_by, answer) {
+                    match (leave_by, reply) {
                         (Some(_), BrokerHeartbeatResponse { should_shut_down: true, .. }) => return true,
                         (Some(_), _) => {}
                         (None, BrokerHeartbeatResponse { is_fenced: true, .. }) => self.enter(BrokerState::Fenced),
@@ -418,13 +418,13 @@ impl Lifecycle {
                 }
                 // The quorum lacks metadata that this broker has. A registration reports that.
                 Err(ChannelError::Refused(ControllerError::NotReady(_)))
-                    if answered.elapsed() > self.config.session =>
+                    if responded.elapsed() > self.config.session =>
                 {
                     return leave_by.is_some();
                 }
                 Err(error) => {
                     tracing::debug!(%error, "heartbeat");
-                    if leave_by.is_none() && answered.elapsed() > self.config.session {
+                    if leave_by.is_none() && responded.elapsed() > self.config.session {
                         self.enter(BrokerState::Unheard);
                     }
                 }
@@ -449,9 +449,9 @@ impl Lifecycle {
         });
         // A heartbeat that is late is worth less than the next one.
         let patience = self.config.session / 3;
-        let asked = self.channel.send_stamped(Lane::Heartbeat, request, self.hooks.stamps(), patience);
-        match timeout(patience, asked).await {
-            Ok(Ok((there, ControllerResponse::BrokerHeartbeat(answer)))) => Ok((there, answer)),
+        let call = self.channel.send_stamped(Lane::Heartbeat, request, self.hooks.stamps(), patience);
+        match timeout(patience, call).await {
+            Ok(Ok((there, ControllerResponse::BrokerHeartbeat(reply)))) => Ok((there, reply)),
             Ok(Ok((_, other))) => {
                 Err(ChannelError::TimedOut(format!("unexpected heartbeat response from the controller: {other:?}")))
             }
@@ -470,16 +470,16 @@ mod tests {
     fn heartbeats_do_not_confirm_a_leader_that_receives_no_metadata() {
         let (mut confirmations, began) = (Confirmations::new(Duration::from_secs(3)), Instant::now());
         let at = |n: u64| began + Duration::from_millis(100 * n);
-        confirmations.answered(at(1), MetadataOffset(7));
+        confirmations.responded(at(1), MetadataOffset(7));
         assert_eq!(confirmations.covered(MetadataOffset(7)), Some(at(1)));
         assert_eq!(confirmations.covered(MetadataOffset(7)), None, "once");
-        confirmations.answered(at(2), MetadataOffset(8));
-        confirmations.answered(at(3), MetadataOffset(8));
-        confirmations.answered(at(4), MetadataOffset(9));
+        confirmations.responded(at(2), MetadataOffset(8));
+        confirmations.responded(at(3), MetadataOffset(8));
+        confirmations.responded(at(4), MetadataOffset(9));
         assert_eq!(confirmations.covered(MetadataOffset(7)), None, "the fence may be entry 8");
         assert_eq!(confirmations.covered(MetadataOffset(8)), Some(at(3)));
         assert_eq!(confirmations.covered(MetadataOffset(12)), Some(at(4)));
-        confirmations.answered(at(5), MetadataOffset(13));
+        confirmations.responded(at(5), MetadataOffset(13));
         confirmations.withdraw();
         assert_eq!(confirmations.covered(MetadataOffset(13)), None);
     }
@@ -506,15 +506,15 @@ mod tests {
         let (mut confirmations, began) = (Confirmations::new(Duration::from_secs(3)), Instant::now());
         let at = |n: i64| began + Duration::from_millis(20 * n as u64);
         for n in 0..1000 {
-            confirmations.answered(at(n), MetadataOffset(n));
+            confirmations.responded(at(n), MetadataOffset(n));
             let late = n - 125; // 2.5 s
             assert_eq!(confirmations.covered(MetadataOffset(late)), (late >= 0).then(|| at(late)), "{n}");
         }
-        (1000..2000).for_each(|n| confirmations.answered(at(n), MetadataOffset(n)));
+        (1000..2000).for_each(|n| confirmations.responded(at(n), MetadataOffset(n)));
         assert_eq!(confirmations.waiting.len(), 151, "those of a session");
-        (2000..3000).for_each(|n| confirmations.answered(at(n), MetadataOffset(2000)));
+        (2000..3000).for_each(|n| confirmations.responded(at(n), MetadataOffset(2000)));
         assert_eq!(confirmations.waiting.len(), 1, "where the log stands still, the newest");
-        confirmations.answered(at(3000), MetadataOffset(1990)); // a new controller, which has not applied as much yet
+        confirmations.responded(at(3000), MetadataOffset(1990)); // a new controller, which has not applied as much yet
         assert_eq!(confirmations.covered(MetadataOffset(1990)), Some(at(3000)));
         assert_eq!(confirmations.covered(MetadataOffset(2000)), None);
     }

@@ -233,9 +233,9 @@ impl Metadata for MetadataCell {
 
     fn stands_still(&self) {
         match self.get() {
-            Some(LocalMetadata::Observer { observer, .. }) => observer.ask_another(),
+            Some(LocalMetadata::Observer { observer, .. }) => observer.switch_voter(),
             // This affects only the standby observer; a voter follows its leader.
-            Some(LocalMetadata::Voter { quorum, .. }) => quorum.ask_another(),
+            Some(LocalMetadata::Voter { quorum, .. }) => quorum.switch_voter(),
             None => {}
         }
     }

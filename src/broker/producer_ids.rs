@@ -87,7 +87,7 @@ impl ProducerIds {
             return Err(ChannelError::TimedOut("this broker is not registered yet".to_owned()));
         };
         let request = ControllerRequest::AllocateProducerIds { broker: id, epoch };
-        match self.channel.ask(request, TIMEOUT).await? {
+        match self.channel.send(request, TIMEOUT).await? {
             ControllerResponse::ProducerIds { first, count } => Ok(first..first.saturating_add(i64::from(count))),
             other => {
                 Err(ChannelError::TimedOut(format!("unexpected response to a request for producer ids: {other:?}")))

@@ -24,7 +24,7 @@ const TIMEOUT: Duration = Duration::from_secs(75);
 const ELECTION_MAX: Duration = Duration::from_secs(10);
 const RETRY: Duration = Duration::from_millis(200);
 /// A voter that responds more slowly cannot take part in an election either.
-const ANSWER_MAX: Duration = Duration::from_secs(1);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a voter that is added again may take to report its identity.
 const IDENTIFY_MAX: Duration = Duration::from_secs(20);
 /// What the controller answers when nothing had to be done.
@@ -160,11 +160,11 @@ impl QuorumAdmin {
             // Without metadata, use the configured voters.
             members = self.listed.load().iter().map(|(id, node)| (*id, None, node.clone())).collect();
         }
-        let asked = members.into_iter().map(|(node, expected, address)| async move {
+        let requested = members.into_iter().map(|(node, expected, address)| async move {
             let report = self.report_of(node, &address).await;
             (node, state(expected, report.as_ref()))
         });
-        join_all(asked).await.into_iter().collect()
+        join_all(requested).await.into_iter().collect()
     }
 
     fn report_of<'a>(&'a self, node: NodeId, address: &'a QuorumNode) -> BoxFuture<'a, Option<Report>> {
@@ -173,7 +173,7 @@ impl QuorumAdmin {
                 LocalMetadata::Voter { quorum, .. } if node == self.me => {
                     Some(quorum.formation().borrow().report.clone())
                 }
-                metadata => timeout(ANSWER_MAX, metadata.identify(node, address)).await.ok().flatten(),
+                metadata => timeout(RESPONSE_TIMEOUT, metadata.identify(node, address)).await.ok().flatten(),
             }
         })
     }
@@ -181,7 +181,7 @@ impl QuorumAdmin {
     /// Probes `nodes` concurrently and returns those that do not respond.
     pub async fn unreachable(&self, nodes: Vec<NodeId>) -> Vec<NodeId> {
         let probes = nodes.into_iter().map(|node| async move {
-            let responded = matches!(self.pool.probe(node, ANSWER_MAX).await, ProbeOutcome::Answered { .. });
+            let responded = matches!(self.pool.probe(node, RESPONSE_TIMEOUT).await, ProbeOutcome::Answered { .. });
             (!responded).then_some(node)
         });
         join_all(probes).await.into_iter().flatten().collect()
@@ -223,9 +223,9 @@ impl QuorumAdmin {
             return self.change_here(change).await;
         }
         let body = vec![Bytes::from(serde_json::to_vec(change).expect("a change is JSON"))];
-        let answer = self.pool.call(controller, Lane::Controller, KIND_CHANGE_VOTERS, body, TIMEOUT).await;
-        match answer {
-            Ok(answer) if answer == KEPT => Ok(Changed::NotNeeded),
+        let response = self.pool.call(controller, Lane::Controller, KIND_CHANGE_VOTERS, body, TIMEOUT).await;
+        match response {
+            Ok(response) if response == KEPT => Ok(Changed::NotNeeded),
             Ok(_) => Ok(Changed::Done),
             Err(error) => Err(self.refused_by(controller, &error, change.node())),
         }
@@ -250,8 +250,9 @@ impl QuorumAdmin {
         if controller == self.me {
             return self.transfer_here().await;
         }
-        let answer = self.pool.call(controller, Lane::Controller, KIND_TRANSFER_CONTROLLER, Vec::new(), TIMEOUT).await;
-        match answer.map(|next| node_id(&next)) {
+        let response =
+            self.pool.call(controller, Lane::Controller, KIND_TRANSFER_CONTROLLER, Vec::new(), TIMEOUT).await;
+        match response.map(|next| node_id(&next)) {
             Ok(Some(next)) => Ok(next),
             Ok(None) => Err(QuorumChangeError::Failed(format!("cannot decode the response of node {controller}"))),
             Err(error) => Err(self.refused_by(controller, &error, controller)),
@@ -309,10 +310,10 @@ impl QuorumAdmin {
     async fn change_now(&self, change: &VoterChange) -> Result<Changed, QuorumChangeError> {
         let quorum = self.active_here()?;
         let changed = match change {
-            VoterChange::Add(asked, address) => self.add_here(quorum, *asked, address.as_deref()).await?,
-            VoterChange::Remove(asked) => match quorum.remove_voter(*asked).await.map_err(failed)? {
+            VoterChange::Add(requested, address) => self.add_here(quorum, *requested, address.as_deref()).await?,
+            VoterChange::Remove(requested) => match quorum.remove_voter(*requested).await.map_err(failed)? {
                 true => true,
-                false => return Err(QuorumChangeError::NoVoter(asked.node_id)),
+                false => return Err(QuorumChangeError::NoVoter(requested.node_id)),
             },
         };
         Ok(if changed { Changed::Done } else { Changed::NotNeeded })
@@ -321,10 +322,10 @@ impl QuorumAdmin {
     async fn add_here(
         &self,
         quorum: &MetadataQuorum,
-        asked: QuorumNodeId,
+        requested: QuorumNodeId,
         address: Option<&str>,
     ) -> Result<bool, QuorumChangeError> {
-        let (node, image) = (asked.node_id, quorum.image());
+        let (node, image) = (requested.node_id, quorum.image());
         let voter = image.cluster.voters().iter().find(|voter| voter.id.node_id == node);
         // A broker's registration has its current address.
         let registered = image.cluster.broker(node).map(|broker| broker.record.peer_address.to_string());
@@ -337,15 +338,15 @@ impl QuorumAdmin {
         let (book, before) = (self.pool.book(), self.pool.book().get(node));
         let is_known = |entry: &PeerAddress| *entry.address == *address || entry.other.as_deref() == Some(&*address);
         if node == self.me || before.as_deref().is_some_and(is_known) {
-            return self.add_at(quorum, asked, QuorumNode { address }).await;
+            return self.add_at(quorum, requested, QuorumNode { address }).await;
         }
         // Probe before changing the address book: a wrong address could cut off a healthy voter.
-        let there = self.pool.probe_at(node, &address, ANSWER_MAX).await;
+        let there = self.pool.probe_at(node, &address, RESPONSE_TIMEOUT).await;
         if !matches!(there, ProbeOutcome::Answered { identity, .. } if identity.node_id == node) {
             return Err(no_answer(node, &address));
         }
         book.set(node, address.as_str(), None);
-        let outcome = self.add_at(quorum, asked, QuorumNode { address }).await;
+        let outcome = self.add_at(quorum, requested, QuorumNode { address }).await;
         match before {
             _ if outcome.is_ok() => {}
             Some(before) => book.set_either(node, before.address.clone(), before.other.clone()),
@@ -357,13 +358,13 @@ impl QuorumAdmin {
     async fn add_at(
         &self,
         quorum: &MetadataQuorum,
-        asked: QuorumNodeId,
+        requested: QuorumNodeId,
         place: QuorumNode,
     ) -> Result<bool, QuorumChangeError> {
-        let node = asked.node_id;
+        let node = requested.node_id;
         // Only the node knows whether it still has the listed directory, so even a voter must
         // respond. A busy one may miss a request.
-        let change = VoterChange::Add(asked, None);
+        let change = VoterChange::Add(requested, None);
         let is_listed = quorum.image().cluster.voters().iter().any(|voter| change.names(voter.id));
         let began = Instant::now();
         let report = loop {
@@ -373,8 +374,8 @@ impl QuorumAdmin {
                 None => return Err(no_answer(node, &place.address)),
             }
         };
-        if asked.directory_id != DirectoryId::NONE && report.id != asked {
-            let why = format!("the node at {} is {}, not {asked}", place.address, report.id);
+        if requested.directory_id != DirectoryId::NONE && report.id != requested {
+            let why = format!("the node at {} is {}, not {requested}", place.address, report.id);
             return Err(QuorumChangeError::Failed(why));
         }
         quorum.add_voter(report.id, place).await.map_err(failed)

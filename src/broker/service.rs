@@ -33,7 +33,7 @@ impl ControllerService {
         Self { metadata }
     }
 
-    fn respond(&self, response: &Answer<impl Serialize>, request_bytes: usize) -> Vec<Bytes> {
+    fn respond(&self, response: &ControllerResult<impl Serialize>, request_bytes: usize) -> Vec<Bytes> {
         let encode = || message::encode(&(self.metadata.image().offset, response));
         if request_bytes > LARGE_REQUEST_BYTES { blocking(encode) } else { encode() }
     }
@@ -55,7 +55,7 @@ impl PeerService for ControllerService {
                 };
                 return Ok(self.respond(&response, body.len()));
             }
-            let answer = match decode_request::<ControllerRequest>(&body) {
+            let response = match decode_request::<ControllerRequest>(&body) {
                 Ok(request) if request.speaker().is_some_and(is_another) => Err(wrong_sender(&from)),
                 Ok(request) if registers_older_release(&request) => Err(older_release(&from)),
                 Ok(request) if is_from_outside(&request) => self.metadata.submit(request).await,
@@ -65,7 +65,7 @@ impl PeerService for ControllerService {
                     Err(ControllerError::InvalidRequest(format!("malformed request: {error}")))
                 }
             };
-            Ok(self.respond(&answer, body.len()))
+            Ok(self.respond(&response, body.len()))
         })
     }
 }
@@ -100,7 +100,7 @@ fn decode_request<T: DeserializeOwned>(body: &[u8]) -> Result<T, rmp_serde::deco
     if body.len() > LARGE_REQUEST_BYTES { blocking(decode) } else { decode() }
 }
 
-pub(super) type Answer<T> = Result<T, ControllerError>;
+pub(super) type ControllerResult<T> = Result<T, ControllerError>;
 
 #[cfg(test)]
 mod tests {
@@ -146,11 +146,11 @@ mod tests {
         }
     }
 
-    async fn ask(from: i32, request: &ControllerRequest) -> Result<ControllerResponse, ControllerError> {
+    async fn send_request(from: i32, request: &ControllerRequest) -> Result<ControllerResponse, ControllerError> {
         send(from, KIND_CONTROLLER, request).await
     }
 
-    async fn send<Q: Serialize, R: DeserializeOwned>(from: i32, kind: u16, request: &Q) -> Answer<R> {
+    async fn send<Q: Serialize, R: DeserializeOwned>(from: i32, kind: u16, request: &Q) -> ControllerResult<R> {
         let from = PeerIdentity {
             cluster_id: None,
             node_id: NodeId(from),
@@ -159,8 +159,8 @@ mod tests {
             broker_epoch: BrokerEpoch(1),
         };
         let service = ControllerService::new(Arc::new(Willing));
-        let answer = service.call(from, kind, message::to_bytes(request)).await.expect("a response");
-        message::decode::<(MetadataOffset, _)>(&answer[0]).expect("readable").1
+        let response = service.call(from, kind, message::to_bytes(request)).await.expect("a response");
+        message::decode::<(MetadataOffset, _)>(&response[0]).expect("readable").1
     }
 
     #[tokio::test]
@@ -183,7 +183,7 @@ mod tests {
             let stamped = StampedRequest { request: request.clone(), applied: None, stored: Vec::new() };
             let stamped =
                 send::<_, CommandResponse>(2, KIND_COMMAND, &ControllerCommand::Stamped(stamped.into())).await;
-            for error in [ask(2, &request).await.err(), stamped.err()] {
+            for error in [send_request(2, &request).await.err(), stamped.err()] {
                 assert_eq!(error.is_some_and(|error| error.to_string().contains(UPGRADE_PATHS)), !is_accepted, "{max}");
             }
         }
@@ -214,10 +214,10 @@ mod tests {
             ControllerRequest::AllocateProducerIds { broker: id, epoch },
         ];
         for request in &requests {
-            assert!(matches!(ask(3, request).await, Err(ControllerError::InvalidRequest(_))), "{request:?}");
-            assert_eq!(ask(2, request).await, Ok(ControllerResponse::Done), "{request:?}");
+            assert!(matches!(send_request(3, request).await, Err(ControllerError::InvalidRequest(_))), "{request:?}");
+            assert_eq!(send_request(2, request).await, Ok(ControllerResponse::Done), "{request:?}");
         }
         let anybody = ControllerRequest::DeleteTopics { topics: vec![] };
-        assert_eq!(ask(3, &anybody).await, Ok(ControllerResponse::Done));
+        assert_eq!(send_request(3, &anybody).await, Ok(ControllerResponse::Done));
     }
 }

@@ -67,14 +67,14 @@ impl InternalTopic {
 }
 
 /// Creates topics on demand.
-pub struct AskedTopics {
+pub struct TopicCreator {
     channel: ControllerChannel,
     /// When each internal topic was last requested from the controller.
     last_requested: Mutex<BTreeMap<&'static str, Instant>>,
     refusal_logged_at: Mutex<Option<Instant>>,
 }
 
-impl AskedTopics {
+impl TopicCreator {
     /// Sends its requests through `channel`.
     pub fn new(channel: ControllerChannel) -> Self {
         Self { channel, last_requested: Mutex::default(), refusal_logged_at: Mutex::default() }
@@ -93,7 +93,7 @@ impl AskedTopics {
             })
             .collect();
         let request = ControllerRequest::CreateTopics(CreateTopicsRequest { topics, validate_only: false });
-        match self.channel.ask(request, TIMEOUT).await {
+        match self.channel.send(request, TIMEOUT).await {
             Ok(ControllerResponse::CreateTopics(results)) if results.len() == names.len() => results
                 .iter()
                 .map(|result| match result {
@@ -147,7 +147,7 @@ impl AskedTopics {
         });
         let channel = self.channel.clone();
         tokio::spawn(async move {
-            let response = channel.ask(request, TIMEOUT).await;
+            let response = channel.send(request, TIMEOUT).await;
             let work = Work::new(Kind::Metadata, format!("create or add replicas to {topic}"));
             match &response {
                 Ok(_) => channel.stalls().clear(work),

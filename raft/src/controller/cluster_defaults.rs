@@ -86,19 +86,19 @@ impl ClusterControl {
         batch.push_required(Cause::Registration, records)
     }
 
-    /// Completes an operator's change of the cluster's configs to `wanted`: a default that it
+    /// Completes an operator's change of the cluster's configs to `desired`: a default that it
     /// removes returns to the brokers' settings. `named` are the configs that the request names.
     /// Returns the records of the new sources.
     pub(super) fn complete_defaults(
         &self,
         image: &MetadataImage,
-        wanted: &mut BTreeMap<String, String>,
+        desired: &mut BTreeMap<String, String>,
         named: &BTreeSet<&str>,
     ) -> Result<Vec<MetadataRecord>, ControllerError> {
         let mut records = Vec::new();
         for &name in config_def::CLUSTER_WIDE.iter().filter(|_| records_sources(image)) {
-            let is_changed = wanted.get(name).map(String::as_str) != image.configs.cluster(name);
-            let new_source = match wanted.contains_key(name) {
+            let is_changed = desired.get(name).map(String::as_str) != image.configs.cluster(name);
+            let new_source = match desired.contains_key(name) {
                 true if is_changed || named.contains(name) => OPERATOR,
                 false if is_changed => {
                     let setting = match name {
@@ -106,7 +106,7 @@ impl ClusterControl {
                         _ => self.safest(image, name),
                     };
                     let setting = setting.filter(|value| *value != built_in(name));
-                    wanted.extend(setting.map(|value| (name.to_owned(), value.to_owned())));
+                    desired.extend(setting.map(|value| (name.to_owned(), value.to_owned())));
                     SETTINGS
                 }
                 _ => continue,

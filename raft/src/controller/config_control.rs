@@ -40,29 +40,29 @@ impl ConfigControl<'_> {
     ) -> ControllerResponse {
         let alter = |(resource, changes): &(ConfigResource, Vec<ConfigChange>)| {
             check_resource(batch.image(), resource)?;
-            let mut wanted = batch.image().configs.of(resource).cloned().unwrap_or_default();
+            let mut desired = batch.image().configs.of(resource).cloned().unwrap_or_default();
             let mut seen = BTreeSet::new();
             for change in changes {
                 if !seen.insert(change.name.as_str()) {
                     let why = format!("Error due to duplicate config keys: {}", change.name);
                     return Err(ControllerError::InvalidRequest(why));
                 }
-                apply_change(batch.image(), resource, &mut wanted, change)?;
+                apply_change(batch.image(), resource, &mut desired, change)?;
             }
-            self.change(batch, Cause::ConfigsRequested, resource, wanted, &seen, request.validate_only)
+            self.change(batch, Cause::ConfigsRequested, resource, desired, &seen, request.validate_only)
         };
         ControllerResponse::AlterConfigs(request.resources.iter().map(alter).collect())
     }
 
     pub(super) fn replace(&self, batch: &mut Batch, request: &AlterConfigsRequest) -> ControllerResponse {
-        let alter = |(resource, wanted): &(ConfigResource, BTreeMap<String, String>)| {
+        let alter = |(resource, desired): &(ConfigResource, BTreeMap<String, String>)| {
             check_resource(batch.image(), resource)?;
             let normalized =
                 |(name, value): (&String, &String)| (name.clone(), config_def::normalize(resource.kind, name, value));
             // Clients of this API send back the values that they do not change, if they know them.
             let mut configs = batch.image().configs.of(resource).cloned().unwrap_or_default();
             configs.retain(|name, _| is_protection(name));
-            configs.extend(wanted.iter().map(normalized));
+            configs.extend(desired.iter().map(normalized));
             self.change(batch, Cause::ConfigsRequested, resource, configs, &BTreeSet::new(), request.validate_only)
         };
         ControllerResponse::AlterConfigs(request.resources.iter().map(alter).collect())
@@ -77,12 +77,12 @@ impl ConfigControl<'_> {
         configs: BTreeMap<String, Option<String>>,
     ) -> Result<(), ControllerError> {
         let resource = ConfigResource::topic(topic);
-        let mut wanted = batch.image().configs.of(&resource).cloned().unwrap_or_default();
+        let mut desired = batch.image().configs.of(&resource).cloned().unwrap_or_default();
         for (name, value) in configs {
             let change = ConfigChange { name, op: value.map_or(ConfigOp::Delete, ConfigOp::Set) };
-            apply_change(batch.image(), &resource, &mut wanted, &change)?;
+            apply_change(batch.image(), &resource, &mut desired, &change)?;
         }
-        self.change(batch, cause, &resource, wanted, &BTreeSet::new(), false)
+        self.change(batch, cause, &resource, desired, &BTreeSet::new(), false)
     }
 
     fn change(
@@ -90,16 +90,16 @@ impl ConfigControl<'_> {
         batch: &mut Batch,
         cause: Cause,
         resource: &ConfigResource,
-        mut wanted: BTreeMap<String, String>,
+        mut desired: BTreeMap<String, String>,
         named: &BTreeSet<&str>,
         validate_only: bool,
     ) -> Result<(), ControllerError> {
         let present = &batch.image().configs.of(resource).cloned().unwrap_or_default();
         let mut records = match *resource == ConfigResource::cluster() {
-            true => self.cluster.complete_defaults(batch.image(), &mut wanted, named)?,
+            true => self.cluster.complete_defaults(batch.image(), &mut desired, named)?,
             false => Vec::new(),
         };
-        let wanted = &wanted;
+        let desired = &desired;
         let mut set = |name: &String, value: Option<&String>| {
             records.push(MetadataRecord::Config {
                 resource: resource.clone(),
@@ -107,7 +107,7 @@ impl ConfigControl<'_> {
                 value: value.cloned(),
             });
         };
-        for (name, value) in wanted.iter().filter(|(name, value)| present.get(*name) != Some(value)) {
+        for (name, value) in desired.iter().filter(|(name, value)| present.get(*name) != Some(value)) {
             if name.len() > NAME_BYTES_MAX || value.len() > VALUE_BYTES_MAX {
                 return Err(ControllerError::InvalidConfig("a config name or value is too long".into()));
             }
@@ -115,15 +115,15 @@ impl ConfigControl<'_> {
             check_finalized(batch.image(), name, value)?;
             set(name, Some(value));
         }
-        for name in present.keys().filter(|name| !wanted.contains_key(*name) && *name != SUSPENDED) {
+        for name in present.keys().filter(|name| !desired.contains_key(*name) && *name != SUSPENDED) {
             set(name, None);
         }
-        check_pinned_configs(batch.image(), resource, wanted)?;
-        TieringRules::new(batch.image(), self.cluster, resource).check_change(present, wanted)?;
-        config_def::validate_together(|name| wanted.get(name).cloned())?;
+        check_pinned_configs(batch.image(), resource, desired)?;
+        TieringRules::new(batch.image(), self.cluster, resource).check_change(present, desired)?;
+        config_def::validate_together(|name| desired.get(name).cloned())?;
         let image = batch.image();
         match resource.kind {
-            ConfigResourceType::Topic => topic_rules::check_topic_configs(image, &resource.name, present, wanted)?,
+            ConfigResourceType::Topic => topic_rules::check_topic_configs(image, &resource.name, present, desired)?,
             ConfigResourceType::Broker => topic_rules::check_broker_configs(image, &*batch.preview(&records)?)?,
             ConfigResourceType::Group | ConfigResourceType::ClientMetrics => {}
         }
@@ -131,7 +131,7 @@ impl ConfigControl<'_> {
             return Ok(());
         }
         let names_dead_letter_topic = named.contains(DeadLetterOwner::TOPIC_CONFIG);
-        let owner = self.new_owner(batch.image(), resource, present, wanted, names_dead_letter_topic);
+        let owner = self.new_owner(batch.image(), resource, present, desired, names_dead_letter_topic);
         if records.is_empty() {
             return owner.map_or(Ok(()), |owner| batch.push_without_event(owner));
         }
@@ -154,17 +154,17 @@ impl ConfigControl<'_> {
         image: &MetadataImage,
         resource: &ConfigResource,
         present: &BTreeMap<String, String>,
-        wanted: &BTreeMap<String, String>,
+        desired: &BTreeMap<String, String>,
         names_topic: bool,
     ) -> Option<MetadataRecord> {
         let copies = |configs: &BTreeMap<String, String>| {
             configs.get(DeadLetterOwner::COPY_CONFIG).is_none_or(|value| value.trim() == "true")
         };
-        let topic = wanted.get(DeadLetterOwner::TOPIC_CONFIG);
+        let topic = desired.get(DeadLetterOwner::TOPIC_CONFIG);
         let sets_topic = names_topic || topic != present.get(DeadLetterOwner::TOPIC_CONFIG);
         let current = image.cluster.dead_letter_owner(&resource.name);
         let is_owner = self.client.zip(current).is_some_and(|(client, owner)| client.principal == owner.principal);
-        let suspends = copies(wanted) && !copies(present) && !is_owner;
+        let suspends = copies(desired) && !copies(present) && !is_owner;
         let owner = match sets_topic {
             true => self.client.filter(|_| topic.is_some_and(|topic| !topic.trim().is_empty())).cloned(),
             false => current.map(DeadLetterOwner::suspended),

@@ -91,8 +91,8 @@ impl ClusterControl {
             let builder = match kind {
                 _ if !registration.can_host(directory) => builder,
                 AssignmentKind::Placed => builder.directory(broker, directory),
-                AssignmentKind::Moved => builder.directory(broker, directory).new_leader_life(),
-                AssignmentKind::Rebuilt => builder.wiped(broker).directory(broker, directory).new_leader_life(),
+                AssignmentKind::Moved => builder.directory(broker, directory).bump_leader_epoch(),
+                AssignmentKind::Rebuilt => builder.wiped(broker).directory(broker, directory).bump_leader_epoch(),
             };
             let unchanged = PartitionChange::new(id.topic_id, id.partition, partition_epoch.next());
             Some(self.build(&image, id, partition, builder).unwrap_or(MetadataRecord::PartitionChange(unchanged)))

@@ -56,7 +56,7 @@ pub enum Winner {
     /// A replica outside both: it alone is the new ISR, and committed records may be lost.
     Unclean(NodeId),
     /// No replica can lead.
-    Nobody,
+    NoLeader,
 }
 
 /// The candidates of one partition.
@@ -103,7 +103,7 @@ impl Election {
                 return Winner::Unclean(winner);
             }
         }
-        Winner::Nobody
+        Winner::NoLeader
     }
 }
 
@@ -157,7 +157,7 @@ mod tests {
         assert_eq!(elect(Preferred, &[2, 3], &[], &[], 2, &[1, 2, 3]), Winner::Isr(NodeId(2)));
         assert_eq!(elect(Online, &[2, 3], &[], &[], 2, &[1, 3]), Winner::Isr(NodeId(3)));
         assert_eq!(elect(Unclean, &[], &[3], &[2], -1, &[1, 2, 3]), Winner::Elr(NodeId(3)));
-        assert_eq!(elect(Online, &[], &[3], &[], -1, &[1, 2]), Winner::Nobody);
+        assert_eq!(elect(Online, &[], &[3], &[], -1, &[1, 2]), Winner::NoLeader);
         assert_eq!(elect(Unclean, &[], &[3], &[2], -1, &[1, 2]), Winner::Unclean(NodeId(2)));
         assert_eq!(elect(Unclean, &[], &[3], &[], -1, &[1, 2]), Winner::Unclean(NodeId(1)));
         assert_eq!(elect(Unclean, &[], &[], &[3, 2], -1, &[1, 2, 3]), Winner::Unclean(NodeId(3)));
@@ -178,7 +178,7 @@ mod tests {
             election.elect(&candidates, |r| if up.contains(&r.0) { Suitability::Good } else { Suitability::Unable })
         };
         assert_eq!(elect(Election::Unclean, &[1, 2]), Winner::Unclean(NodeId(1)));
-        assert_eq!(elect(Election::Unclean, &[2]), Winner::Nobody, "broker 1 may only be restarting");
+        assert_eq!(elect(Election::Unclean, &[2]), Winner::NoLeader, "broker 1 may only be restarting");
         assert_eq!(elect(Election::Any, &[2]), Winner::Unclean(NodeId(2)), "unless somebody knows that it is gone");
     }
 }

@@ -1,6 +1,6 @@
 //! The active controller's failure detector: declares a broker dead before its session expires.
 //!
-//! The watcher does no I/O. It takes [`Evidence`] and the time, and returns [`Verdict`]s; its owner
+//! The watcher does no I/O. It takes [`Evidence`] and the time, and returns [`WatchAction`]s; its owner
 //! sends the pings and proposes the fencing. Gossip, a closed connection or missed heartbeats only
 //! make a broker *suspected*, and pings then confirm or refute that. The session timeout covers
 //! every failure that the watcher leaves undecided.
@@ -68,7 +68,7 @@
 
 use crate::ids::{BrokerEpoch, IncarnationId, NodeId};
 use crate::image::ClusterImage;
-use crate::record::{Conviction, Finding, Observation};
+use crate::record::{FenceReason, Finding, Observation};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -80,7 +80,7 @@ pub struct FailureWatcherConfig {
     /// When pings are sent, measured from the start of a suspicion.
     pub pings_at: [Duration; 3],
     /// How long a suspected broker has to respond to a ping.
-    pub answer_within: Duration,
+    pub ping_timeout: Duration,
     /// The initial backoff between the response to a fencing proposal and the next proposal for
     /// that broker epoch. It doubles each time.
     pub propose_again_after: Duration,
@@ -97,7 +97,7 @@ impl Default for FailureWatcherConfig {
         Self {
             heartbeat_interval: Duration::from_millis(100),
             pings_at: [Duration::ZERO, Duration::from_millis(100), Duration::from_millis(200)],
-            answer_within: Duration::from_millis(400),
+            ping_timeout: Duration::from_millis(400),
             propose_again_after: Duration::from_millis(50),
             propose_again_after_max: Duration::from_secs(1),
             refence_after: Duration::from_secs(10),
@@ -139,11 +139,11 @@ pub enum Evidence {
     PingRefused {
         /// The broker.
         id: NodeId,
-        /// The broker epoch from [`Verdict::Ping`].
+        /// The broker epoch from [`WatchAction::Ping`].
         epoch: BrokerEpoch,
     },
     /// A process responded to a ping.
-    PingAnswered {
+    PingResponse {
         /// The broker.
         id: NodeId,
         /// The incarnation that responded.
@@ -153,7 +153,7 @@ pub enum Evidence {
 
 /// An action for the watcher's owner.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Verdict {
+pub enum WatchAction {
     /// Ping the broker now, on a separate connection, and report the result as [`Evidence`].
     Ping {
         /// The broker.
@@ -168,7 +168,7 @@ pub enum Verdict {
         /// The broker epoch to fence.
         epoch: BrokerEpoch,
         /// The evidence.
-        why: Conviction,
+        why: FenceReason,
     },
 }
 
@@ -217,7 +217,7 @@ struct Watched {
 /// An outage for which a broker was declared dead by silence.
 #[derive(Clone, Copy, Debug)]
 struct Absence {
-    convicted: Duration,
+    declared_dead: Duration,
     /// The time of its first heartbeat or ping response afterwards.
     back: Option<Duration>,
 }
@@ -333,7 +333,7 @@ impl FailureWatcher {
     }
 
     /// Records that a fencing proposal was committed or refused, and starts the backoff.
-    pub fn on_answer(&mut self, id: NodeId, epoch: BrokerEpoch, now: Duration) {
+    pub fn on_fence_response(&mut self, id: NodeId, epoch: BrokerEpoch, now: Duration) {
         if let Some(watched) = self.brokers.get_mut(&id).filter(|w| w.epoch == epoch && w.proposal == Proposal::Waits) {
             watched.proposal = Proposal::From(now + watched.pause);
             watched.pause = (watched.pause * 2).min(self.config.propose_again_after_max);
@@ -341,7 +341,7 @@ impl FailureWatcher {
     }
 
     /// Records evidence, and returns the actions that it triggers.
-    pub fn on_evidence(&mut self, evidence: Evidence, now: Duration) -> Vec<Verdict> {
+    pub fn on_evidence(&mut self, evidence: Evidence, now: Duration) -> Vec<WatchAction> {
         let (id, ours) = match evidence {
             Evidence::PingRefused { id, epoch } => (id, self.brokers.get(&id).is_some_and(|w| w.epoch == epoch)),
             Evidence::ConnectionClosed { id, incarnation }
@@ -349,20 +349,20 @@ impl FailureWatcher {
             | Evidence::GossipHoldsDown { id, incarnation } => {
                 (id, self.brokers.get(&id).is_some_and(|w| w.incarnation == incarnation))
             }
-            Evidence::PingAnswered { id, .. } | Evidence::WasDeposed { id } => (id, true),
+            Evidence::PingResponse { id, .. } | Evidence::WasDeposed { id } => (id, true),
         };
         if !ours || id == self.own_id {
             return vec![];
         }
         let Some(watched) = self.brokers.get_mut(&id).filter(|w| w.unfenced) else { return vec![] };
-        let may_convict = watched.may_be_convicted(now);
+        let may_declare_dead = watched.may_be_declared_dead(now);
         match evidence {
             Evidence::ConnectionClosed { .. } => {
                 if !std::mem::replace(&mut watched.connection_closed, true) {
                     self.findings.note(id, watched.epoch, Finding::ConnectionClosed);
                 }
-                if may_convict && watched.case.as_ref().is_some_and(|case| case.refused) {
-                    return vec![convict(id, watched, Conviction::ConnectionClosedAndRefused)];
+                if may_declare_dead && watched.case.as_ref().is_some_and(|case| case.refused) {
+                    return vec![declare_dead(id, watched, FenceReason::ConnectionClosedAndRefused)];
                 }
                 open_case(watched, now);
             }
@@ -376,19 +376,19 @@ impl FailureWatcher {
                 self.findings.note(id, watched.epoch, Finding::Deposed);
             }
             Evidence::PingRefused { .. } => {
-                if may_convict && watched.connection_closed {
-                    return vec![convict(id, watched, Conviction::ConnectionClosedAndRefused)];
+                if may_declare_dead && watched.connection_closed {
+                    return vec![declare_dead(id, watched, FenceReason::ConnectionClosedAndRefused)];
                 }
                 if let Some(case) = &mut watched.case {
                     case.refused = true;
                 }
             }
-            Evidence::PingAnswered { incarnation, .. } if incarnation != watched.incarnation => {
-                if may_convict {
-                    return vec![convict(id, watched, Conviction::OtherIncarnationAnswered)];
+            Evidence::PingResponse { incarnation, .. } if incarnation != watched.incarnation => {
+                if may_declare_dead {
+                    return vec![declare_dead(id, watched, FenceReason::OtherIncarnationAnswered)];
                 }
             }
-            Evidence::PingAnswered { .. } => {
+            Evidence::PingResponse { .. } => {
                 watched.spoke(now);
                 if watched.case.take().is_some() {
                     self.findings.note(id, watched.epoch, Finding::Acquitted);
@@ -407,7 +407,7 @@ impl FailureWatcher {
     }
 
     /// Call about every 20 ms, or once per heartbeat interval while [`Self::is_idle`].
-    pub fn tick(&mut self, now: Duration) -> Vec<Verdict> {
+    pub fn tick(&mut self, now: Duration) -> Vec<WatchAction> {
         let silence = self.config.heartbeat_interval * 3;
         let own_lag = now.saturating_sub(self.last_tick);
         self.last_tick = now;
@@ -428,7 +428,7 @@ impl FailureWatcher {
                 watched.case.take_if(|case| !case.refused);
             }
         }
-        let mut verdicts = Vec::new();
+        let mut actions = Vec::new();
         let ids: Vec<NodeId> = self.brokers.iter().filter(|(id, w)| judged(id, w)).map(|(id, _)| *id).collect();
         for id in ids {
             let Some(watched) = self.brokers.get_mut(&id) else { continue };
@@ -437,24 +437,24 @@ impl FailureWatcher {
             if watched.silent && !was_silent {
                 self.findings.note(id, watched.epoch, Finding::Silent);
             }
-            if !watched.may_be_convicted(now) {
+            if !watched.may_be_declared_dead(now) {
                 continue;
             }
             if watched.silent {
                 open_case(watched, now);
                 if watched.case.as_ref().is_some_and(|case| case.refused) {
-                    verdicts.push(convict(id, watched, Conviction::SilentAndRefused));
+                    actions.push(declare_dead(id, watched, FenceReason::SilentAndRefused));
                     continue;
                 }
             }
             let waited = watched.case.as_ref().map(|case| now.saturating_sub(case.opened));
-            if waited.is_some_and(|waited| waited >= self.config.answer_within) {
-                verdicts.extend(self.judge_silence(id, now, silence, lonely));
+            if waited.is_some_and(|waited| waited >= self.config.ping_timeout) {
+                actions.extend(self.judge_silence(id, now, silence, lonely));
             } else {
-                verdicts.extend(self.due_pings(id, now));
+                actions.extend(self.due_pings(id, now));
             }
         }
-        verdicts
+        actions
     }
 
     /// Whether more than half of the unfenced brokers are `silent`. This node never is.
@@ -464,7 +464,7 @@ impl FailureWatcher {
     }
 
     /// Closes a suspicion whose pings timed out. Fences a silent broker unless a guard applies.
-    fn judge_silence(&mut self, id: NodeId, now: Duration, silence: Duration, lonely: bool) -> Option<Verdict> {
+    fn judge_silence(&mut self, id: NodeId, now: Duration, silence: Duration, lonely: bool) -> Option<WatchAction> {
         let FailureWatcherConfig { refence_after, really_away, heartbeat_interval, .. } = self.config;
         // Half an interval allows for late heartbeats.
         let missed = self.brokers.get(&id)?.last_heartbeat + heartbeat_interval * 3 / 2;
@@ -479,17 +479,17 @@ impl FailureWatcher {
             self.findings.note(id, watched.epoch, Finding::HeldBackLonely);
             return None;
         }
-        let recently = |absence: Absence| now.saturating_sub(absence.convicted) < refence_after;
+        let recently = |absence: Absence| now.saturating_sub(absence.declared_dead) < refence_after;
         let again = watched.fenced_for_silence.filter(|absence| recently(*absence));
         if again.is_some_and(|absence| !(watched.witnessed && absence.was_real(really_away))) {
             self.findings.note(id, watched.epoch, Finding::HeldBackAgain);
             return None;
         }
-        watched.fenced_for_silence = Some(Absence { convicted: now, back: None });
-        Some(convict(id, watched, Conviction::SilentAndPingsUnanswered))
+        watched.fenced_for_silence = Some(Absence { declared_dead: now, back: None });
+        Some(declare_dead(id, watched, FenceReason::SilentAndPingsUnanswered))
     }
 
-    fn due_pings(&mut self, id: NodeId, now: Duration) -> Vec<Verdict> {
+    fn due_pings(&mut self, id: NodeId, now: Duration) -> Vec<WatchAction> {
         let Some(watched) = self.brokers.get_mut(&id) else { return vec![] };
         let epoch = watched.epoch;
         let Some(case) = &mut watched.case else { return vec![] };
@@ -498,12 +498,12 @@ impl FailureWatcher {
         // If several pings are overdue, one replaces them.
         let send = due > case.pings_sent;
         case.pings_sent = due.max(case.pings_sent);
-        if send { vec![Verdict::Ping { id, epoch }] } else { vec![] }
+        if send { vec![WatchAction::Ping { id, epoch }] } else { vec![] }
     }
 }
 
 impl Watched {
-    fn may_be_convicted(&self, now: Duration) -> bool {
+    fn may_be_declared_dead(&self, now: Duration) -> bool {
         matches!(self.proposal, Proposal::From(from) if now >= from)
     }
 
@@ -517,7 +517,7 @@ impl Watched {
 
 impl Absence {
     fn was_real(&self, really_away: Duration) -> bool {
-        self.back.is_some_and(|back| back.saturating_sub(self.convicted) >= really_away)
+        self.back.is_some_and(|back| back.saturating_sub(self.declared_dead) >= really_away)
     }
 }
 
@@ -525,11 +525,11 @@ fn open_case(watched: &mut Watched, now: Duration) {
     watched.case.get_or_insert(Case::open(now));
 }
 
-fn convict(id: NodeId, watched: &mut Watched, why: Conviction) -> Verdict {
+fn declare_dead(id: NodeId, watched: &mut Watched, why: FenceReason) -> WatchAction {
     tracing::info!(broker = id.0, epoch = watched.epoch.0, %why, "broker declared dead");
     watched.case = None;
     watched.proposal = Proposal::Waits;
-    Verdict::Fence { id, epoch: watched.epoch, why }
+    WatchAction::Fence { id, epoch: watched.epoch, why }
 }
 
 #[cfg(test)]
@@ -576,17 +576,17 @@ mod tests {
     }
 
     /// Ticks, with heartbeats from all brokers except `silent`. Returns each action with its time.
-    fn run(watcher: &mut FailureWatcher, from: u64, to: u64, all: i32, silent: &[i32]) -> Vec<(u64, Verdict)> {
-        let mut verdicts = Vec::new();
+    fn run(watcher: &mut FailureWatcher, from: u64, to: u64, all: i32, silent: &[i32]) -> Vec<(u64, WatchAction)> {
+        let mut actions = Vec::new();
         for at in (from..to).step_by(20) {
             if at % 100 == 0 {
                 for id in (1..=all).filter(|id| !silent.contains(id)) {
                     watcher.on_heartbeat(NodeId(id), BrokerEpoch(i64::from(id)), ms(at));
                 }
             }
-            verdicts.extend(watcher.tick(ms(at)).into_iter().map(|v| (at, v)));
+            actions.extend(watcher.tick(ms(at)).into_iter().map(|v| (at, v)));
         }
-        verdicts
+        actions
     }
 
     #[test]
@@ -609,7 +609,7 @@ mod tests {
             let mut skipping = watcher(3);
             let mut due = phase;
             let mut skipped = 0;
-            let mut verdicts = Vec::new();
+            let mut actions = Vec::new();
             for at in (0..2000).step_by(20) {
                 for id in (1..=3).filter(|id| at % 100 == 0 && (*id != 3 || at < 1000)) {
                     for watcher in [&mut every_tick, &mut skipping] {
@@ -624,19 +624,19 @@ mod tests {
                     assert_eq!(skipping.tick(ms(at)), expected, "at {at} ms");
                     due = at + if skipping.is_idle(ms(at)) { 100 } else { 20 };
                 }
-                verdicts.extend(expected.into_iter().map(|verdict| (at, verdict)));
+                actions.extend(expected.into_iter().map(|action| (at, action)));
             }
-            assert_eq!(fences(&verdicts), [NodeId(3)]);
+            assert_eq!(fences(&actions), [NodeId(3)]);
             assert!(skipped >= 40);
         }
     }
 
-    fn fences(verdicts: &[(u64, Verdict)]) -> Vec<NodeId> {
-        let fence = |(_, v): &(u64, Verdict)| match v {
-            Verdict::Fence { id, .. } => Some(*id),
-            Verdict::Ping { .. } => None,
+    fn fences(actions: &[(u64, WatchAction)]) -> Vec<NodeId> {
+        let fence = |(_, v): &(u64, WatchAction)| match v {
+            WatchAction::Fence { id, .. } => Some(*id),
+            WatchAction::Ping { .. } => None,
         };
-        verdicts.iter().filter_map(fence).collect()
+        actions.iter().filter_map(fence).collect()
     }
 
     fn watcher(brokers: i32) -> FailureWatcher {
@@ -650,10 +650,10 @@ mod tests {
     fn a_deposed_controller_is_probed_at_once() {
         let (id, epoch) = (NodeId(2), BrokerEpoch(2));
         let mut w = watcher(3);
-        assert_eq!(w.on_evidence(Evidence::WasDeposed { id }, ms(0)), [Verdict::Ping { id, epoch }]);
-        let verdicts = run(&mut w, 0, 420, 3, &[2]);
-        let why = Conviction::SilentAndPingsUnanswered;
-        assert_eq!(verdicts.last(), Some(&(400, Verdict::Fence { id, epoch, why })));
+        assert_eq!(w.on_evidence(Evidence::WasDeposed { id }, ms(0)), [WatchAction::Ping { id, epoch }]);
+        let actions = run(&mut w, 0, 420, 3, &[2]);
+        let why = FenceReason::SilentAndPingsUnanswered;
+        assert_eq!(actions.last(), Some(&(400, WatchAction::Fence { id, epoch, why })));
         let mut alive = watcher(3);
         alive.on_evidence(Evidence::WasDeposed { id }, ms(0));
         assert_eq!(fences(&run(&mut alive, 0, 1000, 3, &[])), [], "its heartbeats acquit it");
@@ -664,7 +664,7 @@ mod tests {
     #[test]
     fn a_new_controller_continues_its_probes_of_the_hung_predecessor() {
         let (id, epoch) = (NodeId(2), BrokerEpoch(2));
-        let asked = |from: u64, to: u64, epoch: BrokerEpoch| {
+        let pinged = |from: u64, to: u64, epoch: BrokerEpoch| {
             let mut voter = LeaderWatch::new(FailureWatcherConfig::default(), ms(0));
             for at in (0..to).step_by(20) {
                 voter.tick(Some(Followed { id, epoch, heard: ms(at.min(from)) }), ms(at));
@@ -674,14 +674,14 @@ mod tests {
             w.take_over(voter.take().expect("it says nothing"));
             w
         };
-        let why = Conviction::SilentAndPingsUnanswered;
-        assert_eq!(asked(1000, 1640, epoch).tick(ms(1640)), [Verdict::Fence { id, epoch, why }]);
-        let verdicts = run(&mut asked(1000, 1500, epoch), 1500, 1700, 3, &[2]);
-        assert_eq!(verdicts, [(1620, Verdict::Fence { id, epoch, why })], "400 ms, wherever they began");
-        let mut alive = asked(1000, 1500, epoch);
-        alive.on_evidence(Evidence::PingAnswered { id, incarnation: incarnation(2) }, ms(1500));
+        let why = FenceReason::SilentAndPingsUnanswered;
+        assert_eq!(pinged(1000, 1640, epoch).tick(ms(1640)), [WatchAction::Fence { id, epoch, why }]);
+        let actions = run(&mut pinged(1000, 1500, epoch), 1500, 1700, 3, &[2]);
+        assert_eq!(actions, [(1620, WatchAction::Fence { id, epoch, why })], "400 ms, wherever they began");
+        let mut alive = pinged(1000, 1500, epoch);
+        alive.on_evidence(Evidence::PingResponse { id, incarnation: incarnation(2) }, ms(1500));
         assert_eq!(fences(&run(&mut alive, 1500, 1800, 3, &[])), [], "an answer that was under way acquits");
-        assert_eq!(asked(1000, 1640, BrokerEpoch(1)).tick(ms(1640)), [], "an earlier life of it");
+        assert_eq!(pinged(1000, 1640, BrokerEpoch(1)).tick(ms(1640)), [], "an earlier life of it");
     }
 
     #[test]
@@ -689,10 +689,10 @@ mod tests {
         let mut w = watcher(3);
         let (id, epoch) = (NodeId(2), BrokerEpoch(2));
         let ping = w.on_evidence(Evidence::ConnectionClosed { id, incarnation: incarnation(2) }, ms(5));
-        assert_eq!(ping, [Verdict::Ping { id, epoch }]);
+        assert_eq!(ping, [WatchAction::Ping { id, epoch }]);
         assert_eq!(
             w.on_evidence(Evidence::PingRefused { id, epoch }, ms(6)),
-            [Verdict::Fence { id, epoch, why: Conviction::ConnectionClosedAndRefused }]
+            [WatchAction::Fence { id, epoch, why: FenceReason::ConnectionClosedAndRefused }]
         );
     }
 
@@ -701,9 +701,9 @@ mod tests {
         let mut w = watcher(3);
         let (id, epoch) = (NodeId(2), BrokerEpoch(2));
         w.on_evidence(Evidence::ConnectionClosed { id, incarnation: incarnation(2) }, ms(5));
-        let answer = Evidence::PingAnswered { id, incarnation: incarnation(99) };
-        let why = Conviction::OtherIncarnationAnswered;
-        assert_eq!(w.on_evidence(answer, ms(6)), [Verdict::Fence { id, epoch, why }]);
+        let response = Evidence::PingResponse { id, incarnation: incarnation(99) };
+        let why = FenceReason::OtherIncarnationAnswered;
+        assert_eq!(w.on_evidence(response, ms(6)), [WatchAction::Fence { id, epoch, why }]);
     }
 
     #[test]
@@ -711,10 +711,10 @@ mod tests {
         // The controller never had a connection to the broker, so none is reported as closed.
         let mut w = watcher(3);
         let (id, epoch) = (NodeId(2), BrokerEpoch(2));
-        assert_eq!(run(&mut w, 0, 340, 3, &[2]), [(320, Verdict::Ping { id, epoch })]);
+        assert_eq!(run(&mut w, 0, 340, 3, &[2]), [(320, WatchAction::Ping { id, epoch })]);
         assert_eq!(w.on_evidence(Evidence::PingRefused { id, epoch }, ms(321)), []);
-        let why = Conviction::SilentAndRefused;
-        assert_eq!(run(&mut w, 340, 360, 3, &[2]), [(340, Verdict::Fence { id, epoch, why })]);
+        let why = FenceReason::SilentAndRefused;
+        assert_eq!(run(&mut w, 340, 360, 3, &[2]), [(340, WatchAction::Fence { id, epoch, why })]);
     }
 
     #[test]
@@ -722,8 +722,8 @@ mod tests {
         let mut w = watcher(3);
         let (id, epoch) = (NodeId(2), BrokerEpoch(2));
         w.on_evidence(Evidence::ConnectionClosed { id, incarnation: incarnation(2) }, ms(5));
-        let why = Conviction::ConnectionClosedAndRefused;
-        assert_eq!(w.on_evidence(Evidence::PingRefused { id, epoch }, ms(6)), [Verdict::Fence { id, epoch, why }]);
+        let why = FenceReason::ConnectionClosedAndRefused;
+        assert_eq!(w.on_evidence(Evidence::PingRefused { id, epoch }, ms(6)), [WatchAction::Fence { id, epoch, why }]);
         let refused = |w: &mut FailureWatcher, at: u64| {
             w.on_evidence(Evidence::ConnectionClosed { id, incarnation: incarnation(2) }, ms(at));
             w.on_evidence(Evidence::PingRefused { id, epoch }, ms(at + 1))
@@ -732,17 +732,17 @@ mod tests {
         assert_eq!(fences(&run(&mut w, 20, 5000, 3, &[2])), []);
         assert_eq!(refused(&mut w, 5000), []);
         // The proposal fails: this controller was deposed, or has no lease.
-        w.on_answer(id, epoch, ms(5010));
+        w.on_fence_response(id, epoch, ms(5010));
         assert_eq!(refused(&mut w, 5020), []);
         assert_eq!(fences(&run(&mut w, 5040, 5500, 3, &[2])), [id], "it is as dead as before");
-        w.on_answer(id, epoch, ms(5510));
+        w.on_fence_response(id, epoch, ms(5510));
         assert_eq!(refused(&mut w, 5520), []);
         assert_eq!(fences(&run(&mut w, 5540, 5600, 3, &[2])), [], "later each time");
         assert_eq!(fences(&run(&mut w, 5600, 6000, 3, &[2])), [id]);
         // It is committed, and the broker returns in the same epoch: the backoff is reset.
         w.on_cluster(&cluster(1..=3, &[2]), ms(6050));
         w.on_cluster(&cluster(1..=3, &[]), ms(6060));
-        assert_eq!(refused(&mut w, 6070), [Verdict::Fence { id, epoch, why }]);
+        assert_eq!(refused(&mut w, 6070), [WatchAction::Fence { id, epoch, why }]);
     }
 
     #[test]
@@ -764,7 +764,7 @@ mod tests {
         run(&mut w, 0, 200, 3, &[]);
         w.on_evidence(Evidence::GossipSuspects { id, incarnation: incarnation(2) }, ms(200));
         let ping = w.on_evidence(Evidence::PingRefused { id, epoch }, ms(60_000));
-        assert_eq!(ping, [Verdict::Ping { id, epoch }], "one that is late");
+        assert_eq!(ping, [WatchAction::Ping { id, epoch }], "one that is late");
         assert_eq!(w.tick(ms(60_000)), []);
     }
 
@@ -780,8 +780,8 @@ mod tests {
         w.on_evidence(Evidence::GossipSuspects { id, incarnation }, ms(1));
         w.on_evidence(Evidence::ConnectionClosed { id, incarnation }, ms(2));
         w.on_evidence(Evidence::ConnectionClosed { id, incarnation }, ms(3));
-        w.on_evidence(Evidence::PingAnswered { id, incarnation }, ms(4));
-        w.on_evidence(Evidence::PingAnswered { id, incarnation }, ms(5));
+        w.on_evidence(Evidence::PingResponse { id, incarnation }, ms(4));
+        w.on_evidence(Evidence::PingResponse { id, incarnation }, ms(5));
         let all = [(2, Finding::SuspectedByGossip, 1), (2, Finding::ConnectionClosed, 1), (2, Finding::Acquitted, 1)];
         assert_eq!(findings(&mut w), all);
         w.on_evidence(Evidence::GossipSuspects { id, incarnation }, ms(6));
@@ -819,22 +819,22 @@ mod tests {
     #[test]
     fn silence_and_three_unanswered_pings_convict() {
         let mut w = watcher(3);
-        let verdicts = run(&mut w, 0, 900, 3, &[2]);
-        assert_eq!(fences(&verdicts), [NodeId(2)]);
+        let actions = run(&mut w, 0, 900, 3, &[2]);
+        assert_eq!(fences(&actions), [NodeId(2)]);
         assert_eq!(
             findings(&mut w),
             [(2, Finding::Silent, 1)],
             "told once, though it goes on until the fence is in the log"
         );
-        let why = Conviction::SilentAndPingsUnanswered;
-        assert!(verdicts.iter().any(|(_, v)| matches!(v, Verdict::Fence { why: said, .. } if *said == why)));
-        let pings = verdicts.iter().take_while(|(_, v)| matches!(v, Verdict::Ping { .. })).count();
+        let why = FenceReason::SilentAndPingsUnanswered;
+        assert!(actions.iter().any(|(_, v)| matches!(v, WatchAction::Fence { why: said, .. } if *said == why)));
+        let pings = actions.iter().take_while(|(_, v)| matches!(v, WatchAction::Ping { .. })).count();
         assert_eq!(pings, 3);
-        let mut answered = watcher(3);
-        let mut verdicts = run(&mut answered, 0, 500, 3, &[2]);
-        answered.on_evidence(Evidence::PingAnswered { id: NodeId(2), incarnation: incarnation(2) }, ms(500));
-        verdicts.extend(run(&mut answered, 500, 800, 3, &[2]));
-        assert_eq!(fences(&verdicts), [], "an answer within 400 ms acquits");
+        let mut responsive = watcher(3);
+        let mut actions = run(&mut responsive, 0, 500, 3, &[2]);
+        responsive.on_evidence(Evidence::PingResponse { id: NodeId(2), incarnation: incarnation(2) }, ms(500));
+        actions.extend(run(&mut responsive, 500, 800, 3, &[2]));
+        assert_eq!(fences(&actions), [], "an answer within 400 ms acquits");
     }
 
     #[test]
@@ -851,16 +851,16 @@ mod tests {
             let config = FailureWatcherConfig { heartbeat_interval: ms(2000), ..Default::default() };
             let mut w = FailureWatcher::new(config, NodeId(1), ms(0));
             w.on_cluster(&cluster(1..=3, &[]), ms(0));
-            let mut verdicts = Vec::new();
+            let mut actions = Vec::new();
             for at in (0..14_000).step_by(20) {
                 for (id, phase) in [(2, 0), (3, phase)] {
                     if at % 2000 == phase && (at < 4000 || !cut.contains(&id)) {
                         w.on_heartbeat(NodeId(id), BrokerEpoch(i64::from(id)), ms(at));
                     }
                 }
-                verdicts.extend(w.tick(ms(at)).into_iter().map(|verdict| (at, verdict)));
+                actions.extend(w.tick(ms(at)).into_iter().map(|action| (at, action)));
             }
-            fences(&verdicts)
+            fences(&actions)
         };
         for phase in (0..2000).step_by(180) {
             assert_eq!(fenced(&[2, 3], phase), [], "{phase}");
@@ -918,9 +918,9 @@ mod tests {
         let mut w = fenced_once(3000);
         run(&mut w, 3200, 3600, 3, &[2]);
         down(&mut w, 3600);
-        let verdicts = run(&mut w, 3600, 8000, 3, &[2]);
-        assert_eq!(fences(&verdicts), [NodeId(2)]);
-        assert!(verdicts.last().is_some_and(|(at, _)| *at < 4200), "{verdicts:?}");
+        let actions = run(&mut w, 3600, 8000, 3, &[2]);
+        assert_eq!(fences(&actions), [NodeId(2)]);
+        assert!(actions.last().is_some_and(|(at, _)| *at < 4200), "{actions:?}");
     }
 
     #[test]

@@ -29,7 +29,8 @@
 //! but never apply metadata that they could misread.
 
 use super::{
-    Answer, Batch, ControllerError, ControllerResponse, FeatureDirection, FeatureUpdate, UpdateFeaturesRequest,
+    Batch, ControllerError, ControllerResponse, ControllerResult, FeatureDirection, FeatureUpdate,
+    UpdateFeaturesRequest,
 };
 use crate::ids::{NodeId, QuorumNodeId};
 use crate::image::{MetadataImage, SupportedFeatures, supported_features, supports};
@@ -113,7 +114,7 @@ impl<'a> FeatureControl<'a> {
     }
 
     /// Applies all updates or none. An update to the current level succeeds and writes nothing.
-    pub(super) fn update(&self, batch: &mut Batch, request: &UpdateFeaturesRequest) -> Answer {
+    pub(super) fn update(&self, batch: &mut Batch, request: &UpdateFeaturesRequest) -> ControllerResult {
         let image = batch.image().clone();
         let mut raised = BTreeMap::new();
         for update in &request.updates {
@@ -190,18 +191,18 @@ mod tests {
         Batch::new(Author { controller: NodeId(1), term: 1, unix_ms: 0 }, image.into())
     }
 
-    fn apply(batch: &mut Batch, levels: &[(&str, i16)], direction: FeatureDirection) -> Answer {
+    fn apply(batch: &mut Batch, levels: &[(&str, i16)], direction: FeatureDirection) -> ControllerResult {
         let table = [FeatureLevel::METADATA_1, FeatureLevel::METADATA_2, EXAMPLE];
         let updates = levels.iter().map(|&(name, level)| FeatureUpdate { feature: name.to_owned(), level, direction });
         let request = UpdateFeaturesRequest { updates: updates.collect(), validate_only: false };
         FeatureControl { table: &table, voters: &VoterFeatures::default() }.update(batch, &request)
     }
 
-    fn update(feature: &str, level: i16, direction: FeatureDirection) -> Answer {
+    fn update(feature: &str, level: i16, direction: FeatureDirection) -> ControllerResult {
         let mut batch = batch_at_level_1();
-        let answer = apply(&mut batch, &[(feature, level)], direction);
+        let result = apply(&mut batch, &[(feature, level)], direction);
         assert!(batch.records().is_empty(), "{:?}", batch.records());
-        answer
+        result
     }
 
     #[test]

@@ -17,7 +17,7 @@
 //! which itself shows that a majority of the voters has timed out on the leader. A paused voter has
 //! processed no messages, so a pause drops the suspicion.
 
-use super::failure_watcher::{Case, Evidence, FailureWatcher, FailureWatcherConfig, Verdict};
+use super::failure_watcher::{Case, Evidence, FailureWatcher, FailureWatcherConfig, WatchAction};
 use crate::ids::{BrokerEpoch, NodeId};
 use std::time::Duration;
 
@@ -59,7 +59,7 @@ impl LeaderWatch {
 
     /// Call about every 20 ms while this voter is not the active controller. `leader` is the last
     /// known leader, or `None` once this voter leads.
-    pub fn tick(&mut self, leader: Option<Followed>, now: Duration) -> Option<Verdict> {
+    pub fn tick(&mut self, leader: Option<Followed>, now: Duration) -> Option<WatchAction> {
         let own_lag = now.saturating_sub(self.last_tick);
         self.last_tick = now;
         if own_lag > self.config.heartbeat_interval * 3 {
@@ -77,7 +77,7 @@ impl LeaderWatch {
         // The latest ping may still get a response, so keep sending: one is always outstanding.
         *next_ping = now + self.config.heartbeat_interval;
         case.pings_sent += 1;
-        Some(Verdict::Ping { id: of.id, epoch: of.epoch })
+        Some(WatchAction::Ping { id: of.id, epoch: of.epoch })
     }
 
     /// Whether [`Self::tick`] has nothing to do for a heartbeat interval.
@@ -107,7 +107,7 @@ impl LeaderWatch {
                 suspicion.case.refused = true;
             }
             // A response from any incarnation ends the silence.
-            Evidence::PingAnswered { id, .. } if id == suspicion.of.id => {
+            Evidence::PingResponse { id, .. } if id == suspicion.of.id => {
                 self.not_before = now;
                 self.suspicion = None;
             }
@@ -191,7 +191,7 @@ mod tests {
         let incarnation = IncarnationId(Uuid::from_u128(7));
         let mut watch = LeaderWatch::new(FailureWatcherConfig::default(), ms(0));
         silence(&mut watch, 0, 500, 0);
-        watch.on_evidence(Evidence::PingAnswered { id: LEADER, incarnation }, ms(500));
+        watch.on_evidence(Evidence::PingResponse { id: LEADER, incarnation }, ms(500));
         assert!(watch.take().is_none(), "it answered");
         assert_eq!(silence(&mut watch, 500, 900, 0), [720, 820], "which counts as a word of it");
         assert_eq!(watch.tick(followed(900), ms(900)), None);
@@ -199,7 +199,7 @@ mod tests {
         silence(&mut watch, 900, 1400, 900);
         assert_eq!(
             watch.tick(Some(Followed { epoch: BrokerEpoch(9), ..followed(900).expect("some") }), ms(1400)),
-            Some(Verdict::Ping { id: LEADER, epoch: BrokerEpoch(9) }),
+            Some(WatchAction::Ping { id: LEADER, epoch: BrokerEpoch(9) }),
             "another life of it is another case"
         );
         assert_eq!(watch.take().map(|s| s.case.opened), Some(ms(1400)));

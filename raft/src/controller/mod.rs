@@ -111,7 +111,7 @@ use std::time::Duration;
 use topic_control::TopicControl;
 
 /// The result of a request. The caller receives it once the request's records are committed.
-pub type Answer = Result<ControllerResponse, ControllerError>;
+pub type ControllerResult = Result<ControllerResponse, ControllerError>;
 
 /// How often the controller tries to move leadership off stalled or filling disks, and to grow
 /// capped topics.
@@ -123,7 +123,7 @@ pub struct Decision {
     /// The records to write.
     pub records: Vec<MetadataRecord>,
     /// The response to send once the records are committed and applied.
-    pub response: Answer,
+    pub response: ControllerResult,
 }
 
 /// The controller of one node; it decides only while active.
@@ -203,7 +203,7 @@ impl Controller {
 
     /// Adds the due observations to a complete batch. An empty batch gets them only once they have
     /// waited long enough.
-    pub fn tell_observations(&mut self, batch: &mut Batch, now: Duration) {
+    pub fn add_observations(&mut self, batch: &mut Batch, now: Duration) {
         if batch.is_full() {
             return;
         }
@@ -235,7 +235,7 @@ impl Controller {
     ///
     /// No voter is polled here: the first voters of a cluster count as nodes of this build, and any
     /// voter in the image blocks finalization. [`crate::quorum::MetadataQuorum`] polls them.
-    pub fn handle(&mut self, batch: &mut Batch, request: &ControllerRequest, now: Duration) -> Answer {
+    pub fn handle(&mut self, batch: &mut Batch, request: &ControllerRequest, now: Duration) -> ControllerResult {
         let first_voters = if let ControllerRequest::Form(form) = request { form.voters.as_slice() } else { &[] };
         let reports = first_voters.iter().map(|voter| (*voter, Some(crate::image::supported_features())));
         self.handle_polled(batch, request, &VoterFeatures(reports.collect()), now)
@@ -248,7 +248,7 @@ impl Controller {
         request: &ControllerRequest,
         voters: &VoterFeatures,
         now: Duration,
-    ) -> Answer {
+    ) -> ControllerResult {
         if self.active_term.is_none() {
             return Err(ControllerError::NotController);
         }
@@ -297,7 +297,7 @@ impl Controller {
         PartitionControl { cluster: &self.cluster }
     }
 
-    fn rebalance(&mut self, batch: &mut Batch, now: Duration) -> Answer {
+    fn rebalance(&mut self, batch: &mut Batch, now: Duration) -> ControllerResult {
         if !std::mem::replace(&mut self.has_checked_leaders, true) {
             blocking(|| self.cluster.elect_missing_leaders(batch))?;
         }
@@ -327,7 +327,7 @@ fn form(
     request: &FormRequest,
     voters: &VoterFeatures,
     first_configs: &BTreeMap<String, String>,
-) -> Answer {
+) -> ControllerResult {
     if let Some(ours) = batch.image().cluster.cluster_id() {
         return if ours == request.cluster_id {
             Ok(ControllerResponse::Done)

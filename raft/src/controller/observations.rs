@@ -12,7 +12,7 @@
 //! active controller also writes an observation for each of them, without delay.
 
 use crate::ids::{BrokerEpoch, NodeId, QuorumNodeId};
-use crate::record::{Conviction, Finding, Observation, Voter};
+use crate::record::{FenceReason, Finding, Observation, Voter};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -34,16 +34,16 @@ pub(super) struct Observations {
 
 struct Seen {
     /// The pending observation. Its count is 0 once it is written.
-    untold: Observation,
+    unreported: Observation,
     since: Duration,
     /// The sequence number of its latest occurrence.
     last: u64,
-    told: Option<Duration>,
+    reported: Option<Duration>,
 }
 
 impl Seen {
     fn is_due(&self, now: Duration) -> bool {
-        self.untold.count > 0 && self.told.is_none_or(|told| now.saturating_sub(told) >= AGAIN_AFTER)
+        self.unreported.count > 0 && self.reported.is_none_or(|reported| now.saturating_sub(reported) >= AGAIN_AFTER)
     }
 }
 
@@ -60,12 +60,12 @@ impl Observations {
             return Vec::new();
         }
         let before = std::mem::replace(&mut self.voters, ids(now));
-        let told = |finding| {
+        let reported = |finding| {
             move |id: &QuorumNodeId| Observation { broker: id.node_id, epoch: BrokerEpoch::UNKNOWN, finding, count: 1 }
         };
         let stays = |id: &&QuorumNodeId| self.voters.iter().any(|voter| voter.node_id == id.node_id);
-        let removed = before.difference(&self.voters).filter(|id| !stays(id)).map(told(Finding::VoterRemoved));
-        self.voters.difference(&before).map(told(Finding::VoterAdded)).chain(removed).collect()
+        let removed = before.difference(&self.voters).filter(|id| !stays(id)).map(reported(Finding::VoterRemoved));
+        self.voters.difference(&before).map(reported(Finding::VoterAdded)).chain(removed).collect()
     }
 
     pub(super) fn note(&mut self, observation: Observation, now: Duration) {
@@ -74,23 +74,23 @@ impl Observations {
             return;
         }
         let nothing = Observation { count: 0, ..observation };
-        let seen = self.seen.entry(key).or_insert(Seen { untold: nothing, since: now, last: 0, told: None });
-        if seen.untold.count == 0 {
+        let seen = self.seen.entry(key).or_insert(Seen { unreported: nothing, since: now, last: 0, reported: None });
+        if seen.unreported.count == 0 {
             seen.since = now;
         }
         self.noted += 1;
         seen.last = self.noted;
-        seen.untold.epoch = observation.epoch;
-        seen.untold.count = seen.untold.count.saturating_add(observation.count);
+        seen.unreported.epoch = observation.epoch;
+        seen.unreported.count = seen.unreported.count.saturating_add(observation.count);
     }
 
     /// Queues the suspicion behind a fencing, unless the broker has a recent one. The failure
     /// detector reports it only once, and may have done so before the queue was last dropped.
-    pub(super) fn note_evidence(&mut self, broker: NodeId, epoch: BrokerEpoch, why: Conviction, now: Duration) {
+    pub(super) fn note_evidence(&mut self, broker: NodeId, epoch: BrokerEpoch, why: FenceReason, now: Duration) {
         let finding = match why {
-            Conviction::ConnectionClosedAndRefused => Finding::ConnectionClosed,
-            Conviction::SilentAndRefused | Conviction::SilentAndPingsUnanswered => Finding::Silent,
-            Conviction::OtherIncarnationAnswered => return,
+            FenceReason::ConnectionClosedAndRefused => Finding::ConnectionClosed,
+            FenceReason::SilentAndRefused | FenceReason::SilentAndPingsUnanswered => Finding::Silent,
+            FenceReason::OtherIncarnationAnswered => return,
         };
         let suspicions = [Finding::ConnectionClosed, Finding::Silent, Finding::SuspectedByGossip];
         if !suspicions.iter().any(|suspicion| self.seen.contains_key(&(broker, *suspicion))) {
@@ -107,12 +107,13 @@ impl Observations {
         }
         let mut due: Vec<(u64, Observation)> = Vec::new();
         for seen in self.seen.values_mut().filter(|seen| seen.is_due(now)) {
-            due.push((seen.last, seen.untold));
-            seen.untold.count = 0;
-            seen.told = Some(now);
+            due.push((seen.last, seen.unreported));
+            seen.unreported.count = 0;
+            seen.reported = Some(now);
         }
-        self.seen
-            .retain(|_, seen| seen.untold.count > 0 || seen.told.is_some_and(|t| now.saturating_sub(t) < AGAIN_AFTER));
+        self.seen.retain(|_, seen| {
+            seen.unreported.count > 0 || seen.reported.is_some_and(|t| now.saturating_sub(t) < AGAIN_AFTER)
+        });
         due.sort_by_key(|(last, _)| *last);
         due.into_iter().map(|(_, observation)| observation).collect()
     }
@@ -136,7 +137,7 @@ mod tests {
         Observation { broker: NodeId(broker), epoch: BrokerEpoch(7), finding, count: 1 }
     }
 
-    fn told(taken: &[Observation]) -> Vec<(i32, Finding, u32)> {
+    fn reported(taken: &[Observation]) -> Vec<(i32, Finding, u32)> {
         taken.iter().map(|o| (o.broker.0, o.finding, o.count)).collect()
     }
 
@@ -144,11 +145,11 @@ mod tests {
     fn it_goes_along_with_a_decision_or_alone_after_a_second() {
         let mut observations = Observations::default();
         observations.note(seen(2, Finding::Silent), ms(0));
-        assert_eq!(told(&observations.take(false, ms(999))), []);
-        assert_eq!(told(&observations.take(false, ms(1000))), [(2, Finding::Silent, 1)]);
+        assert_eq!(reported(&observations.take(false, ms(999))), []);
+        assert_eq!(reported(&observations.take(false, ms(1000))), [(2, Finding::Silent, 1)]);
         observations.note(seen(3, Finding::Silent), ms(1001));
-        assert_eq!(told(&observations.take(true, ms(1001))), [(3, Finding::Silent, 1)]);
-        assert_eq!(told(&observations.take(true, ms(60_000))), [], "each is told once");
+        assert_eq!(reported(&observations.take(true, ms(1001))), [(3, Finding::Silent, 1)]);
+        assert_eq!(reported(&observations.take(true, ms(60_000))), [], "each is told once");
     }
 
     #[test]
@@ -164,7 +165,7 @@ mod tests {
         let total: u32 = written.iter().map(|observation| observation.count).sum();
         assert_eq!(total, 2 * (1 + 5 * 500), "and nothing is left out but the last seconds");
         observations.note(seen(2, Finding::Silent), ms(59_981));
-        assert_eq!(told(&observations.take(true, ms(59_981))), [(2, Finding::Silent, 1)], "another kind at once");
+        assert_eq!(reported(&observations.take(true, ms(59_981))), [(2, Finding::Silent, 1)], "another kind at once");
     }
 
     #[test]
@@ -201,7 +202,7 @@ mod tests {
             (&[(1, 1), (2, 2), (4, 4), (5, 5)], &[(5, Finding::VoterAdded, 1), (3, Finding::VoterRemoved, 1)]),
             (&[(1, 1), (2, 9), (4, 4), (5, 5)], &[(2, Finding::VoterAdded, 1)]),
         ] {
-            assert_eq!(told(&observations.voters(&of(voters))), expected, "{voters:?}");
+            assert_eq!(reported(&observations.voters(&of(voters))), expected, "{voters:?}");
         }
     }
 

@@ -66,7 +66,7 @@ pub struct PartitionChangeBuilder<'a> {
     wiped: ReplicaList,
     log_lost: ReplicaList,
     recovery_state: LeaderRecoveryState,
-    new_life: bool,
+    bumps_leader_epoch: bool,
     /// A new leader epoch is above this one.
     used_epoch: LeaderEpoch,
 }
@@ -94,7 +94,7 @@ impl<'a> PartitionChangeBuilder<'a> {
             wiped: ReplicaList::new(),
             log_lost: ReplicaList::new(),
             recovery_state: old.recovery_state,
-            new_life: false,
+            bumps_leader_epoch: false,
             used_epoch: LeaderEpoch::NONE,
         }
     }
@@ -175,11 +175,11 @@ impl<'a> PartitionChangeBuilder<'a> {
     /// Records that a replica has marked its damaged log as failed. The leader could still use its
     /// old fetch position for the ISR or the high watermark, so this bumps the leader epoch.
     #[must_use]
-    pub fn given_up(self, replica: NodeId) -> Self {
+    pub fn log_failed(self, replica: NodeId) -> Self {
         if planted!(GivenUpCanLead) {
-            return self.log_lost(replica).new_leader_life();
+            return self.log_lost(replica).bump_leader_epoch();
         }
-        self.wiped(replica).directory(replica, DirectoryId::LOST).new_leader_life()
+        self.wiped(replica).directory(replica, DirectoryId::LOST).bump_leader_epoch()
     }
     /// Sets a replica's directory.
     #[must_use]
@@ -195,15 +195,15 @@ impl<'a> PartitionChangeBuilder<'a> {
     }
     /// Bumps the leader epoch even if the leader stays, such as after its store was reopened.
     #[must_use]
-    pub fn new_leader_life(mut self) -> Self {
-        self.new_life = true;
+    pub fn bump_leader_epoch(mut self) -> Self {
+        self.bumps_leader_epoch = true;
         self
     }
 
-    /// [`Self::new_leader_life`] with an epoch above `used`.
+    /// [`Self::bump_leader_epoch`] with an epoch above `used`.
     pub(super) fn leader_epoch_above(mut self, used: LeaderEpoch) -> Self {
         self.used_epoch = used;
-        self.new_leader_life()
+        self.bump_leader_epoch()
     }
 
     /// `min.insync.replicas`, capped at the replication factor.
@@ -253,21 +253,21 @@ impl<'a> PartitionChangeBuilder<'a> {
                 self.recovery_state = LeaderRecoveryState::Recovering;
                 leader
             }
-            Winner::Nobody => NodeId::NONE,
+            Winner::NoLeader => NodeId::NONE,
         };
         let unclean = matches!(winner, Winner::Unclean(_));
-        let is_told = unclean || (leader != NodeId::NONE && old.is_in_doubt());
+        let reports_unclean = unclean || (leader != NodeId::NONE && old.is_in_doubt());
         // A leader from outside the ISR needs a new epoch even if it is the same broker: its log
         // may differ from the one that it led with.
         let from_outside = matches!(winner, Winner::Elr(_) | Winner::Unclean(_));
-        self.new_life |= from_outside;
+        self.bumps_leader_epoch |= from_outside;
         if matches!(winner, Winner::Elr(_)) {
             self.end_move(|_, _| true);
             holders.retain(|r| self.assignment.replicas.contains(r));
         }
         let elr = self.elr_for(&holders);
         let last_known_elr = if unclean { ReplicaList::new() } else { self.last_known_elr(&elr) };
-        self.finish(leader, elr, last_known_elr).map(|change| BuiltChange { change, unclean: is_told })
+        self.finish(leader, elr, last_known_elr).map(|change| BuiltChange { change, unclean: reports_unclean })
     }
 
     /// Completes a reassignment whose target is in sync, if `may` accepts the result.
@@ -324,9 +324,9 @@ impl<'a> PartitionChangeBuilder<'a> {
         let old = self.old;
         let Assignment { replicas, directories, adding, removing } = self.assignment;
         let has_gone = |replica: &NodeId| !replicas.contains(replica) && !planted!(RemovedReplicaIsBelieved);
-        let new_life = (self.new_life || old.replicas.iter().any(has_gone)) && old.has_leader();
+        let bumps_leader_epoch = (self.bumps_leader_epoch || old.replicas.iter().any(has_gone)) && old.has_leader();
         let mut change = PartitionChange::new(self.topic_id, self.partition, old.partition_epoch.next());
-        if (leader != old.leader || new_life) && !planted!(LeaderWithoutNewEpoch) {
+        if (leader != old.leader || bumps_leader_epoch) && !planted!(LeaderWithoutNewEpoch) {
             change.leader_epoch = Some(old.leader_epoch.max(self.used_epoch).next());
         }
         change.leader = (leader != old.leader).then_some(leader);
@@ -458,7 +458,7 @@ mod tests {
     #[test]
     fn a_reopened_store_leads_under_a_new_epoch() {
         let three = old(&[1, 2, 3], &[], 1);
-        let new = after(&three, builder(&three).new_leader_life(), &[1, 2, 3]);
+        let new = after(&three, builder(&three).bump_leader_epoch(), &[1, 2, 3]);
         assert_eq!((new.leader, new.leader_epoch), (NodeId(1), LeaderEpoch(6)));
     }
 

@@ -4,8 +4,8 @@
 use super::cluster_control::ClusterControl;
 use super::partition_change_builder::TopicRules;
 use super::{
-    AlterPartitionRequest, Answer, Batch, ControllerError, ControllerResponse, ElectLeadersRequest, ElectedLeader,
-    Election, ElectionRequest, IsrChange, Suitability,
+    AlterPartitionRequest, Batch, ControllerError, ControllerResponse, ControllerResult, ElectLeadersRequest,
+    ElectedLeader, Election, ElectionRequest, IsrChange, Suitability,
 };
 use crate::ids::{BrokerEpoch, NodeId, TopicIdPartition, TopicPartition};
 use crate::image::MetadataImage;
@@ -27,7 +27,7 @@ pub(super) struct PartitionControl<'c> {
 impl PartitionControl<'_> {
     // ---- ISR ----
 
-    pub(super) fn alter_partition(&self, batch: &mut Batch, request: &AlterPartitionRequest) -> Answer {
+    pub(super) fn alter_partition(&self, batch: &mut Batch, request: &AlterPartitionRequest) -> ControllerResult {
         ClusterControl::checked(batch.image(), request.broker, request.epoch)?;
         let alter = |change: &IsrChange| self.alter_one(batch, request.broker, change);
         Ok(ControllerResponse::AlterPartition(request.partitions.iter().map(alter).collect()))
@@ -130,7 +130,12 @@ impl PartitionControl<'_> {
 
     // ---- elections ----
 
-    pub(super) fn elect_leaders(&self, batch: &mut Batch, request: &ElectLeadersRequest, now: Duration) -> Answer {
+    pub(super) fn elect_leaders(
+        &self,
+        batch: &mut Batch,
+        request: &ElectLeadersRequest,
+        now: Duration,
+    ) -> ControllerResult {
         let election = match request.election {
             ElectionRequest::Preferred => Election::Preferred,
             ElectionRequest::Unclean => Election::Any,
@@ -189,7 +194,7 @@ impl PartitionControl<'_> {
     }
 
     /// Returns at most `limit` partitions to preferred leaders whose imbalance exceeds `percent`.
-    pub(super) fn rebalance_leaders(&self, batch: &mut Batch, limit: usize, percent: u8) -> Answer {
+    pub(super) fn rebalance_leaders(&self, batch: &mut Batch, limit: usize, percent: u8) -> ControllerResult {
         let image = batch.image().clone();
         let imbalanced = imbalanced(&image, percent);
         let mut records = Vec::new();

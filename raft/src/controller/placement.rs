@@ -135,8 +135,8 @@ fn spread<'a>(groups: impl Iterator<Item = Vec<&'a PlacementBroker>>, replicatio
         for fresh_rack_only in [true, false] {
             for broker in &group {
                 let fresh = !racks.contains(&broker.rack);
-                let wanted = fresh || !fresh_rack_only;
-                if chosen.len() < replication_factor && wanted && !chosen.contains(&broker.id) {
+                let is_acceptable = fresh || !fresh_rack_only;
+                if chosen.len() < replication_factor && is_acceptable && !chosen.contains(&broker.id) {
                     racks.insert(&broker.rack);
                     chosen.push(broker.id);
                 }

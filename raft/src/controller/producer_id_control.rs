@@ -13,7 +13,7 @@
 //! Ids stay below 2^53, which every JSON parser reads exactly, for at least 60,000 such terms.
 
 use super::cluster_control::ClusterControl;
-use super::{Answer, Batch, ControllerError, ControllerResponse};
+use super::{Batch, ControllerError, ControllerResponse, ControllerResult};
 use crate::ids::{BrokerEpoch, NodeId};
 use crate::image::MetadataImage;
 use crate::record::{Cause, MetadataRecord};
@@ -51,7 +51,7 @@ impl ProducerIdControl {
         Self { seed, floor: None }
     }
 
-    pub(super) fn allocate(&mut self, batch: &mut Batch, broker: NodeId, epoch: BrokerEpoch) -> Answer {
+    pub(super) fn allocate(&mut self, batch: &mut Batch, broker: NodeId, epoch: BrokerEpoch) -> ControllerResult {
         ClusterControl::checked(batch.image(), broker, epoch)?;
         let unused = batch.image().next_producer_id;
         let floor = self.floor.get_or_insert_with(|| {

@@ -16,14 +16,14 @@ impl PartitionControl<'_> {
     pub(super) fn reassign_one(
         &self,
         image: &MetadataImage,
-        asked: &PartitionReassignment,
+        requested: &PartitionReassignment,
         allow_replication_factor_change: bool,
     ) -> Result<Option<PartitionChange>, ControllerError> {
-        let name = &asked.partition;
+        let name = &requested.partition;
         let topic = image.topics.by_name(&name.topic).ok_or(ControllerError::UnknownTopicOrPartition)?;
         let old = topic.partition(name.partition).ok_or(ControllerError::UnknownTopicOrPartition)?;
         let before = || old.replicas.iter().copied().filter(|r| !old.adding.contains(r));
-        let target = match &asked.replicas {
+        let target = match &requested.replicas {
             Some(target) => checked_replicas(image, target, None)?,
             None if old.is_reassigning() => before().collect(),
             None => return Err(ControllerError::NoReassignmentInProgress),

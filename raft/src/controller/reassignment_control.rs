@@ -6,24 +6,25 @@ use super::internal_growth::suspension_change;
 use super::partition_control::PartitionControl;
 use super::reassignment::REASSIGNMENTS_MAX;
 use super::{
-    AlterPartitionReassignmentsRequest, Answer, Batch, ControllerError, ControllerResponse, PartitionReassignment,
+    AlterPartitionReassignmentsRequest, Batch, ControllerError, ControllerResponse, ControllerResult,
+    PartitionReassignment,
 };
 use crate::record::{Cause, MetadataRecord};
 use std::collections::BTreeSet;
 
 impl PartitionControl<'_> {
-    pub(super) fn reassign(&self, batch: &mut Batch, request: &AlterPartitionReassignmentsRequest) -> Answer {
+    pub(super) fn reassign(&self, batch: &mut Batch, request: &AlterPartitionReassignmentsRequest) -> ControllerResult {
         let image = batch.image().clone();
         let (mut seen, mut changes) = (BTreeSet::new(), Vec::new());
-        let mut reassign = |asked: &PartitionReassignment| {
-            if !seen.insert(asked.partition.clone()) {
-                return Err(ControllerError::InvalidRequest(format!("{} is named twice.", asked.partition)));
+        let mut reassign = |requested: &PartitionReassignment| {
+            if !seen.insert(requested.partition.clone()) {
+                return Err(ControllerError::InvalidRequest(format!("{} is named twice.", requested.partition)));
             }
             if changes.len() >= REASSIGNMENTS_MAX {
                 let why = format!("a request can reassign at most {REASSIGNMENTS_MAX} partitions");
                 return Err(ControllerError::NotReady(why));
             }
-            let change = self.reassign_one(&image, asked, request.allow_replication_factor_change)?;
+            let change = self.reassign_one(&image, requested, request.allow_replication_factor_change)?;
             changes.extend(change.map(MetadataRecord::PartitionChange));
             Ok(())
         };

@@ -10,7 +10,7 @@ use crate::ids::{
     QuorumNodeId, TopicId, TopicIdPartition, TopicName, TopicPartition,
 };
 use crate::record::{
-    Address, ConfigResource, Conviction, Directory, FeatureRange, LeaderRecoveryState, Listener, PartitionRegistration,
+    Address, ConfigResource, Directory, FeatureRange, FenceReason, LeaderRecoveryState, Listener, PartitionRegistration,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -39,7 +39,7 @@ pub enum ControllerRequest {
         /// The broker epoch to fence. The request has no effect on any other epoch.
         epoch: BrokerEpoch,
         /// The evidence.
-        why: Conviction,
+        why: FenceReason,
     },
     /// Creates topics. Each succeeds or fails independently.
     CreateTopics(CreateTopicsRequest),

@@ -59,7 +59,7 @@ impl Controller {
         if let Some(id) = next.or(claimed)
             && let Some(old) = image.partition(id).filter(|partition| partition.has_leader())
         {
-            let builder = TopicRules::of(&image, SCHEMAS_TOPIC).builder(id, old).new_leader_life();
+            let builder = TopicRules::of(&image, SCHEMAS_TOPIC).builder(id, old).bump_leader_epoch();
             records.extend(self.cluster.build(&image, id, old, builder));
         }
         records.push(MetadataRecord::SchemaRegistry { topic: next.map(|id| id.topic_id), skips_ids });
@@ -116,13 +116,13 @@ pub(super) fn check_unclaimed(image: &MetadataImage, topic: &str, action: &str) 
     )))
 }
 
-/// `wanted` has all of the resource's configs after a change.
+/// `desired` has all of the resource's configs after a change.
 pub(super) fn check_pinned_configs(
     image: &MetadataImage,
     resource: &ConfigResource,
-    wanted: &BTreeMap<String, String>,
+    desired: &BTreeMap<String, String>,
 ) -> Result<(), ControllerError> {
-    match PINNED_CONFIGS.into_iter().find(|&(name, value)| wanted.get(name).map(String::as_str) != Some(value)) {
+    match PINNED_CONFIGS.into_iter().find(|&(name, value)| desired.get(name).map(String::as_str) != Some(value)) {
         Some((name, value)) if resource.kind == ConfigResourceType::Topic => {
             check_unclaimed(image, &resource.name, &format!("change {name}={value}"))
         }

@@ -18,7 +18,7 @@
 //! 3. **A recovery deletes no log that it never saw.** Finishing lists every directory in the
 //!    metadata, unless the operator names its broker. Any other registers only during a recovery.
 
-use super::{Answer, Batch, Controller, ControllerError, ControllerRequest, RegisterBrokerRequest};
+use super::{Batch, Controller, ControllerError, ControllerRequest, ControllerResult, RegisterBrokerRequest};
 use crate::history::{Ancestry, History, Stamp};
 use crate::ids::NodeId;
 use crate::record::{DirectoryState, FeatureLevel, MetadataRecord};
@@ -61,7 +61,12 @@ impl StampedRequest {
 }
 
 impl Controller {
-    pub(super) fn handle_stamped(&mut self, batch: &mut Batch, stamped: &StampedRequest, now: Duration) -> Answer {
+    pub(super) fn handle_stamped(
+        &mut self,
+        batch: &mut Batch,
+        stamped: &StampedRequest,
+        now: Duration,
+    ) -> ControllerResult {
         let Some(broker) = stamped.request.speaker() else {
             return Err(ControllerError::InvalidRequest("only a broker's own requests carry stamps".to_owned()));
         };
@@ -81,7 +86,7 @@ impl Controller {
         request: &RegisterBrokerRequest,
         stored: &[Option<Stamp>],
         now: Duration,
-    ) -> Answer {
+    ) -> ControllerResult {
         resume_recovery_if_unlisted(batch, request, stored)?;
         let cluster = &batch.image().cluster;
         // A rollback needs a restart. A delayed retry of this process can carry an older stamp.

@@ -33,7 +33,7 @@ use crate::image::config_def::{DURABILITY, DURABILITY_OS, MIN_INSYNC_REPLICAS, U
 use crate::image::events::{Happening, PartitionChangeKind};
 use crate::image::supported_features;
 use crate::record::{
-    Address, ConfigResource, Conviction, Directory, DirectoryState, FeatureLevel, FeatureRange, LeaderRecoveryState,
+    Address, ConfigResource, Directory, DirectoryState, FeatureLevel, FeatureRange, FenceReason, LeaderRecoveryState,
     Listener, METADATA_VERSION_FEATURE, PartitionChange, PartitionRegistration, ReplicaList, SecurityProtocol,
 };
 use std::collections::BTreeMap;
@@ -100,7 +100,7 @@ impl Cluster {
         self.commit(FeatureLevel::latest().map(FeatureLevel::record).collect());
     }
 
-    fn ask(&mut self, request: ControllerRequest) -> Answer {
+    fn ask(&mut self, request: ControllerRequest) -> ControllerResult {
         let decision = self.controller.decide(&self.image, &request, self.now);
         self.commit(decision.records);
         decision.response
@@ -142,7 +142,7 @@ impl Cluster {
         }
     }
 
-    fn register(&mut self, id: i32, directories: &[(DirectoryId, DirectoryState)]) -> Answer {
+    fn register(&mut self, id: i32, directories: &[(DirectoryId, DirectoryState)]) -> ControllerResult {
         let request = self.registration(id, directories);
         let answer = self.ask(ControllerRequest::RegisterBroker(request));
         if let Ok(ControllerResponse::RegisterBroker { epoch }) = answer {
@@ -156,7 +156,7 @@ impl Cluster {
         self.heartbeat(id);
     }
 
-    fn beat(&mut self, id: i32, edit: impl FnOnce(&mut BrokerHeartbeatRequest)) -> Answer {
+    fn beat(&mut self, id: i32, edit: impl FnOnce(&mut BrokerHeartbeatRequest)) -> ControllerResult {
         let mut request = BrokerHeartbeatRequest {
             id: NodeId(id),
             epoch: self.epochs[&NodeId(id)],
@@ -178,7 +178,7 @@ impl Cluster {
         let request = ControllerRequest::FenceBroker {
             id: NodeId(id),
             epoch: self.epochs[&NodeId(id)],
-            why: Conviction::ConnectionClosedAndRefused,
+            why: FenceReason::ConnectionClosedAndRefused,
         };
         self.ask(request).expect("fenced");
     }
@@ -274,10 +274,10 @@ fn requests_survive_the_way_between_nodes() {
     let request = ControllerRequest::RegisterBroker(request);
     let bytes = rmp_serde::to_vec_named(&request).expect("encodes");
     assert_eq!(rmp_serde::from_slice::<ControllerRequest>(&bytes).expect("decodes"), request);
-    let answer: Answer =
+    let answer: ControllerResult =
         Err(ControllerError::StaleBrokerEpoch { id: NodeId(1), current: BrokerEpoch(3), given: BrokerEpoch(2) });
     let bytes = rmp_serde::to_vec_named(&answer).expect("encodes");
-    assert_eq!(rmp_serde::from_slice::<Answer>(&bytes).expect("decodes"), answer);
+    assert_eq!(rmp_serde::from_slice::<ControllerResult>(&bytes).expect("decodes"), answer);
 }
 
 // ---- registration ----
@@ -570,7 +570,7 @@ fn sessions_do_not_age_while_the_controller_has_no_lease() {
 fn a_leaving_broker_hands_over_first() {
     let mut cluster = Cluster::with_brokers(3);
     let id = cluster.create_on("t", &[1, 2, 3]);
-    let should_shut_down = |answer: Answer| match answer {
+    let should_shut_down = |answer: ControllerResult| match answer {
         Ok(ControllerResponse::BrokerHeartbeat(response)) => response.should_shut_down,
         other => panic!("{other:?}"),
     };
@@ -1074,7 +1074,7 @@ fn requests_of_one_batch_see_each_other() {
     assert_eq!(answers[1], Err(ControllerError::TopicAlreadyExists("t".into())));
     let (broker, epoch) = (NodeId(1), cluster.epochs[&NodeId(1)]);
     let allocate = ControllerRequest::AllocateProducerIds { broker, epoch };
-    let blocks: Vec<Answer> =
+    let blocks: Vec<ControllerResult> =
         [&allocate, &allocate].map(|r| cluster.controller.handle(&mut batch, r, cluster.now)).into();
     let block = |first| Ok(ControllerResponse::ProducerIds { first, count: PRODUCER_ID_BLOCK });
     let again = cluster.registration(4, &[(directory(4, 0), DirectoryState::Online)]);

@@ -8,9 +8,9 @@ use super::reassignment::checked_replicas;
 use super::schemas_control::check_unclaimed;
 use super::tiering_control::TieringRules;
 use super::{
-    Answer, Batch, ControllerConfig, ControllerError, ControllerResponse, CreatePartitionsRequest, CreateTopicsRequest,
-    EnsureInternalTopicRequest, Fitness, NewPartitions, NewTopic, Placement, PlacementBroker, TopicCreated,
-    TopicDeleted, TopicRef,
+    Batch, ControllerConfig, ControllerError, ControllerResponse, ControllerResult, CreatePartitionsRequest,
+    CreateTopicsRequest, EnsureInternalTopicRequest, Fitness, NewPartitions, NewTopic, Placement, PlacementBroker,
+    TopicCreated, TopicDeleted, TopicRef,
 };
 use crate::controller::matched_names::MatchedNames;
 use crate::ids::{DirectoryId, NodeId, PartitionEpoch, TopicId};
@@ -267,7 +267,11 @@ impl TopicControl<'_> {
 
     // ---- internal topics ----
 
-    pub(super) fn ensure_internal_topic(&mut self, batch: &mut Batch, request: &EnsureInternalTopicRequest) -> Answer {
+    pub(super) fn ensure_internal_topic(
+        &mut self,
+        batch: &mut Batch,
+        request: &EnsureInternalTopicRequest,
+    ) -> ControllerResult {
         let image = batch.image().clone();
         if let Some(topic) = image.topics.by_name(&request.name) {
             PartitionControl { cluster: self.cluster }.grow_internal_topic(batch, topic, request.replication_factor)?;

@@ -167,12 +167,12 @@ pub(crate) struct ControllerTask<Rt: AsyncRuntime> {
     pub(crate) wall_clock: fn() -> i64,
     pub(crate) stop: CancellationToken,
     pub(crate) began: Rt::Instant,
-    pub(crate) office: Office,
+    pub(crate) state: ControllerState,
 }
 
 /// The controller's state in the current term.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Office {
+pub(crate) enum ControllerState {
     Active,
     StandsBy {
         since: Duration,
@@ -260,22 +260,22 @@ impl<Rt: AsyncRuntime> ControllerTask<Rt> {
     }
 
     /// Updates the controller's state in `term` from the current leadership.
-    fn follow(&mut self, term: u64) -> Office {
-        let [active, in_office] = {
+    fn follow(&mut self, term: u64) -> ControllerState {
+        let [active, is_controller] = {
             let leadership = self.leadership.borrow();
-            [leadership.active, leadership.in_office].map(|it| it && leadership.term == term)
+            [leadership.active, leadership.is_controller].map(|it| it && leadership.term == term)
         };
         let now = self.now();
-        self.office = match self.office {
-            Office::Active | Office::StandsBy { .. } if !in_office => Office::Lost,
-            Office::StandsBy { since } if active => {
+        self.state = match self.state {
+            ControllerState::Active | ControllerState::StandsBy { .. } if !is_controller => ControllerState::Lost,
+            ControllerState::StandsBy { since } if active => {
                 self.controller.stood_by(since, now);
-                Office::Active
+                ControllerState::Active
             }
-            Office::Active if !active => Office::StandsBy { since: now },
-            office => office,
+            ControllerState::Active if !active => ControllerState::StandsBy { since: now },
+            state => state,
         };
-        self.office
+        self.state
     }
 
     fn now(&self) -> Duration {
@@ -289,13 +289,13 @@ impl<Rt: AsyncRuntime> ControllerTask<Rt> {
         let (broker, epoch) = (self.peers.me.node_id, BrokerEpoch::UNKNOWN);
         let activated = Observation { broker, epoch, finding: Finding::ControllerActivated, count: 1 };
         self.controller.observed(&[activated], self.now());
-        self.office = Office::Active;
+        self.state = ControllerState::Active;
         let mut tick = Rt::Instant::now() + self.tick;
         loop {
             let active = match self.follow(term) {
-                Office::Active => true,
-                Office::StandsBy { .. } => false,
-                Office::Lost => return,
+                ControllerState::Active => true,
+                ControllerState::StandsBy { .. } => false,
+                ControllerState::Lost => return,
             };
             let is_formed = self.image.borrow().cluster.formation().is_some();
             if active && !is_formed && self.own_request(self.form_request()).await.is_err() {
@@ -343,9 +343,9 @@ impl<Rt: AsyncRuntime> ControllerTask<Rt> {
 
     /// Submits a request of the task itself. Queued requests join its batch.
     async fn own_request(&mut self, request: ControllerRequest) -> Result<(), Lost> {
-        let (answer, result) = oneshot::channel();
+        let (response, result) = oneshot::channel();
         let request = QueuedRequest::prepare(request, &self.peers, &self.raft, &self.changing).await;
-        self.batch(Some(Submission::Call(Call::Request(request, MatchedNames::default(), answer)))).await?;
+        self.batch(Some(Submission::Call(Call::Request(request, MatchedNames::default(), response)))).await?;
         match result.await {
             // Without the lease, the next tick repeats the request.
             Ok(Ok(_) | Err(QuorumError::NotController(_))) => Ok(()),
@@ -361,14 +361,14 @@ impl<Rt: AsyncRuntime> ControllerTask<Rt> {
     /// refuses `next`.
     async fn batch(&mut self, mut next: Option<Submission>) -> Result<(), Lost> {
         let term = self.controller.active_term().ok_or(Lost)?;
-        if self.follow(term) != Office::Active {
+        if self.follow(term) != ControllerState::Active {
             next.into_iter().for_each(|submission| self.refuse(submission));
             return Ok(());
         }
         let now = self.now();
         let author = Author { controller: self.peers.me.node_id, term, unix_ms: (self.wall_clock)() };
         let mut batch = Batch::new(author, self.image.borrow().clone());
-        let mut answers = Vec::new();
+        let mut responders = Vec::new();
         // Released when this function returns, after the write.
         let mut voter_change_locks = Vec::new();
         while let Some(submission) = next.take() {
@@ -380,43 +380,43 @@ impl<Rt: AsyncRuntime> ControllerTask<Rt> {
                     let mut decide = || self.controller.handle_polled(&mut batch, &request, &poll.voters, now);
                     let outcome = if is_periodic { decide() } else { blocking(decide) };
                     voter_change_locks.extend(poll.voter_changes);
-                    answers.push(after_write(responder, outcome));
+                    responders.push(after_write(responder, outcome));
                 }
                 Some(Call::Command(command, names, responder)) => {
                     batch.names = names;
                     let is_periodic = command.request().is_some_and(|request| is_periodic(request, batch.image()));
                     let decide = || self.controller.handle_command(&mut batch, *command, now);
-                    answers.push(after_write(responder, if is_periodic { decide() } else { blocking(decide) }));
+                    responders.push(after_write(responder, if is_periodic { decide() } else { blocking(decide) }));
                 }
                 None => {}
             }
-            if answers.len() < BATCH_REQUESTS && batch.records().len() < BATCH_RECORDS {
+            if responders.len() < BATCH_REQUESTS && batch.records().len() < BATCH_RECORDS {
                 next = if batch.is_full() { self.next_heartbeat(batch.image()) } else { self.next_waiting() };
             }
         }
-        self.controller.tell_observations(&mut batch, now);
+        self.controller.add_observations(&mut batch, now);
         self.controller.identify_term(&mut batch);
         match self.write(term, &batch).await {
             Ok(()) => {
-                answers.into_iter().for_each(|respond| respond(Ok(())));
+                responders.into_iter().for_each(|respond| respond(Ok(())));
                 Ok(())
             }
             // Only the lease check failed. No records were lost, so the soft state stays valid.
             Err(error) if batch.records().is_empty() => {
-                answers.into_iter().for_each(|respond| respond(Err(error.clone())));
+                responders.into_iter().for_each(|respond| respond(Err(error.clone())));
                 Ok(())
             }
             Err(error) => {
                 // The controller's soft state may depend on what was not written.
                 if matches!(error, QuorumError::NotController(_)) {
                     tracing::info!(
-                        requests = answers.len(),
+                        requests = responders.len(),
                         "metadata write failed; this node is no longer the active controller"
                     );
                 } else {
-                    tracing::warn!(%error, requests = answers.len(), "metadata write failed");
+                    tracing::warn!(%error, requests = responders.len(), "metadata write failed");
                 }
-                answers.into_iter().for_each(|respond| respond(Err(error.clone())));
+                responders.into_iter().for_each(|respond| respond(Err(error.clone())));
                 Err(Lost)
             }
         }
@@ -447,7 +447,7 @@ impl<Rt: AsyncRuntime> ControllerTask<Rt> {
         write.await.map_err(|e| QuorumError::Stopped(e.to_string()))?;
         let mut applied = pin!(applied);
         let outcome = loop {
-            let active = self.follow(term) == Office::Active;
+            let active = self.follow(term) == ControllerState::Active;
             if !active {
                 self.refuse_waiting();
             }

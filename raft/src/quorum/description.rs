@@ -18,7 +18,7 @@ pub(super) fn complete(brokers: QuorumDescription, status: &QuorumStatus) -> Quo
             _ if leads => status.log_end,
             known => known.copied().unwrap_or(MetadataOffset(-1)),
         };
-        let heard = if leads { Some(Duration::ZERO) } else { status.answered.get(&voter.id).copied() };
+        let heard = if leads { Some(Duration::ZERO) } else { status.acknowledged.get(&voter.id).copied() };
         // A broker with a new disk fetches the log, although the voter that it replaces is gone.
         let as_broker = broker.and_then(|broker| Some(broker.caught_up?.max(heard?)));
         LogProgress {
@@ -74,7 +74,7 @@ mod tests {
             applied: MetadataOffset(8),
             snapshot: MetadataOffset(-1),
             replicated: BTreeMap::from([(voters[1], MetadataOffset(9)), (voters[2], MetadataOffset(5))]),
-            answered: BTreeMap::from([(voters[1], second), (voters[2], second)]),
+            acknowledged: BTreeMap::from([(voters[1], second), (voters[2], second)]),
             observers: BTreeMap::new(),
             queued_for_controller: 0,
             queued_for_disk: 0,
@@ -88,17 +88,17 @@ mod tests {
             caught_up: Some(second * 3),
         };
         let brokers = QuorumDescription { observers: vec![broker(3), broker(4)], ..Default::default() };
-        let told = complete(brokers.clone(), &status);
-        assert_eq!((told.leader, told.term, told.committed), (NodeId(1), 7, MetadataOffset(8)));
+        let described = complete(brokers.clone(), &status);
+        assert_eq!((described.leader, described.term, described.committed), (NodeId(1), 7, MetadataOffset(8)));
         let shown = |p: &LogProgress| (p.id.0, p.log_end.0, p.caught_up.map(|age| age.as_secs()));
         assert_eq!(
-            told.voters.iter().map(shown).collect::<Vec<_>>(),
+            described.voters.iter().map(shown).collect::<Vec<_>>(),
             [(1, 9, Some(0)), (2, 9, Some(1)), (3, 5, Some(3))]
         );
-        assert_eq!(told.voters[1].address.as_ref().map(|a| (a.host.as_str(), a.port)), Some(("::1", 2)));
-        assert_eq!(told.observers.iter().map(shown).collect::<Vec<_>>(), [(4, 4, Some(3))]);
+        assert_eq!(described.voters[1].address.as_ref().map(|a| (a.host.as_str(), a.port)), Some(("::1", 2)));
+        assert_eq!(described.observers.iter().map(shown).collect::<Vec<_>>(), [(4, 4, Some(3))]);
 
-        status.answered.insert(voters[2], second * 60);
+        status.acknowledged.insert(voters[2], second * 60);
         let wiped = complete(brokers, &status).voters.remove(2);
         assert_eq!(wiped.caught_up, Some(second * 60), "not after the voter's last response");
     }

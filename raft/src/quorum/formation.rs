@@ -166,11 +166,11 @@ pub enum Refusal {
     OtherList(String),
 }
 
-/// The node's next action. `Ask` and `Propose` are safe to repeat.
+/// The node's next action. `Poll` and `Propose` are safe to repeat.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Step {
     /// Request a report from these nodes.
-    Ask(Vec<NodeId>),
+    Poll(Vec<NodeId>),
     /// Store and sync this state, then call [`Formation::kept`].
     Keep(Standing),
     /// Propose the set to these voters.
@@ -237,9 +237,9 @@ impl Formation {
             }
             Standing::Empty if self.is_coordinator() => match self.whole_set() {
                 Some(set) => Step::Keep(Standing::Prepared(set)),
-                None => Step::Ask(self.others().collect()),
+                None => Step::Poll(self.others().collect()),
             },
-            Standing::Empty | Standing::Prepared(_) => Step::Ask(self.others().collect()),
+            Standing::Empty | Standing::Prepared(_) => Step::Poll(self.others().collect()),
         }
     }
 
@@ -259,7 +259,7 @@ impl Formation {
             // by itself.
             (Standing::Prepared(set), Some(id)) if set.cluster_id == id => Step::Done(id),
             // Another cluster has formed meanwhile. Keep polling; `why` reports the state.
-            _ => Step::Ask(self.others().collect()),
+            _ => Step::Poll(self.others().collect()),
         }
     }
 
@@ -295,11 +295,11 @@ impl Formation {
     }
 
     /// Records a voter's response to the proposal of `set`.
-    pub fn on_answer(&mut self, set: &FirstVoters, from: QuorumNodeId, answer: Result<(), Refusal>) {
+    pub fn on_response(&mut self, set: &FirstVoters, from: QuorumNodeId, response: Result<(), Refusal>) {
         if self.standing != Standing::Prepared(set.clone()) {
             return;
         }
-        match answer {
+        match response {
             Ok(()) => {
                 self.accepted.insert(from);
                 self.trouble = None;
@@ -454,7 +454,7 @@ mod tests {
         fn step(&mut self, i: usize, reach: &dyn Fn(usize) -> bool, crash_after_propose: bool) {
             let Some(formation) = &self.nodes[i].formation else { return };
             match formation.next() {
-                Step::Ask(nodes) => {
+                Step::Poll(nodes) => {
                     for node in nodes {
                         let j = node.0 as usize;
                         let report = self.nodes[j].formation.as_ref().filter(|_| reach(j)).map(Formation::report);
@@ -469,16 +469,16 @@ mod tests {
                             continue;
                         }
                         let Some(formation) = &self.nodes[j].formation else { continue };
-                        let answer = formation.on_proposal(&set);
-                        if let Ok(Some(standing)) = &answer {
+                        let response = formation.on_proposal(&set);
+                        if let Ok(Some(standing)) = &response {
                             self.keep(j, standing.clone());
                         }
                         if crash_after_propose {
                             self.nodes[i].formation = None;
                             return;
                         }
-                        let answer = answer.map(|_| ());
-                        self.nodes[i].formation.as_mut().expect("runs").on_answer(&set, id, answer);
+                        let response = response.map(|_| ());
+                        self.nodes[i].formation.as_mut().expect("runs").on_response(&set, id, response);
                     }
                 }
                 Step::Initialize(set) => {

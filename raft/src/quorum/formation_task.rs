@@ -6,7 +6,7 @@
 use super::codec::Encode;
 use super::formation::{FirstVoters, Formation, Refusal, Report, Standing, Step};
 use super::log_store::LogStore;
-use super::network::{Peers, ask_one};
+use super::network::{Peers, fetch_report};
 use super::raft_handle::Raft;
 use super::storage::{MetaKey, QuorumStorageError};
 use super::types::QuorumNode;
@@ -109,7 +109,7 @@ pub(crate) struct FormationTask<Rt: AsyncRuntime> {
 /// The responses to one round of requests.
 enum Round {
     Reports(Vec<(NodeId, Option<Report>)>),
-    Answers(FirstVoters, Vec<(QuorumNodeId, Option<Result<(), Refusal>>)>),
+    Responses(FirstVoters, Vec<(QuorumNodeId, Option<Result<(), Refusal>>)>),
 }
 
 impl<Rt: AsyncRuntime> FormationTask<Rt> {
@@ -153,11 +153,11 @@ impl<Rt: AsyncRuntime> FormationTask<Rt> {
                     self.keep(Standing::Formed(set.cluster_id)).await?;
                 }
                 Step::Done(_) => match self.mailbox.recv().await {
-                    Some(message) => self.answer(message).await?,
+                    Some(message) => self.respond(message).await?,
                     None => return Ok(()),
                 },
-                Step::Ask(nodes) => {
-                    let round = ask::<Rt>(self.peers.clone(), self.listed.clone(), nodes);
+                Step::Poll(nodes) => {
+                    let round = poll_nodes::<Rt>(self.peers.clone(), self.listed.clone(), nodes);
                     self.work(round).await?;
                 }
                 Step::Propose(set, to) => {
@@ -193,7 +193,7 @@ impl<Rt: AsyncRuntime> FormationTask<Rt> {
                     self.take_in(result);
                     break;
                 }
-                Select2::Second(Some(message)) => self.answer(message).await?,
+                Select2::Second(Some(message)) => self.respond(message).await?,
                 Select2::Second(None) => return Ok(()),
             }
         }
@@ -208,7 +208,7 @@ impl<Rt: AsyncRuntime> FormationTask<Rt> {
     async fn pause(&mut self, length: Duration) -> Result<(), QuorumStorageError> {
         let mut pause = Box::pin(Rt::sleep(length));
         if let Select2::Second(Some(message)) = Rt::select2(&mut pause, self.mailbox.recv()).await {
-            self.answer(message).await?;
+            self.respond(message).await?;
         }
         Ok(())
     }
@@ -218,24 +218,24 @@ impl<Rt: AsyncRuntime> FormationTask<Rt> {
             Round::Reports(reports) => {
                 reports.into_iter().for_each(|(from, report)| self.formation.on_report(from, report));
             }
-            Round::Answers(set, answers) => {
-                for (from, answer) in answers {
-                    if let Some(answer) = answer {
-                        self.formation.on_answer(&set, from, answer);
+            Round::Responses(set, responses) => {
+                for (from, response) in responses {
+                    if let Some(response) = response {
+                        self.formation.on_response(&set, from, response);
                     }
                 }
             }
         }
     }
 
-    async fn answer(&mut self, message: FormationMessage) -> Result<(), QuorumStorageError> {
+    async fn respond(&mut self, message: FormationMessage) -> Result<(), QuorumStorageError> {
         match message {
             FormationMessage::Propose(set, tx) => {
-                let answer = self.formation.on_proposal(&set);
-                if let Ok(Some(standing)) = &answer {
+                let response = self.formation.on_proposal(&set);
+                if let Ok(Some(standing)) = &response {
                     self.keep(standing.clone()).await?;
                 }
-                let _ = tx.send(answer.map(|_| ()));
+                let _ = tx.send(response.map(|_| ()));
             }
             FormationMessage::Began(tx) => {
                 if let Standing::Prepared(set) = self.formation.standing() {
@@ -285,10 +285,14 @@ impl<Rt: AsyncRuntime> FormationTask<Rt> {
     }
 }
 
-async fn ask<Rt: AsyncRuntime>(peers: Arc<Peers>, listed: BTreeMap<NodeId, QuorumNode>, nodes: Vec<NodeId>) -> Round {
+async fn poll_nodes<Rt: AsyncRuntime>(
+    peers: Arc<Peers>,
+    listed: BTreeMap<NodeId, QuorumNode>,
+    nodes: Vec<NodeId>,
+) -> Round {
     let calls = nodes.into_iter().map(|node_id| {
         let (peers, node) = (peers.clone(), listed.get(&node_id).cloned().unwrap_or_default());
-        async move { (node_id, ask_one::<Rt>(&peers, node_id, &node).await.map(|(report, _)| report)) }
+        async move { (node_id, fetch_report::<Rt>(&peers, node_id, &node).await.map(|(report, _)| report)) }
     });
     Round::Reports(join_all(calls).await)
 }
@@ -300,11 +304,11 @@ async fn propose<Rt: AsyncRuntime>(peers: Arc<Peers>, set: FirstVoters, to: Vec<
         let node = set.voters.get(&id).cloned().unwrap_or_default();
         async move {
             match peers.call::<Rt>(id, &node, &request, peers.timeouts.append).await {
-                Ok(Reply::Proposal(answer)) => (id, Some(answer)),
+                Ok(Reply::Proposal(response)) => (id, Some(response)),
                 _ => (id, None),
             }
         }
     });
-    let answers = join_all(calls).await;
-    Round::Answers(set, answers)
+    let responses = join_all(calls).await;
+    Round::Responses(set, responses)
 }

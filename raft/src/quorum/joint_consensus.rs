@@ -23,7 +23,7 @@ pub(super) type Changing = Arc<tokio::sync::Mutex<()>>;
 pub(super) const UNCONFIRMED: &str = "waiting for a majority of both the old and the new voters to confirm it; metadata cannot change until then. Make \
      sure that they are running, and the change completes automatically";
 /// The interval between checks for an unfinished change.
-const LOOK: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Completes unfinished changes while this node is the active controller.
 pub(super) async fn finish_changes<Rt: AsyncRuntime>(
@@ -32,7 +32,7 @@ pub(super) async fn finish_changes<Rt: AsyncRuntime>(
     changing: Changing,
 ) -> Result<(), String> {
     loop {
-        Rt::sleep(until_tick(LOOK)).await;
+        Rt::sleep(until_tick(POLL_INTERVAL)).await;
         if !leadership.borrow().active || intended(&raft).1 {
             continue;
         }

@@ -17,7 +17,7 @@
 //!
 //! [`Leadership::active`](super::Leadership::active) is true while holding. Only then does the
 //! controller serve requests, and only a majority's response restores it.
-//! [`Leadership::in_office`](super::Leadership::in_office) is true while holding or waiting, and
+//! [`Leadership::is_controller`](super::Leadership::in_office) is true while holding or waiting, and
 //! preserves the controller's soft state. That affects only when a broker is declared dead, and the
 //! waiting time does not count as a broker's silence. The node logs once when it resigns, and once
 //! when it regains the lease or stops leading.
@@ -147,7 +147,7 @@ impl Lease {
         loop {
             Rt::sleep(until_tick(if follows { self.follower_check } else { self.interval })).await;
             let now = Rt::Instant::now();
-            let answered = {
+            let acknowledged = {
                 let metrics = metrics.borrow_watched();
                 let since = leads.filter(|(term, _)| *term == metrics.current_term).map_or(now, |(_, since)| since);
                 leads = (metrics.state == ServerState::Leader).then_some((metrics.current_term, since));
@@ -155,16 +155,16 @@ impl Lease {
             };
             let followed = follows;
             let heard = peers.backoff.lock().heard();
-            follows = answered.is_none() && heard.is_some_and(|(_, at)| at.elapsed() < self.follower_check);
+            follows = acknowledged.is_none() && heard.is_some_and(|(_, at)| at.elapsed() < self.follower_check);
             // A leader needs the timer too: it campaigns if its leadership transfer fails.
             let elects = !follows && !followed && may_stand.load(Ordering::Relaxed);
             // Each switch wakes openraft.
             if raft.runtime_config().is_elect_enabled() != elects {
                 raft.runtime_config().elect(elects);
             }
-            let Some(answered) = answered else { continue };
+            let Some(acknowledged) = acknowledged else { continue };
             // Raft has stopped, and its metrics report why.
-            if self.speaks(now - answered) && raft.trigger().heartbeat().await.is_err() {
+            if self.speaks(now - acknowledged) && raft.trigger().heartbeat().await.is_err() {
                 return Ok(());
             }
         }

@@ -115,13 +115,13 @@ impl Peers {
 }
 
 /// Requests a node's formation state and the voters that it knows.
-pub(crate) async fn ask_one<Rt: AsyncRuntime>(
+pub(crate) async fn fetch_report<Rt: AsyncRuntime>(
     peers: &Peers,
     node_id: NodeId,
     node: &QuorumNode,
 ) -> Option<(Report, Vec<(QuorumNodeId, QuorumNode)>)> {
     let target = QuorumNodeId { node_id, directory_id: DirectoryId::NONE };
-    match peers.call::<Rt>(target, node, &Request::Ask, peers.timeouts.append).await {
+    match peers.call::<Rt>(target, node, &Request::Describe, peers.timeouts.append).await {
         Ok(Reply::Report(report, voters)) if report.id.node_id == node_id => Some((report, voters)),
         Ok(_) => None,
         Err(error) => {
@@ -266,7 +266,7 @@ impl<Rt: AsyncRuntime> PeerClient<Rt> {
         }
     }
 
-    async fn ask_for_vote(
+    async fn request_vote(
         &self,
         rpc: VoteRequest<TypeConfig<Rt>>,
         pre: bool,
@@ -364,7 +364,7 @@ impl<Rt: AsyncRuntime> RaftNetworkV2<TypeConfig<Rt>> for PeerClient<Rt> {
         rpc: VoteRequest<TypeConfig<Rt>>,
         _option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig<Rt>>, RPCError<TypeConfig<Rt>>> {
-        self.ask_for_vote(rpc, false).await
+        self.request_vote(rpc, false).await
     }
 
     async fn pre_vote(
@@ -375,7 +375,7 @@ impl<Rt: AsyncRuntime> RaftNetworkV2<TypeConfig<Rt>> for PeerClient<Rt> {
         if self.peers.backoff.lock().holds_back(Instant::now()) {
             return Err(RPCError::Unreachable(Unreachable::new(&BackedOff)));
         }
-        self.ask_for_vote(rpc, true).await
+        self.request_vote(rpc, true).await
     }
 
     async fn full_snapshot(

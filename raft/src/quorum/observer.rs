@@ -8,7 +8,7 @@
 //! It fetches from the voters in its image and from the configured ones. If those no longer vote,
 //! they report the current voters. It moves to the next voter if one fails to respond, belongs to
 //! another cluster or is behind. A voter that is cut off from the quorum responds without making
-//! progress; the caller detects that and calls [`MetadataObserver::ask_another`]. An entry that
+//! progress; the caller detects that and calls [`MetadataObserver::switch_voter`]. An entry that
 //! cannot be applied stops the observer permanently.
 //!
 //! Each fetch carries the stamp of the observer's image, and a voter whose history lacks it sends
@@ -26,7 +26,7 @@ use super::divergence::{Divergence, Fork, Source};
 use super::feature_poll::poll_voters;
 use super::formation::{Report, Standing};
 use super::lineage::continues;
-use super::network::{CallError, Peers, RpcTimeouts, ask_one};
+use super::network::{CallError, Peers, RpcTimeouts, fetch_report};
 use super::snapshot_store::{SnapshotStore, VerifiedSnapshot};
 use super::stall::{ReplicationStall, Transfer};
 use super::state_machine::{Snapshots, offset_of};
@@ -220,7 +220,7 @@ impl<Rt: AsyncRuntime> MetadataObserver<Rt> {
 
     /// Requests the identity and formation state of the node at this address.
     pub async fn identify(&self, node_id: NodeId, node: &QuorumNode) -> Option<Report> {
-        ask_one::<Rt>(&self.peers, node_id, node).await.map(|(report, _)| report)
+        fetch_report::<Rt>(&self.peers, node_id, node).await.map(|(report, _)| report)
     }
 
     /// Polls the voters for the feature levels that they support; takes at most a second.
@@ -229,7 +229,7 @@ impl<Rt: AsyncRuntime> MetadataObserver<Rt> {
     }
 
     /// Switches to another voter. Call when the log is known to extend beyond what this one serves.
-    pub fn ask_another(&self) {
+    pub fn switch_voter(&self) {
         self.another.store(true, Ordering::Relaxed);
     }
 
@@ -273,13 +273,14 @@ impl<Rt: AsyncRuntime> Drop for MetadataObserver<Rt> {
 
 impl Task {
     async fn run<Rt: AsyncRuntime>(mut self) {
-        let mut asked = 0usize;
+        let mut position = 0usize;
         let mut failed = 0usize;
         loop {
             let voters = self.voters();
             // If only the log's tail has forked, the stamp would not keep the other history out.
             let is_paused = self.divergence.suspected() == Some(Source::Log);
-            let Some((node_id, node)) = voters.get(asked % voters.len().max(1)).filter(|_| !is_paused).cloned() else {
+            let Some((node_id, node)) = voters.get(position % voters.len().max(1)).filter(|_| !is_paused).cloned()
+            else {
                 Rt::sleep(self.retry).await;
                 continue;
             };
@@ -290,7 +291,7 @@ impl Task {
                     self.peers.stalls.lock().fetches.succeeded();
                     self.divergence.clear();
                     failed = 0;
-                    asked += usize::from(stands_still);
+                    position += usize::from(stands_still);
                 }
                 Err(Attempt::Fatal(why)) => {
                     tracing::error!(%why, "cannot apply the metadata log; stopping this observer");
@@ -304,7 +305,7 @@ impl Task {
                         let transfer = Transfer::Fetch(offset_of(self.next()));
                         self.peers.stalls.lock().fetches.failed(node_id, transfer, &error, Instant::now());
                     }
-                    (asked, failed) = (asked + 1, failed + 1);
+                    (position, failed) = (position + 1, failed + 1);
                     if failed >= voters.len() {
                         failed = 0;
                         Rt::sleep(self.retry).await;
@@ -349,11 +350,11 @@ impl Task {
             Some(stamp) => Request::FetchAfter { stamp, from, wait_ms },
             None => Request::Fetch { from, wait_ms },
         };
-        let answer = self.peers.call::<Rt>(target, node, &request, self.peers.timeouts.append).await;
-        if let Err(CallError::Refused(Refused::NotRunning(_))) = answer {
+        let response = self.peers.call::<Rt>(target, node, &request, self.peers.timeouts.append).await;
+        if let Err(CallError::Refused(Refused::NotRunning(_))) = response {
             self.learn::<Rt>(node_id, node).await?;
         }
-        match answer? {
+        match response? {
             Reply::Fetched { end, .. } if end < from => Err(Attempt::Behind),
             Reply::Fetched { entries, end } if entries.is_empty() => self.apply(from, entries, end),
             Reply::Fetched { entries, end } => blocking(|| self.apply(from, entries, end)),
@@ -399,7 +400,7 @@ impl Task {
 
     /// Learns the cluster id and the current voters from a node.
     async fn learn<Rt: AsyncRuntime>(&mut self, node_id: NodeId, node: &QuorumNode) -> Result<(), Attempt> {
-        let (report, voters) = ask_one::<Rt>(&self.peers, node_id, node).await.ok_or(Attempt::NoCluster)?;
+        let (report, voters) = fetch_report::<Rt>(&self.peers, node_id, node).await.ok_or(Attempt::NoCluster)?;
         let mine = *self.peers.cluster_id.read();
         match report.standing {
             Standing::Formed(theirs) | Standing::Joined(theirs) if mine == ClusterId::NONE || mine == theirs => {

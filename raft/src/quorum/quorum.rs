@@ -335,7 +335,7 @@ impl<Rt: AsyncRuntime> MetadataQuorum<Rt> {
         let offset = |index: Option<u64>| MetadataOffset(index.and_then(|i| i64::try_from(i).ok()).unwrap_or(-1));
         let cluster_id = *service.peers.cluster_id.read();
         let replicated = metrics.replication.into_iter().flatten();
-        let (answered, now) = (metrics.heartbeat.into_iter().flatten(), Rt::Instant::now());
+        let (acknowledged, now) = (metrics.heartbeat.into_iter().flatten(), Rt::Instant::now());
         QuorumStatus {
             me: service.peers.me,
             cluster_id: (cluster_id != ClusterId::NONE).then_some(cluster_id),
@@ -346,7 +346,7 @@ impl<Rt: AsyncRuntime> MetadataQuorum<Rt> {
             applied: service.applied(),
             snapshot: offset(metrics.snapshot.map(|id| id.index)),
             replicated: replicated.map(|(id, matched)| (id, offset(matched.map(|id| id.index)))).collect(),
-            answered: answered.filter_map(|(id, sent)| Some((id, now - sent?.into_inner()))).collect(),
+            acknowledged: acknowledged.filter_map(|(id, sent)| Some((id, now - sent?.into_inner()))).collect(),
             observers: service.observers(),
             queued_for_controller: QUEUE - run.submissions.capacity(),
             queued_for_disk: service.log.storage().queued(),
@@ -484,7 +484,7 @@ impl<Rt: AsyncRuntime> MetadataQuorum<Rt> {
     }
 
     /// Makes the standby observer switch voters, because the log is known to extend further.
-    pub fn ask_another(&self) {
+    pub fn switch_voter(&self) {
         self.run().another.store(true, Ordering::Relaxed);
     }
 

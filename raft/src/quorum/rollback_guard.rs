@@ -228,7 +228,7 @@ impl<Rt: AsyncRuntime> RollbackGuard<Rt> {
     /// Whether this voter is the active controller, or follows a leader.
     fn has_leader(&self) -> bool {
         let heard = self.peers.backoff.lock().heard();
-        heard.is_some_and(|(_, at)| at.elapsed() < SILENT) || self.leadership.borrow().in_office
+        heard.is_some_and(|(_, at)| at.elapsed() < SILENT) || self.leadership.borrow().is_controller
     }
 
     /// Whether this voter may request votes in `term`, with a log that ends at `last`.

@@ -5,7 +5,7 @@
 //! run are listed in `quorum`, whose handle outlives it.
 
 use super::config::QuorumConfig;
-use super::controller_task::{ControllerTask, Office, QUEUE, Submission};
+use super::controller_task::{ControllerState, ControllerTask, QUEUE, Submission};
 use super::disk_failure::DiskFailure;
 use super::election_backoff::ElectionBackoff;
 use super::error::{LeaderHint, QuorumError};
@@ -162,7 +162,7 @@ impl<Rt: AsyncRuntime> Run<Rt> {
             applied: image.clone(),
             another: another.clone(),
             divergence: guard.divergence.clone(),
-            is_told: is_told(peers.clone(), raft.clone(), log.storage().clone()),
+            receives_updates: receives_updates(peers.clone(), raft.clone(), log.storage().clone()),
             log_end: log_end(&raft),
             may_stand: may_stand.clone(),
         };
@@ -180,7 +180,7 @@ impl<Rt: AsyncRuntime> Run<Rt> {
             wall_clock: config.wall_clock,
             stop: stop.clone(),
             began: openraft::async_runtime::Instant::now(),
-            office: Office::Lost,
+            state: ControllerState::Lost,
         };
         let handed_over = watch::Sender::new(None);
         let watching = watch_leadership(raft.clone(), lease, handed_over.subscribe(), leadership.clone());
@@ -233,7 +233,7 @@ async fn other_voters<Rt: AsyncRuntime>(
 
 /// Whether this node's log receives updates: it leads or has heard a leader recently, and its disk
 /// is not hung.
-fn is_told<Rt: AsyncRuntime>(
+fn receives_updates<Rt: AsyncRuntime>(
     peers: Arc<Peers>,
     raft: Raft<Rt>,
     storage: StorageThread,
@@ -320,7 +320,7 @@ async fn supervise(
 /// Keeps only the first failure.
 fn fail(leadership: &watch::Sender<Leadership>, why: &str) {
     leadership.send_modify(|leadership| {
-        (leadership.active, leadership.in_office) = (false, false);
+        (leadership.active, leadership.is_controller) = (false, false);
         leadership.failure.get_or_insert_with(|| why.to_owned());
     });
 }
@@ -365,14 +365,14 @@ async fn watch_leadership<Rt: AsyncRuntime>(
         };
         let at = Rt::Instant::now();
         let ends = match held {
-            Held::Since(answered) => [lease.length, lease.patience()].map(|length| answered + length),
+            Held::Since(acknowledged) => [lease.length, lease.patience()].map(|length| acknowledged + length),
             Held::Not | Held::Always => [at; 2],
         };
         let is_given_away = *handed_over.borrow_and_update() == Some(now.term);
         let entitled = now.active && held != Held::Not && !is_given_away;
-        [now.active, now.in_office] = ends.map(|end| entitled && (held == Held::Always || at < end));
+        [now.active, now.is_controller] = ends.map(|end| entitled && (held == Held::Always || at < end));
         let before = leadership.borrow().clone();
-        if before.active && !now.active && now.in_office {
+        if before.active && !now.active && now.is_controller {
             tracing::debug!(term = now.term, "the quorum leader's lease expired; pausing the controller");
         }
         match waiting {
@@ -381,7 +381,7 @@ async fn watch_leadership<Rt: AsyncRuntime>(
                 tracing::info!(term, ?waited, again, "the quorum leader stopped waiting for a majority");
                 waiting = None;
             }
-            None if entitled && !now.in_office && before.in_office && before.term == now.term => {
+            None if entitled && !now.is_controller && before.is_controller && before.term == now.term => {
                 let within = lease.patience();
                 tracing::warn!(
                     term = now.term,
@@ -401,7 +401,7 @@ async fn watch_leadership<Rt: AsyncRuntime>(
             if old.failure.is_some() {
                 // One of our tasks has failed, which openraft does not know.
                 now.failure.clone_from(&old.failure);
-                (now.active, now.in_office) = (false, false);
+                (now.active, now.is_controller) = (false, false);
             }
             let changed = *old != now;
             if changed {
@@ -435,7 +435,7 @@ fn leadership_of<Rt: AsyncRuntime>(metrics: &RaftMetrics<TypeConfig<Rt>>) -> Lea
         term: metrics.current_term,
         leader: metrics.current_leader.map(hint),
         active,
-        in_office: active,
+        is_controller: active,
         voters: metrics.membership_config.voter_ids().map(hint).collect(),
         failure,
     }

@@ -92,7 +92,7 @@ impl<Rt: AsyncRuntime> Service<Rt> {
     }
 
     pub(crate) async fn handle(&self, bytes: Bytes) -> Bytes {
-        match self.answer(bytes).await {
+        match self.respond(bytes).await {
             Ok(reply) => reply.seal(),
             Err(refused) => {
                 tracing::debug!(%refused, "refused a quorum request");
@@ -101,7 +101,7 @@ impl<Rt: AsyncRuntime> Service<Rt> {
         }
     }
 
-    async fn answer(&self, bytes: Bytes) -> Result<Reply, Refused> {
+    async fn respond(&self, bytes: Bytes) -> Result<Reply, Refused> {
         let (envelope, mut reader) = Envelope::open(bytes).map_err(unreadable)?;
         let me = self.peers.me;
         let any_directory = envelope.target.directory_id == DirectoryId::NONE;
@@ -116,7 +116,7 @@ impl<Rt: AsyncRuntime> Service<Rt> {
         let request = Request::decode(&mut reader).map_err(unreadable)?;
         let lineage = reader.trailer().map_err(unreadable)?;
         match request {
-            Request::Ask => {
+            Request::Describe => {
                 let image = self.guard.published.borrow().clone();
                 let voters = image.cluster.voters().iter();
                 let voters = voters.map(|v| (v.id, QuorumNode { address: v.address.clone() })).collect();
@@ -124,8 +124,8 @@ impl<Rt: AsyncRuntime> Service<Rt> {
             }
             Request::Features => Ok(Reply::Features(supported_features().into_iter().collect())),
             Request::Propose(set) if !any_directory => {
-                let answer = self.formation.propose(set).await;
-                answer.map(Reply::Proposal).ok_or_else(|| Refused::NotRunning("it is shutting down".into()))
+                let response = self.formation.propose(set).await;
+                response.map(Reply::Proposal).ok_or_else(|| Refused::NotRunning("it is shutting down".into()))
             }
             Request::Fetch { from, wait_ms } => {
                 self.check_cluster(&envelope)?;
@@ -211,7 +211,7 @@ impl<Rt: AsyncRuntime> Service<Rt> {
                 check_vote(&vote, true)?;
                 self.receive_snapshot(envelope, vote, (session, offset, total), part).await
             }
-            Request::Ask
+            Request::Describe
             | Request::Features
             | Request::Propose(_)
             | Request::Poll(..)

@@ -55,7 +55,7 @@ use tokio_util::sync::CancellationToken;
 /// this long may have been removed, or be cut off from the leader only.
 pub(crate) const SILENT: Duration = Duration::from_secs(1);
 /// The poll interval while forming or observing.
-const LOOK: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The poll interval while this node's own log is up to date.
 const HEALTHY_POLL: Duration = Duration::from_millis(100);
 
@@ -72,7 +72,7 @@ pub(crate) struct Standby {
     pub(crate) another: Arc<AtomicBool>,
     pub(crate) divergence: Arc<Divergence>,
     /// Whether this node's log receives updates.
-    pub(crate) is_told: Box<dyn Fn() -> bool + Send + Sync>,
+    pub(crate) receives_updates: Box<dyn Fn() -> bool + Send + Sync>,
     /// The last entry of its own log, committed or not.
     pub(crate) log_end: Box<dyn Fn() -> MetadataOffset + Send + Sync>,
     /// Whether this node may campaign, after an election timeout (`lease`) or early.
@@ -105,8 +105,8 @@ impl Standby {
                 let why = failed.ok().and_then(|s| s.failure.clone());
                 why.unwrap_or_else(|| "the observer's task has ended".to_owned())
             };
-            let told = Box::pin(self.until_told(&observer));
-            let outcome = match Rt::select3(Box::pin(stop.cancelled()), Box::pin(failed), told).await {
+            let updated = Box::pin(self.until_updated(&observer));
+            let outcome = match Rt::select3(Box::pin(stop.cancelled()), Box::pin(failed), updated).await {
                 Select3::First(()) => Some(Ok(())),
                 Select3::Second(why) => Some(Err(why)),
                 Select3::Third(()) => None,
@@ -124,22 +124,22 @@ impl Standby {
         loop {
             match self.formation.standing() {
                 Standing::Joined(cluster_id) => return cluster_id,
-                Standing::Formed(cluster_id) if !(self.is_told)() => return cluster_id,
+                Standing::Formed(cluster_id) if !(self.receives_updates)() => return cluster_id,
                 Standing::Formed(_) => Rt::sleep(until_tick(HEALTHY_POLL)).await,
-                Standing::Empty | Standing::Prepared(_) => Rt::sleep(LOOK).await,
+                Standing::Empty | Standing::Prepared(_) => Rt::sleep(POLL_INTERVAL).await,
             }
         }
     }
 
     /// Waits until this node is a voter and its log has caught up with the observer.
-    async fn until_told<Rt: AsyncRuntime>(&self, observer: &MetadataObserver<Rt>) {
+    async fn until_updated<Rt: AsyncRuntime>(&self, observer: &MetadataObserver<Rt>) {
         let me = self.observer.me;
         // The end of the log, as the first successful fetch reported it.
         let mut end = None;
         loop {
-            Rt::sleep(LOOK).await;
+            Rt::sleep(POLL_INTERVAL).await;
             if self.another.swap(false, Ordering::Relaxed) {
-                observer.ask_another();
+                observer.switch_voter();
             }
             let status = observer.status().borrow().clone();
             end = end.or((status.end.0 > 0).then_some(status.end.0));
@@ -152,11 +152,11 @@ impl Standby {
                     tracing::info!("this node is no longer a voter of the metadata quorum; continuing as an observer");
                     self.formation.settle(false).await;
                 }
-                Standing::Formed(_) if (self.is_told)() && applied.offset >= observer.image().offset => return,
+                Standing::Formed(_) if (self.receives_updates)() && applied.offset >= observer.image().offset => return,
                 Standing::Joined(_)
                     if votes(&published, me)
                         && votes(&applied, me)
-                        && ((self.is_told)() || end.is_some_and(|end| applied.offset.0 + 1 >= end)) =>
+                        && ((self.receives_updates)() || end.is_some_and(|end| applied.offset.0 + 1 >= end)) =>
                 {
                     tracing::info!("this node has caught up and is a voter of the metadata quorum");
                     self.formation.settle(true).await;
@@ -219,7 +219,7 @@ mod tests {
         let snapshots = Arc::new(MemorySnapshots::default());
         let publication = Publication::new(Vec::new());
         let formation = FormationHandle::idle(formation);
-        let (is_told, log_end) = (Box::new(|| true), Box::new(|| MetadataOffset(0)));
+        let (receives_updates, log_end) = (Box::new(|| true), Box::new(|| MetadataOffset(0)));
         let another = Arc::default();
         let standby = Standby {
             formation,
@@ -230,7 +230,7 @@ mod tests {
             applied,
             another,
             divergence: Arc::default(),
-            is_told,
+            receives_updates,
             log_end,
             may_stand: Arc::default(),
         };

@@ -18,7 +18,7 @@ pub struct Leadership {
     pub active: bool,
     /// Whether this node is the active controller, or its lease has lapsed so recently that it
     /// resumes with its soft state as soon as a majority responds.
-    pub in_office: bool,
+    pub is_controller: bool,
     /// The voters.
     pub voters: Vec<LeaderHint>,
     /// Why Raft has stopped here, if it has.
@@ -47,7 +47,7 @@ pub struct QuorumStatus {
     /// On the leader: how far each voter's log is known to agree with its own; −1 when unknown.
     pub replicated: BTreeMap<QuorumNodeId, MetadataOffset>,
     /// On the leader: the age of the last message that each voter acknowledged.
-    pub answered: BTreeMap<QuorumNodeId, Duration>,
+    pub acknowledged: BTreeMap<QuorumNodeId, Duration>,
     /// Each observer's latest fetch offset at this node.
     pub observers: BTreeMap<NodeId, MetadataOffset>,
     /// Requests that wait for the controller on this node.

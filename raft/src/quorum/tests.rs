@@ -606,7 +606,7 @@ fn a_wiped_voter_is_nobody_until_it_is_taken_in_by_its_new_name() {
         // It refuses requests for its old directory id.
         let cluster_id = cluster.voter(1).status().cluster_id.expect("formed");
         let envelope = Envelope { cluster_id, target: old, sender: cluster.id(1) };
-        let reply = cluster.voter(3).handle(envelope.seal(&Request::Ask, None)).await;
+        let reply = cluster.voter(3).handle(envelope.seal(&Request::Describe, None)).await;
         assert_eq!(Reply::open(reply), Ok(Reply::Refused(Refused::Identity(new))));
 
         // And does not count: with one more voter down there is no quorum.
@@ -1067,7 +1067,7 @@ fn an_observer_leaves_an_isolated_voter() {
         }
         Rt::sleep(Duration::from_secs(10)).await;
         assert_eq!(value_of(&observer.image()), Some(1), "it cannot know");
-        observer.ask_another();
+        observer.switch_voter();
         cluster.until("it follows another one", || (value_of(&observer.image()) == Some(2)).then_some(())).await;
         observer.stop().await;
     });
@@ -1103,7 +1103,7 @@ fn a_leader_stays_inactive_after_a_leadership_transfer() {
         for _ in 0..100 {
             Rt::sleep(Duration::from_millis(2)).await;
             let leadership = voter.leadership().borrow().clone();
-            assert!(!leadership.active && !leadership.in_office, "{leadership:?}");
+            assert!(!leadership.active && !leadership.is_controller, "{leadership:?}");
         }
         assert!(!asked.await.expect("no panic"));
         cluster.mend();
@@ -1478,7 +1478,7 @@ fn a_controller_with_a_lapsing_lease_still_detects_a_dead_broker() {
             let mut was_active = true;
             for _ in 0..4000 {
                 let leadership = voter.leadership().borrow().clone();
-                assert!(leadership.in_office && leadership.term == term, "{one_way:?}: {leadership:?}");
+                assert!(leadership.is_controller && leadership.term == term, "{one_way:?}: {leadership:?}");
                 assert!(!fenced(lives) && !fenced(dies), "both send heartbeats");
                 lapses += u32::from(was_active && !leadership.active);
                 was_active = leadership.active;

@@ -28,7 +28,7 @@ use super::feature_poll::{poll_node, poll_voters};
 use super::formation::{Report, Standing};
 use super::joint_consensus::{UNCONFIRMED, change_failed, finish, intended};
 use super::membership::{votes, without_vote};
-use super::network::ask_one;
+use super::network::fetch_report;
 use super::quorum::{CATCH_UP, MetadataQuorum, OUT_OF_SIGHT};
 use super::raft_handle::Raft;
 use super::types::QuorumNode;
@@ -62,7 +62,7 @@ impl fmt::Display for NoVote {
 impl<Rt: AsyncRuntime> MetadataQuorum<Rt> {
     /// Requests the identity and formation state of the node at this address.
     pub async fn identify(&self, node_id: NodeId, node: &QuorumNode) -> Option<Report> {
-        ask_one::<Rt>(&self.run().service.peers, node_id, node).await.map(|(report, _)| report)
+        fetch_report::<Rt>(&self.run().service.peers, node_id, node).await.map(|(report, _)| report)
     }
 
     /// Polls the voters for the feature levels that they support; takes at most a second.
@@ -170,10 +170,10 @@ impl<Rt: AsyncRuntime> MetadataQuorum<Rt> {
     /// Removes a voter; [`DirectoryId::NONE`] matches any directory. Works only on the active
     /// controller. Returns whether the node was a member. To remove itself, the controller
     /// transfers leadership and returns `NotController`.
-    pub async fn remove_voter(&self, asked: QuorumNodeId) -> Result<bool, QuorumError> {
+    pub async fn remove_voter(&self, requested: QuorumNodeId) -> Result<bool, QuorumError> {
         let raft = self.raft_of_active()?;
         let is_meant = |id: &QuorumNodeId| {
-            id.node_id == asked.node_id && (asked.directory_id == DirectoryId::NONE || *id == asked)
+            id.node_id == requested.node_id && (requested.directory_id == DirectoryId::NONE || *id == requested)
         };
         if !raft.metrics().borrow_watched().membership_config.nodes().any(|(id, _)| is_meant(id)) {
             return Ok(false);
@@ -182,7 +182,7 @@ impl<Rt: AsyncRuntime> MetadataQuorum<Rt> {
         let (mut voters, _) = intended(&raft);
         voters.retain(|id| !is_meant(id));
         if voters.is_empty() {
-            return Err(QuorumError::Voters(format!("node {} is the last voter", asked.node_id)));
+            return Err(QuorumError::Voters(format!("node {} is the last voter", requested.node_id)));
         }
         self.check_majority(&raft, &voters, None)?;
         if is_meant(&self.run().service.peers.me) {
@@ -251,13 +251,13 @@ impl<Rt: AsyncRuntime> MetadataQuorum<Rt> {
         let me = self.run().service.peers.me;
         let metrics = raft.metrics().borrow_watched().clone();
         let now = Rt::Instant::now();
-        let answered = |id: &QuorumNodeId| {
-            let sent = metrics.heartbeat.as_ref().and_then(|answers| *answers.get(id)?);
+        let has_responded = |id: &QuorumNodeId| {
+            let sent = metrics.heartbeat.as_ref().and_then(|acknowledged| *acknowledged.get(id)?);
             sent.is_some_and(|sent| now - sent.into_inner() < OUT_OF_SIGHT)
         };
         let silent: Vec<String> = voters
             .iter()
-            .filter(|id| **id != me && Some(**id) != new && !answered(id))
+            .filter(|id| **id != me && Some(**id) != new && !has_responded(id))
             .map(|id| id.node_id.to_string())
             .collect();
         if silent.len() * 2 < voters.len() {

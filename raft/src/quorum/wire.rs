@@ -47,7 +47,7 @@ pub(crate) enum Request {
     /// The leader transfers leadership to `to`.
     Transfer { from: VoteValue, to: QuorumNodeId, last: Option<LogIndexId> },
     /// Requests the node's formation state.
-    Ask,
+    Describe,
     /// Proposes the initial voters.
     Propose(FirstVoters),
     /// An observer fetches committed entries, starting at `from` and waiting up to `wait_ms`.
@@ -210,7 +210,7 @@ impl Encode for Request {
                 to.encode(out);
                 last.encode(out);
             }
-            Request::Ask => out.put_u8(5),
+            Request::Describe => out.put_u8(5),
             Request::Propose(set) => {
                 out.put_u8(6);
                 set.encode(out);
@@ -266,7 +266,7 @@ impl Encode for Request {
                 to: QuorumNodeId::decode(reader)?,
                 last: Option::decode(reader)?,
             },
-            5 => Request::Ask,
+            5 => Request::Describe,
             6 => Request::Propose(FirstVoters::decode(reader)?),
             7 => Request::Fetch { from: reader.u64("index")?, wait_ms: reader.u64("wait")? },
             8 => Request::FetchSnapshot { last: Option::decode(reader)?, offset: reader.u64("offset")? },
@@ -502,7 +502,7 @@ mod tests {
     fn a_request_of_another_version_is_not_read() {
         let envelope =
             Envelope { cluster_id: ClusterId::NONE, target: QuorumNodeId::default(), sender: QuorumNodeId::default() };
-        let mut bytes = envelope.seal(&Request::Ask, None).to_vec();
+        let mut bytes = envelope.seal(&Request::Describe, None).to_vec();
         assert!(Envelope::open(bytes.clone().into()).is_ok());
         bytes[0] = VERSION + 1;
         assert!(matches!(Envelope::open(bytes.into()), Err(DecodeError::TooNew { .. })));

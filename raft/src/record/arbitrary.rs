@@ -180,7 +180,7 @@ fn cause() -> impl Strategy<Value = Cause> {
         Just(Cause::FenceRequested),
         Just(Cause::ShutdownRequested),
         Just(Cause::ShutdownCompleted),
-        prop::sample::select(Conviction::ALL.to_vec()).prop_map(Cause::Convicted),
+        prop::sample::select(FenceReason::ALL.to_vec()).prop_map(Cause::DeclaredDead),
         Just(Cause::SessionExpired),
         Just(Cause::UnregistrationRequested),
         (node(), any::<bool>()).prop_map(|(broker, reopened)| Cause::DirectoriesReported { broker, reopened }),

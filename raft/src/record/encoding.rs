@@ -418,7 +418,7 @@ fn decode_config(input: &mut Decoder<'_>) -> Result<MetadataRecord, RecordError>
 mod tests {
     use super::*;
     use crate::record::arbitrary::any_record;
-    use crate::record::{Cause, Conviction};
+    use crate::record::{Cause, FenceReason};
     use proptest::prelude::*;
 
     proptest! {
@@ -505,7 +505,7 @@ mod tests {
         // Bytes that a released build may have in its log.
         let record = MetadataRecord::FenceBroker { id: NodeId(3), epoch: BrokerEpoch(300) };
         assert_eq!(&encode_records(&[record])[..], &[1, 1, 5, 3, 0, 6, 0xd8, 0x04]);
-        let cause = Cause::Convicted(Conviction::SilentAndPingsUnanswered);
+        let cause = Cause::DeclaredDead(FenceReason::SilentAndPingsUnanswered);
         let provenance = Provenance { controller: NodeId(1), term: 7, unix_ms: -1, cause };
         let record = MetadataRecord::Provenance(provenance);
         assert_eq!(&encode_records(&[record])[..], &[1, 1, 7, 20, 0, 2, 7, 1, 7, 3]);

@@ -52,7 +52,7 @@ pub use move_reason::MoveReason;
 pub use observation::{Finding, Observation};
 pub use partition::{DirectoryList, LeaderRecoveryState, PartitionChange, PartitionRegistration, ReplicaList};
 pub(crate) use partition::{decode_nodes, encode_nodes};
-pub use provenance::{Cause, Conviction, DiskReport, Provenance};
+pub use provenance::{Cause, DiskReport, FenceReason, Provenance};
 pub use security::{
     AccessControlEntry, AclOperation, AclPermission, PatternType, QuotaEntity, ResourceType, ScramMechanism,
     UserScramCredential,

@@ -57,7 +57,7 @@ pub enum Cause {
     /// All active brokers know that the broker leads nothing, so it may exit.
     ShutdownCompleted,
     /// The failure watcher found the broker dead.
-    Convicted(Conviction),
+    DeclaredDead(FenceReason),
     /// No heartbeat within the session timeout.
     SessionExpired,
     /// An operator unregistered the broker.
@@ -135,7 +135,7 @@ pub enum Cause {
 /// The evidence on which the failure watcher declared a broker dead.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[repr(u8)]
-pub enum Conviction {
+pub enum FenceReason {
     /// Its connections ended without an orderly close, and its host refuses new ones.
     ConnectionClosedAndRefused = 1,
     /// It sends no heartbeats, and its host refuses connections.
@@ -146,7 +146,7 @@ pub enum Conviction {
     OtherIncarnationAnswered = 4,
 }
 
-impl Conviction {
+impl FenceReason {
     /// Every variant.
     pub const ALL: [Self; 4] = [
         Self::ConnectionClosedAndRefused,
@@ -156,7 +156,7 @@ impl Conviction {
     ];
 
     fn from_id(id: u8) -> Option<Self> {
-        Self::ALL.into_iter().find(|conviction| *conviction as u8 == id)
+        Self::ALL.into_iter().find(|reason| *reason as u8 == id)
     }
 
     /// For metrics.
@@ -170,7 +170,7 @@ impl Conviction {
     }
 }
 
-impl fmt::Display for Conviction {
+impl fmt::Display for FenceReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::ConnectionClosedAndRefused => "its connection closed and its port refuses connections",
@@ -224,7 +224,7 @@ impl fmt::Display for Cause {
             Self::FenceRequested => "it requested fencing",
             Self::ShutdownRequested => "it began a controlled shutdown",
             Self::ShutdownCompleted => "it completed a controlled shutdown",
-            Self::Convicted(conviction) => return conviction.fmt(f),
+            Self::DeclaredDead(reason) => return reason.fmt(f),
             Self::SessionExpired => "its session expired without a heartbeat",
             Self::UnregistrationRequested => "an operator unregistered it",
             Self::DirectoriesReported { broker, reopened: true } => {
@@ -286,9 +286,9 @@ impl Cause {
             Self::FenceRequested => out.u8(4),
             Self::ShutdownRequested => out.u8(5),
             Self::ShutdownCompleted => out.u8(6),
-            Self::Convicted(conviction) => {
+            Self::DeclaredDead(reason) => {
                 out.u8(7);
-                out.u8(conviction as u8);
+                out.u8(reason as u8);
             }
             Self::SessionExpired => out.u8(8),
             Self::UnregistrationRequested => out.u8(9),
@@ -340,7 +340,7 @@ impl Cause {
             4 => Self::FenceRequested,
             5 => Self::ShutdownRequested,
             6 => Self::ShutdownCompleted,
-            7 => Self::Convicted(input.known("conviction", Conviction::from_id)?),
+            7 => Self::DeclaredDead(input.known("conviction", FenceReason::from_id)?),
             8 => Self::SessionExpired,
             9 => Self::UnregistrationRequested,
             10 => Self::DirectoriesReported { broker: NodeId(input.i32()?), reopened: input.bool()? },

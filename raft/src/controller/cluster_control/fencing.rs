@@ -3,12 +3,12 @@
 use super::{ClusterControl, Session};
 use crate::control_runtime::blocking;
 use crate::controller::{
-    Answer, Batch, BrokerHeartbeatRequest, BrokerHeartbeatResponse, ControllerError, ControllerResponse,
+    Batch, BrokerHeartbeatRequest, BrokerHeartbeatResponse, ControllerError, ControllerResponse, ControllerResult,
 };
 use crate::ids::{BrokerEpoch, NodeId};
 use crate::image::{BrokerRegistration, MetadataImage};
 use crate::planted::planted;
-use crate::record::{Cause, Conviction, MetadataRecord};
+use crate::record::{Cause, FenceReason, MetadataRecord};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,7 +17,12 @@ use std::time::Duration;
 const EXPIRED_REPLICAS_MAX: usize = 20_000;
 
 impl ClusterControl {
-    pub fn heartbeat(&mut self, batch: &mut Batch, request: &BrokerHeartbeatRequest, now: Duration) -> Answer {
+    pub fn heartbeat(
+        &mut self,
+        batch: &mut Batch,
+        request: &BrokerHeartbeatRequest,
+        now: Duration,
+    ) -> ControllerResult {
         let (id, epoch) = (request.id, request.epoch);
         let broker = Self::checked(batch.image(), id, epoch)?.clone();
         let session = self.sessions.entry(id).or_insert_with(|| Session::new(epoch, now));
@@ -122,21 +127,21 @@ impl ClusterControl {
         batch: &mut Batch,
         id: NodeId,
         epoch: BrokerEpoch,
-        why: Conviction,
+        why: FenceReason,
         now: Duration,
-    ) -> Answer {
+    ) -> ControllerResult {
         // Evidence: only silence. That suffices, because a fenced broker keeps its logs, and stays
         // in the ELR while it is needed.
         let target = batch.image().cluster.broker(id).filter(|b| b.epoch() == epoch && !b.fenced);
         if target.is_none() {
             return Ok(ControllerResponse::Fenced(vec![]));
         }
-        self.fence(batch, &[(id, epoch)], Cause::Convicted(why))?;
+        self.fence(batch, &[(id, epoch)], Cause::DeclaredDead(why))?;
         self.observations.note_evidence(id, epoch, why, now);
         Ok(ControllerResponse::Fenced(vec![id]))
     }
 
-    pub fn expire_sessions(&mut self, batch: &mut Batch, now: Duration) -> Answer {
+    pub fn expire_sessions(&mut self, batch: &mut Batch, now: Duration) -> ControllerResult {
         let timeout = self.config.session_timeout;
         // A paused or starved controller has processed no heartbeats, so silence proves nothing.
         let own_lag = now.saturating_sub(self.last_expiry_check);

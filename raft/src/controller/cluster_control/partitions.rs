@@ -36,7 +36,7 @@ impl ClusterControl {
         mut builder: PartitionChangeBuilder<'_>,
     ) -> Option<BuiltChange> {
         if self.log_reports.are_required(image, partition) {
-            builder = builder.outside_isr(Winner::Nobody);
+            builder = builder.outside_isr(Winner::NoLeader);
         }
         builder.build(|replica, directory| self.suitability_in(image, directory, replica, partition.leader == replica))
     }

@@ -4,7 +4,7 @@ use super::{ClusterControl, Session, end_of_maintenance, home_directory};
 use crate::controller::cluster_defaults::check_cleanup_policy;
 use crate::controller::partition_change_builder::PartitionChangeBuilder;
 use crate::controller::{
-    Answer, Batch, ControllerError, ControllerResponse, RegisterBrokerRequest, UpdateDirectoriesRequest,
+    Batch, ControllerError, ControllerResponse, ControllerResult, RegisterBrokerRequest, UpdateDirectoriesRequest,
 };
 use crate::ids::{DirectoryId, NodeId, TopicIdPartition};
 use crate::image::config_def::CORDONED_LOG_DIRS;
@@ -24,7 +24,7 @@ const FEATURES_MAX: usize = 256;
 const NAME_BYTES_MAX: usize = 1024;
 
 impl ClusterControl {
-    pub fn register(&mut self, batch: &mut Batch, request: &RegisterBrokerRequest, now: Duration) -> Answer {
+    pub fn register(&mut self, batch: &mut Batch, request: &RegisterBrokerRequest, now: Duration) -> ControllerResult {
         let image = batch.image().clone();
         check_registration(&image, request)?;
         let mut records = check_cleanup_policy(&image, request)?;
@@ -89,7 +89,7 @@ impl ClusterControl {
         })
     }
 
-    pub fn unregister(&mut self, batch: &mut Batch, id: NodeId) -> Answer {
+    pub fn unregister(&mut self, batch: &mut Batch, id: NodeId) -> ControllerResult {
         let image = batch.image().clone();
         let broker = image.cluster.broker(id).ok_or(ControllerError::BrokerIdNotRegistered(id))?;
         if broker.epoch() >= batch.next_broker_epoch() {
@@ -110,7 +110,7 @@ impl ClusterControl {
         Ok(ControllerResponse::Done)
     }
 
-    pub fn update_directories(&mut self, batch: &mut Batch, request: &UpdateDirectoriesRequest) -> Answer {
+    pub fn update_directories(&mut self, batch: &mut Batch, request: &UpdateDirectoriesRequest) -> ControllerResult {
         let (id, epoch) = (request.id, request.epoch);
         let before = Self::checked(batch.image(), id, epoch)?.clone();
         check_directories(batch.image(), id, &request.directories)?;
@@ -135,10 +135,10 @@ impl ClusterControl {
                 Some(DirectoryState::Online) => builder,
                 // The broker epoch stays the same, so the leader could still use the replica's old
                 // fetch position for the ISR or the high watermark. A new leader epoch discards it.
-                _ => replica_after_registration(partition, id, &request.directories, home, builder).new_leader_life(),
+                _ => replica_after_registration(partition, id, &request.directories, home, builder).bump_leader_epoch(),
             };
             let reopened = request.reopened.contains(&recorded) && partition.leader == id;
-            Some(if reopened && !planted!(ReopenedLeaderKeepsEpoch) { builder.new_leader_life() } else { builder })
+            Some(if reopened && !planted!(ReopenedLeaderKeepsEpoch) { builder.bump_leader_epoch() } else { builder })
         });
         records.extend(changes);
         let after = batch.preview(&records)?;
@@ -154,7 +154,7 @@ impl ClusterControl {
 
     /// Marks the replicas with failed logs as lost, even outside the ISR and ELR.
     fn lose_replicas(&self, image: &MetadataImage, broker: NodeId, lost: &[TopicIdPartition]) -> Vec<MetadataRecord> {
-        self.change_listed(image, broker, lost, |_, builder| Some(builder.given_up(broker)))
+        self.change_listed(image, broker, lost, |_, builder| Some(builder.log_failed(broker)))
     }
 
     /// Gives lost replicas a directory again, after they have replaced or resumed their log.

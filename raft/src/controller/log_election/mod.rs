@@ -152,10 +152,10 @@ impl ClusterControl {
     ) -> Result<PartitionChangeBuilder<'p>, ControllerError> {
         let poll = Poll::of(self, image, id, partition, now);
         match (poll.winner(Election::Any), poll.expected.first()) {
-            (Winner::Nobody, Some(broker)) => {
+            (Winner::NoLeader, Some(broker)) => {
                 Err(ControllerError::NotReady(format!("broker {broker} has not reported its log yet")))
             }
-            (Winner::Nobody, None) => Err(ControllerError::EligibleLeadersNotAvailable),
+            (Winner::NoLeader, None) => Err(ControllerError::EligibleLeadersNotAvailable),
             (winner, _) => Ok(with_result(builder, id, &poll, winner)),
         }
     }

@@ -85,7 +85,7 @@ impl<'a> Poll<'a> {
     /// The members that leave the ELR.
     pub fn rolled_back(&self, winner: Winner) -> ReplicaList {
         // The member in doubt stays until the election: without it, an operator would be needed.
-        if winner == Winner::Nobody && self.comparison.partition.is_in_doubt() {
+        if winner == Winner::NoLeader && self.comparison.partition.is_in_doubt() {
             return ReplicaList::new();
         }
         self.comparison.rolled_back()
@@ -106,12 +106,12 @@ impl<'a> Poll<'a> {
             // A member in doubt may lack acknowledged records of the longer log, so it must leave.
             let is_unclean = partition.is_in_doubt() && !partition.elr.contains(&winner);
             return match () {
-                () if !has_waited => Winner::Nobody,
+                () if !has_waited => Winner::NoLeader,
                 () if is_unclean => Winner::Unclean(winner),
                 () => Winner::Elr(winner),
             };
         }
-        let Some(winner) = comparison.unclean_winner() else { return Winner::Nobody };
+        let Some(winner) = comparison.unclean_winner() else { return Winner::NoLeader };
         // A replica that is being added may have copied little, so it starts no election alone.
         let is_settled = |id| !partition.adding.contains(&id) || partition.last_known_elr.contains(&id);
         let is_enabled = election == Election::Unclean && comparison.available().any(|replica| is_settled(replica.id));
@@ -120,7 +120,7 @@ impl<'a> Poll<'a> {
         let has_waited = comparison.available().any(|r| r.waited >= self.wait(is_requested || is_failover));
         match has_waited && (is_requested || is_enabled || self.is_loss_accepted(winner)) {
             true => Winner::Unclean(winner.id),
-            false => Winner::Nobody,
+            false => Winner::NoLeader,
         }
     }
 

@@ -142,8 +142,10 @@ impl CoordinatorControl<'_, '_> {
 
     fn grow(&mut self, batch: &mut Batch, topic: &TopicImage, count: i32) -> Result<(), ControllerError> {
         let present = topic.partitions.len();
-        let Some(wanted) = usize::try_from(count).ok().filter(|wanted| *wanted > present) else { return Ok(()) };
-        check_topic(&topic.name, wanted)?;
+        let Some(requested) = usize::try_from(count).ok().filter(|requested| *requested > present) else {
+            return Ok(());
+        };
+        check_topic(&topic.name, requested)?;
         let request = NewPartitions { topic: topic.name.to_string(), count, assignments: None };
         self.topics.add_partitions(batch, CAUSE, &request, false, &mut self.budget)?;
         let records = first_histories(batch.image(), topic.id, present);

@@ -13,12 +13,12 @@ use std::num::NonZeroUsize;
 /// Too few brokers can take a new replica.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "{partition} cannot have {wanted} replicas: only {possible} broker(s) hold it already, or are running and not \
+    "{partition} cannot have {requested} replicas: only {possible} broker(s) hold it already, or are running and not \
      drained; start or add a broker"
 )]
 pub struct UnreachableFactor {
     partition: TopicPartition,
-    wanted: usize,
+    requested: usize,
     possible: usize,
 }
 
@@ -49,10 +49,10 @@ pub fn plan_replication_factor(
 }
 
 impl Partition {
-    fn raise(&mut self, wanted: usize, brokers: &Brokers<'_>) -> Result<(), UnreachableFactor> {
-        for at in self.after.len()..wanted {
+    fn raise(&mut self, requested: usize, brokers: &Brokers<'_>) -> Result<(), UnreachableFactor> {
+        for at in self.after.len()..requested {
             let Some((_, _, broker)) = brokers.best_for(&self.after, at) else {
-                return Err(UnreachableFactor { partition: self.id.clone(), wanted, possible: at });
+                return Err(UnreachableFactor { partition: self.id.clone(), requested, possible: at });
             };
             self.after.push(broker);
         }
@@ -61,8 +61,8 @@ impl Partition {
 
     /// Removes, in this order of precedence: replicas that may lack records, replicas on stopped or
     /// drained brokers, replicas that share a rack, followers, replicas on the fullest broker.
-    fn lower(&mut self, wanted: usize, state: &PartitionRegistration, brokers: &Brokers<'_>) {
-        while self.after.len() > wanted {
+    fn lower(&mut self, requested: usize, state: &PartitionRegistration, brokers: &Brokers<'_>) {
+        while self.after.len() > requested {
             let removal_rank = |&at: &usize| {
                 let id = self.after[at];
                 let may_lack_records = !state.isr.contains(&id) && !state.elr.contains(&id);

@@ -39,7 +39,7 @@ fn the_life_of_a_broker() {
     assert_eq!(kinds(&cluster), [(Cause::TopicCreationRequested, "topics_created")]);
     let (id, epoch) = (NodeId(1), cluster.epochs[&NodeId(1)]);
     cluster.fence(1);
-    let cause = Cause::Convicted(Conviction::ConnectionClosedAndRefused);
+    let cause = Cause::DeclaredDead(FenceReason::ConnectionClosedAndRefused);
     let happened = last(&cluster);
     assert_eq!(happened[0], (cause, Happening::BrokerFenced { id, epoch }));
     let (kind, moved) = transition(&happened[1].1);
@@ -227,7 +227,7 @@ fn decisions_of_one_batch_keep_their_causes() {
     let author = Author { controller: NodeId(7), term: 9, unix_ms: 1234 };
     let mut batch = Batch::new(author, cluster.image.clone());
     let (id, epoch) = (NodeId(1), cluster.epochs[&NodeId(1)]);
-    let why = Conviction::SilentAndRefused;
+    let why = FenceReason::SilentAndRefused;
     let create = |name| {
         ControllerRequest::CreateTopics(CreateTopicsRequest { topics: vec![named(name, 1, 2)], validate_only: false })
     };
@@ -237,13 +237,13 @@ fn decisions_of_one_batch_keep_their_causes() {
     assert_eq!(batch.image().events, cluster.image.events, "no decision sees events");
     cluster.commit(batch.into_records());
     let asked = Cause::TopicCreationRequested;
-    let convicted = Cause::Convicted(why);
+    let declared_dead = Cause::DeclaredDead(why);
     assert_eq!(
         kinds(&cluster),
         [
             (asked, "topics_created"),
-            (convicted, "broker_fenced"),
-            (convicted, "leader_elected"),
+            (declared_dead, "broker_fenced"),
+            (declared_dead, "leader_elected"),
             (asked, "topics_created")
         ]
     );
@@ -261,19 +261,19 @@ fn what_was_seen_goes_along_before_the_decision_and_decides_nothing() {
     let author = Author { controller: NodeId(2), term: 1, unix_ms: 0 };
     cluster.controller.observed(&[seen(Finding::SuspectedByGossip)], cluster.now);
     let mut batch = Batch::new(author, cluster.image.clone());
-    cluster.controller.tell_observations(&mut batch, cluster.now);
+    cluster.controller.add_observations(&mut batch, cluster.now);
     assert!(batch.records().is_empty(), "not alone at once");
-    let why = Conviction::SilentAndRefused;
+    let why = FenceReason::SilentAndRefused;
     let fence = ControllerRequest::FenceBroker { id, epoch, why };
     cluster.controller.handle(&mut batch, &fence, cluster.now).expect("fenced");
     let alone = batch.records().to_vec();
-    cluster.controller.tell_observations(&mut batch, cluster.now);
+    cluster.controller.add_observations(&mut batch, cluster.now);
     assert!(batch.records().ends_with(&alone), "the decision is what it is without");
     cluster.commit(batch.into_records());
-    let convicted = Cause::Convicted(why);
+    let declared_dead = Cause::DeclaredDead(why);
     assert_eq!(
         kinds(&cluster),
-        [(Cause::Observed, "suspected_by_gossip"), (convicted, "broker_fenced"), (convicted, "leader_elected")]
+        [(Cause::Observed, "suspected_by_gossip"), (declared_dead, "broker_fenced"), (declared_dead, "leader_elected")]
     );
     // A deposed controller drops the observations that it has not written.
     cluster.controller.observed(&[seen(Finding::Acquitted)], cluster.now);
@@ -282,7 +282,7 @@ fn what_was_seen_goes_along_before_the_decision_and_decides_nothing() {
     cluster.controller.activate(2, &cluster.image, cluster.now);
     cluster.now += Duration::from_secs(60);
     let mut batch = Batch::new(author, cluster.image.clone());
-    cluster.controller.tell_observations(&mut batch, cluster.now);
+    cluster.controller.add_observations(&mut batch, cluster.now);
     assert!(batch.records().is_empty());
 }
 
@@ -290,9 +290,9 @@ fn what_was_seen_goes_along_before_the_decision_and_decides_nothing() {
 #[test]
 fn a_fencing_shows_its_evidence_after_the_controller_has_dropped_its_observations() {
     for (why, finding) in [
-        (Conviction::ConnectionClosedAndRefused, Finding::ConnectionClosed),
-        (Conviction::SilentAndRefused, Finding::Silent),
-        (Conviction::SilentAndPingsUnanswered, Finding::Silent),
+        (FenceReason::ConnectionClosedAndRefused, Finding::ConnectionClosed),
+        (FenceReason::SilentAndRefused, Finding::Silent),
+        (FenceReason::SilentAndPingsUnanswered, Finding::Silent),
     ] {
         let mut cluster = Cluster::with_brokers(2);
         let (id, epoch) = (NodeId(1), cluster.epochs[&NodeId(1)]);
@@ -302,9 +302,9 @@ fn a_fencing_shows_its_evidence_after_the_controller_has_dropped_its_observation
         let mut batch = Batch::new(Author { controller: NodeId(2), term: 1, unix_ms: 0 }, cluster.image.clone());
         let fence = ControllerRequest::FenceBroker { id, epoch, why };
         cluster.controller.handle(&mut batch, &fence, cluster.now).expect("fenced");
-        cluster.controller.tell_observations(&mut batch, cluster.now);
+        cluster.controller.add_observations(&mut batch, cluster.now);
         cluster.commit(batch.into_records());
-        assert_eq!(kinds(&cluster), [(Cause::Observed, finding.name()), (Cause::Convicted(why), "broker_fenced")]);
+        assert_eq!(kinds(&cluster), [(Cause::Observed, finding.name()), (Cause::DeclaredDead(why), "broker_fenced")]);
     }
 }
 
@@ -316,7 +316,7 @@ fn a_disk_that_fills_up_is_told_though_nothing_had_to_move() {
     let author = Author { controller: NodeId(1), term: 1, unix_ms: 0 };
     cluster.now += Duration::from_secs(1);
     let mut batch = Batch::new(author, cluster.image.clone());
-    cluster.controller.tell_observations(&mut batch, cluster.now);
+    cluster.controller.add_observations(&mut batch, cluster.now);
     cluster.commit(batch.into_records());
     assert_eq!(kinds(&cluster), [(Cause::Observed, "disk_full"), (Cause::Observed, "disk_in_order")]);
 }

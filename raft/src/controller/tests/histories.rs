@@ -210,7 +210,7 @@ impl History {
         }
     }
 
-    fn ask(&mut self, step: &Step) -> Option<Answer> {
+    fn ask(&mut self, step: &Step) -> Option<ControllerResult> {
         let epoch_of = |cluster: &Cluster, broker: i32| cluster.epochs.get(&NodeId(broker)).copied();
         let name = |topic: u8| format!("topic-{topic}");
         let answer = match step {
@@ -246,7 +246,7 @@ impl History {
             }
             Step::Fence { broker } => {
                 let epoch = epoch_of(&self.cluster, *broker)?;
-                let why = Conviction::SilentAndPingsUnanswered;
+                let why = FenceReason::SilentAndPingsUnanswered;
                 self.cluster.ask(ControllerRequest::FenceBroker { id: NodeId(*broker), epoch, why })
             }
             Step::Directory { broker, state, reopened } => {
@@ -350,7 +350,7 @@ impl History {
         Some(answer)
     }
 
-    fn ask_for_isr(&mut self, pick: &prop::sample::Index, mask: u8) -> Option<Answer> {
+    fn ask_for_isr(&mut self, pick: &prop::sample::Index, mask: u8) -> Option<ControllerResult> {
         let led: Vec<_> = self.cluster.image.topics.partitions().filter(|(_, p)| p.has_leader()).collect();
         if led.is_empty() {
             return None;

@@ -17,7 +17,7 @@ fn cluster() -> Cluster {
 
 impl Cluster {
     /// Decides `request` under [`SMALL`]. Returns the entries without committing them.
-    fn entries_of(&mut self, request: &ControllerRequest) -> (Vec<Vec<MetadataRecord>>, Answer) {
+    fn entries_of(&mut self, request: &ControllerRequest) -> (Vec<Vec<MetadataRecord>>, ControllerResult) {
         let mut batch = Batch::new(Author { controller: NodeId(1), term: 1, unix_ms: 0 }, self.image.clone());
         batch.limits = SMALL;
         let response = self.controller.handle(&mut batch, request, self.now);

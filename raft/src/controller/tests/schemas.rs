@@ -32,7 +32,7 @@ fn set(cluster: &mut Cluster, topic: &str, name: &str, value: &str) -> Result<()
     cluster.set_config(ConfigResource::topic(topic), name, ConfigOp::Set(value.into()))
 }
 
-fn delete(cluster: &mut Cluster) -> Answer {
+fn delete(cluster: &mut Cluster) -> ControllerResult {
     cluster.ask(ControllerRequest::DeleteTopics { topics: vec![TopicRef::Name(SCHEMAS_TOPIC.into())] })
 }
 

@@ -43,36 +43,36 @@ impl<'a> TieringRules<'a> {
         }
     }
 
-    pub fn check_change(&self, present: &Configs, wanted: &Configs) -> Result<(), ControllerError> {
+    pub fn check_change(&self, present: &Configs, desired: &Configs) -> Result<(), ControllerError> {
         match self.resource.kind {
-            ConfigResourceType::Topic => self.check_topic(present, wanted).map_err(InvalidConfig),
-            ConfigResourceType::Broker => self.check_defaults(present, wanted).map_err(InvalidRequest),
+            ConfigResourceType::Topic => self.check_topic(present, desired).map_err(InvalidConfig),
+            ConfigResourceType::Broker => self.check_defaults(present, desired).map_err(InvalidRequest),
             _ => Ok(()),
         }
     }
 
-    fn check_topic(&self, present: &Configs, wanted: &Configs) -> Result<(), String> {
-        match (is_on(present, REMOTE_STORAGE_ENABLE), is_on(wanted, REMOTE_STORAGE_ENABLE)) {
-            (true, false) if !is_on(wanted, DELETE_ON_DISABLE) => Err(format!(
+    fn check_topic(&self, present: &Configs, desired: &Configs) -> Result<(), String> {
+        match (is_on(present, REMOTE_STORAGE_ENABLE), is_on(desired, REMOTE_STORAGE_ENABLE)) {
+            (true, false) if !is_on(desired, DELETE_ON_DISABLE) => Err(format!(
                 "It is invalid to disable remote storage without deleting remote data. To keep it and only stop \
                  uploads, set `{REMOTE_STORAGE_ENABLE}=true,{COPY_DISABLE}=true`. To delete it, set \
                  `{REMOTE_STORAGE_ENABLE}=false,{DELETE_ON_DISABLE}=true`."
             )),
             (_, false) => Ok(()),
-            (false, true) => self.check_bucket().and_then(|()| self.check_limits(None, wanted)),
-            (true, true) if self.compacts(present) != self.compacts(wanted) => Err(fixed_policy(&self.resource.name)),
-            (true, true) => self.check_limits(Some(present), wanted),
+            (false, true) => self.check_bucket().and_then(|()| self.check_limits(None, desired)),
+            (true, true) if self.compacts(present) != self.compacts(desired) => Err(fixed_policy(&self.resource.name)),
+            (true, true) => self.check_limits(Some(present), desired),
         }
     }
 
-    fn check_defaults(&self, present: &Configs, wanted: &Configs) -> Result<(), String> {
+    fn check_defaults(&self, present: &Configs, desired: &Configs) -> Result<(), String> {
         let mut tiered = self.image.tiered_topics().filter_map(|id| self.image.topics.by_id(id));
-        if self.compacts(present) != self.compacts(wanted)
+        if self.compacts(present) != self.compacts(desired)
             && let Some(topic) = tiered.find(|topic| self.image.configs.topic(&topic.name, CLEANUP_POLICY).is_none())
         {
             return Err(format!("{}: first set its own {CLEANUP_POLICY}", fixed_policy(&topic.name)));
         }
-        if self.check_bucket().is_ok() { self.check_limits(Some(present), wanted) } else { Ok(()) }
+        if self.check_bucket().is_ok() { self.check_limits(Some(present), desired) } else { Ok(()) }
     }
 
     fn check_bucket(&self) -> Result<(), String> {
@@ -85,10 +85,10 @@ impl<'a> TieringRules<'a> {
     }
 
     /// Accepts the conflicts that `tolerated` has too.
-    fn check_limits(&self, tolerated: Option<&Configs>, wanted: &Configs) -> Result<(), String> {
+    fn check_limits(&self, tolerated: Option<&Configs>, desired: &Configs) -> Result<(), String> {
         for names in [SIZE_LIMITS, TIME_LIMITS] {
             let old = tolerated.and_then(|configs| self.conflict(configs, &names));
-            if let Some(conflict) = self.conflict(wanted, &names).filter(|new| old.as_ref() != Some(new)) {
+            if let Some(conflict) = self.conflict(desired, &names).filter(|new| old.as_ref() != Some(new)) {
                 return Err(conflict);
             }
         }

@@ -60,7 +60,7 @@ fn requests_keep_their_bytes() {
             format!("03 {SEVEN} {NODE} 01 {SEVEN} 0000000000000001 0000000000000002 00000001 ab"),
         ),
         (Request::Transfer { from: leader, to: node(), last }, format!("04 {SEVEN} {NODE} 01 {NODE} 01 {ID}")),
-        (Request::Ask, "05".into()),
+        (Request::Describe, "05".into()),
         (
             Request::Propose(FirstVoters { cluster_id: cluster_id(), voters: voters() }),
             format!("06 {CLUSTER} 00000001 {NODE} {ADDRESS}"),
