@@ -2,6 +2,7 @@
 //!
 //! It adds no jitter, so that a simulation repeats. A caller that needs jitter adds it to the
 //! delay. Work that is retried without a limit also reports to [`stalls`](crate::stalls).
+//! `backon` has neither a reset nor the delay for a given attempt, so it would need this wrapper.
 
 use std::time::Duration;
 

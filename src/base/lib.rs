@@ -15,7 +15,7 @@
 //! | [`secret`] | passwords and keys, which never print |
 //! | [`clock`] | the wall clock, which simulations can set |
 //! | [`clock_guard`] | whether a node may delete data by its wall clock |
-//! | [`text`], [`encoding`] | escapes text from clients for terminals and logs; byte-order marks |
+//! | [`text`], [`encoding`] | escapes text from clients for terminals and logs; decodes text files |
 //! | [`untrusted_json`] | free-form JSON from the network, to a bounded depth |
 //! | [`varint`] | variable-length integers of stored formats |
 //! | [`mod@planted`] | mutations that the tests must catch |

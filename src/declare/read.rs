@@ -3,7 +3,7 @@
 use crate::fields::{Field, quoted};
 use crate::model::{At, Declarations, Grant, Topic, is_internal};
 use crate::{Error, Place, Problem, resources, strimzi, yaml};
-use rookery_base::config::text::decode;
+use rookery_base::encoding;
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, Read};
@@ -72,7 +72,8 @@ impl Reader {
         directory.clone_into(&mut self.directory);
         let file: Arc<str> = name.into();
         self.attempt(|reader| {
-            let text = read_bounded(input, yaml::BYTES_MAX).map_err(|why| Problem(format!("{name}: {why}")))?;
+            let text =
+                encoding::read(input, yaml::BYTES_MAX as u64).map_err(|why| Problem(format!("{name}: {why}")))?;
             let (documents, bytes) = yaml::parse(&file, &text)?;
             reader.charge(bytes, &Place { file: file.clone(), line: 0 })?;
             for node in &documents {
@@ -176,28 +177,13 @@ fn files_in(directory: &Path) -> io::Result<Vec<PathBuf>> {
     for entry in std::fs::read_dir(directory)? {
         let path = entry?.path();
         let is_hidden = path.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(b"."));
-        let is_wanted =
+        let has_extension =
             path.extension().is_some_and(|end| EXTENSIONS.iter().any(|ours| end.eq_ignore_ascii_case(ours)));
         let is_kustomization = KUSTOMIZATIONS.iter().any(|name| path.ends_with(name));
-        if is_wanted && !is_hidden && !is_kustomization && !path.is_dir() {
+        if has_extension && !is_hidden && !is_kustomization && !path.is_dir() {
             files.push(path);
         }
     }
     files.sort();
     Ok(files)
-}
-
-/// Text in any encoding and with any line ends.
-pub fn read_bounded(input: impl Read, bytes_max: usize) -> Result<String, String> {
-    let mut bytes = Vec::new();
-    input.take(bytes_max as u64 + 1).read_to_end(&mut bytes).map_err(|error| error.to_string())?;
-    if bytes.len() > bytes_max {
-        return Err(format!("it is larger than {} MiB", bytes_max >> 20));
-    }
-    let text = decode(&bytes);
-    // A YAML parser may take a zero byte for the end of the file, and drop the rest.
-    match text.lines().position(|line| line.contains('\0')) {
-        Some(index) => Err(format!("it is not a text file: line {} has a zero byte", index + 1)),
-        None => Ok(text),
-    }
 }

@@ -3,8 +3,9 @@
 use crate::Problem;
 use crate::fields::{Field, Fields, quoted};
 use crate::model::{Grant, Password, Reference, Schema, Topic, declare, topic_name};
-use crate::read::{Reader, read_bounded};
+use crate::read::Reader;
 use rookery_api::AclBinding;
+use rookery_base::encoding;
 use rookery_client::configs::of_group;
 use rookery_client::quotas::Entity;
 use rookery_client::share_groups::CURSOR_PREFIX;
@@ -34,7 +35,7 @@ pub const FORMATS: &[&str] = &["AVRO", "PROTOBUF", "JSON"];
 pub const LEVELS: &[&str] =
     &["BACKWARD", "BACKWARD_TRANSITIVE", "FORWARD", "FORWARD_TRANSITIVE", "FULL", "FULL_TRANSITIVE", "NONE"];
 /// The largest schema, in UTF-32 with CRLF.
-const SCHEMA_FILE_BYTES_MAX: usize = 8 << 20;
+const SCHEMA_FILE_BYTES_MAX: u64 = 8 << 20;
 
 pub fn quota_keys() -> Vec<&'static str> {
     ENTITIES.iter().flat_map(|keys| [keys[1], keys[2]]).chain(QuotaKind::ALL.map(QuotaKind::key)).collect()
@@ -193,7 +194,7 @@ fn schema(reader: &mut Reader, item: Field<'_>) -> Result<(), Problem> {
     if source.key == "file" {
         let path = reader.directory.join(&text);
         let read = File::open(&path).map_err(|error| error.to_string());
-        let read = read.and_then(|file| read_bounded(file, SCHEMA_FILE_BYTES_MAX));
+        let read = read.and_then(|file| encoding::read(file, SCHEMA_FILE_BYTES_MAX));
         text = read.map_err(|why| source.problem(format_args!("cannot read {}: {why}", path.display())))?;
         reader.charge(text.len(), source.place())?;
         // A `.json` file may hold Avro or JSON Schema.

@@ -15,7 +15,8 @@ use super::reload::{self, ReloadStatus};
 use aws_lc_rs::{constant_time, hkdf, hmac};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
-use rookery_base::config::{Secret, text};
+use rookery_base::config::Secret;
+use rookery_base::encoding;
 use std::fs::File;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
@@ -65,7 +66,7 @@ impl SecretFile {
     /// Errors never quote the file.
     pub fn read(path: &Path) -> Result<Self, String> {
         let content = reload::read(path)?;
-        let text = Zeroizing::new(text::decode(&content));
+        let text = Zeroizing::new(encoding::decode(&content)?);
         let (current, rotation) = match text.split_whitespace().collect::<Vec<_>>()[..] {
             [key] => (key, None),
             [key, "next", next] => (key, Some(Rotation::Next(next.into()))),

@@ -1,12 +1,9 @@
-//! Reads a config file into names and values: Java properties or TOML, in any encoding.
-//!
-//! A name that ends in `.properties` selects Java's format. For any other name the content
-//! decides: TOML quotes its strings and a properties file does not.
+//! Reads a config file into names and values: TOML if its name ends in `.toml`, and otherwise Java
+//! properties.
 
-use super::{definitions, properties, security, text};
-use rookery_raft::image::config_def::Effect;
+use super::properties;
+use crate::encoding;
 use std::fs::File;
-use std::io::Read;
 use std::path::Path;
 
 const FILE_BYTES_MAX: u64 = 1 << 20;
@@ -23,43 +20,32 @@ pub(super) struct ConfigFile {
 
 /// The text of a small file.
 pub fn read_text(path: &Path) -> Result<String, String> {
-    let mut bytes = Vec::new();
-    let read = File::open(path).and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes));
-    if read.map_err(|error| error.to_string())? as u64 > FILE_BYTES_MAX {
-        return Err("it is larger than 1 MiB".to_owned());
-    }
-    let text = text::decode(&bytes);
-    if text.contains('\0') {
-        return Err("it is not a text file".to_owned());
-    }
-    Ok(text)
+    encoding::read(File::open(path).map_err(|error| error.to_string())?, FILE_BYTES_MAX)
 }
 
 /// Errors never quote the file, which may hold passwords.
 pub(super) fn read(path: &Path) -> Result<ConfigFile, String> {
     let text = read_text(path)?;
-    let has_extension = |wanted: &str| path.extension().is_some_and(|found| found.eq_ignore_ascii_case(wanted));
-    let pairs = properties::parse(&text);
-    if has_extension("properties") {
-        return Ok(ConfigFile { pairs, is_properties: true });
+    let has_extension = |expected: &str| path.extension().is_some_and(|found| found.eq_ignore_ascii_case(expected));
+    if has_extension("toml") {
+        let pairs = parse_toml(&text).map_err(|error| {
+            format!("invalid TOML in {error}. If this is a Java properties file, end its name in .properties")
+        })?;
+        return Ok(ConfigFile { pairs, is_properties: false });
     }
-    let is_toml_syntax = |(name, value): &(String, String)| {
-        // A password may start with a quote, and an IPv6 address with a bracket.
-        let is_used = definitions::find(name).is_some_and(|def| matches!(def.effect, Effect::Does(_)));
-        let is_quoted = value == "[" || value.trim_start_matches(['[', ' ']).starts_with(['"', '\'']);
-        name.starts_with(['"', '\'', '['])
-            || (is_quoted && is_used && !security::is_conditional(name))
-            || (has_extension("toml") && (is_quoted || value.contains('#')))
-    };
-    let has_toml_syntax = pairs.iter().any(is_toml_syntax);
-    match parse_toml(&text) {
-        // Numbers and booleans alone are valid in both formats.
-        Ok(pairs) => Ok(ConfigFile { pairs, is_properties: !has_toml_syntax && !has_extension("toml") }),
-        Err(error) if has_toml_syntax => {
-            Err(format!("invalid TOML in {error}. If this is a Java properties file, end its name in .properties"))
-        }
-        Err(_) => Ok(ConfigFile { pairs, is_properties: true }),
+    // As properties, `log.dirs = "/data"` would start a node in an empty directory.
+    if !has_extension("properties")
+        && let Some((line, ..)) = properties::parse_numbered(&text).iter().find(|(_, name, value)| is_toml(name, value))
+    {
+        return Err(format!("line {line} may be TOML: end the file's name in .toml or .properties"));
     }
+    Ok(ConfigFile { pairs: properties::parse(&text), is_properties: true })
+}
+
+/// A table header, a quoted name or value, or an array. An IPv6 address also starts with a bracket.
+fn is_toml(name: &str, value: &str) -> bool {
+    let is_array = value.starts_with('[') && (!value.contains("]:") || value.contains(['"', '\'']));
+    name.starts_with(['"', '\'', '[']) || is_array || value.starts_with(['"', '\''])
 }
 
 /// In TOML, `log.dirs` cannot be both a value and the table that holds `log.dirs.reserve.bytes`.

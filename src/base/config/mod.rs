@@ -6,7 +6,7 @@
 //! once. Settings that change while a node runs are stored in the metadata log.
 //!
 //! - [`definitions`]: every setting's name (Kafka's, if Kafka has it), default and description
-//! - `file`, [`text`], [`properties`]: a config file's format and encoding
+//! - `file`, [`properties`]: the formats of a config file
 //! - `environment`, `providers`: Kafka's `KAFKA_*` variables and `${provider:key}` references
 //! - [`sources`]: the order of precedence, and each value's [`sources::Source`]
 //! - [`memory`]: divides `memory.budget` into shares
@@ -50,7 +50,6 @@ pub mod size;
 pub mod sources;
 #[cfg(test)]
 mod tests;
-pub mod text;
 pub mod unenforced;
 
 pub use crate::secret::Secret;

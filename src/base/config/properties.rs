@@ -1,6 +1,8 @@
 //! Parses Java properties, the format of Kafka's `server.properties`. Each line is `name=value` or
 //! `name: value`, and `#` or `!` starts a comment line. A backslash escapes the next character, or
 //! continues the line if it is the last one.
+//!
+//! `java-properties` 2 refuses an escaped surrogate pair, and a comment such as `# C:\users`.
 
 /// Returns all pairs in their order. Any text is valid in this format, so there are no errors.
 pub fn parse(text: &str) -> Vec<(String, String)> {

@@ -210,12 +210,12 @@ impl Settings {
             by_reason.entry(why).or_default().push(CORDONED_LOG_DIRS);
         }
         self.foreign.iter().for_each(|(name, why)| by_reason.entry(why).or_default().push(name));
-        let told = by_reason.iter().map(|(why, names)| format!("{} ({why})", names.join(", ")));
-        Some(told.collect::<Vec<_>>().join("; ")).filter(|told| !told.is_empty())
+        let text = by_reason.iter().map(|(why, names)| format!("{} ({why})", names.join(", ")));
+        Some(text.collect::<Vec<_>>().join("; ")).filter(|text| !text.is_empty())
     }
 
-    /// Reads a Java properties file or a TOML file, in any encoding. An unknown name is an error in
-    /// TOML and one of the [`Self::warnings`] in a properties file.
+    /// Reads a `.toml` file, or else a Java properties file. An unknown name is an error in TOML
+    /// and one of the [`Self::warnings`] in a properties file.
     pub fn read_file(&mut self, path: &Path) -> Result<(), ConfigError> {
         let source = Source::File(path.display().to_string());
         let failed = |reason| ConfigError::File { path: path.display().to_string(), reason };

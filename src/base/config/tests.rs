@@ -26,19 +26,24 @@ fn assert_refused(loaded: Result<ServerConfig, String>, cause: &str) {
 }
 
 #[test]
-fn the_content_of_a_file_decides_its_format() {
+fn the_extension_of_a_file_decides_its_format() {
     let utf16: Vec<u8> = "\u{FEFF}node.id=4\rbroker.rack=é🐦\r".encode_utf16().flat_map(u16::to_le_bytes).collect();
     for (name, content) in [
         ("kafka.cfg", &utf16[..]),
-        ("settings", b"node.id : 4\r\nbroker.rack \xE9\\\r\n  \\ud83d\\udc26"),
-        ("a.conf", "node.id=4\nbroker.rack=é🐦\npeer.listener=[::1]:1\nssl.key.password='a".as_bytes()),
-        ("node.conf", "[node]\nid = 4 # four\n[broker]\nrack = 'é🐦'".as_bytes()),
+        ("settings", b"node.id : 4\r\nbroker.rack \xC3\xA9\\\r\n  \\ud83d\\udc26"),
+        ("a.conf", "node.id=4\nbroker.rack=é🐦\npeer.listener=[::1]:1".as_bytes()),
+        ("a.properties", "node.id=4\nbroker.rack=é🐦\nssl.key.password='a".as_bytes()),
+        ("node.TOML", "[node]\nid = 4 # four\n[broker]\nrack = 'é🐦'".as_bytes()),
     ] {
         let config = load_from(name, content, &[]).unwrap();
         assert_eq!((config.node_id.0, config.rack.as_deref()), (4, Some("é🐦")), "{name}");
     }
     assert_refused(load_from("a.toml", b"node.id = 1\nssl.key.password = \"hunter2", &[]), "TOML in line 2");
     assert_refused(load_from("a.toml", b"log.dirs = /data # disk", &[]), "TOML in line 1");
+    for toml in ["ssl.key.password = 'hunter2'", "[log]", "listeners = [", "listeners = ['A://[::1]:1']"] {
+        assert_refused(load_from("a.conf", format!("node.id = 1\n{toml}").as_bytes(), &[]), "line 2 may be TOML");
+    }
+    assert_refused(load_from("a.properties", b"ssl.key.password=hunter2\xE9", &[]), "line 1 is not UTF-8");
     assert_refused(load_from("a.yaml", b"services:\n  kafka: x", &[]), "no broker setting");
     assert_refused(load_from("a", b"\x7FELF\x02\0\0", &[]), "not a text file");
     assert_refused(load("log.dirs=C:\\users"), "four hexadecimal digits");

@@ -9,7 +9,6 @@ use rookery_api::PartitionToMove;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
-use std::io::Read;
 use std::path::Path;
 
 /// Far above the largest plan that a node accepts, even if that is indented and in UTF-16.
@@ -25,26 +24,25 @@ struct PlanFile {
 
 /// Returns the body for `POST /admin/v1/reassignments`. The path `-` is standard input.
 pub(super) fn read(path: &Path) -> Result<Value, WrongUsage> {
-    read_with(path, parse)
+    read_and_parse(path, parse)
 }
 
 /// Reads a plan in another JSON format.
 pub(crate) fn read_as<T: DeserializeOwned>(path: &Path) -> Result<T, WrongUsage> {
-    read_with(path, |input| Ok(serde_json::from_str(&text_file::read(input, FILE_BYTES_MAX)?)?))
+    read_and_parse(path, |text| Ok(serde_json::from_str(text)?))
 }
 
-fn read_with<T>(path: &Path, parse: fn(Box<dyn Read>) -> Result<T>) -> Result<T, WrongUsage> {
-    let load = || parse(text_file::open(path)?);
+fn read_and_parse<T>(path: &Path, parse: fn(&str) -> Result<T>) -> Result<T, WrongUsage> {
+    let load = || parse(&text_file::read(path, FILE_BYTES_MAX)?);
     load().map_err(|error| WrongUsage(format!("cannot read the plan {}: {error}", path.display())))
 }
 
-fn parse(input: impl Read) -> Result<Value> {
-    let text = text_file::read(input, FILE_BYTES_MAX)?;
+fn parse(text: &str) -> Result<Value> {
     ensure!(
         text.trim_start().starts_with('{'),
         r#"expected only a JSON object such as {{"partitions":[{{"topic":"t","partition":0,"replicas":[1,2]}}]}}"#
     );
-    Ok(serde_json::to_value(serde_json::from_str::<PlanFile>(&text)?)?)
+    Ok(serde_json::to_value(serde_json::from_str::<PlanFile>(text)?)?)
 }
 
 #[cfg(test)]
@@ -62,7 +60,7 @@ mod tests {
             let little_endian = marked.encode_utf16().flat_map(u16::to_le_bytes).collect();
             let big_endian = marked.encode_utf16().flat_map(u16::to_be_bytes).collect();
             for bytes in [text.into_bytes(), marked.into_bytes(), little_endian, big_endian] {
-                assert_eq!(parse(&bytes[..]).unwrap(), plan);
+                assert_eq!(parse(&rookery_base::encoding::decode(&bytes).unwrap()).unwrap(), plan);
             }
         }
     }
@@ -77,7 +75,7 @@ mod tests {
             (r#"{"partitions":[],"dry_run":true}"#, "unknown field `dry_run`"),
             ("{\"partitions\":[\n{\"replica\":[1]}]}", "at line 2"),
         ] {
-            let error = parse(text.as_bytes()).unwrap_err().to_string();
+            let error = parse(text).unwrap_err().to_string();
             assert!(error.contains(part), "{text}: {error}");
         }
     }

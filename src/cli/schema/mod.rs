@@ -70,7 +70,7 @@ enum SchemaCommand {
     Get(subjects::GetArguments),
     /// Add a version to a subject, unless the subject already has the schema
     #[command(after_help = "\
-The file may be UTF-8, UTF-16 or UTF-32, with any line ends.")]
+The file may be UTF-8, or UTF-16 or UTF-32 with a byte-order mark, and have any line ends.")]
     Register {
         #[command(flatten)]
         arguments: register::RegisterArguments,
@@ -205,6 +205,6 @@ fn parse_json<T: DeserializeOwned>(text: &str) -> Result<T> {
 }
 
 fn read_text(path: &Path, bytes_max: u64) -> Result<String, WrongUsage> {
-    let text = crate::text_file::open(path).and_then(|input| crate::text_file::read(input, bytes_max));
+    let text = crate::text_file::read(path, bytes_max);
     text.map_err(|error| WrongUsage(format!("cannot read {}: {error}", path.display())))
 }

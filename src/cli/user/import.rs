@@ -33,7 +33,7 @@ pub(super) struct ImportArguments {
 pub(super) fn run(http: &HttpAddress, arguments: &ImportArguments, output: OutputArgument) -> Result<()> {
     let mut dump = KafkaDump::default();
     for path in &arguments.files {
-        let text = text_file::open(path).and_then(|file| text_file::read(file, FILE_BYTES_MAX));
+        let text = text_file::read(path, FILE_BYTES_MAX);
         text.and_then(|text| dump.add(&text)).with_context(|| format!("cannot read {}", path.display()))?;
     }
     let (users, end_offset) = dump.into_users()?;

@@ -10,7 +10,8 @@ use crate::reload::{self, Content};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use p12_keystore::Pkcs12Archive;
-use rookery_base::config::{Secret, text};
+use rookery_base::config::Secret;
+use rookery_base::encoding;
 use rustls::crypto::aws_lc_rs::sign::any_supported_type;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::CertifiedKey;
@@ -216,7 +217,9 @@ impl Entries {
 fn pem_blocks(content: &[u8]) -> Result<Vec<(String, Vec<u8>)>, &'static str> {
     const MALFORMED: &str = "a PEM block is incomplete or malformed";
     let mut blocks = Vec::new();
-    for block in text::decode(content).split(PEM_BEGIN).skip(1) {
+    // The text between the blocks may have any encoding (RFC 7468, section 2).
+    let text = encoding::decode(content).unwrap_or_else(|_| String::from_utf8_lossy(content).into_owned());
+    for block in text.split(PEM_BEGIN).skip(1) {
         let (label, rest) = block.split_once("-----").ok_or(MALFORMED)?;
         let (body, _) = rest.split_once("-----END ").ok_or(MALFORMED)?;
         if body.contains("DEK-Info") {
