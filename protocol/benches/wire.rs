@@ -102,7 +102,7 @@ fn decode_fetch(bencher: Bencher<'_, '_>, partitions: i32) {
 #[divan::bench(args = [1, 12])]
 fn encode_fetched(bencher: Bencher<'_, '_>, partitions: i32) {
     let records = batch(1024);
-    let answer = || {
+    let response = || {
         let data = |index| PartitionData {
             partition_index: index,
             records: Some(records.clone().into()),
@@ -112,6 +112,6 @@ fn encode_fetched(bencher: Bencher<'_, '_>, partitions: i32) {
         let topic = FetchableTopicResponse { topic: "t".into(), partitions, ..Default::default() };
         FetchResponse { responses: vec![topic], ..Default::default() }
     };
-    let encode = |answer: FetchResponse| response_frame(&answer.into(), 12, 1).expect("it has all fields");
-    bencher.counter(BytesCount::new(records.len() * partitions as usize)).with_inputs(answer).bench_values(encode);
+    let encode = |response: FetchResponse| response_frame(&response.into(), 12, 1).expect("it has all fields");
+    bencher.counter(BytesCount::new(records.len() * partitions as usize)).with_inputs(response).bench_values(encode);
 }

@@ -173,7 +173,7 @@ pub fn run(AclArguments { command, output, address }: AclArguments) -> Result<()
         AclCommand::Deny(new) => block_on(create(address.kafka()?.client(), &new, "DENY")),
         AclCommand::List(selection) => block_on(find(&mut address.kafka()?.client(), &selection, "MATCH")),
         AclCommand::Delete { selection, confirm } => {
-            return output.tell(&block_on(delete(address.kafka()?.client(), &selection, confirm))?);
+            return output.show_json(&block_on(delete(address.kafka()?.client(), &selection, confirm))?);
         }
     }?;
     output.show(&acls, || {
@@ -208,7 +208,7 @@ async fn create(mut client: KafkaClient, new: &NewAcls, permission: &str) -> Res
     }
     ensure!(!created.is_empty(), WrongUsage("name a resource, such as --topic NAME or --cluster".to_owned()));
     let request = acls::create(&created)?;
-    client.patiently(async |client| Ok(acls::created(&client.ask_any(&request).await?)?)).await?;
+    client.patiently(async |client| Ok(acls::created(&client.send_to_any(&request).await?)?)).await?;
     Ok(created)
 }
 
@@ -230,7 +230,8 @@ async fn find(client: &mut KafkaClient, selection: &Selection, pattern: &str) ->
             operation: selection.operation.as_deref(),
             permission: selection.permission.as_deref(),
         })?;
-        found.extend(client.patiently(async |client| Ok(acls::described(&client.ask_any(&request).await?)?)).await?);
+        found
+            .extend(client.patiently(async |client| Ok(acls::described(&client.send_to_any(&request).await?)?)).await?);
     }
     found.sort_unstable();
     found.dedup();
@@ -250,7 +251,7 @@ async fn delete(mut client: KafkaClient, selection: &Selection, confirm: Confirm
     ordered.sort_by_key(|acl| acl.permission != "ALLOW");
     for (number, part) in ordered.chunks(DELETIONS_MAX).enumerate() {
         let request = acls::delete(part.iter().map(Filter::exact))?;
-        let result = client.patiently(async |client| Ok(acls::deleted(client.ask_any(&request).await?)?)).await;
+        let result = client.patiently(async |client| Ok(acls::deleted(client.send_to_any(&request).await?)?)).await;
         if result.is_err() && number > 0 {
             say(format!("the first {} of {} ACLs are deleted", number * DELETIONS_MAX, found.len()));
         }

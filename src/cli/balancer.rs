@@ -91,7 +91,7 @@ pub fn run(arguments: &BalancerArguments) -> Result<()> {
             let change = json!({ "mode": mode });
             http.post(&format!("{PATH}/mode"), &change, CHANGE_MAX)?;
             say(format_args!("the balancer is in mode {mode}"));
-            output.tell(&change)
+            output.show_json(&change)
         }
         BalancerCommand::Plan { if_joins, if_dies, save } => {
             let mut parameters = vec![("if_joins", if_joins.join(",")), ("if_dies", joined(if_dies, ","))];
@@ -110,11 +110,11 @@ pub fn run(arguments: &BalancerArguments) -> Result<()> {
             }
             output.show(&plan, || plan_text(&plan))
         }
-        BalancerCommand::Apply { file } => output.tell(&json!({ "queued": apply(http, file)? })),
+        BalancerCommand::Apply { file } => output.show_json(&json!({ "queued": apply(http, file)? })),
         BalancerCommand::Discard => {
             queue(http, &[])?;
             say("no moves are queued; `rookery reassign cancel` also cancels the running ones");
-            output.tell(&json!({ "queued": 0 }))
+            output.show_json(&json!({ "queued": 0 }))
         }
     }
 }

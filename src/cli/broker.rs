@@ -104,7 +104,7 @@ enum BrokerCommand {
     },
 }
 
-/// Ask, and wait for what takes long.
+/// Runs a `rookery broker` command.
 pub fn run(arguments: &BrokerArguments) -> Result<()> {
     let http = &arguments.address;
     match arguments.command {
@@ -125,19 +125,19 @@ pub fn run(arguments: &BrokerArguments) -> Result<()> {
         BrokerCommand::Drain { id, no_wait, throttle, output } => {
             let Drain { replicas, warnings, .. } = drain(http, id, throttle, !no_wait)?;
             let status = if replicas > 0 { "draining" } else { "drained" };
-            output.tell(&json!({ "node_id": id, "status": status, "replicas": replicas, "warnings": warnings }))
+            output.show_json(&json!({ "node_id": id, "status": status, "replicas": replicas, "warnings": warnings }))
         }
         BrokerCommand::Restore { id, output } => {
-            http.post(&format!("/admin/v1/brokers/{id}/restore"), &json!({}), super::http::ANSWER_MAX)?;
+            http.post(&format!("/admin/v1/brokers/{id}/restore"), &json!({}), super::http::REQUEST_TIMEOUT)?;
             say(format_args!("broker {id} accepts new replicas again"));
-            output.tell(&json!({ "node_id": id, "status": "restored" }))
+            output.show_json(&json!({ "node_id": id, "status": "restored" }))
         }
         BrokerCommand::Remove { id, output, confirm } => {
             confirm_removal(http, id, confirm)?;
             http.delete(&format!("/admin/v1/brokers/{id}"))?;
             say(format_args!("broker {id} is unregistered"));
-            tell_of_vote(http, id);
-            output.tell(&json!({ "node_id": id, "status": "removed" }))
+            report_vote(http, id);
+            output.show_json(&json!({ "node_id": id, "status": "removed" }))
         }
     }
 }
@@ -211,8 +211,8 @@ pub fn state(broker: &BrokerSummary, is_unreachable: bool, in_maintenance: bool)
 }
 
 /// A voter that is gone for good is one less that may fail.
-fn tell_of_vote(http: &HttpAddress, id: i32) {
-    // That is only a hint: what was asked for is done.
+fn report_vote(http: &HttpAddress, id: i32) {
+    // The command has succeeded, so a failure here only omits a hint.
     let Ok(quorum) = http.get::<QuorumInfo>("/admin/v1/quorum") else { return };
     if quorum.voters.iter().any(|voter| voter.node_id == id) {
         say(format_args!(
@@ -257,7 +257,7 @@ fn drain(http: &HttpAddress, id: i32, throttle: Option<u64>, wait: bool) -> Resu
     }
     say(format_args!("broker {id} has no replicas left: stop it if it is running, then `rookery broker remove {id}`"));
     drain.warnings.iter().for_each(|warning| say(format_args!("warning: {warning}")));
-    tell_of_vote(http, id);
+    report_vote(http, id);
     Ok(drain)
 }
 

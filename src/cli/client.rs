@@ -40,7 +40,7 @@ pub struct KafkaClient {
 impl KafkaClient {
     /// A client of the nodes at these addresses.
     pub fn new(bootstrap: Bootstrap, properties: &ClientProperties) -> KafkaClient {
-        Self::with(bootstrap, properties, Some(tell_for_whom_it_waits()))
+        Self::with(bootstrap, properties, Some(report_slow_brokers()))
     }
 
     /// One of many: it does not say for whom it waits.
@@ -51,12 +51,12 @@ impl KafkaClient {
     fn with(bootstrap: Bootstrap, properties: &ClientProperties, silence: Option<Silence>) -> KafkaClient {
         let config = ClientConfig {
             client_id: properties.client_id.unwrap_or(CLIENT_ID),
-            answer_max: properties.request_timeout.unwrap_or(PATIENCE),
+            request_timeout: properties.request_timeout.unwrap_or(PATIENCE),
             connections_max: 1,
             silence,
         };
         KafkaClient {
-            cluster: Cluster::over(bootstrap, Connections::secured(config, properties.security.clone())),
+            cluster: Cluster::new(bootstrap, Connections::secured(config, properties.security.clone())),
             retry_timeout: properties.api_timeout.unwrap_or(PATIENCE),
             first_seen: BTreeMap::new(),
         }
@@ -124,8 +124,8 @@ impl KafkaClient {
     }
 
     /// Makes one attempt at any broker.
-    pub async fn ask_any<R: Request>(&mut self, request: &R) -> Result<R::Response, ClientError> {
-        self.cluster.ask_any(request).await
+    pub async fn send_to_any<R: Request>(&mut self, request: &R) -> Result<R::Response, ClientError> {
+        self.cluster.send_to_any(request).await
     }
 
     /// Brokers and, if named, topics; all topics for `None`.
@@ -138,8 +138,8 @@ impl KafkaClient {
         self.partitions_with_leaders(name, &[]).await
     }
 
-    /// A topic with only the `wanted` partitions, or all if that is empty. Each must have a leader.
-    pub async fn partitions_with_leaders(&mut self, name: &str, wanted: &[i32]) -> Result<MetadataResponseTopic> {
+    /// A topic with the `requested` partitions, or all if that is empty. Each must have a leader.
+    pub async fn partitions_with_leaders(&mut self, name: &str, requested: &[i32]) -> Result<MetadataResponseTopic> {
         let mut topic = self.topic(name).await?;
         if topic.error_code == ErrorCode::UnknownTopicOrPartition.code() && !self.has_just_seen(name) {
             let create = shell::command("rookery topic create {}", &[&name]);
@@ -147,14 +147,14 @@ impl KafkaClient {
             return Err(NotThere(why).into());
         }
         check(topic.error_code, None).with_context(|| format!("topic {name}"))?;
-        for partition in wanted {
+        for partition in requested {
             partition_index(name, *partition, topic.partitions.len())?;
         }
-        topic.partitions.retain(|p| wanted.is_empty() || wanted.contains(&p.partition_index));
+        topic.partitions.retain(|p| requested.is_empty() || requested.contains(&p.partition_index));
         led(topic)
     }
 
-    /// A topic that was created just now: the node that is asked may hear of it a moment later.
+    /// The metadata of a new topic, which the responding node may not have yet.
     pub async fn created_topic(&mut self, name: &str) -> Result<MetadataResponseTopic> {
         led(self.topic(name).await?)
     }
@@ -180,12 +180,13 @@ impl KafkaClient {
         resource: &ConfigResource,
         name: Option<&str>,
     ) -> Result<DescribedConfigs> {
-        self.ask_owner(resource, &configs::describe(resource, name), |response| Ok(configs::described(response)?)).await
+        self.send_to_owner(resource, &configs::describe(resource, name), |response| Ok(configs::described(response)?))
+            .await
     }
 
     /// Sends an idempotent request to the broker whose configs they are, or else to any. Also
     /// retries the errors that `content` finds.
-    pub async fn ask_owner<R: Request, T>(
+    pub async fn send_to_owner<R: Request, T>(
         &mut self,
         resource: &ConfigResource,
         request: &R,
@@ -193,14 +194,14 @@ impl KafkaClient {
     ) -> Result<T> {
         let topic = (resource.kind == ConfigResourceType::Topic).then_some(resource.name.as_str());
         self.retry(Repeat::Idempotent, topic, async |client| {
-            let Some(broker) = configs::broker_of(resource) else { return content(client.ask_any(request).await?) };
+            let Some(broker) = configs::broker_of(resource) else { return content(client.send_to_any(request).await?) };
             client.metadata(Some(&[])).await?;
             if !client.brokers().contains_key(&broker.0) {
                 let why =
                     format!("broker {broker} is not in service: `rookery broker list` shows the registered brokers");
                 return Err(NotThere(why).into());
             }
-            content(client.cluster.ask_node(broker.0, request, i16::MAX).await?)
+            content(client.cluster.send_to_node(broker.0, request, i16::MAX).await?)
         })
         .await
     }
@@ -224,13 +225,13 @@ pub fn partition_index(topic: &str, partition: i32, count: usize) -> Result<usiz
 }
 
 /// Once for each address, as long as no other one keeps silent.
-fn tell_for_whom_it_waits() -> Silence {
-    let told = Mutex::new(None::<String>);
+fn report_slow_brokers() -> Silence {
+    let reported = Mutex::new(None::<String>);
     Arc::new(move |address| {
-        let mut told = told.lock();
-        if told.as_deref() != Some(address) {
+        let mut reported = reported.lock();
+        if reported.as_deref() != Some(address) {
             say(format_args!("waiting for a response from {address}"));
-            *told = Some(address.to_owned());
+            *reported = Some(address.to_owned());
         }
     })
 }

@@ -1,4 +1,4 @@
-//! `rookery cluster` and `rookery quorum`: what the admin API of a node says, and asks of it.
+//! `rookery cluster` and `rookery quorum`: show the cluster, and change its voters.
 
 use super::confirm::Confirm;
 use super::http::{HttpAddress, Refusal, Typed};
@@ -183,24 +183,24 @@ fn voters(view: &ClusterView) -> String {
     if view.cluster_id.is_none() {
         return format!("the cluster is not formed; {} of {all} can be reached", all - away.len());
     }
-    let mut said = match votes.is_empty() {
+    let mut text = match votes.is_empty() {
         true => format!("none of {all}"),
         false => format!("{} of {all}: {}", votes.len(), votes.join(" ")),
     };
     let majority =
         if quorum.has_majority == Some(true) { "majority available" } else { "NO MAJORITY: metadata cannot change" };
-    said += &format!("; {majority}");
+    text += &format!("; {majority}");
     if !away.is_empty() {
-        said += &format!("\n             unreachable: {}", away.join(" "));
+        text += &format!("\n             unreachable: {}", away.join(" "));
     }
     if quorum.has_majority != Some(true) {
-        said.extend(wiped.iter().map(|node| format!("\n             without a vote: {node}")));
-        return format!("{said}\n             {REGAIN_MAJORITY}");
+        text.extend(wiped.iter().map(|node| format!("\n             without a vote: {node}")));
+        return format!("{text}\n             {REGAIN_MAJORITY}");
     }
     for node in wiped {
-        said += &format!("\n             without a vote: {node} ({})", regain_vote(&node));
+        text += &format!("\n             without a vote: {node} ({})", regain_vote(&node));
     }
-    said
+    text
 }
 
 fn brokers(ClusterStatus { view, unreachable, .. }: &ClusterStatus) -> Table {
@@ -318,7 +318,7 @@ fn removal_effects(view: &ClusterView, node_id: i32) -> Vec<String> {
     effects
 }
 
-/// Ask how it is, or for a change.
+/// Runs a `rookery quorum` command.
 pub fn quorum(arguments: &QuorumArguments) -> Result<()> {
     match &arguments.command {
         QuorumCommand::Status { output, address } => show_quorum(address, *output),
@@ -327,8 +327,8 @@ pub fn quorum(arguments: &QuorumArguments) -> Result<()> {
             let Health { status, .. } =
                 Typed::parse(address.post("/admin/v1/quorum/add", &request, CATCH_UP_MAX)?)?.body;
             let is_new = status == "added";
-            let said = if is_new { "is a voter" } else { "is already a voter: nothing to do" };
-            output.show(&json!({ "node_id": node_id, "status": status }), || format!("node {node_id} {said}"))
+            let text = if is_new { "is a voter" } else { "is already a voter: nothing to do" };
+            output.show(&json!({ "node_id": node_id, "status": status }), || format!("node {node_id} {text}"))
         }
         QuorumCommand::Remove { node_id, confirm, output, address } => {
             let effects = removal_effects(&cluster_view(address)?, *node_id);
@@ -336,8 +336,8 @@ pub fn quorum(arguments: &QuorumArguments) -> Result<()> {
             let request = VoterToRemove { node_id: *node_id };
             let Health { status, .. } =
                 Typed::parse(address.post("/admin/v1/quorum/remove", &request, CATCH_UP_MAX)?)?.body;
-            let told = || format!("node {node_id} is no longer a voter");
-            output.show(&json!({ "node_id": node_id, "status": status }), told)
+            let text = || format!("node {node_id} is no longer a voter");
+            output.show(&json!({ "node_id": node_id, "status": status }), text)
         }
         QuorumCommand::Transfer { output, address } => {
             let controller = address.post("/admin/v1/quorum/transfer", &json!({}), TRANSFER_MAX)?;
@@ -364,21 +364,21 @@ mod tests {
     #[test]
     fn a_voter_without_a_vote_is_shown() {
         let view = quorum(&["votes", "votes", "no vote"], Some(true));
-        let said = summary(&view);
-        assert!(said.contains("2 of 3: 1 2; majority available"), "{said}");
-        assert!(said.contains("without a vote: 3 (`rookery quorum add 3`"), "{said}");
-        assert!(said.contains("controller   1 (term 4)"), "{said}");
+        let text = summary(&view);
+        assert!(text.contains("2 of 3: 1 2; majority available"), "{text}");
+        assert!(text.contains("without a vote: 3 (`rookery quorum add 3`"), "{text}");
+        assert!(text.contains("controller   1 (term 4)"), "{text}");
     }
 
     #[test]
     fn a_quorum_without_a_majority_shows_no_controller() {
-        let said = summary(&quorum(&["unreachable", "votes", "no vote"], Some(false)));
-        assert!(said.contains("controller   1, as last known"), "{said}");
-        assert!(said.contains("1 of 3: 2; NO MAJORITY"), "{said}");
-        assert!(said.contains("unreachable: 1"), "{said}");
-        assert!(said.contains("quorum recover") && !said.contains("quorum add"), "{said}");
-        let said = summary(&quorum(&[], None));
-        assert!(said.contains("voters       unknown to this node"), "{said}");
+        let text = summary(&quorum(&["unreachable", "votes", "no vote"], Some(false)));
+        assert!(text.contains("controller   1, as last known"), "{text}");
+        assert!(text.contains("1 of 3: 2; NO MAJORITY"), "{text}");
+        assert!(text.contains("unreachable: 1"), "{text}");
+        assert!(text.contains("quorum recover") && !text.contains("quorum add"), "{text}");
+        let text = summary(&quorum(&[], None));
+        assert!(text.contains("voters       unknown to this node"), "{text}");
         let mut view = quorum(&["no vote", "unreachable"], Some(false));
         view.cluster_id = None;
         assert!(summary(&view).contains("not formed; 1 of 2 can be reached"));
@@ -408,11 +408,11 @@ mod tests {
             "leader": 2, "term": 4, "high_watermark": 8, "log_end_offset": 9,
             "voters": [replica(1, 3), replica(2, 0)], "observers": [replica(4, 1)],
         });
-        let said = status(&serde_json::from_value(quorum).unwrap());
-        assert!(said.starts_with("leader           node 2 (term 4)\nhigh watermark   8\n"), "{said}");
+        let text = status(&serde_json::from_value(quorum).unwrap());
+        assert!(text.starts_with("leader           node 2 (term 4)\nhigh watermark   8\n"), "{text}");
         let row = |line: &str| line.split_whitespace().take(5).collect::<Vec<_>>().join(" ");
-        let rows: Vec<String> = said.lines().skip(4).map(row).collect();
-        assert_eq!(rows, ["1 voter 6 3 -", "2 leader 9 0 -", "4 observer 8 1 -"], "{said}");
+        let rows: Vec<String> = text.lines().skip(4).map(row).collect();
+        assert_eq!(rows, ["1 voter 6 3 -", "2 leader 9 0 -", "4 observer 8 1 -"], "{text}");
     }
 
     #[test]
@@ -437,8 +437,8 @@ mod tests {
         assert_eq!(trouble(&view(10, 1)).trim().lines().count(), 10);
         let line = "t0 (9 partitions): 1 below min.insync.replicas, 4 under-replicated";
         assert_eq!(trouble(&view(11, 1)).trim(), line);
-        let said = trouble(&view(1000, 33));
-        assert_eq!(said.trim().lines().count(), 11);
-        assert!(said.ends_with("and 23 more topics (--output json lists them)\n"), "{said}");
+        let text = trouble(&view(1000, 33));
+        assert_eq!(text.trim().lines().count(), 11);
+        assert!(text.ends_with("and 23 more topics (--output json lists them)\n"), "{text}");
     }
 }

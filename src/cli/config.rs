@@ -113,7 +113,7 @@ impl Owner {
     }
 }
 
-/// Ask and print.
+/// Runs a `rookery config` command.
 pub async fn run(arguments: ConfigArguments) -> Result<()> {
     let cluster = arguments.cluster;
     let mut client = cluster.clone().client();
@@ -134,8 +134,8 @@ pub async fn run(arguments: ConfigArguments) -> Result<()> {
             let changes = changes.collect::<Result<Vec<_>, _>>()?;
             let names: Vec<SmolStr> = changes.iter().map(|(name, _)| name.clone()).collect();
             change(&cluster, &mut client, &owner, changes, ChangeOptions { dry_run, confirm, output }).await?;
-            // The change is made, whether a hint can be given or not.
-            tell_of_no_effect(&mut client, &owner, &names).await.or(Ok(()))
+            // The change has succeeded, so a failure here only omits a hint.
+            report_no_effect(&mut client, &owner, &names).await.or(Ok(()))
         }
         ConfigCommand::Unset { owner, names, dry_run, confirm, output } => {
             let known = described(&mut client, &owner).await?;
@@ -154,9 +154,9 @@ pub async fn run(arguments: ConfigArguments) -> Result<()> {
 
 /// Reports configs that have no effect in Rookery, which users who migrate from Kafka may not
 /// expect.
-async fn tell_of_no_effect(client: &mut KafkaClient, owner: &Owner, names: &[SmolStr]) -> Result<()> {
+async fn report_no_effect(client: &mut KafkaClient, owner: &Owner, names: &[SmolStr]) -> Result<()> {
     for config in described(client, owner).await?.iter().filter(|config| names.contains(&config.name)) {
-        if let Some(why) = config.documentation.as_deref().filter(|told| told.starts_with("No effect")) {
+        if let Some(why) = config.documentation.as_deref().filter(|text| text.starts_with("No effect")) {
             say(format_args!("{}: {why}", config.name));
         }
     }
@@ -201,7 +201,7 @@ async fn change(
     let mut send = async |validate_only: bool| {
         let request = configs::alter(&resource, changes.clone(), validate_only);
         let content = |response| configs::altered(&response).with_context(|| owner.name.clone());
-        client.ask_owner(&resource, &request, content).await
+        client.send_to_owner(&resource, &request, content).await
     };
     let values = changes.iter().map(|(name, value)| (name.as_str(), value.as_deref()));
     let proposed = ProposedChange::of_configs(&resource, values);
@@ -229,5 +229,5 @@ async fn change(
     if !dry_run {
         send(false).await?;
     }
-    output.tell(&json!({ "kind": owner.kind, "name": owner.name, "dry_run": dry_run, "configs": changed }))
+    output.show_json(&json!({ "kind": owner.kind, "name": owner.name, "dry_run": dry_run, "configs": changed }))
 }

@@ -13,9 +13,10 @@ use super::position::Place;
 use super::record_output::{Printer, Unwritten};
 use super::tries::{NotRetriable, Tries, is_permanent};
 use anyhow::{Context, Result, bail};
-use rookery_client::{ClientError, EARLIEST, IsolationLevel, LATEST, NAMED_TOPICS_VERSION_MAX, unpack_fetched};
+use rookery_client::{ClientError, EARLIEST, IsolationLevel, LATEST, NAMED_TOPICS_VERSION_MAX, decode_fetched};
 use rookery_protocol::batch::RecordBatches;
 use rookery_protocol::codec::SmolStr;
+use rookery_protocol::compression::DecompressionLimits;
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::fetch::{EpochEndOffset, FetchPartition, FetchTopic};
 use rookery_protocol::messages::{FetchRequest, FetchResponse};
@@ -241,7 +242,7 @@ impl Consumer {
     /// Fetches from one broker and starts the write, even if some partitions fail.
     async fn poll(&mut self, leader: i32, in_group: bool) -> Result<()> {
         let response = match self.fetch(leader).await {
-            Err(ClientError::Unsayable(_)) if self.sends_epochs => {
+            Err(ClientError::Invalid(_)) if self.sends_epochs => {
                 self.sends_epochs = false;
                 return Ok(());
             }
@@ -275,7 +276,10 @@ impl Consumer {
                 }
                 let batches = RecordBatches::new(data.records.clone().unwrap_or_default().into_bytes());
                 let checked = check(data.error_code, None).map_err(anyhow::Error::from);
-                match checked.and_then(|()| Ok(unpack_fetched(data, cursor.offset, usize::MAX, RECORD_BYTES_MAX)?)) {
+                let limits = DecompressionLimits::of(RECORD_BYTES_MAX);
+                match checked
+                    .and_then(|()| Ok(decode_fetched(data, cursor.offset, usize::MAX, RECORD_BYTES_MAX, limits)?))
+                {
                     Ok(mut fetched) => {
                         let count = fetched.records.partition_point(|r| r.offset < cursor.end).min(self.records_left);
                         // Commit past markers and aborted records, so that the lag reaches zero.
@@ -345,7 +349,7 @@ impl Consumer {
             topics,
             ..Default::default()
         };
-        self.client.cluster().ask_node(leader, &request, NAMED_TOPICS_VERSION_MAX).await
+        self.client.cluster().send_to_node(leader, &request, NAMED_TOPICS_VERSION_MAX).await
     }
 
     async fn refresh_leaders(&mut self) {
@@ -377,10 +381,10 @@ async fn cursors(client: &mut KafkaClient, selection: &Selection) -> Result<BTre
                 Start::Last(count) => (at(Place::Time(LATEST)).await? - count).max(at(Place::Time(EARLIEST)).await?),
                 Start::Committed => 0,
             };
-            if let Start::At(Place::Offset(wanted)) = selection.start
-                && wanted != offset
+            if let Start::At(Place::Offset(requested)) = selection.start
+                && requested != offset
             {
-                say(format_args!("warning: offset {wanted} of {id} is out of range; starting at {offset}"));
+                say(format_args!("warning: offset {requested} of {id} is out of range; starting at {offset}"));
             }
             let end = match selection.end {
                 Some(place) => at(place).await?,

@@ -159,8 +159,8 @@ pub async fn export(ExportArguments { only, output, address }: ExportArguments) 
     let mut session = Session::connect(address, false).await?;
     // An export works without the HTTP API, so it does not wait for one.
     session.alternatives.clear();
-    let wants = |section: &str| only.is_empty() || only.iter().any(|wanted| wanted == section);
-    let exported = rookery_declare::export(&mut session, wants).await;
+    let is_selected = |section: &str| only.is_empty() || only.iter().any(|selected| selected == section);
+    let exported = rookery_declare::export(&mut session, is_selected).await;
     session.bar.finish_and_clear();
     let export = exported.map_err(|error| explain(error).context("the export failed (--only skips sections)"))?;
     export.warnings.iter().for_each(|warning| say(format_args!("warning: {warning}")));
@@ -200,10 +200,10 @@ impl Session {
 impl Admin for Session {
     type Queues = KafkaClient;
 
-    async fn ask<R: Request>(&mut self, broker: Option<i32>, request: &R) -> Result<R::Response, ClientError> {
+    async fn send<R: Request>(&mut self, broker: Option<i32>, request: &R) -> Result<R::Response, ClientError> {
         match broker {
-            Some(broker) => self.kafka.cluster().ask_node(broker, request, i16::MAX).await,
-            None => self.kafka.ask_any(request).await,
+            Some(broker) => self.kafka.cluster().send_to_node(broker, request, i16::MAX).await,
+            None => self.kafka.send_to_any(request).await,
         }
     }
 
@@ -245,7 +245,7 @@ impl Admin for Session {
     fn queue_error(error: anyhow::Error) -> ClientError {
         match crate::exit::Failure::of(&error) {
             crate::exit::Failure::Unreached => ClientError::Interrupted(format!("{error:#}")),
-            _ => ClientError::Unsayable(format!("{error:#}")),
+            _ => ClientError::Invalid(format!("{error:#}")),
         }
     }
 

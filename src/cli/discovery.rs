@@ -52,12 +52,12 @@ async fn of_broker(cluster: &ClusterAddress, kafka_address: &str) -> Result<Http
     let client = cluster.clone().client();
     let connections = client.cluster().connections();
     let request = MetadataRequest { topics: Some(Vec::new()), ..Default::default() };
-    let metadata = connections.ask(kafka_address, &request, i16::MAX).await?;
+    let metadata = connections.send(kafka_address, &request, i16::MAX).await?;
     // Metadata does not say which broker responds, but a broker describes only itself.
     let describe = |id| configs::describe(&ConfigResource::broker(NodeId(id)), Some("http.listener")).resources;
     let resources = metadata.brokers.iter().flat_map(|broker| describe(broker.node_id)).collect();
     let request = DescribeConfigsRequest { resources, ..Default::default() };
-    let results = connections.ask(kafka_address, &request, i16::MAX).await?.results;
+    let results = connections.send(kafka_address, &request, i16::MAX).await?.results;
     if let Some(denied) =
         results.iter().find(|result| result.error_code == ErrorCode::ClusterAuthorizationFailed.code())
     {
@@ -76,7 +76,7 @@ async fn of_broker(cluster: &ClusterAddress, kafka_address: &str) -> Result<Http
     let is_wildcard = listener.host.is_empty() || ip.is_some_and(|ip| ip.is_unspecified());
     let host = if is_wildcard { broker.host.as_str() } else { &listener.host };
     let request = configs::describe(&ConfigResource::broker(NodeId(id)), Some("http.ssl.enable"));
-    let ssl = configs::described(connections.ask(kafka_address, &request, i16::MAX).await?)?.pop();
+    let ssl = configs::described(connections.send(kafka_address, &request, i16::MAX).await?)?.pop();
     let is_https = ssl.and_then(|config| config.value).is_some_and(|value| value.eq_ignore_ascii_case("true"));
     let security = &cluster.properties.security;
     let http = HttpAddress::of(&HostPort { host: host.to_owned(), port: listener.port }, is_https, security);

@@ -42,7 +42,7 @@ const OPEN_FILES_MIN: u64 = 16_384;
 const FREE_BYTES_MIN: u64 = 2 << 30;
 /// Machines that let NTP set their clocks are milliseconds apart.
 const CLOCK_AHEAD_MS_MAX: u64 = 1_000;
-/// Nodes that are asked for the time. If this machine's clock is wrong, any of them shows it.
+/// The number of clocks to compare. If this machine's clock is wrong, any of them shows it.
 const CLOCKS_MAX: usize = 10;
 
 /// Check this machine, the cluster's health and its fault tolerance; exits with 1 if a check fails
@@ -75,7 +75,7 @@ enum Verdict {
     Failed,
 }
 
-/// One thing that was looked at.
+/// The result of one check.
 #[derive(Debug, Serialize)]
 struct Finding {
     what: String,
@@ -138,7 +138,7 @@ pub fn run(mut arguments: DoctorArguments) -> Result<()> {
     findings.extend(privacy::check(&config));
     match (&http, &cluster) {
         (Some(http), Some(Ok(view))) => {
-            findings.push(clocks(&ask_clocks(http, view)));
+            findings.push(clocks(&query_clocks(http, view)));
             findings.extend(health(http, view));
             findings.extend(pending_upgrade(http));
             findings.extend(security::check(http));
@@ -289,31 +289,31 @@ fn ports(config: &ServerConfig) -> Finding {
 
 /// A lower bound on how far each node's clock is ahead of this machine's, in milliseconds. Queries
 /// the node at `http`, and other nodes whose admin API has the same port.
-fn ask_clocks(http: &HttpAddress, view: &ClusterView) -> Vec<(HttpAddress, i64)> {
+fn query_clocks(http: &HttpAddress, view: &ClusterView) -> Vec<(HttpAddress, i64)> {
     let peers = view.brokers.iter().filter_map(|broker| HostPort::parse(&broker.peer_address));
     let hosts: BTreeSet<String> = peers.map(|peer| peer.host).collect();
     let others = hosts.iter().map(|host| http.on(host)).filter(|other| other.to_string() != http.to_string());
-    let ask = |node: HttpAddress| {
+    let query = |node: HttpAddress| {
         thread::spawn(move || {
             let ahead_ms = node.clock_ahead_ms().ok()?;
             Some((node, ahead_ms))
         })
     };
-    // All at once: one that is away is waited for.
-    let asked: Vec<_> = [http.clone()].into_iter().chain(others).take(CLOCKS_MAX).map(ask).collect();
-    asked.into_iter().filter_map(|answer| answer.join().ok()?).collect()
+    // In parallel, because an unreachable node takes the whole timeout.
+    let queries: Vec<_> = [http.clone()].into_iter().chain(others).take(CLOCKS_MAX).map(query).collect();
+    queries.into_iter().filter_map(|handle| handle.join().ok()?).collect()
 }
 
 fn clocks(ahead_ms: &[(HttpAddress, i64)]) -> Finding {
     let (right, wrong): (Vec<_>, Vec<_>) =
         ahead_ms.iter().partition(|(_, ahead_ms)| ahead_ms.unsigned_abs() <= CLOCK_AHEAD_MS_MAX);
-    let told = |(node, ahead_ms): &(HttpAddress, i64)| {
+    let describe = |(node, ahead_ms): &(HttpAddress, i64)| {
         let way = if *ahead_ms > 0 { "ahead" } else { "behind" };
         format!("{node} is {:.1} s {way}", ahead_ms.unsigned_abs() as f64 / 1000.0)
     };
     let (verdict, found) = match () {
         () if !wrong.is_empty() => {
-            let wrong = wrong.into_iter().map(told).collect::<Vec<_>>().join(", ");
+            let wrong = wrong.into_iter().map(describe).collect::<Vec<_>>().join(", ");
             (
                 Verdict::Warning,
                 format!("{wrong}: record timestamps and retention depend on these clocks; synchronize them with NTP"),
@@ -420,11 +420,11 @@ mod tests {
     #[test]
     fn a_clock_that_is_wrong_is_told_with_its_node() {
         let clock = |node: &str, ahead_ms: i64| (HttpAddress::new(node, &Default::default()), ahead_ms);
-        let asked = [clock("n1:8090", -1_000), clock("n2:8090", 0), clock("n3:8090", -90_500)];
-        let finding = clocks(&asked);
+        let queries = [clock("n1:8090", -1_000), clock("n2:8090", 0), clock("n3:8090", -90_500)];
+        let finding = clocks(&queries);
         assert!(finding.verdict == Verdict::Warning, "{finding:?}");
         assert!(finding.found.starts_with("http://n3:8090 is 90.5 s behind: "), "{finding:?}");
-        assert_eq!([clocks(&asked[..2]).verdict, clocks(&[]).verdict], [Verdict::Ok; 2]);
+        assert_eq!([clocks(&queries[..2]).verdict, clocks(&[]).verdict], [Verdict::Ok; 2]);
     }
 
     #[test]

@@ -76,8 +76,8 @@ pub async fn run(arguments: ElectArguments) -> Result<()> {
         let why = format!("topic {topic} has no partition {number} (valid range: 0 to {})", count - 1);
         return Err(NotThere(why).into());
     }
-    let asked = partitions.iter().filter(|p| partition.is_none_or(|number| p.partition_index == number));
-    let needing: Vec<&Partition> = asked.filter(|p| needs(p, unclean)).collect();
+    let selected = partitions.iter().filter(|p| partition.is_none_or(|number| p.partition_index == number));
+    let needing: Vec<&Partition> = selected.filter(|p| needs(p, unclean)).collect();
     if needing.is_empty() {
         let well = if unclean { "has a leader" } else { "is led by its preferred replica" };
         let what = partition.map_or_else(|| format!("every partition of {topic}"), |n| format!("{topic}-{n}"));
@@ -123,23 +123,23 @@ async fn elect(
     // A second unclean election could lose more records than the user has accepted.
     let repeat = if unclean { Repeat::IfNotApplied } else { Repeat::Idempotent };
     let response = client.retry(repeat, None, async |client| {
-        let response = client.ask_any(&request).await?;
+        let response = client.send_to_any(&request).await?;
         check(response.error_code, None)?;
         Ok(response)
     });
     let response = response.await?;
     let results: Vec<_> = response.replica_election_results.into_iter().flat_map(|t| t.partition_result).collect();
     let leaders = client.patiently(async |client| partitions(client, topic).await).await?;
-    let (mut elected, mut told, mut failed) = (Vec::new(), Vec::new(), 0);
+    let (mut elected, mut lines, mut failed) = (Vec::new(), Vec::new(), 0);
     for result in results {
         let number = result.partition_id;
         // Another one elected meanwhile is as good.
         if result.error_code == ErrorCode::None.code() || result.error_code == ErrorCode::ElectionNotNeeded.code() {
             let leader =
                 leaders.iter().find(|p| p.partition_index == number).map(|p| p.leader_id).filter(|id| *id >= 0);
-            let said =
+            let outcome =
                 leader.map_or_else(|| "elected, but currently has no leader".to_owned(), |id| format!("leader {id}"));
-            told.push(format!("{topic}-{number}: {said}"));
+            lines.push(format!("{topic}-{number}: {outcome}"));
             elected.push(json!({ "partition": number, "leader": leader }));
         } else {
             let why = check(result.error_code, result.error_message.as_ref()).expect_err("it is an error");
@@ -148,7 +148,7 @@ async fn elect(
             failed += 1;
         }
     }
-    output.show(&json!({ "topic": topic, "partitions": elected }), || told.join("\n"))?;
+    output.show(&json!({ "topic": topic, "partitions": elected }), || lines.join("\n"))?;
     if failed > 0 {
         let why = shell::command("rookery why partition {} N", &[&topic]);
         bail!("no leader was elected for {failed} of {topic}'s partitions: `{why}` shows the cause");
@@ -189,7 +189,7 @@ async fn partitions(client: &mut KafkaClient, topic: &str) -> Result<Vec<Partiti
             cursor,
             ..Default::default()
         };
-        let response = client.ask_any(&request).await?;
+        let response = client.send_to_any(&request).await?;
         let Some(found) = response.topics.into_iter().next() else { bail!("the response omits topic {topic}") };
         if found.error_code == ErrorCode::UnknownTopicOrPartition.code() {
             return Err(NotThere(format!("there is no topic {topic}")).into());
@@ -228,14 +228,14 @@ mod tests {
 
     #[test]
     fn what_may_be_lost_is_said_before_it_is() {
-        let said = |p: Partition| what_may_be_lost("orders", &p);
+        let outcome = |p: Partition| what_may_be_lost("orders", &p);
         assert_eq!(
-            said(partition(-1, &[], &[2], &[2])),
+            outcome(partition(-1, &[], &[2], &[2])),
             "orders-3 has no leader: only replicas 2 hold every acknowledged record; \
              one of 1, 3 would become leader, and any records that it lacks would be lost permanently"
         );
         assert_eq!(
-            said(partition(-1, &[], &[], &[1, 2, 3])),
+            outcome(partition(-1, &[], &[], &[1, 2, 3])),
             "orders-3 has no leader: no remaining replica is known to hold every acknowledged record; \
              no replica is online to become leader"
         );

@@ -41,7 +41,7 @@ pub struct EventsArguments {
     address: HttpAddress,
 }
 
-/// Ask and print.
+/// Runs `rookery events`.
 pub fn show(arguments: &EventsArguments) -> Result<()> {
     let mut parameters = vec![("limit", arguments.limit.to_string())];
     let mut add = |name, value: Option<String>| parameters.extend(value.map(|value| (name, value)));

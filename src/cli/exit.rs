@@ -103,7 +103,7 @@ mod tests {
             (refused(ErrorCode::UnknownTopicOrPartition), Failure::Unknown),
             (refused(ErrorCode::GroupIdNotFound), Failure::Unknown),
             (refused(ErrorCode::RequestTimedOut), Failure::Unreached),
-            (ClientError::Unsayable("too long".to_owned()).into(), Failure::Refused),
+            (ClientError::Invalid("too long".to_owned()).into(), Failure::Refused),
             (ClientError::All(vec![unresolved.clone(), unresolved]).into(), Failure::Unreached),
             (answered(StatusCode::CONFLICT), Failure::Refused),
             (answered(StatusCode::NOT_FOUND), Failure::Unknown),

@@ -45,7 +45,7 @@ enum GroupCommand {
     Reset(group_offsets::ResetArguments),
 }
 
-/// Do what was asked.
+/// Runs a `rookery group` command.
 pub async fn run(arguments: GroupArguments) -> Result<()> {
     match arguments.command {
         GroupCommand::List { output, address } => {

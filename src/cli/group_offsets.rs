@@ -110,10 +110,10 @@ pub async fn delete(arguments: DeleteArguments) -> Result<()> {
     let deletion = groups::GroupDeletion::default();
     let deleted = client.patiently(async |client| {
         let coordinator = find_coordinator(client, &group).await?;
-        Ok(deletion.result(client.cluster().ask_node(coordinator, &request, i16::MAX).await)?)
+        Ok(deletion.result(client.cluster().send_to_node(coordinator, &request, i16::MAX).await)?)
     });
     deleted.await?;
-    output.tell(&json!({ "group": group, "status": "deleted" }))
+    output.show_json(&json!({ "group": group, "status": "deleted" }))
 }
 
 /// Shows the old and new offsets and, once confirmed, commits the new ones.
@@ -194,8 +194,8 @@ pub async fn reset(arguments: ResetArguments) -> Result<()> {
 
 async fn find_coordinator(client: &mut KafkaClient, group: &str) -> Result<i32> {
     let request = FindCoordinatorRequest { coordinator_keys: vec![SmolStr::new(group)], ..Default::default() };
-    let found = client.ask_any(&request).await?.coordinators.pop();
-    let found = found.ok_or_else(|| ClientError::nothing_said_of("the coordinator"))?;
+    let found = client.send_to_any(&request).await?.coordinators.pop();
+    let found = found.ok_or_else(|| ClientError::omitted("the coordinator"))?;
     check(found.error_code, found.error_message.as_ref())?;
     client.metadata(Some(&[])).await?;
     Ok(found.node_id)
@@ -213,13 +213,14 @@ async fn snapshot(client: &mut KafkaClient, group: &str) -> Result<GroupSnapshot
     if described.iter().any(|group| group.group_type == GroupType::Share) {
         let request = share_groups::describe_offsets(group);
         let offsets =
-            share_groups::described(cluster.ask_node(coordinator, &request, share_groups::WITHOUT_LAG).await?)?;
+            share_groups::described(cluster.send_to_node(coordinator, &request, share_groups::WITHOUT_LAG).await?)?;
         let topics = share_groups::topics(&offsets);
         let offsets = share_groups::start_offsets(offsets)?;
         return Ok(GroupSnapshot { exists: true, members: members.unwrap_or(0), topics, is_share: true, offsets });
     }
     let request = groups::fetch_offsets(group);
-    let offsets = groups::committed(cluster.ask_node(coordinator, &request, groups::NAMED_TOPICS_VERSION_MAX).await?)?;
+    let offsets =
+        groups::committed(cluster.send_to_node(coordinator, &request, groups::NAMED_TOPICS_VERSION_MAX).await?)?;
     let exists = members.is_some() || !offsets.is_empty();
     Ok(GroupSnapshot { exists, members: members.unwrap_or(0), offsets, ..Default::default() })
 }
@@ -240,7 +241,7 @@ pub async fn set_start_offsets(
 ) -> Result<()> {
     let coordinator = find_coordinator(client, group).await?;
     let request = share_groups::alter_offsets(group, topic, offsets);
-    Ok(share_groups::altered(&client.cluster().ask_node(coordinator, &request, i16::MAX).await?)?)
+    Ok(share_groups::altered(&client.cluster().send_to_node(coordinator, &request, i16::MAX).await?)?)
 }
 
 /// The offset that `target` means for `group` in each partition.
@@ -270,8 +271,8 @@ async fn add_places(
     partitions.sort_unstable();
     partitions.retain(|(number, _)| only.is_none_or(|only| only == *number));
     if partitions.is_empty() {
-        let (count, wanted) = (found.partitions.len(), only.unwrap_or_default());
-        return Err(NotThere(format!("topic {topic} has no partition {wanted} (partition count: {count})")).into());
+        let (count, missing) = (found.partitions.len(), only.unwrap_or_default());
+        return Err(NotThere(format!("topic {topic} has no partition {missing} (partition count: {count})")).into());
     }
     partitions.retain(|(number, _)| !offsets.contains_key(number));
     for (number, leader) in partitions {
@@ -302,6 +303,6 @@ async fn add_places(
 async fn commit(client: &mut KafkaClient, group: &str, topic: &str, offsets: &[(i32, i64)]) -> Result<()> {
     let request = offset_reset::commit(group, topic, offsets);
     let coordinator = find_coordinator(client, group).await?;
-    let response = client.cluster().ask_node(coordinator, &request, groups::NAMED_TOPICS_VERSION_MAX).await?;
+    let response = client.cluster().send_to_node(coordinator, &request, groups::NAMED_TOPICS_VERSION_MAX).await?;
     offset_reset::committed(&response).with_context(|| format!("topic {topic}"))
 }

@@ -59,7 +59,7 @@ enum FailOn {
     Unavailable,
 }
 
-/// Ask and print.
+/// Runs `rookery health`.
 pub fn show(arguments: &HealthArguments) -> Result<()> {
     if arguments.cluster {
         return show_cluster(arguments);

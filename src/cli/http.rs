@@ -1,4 +1,4 @@
-//! The admin API of a node, asked by a command.
+//! The commands' client for the HTTP API.
 
 mod agent;
 mod tunnel;
@@ -26,7 +26,7 @@ pub use rookery_api::segment;
 pub use typed::Typed;
 
 /// A node that hangs still accepts connections.
-pub const ANSWER_MAX: Duration = Duration::from_secs(10);
+pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// A response may hold a record of 100 MiB as JSON.
 const RESPONSE_BYTES_MAX: u64 = 1 << 30;
 
@@ -36,7 +36,7 @@ pub const CHANGE_MAX: Duration = Duration::from_secs(60);
 /// Sends one request. A trait object, so that the code around it is compiled once.
 type Call<'a> = &'a dyn Fn(&ureq::Agent) -> Result<ureq::http::Response<ureq::Body>, ureq::Error>;
 
-/// A node answered with an error.
+/// An error response.
 #[derive(Debug, thiserror::Error)]
 #[error("{status}: {detail}")]
 pub struct Refusal {
@@ -184,15 +184,16 @@ impl HttpAddress {
         if let Target::Tunnel(_, tunnel) = self.target() {
             let request = TunnelRequest { target: "GET /health/live".to_owned(), body: bytes::Bytes::new() };
             let before = now_ms();
-            let unix_ms = tunnel.send(request, ANSWER_MAX)?.unix_ms;
+            let unix_ms = tunnel.send(request, REQUEST_TIMEOUT)?.unix_ms;
             return Ok(ahead_ms(before, unix_ms, now_ms()));
         }
         // The address may be a guess, so it gets no password.
-        let agent = agent(&self.to_string(), &ClientSecurity { login: None, ..self.security.clone() }, ANSWER_MAX)?;
+        let agent =
+            agent(&self.to_string(), &ClientSecurity { login: None, ..self.security.clone() }, REQUEST_TIMEOUT)?;
         let before = now_ms();
-        let answer = agent.get(format!("{self}/health/live")).call()?;
+        let response = agent.get(format!("{self}/health/live")).call()?;
         let after = now_ms();
-        let date = answer.headers().get("date").and_then(|date| parse_http_date(date.to_str().ok()?));
+        let date = response.headers().get("date").and_then(|date| parse_http_date(date.to_str().ok()?));
         Ok(ahead_ms(before, date.with_context(|| format!("{self} sent no valid Date header"))?, after))
     }
 
@@ -204,7 +205,7 @@ impl HttpAddress {
     /// Sends `GET` to a path that reports problems with an error status. Returns whether the status
     /// is a success, and the body.
     pub fn status(&self, path: &str) -> Result<(bool, Value)> {
-        let (status, body) = self.answer(&|agent| agent.get(format!("{self}{path}")).call(), ANSWER_MAX)?;
+        let (status, body) = self.exchange(&|agent| agent.get(format!("{self}{path}")).call(), REQUEST_TIMEOUT)?;
         if status == StatusCode::NOT_FOUND {
             succeeded(status, &body)?;
         }
@@ -213,7 +214,7 @@ impl HttpAddress {
 
     /// `DELETE` of a path.
     pub fn delete(&self, path: &str) -> Result<Value> {
-        self.ask(&|agent| agent.delete(format!("{self}{path}")).call(), CHANGE_MAX)
+        self.send(&|agent| agent.delete(format!("{self}{path}")).call(), CHANGE_MAX)
     }
 
     /// A resource of the cluster, below `/v3/clusters/ID`.
@@ -234,8 +235,8 @@ impl HttpAddress {
     fn list_json(&self, path: &str, count: usize) -> Result<Vec<Value>> {
         let (mut all, mut next) = (Vec::new(), Some(format!("{}/{path}", self.cluster()?)));
         while let Some(path) = next.filter(|_| all.len() < count) {
-            let (status, page) = self.answer(&|agent| agent.get(format!("{self}{path}")).call(), ANSWER_MAX)?;
-            // Confluent's API says so of a list without anything in it.
+            let (status, page) = self.exchange(&|agent| agent.get(format!("{self}{path}")).call(), REQUEST_TIMEOUT)?;
+            // Confluent's API returns this status for an empty list.
             if status == StatusCode::NOT_FOUND {
                 break;
             }
@@ -257,7 +258,7 @@ impl HttpAddress {
 
     /// `GET` of a path with parameters.
     pub fn get_with<T: DeserializeOwned>(&self, path: &str, parameters: &[(&str, String)]) -> Result<Typed<T>> {
-        self.get_within(path, parameters, ANSWER_MAX)
+        self.get_within(path, parameters, REQUEST_TIMEOUT)
     }
 
     /// [`Self::get_with`], for a response that may take up to `timeout`.
@@ -272,7 +273,7 @@ impl HttpAddress {
 
     fn get_json(&self, path: &str, parameters: &[(&str, String)], timeout: Duration) -> Result<Value> {
         let pairs = parameters.iter().map(|(name, value)| (*name, value.as_str()));
-        self.ask(&|agent| agent.get(format!("{self}{path}")).query_pairs(pairs.clone()).call(), timeout)
+        self.send(&|agent| agent.get(format!("{self}{path}")).query_pairs(pairs.clone()).call(), timeout)
     }
 
     /// Reads all pages of a list below `/admin/v1`. Returns the elements, and the last page for its
@@ -280,7 +281,7 @@ impl HttpAddress {
     pub fn pages<T: DeserializeOwned>(&self, path: &str, list: &str) -> Result<(Vec<Typed<T>>, Value)> {
         let (mut all, mut parameters) = (Vec::new(), Vec::new());
         loop {
-            let page = self.get_json(path, &parameters, ANSWER_MAX)?;
+            let page = self.get_json(path, &parameters, REQUEST_TIMEOUT)?;
             for item in page[list].as_array().into_iter().flatten() {
                 all.push(Typed::parse(item.clone())?);
             }
@@ -290,38 +291,38 @@ impl HttpAddress {
     }
 
     /// `POST` of JSON to a path.
-    pub fn post(&self, path: &str, body: &impl serde::Serialize, answer_max: Duration) -> Result<Value> {
-        self.ask(&|agent| agent.post(format!("{self}{path}")).send_json(body), answer_max)
+    pub fn post(&self, path: &str, body: &impl serde::Serialize, timeout: Duration) -> Result<Value> {
+        self.send(&|agent| agent.post(format!("{self}{path}")).send_json(body), timeout)
     }
 
     /// `PUT` of JSON to a path.
     pub fn put(&self, path: &str, body: &Value) -> Result<Value> {
-        self.ask(&|agent| agent.put(format!("{self}{path}")).send_json(body), CHANGE_MAX)
+        self.send(&|agent| agent.put(format!("{self}{path}")).send_json(body), CHANGE_MAX)
     }
 
-    fn ask(&self, request: Call<'_>, answer_max: Duration) -> Result<Value> {
-        let (status, body) = self.answer(request, answer_max)?;
+    fn send(&self, request: Call<'_>, timeout: Duration) -> Result<Value> {
+        let (status, body) = self.exchange(request, timeout)?;
         succeeded(status, &body)?;
         Ok(body)
     }
 
-    fn answer(&self, request: Call<'_>, answer_max: Duration) -> Result<(StatusCode, Value)> {
+    fn exchange(&self, request: Call<'_>, timeout: Duration) -> Result<(StatusCode, Value)> {
         self.discover()?;
         let agent = match self.target() {
-            Target::Tunnel(_, tunnel) => tunnel::agent(tunnel.clone(), answer_max),
-            _ => agent(&self.to_string(), &self.security, answer_max)?,
+            Target::Tunnel(_, tunnel) => tunnel::agent(tunnel.clone(), timeout),
+            _ => agent(&self.to_string(), &self.security, timeout)?,
         };
-        let mut answer = request(&agent).with_context(|| {
+        let mut response = request(&agent).with_context(|| {
             format!(
                 "cannot reach the admin API at {self} (select a node with --bootstrap, --http or {})",
                 super::HTTP_VARIABLE
             )
         })?;
-        let status = answer.status();
+        let status = response.status();
         if status == StatusCode::NO_CONTENT {
             return Ok((status, Value::Null));
         }
-        let body = answer.body_mut().with_config().limit(RESPONSE_BYTES_MAX).read_json();
+        let body = response.body_mut().with_config().limit(RESPONSE_BYTES_MAX).read_json();
         Ok((status, body.with_context(|| format!("{self} (--http) is not a Rookery admin API"))?))
     }
 }
@@ -344,10 +345,10 @@ fn succeeded(status: StatusCode, body: &Value) -> Result<(), Refusal> {
     Err(Refusal { status, detail: format!("{detail}{hint}") })
 }
 
-/// The smallest clock difference that is consistent with a node reporting the whole second `said`
+/// The smallest clock difference that is consistent with the whole second `reported` by a node
 /// between the local times `before` and `after`. All values are in milliseconds.
-fn ahead_ms(before: i64, said: i64, after: i64) -> i64 {
-    let (least, most) = (said - after, said + 999 - before);
+fn ahead_ms(before: i64, reported: i64, after: i64) -> i64 {
+    let (least, most) = (reported - after, reported + 999 - before);
     if least > 0 { least } else { most.min(0) }
 }
 
@@ -376,16 +377,16 @@ mod tests {
 
     #[test]
     fn a_clock_is_wrong_only_by_more_than_what_http_leaves_open() {
-        let said = parse_http_date("Sun, 06 Nov 1994 08:49:37 GMT").unwrap();
-        assert_eq!(said, 784_111_777_000);
+        let reported = parse_http_date("Sun, 06 Nov 1994 08:49:37 GMT").unwrap();
+        assert_eq!(reported, 784_111_777_000);
         assert_eq!(
             ["", "Sunday, 06-Nov-94 08:49:37 GMT", "Sun, 06 Nov 1994 08:49:37 CET"].map(parse_http_date),
             [None; 3]
         );
-        assert_eq!(ahead_ms(said + 900, said, said + 950), 0);
-        assert_eq!(ahead_ms(said - 400, said, said + 100), 0, "the answer took half a second");
-        assert_eq!(ahead_ms(said - 5_000, said, said - 4_000), 4_000);
-        assert_eq!(ahead_ms(said + 10_999, said, said + 12_000), -10_000);
+        assert_eq!(ahead_ms(reported + 900, reported, reported + 950), 0);
+        assert_eq!(ahead_ms(reported - 400, reported, reported + 100), 0, "the response took half a second");
+        assert_eq!(ahead_ms(reported - 5_000, reported, reported - 4_000), 4_000);
+        assert_eq!(ahead_ms(reported + 10_999, reported, reported + 12_000), -10_000);
     }
 
     #[test]

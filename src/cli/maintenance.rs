@@ -39,13 +39,13 @@ pub fn run(http: &HttpAddress, arguments: &MaintenanceArguments) -> Result<()> {
     if end {
         http.delete(&path)?;
         say(format_args!("broker {id} is out of maintenance"));
-        return output.tell(&json!({ "node_id": id, "maintenance": false }));
+        return output.show_json(&json!({ "node_id": id, "maintenance": false }));
     }
     let check = http.post(&path, &json!({ "duration_ms": duration.as_millis() as u64, "force": force }), CHANGE_MAX)?;
     let check = Typed::<CanStop>::parse(check)?;
     say(format_args!("broker {id} is in maintenance; end it with `rookery broker maintenance {id} --end`"));
     say(&check.summary);
-    output.tell(&json!({ "node_id": id, "maintenance": true, "can_stop": check.can_stop }))
+    output.show_json(&json!({ "node_id": id, "maintenance": true, "can_stop": check.can_stop }))
 }
 
 /// Fails if the broker cannot stop, so that a script can wait for it.

@@ -74,7 +74,7 @@ impl Member {
             rebalancing: Connections::secured(
                 ClientConfig {
                     client_id: properties.client_id.unwrap_or(CLIENT_ID),
-                    answer_max: REBALANCE_TIMEOUT + Duration::from_secs(5),
+                    request_timeout: REBALANCE_TIMEOUT + Duration::from_secs(5),
                     connections_max: 1,
                     silence: None,
                 },
@@ -125,7 +125,7 @@ impl Member {
         // Any broker can then name the next coordinator, even if the bootstrap broker is down.
         self.client.metadata(Some(&[])).await?;
         let coordinator = self.coordinator().await?;
-        let joined = self.rebalancing.ask(&coordinator, &self.join, i16::MAX).await?;
+        let joined = self.rebalancing.send(&coordinator, &self.join, i16::MAX).await?;
         match ErrorCode::from_code(joined.error_code) {
             Some(ErrorCode::None | ErrorCode::MemberIdRequired) => self.join.member_id = joined.member_id.clone(),
             Some(ErrorCode::InconsistentGroupProtocol) => {
@@ -146,7 +146,7 @@ impl Member {
             protocol_name: joined.protocol_name.clone(),
             assignments: if joined.leader == joined.member_id { self.assign(joined).await? } else { Vec::new() },
         };
-        let synced = self.rebalancing.ask(&coordinator, &request, i16::MAX).await?;
+        let synced = self.rebalancing.send(&coordinator, &request, i16::MAX).await?;
         check(synced.error_code, None)?;
         let mut assignment = Assignment::new();
         if synced.assignment.is_empty() {
@@ -287,7 +287,7 @@ impl Member {
         let connections = self.client.cluster().connections();
         let mut tries: Option<Tries> = None;
         loop {
-            let attempt = async { read(connections.ask(&self.coordinator().await?, request, version_max).await?) };
+            let attempt = async { read(connections.send(&self.coordinator().await?, request, version_max).await?) };
             match attempt.await {
                 Ok(result) => return Ok(result),
                 Err(error) => tries.get_or_insert_with(|| self.client.retries()).failed(error.into()).await?,
@@ -302,8 +302,8 @@ impl Member {
         }
         let request =
             FindCoordinatorRequest { coordinator_keys: vec![self.join.group_id.clone()], ..Default::default() };
-        let found = self.client.cluster().ask_any(&request).await?.coordinators.pop();
-        let found = found.ok_or_else(|| ClientError::nothing_said_of("the coordinator"))?;
+        let found = self.client.cluster().send_to_any(&request).await?.coordinators.pop();
+        let found = found.ok_or_else(|| ClientError::omitted("the coordinator"))?;
         check(found.error_code, found.error_message.as_ref())?;
         Ok(self.coordinator.borrow_mut().insert(address(&found.host, found.port)).clone())
     }

@@ -97,10 +97,10 @@ impl OutputArgument {
         self.output == Output::Json
     }
 
-    /// Print a value, or what a person is told of it.
-    pub fn show(self, value: &impl Serialize, told: impl FnOnce() -> String) -> anyhow::Result<()> {
+    /// Prints `value` as JSON, or in table mode the text that `render` returns.
+    pub fn show(self, value: &impl Serialize, render: impl FnOnce() -> String) -> anyhow::Result<()> {
         let text = match self.output {
-            Output::Table => told(),
+            Output::Table => render(),
             Output::Json => serde_json::to_string_pretty(value)?,
         };
         print_lines(&text)
@@ -108,7 +108,7 @@ impl OutputArgument {
 
     /// Prints `done` only as JSON. In table mode, progress messages and the absence of an error
     /// show success.
-    pub fn tell(self, done: &impl Serialize) -> anyhow::Result<()> {
+    pub fn show_json(self, done: &impl Serialize) -> anyhow::Result<()> {
         self.show(done, String::new)
     }
 }

@@ -24,7 +24,7 @@ pub async fn request(
     match client.cluster().preview(request).await {
         Err(error) if error.kafka() == Some(ErrorCode::UnsupportedVersion) => {
             let response = http.post("/admin/v1/previews", request, CHANGE_MAX).and_then(Typed::parse);
-            response.map(|found| found.body).map_err(|error| ClientError::Unsayable(format!("{error:#}")))
+            response.map(|found| found.body).map_err(|error| ClientError::Invalid(format!("{error:#}")))
         }
         result => result,
     }

@@ -107,14 +107,14 @@ async fn send(arguments: ProduceArguments, input: impl AsyncRead + Unpin, is_ter
     if let Err(error) = done {
         let line = producer.first_unacknowledged_line();
         // The failure takes precedence over a closed standard output.
-        let _ = output.tell(&json!({ "topic": topic, "records": records, "first_unacknowledged_line": line }));
+        let _ = output.show_json(&json!({ "topic": topic, "records": records, "first_unacknowledged_line": line }));
         return Err(error.context(progress(records, line - 1, producer.acknowledged_after_gap())));
     }
     if !output.is_json() {
         let replicas = if delivery.acks == -1 { "every in-sync replica" } else { "the leader" };
         say(format_args!("{records} records written and acknowledged by {replicas}"));
     }
-    output.tell(&json!({ "topic": topic, "records": records }))
+    output.show_json(&json!({ "topic": topic, "records": records }))
 }
 
 fn delivery(arguments: &ProduceArguments) -> Result<Delivery> {

@@ -87,7 +87,7 @@ struct LineRecord {
 pub async fn producer_id(client: &mut KafkaClient) -> Result<i64> {
     let request =
         InitProducerIdRequest { transactional_id: None, transaction_timeout_ms: 60_000, ..Default::default() };
-    let response = client.ask_any(&request).await?;
+    let response = client.send_to_any(&request).await?;
     check(response.error_code, None).context("cannot get a producer id")?;
     Ok(response.producer_id)
 }
@@ -268,11 +268,8 @@ impl Producer {
                 }
             }
             let leader = client.cluster().address_of(partitions[partition].leader)?;
-            let produced = client
-                .cluster()
-                .connections()
-                .produce_with_acks(leader, topic, index, batch.clone(), delivery.acks)
-                .await;
+            let produced =
+                client.cluster().connections().produce(leader, topic, index, batch.clone(), delivery.acks).await;
             produced.with_context(|| format!("topic {topic} partition {partition}"))
         });
         sent.await?;

@@ -120,12 +120,12 @@ pub async fn run(QuotaArguments { command, output, cluster }: QuotaArguments) ->
         }
     };
     let request = quotas::alter(&entity, &changes, false);
-    client.patiently(async |client| Ok(quotas::altered(&client.ask_any(&request).await?)?)).await?;
-    output.tell(&json!({ "entity": entity, "limits": changes }))
+    client.patiently(async |client| Ok(quotas::altered(&client.send_to_any(&request).await?)?)).await?;
+    output.show_json(&json!({ "entity": entity, "limits": changes }))
 }
 
 async fn all(client: &mut KafkaClient) -> Result<BTreeMap<Entity, Limits>> {
-    client.patiently(async |client| Ok(quotas::described(client.ask_any(&quotas::describe_all()).await?)?)).await
+    client.patiently(async |client| Ok(quotas::described(client.send_to_any(&quotas::describe_all()).await?)?)).await
 }
 
 fn show(all: &BTreeMap<Entity, Limits>, output: OutputArgument) -> Result<()> {

@@ -143,7 +143,7 @@ const PATH: &str = "/admin/v1/reassignments";
 const FACTOR_PATH: &str = "/admin/v1/reassignments/replication-factor";
 const THROTTLE_STAYS: &str = "the throttle stays until `rookery reassign wait` removes it";
 
-/// Ask, and wait for what takes long.
+/// Runs a `rookery reassign` command.
 pub fn run(arguments: &ReassignArguments) -> Result<()> {
     let http = &arguments.address;
     match &arguments.command {
@@ -162,25 +162,25 @@ pub fn run(arguments: &ReassignArguments) -> Result<()> {
             output.show(&moving, || status(&moving))
         }
         ReassignCommand::Throttle { rate: NewRate(rate), output } => {
-            let asked = json!({ "bytes_per_second": rate });
+            let request = json!({ "bytes_per_second": rate });
             if rate.is_some() {
-                http.post(&format!("{PATH}/throttle"), &asked, CHANGE_MAX)?;
+                http.post(&format!("{PATH}/throttle"), &request, CHANGE_MAX)?;
                 say(format_args!("{THROTTLE_STAYS}"));
             } else {
                 remove_throttle(http)?;
             }
-            output.tell(&asked)
+            output.show_json(&request)
         }
         ReassignCommand::Wait { output } => {
             let all = once_available(|| moving(http))?.moves.len();
             wait(http, all, true)?;
-            output.tell(&json!({ "waited_for": all }))
+            output.show_json(&json!({ "waited_for": all }))
         }
         ReassignCommand::Cancel { output } => {
             let cancelled = Typed::<Moves>::parse(http.delete(PATH)?)?;
             remove_throttle(http)?;
             say(format_args!("cancelled the reassignment of {} partition(s)", cancelled.moves.len()));
-            output.tell(&cancelled)
+            output.show_json(&cancelled)
         }
     }
 }
@@ -258,12 +258,12 @@ fn begin(http: &HttpAddress, request: Request, course: Course) -> Result<()> {
             }
         }
     }
-    let tell_throttle = || {
+    let report_throttle = || {
         if throttle.is_some() && !dry_run {
             say(format_args!("{THROTTLE_STAYS}"));
         }
     };
-    let begun = post(dry_run).inspect_err(|_| tell_throttle())?;
+    let begun = post(dry_run).inspect_err(|_| report_throttle())?;
     let moves = &begun.moves;
     output.show(&begun, || shown(moves, unchanged))?;
     let all = moves.len();
@@ -274,7 +274,7 @@ fn begin(http: &HttpAddress, request: Request, course: Course) -> Result<()> {
         if all == 0 && throttle.is_some() {
             say("--throttle has no effect on running reassignments: use `rookery reassign throttle`");
         }
-        wait(http, all, throttle.is_some()).inspect_err(|_| tell_throttle())?;
+        wait(http, all, throttle.is_some()).inspect_err(|_| report_throttle())?;
         if always_waits && !post(true)?.moves.is_empty() {
             anyhow::bail!(
                 "some partitions lack the replication factor: they are new, or their reassignment was cancelled"
@@ -282,7 +282,7 @@ fn begin(http: &HttpAddress, request: Request, course: Course) -> Result<()> {
         }
         return Ok(());
     }
-    tell_throttle();
+    report_throttle();
     Ok(())
 }
 

@@ -147,7 +147,7 @@ impl ServerArguments {
     }
 }
 
-/// Run a node until it is told to stop.
+/// Runs a node until it receives a stop signal.
 pub fn run(command: ServerCommand, node: &dyn NodeRunner) -> anyhow::Result<()> {
     let arguments = command.arguments;
     if arguments.help_settings {
@@ -162,7 +162,7 @@ pub fn run(command: ServerCommand, node: &dyn NodeRunner) -> anyhow::Result<()> 
     let stop = {
         let _entered = runtime.enter();
         reload_on_hangup(reload.clone())?;
-        told_to_stop(ephemeral.is_none())
+        stop_signal(ephemeral.is_none())
     };
     let mut settings = Settings::default();
     // In a test's environment, the KAFKA_* variables belong to the application.
@@ -181,8 +181,8 @@ pub fn run(command: ServerCommand, node: &dyn NodeRunner) -> anyhow::Result<()> 
     if ephemeral.is_some() {
         tracing::warn!("this node is ephemeral: its data is not kept after it stops");
     }
-    if let Some(told) = config.settings.without_effect() {
-        tracing::warn!("these Kafka broker settings have no effect in Rookery: {told}");
+    if let Some(ignored) = config.settings.without_effect() {
+        tracing::warn!("these Kafka broker settings have no effect in Rookery: {ignored}");
     }
     for warning in config.settings.warnings() {
         tracing::warn!("{warning}");
@@ -270,18 +270,18 @@ fn reload_on_hangup(reload: Arc<Notify>) -> std::io::Result<()> {
 
 /// Resolves at the first SIGTERM or Ctrl-C. If `may_abort`, a second signal ends the process at
 /// once, even if the node is stopping for another reason.
-fn told_to_stop(may_abort: bool) -> impl Future<Output = ()> {
+fn stop_signal(may_abort: bool) -> impl Future<Output = ()> {
     let mut terminate = signal(SignalKind::terminate()).expect("a process can listen to SIGTERM");
-    let (told, first) = oneshot::channel();
+    let (sender, first) = oneshot::channel();
     tokio::spawn(async move {
-        let mut told = Some(told);
+        let mut sender = Some(sender);
         loop {
             tokio::select! {
                 _ = terminate.recv() => {}
                 _ = tokio::signal::ctrl_c() => {}
             }
-            match told.take() {
-                Some(told) => drop(told.send(())),
+            match sender.take() {
+                Some(sender) => drop(sender.send(())),
                 None if !may_abort => {}
                 None => {
                     tracing::warn!("received a second stop signal: exiting immediately without a controlled shutdown");

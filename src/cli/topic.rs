@@ -95,7 +95,7 @@ enum TopicCommand {
     Delete(topic_delete::DeleteArguments),
 }
 
-/// Do what was asked.
+/// Runs a `rookery topic` command.
 pub async fn run(arguments: TopicArguments) -> Result<()> {
     match arguments.command {
         TopicCommand::Create { name, partitions, replication_factor, configs, if_not_exists, output, cluster } => {
@@ -107,7 +107,7 @@ pub async fn run(arguments: TopicArguments) -> Result<()> {
                 ..Default::default()
             };
             let is_new = create(&mut cluster.client(), topic, if_not_exists).await?.is_some();
-            output.tell(&json!({ "topic": name, "status": if is_new { "created" } else { "exists" } }))
+            output.show_json(&json!({ "topic": name, "status": if is_new { "created" } else { "exists" } }))
         }
         TopicCommand::List { output, cluster } => {
             let topics = cluster.client().metadata(None).await?.topics;
@@ -120,13 +120,13 @@ pub async fn run(arguments: TopicArguments) -> Result<()> {
             let request =
                 CreatePartitionsRequest { topics: vec![topic], timeout_ms: CHANGE_MAX_MS, validate_only: false };
             let grow = async |client: &mut KafkaClient| {
-                let response = client.ask_any(&request).await?;
+                let response = client.send_to_any(&request).await?;
                 let Some(result) = response.results.first() else { bail!("the response omits topic {name}") };
                 check(result.error_code, result.error_message.as_ref()).with_context(|| format!("topic {name}"))
             };
             cluster.client().retry(Repeat::IfNotApplied, None, grow).await?;
             say(format_args!("warning: topic {name}: {}", rookery_declare::KEYS_MOVE));
-            output.tell(&json!({ "topic": name, "status": "grown", "partitions": partitions }))
+            output.show_json(&json!({ "topic": name, "status": "grown", "partitions": partitions }))
         }
         TopicCommand::Search(arguments) => topic_search::run(&arguments),
         TopicCommand::Elect(arguments) => elect::run(arguments).await,
@@ -152,7 +152,7 @@ pub async fn create(client: &mut KafkaClient, topic: CreatableTopic, if_not_exis
     let request = CreateTopicsRequest { topics: vec![topic], timeout_ms: TRY_MAX_MS, ..Default::default() };
     let mut may_be_created = false;
     let created = client.patiently(async |client| {
-        let response = match client.ask_any(&request).await {
+        let response = match client.send_to_any(&request).await {
             Ok(response) => response,
             Err(error) => return Ok(Err(error)),
         };

@@ -36,12 +36,12 @@ pub async fn run(arguments: DeleteArguments) -> Result<()> {
         timeout_ms: CHANGE_MAX_MS,
     };
     let delete = async |client: &mut KafkaClient| {
-        let response = client.ask_any(&request).await?;
+        let response = client.send_to_any(&request).await?;
         let result = response.responses.first().with_context(|| format!("the response omits topic {name}"))?;
         check(result.error_code, result.error_message.as_ref()).with_context(|| format!("topic {name}"))
     };
     cluster.client().retry(Repeat::IfNotApplied, None, delete).await?;
-    output.tell(&json!({ "topic": name, "status": "deleted" }))
+    output.show_json(&json!({ "topic": name, "status": "deleted" }))
 }
 
 async fn confirm_deletion(cluster: &ClusterAddress, name: &str, confirm: Confirm) -> Result<()> {

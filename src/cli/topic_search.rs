@@ -68,10 +68,10 @@ pub fn run(arguments: &SearchArguments) -> Result<()> {
     let path = format!("{}/topics/{}/records:search", address.cluster()?, segment(name));
     let mode = fields.then_some("JSON").or(regex.then_some("REGEX"));
     let filter = json!({ "text": text, "mode": mode, "ignore_case": ignore_case });
-    let mut wanted = max_records.unwrap_or(usize::MAX);
+    let mut remaining = max_records.unwrap_or(usize::MAX);
     let mut cursor: Option<String> = None;
-    while wanted > 0 {
-        let request = json!({ "filter": filter, "cursor": cursor, "limit": wanted.min(PAGE_RECORDS_MAX), "decode": *decode || *fields });
+    while remaining > 0 {
+        let request = json!({ "filter": filter, "cursor": cursor, "limit": remaining.min(PAGE_RECORDS_MAX), "decode": *decode || *fields });
         let mut page = address.post(&path, &request, CHANGE_MAX)?;
         let Some(Value::Array(records)) = page.get_mut("records").map(Value::take) else {
             bail!("the response to the search has no records");
@@ -88,7 +88,7 @@ pub fn run(arguments: &SearchArguments) -> Result<()> {
             return Err(refusal).context(format!("the search is incomplete: partition {partition_id}"));
         }
         cursor = page.cursor;
-        wanted = if cursor.is_some() { wanted.saturating_sub(records.len()) } else { 0 };
+        remaining = if cursor.is_some() { remaining.saturating_sub(records.len()) } else { 0 };
     }
     Ok(())
 }

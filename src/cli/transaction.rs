@@ -89,7 +89,7 @@ pub fn run(TransactionArguments { command, output, address }: TransactionArgumen
             if response["aborted"] == false {
                 say("the producer has ended the transaction first, and may have committed it");
             }
-            output.tell(&response)
+            output.show_json(&response)
         }
         TransactionCommand::AbortHanging { topic, partition, first_offset, confirm } => {
             let loss = format!(
@@ -98,7 +98,7 @@ pub fn run(TransactionArguments { command, output, address }: TransactionArgumen
             );
             confirm.ask([loss], "Abort the transaction?")?;
             let hanging = json!({ "topic": topic, "partition": partition, "first_offset": first_offset });
-            output.tell(&address.post(&format!("{BLOCKING}/abort"), &hanging, CHANGE_MAX)?)
+            output.show_json(&address.post(&format!("{BLOCKING}/abort"), &hanging, CHANGE_MAX)?)
         }
     }
 }

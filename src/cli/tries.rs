@@ -9,8 +9,8 @@ use tokio::time::{Instant, sleep};
 
 /// What is over sooner, such as an election, is not worth a word.
 const QUIET: Duration = Duration::from_millis(500);
-/// Reasons that change are not told faster than this.
-const TELL_INTERVAL: Duration = Duration::from_secs(1);
+/// The minimum time between two messages about retries.
+const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A named resource does not exist, and a retry would not help. The command ends with a distinct
 /// exit code ([`super::exit`]).
@@ -38,13 +38,13 @@ pub fn is_permanent(error: &anyhow::Error) -> bool {
 pub struct Tries {
     patience: Duration,
     retries: Retries,
-    told: Option<(String, Instant)>,
+    reported: Option<(String, Instant)>,
 }
 
 impl Tries {
     /// Allows retries for `patience`, starting now.
     pub fn new(patience: Duration) -> Self {
-        Self { patience, retries: Retries::new(patience), told: None }
+        Self { patience, retries: Retries::new(patience), reported: None }
     }
 
     /// Handles a failed attempt: waits for the backoff, or returns the error if it is not retriable
@@ -58,17 +58,17 @@ impl Tries {
         };
         let left = self.retries.remaining();
         if self.patience.saturating_sub(left) >= QUIET {
-            self.tell(format!("{error:#}"), left);
+            self.report(format!("{error:#}"), left);
         }
         sleep(backoff).await;
         Ok(())
     }
 
-    fn tell(&mut self, why: String, left: Duration) {
-        if self.told.as_ref().is_some_and(|(told, at)| *told == why || at.elapsed() < TELL_INTERVAL) {
+    fn report(&mut self, why: String, left: Duration) {
+        if self.reported.as_ref().is_some_and(|(reported, at)| *reported == why || at.elapsed() < REPORT_INTERVAL) {
             return;
         }
         say(format_args!("{why}; retrying for {} s", left.as_secs().max(1)));
-        self.told = Some((why, Instant::now()));
+        self.reported = Some((why, Instant::now()));
     }
 }

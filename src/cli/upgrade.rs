@@ -46,7 +46,7 @@ pub fn finalize(arguments: &FinalizeArguments, address: &HttpAddress, output: Ou
     match status.state {
         UpgradeState::Blocked => {
             // A closed pipe must not turn the failure into success.
-            let _ = output.tell(&status);
+            let _ = output.show_json(&status);
             bail!("the upgrade is {}", describe(&status));
         }
         UpgradeState::Ready if !arguments.dry_run => {

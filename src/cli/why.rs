@@ -63,7 +63,7 @@ enum Subject {
     },
 }
 
-/// Ask and print.
+/// Runs `rookery why`.
 pub fn show(arguments: &WhyArguments) -> Result<()> {
     let path = match &arguments.subject {
         Subject::Partition { topic, number } => format!("partitions/{}/{number}", segment(topic)),
@@ -73,11 +73,11 @@ pub fn show(arguments: &WhyArguments) -> Result<()> {
         Subject::Tiering => "tiering".to_owned(),
         Subject::Mirror { name } => format!("mirrors/{}", segment(name)),
     };
-    let answer = arguments.address.get::<Why>(&format!("/admin/v1/why/{path}"))?;
-    arguments.output.show(&answer, || told(&answer))
+    let response = arguments.address.get::<Why>(&format!("/admin/v1/why/{path}"))?;
+    arguments.output.show(&response, || render(&response))
 }
 
-fn told(why: &Why) -> String {
+fn render(why: &Why) -> String {
     let mut lines = vec![format!("{}: {}", why.subject, why.summary)];
     for reason in &why.because {
         let time = reason.time.as_deref().unwrap_or(NOW);
@@ -100,7 +100,7 @@ mod tests {
     fn a_chain_reads_from_the_oldest_event_to_now() {
         let last = json!({ "number": 8, "time": "2026-03-01T14:02:11.345Z", "what": "broker 2 fenced", "because": "it died",
             "offset": 9, "controller": 1, "term": 1, "kind": "broker_fenced" });
-        let answer = json!({
+        let response = json!({
             "subject": "partition t-0",
             "summary": "leader none",
             "because": [
@@ -111,17 +111,22 @@ mod tests {
             "last_event": last,
             "healthy": false, "node_id": 1, "applied_index": 9,
         });
-        let answer: Why = serde_json::from_value(answer).unwrap();
-        let said = told(&answer);
+        let response: Why = serde_json::from_value(response).unwrap();
+        let said = render(&response);
         let expected = "partition t-0: leader none
   2026-03-01T14:02:11.345Z       #8  broker 2 fenced, because it died
   now                                only {2} hold everything committed
 waiting for: broker 2
 ";
         assert_eq!(said, expected);
-        let well =
-            Why { subject: "broker 1".into(), summary: "serves".into(), because: vec![], waiting_for: None, ..answer };
+        let well = Why {
+            subject: "broker 1".into(),
+            summary: "serves".into(),
+            because: vec![],
+            waiting_for: None,
+            ..response
+        };
         let line = "2026-03-01T14:02:11.345Z       #8  broker 2 fenced, because it died";
-        assert_eq!(told(&well), format!("broker 1: serves\nlast event:  {line}\n"));
+        assert_eq!(render(&well), format!("broker 1: serves\nlast event:  {line}\n"));
     }
 }

@@ -54,7 +54,7 @@ impl Names {
         let letters = text.replace(['_', '-'], "");
         let found = self.names.iter().zip(1..).find(|(name, _)| name.replace('_', "").eq_ignore_ascii_case(&letters));
         found.map(|(_, id)| id).ok_or_else(|| {
-            ClientError::Unsayable(format!(
+            ClientError::Invalid(format!(
                 "{}: expected one of {}, not `{text}`",
                 self.field,
                 self.names[1..].join(", ")
@@ -67,7 +67,7 @@ impl Names {
         let id = self.id(text)?;
         match self.name(id).as_str() {
             name @ (ANY | "MATCH") => {
-                Err(ClientError::Unsayable(format!("{}: {name} is valid only in a filter", self.field)))
+                Err(ClientError::Invalid(format!("{}: {name} is valid only in a filter", self.field)))
             }
             _ => Ok(id),
         }

@@ -4,6 +4,7 @@
 use super::ClientError;
 use super::security::{Lookup, basic_authorization};
 use parking_lot::Mutex;
+use rookery_base::config::read_text;
 use rookery_base::secret::Secret;
 use rookery_security::tls::ClientTls;
 use serde::Deserialize;
@@ -76,11 +77,9 @@ impl TokenSource {
     /// Blocks.
     pub(super) fn token(&self) -> Result<Secret, ClientError> {
         match self {
-            Self::File(path) => {
-                std::fs::read_to_string(path).map(|text| text.trim_start_matches('\u{feff}').trim().into()).map_err(
-                    |error| ClientError::Unsayable(format!("cannot read the token file {}: {error}", path.display())),
-                )
-            }
+            Self::File(path) => read_text(path)
+                .map(|text| text.trim().into())
+                .map_err(|why| ClientError::Invalid(format!("cannot read the token file {}: {why}", path.display()))),
             Self::Endpoint(endpoint) => endpoint.token(),
         }
     }
@@ -98,12 +97,12 @@ impl Endpoint {
         let request = self.agent.post(&self.url).header("authorization", self.authorization.expose());
         let mut response = request.send_form(form).map_err(|error| match error {
             ureq::Error::StatusCode(status @ 400..=404) => {
-                ClientError::Unsayable(format!("{URL} refused the token request with status {status}"))
+                ClientError::Invalid(format!("{URL} refused the token request with status {status}"))
             }
             error => ClientError::Unreachable(format!("cannot get a token from {URL}: {error}")),
         })?;
         // The parser's error could quote the token.
-        let invalid = |_| ClientError::Unsayable(format!("{URL} returned no access token"));
+        let invalid = |_| ClientError::Invalid(format!("{URL} returned no access token"));
         let TokenResponse { access_token, expires_in } = response.body_mut().read_json().map_err(invalid)?;
         let renew_at = expires_in.as_u64().and_then(|seconds| now.checked_add(Duration::from_secs(seconds) / 2));
         *cached = renew_at.map(|renew_at| (access_token.clone(), renew_at));

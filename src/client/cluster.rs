@@ -1,6 +1,6 @@
 //! A cluster, reached through any of its nodes.
 
-use super::{ClientConfig, ClientError, Connections, address};
+use super::{ClientError, Connections, address};
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::messages::metadata::{MetadataRequestTopic, MetadataResponseTopic};
 use rookery_protocol::messages::{MetadataRequest, MetadataResponse, Request};
@@ -50,12 +50,7 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// The one that the nodes at these addresses belong to.
-    pub fn new(bootstrap: Bootstrap, config: ClientConfig) -> Self {
-        Self::over(bootstrap, Connections::new(config))
-    }
-
-    pub fn over(bootstrap: Bootstrap, connections: Connections) -> Self {
+    pub fn new(bootstrap: Bootstrap, connections: Connections) -> Self {
         Self { bootstrap, brokers: BTreeMap::new(), connections }
     }
 
@@ -69,15 +64,15 @@ impl Cluster {
         &self.connections
     }
 
-    /// Where a node was, when the metadata were asked for last.
+    /// The address of a node in the latest metadata.
     pub fn address_of(&self, node: i32) -> Result<&str, ClientError> {
         let known = self.brokers.get(&node).map(String::as_str);
         known.ok_or_else(|| ClientError::Unreachable(format!("the metadata has no address for broker {node}")))
     }
 
-    /// Ask any node.
-    pub async fn ask_any<R: Request>(&self, request: &R) -> Result<R::Response, ClientError> {
-        self.connections.ask_one_of(&self.addresses(), request).await
+    /// Tries the brokers in turn until one responds.
+    pub async fn send_to_any<R: Request>(&self, request: &R) -> Result<R::Response, ClientError> {
+        self.connections.send_to_any(&self.addresses(), request).await
     }
 
     /// The known brokers, and then the other bootstrap addresses.
@@ -87,32 +82,32 @@ impl Cluster {
         known
     }
 
-    /// Ask one node, at most in that version.
-    pub async fn ask_node<R: Request>(
+    /// Sends a request to one node, in at most `version_max`.
+    pub async fn send_to_node<R: Request>(
         &self,
         node: i32,
         request: &R,
         version_max: i16,
     ) -> Result<R::Response, ClientError> {
-        self.connections.ask(self.address_of(node)?, request, version_max).await
+        self.connections.send(self.address_of(node)?, request, version_max).await
     }
 
     /// Brokers and, if named, topics; all topics for `None`.
     pub async fn metadata(&mut self, topics: Option<&[&str]>) -> Result<MetadataResponse, ClientError> {
-        let wanted = |name: &&str| MetadataRequestTopic { name: Some(SmolStr::new(name)), ..Default::default() };
+        let topic = |name: &&str| MetadataRequestTopic { name: Some(SmolStr::new(name)), ..Default::default() };
         let request = MetadataRequest {
-            topics: topics.map(|names| names.iter().map(wanted).collect()),
+            topics: topics.map(|names| names.iter().map(topic).collect()),
             allow_auto_topic_creation: false,
             ..Default::default()
         };
-        let response = self.ask_any(&request).await?;
+        let response = self.send_to_any(&request).await?;
         self.brokers = response.brokers.iter().map(|b| (b.node_id, address(&b.host, b.port))).collect();
         Ok(response)
     }
 
-    /// What the cluster says of one topic.
+    /// The metadata of one topic.
     pub async fn topic(&mut self, name: &str) -> Result<MetadataResponseTopic, ClientError> {
         let topic = self.metadata(Some(&[name])).await?.topics.into_iter().next();
-        topic.ok_or_else(|| ClientError::nothing_said_of(format_args!("topic {name}")))
+        topic.ok_or_else(|| ClientError::omitted(format_args!("topic {name}")))
     }
 }

@@ -48,13 +48,13 @@ pub fn of_group(id: &str) -> ConfigResource {
     ConfigResource { kind: ConfigResourceType::Group, name: id.to_owned() }
 }
 
-/// The broker that has to be asked, where the configs are those of a single one.
+/// The broker that must get the request, if the configs are those of a single broker.
 pub fn broker_of(resource: &ConfigResource) -> Option<NodeId> {
     let is_brokers = resource.kind == ConfigResourceType::Broker;
     resource.name.parse().ok().filter(|_| is_brokers).map(NodeId)
 }
 
-/// Asks for all configs, or for one.
+/// A request for all configs, or for one.
 pub fn describe(resource: &ConfigResource, name: Option<&str>) -> DescribeConfigsRequest {
     describe_each(std::slice::from_ref(resource), name)
 }
@@ -83,10 +83,10 @@ pub fn described_topics(
     Ok(topics)
 }
 
-/// What the broker said to [`describe`].
-pub fn described(answer: DescribeConfigsResponse) -> Result<Vec<DescribeConfigsResourceResult>, ClientError> {
-    let result = answer.results.into_iter().next();
-    let result = result.ok_or_else(|| ClientError::nothing_said_of("the configs"))?;
+/// Reads the response to [`describe`].
+pub fn described(response: DescribeConfigsResponse) -> Result<Vec<DescribeConfigsResourceResult>, ClientError> {
+    let result = response.results.into_iter().next();
+    let result = result.ok_or_else(|| ClientError::omitted("the configs"))?;
     check(result.error_code, result.error_message.as_ref())?;
     Ok(result.configs)
 }
@@ -110,8 +110,8 @@ pub fn alter<C: Into<Change>>(
     IncrementalAlterConfigsRequest { resources: vec![resource], validate_only }
 }
 
-/// What the broker said to [`alter`].
-pub fn altered(answer: &IncrementalAlterConfigsResponse) -> Result<(), ClientError> {
-    let answer = answer.responses.first().ok_or_else(|| ClientError::nothing_said_of("the configs"))?;
-    check(answer.error_code, answer.error_message.as_ref())
+/// Reads the response to [`alter`].
+pub fn altered(response: &IncrementalAlterConfigsResponse) -> Result<(), ClientError> {
+    let response = response.responses.first().ok_or_else(|| ClientError::omitted("the configs"))?;
+    check(response.error_code, response.error_message.as_ref())
 }

@@ -20,7 +20,7 @@ use tokio::time::timeout;
 
 const HELLO_VERSION: i16 = 3;
 
-/// A broker answers with what it was asked for; more is no Kafka broker.
+/// No response to this client's requests is larger, so a larger frame is not from a broker.
 pub const FRAME_BYTES_MAX: usize = 256 << 20;
 
 /// Highest version of each API that a broker offers.
@@ -35,7 +35,7 @@ impl Offered {
     pub fn version<R: Request>(&self, version_max: i16) -> Result<i16, ClientError> {
         let offered = self.0.get(&(R::KEY as i16));
         let offered =
-            offered.ok_or_else(|| ClientError::Unsayable(format!("the broker does not support {}", R::KEY.name())))?;
+            offered.ok_or_else(|| ClientError::Invalid(format!("the broker does not support {}", R::KEY.name())))?;
         Ok((*offered).min(*R::VERSIONS.end()).min(version_max))
     }
 }
@@ -64,18 +64,9 @@ impl Connection<TcpStream> {
 }
 
 impl Connection<Stream> {
-    /// Connects, requests the broker's API versions and authenticates. The command line, the load
-    /// tool and the HTTP API make all their connections here.
+    /// Connects, requests the broker's API versions and authenticates. A `dialer` replaces TCP and
+    /// TLS, and `memory` counts the responses.
     pub async fn connect(
-        address: &str,
-        client_id: &'static str,
-        security: &ClientSecurity,
-    ) -> Result<Self, ClientError> {
-        Self::connect_with(address, client_id, security, None, None).await
-    }
-
-    /// Like [`Self::connect`], optionally over another transport and with counted responses.
-    pub async fn connect_with(
         address: &str,
         client_id: &'static str,
         security: &ClientSecurity,
@@ -150,18 +141,18 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
         };
         let frame = connection.frame(&hello, HELLO_VERSION)?;
         // A node that hangs still accepts connections, and the caller may have another to try.
-        let answer = timeout(CONNECT_MAX, connection.framed.round_trip(frame))
+        let response = timeout(CONNECT_MAX, connection.framed.round_trip(frame))
             .await
             .map_err(|_| ClientError::Unreachable(format!("{address}: {}", stream::timed_out())))?
             .and_then(|frame| frames::decode::<ApiVersionsRequest>(frame, HELLO_VERSION, connection.correlation_id))
             .map_err(|why| stream::handshake_failed("Kafka", address, &why))?;
-        connection.offered = Offered::of(&answer);
+        connection.offered = Offered::of(&response);
         Ok(connection)
     }
 
     /// Sends a request in the highest version that both sides support, at most `version_max`. After
     /// an error, the connection is unusable.
-    pub async fn ask<R: Request>(&mut self, request: &R, version_max: i16) -> Result<R::Response, ClientError> {
+    pub async fn call<R: Request>(&mut self, request: &R, version_max: i16) -> Result<R::Response, ClientError> {
         let version = self.offered.version::<R>(version_max)?;
         let frame = self.frame(request, version)?;
         let response = self.round_trip(frame).await?;
@@ -236,7 +227,7 @@ mod tests {
         tokio::spawn(async move { while respond(&mut broker, response).await.is_ok() {} });
         for _ in 0..2 {
             assert!(connection.is_reusable());
-            let response = timeout(CONNECT_MAX, connection.ask(&InitProducerIdRequest::default(), i16::MAX)).await;
+            let response = timeout(CONNECT_MAX, connection.call(&InitProducerIdRequest::default(), i16::MAX)).await;
             assert_eq!(response.expect("the request was flushed").unwrap().producer_id, 7);
         }
     }

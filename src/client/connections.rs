@@ -25,16 +25,16 @@ const SILENCE_MAX: Duration = Duration::from_millis(700);
 /// Called with the address of a broker that is slow to respond.
 pub type Silence = Arc<dyn Fn(&str) + Send + Sync>;
 
-/// How to ask.
+/// The settings of a pool.
 #[derive(Clone)]
 pub struct ClientConfig {
-    /// What the client calls itself.
+    /// Kafka's `client.id`.
     pub client_id: &'static str,
     /// The timeout of a request, including the time to connect.
-    pub answer_max: Duration,
-    /// To one broker.
+    pub request_timeout: Duration,
+    /// The limit for each broker.
     pub connections_max: usize,
-    /// Whom to tell of a broker that keeps silent.
+    /// Notified of a broker that is slow to respond.
     pub silence: Option<Silence>,
 }
 
@@ -48,7 +48,7 @@ pub type Connecting<'a> = BoxFuture<'a, Result<Connection<Stream>, ClientError>>
 
 impl Connector for ClientSecurity {
     fn connect<'a>(&'a self, address: &'a str, client_id: &'static str) -> Connecting<'a> {
-        Box::pin(Connection::connect(address, client_id, self))
+        Box::pin(Connection::connect(address, client_id, self, None, None))
     }
 }
 
@@ -87,7 +87,7 @@ impl Connections {
 
     /// Sends a request to the broker at `address`, in the highest version that both sides support,
     /// at most `version_max`.
-    pub async fn ask<R: Request>(
+    pub async fn send<R: Request>(
         &self,
         address: &str,
         request: &R,
@@ -144,9 +144,9 @@ impl Connections {
 
     /// Tries the brokers in turn until one responds. A change that may already have been applied is
     /// not sent again.
-    pub async fn ask_one_of<R: Request>(&self, addresses: &[String], request: &R) -> Result<R::Response, ClientError> {
+    pub async fn send_to_any<R: Request>(&self, addresses: &[String], request: &R) -> Result<R::Response, ClientError> {
         let brokers: Vec<_> = addresses.iter().map(|address| (self, address.as_str())).collect();
-        ask_in_turn(&brokers, request).await
+        send_in_turn(&brokers, request).await
     }
 
     fn places(&self, address: &str) -> Arc<Places> {
@@ -161,14 +161,14 @@ impl Connections {
     }
 }
 
-/// [`Connections::ask_one_of`], with a pool for each address.
-pub async fn ask_in_turn<R: Request>(
+/// [`Connections::send_to_any`], with a pool for each address.
+pub async fn send_in_turn<R: Request>(
     brokers: &[(&Connections, &str)],
     request: &R,
 ) -> Result<R::Response, ClientError> {
     let mut failures = Vec::new();
     for (connections, address) in brokers {
-        let error = match connections.ask(address, request, i16::MAX).await {
+        let error = match connections.send(address, request, i16::MAX).await {
             Ok(response) => return Ok(response),
             // A refused login or an exceeded quota.
             Err(error @ ClientError::Refused { .. }) => return Err(error),
@@ -241,9 +241,9 @@ impl Timer<'_> {
     async fn limit<T>(&mut self, step: impl Future<Output = Result<T, ClientError>>) -> Result<T, ClientError> {
         let Self { config, address, began, .. } = *self;
         let remaining = |limit: Duration| limit.saturating_sub(began.elapsed());
-        let seconds = config.answer_max.as_secs_f64();
+        let seconds = config.request_timeout.as_secs_f64();
         let timed_out = |_| Err(ClientError::Interrupted(format!("{address} did not respond within {seconds} s")));
-        let mut step = pin!(timeout(remaining(config.answer_max), step));
+        let mut step = pin!(timeout(remaining(config.request_timeout), step));
         if let Some(report) = config.silence.as_ref().filter(|_| !self.is_reported) {
             if let Ok(result) = timeout(remaining(SILENCE_MAX), &mut step).await {
                 return result.unwrap_or_else(timed_out);

@@ -1,46 +1,46 @@
-//! Why a broker was not reached, did not answer, or refused.
+//! Why a broker was not reached, did not respond, or returned an error.
 
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::error::ErrorCode;
 
 /// A cluster without any node would fill the screen.
-const FAILURES_TOLD_MAX: usize = 5;
+const FAILURES_LISTED_MAX: usize = 5;
 
 /// Why there is no response that could be used.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ClientError {
-    /// A name without address will hardly get one soon.
+    /// A host name does not resolve, which is unlikely to change soon.
     #[error("cannot resolve {address}: {why}")]
     NoAddress {
         /// What was to be resolved.
         address: String,
-        /// As the name service says.
+        /// The resolver's error.
         why: String,
     },
-    /// There is no connection; in words.
+    /// There is no connection.
     #[error("{0}")]
     Unreachable(String),
-    /// The request may have arrived and may have been carried out; in words.
+    /// The request may have arrived and may have been carried out.
     #[error("{0}")]
     Interrupted(String),
-    /// What is asked for cannot be said in Kafka's protocol, or not to this broker; in words.
+    /// The request or the client's settings are invalid for this broker. No retry can help.
     #[error("{0}")]
-    Unsayable(String),
-    /// The broker answered with an error of Kafka.
+    Invalid(String),
+    /// The broker returned a Kafka error.
     #[error("{}", refusal(*.code, .message.as_deref()))]
     Refused {
         /// Kafka's number.
         code: i16,
-        /// What the broker says beside it.
+        /// The broker's error message.
         message: Option<SmolStr>,
     },
-    /// One broker after the other was asked.
+    /// The error of each broker, if all failed.
     #[error("{}", list(.0))]
     All(Vec<ClientError>),
 }
 
 impl ClientError {
-    /// Kafka's error, if a broker answered with one that is known.
+    /// Kafka's error, if a broker returned one that is known.
     pub fn kafka(&self) -> Option<ErrorCode> {
         match self {
             Self::Refused { code, .. } => ErrorCode::from_code(*code),
@@ -48,10 +48,10 @@ impl ClientError {
         }
     }
 
-    /// Whether another try may help. Of its own errors Kafka says so.
+    /// Whether a retry may help. Kafka defines that for its own errors.
     pub fn is_retriable(&self) -> bool {
         match self {
-            Self::NoAddress { .. } | Self::Unsayable(_) => false,
+            Self::NoAddress { .. } | Self::Invalid(_) => false,
             Self::Unreachable(_) | Self::Interrupted(_) => true,
             Self::Refused { .. } => self.kafka().is_some_and(ErrorCode::is_retriable),
             Self::All(failures) => failures.iter().any(Self::is_retriable),
@@ -61,19 +61,19 @@ impl ClientError {
     /// Whether no broker has got the request.
     pub fn is_unsent(&self) -> bool {
         match self {
-            Self::NoAddress { .. } | Self::Unreachable(_) | Self::Unsayable(_) => true,
+            Self::NoAddress { .. } | Self::Unreachable(_) | Self::Invalid(_) => true,
             Self::Interrupted(_) | Self::Refused { .. } => false,
             Self::All(failures) => failures.iter().all(Self::is_unsent),
         }
     }
 
     /// The error for a response that omits what was requested.
-    pub fn nothing_said_of(what: impl std::fmt::Display) -> Self {
+    pub fn omitted(what: impl std::fmt::Display) -> Self {
         Self::Interrupted(format!("the broker's response omits {what}"))
     }
 }
 
-/// `Err` with what the broker said, unless it said that all is well.
+/// Turns the error code and message of a response into a result.
 pub fn check(code: i16, message: Option<&SmolStr>) -> Result<(), ClientError> {
     let message = message.filter(|message| !message.is_empty()).cloned();
     if code == ErrorCode::None.code() { Ok(()) } else { Err(ClientError::Refused { code, message }) }
@@ -88,9 +88,9 @@ fn refusal(code: i16, message: Option<&str>) -> String {
 }
 
 fn list(failures: &[ClientError]) -> String {
-    let mut told: Vec<String> = failures.iter().take(FAILURES_TOLD_MAX).map(ToString::to_string).collect();
-    if failures.len() > told.len() {
-        told.push(format!("and {} more", failures.len() - told.len()));
+    let mut listed: Vec<String> = failures.iter().take(FAILURES_LISTED_MAX).map(ToString::to_string).collect();
+    if failures.len() > listed.len() {
+        listed.push(format!("and {} more", failures.len() - listed.len()));
     }
-    told.join("; ")
+    listed.join("; ")
 }

@@ -20,7 +20,7 @@ const TLS_ALERT: [u8; 2] = [0x15, 0x03];
 /// A request with its length prefix.
 pub fn encode<R: Request>(request: &R, version: i16, id: i32, client_id: &str) -> Result<Segments, ClientError> {
     request_frame(request, version, id, Some(client_id))
-        .map_err(|why| ClientError::Unsayable(format!("{} version {version}: {why}", R::KEY.name())))
+        .map_err(|why| ClientError::Invalid(format!("{} version {version}: {why}", R::KEY.name())))
 }
 
 /// Fails unless `frame` is the response to the request with this correlation id.

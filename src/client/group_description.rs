@@ -64,7 +64,7 @@ impl Connections {
             }
             let groups = match self.describe_as(group_type, coordinator, std::mem::take(&mut ids)).await {
                 // A broker without the API has no groups of this type or a newer one.
-                Err(ClientError::Unsayable(_)) if group_type != GroupType::Classic => break,
+                Err(ClientError::Invalid(_)) if group_type != GroupType::Classic => break,
                 groups => groups?,
             };
             for group in groups {
@@ -91,19 +91,19 @@ impl Connections {
         Ok(match group_type {
             GroupType::Classic => {
                 let request = DescribeGroupsRequest { groups: group_ids, ..Default::default() };
-                self.ask(coordinator, &request, i16::MAX).await?.groups.into_iter().map(classic).collect()
+                self.send(coordinator, &request, i16::MAX).await?.groups.into_iter().map(classic).collect()
             }
             GroupType::Consumer => {
                 let request = ConsumerGroupDescribeRequest { group_ids, ..Default::default() };
-                self.ask(coordinator, &request, i16::MAX).await?.groups.into_iter().map(consumer).collect()
+                self.send(coordinator, &request, i16::MAX).await?.groups.into_iter().map(consumer).collect()
             }
             GroupType::Streams => {
                 let request = StreamsGroupDescribeRequest { group_ids, ..Default::default() };
-                self.ask(coordinator, &request, i16::MAX).await?.groups.into_iter().map(streams).collect()
+                self.send(coordinator, &request, i16::MAX).await?.groups.into_iter().map(streams).collect()
             }
             GroupType::Share => {
                 let request = ShareGroupDescribeRequest { group_ids, ..Default::default() };
-                self.ask(coordinator, &request, i16::MAX).await?.groups.into_iter().map(share).collect()
+                self.send(coordinator, &request, i16::MAX).await?.groups.into_iter().map(share).collect()
             }
         })
     }

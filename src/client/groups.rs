@@ -20,7 +20,7 @@ pub fn fetch_offsets(group: &str) -> OffsetFetchRequest {
 
 /// The offsets in a response to [`fetch_offsets`], or its first error.
 pub fn committed(response: OffsetFetchResponse) -> Result<BTreeMap<TopicPartition, i64>, ClientError> {
-    let group = response.groups.into_iter().next().ok_or_else(|| ClientError::nothing_said_of("the group"))?;
+    let group = response.groups.into_iter().next().ok_or_else(|| ClientError::omitted("the group"))?;
     check(group.error_code, None)?;
     let mut committed = BTreeMap::new();
     for topic in group.topics {
@@ -44,7 +44,7 @@ impl GroupDeletion {
     /// outcome, which may have deleted it.
     pub fn result(&self, response: Result<DeleteGroupsResponse, ClientError>) -> Result<(), ClientError> {
         let checked = response.and_then(|response| {
-            let result = response.results.first().ok_or_else(|| ClientError::nothing_said_of("the group"))?;
+            let result = response.results.first().ok_or_else(|| ClientError::omitted("the group"))?;
             check(result.error_code, result.error_message.as_ref())
         });
         let Err(error) = checked else { return Ok(()) };

@@ -56,9 +56,10 @@ pub fn skip_invisible(fetched: PartitionData) -> Option<i64> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::unpack_fetched;
+    use crate::decode_fetched;
     use bytes::Bytes;
     use rookery_protocol::batch::RecordBatchBuilder;
+    use rookery_protocol::compression::DecompressionLimits;
 
     /// Producer 1 commits offset 0, aborts 2 and 4, and commits 7. Producer 2 commits 3.
     fn fetched(from: usize) -> PartitionData {
@@ -83,7 +84,8 @@ mod tests {
     #[test]
     fn only_the_aborted_transaction_of_a_producer_is_skipped() {
         for (from, expected) in [(0, &[0, 3, 7][..]), (4, &[7]), (6, &[7])] {
-            let read = unpack_fetched(fetched(from), from as i64, 100, 1 << 20).unwrap();
+            let read =
+                decode_fetched(fetched(from), from as i64, 100, 1 << 20, DecompressionLimits::of(1 << 20)).unwrap();
             assert_eq!(read.records.iter().map(|record| record.offset).collect::<Vec<_>>(), expected);
             assert_eq!(read.next_offset, 9);
         }

@@ -1,4 +1,4 @@
-//! What the leader of one partition is asked for.
+//! Requests to the leader of a partition, and the records of a fetch response.
 
 use super::isolation::{BatchFilter, IsolationLevel};
 use super::{ClientError, Connections, check};
@@ -12,9 +12,9 @@ use rookery_protocol::messages::produce::{PartitionProduceData, PartitionProduce
 use rookery_protocol::messages::{ListOffsetsRequest, ProduceRequest};
 use std::collections::BTreeMap;
 
-/// Stands for the first offset, where a time is asked for.
+/// The ListOffsets timestamp that selects the log start offset.
 pub const EARLIEST: i64 = -2;
-/// Stands for the offset behind the last record.
+/// The ListOffsets timestamp that selects the offset after the last record.
 pub const LATEST: i64 = -1;
 /// The last version of Produce and Fetch that names topics; later ones go by id.
 pub const NAMED_TOPICS_VERSION_MAX: i16 = 12;
@@ -22,19 +22,8 @@ pub const NAMED_TOPICS_VERSION_MAX: i16 = 12;
 const ACKS_MAX_MS: i32 = 10_000;
 
 impl Connections {
-    /// Appends one batch with `acks=all`: the leader responds when every in-sync replica has it.
-    pub async fn produce(
-        &self,
-        leader: &str,
-        topic: &str,
-        partition: i32,
-        batch: Bytes,
-    ) -> Result<PartitionProduceResponse, ClientError> {
-        self.produce_with_acks(leader, topic, partition, batch, -1).await
-    }
-
     /// Appends one batch. `acks` is -1 or 1, because the call waits for the response.
-    pub async fn produce_with_acks(
+    pub async fn produce(
         &self,
         leader: &str,
         topic: &str,
@@ -43,11 +32,11 @@ impl Connections {
         acks: i16,
     ) -> Result<PartitionProduceResponse, ClientError> {
         let request = produce_request(topic.into(), acks, ACKS_MAX_MS, [(partition, batch)].into_iter());
-        let response = self.ask(leader, &request, NAMED_TOPICS_VERSION_MAX).await?;
-        let answer = response.responses.into_iter().flat_map(|t| t.partition_responses).next();
-        let answer = answer.ok_or_else(|| ClientError::nothing_said_of("the records"))?;
-        check(answer.error_code, answer.error_message.as_ref())?;
-        Ok(answer)
+        let response = self.send(leader, &request, NAMED_TOPICS_VERSION_MAX).await?;
+        let result = response.responses.into_iter().flat_map(|t| t.partition_responses).next();
+        let result = result.ok_or_else(|| ClientError::omitted("the records"))?;
+        check(result.error_code, result.error_message.as_ref())?;
+        Ok(result)
     }
 
     /// The offset at `timestamp`, which is in milliseconds since 1970, [`EARLIEST`] or [`LATEST`].
@@ -89,14 +78,14 @@ impl Connections {
             vec![ListOffsetsTopic { name: SmolStr::new(topic), partitions: numbers.iter().map(partition).collect() }];
         let request =
             ListOffsetsRequest { replica_id: -1, isolation_level: isolation as i8, topics, ..Default::default() };
-        let response = self.ask(leader, &request, i16::MAX).await?;
+        let response = self.send(leader, &request, i16::MAX).await?;
         let mut offsets = BTreeMap::new();
         for partition in response.topics.iter().flat_map(|topic| &topic.partitions) {
             check(partition.error_code, None)?;
             offsets.insert(partition.partition_index, partition.offset);
         }
         match numbers.iter().find(|number| !offsets.contains_key(number)) {
-            Some(missing) => Err(ClientError::nothing_said_of(format_args!("partition {missing}"))),
+            Some(missing) => Err(ClientError::omitted(format_args!("partition {missing}"))),
             None => Ok(offsets),
         }
     }
@@ -116,7 +105,7 @@ pub fn produce_request(
 
 /// Records out of fetched batches.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub struct Unpacked {
+pub struct FetchedRecords {
     /// In the order of their offsets.
     pub records: Vec<Record>,
     /// Where the next fetch begins.
@@ -126,48 +115,31 @@ pub struct Unpacked {
 /// Decodes up to `records_max` records of a fetch that began at `offset`. They take at most
 /// `bytes_max` in memory, unless there is only one. Further records, and any error after the first
 /// record, are left for the next fetch.
-pub fn unpack(batches: Bytes, offset: i64, records_max: usize, bytes_max: usize) -> Result<Unpacked, BatchError> {
-    unpack_fetched(
-        PartitionData { records: Some(batches.into()), ..Default::default() },
-        offset,
-        records_max,
-        bytes_max,
-    )
-}
-
-/// Like [`unpack`], but skips the aborted transactions that the response lists.
-pub fn unpack_fetched(
-    fetched: PartitionData,
-    offset: i64,
-    records_max: usize,
-    bytes_max: usize,
-) -> Result<Unpacked, BatchError> {
-    unpack_streaming(fetched, offset, records_max, bytes_max, DecompressionLimits::of(bytes_max))
-}
-
-/// Like [`unpack_fetched`]. A batch of more than `bytes_max` is read as a stream within `limits`.
-pub fn unpack_streaming(
+///
+/// Skips the aborted transactions that the response lists. A batch of more than `bytes_max` is read
+/// as a stream within `limits`.
+pub fn decode_fetched(
     fetched: PartitionData,
     offset: i64,
     records_max: usize,
     bytes_max: usize,
     limits: DecompressionLimits,
-) -> Result<Unpacked, BatchError> {
+) -> Result<FetchedRecords, BatchError> {
     let batches = fetched.records.unwrap_or_default().into_bytes();
     let mut filter = BatchFilter::new(fetched.aborted_transactions);
-    let (mut unpacked, mut room) = (Unpacked { records: Vec::new(), next_offset: offset }, bytes_max);
+    let (mut decoded, mut bytes_left) = (FetchedRecords { records: Vec::new(), next_offset: offset }, bytes_max);
     for batch in RecordBatches::new(batches) {
         // The last batch may be cut: it comes whole with the next fetch.
         let Ok(batch) = batch else { break };
         if filter.is_visible(batch.header()) {
-            let window = match batch.whole_window(room) {
-                Err(_) if !unpacked.records.is_empty() => break,
-                Err(error) if error.is_beyond_limit() => batch.window(offset, room, limits)?,
+            let window = match batch.whole_window(bytes_left) {
+                Err(_) if !decoded.records.is_empty() => break,
+                Err(error) if error.is_beyond_limit() => batch.window(offset, bytes_left, limits)?,
                 window => window?,
             };
             for record in window.records() {
                 let record = match record {
-                    Err(_) if !unpacked.records.is_empty() => return Ok(unpacked),
+                    Err(_) if !decoded.records.is_empty() => return Ok(decoded),
                     record => record?,
                 };
                 // A batch comes whole, also if it began before.
@@ -175,22 +147,22 @@ pub fn unpack_streaming(
                     continue;
                 }
                 let size = size_in_memory(&record);
-                if !unpacked.records.is_empty() && (size > room || unpacked.records.len() >= records_max) {
-                    unpacked.next_offset = record.offset;
-                    return Ok(unpacked);
+                if !decoded.records.is_empty() && (size > bytes_left || decoded.records.len() >= records_max) {
+                    decoded.next_offset = record.offset;
+                    return Ok(decoded);
                 }
-                room = room.saturating_sub(size);
-                unpacked.next_offset = record.offset + 1;
-                unpacked.records.push(record);
+                bytes_left = bytes_left.saturating_sub(size);
+                decoded.next_offset = record.offset + 1;
+                decoded.records.push(record);
             }
             if window.offsets().end < batch.next_offset() {
-                unpacked.next_offset = window.offsets().end;
+                decoded.next_offset = window.offsets().end;
                 break;
             }
         }
-        unpacked.next_offset = batch.next_offset();
+        decoded.next_offset = batch.next_offset();
     }
-    Ok(unpacked)
+    Ok(decoded)
 }
 
 pub fn size_in_memory(record: &Record) -> usize {
@@ -213,15 +185,20 @@ mod tests {
         batch.build().unwrap().into_bytes()
     }
 
+    fn decode(batches: Bytes, offset: i64, records_max: usize, bytes_max: usize) -> Result<FetchedRecords, BatchError> {
+        let fetched = PartitionData { records: Some(batches.into()), ..Default::default() };
+        decode_fetched(fetched, offset, records_max, bytes_max, DecompressionLimits::of(bytes_max))
+    }
+
     #[test]
-    fn small_batches_that_unpack_to_much_are_read_one_after_the_other() {
+    fn small_batches_that_decompress_to_much_are_read_one_after_the_other() {
         let large = vec![0; 60_000];
         let batches = [batch(5, &[b"a", b"b"]), batch(7, &[&large]), batch(8, &[&large])].concat();
         assert!(batches.len() < 1000, "they look harmless");
-        let first = unpack(batches.clone().into(), 6, 100, 100_000).unwrap();
+        let first = decode(batches.clone().into(), 6, 100, 100_000).unwrap();
         assert_eq!(first.records.iter().map(|r| r.offset).collect::<Vec<_>>(), [6, 7]);
         assert_eq!(first.next_offset, 8);
-        assert!(unpack(batch(8, &[&large]), 8, 100, 50_000).is_err(), "nothing would ever come of it");
+        assert!(decode(batch(8, &[&large]), 8, 100, 50_000).is_err(), "nothing would ever come of it");
     }
 
     /// A few kilobytes of them had become hundreds of megabytes.
@@ -229,9 +206,9 @@ mod tests {
     fn records_without_key_and_value_count_towards_the_size() {
         let empty: [&[u8]; 10_000] = [&[]; 10_000];
         let batch = batch(0, &empty);
-        let some = unpack(batch.clone(), 0, 100, 1 << 20).unwrap();
+        let some = decode(batch.clone(), 0, 100, 1 << 20).unwrap();
         assert_eq!((some.records.len(), some.next_offset), (100, 100));
-        let fitting = unpack(batch, 5, usize::MAX, 300_000).unwrap();
+        let fitting = decode(batch, 5, usize::MAX, 300_000).unwrap();
         assert!(fitting.records.len() < 3_000 && fitting.next_offset == 5 + fitting.records.len() as i64);
     }
 }

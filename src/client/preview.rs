@@ -23,7 +23,7 @@ impl Cluster {
                 Ok(response) if response.status == 503 => unreached.extend(content(&response).err()),
                 Ok(response) => return content(&response),
                 // Kafka closes the connection, and so does a broker that stops.
-                Err(ClientError::Interrupted(cause)) => refused = Some(ClientError::Unsayable(cause)),
+                Err(ClientError::Interrupted(cause)) => refused = Some(ClientError::Invalid(cause)),
                 Err(error @ ClientError::Refused { .. }) => return Err(error),
                 Err(error) => unreached.push(error),
             }
@@ -34,7 +34,7 @@ impl Cluster {
 
 fn content(response: &TunnelResponse) -> Result<ChangePreviews, ClientError> {
     if response.status == 200 {
-        let invalid = |error| ClientError::Unsayable(format!("invalid preview: {error}"));
+        let invalid = |error| ClientError::Invalid(format!("invalid preview: {error}"));
         return serde_json::from_slice(&response.body).map_err(invalid);
     }
     let problem: Value = serde_json::from_slice(&response.body).unwrap_or_default();
@@ -43,6 +43,6 @@ fn content(response: &TunnelResponse) -> Result<ChangePreviews, ClientError> {
     Err(match response.status {
         501 => refused(ErrorCode::UnsupportedVersion),
         429 | 503 | 504 => refused(ErrorCode::RequestTimedOut),
-        _ => ClientError::Unsayable(detail.to_owned()),
+        _ => ClientError::Invalid(detail.to_owned()),
     })
 }

@@ -46,6 +46,6 @@ pub fn alter(
 }
 
 pub fn altered(response: &AlterClientQuotasResponse) -> Result<(), ClientError> {
-    let entry = response.entries.first().ok_or_else(|| ClientError::nothing_said_of("the quota"))?;
+    let entry = response.entries.first().ok_or_else(|| ClientError::omitted("the quota"))?;
     check(entry.error_code, entry.error_message.as_ref())
 }

@@ -124,7 +124,7 @@ mod tests {
             (refused(E::LeaderNotAvailable), [true, true, false]),
             (refused(E::NotLeaderOrFollower), [true, false, true]),
             (refused(E::TopicAuthorizationFailed), [false; 3]),
-            (ClientError::Unsayable(String::new()), [false; 3]),
+            (ClientError::Invalid(String::new()), [false; 3]),
         ] {
             assert_eq!(ALL.map(|repeat| repeat.allows(&error, true)), expected, "{error:?}");
         }

@@ -56,7 +56,7 @@ impl SaslSession {
         let login = self.login.clone();
         let credentials = spawn_blocking(move || login.credentials()).await.map_err(|error| self.failed(error))??;
         let handshake =
-            self.ask(link, &SaslHandshakeRequest { mechanism: credentials.mechanism().name().into() }).await?;
+            self.call(link, &SaslHandshakeRequest { mechanism: credentials.mechanism().name().into() }).await?;
         let offer = match handshake.mechanisms.join(", ") {
             none if none.is_empty() => format!("{} does not use SASL: check security.protocol", self.address),
             names => format!("{} supports {names}", self.address),
@@ -64,17 +64,17 @@ impl SaslSession {
         check(handshake.error_code, Some(&offer.into()))?;
         let (mut exchange, mut message) = ClientExchange::start(&credentials);
         loop {
-            let response = self.ask(link, &SaslAuthenticateRequest { auth_bytes: message.into() }).await?;
+            let response = self.call(link, &SaslAuthenticateRequest { auth_bytes: message.into() }).await?;
             check(response.error_code, response.error_message.as_ref())?;
             match exchange.step(&response.auth_bytes) {
                 Ok(Some(next)) => message = next,
                 Ok(None) => return Ok(response.session_lifetime_ms),
-                Err(error) => return Err(ClientError::Unsayable(self.failed(error).to_string())),
+                Err(error) => return Err(ClientError::Invalid(self.failed(error).to_string())),
             }
         }
     }
 
-    async fn ask<R: Request>(&self, link: &mut impl RoundTrip, request: &R) -> Result<R::Response, ClientError> {
+    async fn call<R: Request>(&self, link: &mut impl RoundTrip, request: &R) -> Result<R::Response, ClientError> {
         let frame = request_frame(request, VERSION, SASL_CORRELATION_ID, Some(self.client_id))
             .map_err(|error| self.failed(error))?;
         let response = timeout(STEP_TIMEOUT, link.round_trip(frame)).await.map_err(|_| self.failed("timed out"))?;

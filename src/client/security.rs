@@ -106,12 +106,12 @@ impl Login {
     /// The value of an `Authorization` header. Blocks while it fetches a bearer token.
     pub fn http_authorization(&self) -> Result<Secret, ClientError> {
         match self {
-            Self::Password { user, .. } if user.contains(':') => Err(ClientError::Unsayable(
-                "HTTP Basic authentication cannot carry a user name with a colon".to_owned(),
-            )),
+            Self::Password { user, .. } if user.contains(':') => {
+                Err(ClientError::Invalid("HTTP Basic authentication cannot carry a user name with a colon".to_owned()))
+            }
             Self::Password { user, password, .. } => Ok(basic_authorization(user, password.expose())),
             Self::DelegationToken { .. } => {
-                Err(ClientError::Unsayable("the HTTP API does not accept delegation tokens".to_owned()))
+                Err(ClientError::Invalid("the HTTP API does not accept delegation tokens".to_owned()))
             }
             Self::Bearer(source) => Ok(format!("Bearer {}", source.token()?.expose()).into()),
         }

@@ -42,7 +42,7 @@ pub fn describe_offsets(group: &str) -> DescribeShareGroupOffsetsRequest {
 
 /// The content of a response to [`describe_offsets`]; empty if there is no such share group.
 pub fn described(response: DescribeShareGroupOffsetsResponse) -> Result<ShareOffsets, ClientError> {
-    let group = response.groups.into_iter().next().ok_or_else(|| ClientError::nothing_said_of("the group"))?;
+    let group = response.groups.into_iter().next().ok_or_else(|| ClientError::omitted("the group"))?;
     if group.error_code != ErrorCode::GroupIdNotFound.code() {
         check(group.error_code, group.error_message.as_ref())?;
     }

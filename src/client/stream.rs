@@ -43,7 +43,7 @@ pub(super) async fn connect(address: &str, tls: Option<&ClientTls>) -> Result<St
 pub(super) fn handshake_failed(protocol: &str, address: &str, error: &io::Error) -> ClientError {
     let message = format!("the {protocol} handshake with {address} failed: {error}");
     if error.kind() == io::ErrorKind::InvalidData {
-        ClientError::Unsayable(message)
+        ClientError::Invalid(message)
     } else {
         ClientError::Unreachable(message)
     }

@@ -28,7 +28,7 @@ impl Tunnel {
                     tokio::task::yield_now().await;
                     let mut connection = match idle.take_if(|connection| connection.is_reusable()) {
                         Some(connection) => connection,
-                        None => Connection::connect(&address, client_id, &security).await?,
+                        None => Connection::connect(&address, client_id, &security, None, None).await?,
                     };
                     let response = connection.tunnel(&request).await?;
                     idle = Some(connection);

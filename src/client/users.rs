@@ -67,7 +67,7 @@ pub fn set_password(
     password: &Secret,
     iterations: Option<i32>,
 ) -> Result<AlterUserScramCredentialsRequest, ClientError> {
-    let invalid = |why: String| Err(ClientError::Unsayable(why));
+    let invalid = |why: String| Err(ClientError::Invalid(why));
     let password = password.expose().as_bytes();
     let iterations = iterations.unwrap_or(ITERATIONS_MIN);
     if ["", "*", "ANONYMOUS"].contains(&user) || user.contains(|c: char| c == ':' || c.is_control()) {
@@ -115,6 +115,6 @@ pub fn delete(user: &str, credentials: &Credentials) -> Vec<AlterUserScramCreden
 }
 
 pub fn altered(response: &AlterUserScramCredentialsResponse) -> Result<(), ClientError> {
-    let result = response.results.first().ok_or_else(|| ClientError::nothing_said_of("the user"))?;
+    let result = response.results.first().ok_or_else(|| ClientError::omitted("the user"))?;
     check(result.error_code, result.error_message.as_ref())
 }

@@ -22,7 +22,7 @@ pub trait Admin {
 
     /// Makes one attempt. Without `broker`, all requests should go to the same one, because a
     /// broker shows a change as soon as it has confirmed it, and others may lag.
-    async fn ask<R: Request>(&mut self, broker: Option<i32>, request: &R) -> Result<R::Response, ClientError>;
+    async fn send<R: Request>(&mut self, broker: Option<i32>, request: &R) -> Result<R::Response, ClientError>;
     /// Status 404 is RESOURCE_NOT_FOUND. Only schemas, the groups of users, pruned queues and an
     /// export need it.
     async fn http(&mut self, method: Method, path: &str) -> Result<Value, ClientError>;
@@ -36,7 +36,7 @@ pub trait Admin {
 }
 
 /// Sends an idempotent request, and also retries the errors that `content` finds.
-pub async fn ask<R: Request, T>(
+pub async fn call<R: Request, T>(
     admin: &mut impl Admin,
     broker: Option<i32>,
     request: &R,
@@ -44,7 +44,7 @@ pub async fn ask<R: Request, T>(
 ) -> Result<T, ClientError> {
     let mut retries = admin.retries();
     loop {
-        match admin.ask(broker, request).await.and_then(&content) {
+        match admin.send(broker, request).await.and_then(&content) {
             Err(error) if error.is_retriable() && retries.back_off().await => {}
             result => return result,
         }

@@ -95,8 +95,8 @@ pub async fn validate(admin: &mut impl Admin, changes: &[Change]) -> Result<Vec<
 
 impl Plan {
     /// Makes all changes, also those that lose records. Stops after the first batch with a failure,
-    /// because later changes may depend on it. Calls `made` for each change that succeeds.
-    pub async fn apply(&mut self, admin: &mut impl Admin, mut made: impl FnMut(&Change)) -> Result<(), Error> {
+    /// because later changes may depend on it. Calls `on_change` for each change that succeeds.
+    pub async fn apply(&mut self, admin: &mut impl Admin, mut on_change: impl FnMut(&Change)) -> Result<(), Error> {
         let total = self.changes.len();
         let mut done = 0;
         while done < total {
@@ -109,7 +109,7 @@ impl Plan {
                     first.get_or_insert(error);
                 } else {
                     done += 1;
-                    made(change);
+                    on_change(change);
                 }
             }
             if let Some(source) = first {
@@ -197,7 +197,7 @@ async fn send<A: Admin>(admin: &mut A, batch: &[Change], is_dry: bool, warnings:
         let results = attempt(admin, &changes, is_dry).await.unwrap_or_else(|error| vec![Err(error); open.len()]);
         let mut results = results.into_iter();
         for &index in &open {
-            let result = results.next().unwrap_or_else(|| Err(ClientError::nothing_said_of("a change")));
+            let result = results.next().unwrap_or_else(|| Err(ClientError::omitted("a change")));
             outcomes[index] = match result.as_ref().err().and_then(ClientError::kafka) {
                 Some(ErrorCode::UnknownTopicId) if batch[index].action == Action::Delete => Ok(None),
                 Some(ErrorCode::TopicAlreadyExists | ErrorCode::InvalidPartitions) if may_be_applied[index] => Ok(None),
@@ -267,7 +267,7 @@ fn outcome(code: i16, message: Option<&SmolStr>) -> Outcome {
 /// The outcome of each change, from results that may come in any order.
 fn matched<K: Ord>(keys: impl Iterator<Item = K>, results: impl Iterator<Item = (K, Outcome)>) -> Vec<Outcome> {
     let mut results: BTreeMap<K, Outcome> = results.collect();
-    keys.map(|key| results.remove(&key).unwrap_or_else(|| Err(ClientError::nothing_said_of("a change")))).collect()
+    keys.map(|key| results.remove(&key).unwrap_or_else(|| Err(ClientError::omitted("a change")))).collect()
 }
 
 /// One request for changes of one phase. Deletions, ACLs and users have no dry run.
@@ -304,40 +304,40 @@ async fn attempt(admin: &mut impl Admin, changes: &[&Change], is_dry: bool) -> R
     }
     Ok(match changes.first().map(|change| &change.step) {
         Some(Step::CreateTopic(_)) => {
-            let results = admin.ask(None, &topics).await?.topics.into_iter();
+            let results = admin.send(None, &topics).await?.topics.into_iter();
             let results =
                 results.map(|r| (r.name, check(r.error_code, r.error_message.as_ref()).map(|()| Some(r.topic_id))));
             matched(names(), results)
         }
         Some(Step::Grow(_)) => {
-            let results = admin.ask(None, &growth).await?.results.into_iter();
+            let results = admin.send(None, &growth).await?.results.into_iter();
             matched(names(), results.map(|r| (r.name, outcome(r.error_code, r.error_message.as_ref()))))
         }
         Some(Step::Configure(..) | Step::SetUpQueue { .. }) => {
-            let results = admin.ask(None, &edits).await?.responses.into_iter();
+            let results = admin.send(None, &edits).await?.responses.into_iter();
             let results =
                 results.map(|r| ((r.resource_type, r.resource_name), outcome(r.error_code, r.error_message.as_ref())));
             matched(edits.resources.into_iter().map(|edit| (edit.resource_type, edit.resource_name)), results)
         }
         Some(Step::SetQuota(..)) => admin
-            .ask(None, &limits)
+            .send(None, &limits)
             .await?
             .entries
             .iter()
             .map(|r| outcome(r.error_code, r.error_message.as_ref()))
             .collect(),
         Some(Step::DeleteTopic(_)) if !is_dry => {
-            let results = admin.ask(None, &deletion).await?.responses.into_iter();
+            let results = admin.send(None, &deletion).await?.responses.into_iter();
             let results = results.map(|r| (r.topic_id, outcome(r.error_code, r.error_message.as_ref())));
             matched(deletion.topics.iter().map(|topic| topic.topic_id), results)
         }
         Some(Step::CreateAcl(_)) if !is_dry => {
-            let results = admin.ask(None, &acls::create(&bindings)?).await?.results;
+            let results = admin.send(None, &acls::create(&bindings)?).await?.results;
             results.iter().map(|r| outcome(r.error_code, r.error_message.as_ref())).collect()
         }
         Some(Step::DeleteAcl(_)) if !is_dry => {
             let request = acls::delete(bindings.iter().map(acls::Filter::exact))?;
-            let results = admin.ask(None, &request).await?.filter_results;
+            let results = admin.send(None, &request).await?.filter_results;
             results.iter().map(|r| outcome(r.error_code, r.error_message.as_ref())).collect()
         }
         Some(Step::Credentials(_)) if !is_dry => credentials(admin, changes).await?,
@@ -363,7 +363,7 @@ async fn credentials(admin: &mut impl Admin, changes: &[&Change]) -> Result<Vec<
             deletions: parts.values().flat_map(|part| part.deletions.clone()).collect(),
             upsertions: parts.values().flat_map(|part| part.upsertions.clone()).collect(),
         };
-        for result in admin.ask(None, &request).await?.results {
+        for result in admin.send(None, &request).await?.results {
             let Some((user, part)) = parts.get_key_value(result.user.as_str()) else { continue };
             match unless(ErrorCode::ResourceNotFound, check(result.error_code, result.error_message.as_ref())) {
                 Ok(_) => {}

@@ -34,12 +34,12 @@ pub fn member(user: &str, group: &str) -> Mark {
     Mark::entry("member", &json!([user, group]).to_string(), "null")
 }
 
-/// Keeps the entries that `is_wanted` accepts, and returns them. The texts that are hashed here are
+/// Keeps the entries that `keep` accepts, and returns them. The texts that are hashed here are
 /// stored: after a change to one, every cluster applies those entries again.
-pub fn retain(declared: &mut Declarations, topic_kind: &str, is_wanted: impl Fn(Mark, &Key) -> bool) -> Entries {
+pub fn retain(declared: &mut Declarations, topic_kind: &str, keep: impl Fn(Mark, &Key) -> bool) -> Entries {
     let mut kept = Entries::new();
     let mut keeps_mark = |mark: Mark, key: Key| {
-        is_wanted(mark, &key) && {
+        keep(mark, &key) && {
             kept.insert(mark, key);
             true
         }
@@ -91,8 +91,9 @@ pub fn retain(declared: &mut Declarations, topic_kind: &str, is_wanted: impl Fn(
         keeps("subject", subject, json!([format, text, references, compatibility]))
     });
     members.retain(|name, groups| {
-        let wanted = groups.value.names().filter(|group| keeps_mark(member(name, group), ("member", name.clone())));
-        groups.value = UserGroups::stored(Vec::from_iter(wanted));
+        let kept_groups =
+            groups.value.names().filter(|group| keeps_mark(member(name, group), ("member", name.clone())));
+        groups.value = UserGroups::stored(Vec::from_iter(kept_groups));
         !groups.value.is_empty() || users.contains_key(name)
     });
     kept

@@ -126,8 +126,8 @@ impl Export {
             }
         }
         let names = metadata.topics.keys().filter(|name| !is_internal(name) && !mirrored.contains(*name));
-        let wanted: Vec<_> = names.map(|name| (ConfigResource::topic(name), Vec::new())).collect();
-        let live = state::own_configs(admin, &wanted).await?;
+        let requested: Vec<_> = names.map(|name| (ConfigResource::topic(name), Vec::new())).collect();
+        let live = state::own_configs(admin, &requested).await?;
         let defs = definitions(ConfigResourceType::Topic);
         let topics = live.keys().filter_map(|resource| {
             let topic = metadata.topics.get(&resource.name)?;
@@ -144,8 +144,8 @@ impl Export {
             state::configured_groups(admin).await.map_err(Error::cannot("list the groups that have configs"))?;
         ids.extend(types.iter().filter(|(_, kind)| state::is_queue(kind)).map(|(id, _)| id.clone()));
         ids.retain(|id| !id.starts_with(CURSOR_PREFIX) && !id.starts_with(APPLY_GROUP_PREFIX) && !id.trim().is_empty());
-        let wanted: Vec<_> = ids.iter().map(|id| (of_group(id), Vec::new())).collect();
-        let live = state::configs(admin, None, &wanted).await?;
+        let requested: Vec<_> = ids.iter().map(|id| (of_group(id), Vec::new())).collect();
+        let live = state::configs(admin, None, &requested).await?;
         let defs = definitions(ConfigResourceType::Group);
         let mut queues = Vec::new();
         let mut groups = Vec::new();

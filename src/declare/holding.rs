@@ -24,30 +24,30 @@ const OF_CLUSTER: [Kind; 5] = [Kind::ClusterConfig, Kind::User, Kind::Member, Ki
 
 /// What the files say about a resource.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Wanted {
+pub enum Desired {
     Yes,
     No,
     /// They name it, but it is paused or unmanaged.
-    AsItIs,
+    Unmanaged,
 }
 
-impl Wanted {
+impl Desired {
     pub fn new(is_declared: bool, is_left_alone: bool) -> Self {
         match () {
             () if is_declared => Self::Yes,
-            () if is_left_alone => Self::AsItIs,
+            () if is_left_alone => Self::Unmanaged,
             () => Self::No,
         }
     }
 }
 
-/// What the cluster has said about other owners.
+/// What the cluster has reported about other owners.
 #[derive(Default)]
 pub struct Others {
     holders: HashMap<Mark, String>,
     /// The groups that have configs.
     pub groups: BTreeSet<String>,
-    /// Why it has not said.
+    /// Why it has not reported them.
     unknown: Option<String>,
 }
 
@@ -60,7 +60,7 @@ pub fn other_owners(
     may_describe: impl Fn(&str) -> bool,
 ) -> OwnerPreview {
     let is_visible = |mark: &Mark| sees_cluster || !OF_CLUSTER.iter().any(|kind| mark.is(*kind));
-    let wanted: HashSet<Mark> = marks::decode(&query.marks).into_iter().filter(is_visible).collect();
+    let desired: HashSet<Mark> = marks::decode(&query.marks).into_iter().filter(is_visible).collect();
     let mut held = HashMap::<String, Vec<Mark>>::new();
     let mut groups = Vec::new();
     for (group, configs) in image.configs.iter().filter(|(resource, _)| resource.kind == ConfigResourceType::Group) {
@@ -68,7 +68,9 @@ pub fn other_owners(
             Some(owner) if owner == query.name || owner.starts_with('.') => {}
             Some(owner) => {
                 let page = marks::decode(configs.get(APPLY_CREATED).map_or("", String::as_str));
-                held.entry(owner.to_owned()).or_default().extend(page.into_iter().filter(|mark| wanted.contains(mark)));
+                held.entry(owner.to_owned())
+                    .or_default()
+                    .extend(page.into_iter().filter(|mark| desired.contains(mark)));
             }
             None if query.with_groups && may_describe(&group.name) => groups.push(group.name),
             None => {}
@@ -137,45 +139,51 @@ impl Planner<'_> {
     }
 
     /// Notes that a resource exists, and returns whether to remove it.
-    pub fn prunes(&mut self, mark: Mark, wanted: Wanted, what: impl FnOnce() -> String) -> bool {
-        self.prunes_unless_held(mark, &[mark], wanted, what)
+    pub fn prunes(&mut self, mark: Mark, desired: Desired, what: impl FnOnce() -> String) -> bool {
+        self.prunes_unless_held(mark, &[mark], desired, what)
     }
 
     /// [`Self::prunes`] for a topic, queue or subject. It stays if another owner holds a part.
-    pub fn deletes(&mut self, created: Mark, parts: &[Mark], wanted: Wanted, what: impl FnOnce() -> String) -> bool {
+    pub fn deletes(&mut self, created: Mark, parts: &[Mark], desired: Desired, what: impl FnOnce() -> String) -> bool {
         let adopted = created.adopted();
         // Evidence: only the owner's own creation has stored this mark.
         if self.ownership.has(created) {
-            return self.prunes_unless_held(created, &[&[created, adopted], parts].concat(), wanted, what);
+            return self.prunes_unless_held(created, &[&[created, adopted], parts].concat(), desired, what);
         }
-        match (wanted, self.options.undeclared) {
-            (Wanted::No | Wanted::AsItIs, _) if !self.ownership.has(adopted) => {}
-            (Wanted::No, Undeclared::Disown) => self.disowned += 1,
-            (Wanted::No, Undeclared::Prune) if self.purpose == Purpose::Command => {
+        match (desired, self.options.undeclared) {
+            (Desired::No | Desired::Unmanaged, _) if !self.ownership.has(adopted) => {}
+            (Desired::No, Undeclared::Disown) => self.disowned += 1,
+            (Desired::No, Undeclared::Prune) if self.purpose == Purpose::Command => {
                 self.warnings.push(format!("{} stays, because the owner has not created it", what()));
             }
-            (Wanted::No, Undeclared::Prune) => {}
+            (Desired::No, Undeclared::Prune) => {}
             _ => self.kept.extend([adopted]),
         }
         false
     }
 
-    fn prunes_unless_held(&mut self, mark: Mark, all: &[Mark], wanted: Wanted, what: impl FnOnce() -> String) -> bool {
+    fn prunes_unless_held(
+        &mut self,
+        mark: Mark,
+        all: &[Mark],
+        desired: Desired,
+        what: impl FnOnce() -> String,
+    ) -> bool {
         // Evidence: only a run whose files declared the resource has stored its mark.
-        if wanted != Wanted::Yes && !self.ownership.has(mark) {
+        if desired != Desired::Yes && !self.ownership.has(mark) {
             return false;
         }
-        let is_pruned = match (wanted, self.options.undeclared, self.holder(all)) {
-            (Wanted::No, Undeclared::Disown, _) => {
+        let is_pruned = match (desired, self.options.undeclared, self.holder(all)) {
+            (Desired::No, Undeclared::Disown, _) => {
                 self.disowned += 1;
                 return false;
             }
             // Also without a prune, or two owners that dropped it would spare it for each other.
-            (Wanted::No, _, Some(owner)) if self.purpose != Purpose::Additions => {
+            (Desired::No, _, Some(owner)) if self.purpose != Purpose::Additions => {
                 self.warnings.push(format!("{} stays, because owner {owner} declares it", what()));
                 return false;
             }
-            (Wanted::No, _, None) => self.removes(what),
+            (Desired::No, _, None) => self.removes(what),
             _ => false,
         };
         self.kept.insert(mark);

@@ -2,7 +2,7 @@
 
 use crate::admin::{Admin, Method};
 use crate::change::{Action, Change, Step};
-use crate::holding::Wanted;
+use crate::holding::Desired;
 use crate::marks::{Kind, Mark};
 use crate::plan::Planner;
 use crate::{Error, state};
@@ -18,7 +18,7 @@ pub async fn read(admin: &mut impl Admin) -> Result<BTreeMap<String, UserGroups>
     let mut path = "/admin/v1/memberships".to_owned();
     loop {
         let page = serde_json::from_value::<MemberPage>(admin.http(Method::Get, &path).await?);
-        let page = page.map_err(|error| ClientError::Unsayable(format!("unexpected response: {error}")))?;
+        let page = page.map_err(|error| ClientError::Invalid(format!("unexpected response: {error}")))?;
         all.extend(page.users.into_iter().map(|user| (user.name, UserGroups::stored(user.groups))));
         let Some(next) = page.next else { return Ok(all) };
         path = format!("/admin/v1/memberships?after={}", query_value(&next));
@@ -46,9 +46,9 @@ impl Planner<'_> {
         for (name, groups) in &live {
             let is_paused = self.declared.paused_users.contains(name);
             let left = Vec::from_iter(groups.names().filter(|group| {
-                let is_declared = declared.get(name).is_some_and(|wanted| wanted.value.contains(group));
+                let is_declared = declared.get(name).is_some_and(|desired| desired.value.contains(group));
                 let what = || format!("member {name}: group {group}");
-                self.prunes(Mark::member(name, group), Wanted::new(is_declared, is_paused), what)
+                self.prunes(Mark::member(name, group), Desired::new(is_declared, is_paused), what)
             }));
             if !left.is_empty() && denied.is_none() {
                 let denies = state::acls(admin).await?.into_iter().flatten().filter(|acl| acl.permission == "DENY");
@@ -65,11 +65,11 @@ impl Planner<'_> {
             }
         }
         let adds = self.adds();
-        for (name, wanted) in declared.iter().filter(|_| adds) {
+        for (name, desired) in declared.iter().filter(|_| adds) {
             let is_missing = |group: &&str| !live.get(name).is_some_and(|present| present.contains(group));
-            let joined = UserGroups::stored(wanted.value.names().filter(is_missing));
+            let joined = UserGroups::stored(desired.value.names().filter(is_missing));
             let step = Step::JoinGroups(joined.clone());
-            let change = Change::new(Action::Create, "member", name, step, Some(&wanted.place));
+            let change = Change::new(Action::Create, "member", name, step, Some(&desired.place));
             self.changes.extend(for_groups(change, "joins", &joined));
         }
         Ok(())

@@ -14,7 +14,7 @@
 //!
 //! Two runs of one owner at the same time can overwrite each other's marks.
 
-use crate::admin::{Admin, ask};
+use crate::admin::{Admin, call};
 use crate::marks::{self, Kind, Mark};
 use crate::{Error, state};
 use rookery_client::check;
@@ -53,8 +53,8 @@ pub fn owner_of(group: &str) -> Option<&str> {
 
 impl Ownership {
     pub async fn load(admin: &mut impl Admin, owner: &str) -> Result<Self, Error> {
-        let wanted: Vec<_> = (0..PAGES).map(|page| (group(owner, page), vec![APPLY_CREATED])).collect();
-        let found = state::configs(admin, None, &wanted).await?;
+        let requested: Vec<_> = (0..PAGES).map(|page| (group(owner, page), vec![APPLY_CREATED])).collect();
+        let found = state::configs(admin, None, &requested).await?;
         Ok(Self::parse(owner, APPLY_CREATED, |group| found.get(group)?.first()?.value.as_deref()))
     }
 
@@ -131,7 +131,7 @@ impl Ownership {
                 let change = [(SmolStr::new(self.config), value)];
                 request.resources.extend(alter(&group(&self.owner, page), change, false).resources);
             }
-            let saved = ask(admin, None, &request, |response: IncrementalAlterConfigsResponse| {
+            let saved = call(admin, None, &request, |response: IncrementalAlterConfigsResponse| {
                 response.responses.iter().try_for_each(|page| check(page.error_code, page.error_message.as_ref()))
             });
             let what = format!("record ownership in the configs of the groups {APPLY_GROUP_PREFIX}{}.*", self.owner);

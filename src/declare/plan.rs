@@ -5,7 +5,7 @@
 
 use crate::admin::Admin;
 use crate::change::{Action, Change, Refusal, Step, acl_name, entity_name};
-use crate::holding::{Others, Wanted};
+use crate::holding::{Desired, Others};
 use crate::marks::{Kind, Mark};
 use crate::model::Declarations;
 use crate::ownership::{MARKS_MAX, Ownership};
@@ -190,8 +190,8 @@ impl Planner<'_> {
             let mark = Mark::named(Kind::User, name);
             // An entry that has only groups says nothing about the user's password.
             let is_declared = declared.get(name).is_some_and(|it| it.value.is_some() || !members.contains_key(name));
-            let wanted = Wanted::new(is_declared, declared.contains_key(name) || paused_users.contains(name));
-            if self.prunes(mark, wanted, || format!("user {name}")) {
+            let desired = Desired::new(is_declared, declared.contains_key(name) || paused_users.contains(name));
+            if self.prunes(mark, desired, || format!("user {name}")) {
                 let step = Step::Credentials(users::delete(name, credentials));
                 self.changes.push(Change::new(Action::Delete, "user", name, step, None).marked(mark));
             }
@@ -274,7 +274,7 @@ impl Planner<'_> {
             let mark = Mark::acl(acl);
             let is_paused = acl.principal.strip_prefix("User:").is_some_and(|user| paused_users.contains(user));
             if self
-                .prunes(mark, Wanted::new(declared.contains_key(acl), is_paused), || format!("acl {}", acl_name(acl)))
+                .prunes(mark, Desired::new(declared.contains_key(acl), is_paused), || format!("acl {}", acl_name(acl)))
             {
                 let change = Change::new(Action::Delete, "acl", &acl_name(acl), Step::DeleteAcl(acl.clone()), None);
                 self.changes.push(Change { lifts_deny: acl.permission == "DENY", ..change }.marked(mark));
@@ -296,7 +296,7 @@ impl Planner<'_> {
         let live = state::quotas(admin).await?;
         for entity in live.keys().chain(declared.keys()).collect::<BTreeSet<_>>() {
             let present = live.get(entity).cloned().unwrap_or_default();
-            let wanted = declared.get(entity).cloned().unwrap_or_default();
+            let desired = declared.get(entity).cloned().unwrap_or_default();
             let mut limits = BTreeMap::new();
             let mut details = Vec::new();
             let mut claims = Vec::new();
@@ -306,14 +306,14 @@ impl Planner<'_> {
             for (name, limit) in &present {
                 let mark = Mark::quota(entity, name);
                 let what = || format!("quota {}: {name} {limit}", entity_name(entity));
-                if self.prunes(mark, Wanted::new(wanted.contains_key(name.as_str()), is_paused), what) {
+                if self.prunes(mark, Desired::new(desired.contains_key(name.as_str()), is_paused), what) {
                     limits.insert(name.clone(), None);
                     details.push(format!("{name} {limit} -> none"));
                     releases.push(mark);
                 }
             }
             for (name, limit) in
-                wanted.iter().filter(|(name, it)| self.adds() && present.get(**name) != Some(&it.value))
+                desired.iter().filter(|(name, it)| self.adds() && present.get(**name) != Some(&it.value))
             {
                 limits.insert((*name).to_owned(), Some(limit.value));
                 let old = present.get(*name).map(|old| format!("{old} -> "));
@@ -326,10 +326,10 @@ impl Planner<'_> {
             let action = match () {
                 () if limits.is_empty() => continue,
                 () if present.is_empty() => Action::Create,
-                () if wanted.is_empty() && releases.len() == present.len() => Action::Delete,
+                () if desired.is_empty() && releases.len() == present.len() => Action::Delete,
                 () => Action::Update,
             };
-            let place = wanted.values().next().map(|limit| &limit.place);
+            let place = desired.values().next().map(|limit| &limit.place);
             let change =
                 Change::new(action, "quota", &entity_name(entity), Step::SetQuota(entity.clone(), limits), place);
             self.changes.push(Change { details, claims, releases, overwrites, ..change });

@@ -2,10 +2,10 @@
 //!
 //! A declared config is set on its resource even if it equals the default, which may change.
 
-use crate::admin::{Admin, ask, unless};
+use crate::admin::{Admin, call, unless};
 use crate::apply::changes_rules;
 use crate::change::{Action, Change, Refusal, Step, resource_kind, resource_name};
-use crate::holding::Wanted;
+use crate::holding::Desired;
 use crate::marks::{ConfigKey, Kind, Mark};
 use crate::model::{At, Configs, Topic, definitions, is_internal};
 use crate::plan::{Planner, Purpose};
@@ -49,13 +49,13 @@ fn config_keys(kind: ConfigResourceType) -> Vec<(&'static str, ConfigKey)> {
     definitions(kind).into_iter().map(|def| (def.name, ConfigKey::of(def.name))).collect()
 }
 
-fn is_same(def: &ConfigDef, present: &str, wanted: &str) -> bool {
+fn is_same(def: &ConfigDef, present: &str, desired: &str) -> bool {
     let items = |list: &str| BTreeSet::from_iter(list.split(',').map(|item| item.trim().to_owned()));
     let present = def.normalize(present);
     match def.kind {
-        ConfigType::ListOf(_) => items(&present) == items(wanted),
-        ConfigType::Double(..) => present.parse::<f64>().ok() == wanted.parse().ok(),
-        _ => present == wanted,
+        ConfigType::ListOf(_) => items(&present) == items(desired),
+        ConfigType::Double(..) => present.parse::<f64>().ok() == desired.parse().ok(),
+        _ => present == desired,
     }
 }
 
@@ -113,27 +113,27 @@ impl<'a> Planner<'a> {
             let name = config.name.as_str();
             let mark = base.config(ConfigKey::of(name));
             let stays = it == Resource::LeftAlone || (is_queue && QUEUE_DEFAULTS.contains(&name));
-            let wanted = Wanted::new(declared.contains_key(name), stays);
+            let desired = Desired::new(declared.contains_key(name), stays);
             let what = || format!("{}: {name} {}", resource_name(resource), text(name).unwrap_or_default());
-            let is_stray = it == Resource::OwnTopic && wanted == Wanted::No && !self.ownership.has(mark);
-            if self.prunes(mark, wanted, what)
+            let is_stray = it == Resource::OwnTopic && desired == Desired::No && !self.ownership.has(mark);
+            if self.prunes(mark, desired, what)
                 || (is_stray && is_override(name, live) && self.prunes_override(mark, what))
             {
                 values.insert(config.name.clone(), None);
                 releases.push(mark);
             }
         }
-        for (&name, wanted) in declared.iter().filter(|_| self.adds()) {
+        for (&name, desired) in declared.iter().filter(|_| self.adds()) {
             let Some(def) = config_def::definition(resource.kind, name) else { continue };
             let own = find(name).filter(|config| is_own(resource, config));
             // A broker may cap the value that is set. The first synonym has it as it was set.
             let as_set = own.and_then(|config| config.synonyms.first()?.value.as_deref());
-            let is_equal = text(name).into_iter().chain(as_set).any(|present| is_same(def, present, &wanted.value));
+            let is_equal = text(name).into_iter().chain(as_set).any(|present| is_same(def, present, &desired.value));
             // An export spells these out for a plain share group, and their defaults cannot change.
             if is_equal && (own.is_some() || (it == Resource::Queue && QUEUE_DEFAULTS.contains(&name))) {
                 continue;
             }
-            values.insert(SmolStr::new(name), Some(SmolStr::new(&wanted.value)));
+            values.insert(SmolStr::new(name), Some(SmolStr::new(&desired.value)));
             inherited.extend(is_equal.then_some(name));
             match own {
                 Some(_) => overwrites.push((base.config(ConfigKey::of(name)), name)),
@@ -182,7 +182,7 @@ impl<'a> Planner<'a> {
         let declared = self.declared;
         let keys =
             if self.ownership.has_any(Kind::TopicConfig) { config_keys(ConfigResourceType::Topic) } else { vec![] };
-        let mut wanted = Vec::new();
+        let mut requested = Vec::new();
         let mut whole = Vec::new();
         let mut queried = Vec::new();
         for (name, live) in metadata.topics.iter().filter(|(name, _)| !is_internal(name)) {
@@ -203,10 +203,10 @@ impl<'a> Planner<'a> {
             }
             let names = self.config_names(&resource, base, &keys);
             if !names.is_empty() {
-                wanted.push((resource, names));
+                requested.push((resource, names));
             }
         }
-        let mut configs = state::configs(admin, None, &wanted).await?;
+        let mut configs = state::configs(admin, None, &requested).await?;
         for (resource, own) in state::own_configs(admin, &whole).await? {
             let base = Mark::with_id(Kind::TopicConfig, metadata.topics[&resource.name].id);
             let known = configs.entry(resource).or_default();
@@ -268,7 +268,7 @@ impl<'a> Planner<'a> {
         let marks = Vec::from_iter(configs.iter().map(|config| base.config(ConfigKey::of(&config.name))));
         let is_left_alone = self.declared.unmanaged.contains(name);
         let topic = self.declared.topics.get(name).filter(|_| !is_left_alone);
-        if self.deletes(created, &marks, Wanted::new(topic.is_some(), is_left_alone), || format!("topic {name}")) {
+        if self.deletes(created, &marks, Desired::new(topic.is_some(), is_left_alone), || format!("topic {name}")) {
             self.kept.extend(marks.iter().filter(|mark| self.ownership.has(**mark)));
             let change = Change::new(Action::Delete, "topic", name, Step::DeleteTopic(live.id), None);
             let is_protected =
@@ -306,7 +306,7 @@ impl<'a> Planner<'a> {
             let probes =
                 names.iter().map(|name| CreatePartitionsTopic { name: name.clone(), count: 1, assignments: None });
             let request = CreatePartitionsRequest { topics: probes.collect(), timeout_ms: 15_000, validate_only: true };
-            let probed = ask(admin, None, &request, |response| {
+            let probed = call(admin, None, &request, |response| {
                 let mut errors = response.results.iter().filter_map(|result| check(result.error_code, None).err());
                 let undecided = errors.find(|error| Repeat::Idempotent.allows(error, false));
                 undecided.map_or(Ok(response), Err)
@@ -353,15 +353,15 @@ impl<'a> Planner<'a> {
         }
         let keys = config_keys(ConfigResourceType::Group);
         let base = |id: &str| Mark::named(Kind::GroupConfig, id);
-        let wanted = ids.iter().map(|id| {
+        let requested = ids.iter().map(|id| {
             let mut names = self.config_names(&of_group(id), base(id), &keys);
             if self.ownership.has(Mark::named(Kind::Queue, id)) && !live.contains_key(id) {
                 names = Vec::from_iter(BTreeSet::from_iter(names.into_iter().chain(QUEUE_DEFAULTS)));
             }
             (of_group(id), names)
         });
-        let wanted: Vec<_> = wanted.filter(|(_, names)| !names.is_empty()).collect();
-        let configs = state::configs(admin, None, &wanted).await?;
+        let requested: Vec<_> = requested.filter(|(_, names)| !names.is_empty()).collect();
+        let configs = state::configs(admin, None, &requested).await?;
 
         for id in &ids {
             let group = of_group(id);
@@ -374,7 +374,7 @@ impl<'a> Planner<'a> {
                 && !live.contains_key(id)
                 && configs.iter().any(|it| is_own(&group, it) && QUEUE_DEFAULTS.contains(&it.name.as_str()));
             let is_deleted = (exists || remains)
-                && self.deletes(mark, &[], Wanted::new(is_declared, false), || format!("queue {id}"));
+                && self.deletes(mark, &[], Desired::new(is_declared, false), || format!("queue {id}"));
             let kind = match () {
                 () if exists => Resource::Queue,
                 () if is_declared => Resource::NewQueue,
@@ -422,8 +422,8 @@ impl<'a> Planner<'a> {
             let configs =
                 configs.map_err(Error::cannot(format!("read the configs of queue {id}")))?.unwrap_or_default();
             let present = configs.into_iter().find(|config| config.name == DEAD_LETTER_TOPIC).and_then(|it| it.value);
-            let wanted = self.configs_of(&group).get(DEAD_LETTER_TOPIC).map(|config| config.value.clone());
-            let mut needed = Vec::from_iter(wanted.or(present.map(String::from)));
+            let desired = self.configs_of(&group).get(DEAD_LETTER_TOPIC).map(|config| config.value.clone());
+            let mut needed = Vec::from_iter(desired.or(present.map(String::from)));
             // The files declare the topic of each of their own queues.
             if !self.declared.queues.contains_key(id) {
                 needed.extend(state::queue_topics(admin, id).await?.unwrap_or_default());

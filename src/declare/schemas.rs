@@ -7,7 +7,7 @@
 use crate::Error;
 use crate::admin::{Admin, Method, unless};
 use crate::change::{Action, Change, Step};
-use crate::holding::Wanted;
+use crate::holding::Desired;
 use crate::marks::{ConfigKey, Kind, Mark};
 use crate::model::{At, Schema};
 use crate::plan::Planner;
@@ -25,7 +25,7 @@ async fn find(admin: &mut impl Admin, method: Method, path: &str) -> Result<Opti
 }
 
 fn parse<T: serde::de::DeserializeOwned>(response: Value) -> Result<T, ClientError> {
-    serde_json::from_value(response).map_err(|error| ClientError::Unsayable(format!("unexpected response: {error}")))
+    serde_json::from_value(response).map_err(|error| ClientError::Invalid(format!("unexpected response: {error}")))
 }
 
 /// The latest version of each subject, in all contexts.
@@ -104,7 +104,7 @@ impl Planner<'_> {
         for (subject, body) in &live {
             let (mark, of_level) = (Mark::named(Kind::Subject, subject), level_mark(subject));
             let schema = declared.get(subject);
-            if self.deletes(mark, &[], Wanted::new(schema.is_some(), false), || format!("subject {subject}")) {
+            if self.deletes(mark, &[], Desired::new(schema.is_some(), false), || format!("subject {subject}")) {
                 pruned
                     .insert(subject.as_str(), body.references.iter().map(|to| beside(subject, &to.subject)).collect());
                 continue;
@@ -117,7 +117,7 @@ impl Planner<'_> {
                         .map_err(Error::cannot(format!("read subject {subject}")))?
                         .is_some());
             if is_set
-                && self.prunes(of_level, Wanted::new(has_level, false), || format!("subject {subject}: compatibility"))
+                && self.prunes(of_level, Desired::new(has_level, false), || format!("subject {subject}: compatibility"))
             {
                 let change = Change::new(Action::Update, "subject", subject, Step::ResetCompatibility, None);
                 let details = vec!["compatibility -> default".to_owned()];
@@ -174,7 +174,7 @@ impl Comparison<'_> {
             let known = self.versions.get(&target).copied().or(newest).filter(|_| !is_changing);
             let version = reference.version.or(known).unwrap_or(LATEST);
             if newest.is_none() && !is_changing {
-                return Err(ClientError::Unsayable(format!("it refers to subject {target}, which does not exist")));
+                return Err(ClientError::Invalid(format!("it refers to subject {target}, which does not exist")));
             }
             is_early |= is_changing && (version == LATEST || Some(version) > newest);
             body.references.push(SchemaReference {
@@ -197,13 +197,13 @@ impl Comparison<'_> {
         let mut new_level = None;
         let mut keeps_level = true;
         let mut overwrites = Vec::new();
-        if let Some(wanted) = *compatibility {
+        if let Some(desired) = *compatibility {
             let own = level(admin, subject, false).await?;
-            if own.as_deref() != Some(wanted) {
-                keeps_level = level(admin, subject, true).await?.as_deref() == Some(wanted);
-                details.push(format!("compatibility {} -> {wanted}", own.as_deref().unwrap_or("default")));
+            if own.as_deref() != Some(desired) {
+                keeps_level = level(admin, subject, true).await?.as_deref() == Some(desired);
+                details.push(format!("compatibility {} -> {desired}", own.as_deref().unwrap_or("default")));
                 overwrites.extend(own.map(|_| (level_mark(subject), "its compatibility")));
-                new_level = Some(wanted);
+                new_level = Some(desired);
             }
         }
         if let Some(version) = version {
@@ -217,7 +217,7 @@ impl Comparison<'_> {
             if let Some(checked) = checked.filter(|checked| checked["is_compatible"] == false && keeps_level) {
                 let reasons = checked["messages"].as_array().into_iter().flatten().filter_map(Value::as_str);
                 let reason = reasons.take(1).collect::<String>();
-                return Err(ClientError::Unsayable(format!("the schema is incompatible: {reason}")));
+                return Err(ClientError::Invalid(format!("the schema is incompatible: {reason}")));
             }
         }
         if version.is_some() && new_level.is_none() {

@@ -59,7 +59,7 @@ struct Set {
 /// One attempt to apply what is left.
 struct Attempt<'a, A, F> {
     admin: &'a mut A,
-    made: F,
+    on_change: F,
     record: Record,
     passwords: Option<Record>,
     problems: Vec<Problem>,
@@ -138,18 +138,18 @@ impl Startup {
         })
     }
 
-    /// Applies what it can, and calls `made` for each change. After an error, call it again with
+    /// Applies what it can, and calls `on_change` for each. After an error, call it again with
     /// the current metadata.
     pub async fn apply(
         &mut self,
         admin: &mut impl Admin,
         image: &MetadataImage,
-        made: impl FnMut(&Change),
+        on_change: impl FnMut(&Change),
     ) -> Result<(), Error> {
         let Self { node, sets, warnings, .. } = self;
         let (record, passwords) = (Record::of_entries(image), Record::of_passwords(image));
         let mut attempt =
-            Attempt { admin, made, record, passwords, problems: Vec::new(), interruption: None, warnings };
+            Attempt { admin, on_change, record, passwords, problems: Vec::new(), interruption: None, warnings };
         let mut errors = Vec::new();
         for set in &*sets {
             attempt.begin(set, image).await?;
@@ -304,7 +304,7 @@ impl<A: Admin, F: FnMut(&Change)> Attempt<'_, A, F> {
         &mut self,
         plan: &mut Plan,
         refused: &mut BTreeSet<Key>,
-        mut made: impl FnMut(&Change),
+        mut on_change: impl FnMut(&Change),
     ) -> Result<bool, Error> {
         self.drop_refused(plan, refused);
         if !plan.changes.is_empty() {
@@ -314,8 +314,8 @@ impl<A: Admin, F: FnMut(&Change)> Attempt<'_, A, F> {
             for (change, outcome) in attempted.into_iter().zip(outcomes) {
                 match outcome {
                     Ok(()) => {
-                        made(&change);
-                        (self.made)(&change);
+                        on_change(&change);
+                        (self.on_change)(&change);
                     }
                     Err(error) => {
                         plan.refusals.push(change.refusal(&error));

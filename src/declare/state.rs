@@ -1,7 +1,7 @@
 //! Reads what a cluster holds, in few requests.
 
 use crate::Error;
-use crate::admin::{Admin, ask, batches, unless};
+use crate::admin::{Admin, batches, call, unless};
 use crate::change::resource_name;
 use rookery_api::AclBinding;
 use rookery_client::queue_setup::{DescribedConfigs, QueueAdmin};
@@ -42,11 +42,11 @@ pub struct LiveTopic {
 
 pub async fn metadata(admin: &mut impl Admin) -> Result<Metadata, Error> {
     let request = MetadataRequest { topics: None, allow_auto_topic_creation: false, ..Default::default() };
-    let response = ask(admin, None, &request, Ok).await.map_err(Error::cannot("list the topics"))?;
+    let response = call(admin, None, &request, Ok).await.map_err(Error::cannot("list the topics"))?;
     let count = |items: usize| i32::try_from(items).unwrap_or(i32::MAX);
     // Only a hint, so that neither a missing permission nor a missing controller stops a plan.
     let request = ListPartitionReassignmentsRequest { timeout_ms: 2000, topics: None };
-    let moving = admin.ask(None, &request).await.map(|response| response.topics).unwrap_or_default();
+    let moving = admin.send(None, &request).await.map(|response| response.topics).unwrap_or_default();
     let mut targets = BTreeMap::new();
     for topic in &moving {
         for partition in &topic.partitions {
@@ -74,13 +74,13 @@ pub async fn metadata(admin: &mut impl Admin) -> Result<Metadata, Error> {
 pub async fn configs(
     admin: &mut impl Admin,
     broker: Option<i32>,
-    wanted: &[(ConfigResource, Vec<&str>)],
+    requested: &[(ConfigResource, Vec<&str>)],
 ) -> Result<BTreeMap<ConfigResource, DescribedConfigs>, Error> {
     let mut found = BTreeMap::new();
     for batch in
-        batches(wanted, DESCRIBED_MAX, |(_, names)| if names.is_empty() { ALL_CONFIGS } else { 1 + names.len() })
+        batches(requested, DESCRIBED_MAX, |(_, names)| if names.is_empty() { ALL_CONFIGS } else { 1 + names.len() })
     {
-        admin.progress("configs read", found.len(), wanted.len());
+        admin.progress("configs read", found.len(), requested.len());
         let resources = batch.iter().map(|(resource, names)| DescribeConfigsResource {
             resource_type: resource.kind as i8,
             resource_name: SmolStr::new(&resource.name),
@@ -88,7 +88,7 @@ pub async fn configs(
         });
         let include_synonyms = batch.iter().any(|(_, names)| !names.is_empty());
         let request = DescribeConfigsRequest { resources: resources.collect(), include_synonyms, ..Default::default() };
-        for result in ask(admin, broker, &request, Ok).await.map_err(Error::cannot("read configs"))?.results {
+        for result in call(admin, broker, &request, Ok).await.map_err(Error::cannot("read configs"))?.results {
             let Some(kind) = ConfigResourceType::from_id(result.resource_type.cast_unsigned()) else { continue };
             let resource = ConfigResource { kind, name: result.resource_name.into() };
             match unless(ErrorCode::UnknownTopicOrPartition, check(result.error_code, result.error_message.as_ref())) {
@@ -105,10 +105,10 @@ pub async fn configs(
 /// [`configs`] without the inherited values, which take most of the memory.
 pub async fn own_configs(
     admin: &mut impl Admin,
-    wanted: &[(ConfigResource, Vec<&str>)],
+    requested: &[(ConfigResource, Vec<&str>)],
 ) -> Result<BTreeMap<ConfigResource, DescribedConfigs>, Error> {
     let mut found = BTreeMap::new();
-    for batch in wanted.chunks(DESCRIBED_MAX / ALL_CONFIGS) {
+    for batch in requested.chunks(DESCRIBED_MAX / ALL_CONFIGS) {
         for (resource, all) in configs(admin, None, batch).await? {
             let own = all.iter().filter(|config| is_own(&resource, config)).cloned().collect();
             found.insert(resource, own);
@@ -133,7 +133,7 @@ pub async fn groups(admin: &mut impl Admin, metadata: &Metadata) -> Result<BTree
     let request = ListGroupsRequest::default();
     for broker in &metadata.brokers {
         let listed =
-            ask(admin, Some(*broker), &request, |response| check(response.error_code, None).map(|()| response));
+            call(admin, Some(*broker), &request, |response| check(response.error_code, None).map(|()| response));
         let listed = listed.await.map_err(Error::cannot(format!("list the groups of broker {broker}")))?;
         groups.extend(listed.groups.into_iter().map(|group| (group.group_id.into(), group.group_type)));
     }
@@ -148,7 +148,7 @@ pub fn is_queue(group_type: &SmolStr) -> bool {
 pub async fn name_refusal(admin: &mut impl Admin, name: &str) -> Result<Option<SmolStr>, Error> {
     let topic = CreatableTopic { name: name.into(), num_partitions: 1, replication_factor: -1, ..Default::default() };
     let request = CreateTopicsRequest { topics: vec![topic], timeout_ms: 15_000, validate_only: true };
-    let response = ask(admin, None, &request, Ok).await.map_err(Error::cannot(format!("check the name {name}")))?;
+    let response = call(admin, None, &request, Ok).await.map_err(Error::cannot(format!("check the name {name}")))?;
     let mut messages = response.topics.into_iter().filter_map(|topic| topic.error_message);
     Ok(messages.find(|message| message.contains("topic.rules.name.pattern")))
 }
@@ -162,21 +162,21 @@ pub async fn queue_topics<A: Admin>(admin: &mut A, queue: &str) -> Result<Option
 /// The groups that have configs, whether or not they exist.
 pub async fn configured_groups(admin: &mut impl Admin) -> Result<BTreeSet<String>, ClientError> {
     let request = ListConfigResourcesRequest { resource_types: vec![ConfigResourceType::Group as i8] };
-    let listed = ask(admin, None, &request, |response| check(response.error_code, None).map(|()| response)).await?;
+    let listed = call(admin, None, &request, |response| check(response.error_code, None).map(|()| response)).await?;
     Ok(listed.config_resources.into_iter().map(|group| group.resource_name.into()).collect())
 }
 
 /// `None` if the cluster has no authorizer.
 pub async fn acls(admin: &mut impl Admin) -> Result<Option<Vec<AclBinding>>, Error> {
     let request = acls::describe(acls::Filter::default()).expect("a filter without values is valid");
-    let listed = ask(admin, None, &request, |response| acls::described(&response)).await;
+    let listed = call(admin, None, &request, |response| acls::described(&response)).await;
     unless(ErrorCode::SecurityDisabled, listed).map_err(Error::cannot("list the ACLs"))
 }
 
 pub async fn users(admin: &mut impl Admin) -> Result<BTreeMap<String, Credentials>, Error> {
-    ask(admin, None, &users::describe_all(), users::described).await.map_err(Error::cannot("list the users"))
+    call(admin, None, &users::describe_all(), users::described).await.map_err(Error::cannot("list the users"))
 }
 
 pub async fn quotas(admin: &mut impl Admin) -> Result<BTreeMap<Entity, Limits>, Error> {
-    ask(admin, None, &quotas::describe_all(), quotas::described).await.map_err(Error::cannot("list the quotas"))
+    call(admin, None, &quotas::describe_all(), quotas::described).await.map_err(Error::cannot("list the quotas"))
 }

@@ -199,15 +199,11 @@ impl Schema {
         }
     }
 
-    pub fn validate(&self, message: &[u32], payload: &[u8]) -> Result<(), PayloadError> {
-        self.validate_with(message, payload, StringFormats::Unchecked)
-    }
-
-    pub fn validate_with(&self, message: &[u32], payload: &[u8], formats: StringFormats) -> Result<(), PayloadError> {
+    pub fn validate(&self, message: &[u32], payload: &[u8], formats: StringFormats) -> Result<(), PayloadError> {
         match &self.0 {
             Parsed::Avro(schema) => schema.validate(payload),
             Parsed::Protobuf(schema) => schema.validate(message, payload),
-            Parsed::Json(schema) => schema.validate_with(payload, formats),
+            Parsed::Json(schema) => schema.validate(payload, formats),
         }
     }
 

@@ -165,11 +165,11 @@ impl Compression {
 
     /// Decompresses into memory, to at most `limit` bytes. Uncompressed bytes come back as they
     /// are, whatever the limit. Memory stays within twice the limit, plus the codec's buffer.
-    pub fn decompress(self, packed: &Bytes, limit: usize) -> Result<Bytes, CompressionError> {
+    pub fn decompress(self, compressed: &Bytes, limit: usize) -> Result<Bytes, CompressionError> {
         if self == Self::None {
-            return Ok(packed.clone());
+            return Ok(compressed.clone());
         }
-        let mut decompressor = Decompressor::new(self, packed, DecompressionLimits::of(limit));
+        let mut decompressor = Decompressor::new(self, compressed, DecompressionLimits::of(limit));
         let mut plain = Vec::new();
         loop {
             let chunk = decompressor.chunk()?;

@@ -7,9 +7,9 @@
 //! | share | when it is exhausted |
 //! |---|---|
 //! | `requests`, `peers` | sockets are not read; a client's request that waits 30 s is disconnected |
-//! | `produces`, `write_buffers`, `unpacking` | appends wait |
+//! | `produces`, `write_buffers`, `decompression` | appends wait |
 //! | `fetches`, `other_requests` | new requests wait, and long polls end early |
-//! | `answers`, `replication` | fetch responses shrink; then consumers wait |
+//! | `responses`, `replication` | fetch responses shrink; then consumers wait |
 //! | `coordinators` | loads wait; writes get COORDINATOR_NOT_AVAILABLE, the largest backlog first |
 //! | `commit_queue` | writers get REQUEST_TIMED_OUT at once |
 //! | `http` | status 503 |
@@ -96,7 +96,7 @@ pub struct MemoryShares {
     /// Other decoded requests, and their responses.
     pub other_requests: usize,
     /// `queued.max.response.bytes`.
-    pub answers: usize,
+    pub responses: usize,
     /// Client connections, beyond those that the fixed overhead covers.
     pub connections: usize,
     /// The fetch sessions of consumers.
@@ -114,7 +114,7 @@ pub struct MemoryShares {
     /// `log.cache.bytes`.
     pub log_cache: usize,
     /// Batches that are being decompressed.
-    pub unpacking: usize,
+    pub decompression: usize,
     /// Large requests and responses of the HTTP API.
     pub http: usize,
 }
@@ -262,7 +262,7 @@ impl MemoryShares {
             ("produces", self.produces),
             ("fetches", self.fetches),
             ("other requests", self.other_requests),
-            ("queued.max.response.bytes", self.answers),
+            ("queued.max.response.bytes", self.responses),
             ("connections", self.connections),
             ("fetch sessions", self.fetch_sessions),
             ("replication", self.replication),
@@ -271,7 +271,7 @@ impl MemoryShares {
             ("the index", self.write_buffers),
             ("writes that wait", self.commit_queue),
             ("log.cache.bytes", self.log_cache),
-            ("unpacking", self.unpacking),
+            ("unpacking", self.decompression),
             ("HTTP", self.http),
         ]
     }
@@ -298,7 +298,7 @@ impl MemoryShares {
             produces: part(64),
             fetches: part(64),
             other_requests: part(64),
-            answers: or_set("queued.max.response.bytes", part(96))?,
+            responses: or_set("queued.max.response.bytes", part(96))?,
             connections: part(64).min((CONNECTIONS_MAX - BASE_CONNECTIONS) * CONNECTION),
             fetch_sessions: part(32),
             replication: part(64),
@@ -307,7 +307,7 @@ impl MemoryShares {
             write_buffers: part(96).min(WRITE_BUFFERS_MAX),
             commit_queue: part(128),
             log_cache: or_set("log.cache.bytes", part(64) + cache_overlap)?,
-            unpacking: part(128),
+            decompression: part(128),
             http: part(64),
         };
         let all = shares.parts().iter().fold(reserved as usize, |all, (_, bytes)| all.saturating_add(*bytes));

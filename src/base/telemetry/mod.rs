@@ -30,7 +30,7 @@ pub enum TelemetryError {
     },
     /// Logging or metrics were initialized twice in one process.
     #[error("logging or metrics are already initialized: {0}")]
-    Twice(String),
+    AlreadyInitialized(String),
     /// Logging was never initialized.
     #[error("logging is not initialized in this process")]
     NoLog,
@@ -71,7 +71,7 @@ pub fn init_log(format: LogFormat, filter: &str) -> Result<(), TelemetryError> {
             (replacing(builder.reload_handle()), builder.try_init())
         }
     };
-    result.map_err(|e| TelemetryError::Twice(e.to_string()))?;
+    result.map_err(|e| TelemetryError::AlreadyInitialized(e.to_string()))?;
     LOG.get_or_init(|| LogFilter { current: Mutex::new(filter.to_owned()), replace });
     Ok(())
 }
@@ -145,7 +145,7 @@ fn exporter() -> PrometheusBuilder {
 pub fn init_server_metrics() -> Result<PrometheusHandle, TelemetryError> {
     let recorder = SplitRecorder { exporter: exporter().build_recorder(), histograms: &HISTOGRAMS };
     let handle = recorder.exporter.handle();
-    metrics::set_global_recorder(recorder).map_err(|e| TelemetryError::Twice(e.to_string()))?;
+    metrics::set_global_recorder(recorder).map_err(|e| TelemetryError::AlreadyInitialized(e.to_string()))?;
     catalogue::describe();
     metrics::gauge!("process_start_time_seconds").set(crate::clock::unix_time().as_secs_f64());
     Ok(handle)

@@ -140,16 +140,16 @@ impl DamageCheck<'_> {
         let mut oldest = None;
         for name in earlier.iter().rev().filter(|name| name.is_ancestor_of(self.image)) {
             let was_tiered = |id| self.image.tiered_since(id).is_some_and(|since| since <= name.offset);
-            let wanted: Vec<_> =
+            let unresolved: Vec<_> =
                 damaged.iter_mut().filter(|it| it.remains.is_none() && was_tiered(it.id.topic_id)).collect();
-            if wanted.is_empty() {
+            if unresolved.is_empty() {
                 break;
             }
             let image = match point::read(self.bucket, keys, name).await {
                 Err(RemoteError::Missing { .. } | RemoteError::Damaged { .. } | RemoteError::WrongKey) => continue,
                 read => read?.image,
             };
-            for partition in wanted {
+            for partition in unresolved {
                 if let Some(old) = image.remote_pointer(partition.id)
                     && old.manifest != partition.pointer.manifest
                     && old.end <= partition.pointer.end

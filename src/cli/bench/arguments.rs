@@ -1,4 +1,4 @@
-//! What can be asked for.
+//! The flags of `rookery bench`.
 
 use super::payload::{STAMP_BYTES, Shape};
 use crate::client_properties::{acks, codec};

@@ -5,7 +5,7 @@ use super::pace::Nanos;
 use super::payload::{Run, Stamp};
 use rookery_protocol::batch::{BatchError, RecordBatch};
 
-/// How far to look into batches.
+/// How much of a batch is checked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Depth {
     /// Headers: offsets and counts.
@@ -25,7 +25,7 @@ pub struct Tally {
     pub batches: u64,
     /// Their bytes as they came, headers included.
     pub batch_bytes: u64,
-    /// Bytes of keys and values, where they were looked at.
+    /// Bytes of keys and values, in the batches that were decoded.
     pub user_bytes: u64,
     /// Offsets that are missing in between.
     pub gaps: u64,
@@ -78,7 +78,7 @@ impl PartitionCheck {
 
     /// Checks and counts the batch's records. `before` is the result of [`pass`](Self::pass). The
     /// due times of this run's records are added to `runs`.
-    pub fn look(&mut self, batch: &RecordBatch, before: u64, depth: Depth, tally: &mut Tally, runs: &mut Vec<Run>) {
+    pub fn inspect(&mut self, batch: &RecordBatch, before: u64, depth: Depth, tally: &mut Tally, runs: &mut Vec<Run>) {
         tally.batches += 1;
         tally.batch_bytes += batch.size() as u64;
         if batch.header().is_control() {
@@ -87,12 +87,12 @@ impl PartitionCheck {
         if depth == Depth::Headers {
             let count = u64::from(batch.header().records_count.unsigned_abs());
             tally.records += count.saturating_sub(before);
-        } else if self.look_inside(batch, before, depth, tally, runs).is_err() {
+        } else if self.inspect_records(batch, before, depth, tally, runs).is_err() {
             tally.damaged += 1;
         }
     }
 
-    fn look_inside(
+    fn inspect_records(
         &mut self,
         batch: &RecordBatch,
         before: u64,
@@ -159,7 +159,7 @@ mod tests {
         let (mut tally, mut runs) = (Tally::default(), Vec::new());
         for batch in batches {
             let before = check.pass(batch, &mut tally);
-            check.look(batch, before, depth, &mut tally, &mut runs);
+            check.inspect(batch, before, depth, &mut tally, &mut runs);
         }
         (tally, runs)
     }

@@ -93,7 +93,7 @@ struct Position {
     partition: i32,
     check: PartitionCheck,
     /// Where the connection's session reads on.
-    asked: Option<i64>,
+    requested_offset: Option<i64>,
 }
 
 /// A connection's fetch session: its id, which is 0 for none, and the epoch of the next fetch.
@@ -143,7 +143,7 @@ impl Consumer {
         let begin = |(partition, offset): (&i32, &i64)| Position {
             partition: *partition,
             check: PartitionCheck::new(*offset),
-            asked: None,
+            requested_offset: None,
         };
         let mut idle: Vec<Position> = starts.iter().map(begin).collect();
         let mut consumed = Consumed::default();
@@ -190,7 +190,7 @@ impl Consumer {
 
     /// Spreads the partitions that no task is reading over new connections.
     async fn begin(&self, lookup: &mut Lookup, idle: &mut Vec<Position>, tasks: &mut JoinSet<Left>) -> Result<()> {
-        let leaders = lookup.ask().await?;
+        let leaders = lookup.leaders().await?;
         let leader_of: BTreeMap<i32, i32> = leaders.of.into_iter().collect();
         let mut groups: BTreeMap<(i32, usize), Vec<Position>> = BTreeMap::new();
         for position in std::mem::take(idle) {
@@ -223,36 +223,36 @@ impl Consumer {
     /// Over one connection, until every partition is at its end.
     async fn fetch(&mut self, address: &str, positions: &mut [Position], tally: &mut Tally) -> Result<()> {
         let client = &self.settings.client;
-        let mut connection = Connection::connect(address, client_id(client), &client.security).await?;
+        let mut connection = Connection::connect(address, client_id(client), &client.security, None, None).await?;
         let version = connection.version::<FetchRequest>(NAMED_TOPICS_VERSION_MAX)?;
         let (mut round, mut arrived, mut session) = (0, Vec::new(), Session::default());
         positions.sort_unstable_by_key(|p| p.partition);
         loop {
             let Some(request) = self.next_request(positions, version, session, round) else {
-                self.look(positions, arrived, tally);
+                self.inspect(positions, arrived, tally);
                 return Ok(());
             };
             let correlation_id = connection.send(&request, version).await?;
-            self.look(positions, std::mem::take(&mut arrived), tally);
-            let Some(frame) = self.answer(&mut connection, positions).await? else { return Ok(()) };
+            self.inspect(positions, std::mem::take(&mut arrived), tally);
+            let Some(frame) = self.receive(&mut connection, positions).await? else { return Ok(()) };
             let now = self.clock.now();
             let response = frames::decode::<FetchRequest>(frame, version, correlation_id)?;
             round += 1;
             check(response.error_code, None)?;
             session = session.next(response.session_id);
             let mut trouble = Ok(());
-            for answer in response.responses.into_iter().flat_map(|topic| topic.partitions) {
-                let place = positions.binary_search_by_key(&answer.partition_index, |p| p.partition);
+            for data in response.responses.into_iter().flat_map(|topic| topic.partitions) {
+                let place = positions.binary_search_by_key(&data.partition_index, |p| p.partition);
                 let Ok(place) = place else { continue };
-                if let Err(error) = check(answer.error_code, None) {
+                if let Err(error) = check(data.error_code, None) {
                     trouble = Err(error);
                     continue;
                 }
-                let records = answer.records.unwrap_or_default().into_bytes();
+                let records = data.records.unwrap_or_default().into_bytes();
                 take_batches(&mut positions[place], records, now, place, tally, &mut arrived)?;
             }
             if trouble.is_err() {
-                self.look(positions, arrived, tally);
+                self.inspect(positions, arrived, tally);
                 return Ok(trouble?);
             }
         }
@@ -273,15 +273,15 @@ impl Consumer {
         let (mut partitions, mut forgotten, mut is_over) = (Vec::new(), Vec::new(), true);
         for position in ahead.iter_mut().chain(behind) {
             if session.id == 0 {
-                position.asked = None;
+                position.requested_offset = None;
             }
             if position.is_at_end(&ends) {
-                forgotten.extend(position.asked.take().map(|_| position.partition));
+                forgotten.extend(position.requested_offset.take().map(|_| position.partition));
                 continue;
             }
             is_over = false;
             let next = position.check.next_offset();
-            if position.asked.replace(next) != Some(next) {
+            if position.requested_offset.replace(next) != Some(next) {
                 partitions.push(FetchPartition {
                     partition: position.partition,
                     fetch_offset: next,
@@ -314,9 +314,9 @@ impl Consumer {
     }
 
     /// Waits for the fetch response. Returns `None` if it is no longer needed.
-    async fn answer(&mut self, connection: &mut Connection<Stream>, positions: &[Position]) -> Result<Option<Bytes>> {
+    async fn receive(&mut self, connection: &mut Connection<Stream>, positions: &[Position]) -> Result<Option<Bytes>> {
         let longest = self.settings.max_wait + self.settings.request_timeout;
-        let answered = timeout(longest, async {
+        let received = timeout(longest, async {
             loop {
                 tokio::select! {
                     frame = connection.receive() => return frame.map(Some),
@@ -330,14 +330,14 @@ impl Consumer {
                 }
             }
         });
-        Ok(answered.await.context("a fetch request timed out")??)
+        Ok(received.await.context("a fetch request timed out")??)
     }
 
-    fn look(&self, positions: &mut [Position], arrived: Vec<Arrived>, tally: &mut Tally) {
+    fn inspect(&self, positions: &mut [Position], arrived: Vec<Arrived>, tally: &mut Tally) {
         let mut runs = Vec::new();
         for Arrived { place, batch, before, at } in arrived {
             let (records, user) = (tally.records, tally.user_bytes);
-            positions[place].check.look(&batch, before, self.settings.depth, tally, &mut runs);
+            positions[place].check.inspect(&batch, before, self.settings.depth, tally, &mut runs);
             let records = tally.records - records;
             let mut recorder = self.recorder.lock();
             match (self.settings.depth, self.settings.record_bytes) {
@@ -355,7 +355,7 @@ impl Consumer {
     }
 }
 
-/// A batch that is to be looked at.
+/// A batch that waits to be inspected.
 struct Arrived {
     place: usize,
     batch: RecordBatch,

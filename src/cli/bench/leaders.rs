@@ -10,9 +10,9 @@ use std::time::Duration;
 use tokio::time::timeout;
 
 /// A node that hangs still accepts connections: another one may know.
-const ANSWER_MAX: Duration = Duration::from_secs(2);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// What the cluster said last.
+/// The leaders in the latest metadata.
 #[derive(Clone, Debug, Default)]
 pub struct Leaders {
     /// Partition and leader, of those that have one.
@@ -20,7 +20,7 @@ pub struct Leaders {
     pub addresses: BTreeMap<i32, String>,
 }
 
-/// Asks one node after the other.
+/// Finds the leaders of a topic.
 #[derive(Clone)]
 pub struct Lookup {
     topic: String,
@@ -39,13 +39,13 @@ impl Lookup {
         }
     }
 
-    /// Ask until one answers, each node once.
-    pub async fn ask(&mut self) -> Result<Leaders> {
+    /// Tries each node once, until one responds.
+    pub async fn leaders(&mut self) -> Result<Leaders> {
         let mut last = anyhow!("no broker address is known");
         for _ in 0..self.addresses.len() {
             let address = self.addresses[self.next % self.addresses.len()].clone();
             let mut client = KafkaClient::quiet(Bootstrap::one(address.clone()), &self.properties);
-            match timeout(ANSWER_MAX, client.leaders(&self.topic)).await {
+            match timeout(REQUEST_TIMEOUT, client.leaders(&self.topic)).await {
                 Ok(Ok(of)) => {
                     let addresses = client.brokers().clone();
                     let more = addresses.values().filter(|a| !self.addresses.contains(a));
@@ -54,7 +54,7 @@ impl Lookup {
                     return Ok(Leaders { of, addresses });
                 }
                 Ok(Err(error)) => last = error,
-                Err(_) => last = anyhow!("{address} did not respond within {} s", ANSWER_MAX.as_secs()),
+                Err(_) => last = anyhow!("{address} did not respond within {} s", REQUEST_TIMEOUT.as_secs()),
             }
             self.next = (self.next + 1) % self.addresses.len();
         }

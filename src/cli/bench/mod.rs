@@ -111,7 +111,7 @@ enum BenchCommand {
     },
 }
 
-/// Do it and tell of it. It is an error if something is missing that should be there.
+/// Runs the load and prints the report. Fails if the run failed or records are missing.
 pub fn run(arguments: BenchArguments) -> anyhow::Result<()> {
     let (BenchCommand::Produce { common, .. }
     | BenchCommand::Consume { common, .. }
@@ -128,7 +128,7 @@ pub fn run(arguments: BenchArguments) -> anyhow::Result<()> {
     runtime.shutdown_timeout(Duration::ZERO);
     let report = measured?;
     report.print(output == Output::Json)?;
-    report.verdict()
+    report.ensure_complete()
 }
 
 async fn measure(command: BenchCommand) -> anyhow::Result<Report> {

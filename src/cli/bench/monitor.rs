@@ -86,7 +86,7 @@ impl Monitor {
                 seconds = steps / STEPS_PER_SECOND;
                 self.roll();
                 if let Some(brokers) = &mut brokers {
-                    brokers.look();
+                    brokers.sample();
                 }
             }
             self.show(&bar);
@@ -95,7 +95,7 @@ impl Monitor {
         bar.finish_and_clear();
         let client = processes::own()?;
         let bytes = self.shown.lock().bytes;
-        // A broker that has died since cannot be asked.
+        // A broker that has died since has no figures.
         let brokers = brokers
             .as_mut()
             .and_then(|brokers| brokers.end(bytes).map_err(|error| output::say(format_args!("{error:#}"))).ok());

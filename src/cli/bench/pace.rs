@@ -90,8 +90,8 @@ pub struct Pacer {
 pub struct Beat {
     /// A record is due.
     pub due: Notify,
-    /// Records that the producer has made.
-    pub made: AtomicU64,
+    /// Records that the producer has created.
+    pub created: AtomicU64,
 }
 
 /// A producer that is behind is woken at intervals of its delay divided by this. Otherwise a
@@ -110,7 +110,7 @@ impl Pacer {
         let thread = std::thread::Builder::new().name("pacer".into()).spawn(move || {
             while !stopped.load(Ordering::Relaxed) {
                 let now = clock.now();
-                let next = next_beat(schedule, beat.made.load(Ordering::Relaxed), now);
+                let next = next_beat(schedule, beat.created.load(Ordering::Relaxed), now);
                 std::thread::sleep(Duration::from_nanos((next - now).min(SLEEP_MAX)));
                 if clock.now() >= next {
                     beat.due.notify_one();
@@ -121,8 +121,8 @@ impl Pacer {
     }
 }
 
-fn next_beat(schedule: Schedule, made: u64, now: Nanos) -> Nanos {
-    let delay = now.saturating_sub(schedule.due(made));
+fn next_beat(schedule: Schedule, created: u64, now: Nanos) -> Nanos {
+    let delay = now.saturating_sub(schedule.due(created));
     schedule.due(schedule.count(now)).max(now + (delay / DELAY_PER_STEP).clamp(STEP_MIN, SLEEP_MAX))
 }
 

@@ -50,7 +50,7 @@ pub struct Numbered {
 
 pub struct Partition {
     pub index: i32,
-    /// Offset behind the last acknowledged batch, as far as the broker tells.
+    /// Offset behind the last acknowledged batch, as the broker reports it.
     pub end_offset: i64,
     in_flight_max: usize,
     queue: VecDeque<Numbered>,
@@ -153,7 +153,7 @@ impl Partition {
     }
 
     /// Handles the broker's response for a batch.
-    pub fn answered(&mut self, sent: Numbered, code: i16, base_offset: i64, now: Nanos) -> Outcome {
+    pub fn on_response(&mut self, sent: Numbered, code: i16, base_offset: i64, now: Nanos) -> Outcome {
         let error = ErrorCode::from_code(code);
         // It is next to be appended only if no older one waits.
         let is_behind = self.queue.front().is_some_and(|oldest| oldest.ordinal < sent.ordinal);
@@ -281,7 +281,7 @@ mod tests {
                     7..9 => {
                         if let Some((_, Some(_))) = wire.front() {
                             let (sent, Some((code, offset))) = wire.pop_front().unwrap() else { unreachable!() };
-                            match partition.answered(sent, code, offset, now) {
+                            match partition.on_response(sent, code, offset, now) {
                                 Outcome::Acknowledged(batch) => {
                                     acknowledged += 1;
                                     mold.reclaim(batch);
@@ -326,7 +326,7 @@ mod tests {
         let sent = partition.take(0).unwrap();
         // Nothing older waits: the leader should have expected this one.
         let code = ErrorCode::OutOfOrderSequenceNumber.code();
-        let Outcome::Refused(_, why) = partition.answered(sent, code, -1, 0) else { panic!("it is no success") };
+        let Outcome::Refused(_, why) = partition.on_response(sent, code, -1, 0) else { panic!("it is no success") };
         assert!(why.starts_with("partition 4: OUT_OF_ORDER_SEQUENCE_NUMBER"), "{why}");
     }
 
@@ -338,19 +338,19 @@ mod tests {
         add(&mut mold, &mut partition, &mut counter, 1);
         let first = partition.take(0).unwrap();
         assert!(partition.take(0).is_none(), "the leader does not know this producer yet");
-        assert!(matches!(partition.answered(first, NONE, 0, 0), Outcome::Acknowledged(_)));
+        assert!(matches!(partition.on_response(first, NONE, 0, 0), Outcome::Acknowledged(_)));
         let [a, b, c] = [0, 0, 0].map(|_| partition.take(0).unwrap());
         let not_leader = ErrorCode::NotLeaderOrFollower.code();
-        assert!(matches!(partition.answered(a, not_leader, -1, 0), Outcome::Again));
+        assert!(matches!(partition.on_response(a, not_leader, -1, 0), Outcome::Again));
         assert!(partition.take(RETRY_PAUSE).is_none() && !partition.is_ready(RETRY_PAUSE));
-        assert!(matches!(partition.answered(b, not_leader, -1, 0), Outcome::Again));
+        assert!(matches!(partition.on_response(b, not_leader, -1, 0), Outcome::Again));
         partition.give_back(c, 0);
         assert!(partition.take(RETRY_PAUSE - 1).is_none(), "after a pause");
         for expected in 1..4 {
             let next = partition.take(RETRY_PAUSE).unwrap();
             assert_eq!(next.ordinal, expected);
             assert!(partition.take(RETRY_PAUSE).is_none(), "batch {expected} is alone");
-            assert!(matches!(partition.answered(next, NONE, 0, RETRY_PAUSE), Outcome::Acknowledged(_)));
+            assert!(matches!(partition.on_response(next, NONE, 0, RETRY_PAUSE), Outcome::Acknowledged(_)));
         }
         assert_eq!(partition.take(RETRY_PAUSE).unwrap().ordinal, 4, "it was never sent");
     }

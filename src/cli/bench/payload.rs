@@ -168,7 +168,7 @@ pub struct SealedBatch {
     pub count: u32,
     /// Sequence of its last record, [`NO_SEQUENCE`] if it has none.
     pub last_sequence: i32,
-    /// All of the buffer; `bytes` is its front part, or made from it.
+    /// All of the buffer; `bytes` is its front part, or compressed from it.
     buffer: Bytes,
 }
 
@@ -226,7 +226,7 @@ impl Mold {
     }
 
     /// How many more records a batch takes.
-    pub fn room(&self, batch: &OpenBatch) -> usize {
+    pub fn free_records(&self, batch: &OpenBatch) -> usize {
         self.batch_records() - batch.count
     }
 
@@ -271,10 +271,10 @@ impl Mold {
             let buffer = buffer.freeze();
             (buffer.slice(..end), buffer)
         } else {
-            let mut packed = vec![0; HEADER_BYTES];
-            packed.extend_from_slice(&self.shape.codec.compress(&buffer[HEADER_BYTES..end])?);
-            header.seal(&mut packed)?;
-            (packed.into(), buffer.freeze())
+            let mut compressed = vec![0; HEADER_BYTES];
+            compressed.extend_from_slice(&self.shape.codec.compress(&buffer[HEADER_BYTES..end])?);
+            header.seal(&mut compressed)?;
+            (compressed.into(), buffer.freeze())
         };
         let last_sequence = header.last_sequence();
         Ok(SealedBatch { bytes, runs, count: records_count.unsigned_abs(), last_sequence, buffer })
@@ -320,7 +320,7 @@ mod tests {
             for count in [1, 2, 63, 64, 65, full] {
                 let mut batch = mold.open().unwrap();
                 (0..count as u64).for_each(|n| mold.push(&mut batch, 1000 + n / 2, n));
-                assert_eq!(mold.room(&batch), full - count);
+                assert_eq!(mold.free_records(&batch), full - count);
                 let sealed = mold.seal(batch, 1_700_000_000_000, i32::MAX - 5).unwrap();
                 let expected = |n: u64| Stamp { due: 1000 + n / 2, number: Stamp::number(3, n), run: 99 };
                 assert_eq!(stamps(&sealed), (0..count as u64).map(expected).collect::<Vec<_>>(), "{codec}");
@@ -392,8 +392,8 @@ mod tests {
         let mut batch = mold.open().unwrap();
         let count = mold.batch_records();
         (0..count as u64).for_each(|n| mold.push(&mut batch, n, n));
-        let packed = mold.seal(batch, 0, 0).unwrap().bytes.len();
-        assert!((count * 480..count * 600).contains(&packed), "{packed} bytes for {count} records");
+        let compressed = mold.seal(batch, 0, 0).unwrap().bytes.len();
+        assert!((count * 480..count * 600).contains(&compressed), "{compressed} bytes for {count} records");
     }
 
     #[test]

@@ -61,7 +61,7 @@ pub struct BrokersUsage {
     pub cpu_s: f64,
     /// For 10^9 bytes of the user.
     pub cpu_s_per_gb: f64,
-    /// All of them together, as far as `/proc` tells.
+    /// The total of all brokers, according to `/proc`.
     pub written_bytes: Option<u64>,
     /// For each byte of the user; with N replicas at least N.
     pub written_per_user_byte: Option<f64>,
@@ -80,7 +80,7 @@ impl Brokers {
     }
 
     /// Once a second.
-    pub fn look(&mut self) {
+    pub fn sample(&mut self) {
         // One that has died is missed at the end.
         let most = self.pids.iter().filter_map(|pid| usage(*pid).ok()).map(|u| u.anonymous_bytes).max();
         self.anonymous_bytes_max = self.anonymous_bytes_max.max(most.unwrap_or(0));
@@ -88,7 +88,7 @@ impl Brokers {
 
     /// What they used since.
     pub fn end(&mut self, user_bytes: u64) -> Result<BrokersUsage> {
-        self.look();
+        self.sample();
         let after = all(&self.pids)?;
         let cpu_s: f64 = after.iter().map(|u| u.cpu_s).sum::<f64>() - self.before.iter().map(|u| u.cpu_s).sum::<f64>();
         let written = |usages: &[Usage]| usages.iter().map(|u| u.written_bytes).sum::<Option<u64>>();

@@ -67,7 +67,7 @@ pub struct ProducerSettings {
     pub request_bytes: usize,
     /// How long a batch that is not full may wait.
     pub linger: Nanos,
-    /// Records that were made and not yet acknowledged.
+    /// Records that were created and not yet acknowledged.
     pub in_flight_records: u64,
     /// Bytes of a record that are the user's.
     pub record_bytes: u64,
@@ -95,17 +95,17 @@ impl Plan {
         self.until.is_some_and(|until| now >= until)
     }
 
-    /// How many records may have been created by `now`. `made` is the number so far, and
-    /// `made_before` the number when the measurement began.
-    fn allowed(&self, now: Nanos, made: u64, made_before: Option<u64>) -> u64 {
+    /// How many records may have been created by `now`. `created` is the number so far, and
+    /// `created_before` the number when the measurement began.
+    fn allowed(&self, now: Nanos, created: u64, created_before: Option<u64>) -> u64 {
         match self.schedule {
             Some(schedule) => {
                 let due = schedule.count(self.until.map_or(now, |until| now.min(until.saturating_sub(1))));
                 let warm_up = self.measured_from.checked_sub(1).map_or(0, |before| schedule.count(before));
                 due.min(self.records.map_or(u64::MAX, |records| warm_up.saturating_add(records)))
             }
-            None if self.is_past(now) => made,
-            None => match (self.records, made_before) {
+            None if self.is_past(now) => created,
+            None => match (self.records, created_before) {
                 (Some(records), Some(before)) => before.saturating_add(records),
                 _ => u64::MAX,
             },
@@ -117,9 +117,9 @@ impl Plan {
 pub struct Produced {
     /// Records that were acknowledged, warm-up included.
     pub acknowledged: u64,
-    /// Records that were made and never acknowledged.
+    /// Records that were created and never acknowledged.
     pub unacknowledged: u64,
-    /// Records that were due and never made.
+    /// Records that were due and never created.
     pub unsent: u64,
     /// Batches that had to be sent again.
     pub retried_batches: u64,
@@ -127,7 +127,7 @@ pub struct Produced {
     pub errors: BTreeMap<String, u64>,
     /// Offset behind the last acknowledged record of each partition.
     pub ends: BTreeMap<i32, i64>,
-    /// How much later than planned records were made.
+    /// How much later than planned records were created.
     pub lateness: Option<Latencies>,
     /// Why it ended before its time.
     pub failure: Option<String>,
@@ -162,8 +162,8 @@ enum Event {
 enum LinkEvent {
     /// Connected, and the version to speak.
     Open(i16),
-    Answer(Bytes),
-    /// A request left that gets no answer.
+    Response(Bytes),
+    /// A request with `acks=0` was written.
     Sent,
     Closed(String),
 }
@@ -221,8 +221,8 @@ pub struct Producer {
     open: Option<OpenBatch>,
     /// The partition that the open batch is for.
     turn: usize,
-    made: u64,
-    made_before: Option<u64>,
+    created: u64,
+    created_before: Option<u64>,
     in_flight_records: u64,
     last_progress: Nanos,
     /// Some partition waits for a pause to pass.
@@ -262,8 +262,8 @@ impl Producer {
             events_in,
             look_up,
             open: None,
-            made: 0,
-            made_before: None,
+            created: 0,
+            created_before: None,
             in_flight_records: 0,
             last_progress: clock.now(),
             paused: false,
@@ -306,19 +306,20 @@ impl Producer {
         let mut stopped = false;
         loop {
             let now = self.clock.now();
-            if self.made_before.is_none() && now >= plan.measured_from {
-                self.made_before = Some(self.made);
+            if self.created_before.is_none() && now >= plan.measured_from {
+                self.created_before = Some(self.created);
             }
-            let allowed = if stopped { self.made } else { plan.allowed(now, self.made, self.made_before) };
+            let allowed = if stopped { self.created } else { plan.allowed(now, self.created, self.created_before) };
             self.make(allowed, &plan, now)?;
-            beat.made.store(self.made, Ordering::Relaxed);
+            beat.created.store(self.created, Ordering::Relaxed);
             // Nothing more is due, ever: the last batch need not wait.
-            let complete =
-                stopped || plan.is_past(now) || plan.allowed(Nanos::MAX - 1, self.made, self.made_before) <= self.made;
-            let all_made = complete && self.made >= allowed;
-            self.close_lingered(all_made, now)?;
+            let complete = stopped
+                || plan.is_past(now)
+                || plan.allowed(Nanos::MAX - 1, self.created, self.created_before) <= self.created;
+            let all_created = complete && self.created >= allowed;
+            self.close_lingered(all_created, now)?;
             self.send(now)?;
-            if self.result.failure.is_some() || (all_made && self.in_flight_records == 0) {
+            if self.result.failure.is_some() || (all_created && self.in_flight_records == 0) {
                 break;
             }
             let patience = nanos(self.settings.patience);
@@ -352,14 +353,14 @@ impl Producer {
         Ok(self.end())
     }
 
-    /// What was due and will not be made was late, too: as long as it has waited till now.
+    /// A record that was due and will never be created counts with its delay so far.
     fn leave_unsent(&mut self, plan: &Plan) {
         let Some(schedule) = plan.schedule else { return };
         let now = self.clock.now();
-        let due = plan.allowed(now, self.made, self.made_before);
-        self.result.unsent = due.saturating_sub(self.made);
+        let due = plan.allowed(now, self.created, self.created_before);
+        self.result.unsent = due.saturating_sub(self.created);
         let mut recorder = self.recorder.lock();
-        for n in self.made..due {
+        for n in self.created..due {
             recorder.overdue(&[Run { due: schedule.due(n), count: 1 }], now);
         }
     }
@@ -382,7 +383,7 @@ impl Producer {
     /// Records up to number `allowed`, as far as the bound on those in flight lets us.
     fn make(&mut self, allowed: u64, plan: &Plan, now: Nanos) -> Result<()> {
         loop {
-            let left = allowed.saturating_sub(self.made);
+            let left = allowed.saturating_sub(self.created);
             let left = left.min(self.settings.in_flight_records.saturating_sub(self.in_flight_records));
             if left == 0 {
                 return Ok(());
@@ -391,8 +392,8 @@ impl Producer {
                 Some(batch) => batch,
                 None => self.mold.open()?,
             };
-            let count = left.min(self.mold.room(&batch) as u64);
-            for n in self.made..self.made + count {
+            let count = left.min(self.mold.free_records(&batch) as u64);
+            for n in self.created..self.created + count {
                 let due = plan.schedule.map_or(now, |schedule| schedule.due(n));
                 if let Some(lateness) = &mut self.result.lateness
                     && due >= plan.measured_from
@@ -404,9 +405,9 @@ impl Producer {
             if self.in_flight_records == 0 {
                 self.last_progress = now;
             }
-            self.made += count;
+            self.created += count;
             self.in_flight_records += count;
-            if self.mold.room(&batch) == 0 {
+            if self.mold.free_records(&batch) == 0 {
                 self.close(batch, now)?;
             } else {
                 self.open = Some(batch);
@@ -523,8 +524,8 @@ impl Producer {
                         self.links[link].state = LinkState::Open(frames, version);
                     }
                 }
-                LinkEvent::Answer(frame) => {
-                    if let Err(error) = self.answered(link, frame, now) {
+                LinkEvent::Response(frame) => {
+                    if let Err(error) = self.on_response(link, frame, now) {
                         self.close_link(link, &format!("{error:#}"), now);
                     }
                 }
@@ -535,7 +536,7 @@ impl Producer {
         Ok(())
     }
 
-    fn answered(&mut self, link: usize, frame: Bytes, now: Nanos) -> Result<()> {
+    fn on_response(&mut self, link: usize, frame: Bytes, now: Nanos) -> Result<()> {
         let LinkState::Open(_, version) = self.links[link].state else {
             bail!("received a response on a closed connection")
         };
@@ -543,24 +544,24 @@ impl Producer {
         let oldest = in_flight.front().context("received a response with no request in flight")?;
         let response = frames::decode::<ProduceRequest>(frame, version, oldest.correlation_id)?;
         let request = in_flight.pop_front().expect("the queue has a front");
-        let answers: Vec<_> = response.responses.into_iter().flat_map(|topic| topic.partition_responses).collect();
+        let results: Vec<_> = response.responses.into_iter().flat_map(|topic| topic.partition_responses).collect();
         let mut acknowledged = Vec::with_capacity(request.batches.len());
         for (place, (at, sent)) in request.batches.into_iter().enumerate() {
             let index = self.partitions[at].index;
             // They come in the order of the request.
-            let answer = answers.get(place).filter(|a| a.index == index);
-            let answer = answer.or_else(|| answers.iter().find(|a| a.index == index));
-            let Some(answer) = answer else {
-                self.came_back(at, sent, "no answer for a partition", now);
+            let result = results.get(place).filter(|a| a.index == index);
+            let result = result.or_else(|| results.iter().find(|a| a.index == index));
+            let Some(result) = result else {
+                self.came_back(at, sent, "the response omits a partition", now);
                 continue;
             };
-            match self.partitions[at].answered(sent, answer.error_code, answer.base_offset, now) {
+            match self.partitions[at].on_response(sent, result.error_code, result.base_offset, now) {
                 Outcome::Acknowledged(batch) => acknowledged.push(batch),
-                Outcome::Again => self.note_retry(error_name(answer.error_code)),
+                Outcome::Again => self.note_retry(error_name(result.error_code)),
                 Outcome::Refused(batch, why) => {
-                    let told = answer.error_message.as_deref().filter(|told| !told.is_empty());
-                    let why = told.map_or(why.clone(), |told| format!("{why} ({told})"));
-                    *self.result.errors.entry(error_name(answer.error_code).to_owned()).or_default() += 1;
+                    let message = result.error_message.as_deref().filter(|message| !message.is_empty());
+                    let why = message.map_or(why.clone(), |message| format!("{why} ({message})"));
+                    *self.result.errors.entry(error_name(result.error_code).to_owned()).or_default() += 1;
                     self.result.failure = Some(why);
                     self.mold.reclaim(batch);
                 }
@@ -576,7 +577,8 @@ impl Producer {
         let Some(request) = self.links[link].in_flight.pop_front() else { return };
         let mut batches = Vec::with_capacity(request.batches.len());
         for (at, sent) in request.batches {
-            if let Outcome::Acknowledged(batch) = self.partitions[at].answered(sent, ErrorCode::None.code(), -1, now) {
+            if let Outcome::Acknowledged(batch) = self.partitions[at].on_response(sent, ErrorCode::None.code(), -1, now)
+            {
                 batches.push(batch);
             }
             self.list(at, now);
@@ -634,7 +636,7 @@ impl Producer {
             // The leader may use the whole timeout, and its response needs time to arrive.
             let late = |request: &Request| now.saturating_sub(request.sent) > timeout + timeout / 2;
             if self.links[at].in_flight.front().is_some_and(late) {
-                self.close_link(at, "no answer in time", now);
+                self.close_link(at, "the request timed out", now);
             }
         }
         self.reconnect(now);
@@ -703,7 +705,7 @@ async fn every_leader(settings: &ProducerSettings, lookup: &mut Lookup) -> Resul
     let mut tries = Tries::new(settings.patience);
     loop {
         let ProducerSettings { topic, partitions, .. } = settings;
-        let trouble = match lookup.ask().await {
+        let trouble = match lookup.leaders().await {
             Ok(leaders) if leaders.of.len() >= *partitions => return Ok(leaders),
             Ok(leaders) => anyhow!("topic {topic}: {} of {partitions} partitions have a leader", leaders.of.len()),
             Err(error) => error,
@@ -734,11 +736,11 @@ impl LinkEvents {
 async fn serve(
     address: String,
     client: Arc<ClientProperties>,
-    answers: bool,
+    expects_responses: bool,
     outgoing: mpsc::Receiver<Segments>,
     events: LinkEvents,
 ) {
-    if let Err(error) = exchange(&address, &client, answers, outgoing, &events).await {
+    if let Err(error) = exchange(&address, &client, expects_responses, outgoing, &events).await {
         events.say(LinkEvent::Closed(format!("{error:#}"))).await;
     }
 }
@@ -746,18 +748,18 @@ async fn serve(
 async fn exchange(
     address: &str,
     client: &ClientProperties,
-    has_answers: bool,
+    expects_responses: bool,
     mut outgoing: mpsc::Receiver<Segments>,
     events: &LinkEvents,
 ) -> Result<()> {
-    let connection = Connection::connect(address, client_id(client), &client.security).await?;
+    let connection = Connection::connect(address, client_id(client), &client.security, None, None).await?;
     let version = connection.version::<ProduceRequest>(NAMED_TOPICS_VERSION_MAX)?;
     let (mut requests, mut responses) = connection.pipeline();
     events.say(LinkEvent::Open(version)).await;
     let sending = async {
         while let Some(frame) = outgoing.recv().await {
             requests.send(frame).await?;
-            if !has_answers && !events.say(LinkEvent::Sent).await {
+            if !expects_responses && !events.say(LinkEvent::Sent).await {
                 break;
             }
         }
@@ -766,7 +768,7 @@ async fn exchange(
     let receiving = async {
         loop {
             let frame = responses.receive().await?;
-            if !events.say(LinkEvent::Answer(frame)).await {
+            if !events.say(LinkEvent::Response(frame)).await {
                 return Ok(());
             }
         }
@@ -777,21 +779,21 @@ async fn exchange(
     }
 }
 
-/// Looks leaders up whenever that is asked for, until the producer is gone.
-async fn keep_looking_up(mut lookup: Lookup, asked: Arc<Notify>, events: mpsc::Sender<Event>) {
+/// Looks up the leaders at each `refresh`, until the producer is gone.
+async fn keep_looking_up(mut lookup: Lookup, refresh: Arc<Notify>, events: mpsc::Sender<Event>) {
     loop {
         tokio::select! {
-            () = asked.notified() => {}
+            () = refresh.notified() => {}
             () = events.closed() => return,
         }
-        match lookup.ask().await {
+        match lookup.leaders().await {
             Ok(leaders) => {
                 if events.send(Event::Leaders(leaders)).await.is_err() {
                     return;
                 }
             }
             // Retry after the pause, without waiting for the producer to request it again.
-            Err(_) => asked.notify_one(),
+            Err(_) => refresh.notify_one(),
         }
         sleep(LOOKUP_PAUSE).await;
     }

@@ -49,14 +49,14 @@ pub struct ProducedReport {
     pub acknowledged: u64,
     /// Records that were created, but whose outcome is unknown.
     pub unacknowledged: u64,
-    /// Were due, and never made.
+    /// Records that were due and never created.
     pub unsent: u64,
     pub retried_batches: u64,
     /// What went wrong, how often.
     pub errors: BTreeMap<String, u64>,
     /// From when a record was due to its acknowledgement.
     pub ack_ms: LatencySummary,
-    /// Open loop: from when a record was due until it was made; part of the above.
+    /// Open loop: from when a record was due until it was created; part of the above.
     pub late_ms: Option<LatencySummary>,
 }
 
@@ -215,7 +215,7 @@ impl Report {
     }
 
     /// Whether everything is there that should be.
-    pub fn verdict(&self) -> Result<()> {
+    pub fn ensure_complete(&self) -> Result<()> {
         if let Some(failure) = &self.failure {
             bail!("{failure}");
         }

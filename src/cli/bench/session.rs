@@ -1,4 +1,4 @@
-//! The course of a run: prepare, connect, warm up, measure, wait for what is under way, tell.
+//! The phases of a run: prepare, connect, warm up, measure, drain and report.
 
 use super::arguments::{CommonArguments, FetchArguments, LoadArguments};
 use super::check::Depth;
@@ -83,7 +83,7 @@ impl Signals {
     }
 }
 
-/// Write, and read it as well if that is asked for: how, and how many times.
+/// Produces, and also consumes if consumers are configured.
 pub async fn write(
     command: &'static str,
     common: &CommonArguments,
@@ -112,7 +112,7 @@ pub async fn write(
     let measured_from = start + nanos(load.warm_up);
     acks.lock().begin(measured_from);
     received.lock().begin(measured_from);
-    let (tell_ends, ends) = watch::channel(None);
+    let (ends_sender, ends) = watch::channel(None);
     let stop_reading = CancellationToken::new();
     let mut readers = JoinSet::new();
     for _ in 0..reading.map_or(0, |(_, consumers)| consumers) {
@@ -154,7 +154,7 @@ pub async fn write(
     let ends = starts
         .iter()
         .map(|(partition, start)| (*partition, produced.ends.get(partition).copied().unwrap_or_default().max(*start)));
-    tell_ends.send_replace(Some(Arc::new(ends.collect())));
+    ends_sender.send_replace(Some(Arc::new(ends.collect())));
     let consumed = gather(&mut readers, common.patience, &stop_reading, &signals).await?;
     done.cancel();
     let cost = monitoring.await??;
@@ -205,7 +205,7 @@ pub async fn read(common: &CommonArguments, fetch: &FetchArguments, reading: &Re
     let (_keep, ends): (_, watch::Receiver<Ends>) = watch::channel((!reading.tail).then(|| Arc::new(latest)));
     let measured_from = clock.now();
     recorder.lock().begin(measured_from);
-    // Who has read what was asked for was not interrupted.
+    // A run that has read the requested records was not interrupted.
     let enough = signals.stop.child_token();
     let consumer = Consumer {
         settings: ConsumerSettings {
@@ -268,7 +268,7 @@ pub async fn read(common: &CommonArguments, fetch: &FetchArguments, reading: &Re
     })
 }
 
-/// The topic is there, with as many partitions as were asked for: how many.
+/// Creates the topic unless it exists, and returns its number of partitions.
 async fn prepare(client: &mut KafkaClient, common: &CommonArguments, load: &LoadArguments) -> Result<usize> {
     let name = &common.topic;
     let replication_factor = match load.replication_factor {
@@ -278,20 +278,20 @@ async fn prepare(client: &mut KafkaClient, common: &CommonArguments, load: &Load
             if metadata.brokers.len() == 1 { 1 } else { 3 }
         }
     };
-    let wanted = CreatableTopic {
+    let creatable = CreatableTopic {
         name: SmolStr::new(name),
         num_partitions: load.partitions.unwrap_or(PARTITIONS_DEFAULT),
         replication_factor,
         configs: load.configs.iter().map(|c| topic::config(c)).collect::<Result<_>>()?,
         ..Default::default()
     };
-    let is_new = topic::create(client, wanted, true).await.with_context(|| format!("topic {name}"))?.is_some();
+    let is_new = topic::create(client, creatable, true).await.with_context(|| format!("topic {name}"))?.is_some();
     let found = client.patiently(async |client| client.created_topic(name).await).await?.partitions;
     let (partitions, replicas) = (found.len(), found.first().map_or(0, |first| first.replica_nodes.len()));
-    if let Some(asked) = load.partitions
-        && usize::try_from(asked)? != partitions
+    if let Some(requested) = load.partitions
+        && usize::try_from(requested)? != partitions
     {
-        bail!("topic {name} has {partitions} partitions, not {asked}: choose another with --topic, or delete it");
+        bail!("topic {name} has {partitions} partitions, not {requested}: choose another with --topic, or delete it");
     }
     if !is_new && (!load.configs.is_empty() || usize::try_from(replication_factor) != Ok(replicas)) {
         say(format_args!(

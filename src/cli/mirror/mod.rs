@@ -220,11 +220,7 @@ impl MirrorScope {
     }
 
     fn post(&self, http: &HttpAddress, action: &str) -> Result<Value> {
-        self.post_with(http, action, MirrorActionRequest::default())
-    }
-
-    fn post_with(&self, http: &HttpAddress, action: &str, options: MirrorActionRequest) -> Result<Value> {
-        let request = MirrorActionRequest { topics: self.topics.clone(), ..options };
+        let request = MirrorActionRequest { topics: self.topics.clone(), ..Default::default() };
         http.post(&format!("{}/{action}", self.path()), &request, CHANGE_MAX)
     }
 

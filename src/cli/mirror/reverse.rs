@@ -7,7 +7,7 @@ use super::{MirrorScope, PATH};
 use crate::client_properties::ClientProperties;
 use crate::confirm::{Confirm, abridged};
 use crate::exit::Failure;
-use crate::http::{HttpAddress, Typed, checked_url, segment};
+use crate::http::{CHANGE_MAX, HttpAddress, Typed, checked_url, segment};
 use crate::output::{OutputArgument, counted, say};
 use anyhow::{Context, Result, ensure};
 use clap::Args;
@@ -62,7 +62,8 @@ fn produce_back(http: &HttpAddress, scope: &MirrorScope, finish: bool, output: O
             }
         }
     }
-    scope.post_with(http, "reverse", MirrorActionRequest { finish, ..Default::default() })?;
+    let request = MirrorActionRequest { topics: scope.topics.clone(), finish, ..Default::default() };
+    http.post(&format!("{}/reverse", scope.path()), &request, CHANGE_MAX)?;
     say(format_args!("the return continues without this command; {} cancels it", scope.command("pause")));
     if !finish {
         return scope.report(http, output, "to move the clients, stop them and repeat this command with --finish");
@@ -133,10 +134,12 @@ fn mirror_back(
 
 /// An earlier reversal of named topics may copy no users, ACLs or quotas, and an adoption into that
 /// open mirror adds only topic patterns.
-fn extend_settings(other: &HttpAddress, scope: &MirrorScope, wanted: &MirrorSettings) -> Result<()> {
+fn extend_settings(other: &HttpAddress, scope: &MirrorScope, desired: &MirrorSettings) -> Result<()> {
     let mut settings = scope.status(other, false)?.json["settings"].take();
-    for (name, is_wanted) in [("users", wanted.users), ("acls", wanted.acls == Some(true)), ("quotas", wanted.quotas)] {
-        if is_wanted {
+    for (name, is_desired) in
+        [("users", desired.users), ("acls", desired.acls == Some(true)), ("quotas", desired.quotas)]
+    {
+        if is_desired {
             settings[name] = Value::Bool(true);
         }
     }

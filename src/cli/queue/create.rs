@@ -130,7 +130,7 @@ impl QueueAdmin for KafkaClient {
     }
 
     async fn alter_configs(&mut self, request: IncrementalAlterConfigsRequest) -> Result<()> {
-        self.patiently(async |client| Ok(configs::altered(&client.ask_any(&request).await?)?)).await
+        self.patiently(async |client| Ok(configs::altered(&client.send_to_any(&request).await?)?)).await
     }
 
     async fn create_topic(&mut self, new: CreatableTopic) -> Result<Option<TopicId>> {
@@ -149,6 +149,6 @@ impl QueueAdmin for KafkaClient {
 async fn broker_config(client: &mut KafkaClient, name: &str) -> Result<SmolStr> {
     let broker = client.metadata(Some(&[])).await?.brokers.first().context("no broker is in service")?.node_id;
     let request = configs::describe(&ConfigResource::broker(NodeId(broker)), Some(name));
-    let mut found = configs::described(client.cluster().ask_node(broker, &request, i16::MAX).await?)?;
+    let mut found = configs::described(client.cluster().send_to_node(broker, &request, i16::MAX).await?)?;
     Ok(found.pop().and_then(|config| config.value).unwrap_or_default())
 }

@@ -55,16 +55,16 @@ pub fn run(arguments: &InspectArguments, address: &DualAddress, output: OutputAr
     let partitions = address.http.list::<SharePartitionData>(&format!("{path}/partitions"))?;
     let page = format!("page_size={}{}", (*max_records).clamp(1, 100), if *decode { "&decode=true" } else { "" });
     let filter = state.as_ref().map(|state| format!("&state={state}")).unwrap_or_default();
-    let is_wanted = |name: &str| state.as_ref().is_none_or(|state| state == name);
+    let is_selected = |name: &str| state.as_ref().is_none_or(|state| state == name);
     let mut records = Vec::new();
     for partition in &partitions {
-        if STATES.into_iter().zip(by_state(partition)).any(|(name, count)| is_wanted(name) && count > Some(0)) {
+        if STATES.into_iter().zip(by_state(partition)).any(|(name, count)| is_selected(name) && count > Some(0)) {
             let SharePartitionData { topic_name, partition_id, .. } = &partition.body;
             let path = format!("{path}/topics/{topic_name}/partitions/{partition_id}/records?{page}{filter}");
             records.extend(address.http.list_first::<UnfinishedRecord>(&path, max_records - records.len())?);
         }
     }
-    let letters_max = if is_wanted(DEAD) { *max_records } else { 0 };
+    let letters_max = if is_selected(DEAD) { *max_records } else { 0 };
     let letters = address.http.list_first::<DeadLetterData>(&format!("{path}/dead-letters?{page}"), letters_max)?;
     found["dead_letters"] = json!(letters);
     found["partitions"] = json!(partitions);

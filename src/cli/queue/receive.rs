@@ -148,7 +148,7 @@ pub fn acknowledge(arguments: &AcknowledgeArguments, address: &DualAddress, outp
     });
     let response = post_acknowledgements(address, &address.queue_path(&arguments.queue)?, acknowledgements.collect())?;
     // A closed pipe must not turn a failure into success.
-    let shown = output.tell(&response.json["results"]);
+    let shown = output.show_json(&response.json["results"]);
     check_results(&response).and(shown)
 }
 

@@ -67,13 +67,13 @@ pub fn run(arguments: &RedriveArguments, address: &DualAddress, output: OutputAr
 }
 
 fn repeat(arguments: &RedriveArguments, address: &DualAddress, path: &str, totals: &mut Totals) -> Result<()> {
-    let wanted = arguments.max_records.unwrap_or(u64::MAX);
+    let records_max = arguments.max_records.unwrap_or(u64::MAX);
     let mut until: Option<String> = None;
     loop {
         let started = Instant::now();
         let before = totals.sum();
         let request = json!({
-            "max_records": (wanted - before).min(STEP_MAX).min(arguments.rate.unwrap_or(u64::MAX)),
+            "max_records": (records_max - before).min(STEP_MAX).min(arguments.rate.unwrap_or(u64::MAX)),
             "until": until,
             "republish_to": arguments.republish_to,
             "skip": arguments.skip,
@@ -89,7 +89,7 @@ fn repeat(arguments: &RedriveArguments, address: &DualAddress, path: &str, total
             };
             bail!("the redrive stopped: {}; {remedy}", problem.detail);
         }
-        if step.done || totals.sum() >= wanted {
+        if step.done || totals.sum() >= records_max {
             return Ok(());
         }
         until = Some(step.until);

@@ -133,7 +133,7 @@ pub async fn run(UserArguments { command, output, cluster }: UserArguments) -> R
                 requests.reverse();
             }
             alter(&mut client, requests, cluster.properties.security.is_password_of(&name)).await?;
-            return output.tell(&json!({ "name": name }));
+            return output.show_json(&json!({ "name": name }));
         }
         UserCommand::Revoke { name, confirm } => {
             confirm.ask_on_terminal(
@@ -143,7 +143,7 @@ pub async fn run(UserArguments { command, output, cluster }: UserArguments) -> R
                 "Revoke them?",
             )?;
             HttpAddress::through(cluster).delete(&format!("/admin/v1/users/{}/sessions", segment(&name)))?;
-            return output.tell(&json!({ "name": name }));
+            return output.show_json(&json!({ "name": name }));
         }
         UserCommand::Create(new) => {
             let exists = all(&mut client).await?.contains_key(&new.name);
@@ -176,7 +176,7 @@ pub async fn run(UserArguments { command, output, cluster }: UserArguments) -> R
 }
 
 async fn all(client: &mut KafkaClient) -> Result<BTreeMap<String, Credentials>> {
-    client.patiently(async |client| Ok(users::described(client.ask_any(&users::describe_all()).await?)?)).await
+    client.patiently(async |client| Ok(users::described(client.send_to_any(&users::describe_all()).await?)?)).await
 }
 
 async fn existing(client: &mut KafkaClient, name: &str) -> Result<Credentials> {
@@ -193,7 +193,7 @@ async fn alter(
     for (index, request) in requests.iter().enumerate() {
         let ends_login = ends_login && index + 1 == requests.len();
         let result = client.patiently(async |client| {
-            match client.ask_any(request).await.and_then(|response| users::altered(&response)) {
+            match client.send_to_any(request).await.and_then(|response| users::altered(&response)) {
                 // A deletion that was retried.
                 Err(error) if error.kafka() == Some(ErrorCode::ResourceNotFound) => Ok(()),
                 Err(error) if ends_login && is_refused_login(&error) => Ok(()),

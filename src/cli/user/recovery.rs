@@ -63,19 +63,19 @@ pub async fn run(
         confirm.ask_on_terminal(abridged(losses), "Delete these ACLs?")?;
     }
     // First, so that the old password never has the new rights.
-    match users::altered(&broker.ask(&peer, &request, i16::MAX).await?) {
+    match users::altered(&broker.send(&peer, &request, i16::MAX).await?) {
         Err(error) if users::refuses_pair(&error) => {
             for request in users::one_by_one(&request) {
-                users::altered(&broker.ask(&peer, &request, i16::MAX).await?)?;
+                users::altered(&broker.send(&peer, &request, i16::MAX).await?)?;
             }
         }
         result => result?,
     }
     if let Some(denies) = deleted {
-        acls::deleted(broker.ask(&peer, &acls::delete(denies.iter().map(Filter::exact))?, i16::MAX).await?)?;
+        acls::deleted(broker.send(&peer, &acls::delete(denies.iter().map(Filter::exact))?, i16::MAX).await?)?;
     }
     if denies.is_some() {
-        acls::created(&broker.ask(&peer, &acls::create(&full_access(&principal))?, i16::MAX).await?)?;
+        acls::created(&broker.send(&peer, &acls::create(&full_access(&principal))?, i16::MAX).await?)?;
     }
     user.report(&password, output)
 }
@@ -93,7 +93,8 @@ async fn connect(peer: &str, secret_file: &Path) -> Result<Connections> {
     pool.book().set(node.node_id, peer, None);
     let origin = Origin { principal: Principal::node(), address: local.ip(), listener: HTTP_LISTENER.into() };
     let relay = EnvelopeSender::new(OPERATOR, Arc::default(), &pool).relay(origin, node.node_id, node.broker_epoch);
-    let config = ClientConfig { client_id: CLIENT_ID, answer_max: REQUEST_TIMEOUT, connections_max: 1, silence: None };
+    let config =
+        ClientConfig { client_id: CLIENT_ID, request_timeout: REQUEST_TIMEOUT, connections_max: 1, silence: None };
     Ok(Connections::relayed(config, relay))
 }
 
@@ -108,7 +109,7 @@ async fn blocking_denies(broker: &Connections, peer: &str, principal: &Principal
         operation: None,
         permission: Some("DENY"),
     })?;
-    let mut denies = match acls::described(&broker.ask(peer, &request, i16::MAX).await?) {
+    let mut denies = match acls::described(&broker.send(peer, &request, i16::MAX).await?) {
         Err(error) if error.kafka() == Some(ErrorCode::SecurityDisabled) => return Ok(None),
         denies => denies?,
     };

@@ -193,7 +193,7 @@ impl SortedIndex {
         }
     }
 
-    fn find<K: Ord>(&self, wanted: K, key: impl Fn(usize) -> K) -> Option<usize> {
-        self.0.binary_search_by_key(&wanted, |at| key(*at)).ok().map(|found| self.0[found])
+    fn find<K: Ord>(&self, target: K, key: impl Fn(usize) -> K) -> Option<usize> {
+        self.0.binary_search_by_key(&target, |at| key(*at)).ok().map(|found| self.0[found])
     }
 }

@@ -84,11 +84,7 @@ impl JsonSchema {
         self.title.clone()
     }
 
-    pub fn validate(&self, payload: &[u8]) -> Result<(), PayloadError> {
-        self.validate_with(payload, StringFormats::Unchecked)
-    }
-
-    pub fn validate_with(&self, payload: &[u8], formats: StringFormats) -> Result<(), PayloadError> {
+    pub fn validate(&self, payload: &[u8], formats: StringFormats) -> Result<(), PayloadError> {
         validate::validate(&self.graph, &Payload::parse(text(payload)?)?, payload.len(), formats)
     }
 
@@ -101,7 +97,7 @@ impl JsonSchema {
     }
 
     pub fn encode(&self, json: &str) -> Result<Vec<u8>, PayloadError> {
-        self.validate(json.as_bytes())?;
+        self.validate(json.as_bytes(), StringFormats::Unchecked)?;
         Ok(json_text::minify(json).into_bytes())
     }
 }

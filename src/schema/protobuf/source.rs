@@ -68,9 +68,9 @@ fn has_visibility(scope: &[u8], messages: u32, enums: u32) -> bool {
         || values(scope, messages).any(|message| is_set(message, MESSAGE_VISIBILITY) || has_visibility(message, 3, 4))
 }
 
-fn values(mut encoded: &[u8], wanted: u32) -> impl Iterator<Item = &[u8]> {
+fn values(mut encoded: &[u8], field_number: u32) -> impl Iterator<Item = &[u8]> {
     std::iter::from_fn(move || next_field(&mut encoded).ok())
-        .filter_map(move |(number, content)| (number == wanted).then_some(content))
+        .filter_map(move |(number, content)| (number == field_number).then_some(content))
 }
 
 /// Without a byte order mark and carriage returns.

@@ -24,7 +24,7 @@ const EXAMPLES: [(&str, &str, &str); 12] = [
 fn formats_are_checked_only_on_request() {
     for (name, valid, invalid) in EXAMPLES {
         let schema = parse(&json!({"format": name}));
-        let check = |text: &str| schema.validate_with(json!(text).to_string().as_bytes(), Checked);
+        let check = |text: &str| schema.validate(json!(text).to_string().as_bytes(), Checked);
         for text in valid.split(' ') {
             check(text).expect(text);
             for (_, mut rng) in seeds(200) {
@@ -35,11 +35,11 @@ fn formats_are_checked_only_on_request() {
             assert_eq!(check(text).expect_err(text).problem, format!("the value violates \"format\": expected {name}"));
             schema.encode(&json!(text).to_string()).unwrap();
         }
-        schema.validate_with(b"1", Checked).unwrap();
+        schema.validate(b"1", Checked).unwrap();
     }
 }
 
 #[test]
 fn an_unknown_format_stays_unchecked() {
-    parse(&json!({"format": "colour", "not": {"format": "colour"}})).validate_with(br#""a""#, Checked).unwrap();
+    parse(&json!({"format": "colour", "not": {"format": "colour"}})).validate(br#""a""#, Checked).unwrap();
 }

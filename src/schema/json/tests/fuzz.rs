@@ -106,7 +106,7 @@ fn validation_is_correct_and_a_compatible_reader_accepts_all_that_the_writer_doe
             let reference = jsonschema::validator_for(&text).unwrap();
             let valid: Vec<_> = instances.iter().map(|instance| reference.is_valid(instance)).collect();
             for (instance, valid) in instances.iter().zip(&valid) {
-                let result = schema.validate(instance.to_string().as_bytes());
+                let result = schema.validate(instance.to_string().as_bytes(), StringFormats::Unchecked);
                 assert_eq!(result.is_ok(), *valid, "seed {seed}: {text} {instance} {result:?}");
             }
             versions.push((text, schema, valid));
@@ -145,7 +145,7 @@ fn damaged_input_causes_no_panic() {
         }
         let payload = instance(&mut rng, 3).to_string();
         let payload = mutate(&mut rng, payload.as_bytes());
-        if schema.validate(&payload).is_ok() {
+        if schema.validate(&payload, StringFormats::Unchecked).is_ok() {
             assert!(schema.encode(&schema.decode(&payload).unwrap()).is_ok(), "seed {seed}");
         }
     }
@@ -181,7 +181,7 @@ fn checked_formats_are_exact_and_unchecked_ones_allow_what_any_validator_does() 
         for _ in 0..50 {
             let instance = instance(&mut rng, 2);
             let [with, without] = references.each_ref().map(|reference| reference.is_valid(&instance));
-            let allows = |formats| schema.validate_with(instance.to_string().as_bytes(), formats).is_ok();
+            let allows = |formats| schema.validate(instance.to_string().as_bytes(), formats).is_ok();
             assert_eq!(allows(StringFormats::Checked), with, "seed {seed}: {text} {instance}");
             assert!(allows(StringFormats::Unchecked) || !(with || without), "seed {seed}: {text} {instance}");
             only_with_formats += usize::from(with && !without);

@@ -8,6 +8,7 @@ mod unchecked;
 use serde_json::{Map, Value, json};
 
 use super::JsonSchema;
+use crate::StringFormats::Unchecked;
 use crate::{Policy, Reference, SchemaError, Strictness};
 
 const DRAFT_4: &str = "http://json-schema.org/draft-04/schema#";
@@ -24,7 +25,7 @@ fn parse(schema: &Value) -> JsonSchema {
 
 /// Empty if the payload is valid.
 fn refusal(schema: &Value, payload: &str) -> String {
-    parse(schema).validate(payload.as_bytes()).err().map(|error| error.to_string()).unwrap_or_default()
+    parse(schema).validate(payload.as_bytes(), Unchecked).err().map(|error| error.to_string()).unwrap_or_default()
 }
 
 /// `length` definitions, each made by `link` from a `$ref` to the next, and then `last`.
@@ -51,7 +52,7 @@ fn texts_keep_their_numbers() {
     assert!(schema.encode(text).is_err());
     assert_eq!(parse(&json!(true)).encode(text).unwrap(), schema.canonical().as_bytes());
     for payload in [&b""[..], b"1 2", b"\"\xff\"", ("[".repeat(101) + &"]".repeat(101)).as_bytes()] {
-        assert!(schema.decode(payload).is_err() && parse(&json!(true)).validate(payload).is_err());
+        assert!(schema.decode(payload).is_err() && parse(&json!(true)).validate(payload, Unchecked).is_err());
     }
 }
 
@@ -74,7 +75,7 @@ fn invalid_and_unbounded_schemas_are_refused() {
         assert!(error.contains(expected), "{error}");
     }
     let stored = |text| JsonSchema::parse(text, &[], Strictness::Stored, &|_| true);
-    assert!(stored(r#"{"required": true, "type": "null"}"#).unwrap().validate(b"1").is_err());
+    assert!(stored(r#"{"required": true, "type": "null"}"#).unwrap().validate(b"1", Unchecked).is_err());
     assert!(matches!(stored(r#"{"$ref": "a.json"}"#), Err(SchemaError::Unsupported(_))));
 }
 
@@ -86,12 +87,18 @@ fn references_resolve_by_name_and_id() {
     for id in ["", "root.json", "app://host/schemas/root.json", "urn:root"] {
         for target in ["./d/m.json", "d/m.json#x", "d/m.json#/$defs/a%3Cb>", "urn:leaf", "not a URI", "app://h/l#"] {
             let schema = parse_with(&json!({"$id": id, "items": {"$ref": target}}), &references).expect(id);
-            assert!(schema.validate(b"[1]").is_ok() && schema.validate(b"[[]]").is_err(), "{id} {target}");
+            assert!(
+                schema.validate(b"[1]", Unchecked).is_ok() && schema.validate(b"[[]]", Unchecked).is_err(),
+                "{id} {target}"
+            );
         }
     }
     let tree = json!({"$schema": DRAFT_2020, "$dynamicAnchor": "n", "items": {"$dynamicRef": "#n"}}).to_string();
     let thin = json!({"$schema": DRAFT_2020, "$dynamicAnchor": "n", "$ref": "tree", "maxItems": 1});
-    assert_eq!(parse_with(&thin, &[("tree", &tree)]).unwrap().validate(b"[[1,2]]").unwrap_err().field, "[0]");
+    assert_eq!(
+        parse_with(&thin, &[("tree", &tree)]).unwrap().validate(b"[[1,2]]", Unchecked).unwrap_err().field,
+        "[0]"
+    );
 }
 
 #[test]
@@ -100,9 +107,12 @@ fn the_meta_schemas_need_no_reference() {
         let [plain, secure] =
             ["http", "https"].map(|it| json!({"$ref": format!("{it}://json-schema.org/{draft}/schema#")}));
         let schema = parse(&json!({"items": [plain, secure]}));
-        schema.validate(br#"[{"not":{"minLength":1}},{}]"#).expect(draft);
+        schema.validate(br#"[{"not":{"minLength":1}},{}]"#, Unchecked).expect(draft);
         // In the later drafts, these two keywords are in different vocabularies.
-        assert_eq!(schema.validate(br#"[{},{"not":{"minLength":-1}}]"#).unwrap_err().field, "[1].not.minLength");
+        assert_eq!(
+            schema.validate(br#"[{},{"not":{"minLength":-1}}]"#, Unchecked).unwrap_err().field,
+            "[1].not.minLength"
+        );
         assert_eq!(schema.check_reads(&schema, Policy::Strict), []);
     }
     let titled = json!({"$schema": DRAFT_2020, "$dynamicAnchor": "meta", "$ref": DRAFT_2020, "required": ["title"]});
@@ -115,7 +125,7 @@ fn the_meta_schemas_need_no_reference() {
         assert_eq!(refusal(schema, valid), "", "{schema}");
         assert!(refusal(schema, invalid).contains("violates"), "{schema}");
     }
-    parse_with(&json!({"$ref": DRAFT_4}), &[(DRAFT_4, "true")]).unwrap().validate(b"1").unwrap();
+    parse_with(&json!({"$ref": DRAFT_4}), &[(DRAFT_4, "true")]).unwrap().validate(b"1", Unchecked).unwrap();
     assert!(parse_with(&json!({"$ref": "titled"}), &[("titled", &titled.to_string())]).is_err());
 }
 
@@ -293,5 +303,5 @@ fn a_parse_for_the_text_resolves_and_compiles_nothing() {
     let text = r#"{ "pattern": "a", "items": { "$ref": "missing" } }"#;
     let schema = JsonSchema::parse(text, &[], Strictness::TextOnly, &|pattern_bytes| pattern_bytes == 0).unwrap();
     assert_eq!(schema.canonical(), text.replace(' ', ""));
-    assert!(schema.validate(b"1").is_err());
+    assert!(schema.validate(b"1", Unchecked).is_err());
 }
