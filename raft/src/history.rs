@@ -126,7 +126,7 @@ impl History {
     }
 
     /// The lowest offset that the stamp in a broker's directory has, unless it was rolled back.
-    pub fn synced_offset(&self, broker: NodeId, directory: DirectoryId) -> Option<MetadataOffset> {
+    pub(crate) fn synced_offset(&self, broker: NodeId, directory: DirectoryId) -> Option<MetadataOffset> {
         self.synced.get(&broker)?.iter().find(|(id, _)| *id == directory).map(|(_, offset)| *offset)
     }
 

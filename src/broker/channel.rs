@@ -79,7 +79,7 @@ impl ControllerChannel {
 
     /// Sends a request on `lane`, and also returns the controller's applied offset. Heartbeats use
     /// their own lane, because the end of its connection is evidence of a failure.
-    pub async fn send_on(
+    pub(crate) async fn send_on(
         &self,
         lane: Lane,
         request: ControllerRequest,

@@ -118,7 +118,11 @@ impl Departures {
     }
 
     /// How long to delay a response that names these `leaders`. `None` if none of them is doubted.
-    pub fn doubted_until(&self, image: &MetadataImage, leaders: impl Fn() -> BTreeSet<NodeId>) -> Option<Instant> {
+    pub(crate) fn doubted_until(
+        &self,
+        image: &MetadataImage,
+        leaders: impl Fn() -> BTreeSet<NodeId>,
+    ) -> Option<Instant> {
         let now = Instant::now();
         let until: BTreeMap<NodeId, Instant> = {
             let tables = self.tables.lock();
@@ -138,7 +142,7 @@ impl Departures {
     }
 
     /// Whether the broker was fenced a moment ago.
-    pub fn is_just_fenced(&self, broker: &BrokerRegistration) -> bool {
+    pub(crate) fn is_just_fenced(&self, broker: &BrokerRegistration) -> bool {
         let fenced = self.tables.lock().fenced.get(&broker.id()).copied();
         broker.fenced && fenced.is_some_and(|(epoch, at)| epoch == broker.epoch() && at.elapsed() < LISTED_FOR)
     }

@@ -1,7 +1,7 @@
 //! Requests to the active controller that need `metadata.version` 5 or later.
 //!
-//! [`super::ControllerRequest`] was released as an exhaustive enum, so it cannot grow. A command is
-//! queued, batched and encoded like a request. New operations belong here.
+//! [`super::ControllerRequest`] is a different request on the wire, which every release reads. A
+//! command is queued, batched and encoded like a request. New operations belong here.
 
 use super::balancer_control::{BalancerCommand, BalancerResponse};
 use super::config_control::ConfigControl;

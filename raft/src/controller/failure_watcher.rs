@@ -1,9 +1,9 @@
 //! The active controller's failure detector: declares a broker dead before its session expires.
 //!
-//! The watcher does no I/O. It takes [`Evidence`] and the time, and returns [`WatchAction`]s; its owner
-//! sends the pings and proposes the fencing. Gossip, a closed connection or missed heartbeats only
-//! make a broker *suspected*, and pings then confirm or refute that. The session timeout covers
-//! every failure that the watcher leaves undecided.
+//! The watcher does no I/O. It takes [`Evidence`] and the time, and returns [`WatchAction`]s; its
+//! owner sends the pings and proposes the fencing. Gossip, a closed connection or missed heartbeats
+//! only make a broker *suspected*, and pings then confirm or refute that. The session timeout
+//! covers every failure that the watcher leaves undecided.
 //!
 //! # States of a broker
 //!
@@ -834,7 +834,7 @@ mod tests {
         let mut actions = run(&mut responsive, 0, 500, 3, &[2]);
         responsive.on_evidence(Evidence::PingResponse { id: NodeId(2), incarnation: incarnation(2) }, ms(500));
         actions.extend(run(&mut responsive, 500, 800, 3, &[2]));
-        assert_eq!(fences(&actions), [], "an answer within 400 ms acquits");
+        assert_eq!(fences(&actions), [], "a response within 400 ms refutes the suspicion");
     }
 
     #[test]

@@ -184,7 +184,7 @@ impl Controller {
     }
 
     /// The term this controller decides in; `None` on standby.
-    pub fn active_term(&self) -> Option<u64> {
+    pub(crate) fn active_term(&self) -> Option<u64> {
         self.active_term
     }
 
@@ -203,7 +203,7 @@ impl Controller {
 
     /// Adds the due observations to a complete batch. An empty batch gets them only once they have
     /// waited long enough.
-    pub fn add_observations(&mut self, batch: &mut Batch, now: Duration) {
+    pub(crate) fn add_observations(&mut self, batch: &mut Batch, now: Duration) {
         if batch.is_full() {
             return;
         }

@@ -119,7 +119,7 @@ impl<'a> PartitionChangeBuilder<'a> {
     }
     /// Removes a replica from the ISR. It still holds every committed record.
     #[must_use]
-    pub fn leave_isr(mut self, replica: NodeId) -> Self {
+    pub(crate) fn leave_isr(mut self, replica: NodeId) -> Self {
         self.isr.retain(|r| *r != replica);
         self
     }
@@ -175,7 +175,7 @@ impl<'a> PartitionChangeBuilder<'a> {
     /// Records that a replica has marked its damaged log as failed. The leader could still use its
     /// old fetch position for the ISR or the high watermark, so this bumps the leader epoch.
     #[must_use]
-    pub fn log_failed(self, replica: NodeId) -> Self {
+    pub(crate) fn log_failed(self, replica: NodeId) -> Self {
         if planted!(GivenUpCanLead) {
             return self.log_lost(replica).bump_leader_epoch();
         }

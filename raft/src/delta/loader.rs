@@ -38,7 +38,7 @@ impl MetadataLoader {
     }
 
     /// Appends a publisher, and passes it the current image.
-    pub fn add_publisher(&mut self, publisher: Arc<dyn MetadataPublisher>) {
+    pub(crate) fn add_publisher(&mut self, publisher: Arc<dyn MetadataPublisher>) {
         let delta = MetadataDelta::between(MetadataImage::empty(), &self.image);
         publisher.on_metadata_update(&delta, &self.image);
         self.publishers.push(publisher);

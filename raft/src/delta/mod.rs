@@ -131,7 +131,6 @@ pub struct MetadataDelta {
     next_producer_id: i64,
     quotas: ClientQuotasImage,
     acls: AclsImage,
-    acls_changed: bool,
     scram: ScramImage,
     events: EventsDelta,
     mirror_changes: BTreeSet<TopicId>,
@@ -151,7 +150,6 @@ impl MetadataDelta {
             next_producer_id: base.next_producer_id,
             quotas: base.quotas.clone(),
             acls: base.acls.clone(),
-            acls_changed: false,
             scram: base.scram.clone(),
             events: EventsDelta::new(base.events.clone()),
             mirror_changes: BTreeSet::new(),
@@ -173,7 +171,6 @@ impl MetadataDelta {
         delta.features = new.features.clone();
         delta.next_producer_id = new.next_producer_id;
         delta.quotas = new.quotas.clone();
-        delta.acls_changed = !delta.acls.iter().eq(new.acls.iter());
         delta.acls = new.acls.clone();
         delta.scram = new.scram.clone();
         delta.events = EventsDelta::new(new.events.clone());
@@ -193,10 +190,6 @@ impl MetadataDelta {
     /// Finalized features that changed, with their level now (0: no longer in force).
     pub fn changed_features(&self) -> impl Iterator<Item = (&str, i16)> {
         self.features_changed.iter().map(|name| (name.as_str(), self.features.level(name)))
-    }
-    /// Whether an ACL was added or removed.
-    pub fn acls_changed(&self) -> bool {
-        self.acls_changed
     }
     /// Whether any SCRAM credential changed.
     pub fn scram_changed(&self) -> bool {
@@ -415,13 +408,11 @@ impl MetadataDelta {
             }
             MetadataRecord::AccessControlEntry(entry) => {
                 self.acls.insert(entry.clone());
-                self.acls_changed = true;
             }
             MetadataRecord::RemoveAccessControlEntry { id } => {
                 if !self.acls.remove(id) {
                     return Err(Impossible::UnknownRule);
                 }
-                self.acls_changed = true;
             }
             MetadataRecord::UserScramCredential(credential) => {
                 let key = (credential.user.clone(), credential.mechanism);

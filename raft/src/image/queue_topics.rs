@@ -22,7 +22,7 @@ pub const MIRRORED_TOPICS: &str = "rookery.share.mirrored.topics";
 /// The value of [`MIRRORED_TOPICS`]: the `retention.ms` that the mirror has given each topic.
 pub type MirroredTopics = BTreeMap<TopicId, i64>;
 
-pub fn parse_mirrored_topic(entry: &str) -> Option<(TopicId, i64)> {
+pub(crate) fn parse_mirrored_topic(entry: &str) -> Option<(TopicId, i64)> {
     let (id, retention_ms) = entry.trim().split_once(':')?;
     Some((id.parse().ok()?, retention_ms.parse().ok()?))
 }

@@ -11,7 +11,7 @@ pub const CONTEXT_NAME: &str = "confluent.schema.validation.context.name";
 pub const FORMAT_VALIDATION: &str = "rookery.schema.validation.format";
 pub const PAYLOAD_VALIDATION: &str = "rookery.schema.validation.payload";
 
-pub const VALIDATION_CONFIGS: [&str; 7] = [
+pub(crate) const VALIDATION_CONFIGS: [&str; 7] = [
     KEY_VALIDATION,
     VALUE_VALIDATION,
     KEY_STRATEGY,

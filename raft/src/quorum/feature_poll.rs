@@ -64,7 +64,7 @@ pub(super) async fn poll_node<Rt: AsyncRuntime>(
     if id == peers.me {
         return Some(supported_features());
     }
-    match peers.call::<Rt>(id, node, &Request::Features, TIMEOUT).await {
+    match peers.call::<Rt>(id, node, &Request::Features, None, TIMEOUT).await {
         Ok(Reply::Features(features)) => Some(features.into_iter().collect()),
         Ok(_) | Err(_) => None,
     }

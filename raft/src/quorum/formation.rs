@@ -282,7 +282,7 @@ impl Formation {
     }
 
     /// Records a listed voter's report. `None` means that it was unreachable.
-    pub fn on_report(&mut self, from: NodeId, report: Option<Report>) {
+    pub(crate) fn on_report(&mut self, from: NodeId, report: Option<Report>) {
         match report {
             Some(report) => {
                 self.reports.insert(from, report);
@@ -309,7 +309,7 @@ impl Formation {
     }
 
     /// Checks a proposal. Returns the state to store before accepting, or `None` if it is stored.
-    pub fn on_proposal(&self, set: &FirstVoters) -> Result<Option<Standing>, Refusal> {
+    pub(crate) fn on_proposal(&self, set: &FirstVoters) -> Result<Option<Standing>, Refusal> {
         match &self.standing {
             Standing::Prepared(kept) if kept == set => return Ok(None),
             Standing::Formed(id) if *id == set.cluster_id => return Ok(None),
@@ -328,7 +328,7 @@ impl Formation {
 
     /// Handles a cluster's request to this node's former directory id. Returns the state to store,
     /// if this node is empty.
-    pub fn on_claim(&self, cluster_id: ClusterId) -> Option<Standing> {
+    pub(crate) fn on_claim(&self, cluster_id: ClusterId) -> Option<Standing> {
         (self.standing == Standing::Empty).then_some(Standing::Joined(cluster_id))
     }
 

@@ -303,7 +303,7 @@ async fn propose<Rt: AsyncRuntime>(peers: Arc<Peers>, set: FirstVoters, to: Vec<
         let (peers, request) = (peers.clone(), request.clone());
         let node = set.voters.get(&id).cloned().unwrap_or_default();
         async move {
-            match peers.call::<Rt>(id, &node, &request, peers.timeouts.append).await {
+            match peers.call::<Rt>(id, &node, &request, None, peers.timeouts.append).await {
                 Ok(Reply::Proposal(response)) => (id, Some(response)),
                 _ => (id, None),
             }

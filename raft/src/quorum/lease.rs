@@ -17,10 +17,10 @@
 //!
 //! [`Leadership::active`](super::Leadership::active) is true while holding. Only then does the
 //! controller serve requests, and only a majority's response restores it.
-//! [`Leadership::is_controller`](super::Leadership::in_office) is true while holding or waiting, and
-//! preserves the controller's soft state. That affects only when a broker is declared dead, and the
-//! waiting time does not count as a broker's silence. The node logs once when it resigns, and once
-//! when it regains the lease or stops leading.
+//! [`Leadership::is_controller`](super::Leadership::is_controller) is true while holding or
+//! waiting, and preserves the controller's soft state. That affects only when a broker is declared
+//! dead, and the waiting time does not count as a broker's silence. The node logs once when it
+//! resigns, and once when it regains the lease or stops leading.
 //!
 //! # Why the controller does not resign when the lease lapses
 //!

@@ -91,16 +91,6 @@ impl Peers {
         target: QuorumNodeId,
         node: &QuorumNode,
         request: &Request,
-        timeout: Duration,
-    ) -> Result<Reply, CallError> {
-        self.call_with::<Rt>(target, node, request, None, timeout).await
-    }
-
-    async fn call_with<Rt: AsyncRuntime>(
-        &self,
-        target: QuorumNodeId,
-        node: &QuorumNode,
-        request: &Request,
         lineage: Option<&Lineage>,
         timeout: Duration,
     ) -> Result<Reply, CallError> {
@@ -121,7 +111,7 @@ pub(crate) async fn fetch_report<Rt: AsyncRuntime>(
     node: &QuorumNode,
 ) -> Option<(Report, Vec<(QuorumNodeId, QuorumNode)>)> {
     let target = QuorumNodeId { node_id, directory_id: DirectoryId::NONE };
-    match peers.call::<Rt>(target, node, &Request::Describe, peers.timeouts.append).await {
+    match peers.call::<Rt>(target, node, &Request::Describe, None, peers.timeouts.append).await {
         Ok(Reply::Report(report, voters)) if report.id.node_id == node_id => Some((report, voters)),
         Ok(_) => None,
         Err(error) => {
@@ -224,7 +214,7 @@ impl<Rt: AsyncRuntime> PeerClient<Rt> {
         for is_whole in [is_vote, true] {
             let lineage = Some(self.guard.lineage()).filter(Lineage::has_term_ids);
             let lineage = if is_whole { lineage } else { lineage.map(Lineage::excerpt) };
-            match self.peers.call_with::<Rt>(self.target, &self.node, request, lineage.as_ref(), timeout).await? {
+            match self.peers.call::<Rt>(self.target, &self.node, request, lineage.as_ref(), timeout).await? {
                 Reply::LineageNeeded => {}
                 Reply::Forked(peer_at) => {
                     let fork = self.guard.record_fork(self.target, peer_at);

@@ -350,7 +350,7 @@ impl Task {
             Some(stamp) => Request::FetchAfter { stamp, from, wait_ms },
             None => Request::Fetch { from, wait_ms },
         };
-        let response = self.peers.call::<Rt>(target, node, &request, self.peers.timeouts.append).await;
+        let response = self.peers.call::<Rt>(target, node, &request, None, self.peers.timeouts.append).await;
         if let Err(CallError::Refused(Refused::NotRunning(_))) = response {
             self.learn::<Rt>(node_id, node).await?;
         }
@@ -379,7 +379,7 @@ impl Task {
         let Some(stamp) = self.missing_stamp() else { return false };
         let from = stamp.offset.0.cast_unsigned() + 1;
         let request = Request::FetchAfter { stamp, from, wait_ms: 0 };
-        match self.peers.call::<Rt>(target, node, &request, self.peers.timeouts.append).await {
+        match self.peers.call::<Rt>(target, node, &request, None, self.peers.timeouts.append).await {
             Ok(Reply::Fetched { end, .. }) => end >= from,
             Ok(Reply::SnapshotNeeded) => true,
             Ok(_) | Err(_) => false,
@@ -443,7 +443,7 @@ impl Task {
         let (mut last, mut offset): (Option<LogIndexId>, u64) = (None, 0);
         loop {
             let request = Request::FetchSnapshot { last, offset };
-            let reply = self.peers.call::<Rt>(target, node, &request, self.peers.timeouts.snapshot).await?;
+            let reply = self.peers.call::<Rt>(target, node, &request, None, self.peers.timeouts.snapshot).await?;
             let Reply::SnapshotPart { last: theirs, total, part } = reply else {
                 return Err(CallError::Unexpected.into());
             };

@@ -357,7 +357,7 @@ impl<Rt: AsyncRuntime> RollbackGuard<Rt> {
             }
             let request = Request::Poll(self.position(), self.lineage());
             let mut interval = REFRESH_INTERVAL;
-            match self.peers.call::<Rt>(id, node, &request, self.peers.timeouts.append).await {
+            match self.peers.call::<Rt>(id, node, &request, None, self.peers.timeouts.append).await {
                 Ok(Reply::Polled(position, lineage)) => self.record(id, position, &lineage),
                 // The node has a new disk, so this voter will never report.
                 Err(CallError::Refused(Refused::Identity(found))) if found.node_id == id.node_id => {

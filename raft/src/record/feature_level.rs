@@ -46,7 +46,7 @@ pub struct FeatureLevel {
 
 impl FeatureLevel {
     /// The formats of the first release.
-    pub const METADATA_1: Self = Self { name: METADATA_VERSION_FEATURE, level: 1, requires: &[] };
+    pub(crate) const METADATA_1: Self = Self { name: METADATA_VERSION_FEATURE, level: 1, requires: &[] };
     /// Every node enforces the upgrade gate, and metadata snapshots have version 2.
     pub const METADATA_2: Self = Self { name: METADATA_VERSION_FEATURE, level: 2, requires: &[] };
     /// Log compaction, and the formats for transactions and for consumer and streams groups.
@@ -54,7 +54,7 @@ impl FeatureLevel {
     /// Transactions (KIP-98). Unlike in Kafka, level 0 refuses them.
     pub const TRANSACTION_1: Self = Self { name: "transaction.version", level: 1, requires: &[Self::METADATA_3] };
     /// Producers may use the transaction protocol of KIP-890.
-    pub const TRANSACTION_2: Self = Self { level: 2, ..Self::TRANSACTION_1 };
+    pub(crate) const TRANSACTION_2: Self = Self { level: 2, ..Self::TRANSACTION_1 };
     /// Consumer groups (KIP-848).
     pub const GROUP_1: Self = Self { name: "group.version", level: 1, requires: &[Self::METADATA_3] };
     /// Streams groups (KIP-1071).

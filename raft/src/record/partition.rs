@@ -78,7 +78,7 @@ impl PartitionRegistration {
         self.directories.get(at).copied()
     }
     /// Whether the preferred leader leads.
-    pub fn has_preferred_leader(&self) -> bool {
+    pub(crate) fn has_preferred_leader(&self) -> bool {
         self.replicas.first() == Some(&self.leader)
     }
     /// Whether replicas are being moved (KIP-455).
@@ -94,7 +94,7 @@ impl PartitionRegistration {
         self.replicas.len().saturating_sub(self.adding.len())
     }
     /// Describes the first invariant that this state violates.
-    pub fn broken_invariant(&self) -> Option<&'static str> {
+    pub(crate) fn broken_invariant(&self) -> Option<&'static str> {
         let subset = |part: &ReplicaList| part.iter().all(|r| self.replicas.contains(r));
         let distinct = |list: &ReplicaList| list.iter().enumerate().all(|(i, r)| !list[..i].contains(r));
         if self.replicas.is_empty() {

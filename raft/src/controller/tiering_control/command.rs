@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use uuid::Uuid;
 
 /// The most pointers in one [`TieringCommand::Commit`].
-pub const COMMITS_MAX: usize = 10_000;
+pub(crate) const COMMITS_MAX: usize = 10_000;
 
 /// Each command can be repeated after a lost response.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
