@@ -3,7 +3,7 @@
 //! A node of that release chooses its requests by the cluster's `metadata.version`, so the nodes
 //! also roll in clusters whose earlier upgrades were never finalized.
 
-use super::{FINALIZE, LoadedCluster, NODES, form_old_cluster, new_binary, old_binary, supported_version};
+use super::{FINALIZE, LoadedCluster, NODES, check, form_old_cluster, new_binary, old_binary, supported_version};
 use crate::harness::{Cluster, ask};
 use crate::released::{command, extract_to, fixtures, metadata_version, planned, try_command};
 use rookery_protocol::ErrorCode;
@@ -45,6 +45,26 @@ fn a_cluster_with_acls_and_a_secret_loses_nothing() {
     let level = metadata_version(&test.cluster, 0);
     (0..NODES).for_each(|i| restart(&mut test, i, &new_binary()));
     test.check_before_finalizing(level);
+}
+
+#[test]
+#[ignore = "needs a released binary: make test-upgrade"]
+fn the_previous_release_replays_the_journal_of_killed_nodes() {
+    let mut test = LoadedCluster::start(form_old_cluster());
+    (0..NODES).for_each(|i| restart(&mut test, i, &new_binary()));
+    let LoadedCluster { mut cluster, load, mut acknowledged, .. } = test;
+    // The previous release would store such small batches in the index instead.
+    command(&cluster, "topic create small --partitions 1 --replication-factor 3 --bootstrap");
+    (0..19).for_each(|record| cluster.produce("small", record..record + 1));
+    load.finish(&mut acknowledged);
+    cluster.produce("small", 19..20);
+    acknowledged.topics.push(("small".into(), 20));
+
+    (0..NODES).for_each(|i| cluster.kill(i));
+    cluster.binary = old_binary();
+    cluster.launch_all();
+    (0..NODES).for_each(|i| cluster.wait_in_sync(i));
+    check(&cluster, &acknowledged);
 }
 
 /// Follows the release notes.
