@@ -42,15 +42,9 @@ pub trait PartitionEvents: Send + Sync {
     fn log_end_moved(&self, id: TopicIdPartition);
     /// The high watermark or the log start moved.
     fn high_watermark_moved(&self, id: TopicIdPartition);
-    /// A follower's records are on disk up to `synced`.
-    fn follower_synced(&self, id: TopicIdPartition, leader_epoch: LeaderEpoch, synced: i64);
-    /// Like `follower_synced`, but the receiver calls `synced` once it holds the state that it
-    /// updates, so that a delay cannot outdate the offset. `None` cancels the report.
-    fn follower_synced_with(&self, id: TopicIdPartition, leader_epoch: LeaderEpoch, synced: &dyn Fn() -> Option<i64>) {
-        if let Some(synced) = synced() {
-            self.follower_synced(id, leader_epoch, synced);
-        }
-    }
+    /// A follower's records are on disk up to `synced()`. The receiver calls it once it holds the
+    /// state that it updates, so that a delay cannot outdate the offset. `None` cancels the report.
+    fn follower_synced(&self, id: TopicIdPartition, leader_epoch: LeaderEpoch, synced: &dyn Fn() -> Option<i64>);
     /// The leader proposes an ISR change.
     fn isr_proposed(&self, id: TopicIdPartition, proposal: IsrProposal);
     /// The log has found damage, or was marked failed.

@@ -53,6 +53,13 @@ pub enum ReplicaError {
     /// DeleteRecords on a topic whose `cleanup.policy` is only `compact`.
     #[error("cannot delete records from a topic whose cleanup.policy does not include `delete`")]
     OnlyCompacted,
+    /// DeleteRecords on a partition that clients may not write to.
+    #[error("cannot delete records from a partition that clients may not write to")]
+    DeletionRefused,
+    /// A follower keeps records that its leader lacks, because it holds them or has yet to save
+    /// them. See `partition/hold.rs`.
+    #[error("this replica cannot remove the records that its leader lacks yet")]
+    RemovalDeferred,
     /// The request's timeout has passed.
     #[error("the request timed out")]
     RequestTimedOut,
@@ -108,7 +115,7 @@ impl ReplicaError {
             Self::NotEnoughReplicas => 19,
             Self::NotEnoughReplicasAfterAppend => 20,
             Self::InvalidRequiredAcks(_) => 21,
-            Self::OnlyCompacted => 44,
+            Self::OnlyCompacted | Self::DeletionRefused => 44,
             Self::Append(AppendError::OutOfOrderSequence { .. }) => 45,
             Self::Append(AppendError::InvalidProducerEpoch { .. }) => 47,
             Self::Append(AppendError::TransactionCoordinatorFenced { .. }) => 52,
@@ -117,7 +124,7 @@ impl ReplicaError {
             Self::FencedLeaderEpoch => 74,
             Self::UnknownLeaderEpoch => 75,
             Self::StaleBrokerEpoch => 77,
-            Self::OffsetNotAvailable => 78,
+            Self::OffsetNotAvailable | Self::RemovalDeferred => 78,
             Self::Append(AppendError::CorruptBatch(_) | AppendError::NotAtLogEnd { .. })
             | Self::Storage(StorageError::NowhereSound(_)) => CORRUPT_MESSAGE,
             Self::Append(AppendError::InvalidBatch(_)) => 87,

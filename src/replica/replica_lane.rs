@@ -43,7 +43,7 @@ impl PeerService for ReplicaLane {
                         (Ok(((request, states), consumed)), Some(service)) if request.broker == from.node_id => {
                             let (response, states) = match kind {
                                 kind::COPY => service.copy(request, states).await,
-                                _ => service.fetch_with(request, states, consumed).await,
+                                _ => service.fetch(request, states, consumed).await,
                             };
                             let encoded = service.producers_of(&response).encode(states.encode(response.encode()));
                             return Ok(service.append_times_of(&response).encode(encoded));

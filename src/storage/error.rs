@@ -10,7 +10,7 @@ use std::sync::Arc;
 pub enum StorageError {
     /// A write or an fsync failed. Final for this generation of the store: nothing is retried on
     /// it.
-    #[error("{}", offline_text(.0))]
+    #[error("the store is offline: {0}")]
     Offline(Arc<str>),
     /// The disk is full. Final like [`Offline`](Self::Offline); reopen the store once there is
     /// space.
@@ -68,6 +68,9 @@ pub enum StorageError {
         /// The actual log end.
         end: OffsetAndEpoch,
     },
+    /// Remote storage did not return the records. The local log and its store are not affected.
+    #[error("cannot read from the bucket: {0}")]
+    RemoteRead(Arc<str>),
     /// The partition's log was deleted.
     #[error("the log was deleted")]
     Deleted,
@@ -145,10 +148,4 @@ pub enum AppendError {
     /// The store refused.
     #[error(transparent)]
     Storage(#[from] StorageError),
-}
-
-/// A failed read from the bucket borrows [`StorageError::Offline`], because the enum cannot grow.
-fn offline_text(cause: &str) -> String {
-    let prefix = if cause.starts_with("cannot read from the bucket") { "" } else { "the store is offline: " };
-    format!("{prefix}{cause}")
 }

@@ -75,6 +75,34 @@ pub struct StoreWrite {
     pub durability: Durability,
     /// Applied in order.
     pub ops: SmallVec<StoreOp, 4>,
+    /// Every batch is known to match its CRC, so the store need not read it for a checksum.
+    pub(crate) has_checked_batches: bool,
+}
+
+impl StoreWrite {
+    pub(crate) fn new(partition: LocalPartitionId, durability: Durability, ops: SmallVec<StoreOp, 4>) -> Self {
+        Self { partition, durability, ops, has_checked_batches: false }
+    }
+
+    /// What the write costs in the queue, in bytes.
+    pub(crate) fn size(&self) -> usize {
+        let payload = |op: &StoreOp| match op {
+            StoreOp::PutBatch { batch, .. } => batch.len(),
+            StoreOp::PutProducerSnapshot { snapshot, .. } => snapshot.len(),
+            StoreOp::PutMeta(meta) => meta.len(),
+            _ => 0,
+        };
+        self.ops.iter().map(|op| payload(op) + 32).sum()
+    }
+
+    /// Whether a full queue must take the write: no later write may overtake a stamp.
+    pub(crate) fn ignores_queue_limit(&self) -> bool {
+        self.is_stamp() || self.ops.iter().any(|op| matches!(op, StoreOp::IgnoreQueueLimit))
+    }
+
+    pub(crate) fn is_stamp(&self) -> bool {
+        matches!(self.ops[..], [StoreOp::PutStamp(_)])
+    }
 }
 
 /// One operation of a [`StoreWrite`]. Batches are keyed by their **last** offsets, and ranges are
@@ -121,40 +149,11 @@ pub enum StoreOp {
         /// Every class a class range of the partition ever used.
         classes: Vec<LogClass>,
     },
-}
-
-impl StoreWrite {
-    /// What the write costs in the queue, in bytes.
-    pub fn size(&self) -> usize {
-        let payload = |op: &StoreOp| match op {
-            StoreOp::PutBatch { batch, .. } => batch.len(),
-            StoreOp::PutProducerSnapshot { snapshot, .. } => snapshot.len(),
-            StoreOp::PutMeta(meta) => meta.len(),
-            _ => 0,
-        };
-        self.ops.iter().map(|op| payload(op) + 32).sum()
-    }
-}
-
-/// A [`StoreWrite`] with operations for which [`StoreOp`] has no variant. All of it is atomic.
-#[derive(Debug, Clone)]
-pub struct ExtendedWrite {
-    /// The partition, the durability and the first operations.
-    pub write: StoreWrite,
-    /// Applied in order, after those of `write`.
-    pub ops: Vec<ExtendedOp>,
-    /// Every batch is known to match its CRC, so the store need not read it for a checksum.
-    pub(crate) has_checked_batches: bool,
-}
-
-/// One operation of an [`ExtendedWrite`]. New operations go here, because [`StoreOp`] is
-/// exhaustive. A store must refuse a write with one that it does not know.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum ExtendedOp {
     /// The write holds data of `metadata.version` 3. Before it is committed, the store durably
     /// takes a format that older releases refuse to open.
     RaiseFormat,
-    /// Replaces the store's [`stamp`](LogStore::stamp), whatever partition the write names.
+    /// Replaces the store's [`stamp`](LogStore::stamp), whatever partition the write names. Must
+    /// be the write's only operation.
     PutStamp(Stamp),
     /// Changes nothing. A full queue takes the write, which must be small and rare.
     IgnoreQueueLimit,
@@ -164,7 +163,8 @@ pub enum ExtendedOp {
     DeleteAborted(Range<i64>),
     /// Removes the producer snapshots whose offset is in the range, even unreadable ones.
     DeleteProducerSnapshots(Range<i64>),
-    /// Like [`StoreOp::PutBatch`], for a result of [`LogStore::stage_batches`].
+    /// Like [`StoreOp::PutBatch`], for a result of [`LogStore::stage_batches`]. Must follow the
+    /// write's `PutBatch` and `DeleteBatches` operations.
     PutStaged {
         /// The column family of its class range.
         class: LogClass,
@@ -188,32 +188,6 @@ pub struct StagedBatch {
     pub(super) location: [u8; 16],
     /// The store does not reclaim the batch's space while this is held.
     pub(super) lease: Arc<()>,
-}
-
-impl ExtendedWrite {
-    pub(crate) fn new(write: StoreWrite, ops: Vec<ExtendedOp>) -> Self {
-        Self { write, ops, has_checked_batches: false }
-    }
-
-    /// What the write costs in the queue, in bytes.
-    pub fn size(&self) -> usize {
-        self.write.size() + self.ops.len() * size_of::<ExtendedOp>()
-    }
-
-    /// Whether a full queue must take the write: no later write may overtake a stamp.
-    pub(super) fn ignores_queue_limit(&self) -> bool {
-        self.is_stamp() || matches!(self.ops[..], [ExtendedOp::IgnoreQueueLimit])
-    }
-
-    pub(super) fn is_stamp(&self) -> bool {
-        matches!(self.ops[..], [ExtendedOp::PutStamp(_)])
-    }
-}
-
-impl From<StoreWrite> for ExtendedWrite {
-    fn from(write: StoreWrite) -> Self {
-        Self::new(write, Vec::new())
-    }
 }
 
 /// Notified when a write has reached its requested durability, or has failed.
@@ -311,20 +285,6 @@ pub trait LogStore: Send + Sync + 'static {
         ticket: u64,
     ) -> Result<(), StorageError>;
 
-    /// Like [`submit`](Self::submit), in the same queue. The default refuses every [`ExtendedOp`].
-    fn submit_extended(
-        &self,
-        generation: StoreGeneration,
-        write: ExtendedWrite,
-        done: Arc<dyn WriteCompletion>,
-        ticket: u64,
-    ) -> Result<(), StorageError> {
-        if !write.ops.is_empty() {
-            return Err(StorageError::Offline("this store supports neither transactions nor compaction".into()));
-        }
-        self.submit(generation, write.write, done, ticket)
-    }
-
     /// Entries of the aborted-transaction index with a marker offset in the range, ascending, at
     /// most `max_entries`. Damage is an error, never a missing entry. Blocks.
     fn aborted_transactions(
@@ -336,7 +296,7 @@ pub trait LogStore: Send + Sync + 'static {
         Ok(Vec::new())
     }
 
-    /// Writes batches durably, outside the commit queue, for [`ExtendedOp::PutStaged`]. Returns one
+    /// Writes batches durably, outside the commit queue, for [`StoreOp::PutStaged`]. Returns one
     /// for each, or none if the caller should use [`StoreOp::PutBatch`] instead. An error does not
     /// take the store offline. Blocks.
     fn stage_batches(

@@ -7,8 +7,8 @@ use super::aborted_index::AbortedTransaction;
 use super::error::StorageError;
 use super::log_class::LogClass;
 use super::log_store::{
-    Durability, ExtendedOp, ExtendedWrite, LocalPartitionId, LogStore, Loss, StoreGeneration, StoreHealth,
-    StoreIdentity, StoreOp, StoreWrite, StoredBatch, StoredPartition, WriteCompletion,
+    Durability, LocalPartitionId, LogStore, Loss, StoreGeneration, StoreHealth, StoreIdentity, StoreOp, StoreWrite,
+    StoredBatch, StoredPartition, WriteCompletion,
 };
 use super::partition_meta::PartitionMeta;
 use super::saved_tails::SavedTails;
@@ -51,7 +51,7 @@ struct PartitionData {
 }
 
 struct QueuedWrite {
-    write: ExtendedWrite,
+    write: StoreWrite,
     done: Arc<dyn WriteCompletion>,
     ticket: u64,
     queued_at: Duration,
@@ -68,7 +68,7 @@ struct Inner {
     /// The state that reads see, including unsynced writes.
     data: BTreeMap<LocalPartitionId, PartitionData>,
     /// Completed writes that are only in the simulated page cache, in order.
-    cached: Vec<ExtendedWrite>,
+    cached: Vec<StoreWrite>,
     /// The synced state of the partitions that `cached` has changed.
     before: BTreeMap<LocalPartitionId, Option<PartitionData>>,
     queue: VecDeque<QueuedWrite>,
@@ -172,13 +172,13 @@ impl MemoryStore {
     pub fn write(&self) {
         let written = {
             let mut inner = self.inner.lock();
-            if inner.queue.iter().any(|queued| queued.write.write.durability == Durability::Fsync) {
+            if inner.queue.iter().any(|queued| queued.write.durability == Durability::Fsync) {
                 return;
             }
             let count = inner.queue.len();
             for at in 0..count {
                 let write = inner.queue[at].write.clone();
-                let id = write.write.partition;
+                let id = write.partition;
                 if !inner.before.contains_key(&id) {
                     let before = inner.data.get(&id).cloned();
                     inner.before.insert(id, before);
@@ -397,31 +397,19 @@ impl Inner {
         }
     }
 
-    fn apply_write(&mut self, ExtendedWrite { write, ops, .. }: ExtendedWrite) {
+    fn apply_write(&mut self, write: StoreWrite) {
         for op in write.ops {
-            self.apply(write.partition, op);
-        }
-        if let [ExtendedOp::PutStamp(stamp)] = ops[..] {
-            self.stamp = Some(stamp);
-        }
-        let Some(data) = self.data.get_mut(&write.partition) else { return };
-        for op in ops {
             match op {
-                ExtendedOp::RaiseFormat | ExtendedOp::IgnoreQueueLimit | ExtendedOp::PutStamp(_) => {}
-                ExtendedOp::PutStaged { .. } => unreachable!("this store stages no batches"),
-                ExtendedOp::DeleteBatch { class, last_offset } => drop(data.batches.remove(&(class, last_offset))),
-                ExtendedOp::DeleteProducerSnapshots(range) => data.snapshots.retain(|at, _| !range.contains(at)),
-                ExtendedOp::PutAborted(entry) => _ = data.aborted.insert(entry.marker_offset, entry),
-                ExtendedOp::DeleteAborted(range) => data.aborted.retain(|marker, _| !range.contains(marker)),
+                StoreOp::RaiseFormat | StoreOp::IgnoreQueueLimit => {}
+                StoreOp::PutStamp(stamp) => self.stamp = Some(stamp),
+                StoreOp::DeletePartition { .. } => drop(self.data.remove(&write.partition)),
+                op => self.apply_to_partition(write.partition, op),
             }
         }
     }
 
-    fn apply(&mut self, id: LocalPartitionId, op: StoreOp) {
-        if let StoreOp::DeletePartition { .. } = op {
-            self.data.remove(&id);
-            return;
-        }
+    /// Creates the partition if it does not exist.
+    fn apply_to_partition(&mut self, id: LocalPartitionId, op: StoreOp) {
         self.durable_next_id = self.durable_next_id.max(id.0 + 1);
         let data = self.data.entry(id).or_default();
         match op {
@@ -434,7 +422,17 @@ impl Inner {
             StoreOp::PutProducerSnapshot { offset, snapshot } => drop(data.snapshots.insert(offset, snapshot)),
             StoreOp::DeleteProducerSnapshot { offset } => drop(data.snapshots.remove(&offset)),
             StoreOp::PutMeta(meta) => data.meta = meta,
-            StoreOp::DeletePartition { .. } => unreachable!("handled above"),
+            StoreOp::DeleteBatch { class, last_offset } => drop(data.batches.remove(&(class, last_offset))),
+            StoreOp::DeleteProducerSnapshots(range) => data.snapshots.retain(|at, _| !range.contains(at)),
+            StoreOp::PutAborted(entry) => _ = data.aborted.insert(entry.marker_offset, entry),
+            StoreOp::DeleteAborted(range) => data.aborted.retain(|marker, _| !range.contains(marker)),
+            StoreOp::PutStaged { .. } => unreachable!("this store stages no batches"),
+            StoreOp::RaiseFormat
+            | StoreOp::IgnoreQueueLimit
+            | StoreOp::PutStamp(_)
+            | StoreOp::DeletePartition { .. } => {
+                unreachable!("handled by apply_write")
+            }
         }
     }
 }
@@ -476,16 +474,6 @@ impl LogStore for MemoryStore {
         &self,
         generation: StoreGeneration,
         write: StoreWrite,
-        done: Arc<dyn WriteCompletion>,
-        ticket: u64,
-    ) -> Result<(), StorageError> {
-        self.submit_extended(generation, write.into(), done, ticket)
-    }
-
-    fn submit_extended(
-        &self,
-        generation: StoreGeneration,
-        write: ExtendedWrite,
         done: Arc<dyn WriteCompletion>,
         ticket: u64,
     ) -> Result<(), StorageError> {

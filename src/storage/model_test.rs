@@ -359,7 +359,7 @@ impl Run<'_> {
         if start > self.model.log_start {
             self.model.log_start = start;
             self.model.local_start = self.model.local_start.max(start);
-            self.wrote(|log| _ = log.advance_log_start(start).unwrap());
+            self.wrote(|log| _ = log.advance_log_start(start, Default::default()).unwrap());
         }
     }
 

@@ -6,11 +6,10 @@
 //! with its history, so that older metadata never deletes newer logs.
 
 use super::error::StorageError;
-use super::log_store::{
-    Durability, ExtendedOp, ExtendedWrite, LocalPartitionId, LogStore, StoreGeneration, StoreWrite, WriteCompletion,
-};
+use super::log_store::{Durability, LocalPartitionId, LogStore, StoreGeneration, StoreOp, StoreWrite, WriteCompletion};
 use parking_lot::Mutex;
 use rookery_raft::history::Stamp;
+use smallvec::SmallVec;
 use std::sync::Arc;
 
 /// The stamp of one store generation.
@@ -38,15 +37,8 @@ impl StoreStamp {
         if self.queued.lock().replace(stamp) == Some(stamp) {
             return Ok(());
         }
-        let write =
-            StoreWrite { partition: LocalPartitionId(0), durability: Durability::Fsync, ops: Default::default() };
-        let write = ExtendedWrite::new(write, vec![ExtendedOp::PutStamp(stamp)]);
-        self.store.submit_extended(
-            self.generation,
-            write,
-            Arc::new(StampWrite { stamp, synced: self.synced.clone() }),
-            0,
-        )
+        let write = StoreWrite::new(LocalPartitionId(0), Durability::Fsync, SmallVec::from([StoreOp::PutStamp(stamp)]));
+        self.store.submit(self.generation, write, Arc::new(StampWrite { stamp, synced: self.synced.clone() }), 0)
     }
 }
 

@@ -324,7 +324,7 @@ impl FetchContext {
     }
 
     /// Returns whether the response must include a partition's read, and records it as sent.
-    pub fn must_mention_isolated(&self, slot: usize, news: FetchNews, last_stable_offset: i64) -> bool {
+    pub fn must_include(&self, slot: usize, news: FetchNews, last_stable_offset: i64) -> bool {
         if !self.is_kept() {
             return true;
         }
@@ -378,7 +378,7 @@ impl FetchSessionCache {
 
     /// Opens, resumes or closes a request's session. Calls `fresh_id` until an id is unused. Each
     /// error makes the client open a new session.
-    pub fn begin_as(
+    pub fn begin(
         &mut self,
         client: SessionClient<'_>,
         (session_id, epoch): (i32, i32),
@@ -452,7 +452,7 @@ mod tests {
         let mut draws = [0, id].into_iter().cycle();
         let now = Duration::from_secs(at);
         cache
-            .begin_as(anonymous_client(), (0, INITIAL_EPOCH), fetches, &[], now, || draws.next().expect("cycles"))
+            .begin(anonymous_client(), (0, INITIAL_EPOCH), fetches, &[], now, || draws.next().expect("cycles"))
             .expect("full")
     }
 
@@ -464,7 +464,7 @@ mod tests {
     ) -> Result<FetchContext, ErrorCode> {
         let fetches = named_now.iter().map(|(name, offset)| (named(name), fetch(*offset))).collect();
         let forgotten: Vec<NamedPartition> = forgotten.iter().map(|name| named(name)).collect();
-        cache.begin_as(anonymous_client(), turn, fetches, &forgotten, Duration::from_secs(1), || 0)
+        cache.begin(anonymous_client(), turn, fetches, &forgotten, Duration::from_secs(1), || 0)
     }
 
     fn names(asked: &[Asked]) -> Vec<&str> {
@@ -487,7 +487,7 @@ mod tests {
             context.watch(seen.iter().map(|(slot, seen)| (*slot, seen)));
             asked
                 .iter()
-                .map(|a| (a.slot, context.must_mention_isolated(a.slot, quiet(high_watermark), high_watermark)))
+                .map(|a| (a.slot, context.must_include(a.slot, quiet(high_watermark), high_watermark)))
                 .collect()
         }
     }
@@ -521,10 +521,7 @@ mod tests {
         let context = next(&mut cache, (5, 1), &[], &[]).expect("in turn");
         let read = |news: FetchNews| {
             let asked = context.asked(false).unwrap();
-            asked
-                .iter()
-                .map(|asked| context.must_mention_isolated(asked.slot, news, news.high_watermark))
-                .collect::<Vec<_>>()
+            asked.iter().map(|asked| context.must_include(asked.slot, news, news.high_watermark)).collect::<Vec<_>>()
         };
         let failed = FetchNews { must_say: true, ..quiet(-1) };
         assert_eq!(read(failed), [true, true]);
@@ -541,7 +538,7 @@ mod tests {
     fn a_partition_that_is_named_twice_is_read_once() {
         let fetches = vec![(named("a"), fetch(3)), (named("a"), fetch(7))];
         let context = cache(1)
-            .begin_as(anonymous_client(), (0, FINAL_EPOCH), fetches, &[], Duration::ZERO, || 0)
+            .begin(anonymous_client(), (0, FINAL_EPOCH), fetches, &[], Duration::ZERO, || 0)
             .expect("sessionless");
         let asked = context.asked(false).unwrap();
         assert_eq!(asked.iter().map(|asked| asked.fetch.offset).collect::<Vec<_>>(), [7]);
@@ -557,23 +554,17 @@ mod tests {
             numbers.map(|partition| (of(partition), fetch(0))).collect::<Vec<_>>()
         };
         let mut more = |epoch, partitions| {
-            cache.begin_as(anonymous_client(), (5, epoch), partitions, &[], Duration::ZERO, || 6).map(|_| ())
+            cache.begin(anonymous_client(), (5, epoch), partitions, &[], Duration::ZERO, || 6).map(|_| ())
         };
         assert_eq!(more(1, many(0..PARTITIONS_MAX)), Ok(()));
         assert_eq!(more(2, many(PARTITIONS_MAX..PARTITIONS_MAX + 1)), Err(ErrorCode::FetchSessionIdNotFound));
-        let again = cache.begin_as(
-            anonymous_client(),
-            (5, INITIAL_EPOCH),
-            many(0..PARTITIONS_MAX + 1),
-            &[],
-            Duration::ZERO,
-            || 6,
-        );
+        let again =
+            cache.begin(anonymous_client(), (5, INITIAL_EPOCH), many(0..PARTITIONS_MAX + 1), &[], Duration::ZERO, || 6);
         assert_eq!((again.expect("it is served").session_id, cache.len()), (0, 0));
 
         // Crashed clients leave their sessions behind. Those are evicted once they are idle.
         cache
-            .begin_as(anonymous_client(), (0, INITIAL_EPOCH), many(0..PARTITIONS_MAX), &[], Duration::ZERO, || 7)
+            .begin(anonymous_client(), (0, INITIAL_EPOCH), many(0..PARTITIONS_MAX), &[], Duration::ZERO, || 7)
             .expect("full");
         assert_eq!(open_at(&mut cache, 8, &["a"], 120).session_id, 0);
         assert_eq!((open_at(&mut cache, 8, &["a"], 121).session_id, cache.len()), (8, 1));
@@ -585,7 +576,7 @@ mod tests {
         open_at(&mut cache, 5, &["a", "b", "c"], 0);
         let first = next(&mut cache, (5, 1), &[], &[]).expect("in turn");
         assert_eq!(names(&first.asked(false).unwrap()), ["a", "b", "c"]);
-        first.must_mention_isolated(0, FetchNews { has_records: true, ..quiet(5) }, 5);
+        first.must_include(0, FetchNews { has_records: true, ..quiet(5) }, 5);
         let second = next(&mut cache, (5, 2), &[("a", 5)], &[]).expect("in turn");
         assert_eq!(names(&second.asked(false).unwrap()), ["b", "c", "a"]);
     }
@@ -601,9 +592,9 @@ mod tests {
         let readers: Arc<Readers> = Arc::default();
         overtaken.watch([(0, &readers.look())].into_iter());
         assert_eq!(readers.watching(), 0);
-        overtaken.must_mention_isolated(0, quiet(0), 0);
+        overtaken.must_include(0, quiet(0), 0);
         assert_eq!(latest.asked(false).unwrap().len(), 1);
-        assert!(latest.must_mention_isolated(0, quiet(0), 0));
+        assert!(latest.must_include(0, quiet(0), 0));
     }
 
     #[test]
@@ -629,7 +620,7 @@ mod tests {
             let mut opens = |client_id: &str, id: i32, size: i32| {
                 let client = SessionClient { principal: &principal, client_id, uses_topic_ids: false };
                 let fetches = (0..size).map(|partition| (NamedPartition { partition, ..named("a") }, fetch(0)));
-                let opened = cache.begin_as(client, (0, INITIAL_EPOCH), fetches.collect(), &[], Duration::ZERO, || id);
+                let opened = cache.begin(client, (0, INITIAL_EPOCH), fetches.collect(), &[], Duration::ZERO, || id);
                 opened.unwrap().is_kept()
             };
             assert!((1..=10).all(|id| opens(&format!("leak-{id}"), id, size)));

@@ -64,9 +64,9 @@ impl Leader {
         let fetches = positions.iter().map(|(name, offset)| (named(name), at(*offset))).collect();
         let mut sessions = FetchSessionCache::new(1, usize::MAX, Duration::ZERO);
         let context =
-            sessions.begin_as(anonymous_client(), (0, INITIAL_EPOCH), fetches, &[], Duration::ZERO, || 7).unwrap();
+            sessions.begin(anonymous_client(), (0, INITIAL_EPOCH), fetches, &[], Duration::ZERO, || 7).unwrap();
         let bounds = FetchBounds { max_wait, min_bytes: usize::from(!max_wait.is_zero()), max_bytes: 1 << 20 };
-        let response = self.manager.fetch_isolated(&context, bounds, IsolationLevel::ReadCommitted, None).await;
+        let response = self.manager.fetch(&context, bounds, IsolationLevel::ReadCommitted, None).await;
         let base_offset = |batch: &Bytes| RecordBatchHeader::parse(batch).unwrap().base_offset;
         let fetched = response.reads.into_iter().map(|read| -> Fetched {
             let result = read.result.map_err(|error| error.kafka_code())?;
@@ -135,7 +135,7 @@ async fn a_disk_read_that_the_local_start_overtakes_skips_nothing() {
     let limit = ReadLimit { max_bytes: 1 << 20, at_least_one: true };
     let outcome = partition.try_consumer_read(&at(5), limit, IsolationLevel::ReadCommitted);
     let Ok(ReadOutcome::NeedsDisk(disk)) = outcome else { panic!("the record is not on disk") };
-    partition.log().advance_local_start(6).unwrap();
+    partition.log().advance_local_start(6, Default::default()).unwrap();
     leader.store.commit();
     assert!(disk.run().is_err());
     assert_eq!(leader.fetch(&[("t", 5)], Duration::ZERO).await, [Ok((vec![5], vec![]))]);
@@ -147,11 +147,11 @@ async fn searches_by_time_cover_both_tiers_from_the_log_start() {
     for (log_start, timestamp, offset) in
         [(0, 0, 0), (0, 4500, 1), (0, 9001, -1), (0, -3, 1), (2, 0, 2), (2, 3500, 5), (2, 4500, 6), (2, -3, 6)]
     {
-        leader.manager.partition(P).unwrap().log().advance_log_start(log_start).unwrap();
+        leader.manager.partition(P).unwrap().log().advance_log_start(log_start, Default::default()).unwrap();
         leader.store.commit();
         let found = leader
             .manager
-            .find_offset_isolated(P, ANY, OffsetSpec::from_wire(timestamp).unwrap(), ReadUncommitted)
+            .find_offset(P, ANY, OffsetSpec::from_wire(timestamp).unwrap(), ReadUncommitted)
             .await
             .unwrap();
         assert_eq!(found.offset, offset, "{timestamp} from {log_start}");
@@ -169,7 +169,7 @@ async fn only_searches_for_uploaded_times_need_the_bucket() {
         let found = leader.manager.partition(id).unwrap().tier_boundary(ANY, boundary).unwrap();
         assert_eq!((found.offset, found.leader_epoch.0), (offset, epoch), "{boundary:?} of {id}");
     }
-    let find = |spec| leader.manager.find_offset_isolated(P, ANY, spec, ReadUncommitted);
+    let find = |spec| leader.manager.find_offset(P, ANY, spec, ReadUncommitted);
     assert_eq!(find(OffsetSpec::Earliest).await.unwrap().offset, 0);
     assert_eq!(find(OffsetSpec::Timestamp(0)).await.unwrap_err().kafka_code(), KAFKA_STORAGE_ERROR);
     leader.manager.partition(P).unwrap().append_as_leader(batch(&[9500]), acks_of_leader(ANY)).unwrap();
@@ -193,14 +193,14 @@ async fn a_busy_partition_and_a_remote_one_share_an_incremental_session() {
             leader.manager.partition(Q).unwrap().append_as_leader(batch(&[1]), acks_of_leader(ANY)).unwrap();
             leader.store.commit();
             let context = sessions
-                .begin_as(anonymous_client(), (7, epoch), std::mem::take(&mut changed), &[], Duration::ZERO, || 7)
+                .begin(anonymous_client(), (7, epoch), std::mem::take(&mut changed), &[], Duration::ZERO, || 7)
                 .unwrap();
-            let fetch = leader.manager.fetch_isolated(&context, bounds, IsolationLevel::ReadUncommitted, None);
+            let fetch = leader.manager.fetch(&context, bounds, IsolationLevel::ReadUncommitted, None);
             for of in timeout(MOMENT, fetch).await.expect("no fetch waits for the bucket").reads {
                 let Ok(read) = of.result.map(|result| result.read) else { continue };
                 let high_watermark = read.high_watermark;
                 let news = FetchNews { high_watermark, log_start: 0, has_records: read.size > 0, must_say: false };
-                context.must_mention_isolated(of.asked.slot, news, news.high_watermark);
+                context.must_include(of.asked.slot, news, news.high_watermark);
                 if let Some(last) = read.batches.last() {
                     positions[of.asked.slot] = RecordBatchHeader::parse(last).unwrap().next_offset();
                     changed.push((of.asked.name, at(positions[of.asked.slot])));

@@ -39,7 +39,6 @@ use crate::message::{
     MessageError, ReplicaFetchRequest, ReplicaFetchResponse, ReplicaProgress,
 };
 use crate::partition::Partition;
-use crate::partition::hold::REMOVAL_DEFERRED;
 use crate::replicas::Replicas;
 use bytes::Bytes;
 use futures_util::future::join_all;
@@ -183,18 +182,8 @@ impl FetchTask {
         self.wake.notify_one();
     }
 
-    /// Reports that the partition's records below `synced` are on disk.
-    pub fn synced(&self, id: TopicIdPartition, leader_epoch: LeaderEpoch, synced: i64) {
-        self.synced_with(id, leader_epoch, &|| Some(synced));
-    }
-
     /// Reports a commit, and reads the synced offset under the fetcher's lock.
-    pub(super) fn synced_with(
-        &self,
-        id: TopicIdPartition,
-        leader_epoch: LeaderEpoch,
-        synced: &dyn Fn() -> Option<i64>,
-    ) {
+    pub(super) fn synced(&self, id: TopicIdPartition, leader_epoch: LeaderEpoch, synced: &dyn Fn() -> Option<i64>) {
         let mut fetcher = self.fetcher.lock();
         let Some(synced) = synced() else { return };
         fetcher.synced(id, leader_epoch, synced);
@@ -537,7 +526,7 @@ impl Stream {
                 }
             }
             Err(ReplicaError::NotLeaderOrFollower) => {} // the partition was restarted or stopped
-            Err(error) if error == REMOVAL_DEFERRED && partition.is_diverged() => {
+            Err(ReplicaError::RemovalDeferred | ReplicaError::OffsetNotAvailable) if partition.is_diverged() => {
                 // Checked under the lock, so that this pause cannot replace a `resume`.
                 let mut fetcher = self.fetcher.lock();
                 let is_saved = partition.is_tail_saved() == Some(true);

@@ -42,10 +42,10 @@ impl FetchTasks {
         }
     }
 
-    /// Notifies the stream from `leader` of a commit. See [`FetchTask::synced_with`].
+    /// Notifies the stream from `leader` of a commit. See [`FetchTask::synced`].
     pub fn synced(&self, leader: NodeId, id: TopicIdPartition, epoch: LeaderEpoch, synced: &dyn Fn() -> Option<i64>) {
         if let Some(stream) = self.0.lock().get(&leader) {
-            stream.synced_with(id, epoch, synced);
+            stream.synced(id, epoch, synced);
         }
     }
 }

@@ -170,12 +170,7 @@ impl ReplicaService {
     }
 
     /// Opens or resumes the follower's session, and records the positions in the request.
-    pub fn begin(&self, request: &ReplicaFetchRequest) -> Result<Arc<SessionSlot>, ReplicaError> {
-        self.begin_with(request, &CompactionStates::default())
-    }
-
-    /// [`begin`](Self::begin) with the follower's compaction states.
-    pub(crate) fn begin_with(
+    pub(crate) fn begin(
         &self,
         request: &ReplicaFetchRequest,
         states: &CompactionStates,
@@ -192,7 +187,7 @@ impl ReplicaService {
             if opens { self.open(request, states, known) } else { known.ok_or(ReplicaError::FetchSessionNotFound)? };
         let taking_in = slot.taking_in.lock();
         if !opens {
-            slot.session.lock().resume_with(request, states)?;
+            slot.session.lock().resume(request, states)?;
         }
         slot.is_serving.store(true, Ordering::Release);
         for id in &request.forgotten {
@@ -237,7 +232,7 @@ impl ReplicaService {
             broker: request.broker,
             broker_epoch: request.broker_epoch,
             taking_in: Mutex::new(()),
-            session: Mutex::new(ReplicaSession::open_with(id, request, states)),
+            session: Mutex::new(ReplicaSession::open(id, request, states)),
             opened: self.context.clock.now(),
             answered: Mutex::new(None),
             is_serving: AtomicBool::new(true),
@@ -502,20 +497,16 @@ impl ReplicaService {
     }
 
     /// Serves one fetch, including its long poll. Not cancel-safe: the session would treat the
-    /// collected partitions as sent.
-    pub async fn fetch(self: &Arc<Self>, request: ReplicaFetchRequest) -> ReplicaFetchResponse {
-        self.fetch_with(request, CompactionStates::default(), ConsumedPartitions::default()).await.0
-    }
-
-    /// [`fetch`](Self::fetch) with the compaction states of both sides.
-    pub(crate) async fn fetch_with(
+    /// collected partitions as sent. Takes the follower's compaction states, and returns this
+    /// broker's.
+    pub(crate) async fn fetch(
         self: &Arc<Self>,
         request: ReplicaFetchRequest,
         states: CompactionStates,
         consumed: ConsumedPartitions,
     ) -> (ReplicaFetchResponse, CompactionStates) {
         let refuse = |error| (ReplicaFetchResponse::refused(&error), CompactionStates::default());
-        let slot = match self.begin_with(&request, &states) {
+        let slot = match self.begin(&request, &states) {
             Ok(slot) => slot,
             Err(error) => return refuse(error),
         };

@@ -91,7 +91,7 @@ pub struct ReplicaSession {
 
 impl ReplicaSession {
     /// Opens a session with its first fetch. `id` must not be 0.
-    pub(crate) fn open_with(id: u64, request: &ReplicaFetchRequest, states: &CompactionStates) -> Self {
+    pub(crate) fn open(id: u64, request: &ReplicaFetchRequest, states: &CompactionStates) -> Self {
         let mut session = Self {
             id,
             broker_epoch: request.broker_epoch,
@@ -112,7 +112,7 @@ impl ReplicaSession {
     }
 
     /// Applies the session's next fetch. Fails if its id, broker epoch or session epoch is wrong.
-    pub(crate) fn resume_with(
+    pub(crate) fn resume(
         &mut self,
         request: &ReplicaFetchRequest,
         states: &CompactionStates,
@@ -378,14 +378,14 @@ mod tests {
 
     #[test]
     fn idle_partitions_are_read_once_and_then_cost_nothing() {
-        let mut session = ReplicaSession::open_with(9, &request(0, &[(A, 0), (B, 0)]), &CompactionStates::default());
+        let mut session = ReplicaSession::open(9, &request(0, &[(A, 0), (B, 0)]), &CompactionStates::default());
         assert_eq!(ids(session.take_ready()), [A, B]);
         for id in [A, B] {
             let nothing = read(id, b"", 0);
             assert!(!session.is_news(&nothing));
             session.told(&nothing);
         }
-        session.resume_with(&request(1, &[]), &CompactionStates::default()).expect("in turn");
+        session.resume(&request(1, &[]), &CompactionStates::default()).expect("in turn");
         assert!(session.take_ready().is_empty());
         assert!(session.mark_ready(B), "an append wakes the parked fetch");
         assert!(!session.mark_ready(B), "once");
@@ -394,19 +394,19 @@ mod tests {
 
     #[test]
     fn what_was_sent_waits_for_the_follower() {
-        let mut session = ReplicaSession::open_with(9, &request(0, &[(A, 0)]), &CompactionStates::default());
+        let mut session = ReplicaSession::open(9, &request(0, &[(A, 0)]), &CompactionStates::default());
         session.take_ready();
         let sent = read(A, b"records", 0);
         assert!(session.is_news(&sent));
         session.told(&sent);
         assert!(!session.mark_ready(A), "the follower must say its new position first");
-        session.resume_with(&request(1, &[(A, 3)]), &CompactionStates::default()).expect("in turn");
+        session.resume(&request(1, &[(A, 3)]), &CompactionStates::default()).expect("in turn");
         assert_eq!(session.take_ready()[0].wanted, 3);
     }
 
     #[test]
     fn a_moved_high_watermark_travels_with_the_next_answer() {
-        let mut session = ReplicaSession::open_with(9, &request(0, &[(A, 3)]), &CompactionStates::default());
+        let mut session = ReplicaSession::open(9, &request(0, &[(A, 3)]), &CompactionStates::default());
         session.take_ready();
         session.told(&read(A, b"", 0));
         session.mark_quiet(A);
@@ -419,31 +419,31 @@ mod tests {
 
     #[test]
     fn a_high_watermark_causes_a_response_only_while_the_follower_has_consumers() {
-        let mut session = ReplicaSession::open_with(9, &request(0, &[(A, 3), (B, 3)]), &CompactionStates::default());
+        let mut session = ReplicaSession::open(9, &request(0, &[(A, 3), (B, 3)]), &CompactionStates::default());
         session.set_consumed(A);
         session.take_ready();
         [A, B].into_iter().for_each(|id| session.told(&read(id, b"", 0)));
         assert!(!session.is_news(&read(A, b"", 0)));
         assert_eq!([A, B].map(|id| session.high_watermark_moved(id)), [true, false]);
         assert_eq!([A, B].map(|id| session.is_news(&read(id, b"", 3))), [true, false]);
-        session.resume_with(&request(1, &[(A, 4)]), &CompactionStates::default()).expect("in turn");
+        session.resume(&request(1, &[(A, 4)]), &CompactionStates::default()).expect("in turn");
         assert!(!session.is_news(&read(A, b"", 4)), "the consumers have left");
     }
 
     #[test]
     fn a_follower_that_truncates_gets_the_high_watermark_again() {
-        let mut session = ReplicaSession::open_with(9, &request(0, &[(A, 5)]), &CompactionStates::default());
+        let mut session = ReplicaSession::open(9, &request(0, &[(A, 5)]), &CompactionStates::default());
         session.told(&read(A, b"", 3));
-        session.resume_with(&request(1, &[(A, 3)]), &CompactionStates::default()).expect("in turn");
+        session.resume(&request(1, &[(A, 3)]), &CompactionStates::default()).expect("in turn");
         assert!(!session.knows(&read(A, b"", 3)));
     }
 
     #[test]
     fn a_follower_that_advances_by_a_copy_gets_the_high_watermark_again() {
-        let mut session = ReplicaSession::open_with(9, &request(0, &[(A, 0)]), &CompactionStates::default());
+        let mut session = ReplicaSession::open(9, &request(0, &[(A, 0)]), &CompactionStates::default());
         session.told(&FetchedPartition { error: COPY_REQUIRED, ..read(A, b"", 2) });
         for (epoch, wanted, knows) in [(1, 0, false), (2, 3, false), (3, 4, true)] {
-            session.resume_with(&request(epoch, &[(A, wanted)]), &CompactionStates::default()).expect("in turn");
+            session.resume(&request(epoch, &[(A, wanted)]), &CompactionStates::default()).expect("in turn");
             assert_eq!(session.knows(&read(A, b"", 3)), knows);
             session.told(&read(A, b"records", 3));
         }
@@ -451,7 +451,7 @@ mod tests {
 
     #[test]
     fn a_quiet_mark_does_not_repeat_a_partition_in_a_response() {
-        let mut session = ReplicaSession::open_with(9, &request(0, &[(A, 3), (B, 3)]), &CompactionStates::default());
+        let mut session = ReplicaSession::open(9, &request(0, &[(A, 3), (B, 3)]), &CompactionStates::default());
         session.mark_quiet(A);
         session.mark_quiet(B);
         assert_eq!(ids(session.take_quiet_except(&[read(A, b"records", 3)])), [B]);
@@ -460,16 +460,16 @@ mod tests {
 
     #[test]
     fn turns_are_checked() {
-        let mut session = ReplicaSession::open_with(9, &request(0, &[(A, 0)]), &CompactionStates::default());
+        let mut session = ReplicaSession::open(9, &request(0, &[(A, 0)]), &CompactionStates::default());
         assert_eq!(
-            session.resume_with(&request(2, &[]), &CompactionStates::default()),
+            session.resume(&request(2, &[]), &CompactionStates::default()),
             Err(ReplicaError::InvalidFetchSessionEpoch)
         );
-        session.resume_with(&request(1, &[]), &CompactionStates::default()).expect("in turn");
+        session.resume(&request(1, &[]), &CompactionStates::default()).expect("in turn");
         assert!(session.is_current(SessionTurn { id: 9, epoch: 1 }, BrokerEpoch(5)));
         assert!(!session.is_current(SessionTurn { id: 9, epoch: 0 }, BrokerEpoch(5)), "overtaken");
         let mut other = request(2, &[]);
         other.session.id = 8;
-        assert_eq!(session.resume_with(&other, &CompactionStates::default()), Err(ReplicaError::FetchSessionNotFound));
+        assert_eq!(session.resume(&other, &CompactionStates::default()), Err(ReplicaError::FetchSessionNotFound));
     }
 }

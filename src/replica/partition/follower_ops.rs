@@ -16,12 +16,11 @@
 //!   that replaced a tail may end at the same offset.
 //! * [`Partition::restart`] relies on the same pair to show that the log is empty, or ends below
 //!   the leader's log start, which only increases.
-//! * `follow_log_start_with` does not change the log end. It deletes only records that the
+//! * `follow_log_start` does not change the log end. It deletes only records that the
 //!   leader has permanently deleted and that are below this replica's high watermark. A late call
 //!   does what the next response would do anyway.
 
 use super::divergence::drop_uncompared_transactions;
-use super::hold::REMOVAL_DEFERRED;
 use super::log_starts::LogStartReads;
 use super::{Partition, Role, RoleState, position};
 use crate::error::ReplicaError;
@@ -99,7 +98,7 @@ impl Partition {
 
     /// Advances the log start to the leader's, at most to the high watermark. The result completes
     /// when the log start is on disk. **Blocks** (reads).
-    pub(crate) fn follow_log_start_with(
+    pub(crate) fn follow_log_start(
         &self,
         leader_epoch: LeaderEpoch,
         leader_log_start: i64,
@@ -108,9 +107,9 @@ impl Partition {
         let _truncation = self.truncation.lock();
         let role = self.follows(leader_epoch)?;
         if role.log.held_from().is_some() {
-            return Err(REMOVAL_DEFERRED);
+            return Err(ReplicaError::RemovalDeferred);
         }
-        self.context.note_deleted(role.log.advance_log_start_with(leader_log_start.min(self.high_watermark()), reads)?);
+        self.context.note_deleted(role.log.advance_log_start(leader_log_start.min(self.high_watermark()), reads)?);
         self.readers.tell();
         Ok(role.log.when_written())
     }
@@ -212,7 +211,7 @@ impl Partition {
     }
 
     /// Passes `report` a function that reads the synced end, if this replica follows in
-    /// `leader_epoch`. See [`super::PartitionEvents::follower_synced_with`].
+    /// `leader_epoch`. See [`super::PartitionEvents::follower_synced`].
     pub(crate) fn repeat_sync_report(&self, leader_epoch: LeaderEpoch, report: impl FnOnce(&dyn Fn() -> Option<i64>)) {
         let Ok(log) = self.follows(leader_epoch).map(|role| Arc::clone(&role.log)) else { return };
         report(&|| self.synced_end_of(&log));

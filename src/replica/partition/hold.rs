@@ -33,9 +33,6 @@ use rookery_storage::saved_tails::format::TailHeader;
 use rookery_storage::{OffsetAndEpoch, PartitionLog, StorageError};
 use std::sync::atomic::Ordering::Relaxed;
 
-/// The result of a removal that has to wait. `ReplicaError` is exhaustive, so it cannot grow.
-pub(crate) const REMOVAL_DEFERRED: ReplicaError = ReplicaError::OffsetNotAvailable;
-
 /// The records that a follower has to save before it removes them.
 pub(super) struct PendingTail {
     header: TailHeader,
@@ -86,12 +83,12 @@ impl Partition {
             }
             *self.pending_tail.lock() = None;
             self.context.diverged.add(self.id);
-            return Err(REMOVAL_DEFERRED);
+            return Err(ReplicaError::RemovalDeferred);
         }
         let header = tail_header(&image, log, from, high_watermark);
         if !self.request_save(header, end) && !planted!(TruncateUnsaved) {
             self.context.diverged.add(self.id);
-            return Err(REMOVAL_DEFERRED);
+            return Err(ReplicaError::RemovalDeferred);
         }
         // Evidence: the leader's epochs show that it lacks these records, and they are saved.
         let removed = remove()?;

@@ -4,7 +4,7 @@ use super::divergence::check_follower_position;
 use super::log_starts::LogStartReads;
 use super::purgatory::DelayedProduce;
 use super::refused::ProducerBatch;
-use super::write_mode::{DELETION_REFUSED, check_append, check_marker};
+use super::write_mode::{check_append, check_marker};
 use super::{Partition, Role, RoleState, check_epoch};
 use crate::error::ReplicaError;
 use crate::leader::state::LeaderState;
@@ -251,11 +251,7 @@ impl Partition {
 
     /// Moves the log start up to `offset`, for retention and for coordinators; never above the high
     /// watermark. **Blocks** (reads).
-    pub fn delete_records(&self, offset: i64) -> Result<(), ReplicaError> {
-        self.delete_records_with(offset, LogStartReads::default())
-    }
-
-    pub(crate) fn delete_records_with(&self, offset: i64, reads: LogStartReads) -> Result<(), ReplicaError> {
+    pub fn delete_records(&self, offset: i64, reads: LogStartReads) -> Result<(), ReplicaError> {
         self.advance_log_start(&self.log(), offset, reads)?;
         self.log_start_moved();
         Ok(())
@@ -266,7 +262,7 @@ impl Partition {
     pub(crate) fn begin_deletion(&self, offset: i64, reads: LogStartReads) -> Result<Deletion, ReplicaError> {
         let role = self.role.read();
         self.check_leads(&role, LeaderEpoch::NONE, self.context.clock.now())?;
-        check_append(role.write_mode, AppendOrigin::Client).map_err(|_| DELETION_REFUSED)?;
+        check_append(role.write_mode, AppendOrigin::Client).map_err(|_| ReplicaError::DeletionRefused)?;
         let before = if offset == HIGH_WATERMARK { self.high_watermark() } else { offset };
         self.advance_log_start(&role.log, before, reads)?;
         let deletion = Deletion { before, written: role.log.when_written(), low_watermark: self.watch_low_watermark() };

@@ -24,7 +24,7 @@ impl Partition {
         reads: LogStartReads,
     ) -> Result<(), StorageError> {
         let before = log.offsets();
-        let bytes = log.advance_log_start_with(offset, reads)?;
+        let bytes = log.advance_log_start(offset, reads)?;
         self.context.note_deleted(bytes);
         let deleted = offset - before.log_start;
         let kept = before.log_end - offset;

@@ -115,7 +115,7 @@ impl Partition {
             self.context.note_deleted(size);
             self.activate().high_watermark.advance(offset);
         } else {
-            self.context.note_deleted(role.log.advance_log_start_with(start, reads)?);
+            self.context.note_deleted(role.log.advance_log_start(start, reads)?);
         }
         drop(role);
         drop(truncation);

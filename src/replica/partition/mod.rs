@@ -375,17 +375,9 @@ impl Partition {
         self.replication.lock().leading.as_ref().map(look)
     }
 
-    /// Applies the partition's current metadata. `brokers` lists every registered replica.
-    pub fn apply(
-        &self,
-        state: &PartitionState,
-        brokers: &BTreeMap<NodeId, BrokerView>,
-    ) -> Result<Applied, ReplicaError> {
-        self.apply_with_elr(state, &[], brokers)
-    }
-
-    /// [`apply`](Self::apply) with the ELR, which the released [`PartitionState`] cannot hold.
-    pub(crate) fn apply_with_elr(
+    /// Applies the partition's current metadata. `elr` holds the eligible leader replicas, and
+    /// `brokers` lists every registered replica.
+    pub(crate) fn apply(
         &self,
         state: &PartitionState,
         elr: &[NodeId],
@@ -805,10 +797,7 @@ impl LogListener for Listener {
         if let Some(leader_epoch) = leading {
             partition.advance(leader_epoch, log.offsets(), partition.context.clock.now());
         } else if let Some(leader_epoch) = following {
-            partition
-                .context
-                .events
-                .follower_synced_with(partition.id, leader_epoch, &|| partition.synced_end_of(&log));
+            partition.context.events.follower_synced(partition.id, leader_epoch, &|| partition.synced_end_of(&log));
         }
     }
 

@@ -199,7 +199,7 @@ mod tests {
     #[tokio::test]
     async fn list_offsets_finds_both_ends_and_records_by_time() {
         let (store, _log, manager) = five_records();
-        let find = |spec| manager.find_offset_isolated(P, ANY, spec, ReadUncommitted);
+        let find = |spec| manager.find_offset(P, ANY, spec, ReadUncommitted);
         assert_eq!(find(OffsetSpec::Earliest).await, found(0, -1, 0));
         assert_eq!(find(OffsetSpec::Latest).await, found(5, -1, 0));
         assert_eq!(find(OffsetSpec::Timestamp(0)).await, found(0, 1000, 0));
@@ -241,9 +241,9 @@ mod tests {
     #[tokio::test]
     async fn a_search_by_time_continues_past_the_batch_with_the_log_start() {
         let (store, _log, manager) = five_records();
-        manager.partition(P).expect("a replica").delete_records(2).unwrap();
+        manager.partition(P).expect("a replica").delete_records(2, Default::default()).unwrap();
         store.commit();
-        let find = |spec| manager.find_offset_isolated(P, ANY, spec, ReadUncommitted);
+        let find = |spec| manager.find_offset(P, ANY, spec, ReadUncommitted);
         assert_eq!(find(OffsetSpec::Earliest).await, found(2, -1, 0));
         assert_eq!(find(OffsetSpec::Timestamp(0)).await, found(2, 2000, 0));
         assert_eq!(find(OffsetSpec::Timestamp(2600)).await, found(3, 4000, 0), "3000 is deleted");
@@ -260,7 +260,7 @@ mod tests {
         append_at(&manager, &[1000]);
         store.commit();
         log.tell(&manager, &[change_of(1, ME)]);
-        let find = |spec| manager.find_offset_isolated(P, ANY, spec, ReadUncommitted);
+        let find = |spec| manager.find_offset(P, ANY, spec, ReadUncommitted);
         // Its only record may be uncommitted.
         for spec in [OffsetSpec::Latest, OffsetSpec::Timestamp(0), OffsetSpec::MaxTimestamp] {
             assert_eq!(find(spec).await, Err(ReplicaError::OffsetNotAvailable), "{spec:?}");
@@ -284,7 +284,7 @@ mod tests {
             store.commit();
             manager.partition(P).unwrap().follower_fetch(OTHER, BrokerEpoch(2), &follower_at(2, 0)).unwrap();
             log.tell(&manager, &[change_of(1, ME)]);
-            let find = |spec| manager.find_offset_isolated(P, ANY, spec, ReadUncommitted);
+            let find = |spec| manager.find_offset(P, ANY, spec, ReadUncommitted);
             assert_eq!(find(OffsetSpec::Timestamp(1500)).await, found(1, 3000, 0));
             assert_eq!(find(OffsetSpec::Timestamp(3500)).await, Err(ReplicaError::OffsetNotAvailable));
             assert_eq!(find(OffsetSpec::MaxTimestamp).await, largest);
@@ -300,7 +300,7 @@ mod tests {
         append_at(&manager, &[5000, 6000, 7000]);
         store.commit();
         let partition = manager.partition(P).unwrap();
-        partition.delete_records(7).unwrap();
+        partition.delete_records(7, Default::default()).unwrap();
         let end = partition.epoch_end(ANY, LeaderEpoch(0)).unwrap();
         assert_eq!(end, Some(EpochEndOffset { epoch: LeaderEpoch(0), end_offset: 7 }));
         assert_eq!(partition.epoch_end(ANY, LeaderEpoch::NONE), Ok(None), "an undefined epoch has no end");
@@ -317,13 +317,13 @@ mod tests {
     async fn list_offsets_holds_the_leader_epoch_that_it_is_asked_with() {
         let (_store, mut log, manager) = five_records();
         log.tell(&manager, &[change_of(1, ME)]);
-        let find = |epoch| manager.find_offset_isolated(P, LeaderEpoch(epoch), OffsetSpec::Earliest, ReadUncommitted);
+        let find = |epoch| manager.find_offset(P, LeaderEpoch(epoch), OffsetSpec::Earliest, ReadUncommitted);
         assert_eq!(find(1).await, found(0, -1, 0));
         assert_eq!(find(0).await, Err(ReplicaError::FencedLeaderEpoch));
         assert_eq!(find(2).await, Err(ReplicaError::UnknownLeaderEpoch));
         log.tell(&manager, &[change_of(2, rookery_raft::ids::NodeId::NONE)]);
         assert_eq!(find(2).await, Err(ReplicaError::NotLeaderOrFollower));
-        let nowhere = manager.find_offset_isolated(Q, ANY, OffsetSpec::Earliest, ReadUncommitted);
+        let nowhere = manager.find_offset(Q, ANY, OffsetSpec::Earliest, ReadUncommitted);
         assert_eq!(nowhere.await, Err(ReplicaError::NotLeaderOrFollower));
     }
 }

@@ -23,7 +23,7 @@ use tokio::time::timeout;
 pub(crate) const DOWNLOAD_WAIT: Duration = Duration::from_secs(5);
 
 pub(crate) fn bucket_error(cause: impl Display) -> ReplicaError {
-    StorageError::Offline(format!("cannot read from the bucket: {cause}").into()).into()
+    StorageError::RemoteRead(cause.to_string().into()).into()
 }
 
 pub(crate) fn slow_download() -> ReplicaError {

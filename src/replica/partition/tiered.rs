@@ -207,7 +207,7 @@ impl Partition {
         let truncation = self.truncation.lock();
         let log = self.log();
         if self.local_start_limit() >= Some(offset) {
-            self.context.note_deleted(log.advance_local_start_with(offset, reads)?);
+            self.context.note_deleted(log.advance_local_start(offset, reads)?);
         }
         drop(truncation);
         self.queue_tiered_step();

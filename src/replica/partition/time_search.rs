@@ -114,7 +114,7 @@ mod tests {
         store.commit();
         let mut found = Vec::new();
         for spec in specs {
-            found.push(manager.find_offset_isolated(P, LeaderEpoch::NONE, spec, ReadUncommitted).await.unwrap().offset);
+            found.push(manager.find_offset(P, LeaderEpoch::NONE, spec, ReadUncommitted).await.unwrap().offset);
         }
         found
     }

@@ -18,9 +18,6 @@ use rookery_raft::mirror::WriteMode;
 use rookery_raft::shell;
 use rookery_storage::AppendOrigin;
 
-/// POLICY_VIOLATION for DeleteRecords, whose response has no message. `ReplicaError` cannot grow.
-pub(super) const DELETION_REFUSED: ReplicaError = ReplicaError::OnlyCompacted;
-
 /// Why clients cannot write to a partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct WriteRefusal {

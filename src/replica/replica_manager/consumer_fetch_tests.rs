@@ -28,7 +28,7 @@ fn within(max_wait: Duration) -> FetchBounds {
 
 fn begin(cache: &mut FetchSessionCache, turn: (i32, i32), asked: &[(&str, i64)]) -> FetchContext {
     let fetches = asked.iter().map(|(name, offset)| (named(name), from(*offset))).collect();
-    cache.begin_as(anonymous_client(), turn, fetches, &[], Duration::ZERO, || 7).expect("in turn")
+    cache.begin(anonymous_client(), turn, fetches, &[], Duration::ZERO, || 7).expect("in turn")
 }
 
 fn sessions() -> FetchSessionCache {
@@ -56,7 +56,7 @@ fn heard(context: &FetchContext, answer: &FetchResult) -> Vec<(NamedPartition, T
         };
         let (high_watermark, log_start) = told.unwrap_or((-1, -1));
         let news = FetchNews { high_watermark, log_start, has_records: end.is_some(), must_say };
-        if context.must_mention_isolated(read.asked.slot, news, news.high_watermark) {
+        if context.must_include(read.asked.slot, news, news.high_watermark) {
             heard.push((read.asked.name.clone(), told, end));
         }
     }
@@ -74,11 +74,11 @@ async fn an_idle_session_receives_a_new_log_start() {
     store.commit();
     let mut cache = sessions();
     let response = async |context: FetchContext| {
-        heard(&context, &manager.fetch_isolated(&context, within(Duration::ZERO), ReadUncommitted, None).await)
+        heard(&context, &manager.fetch(&context, within(Duration::ZERO), ReadUncommitted, None).await)
     };
     assert_eq!(response(begin(&mut cache, (0, INITIAL_EPOCH), &[("t", 1)])).await, [(named("t"), Ok((1, 0)), None)]);
     assert!(response(begin(&mut cache, (7, 1), &[])).await.is_empty());
-    manager.partition(P).unwrap().delete_records(1).unwrap();
+    manager.partition(P).unwrap().delete_records(1, Default::default()).unwrap();
     assert_eq!(response(begin(&mut cache, (7, 2), &[])).await, [(named("t"), Ok((1, 1)), None)]);
 }
 
@@ -93,7 +93,7 @@ async fn answers_wait_for_memory_and_a_fetch_that_waits_for_records_holds_none()
     let fetch = |offset, max_wait| {
         let context = once(&[("t", offset)]);
         let manager = manager.clone();
-        async move { manager.fetch_isolated(&context, within(max_wait), ReadUncommitted, None).await }
+        async move { manager.fetch(&context, within(max_wait), ReadUncommitted, None).await }
     };
     let size_of = |answer: &FetchResult| answer.reads[0].result.as_ref().unwrap().read.size;
 
@@ -154,12 +154,11 @@ async fn a_fetch_waits_for_min_bytes_only_at_the_end_of_its_partitions() {
             for (offset, expected_wait) in [(0, Duration::ZERO), (2, Duration::ZERO), (3, max_wait)] {
                 let backlog = ConsumerFetch { max_bytes: partition_max, ..from(offset) };
                 let asked = vec![(named("u"), from(0)), (named("t"), backlog)];
-                let context = sessions()
-                    .begin_as(anonymous_client(), (0, FINAL_EPOCH), asked, &[], Duration::ZERO, || 7)
-                    .unwrap();
+                let context =
+                    sessions().begin(anonymous_client(), (0, FINAL_EPOCH), asked, &[], Duration::ZERO, || 7).unwrap();
                 let began = tokio::time::Instant::now();
                 let bounds = FetchBounds { max_wait, min_bytes, max_bytes: response_max };
-                let answer = manager.fetch_isolated(&context, bounds, ReadUncommitted, None).await;
+                let answer = manager.fetch(&context, bounds, ReadUncommitted, None).await;
                 assert_eq!(answer.reads[1].result.as_ref().unwrap().read.batches.len(), 2);
                 assert_eq!(began.elapsed(), expected_wait, "{bounds:?} from offset {offset}");
             }
@@ -176,14 +175,14 @@ async fn an_idle_session_reads_nothing_until_a_partition_calls() {
     log.tell(&manager, &alone("u", OTHER_TOPIC));
     let mut cache = sessions();
     let first = begin(&mut cache, (0, INITIAL_EPOCH), &[("t", 0), ("u", 0)]);
-    let answer = manager.fetch_isolated(&first, within(Duration::ZERO), ReadUncommitted, None).await;
+    let answer = manager.fetch(&first, within(Duration::ZERO), ReadUncommitted, None).await;
     assert_eq!(heard(&first, &answer).len(), 2);
 
     let idle = begin(&mut cache, (first.session_id, 1), &[]);
     assert!(idle.asked(false).expect("its turn").is_empty());
     let of = manager.clone();
     let waiting = tokio::spawn(async move {
-        let answer = of.fetch_isolated(&idle, within(Duration::from_secs(3600)), ReadUncommitted, None).await;
+        let answer = of.fetch(&idle, within(Duration::from_secs(3600)), ReadUncommitted, None).await;
         heard(&idle, &answer)
     });
     while manager.context.config.fetch_purgatory.waiting() == 0 {
@@ -206,7 +205,7 @@ async fn a_leader_that_nobody_confirms_says_so_of_partitions_without_news() {
     let mut next = async |asked: &[(&str, i64)]| {
         let context = begin(&mut cache, turn, asked);
         turn = (context.session_id, turn.1 + 1);
-        let answer = manager.fetch_isolated(&context, within(Duration::ZERO), ReadUncommitted, None).await;
+        let answer = manager.fetch(&context, within(Duration::ZERO), ReadUncommitted, None).await;
         heard(&context, &answer)
     };
     assert_eq!(next(&[("t", 0)]).await, [(named("t"), Ok((0, 0)), None)]);
@@ -276,7 +275,7 @@ impl World {
             6 => {
                 let partition = self.manager.partition(id).expect("a replica");
                 let start = self.random.random_range(0..=partition.high_watermark());
-                partition.delete_records(start).expect("below the high watermark");
+                partition.delete_records(start, Default::default()).expect("below the high watermark");
             }
             7..=8 => {
                 let epoch = epoch + 1;
@@ -300,7 +299,7 @@ impl World {
         self.turn = (context.session_id, self.turn.1 + 1);
         self.changed.clear();
         let bounds = FetchBounds { max_bytes, ..within(Duration::ZERO) };
-        let answer = self.manager.fetch_isolated(&context, bounds, ReadUncommitted, None).await;
+        let answer = self.manager.fetch(&context, bounds, ReadUncommitted, None).await;
         let mut is_news = false;
         for (name, told, end) in heard(&context, &answer) {
             let name = *TOPICS.iter().find(|topic| named(topic) == name).expect("asked for");
@@ -332,7 +331,7 @@ impl World {
         while self.fetch(200, true).await || self.fetch(200, true).await {}
         let asked: Vec<(&str, i64)> = self.consumer.iter().map(|(name, (offset, _))| (*name, *offset)).collect();
         let all = once(&asked);
-        let answer = self.manager.fetch_isolated(&all, within(Duration::ZERO), ReadUncommitted, None).await;
+        let answer = self.manager.fetch(&all, within(Duration::ZERO), ReadUncommitted, None).await;
         for (name, told, end) in heard(&all, &answer) {
             let (_, last) = self.consumer.iter().find(|(topic, _)| named(topic) == name).expect("asked for").1;
             // A new log start is reported only with the partition's next change.
@@ -366,9 +365,8 @@ async fn a_full_response_reads_no_further_partitions() {
     store.commit();
     for (first, expected) in [("large", [true, false, false]), ("small", [true, false, true])] {
         let bounds = FetchBounds { max_bytes: 10_000, ..within(Duration::ZERO) };
-        let answer = manager
-            .fetch_isolated(&once(&[(first, 0), ("larger", 0), ("last", 0)]), bounds, ReadUncommitted, None)
-            .await;
+        let answer =
+            manager.fetch(&once(&[(first, 0), ("larger", 0), ("last", 0)]), bounds, ReadUncommitted, None).await;
         let have_records: Vec<bool> = answer.reads.iter().map(|of| of.result.as_ref().unwrap().read.size > 0).collect();
         assert_eq!(have_records, expected, "behind a {first} batch");
     }
@@ -384,7 +382,7 @@ async fn a_load_poll_reports_each_produced_and_consumed_byte_once() {
     append(&manager, P, 0).unwrap();
     store.commit();
     for _ in 0..2 {
-        manager.fetch_isolated(&once(&[("t", 0)]), within(Duration::ZERO), ReadUncommitted, None).await;
+        manager.fetch(&once(&[("t", 0)]), within(Duration::ZERO), ReadUncommitted, None).await;
     }
     let size = manager.take_load(false).live_bytes;
     assert!(size > 0);
@@ -406,11 +404,10 @@ async fn only_a_reader_of_a_coordinator_topic_continues_at_the_log_start() {
             append(&manager, P, 0).unwrap();
         }
         store.commit();
-        manager.partition(P).unwrap().delete_records(2).unwrap();
+        manager.partition(P).unwrap().delete_records(2, Default::default()).unwrap();
         store.commit();
         for (offset, expected) in [(1, below_start), (3, Ok(3)), (-1, out_of_range), (5, out_of_range)] {
-            let answer =
-                manager.fetch_isolated(&once(&[(name, offset)]), within(Duration::ZERO), ReadUncommitted, None).await;
+            let answer = manager.fetch(&once(&[(name, offset)]), within(Duration::ZERO), ReadUncommitted, None).await;
             let read = answer.reads[0].result.as_ref().map(|found| &found.read).map_err(|error| error.kafka_code());
             let first = read.map(|read| RecordBatchHeader::parse(&read.batches[0]).unwrap().base_offset);
             assert_eq!(first, expected, "{name} at {offset}");

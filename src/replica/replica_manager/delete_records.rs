@@ -155,7 +155,8 @@ mod tests {
         }
         store.commit();
         let service = manager.service().unwrap();
-        let opened = service.fetch(fetch(SessionTurn::default(), Some(0))).await;
+        let opened =
+            service.fetch(fetch(SessionTurn::default(), Some(0)), Default::default(), Default::default()).await.0;
         let turn = |epoch| SessionTurn { id: opened.session_id, epoch };
         assert_eq!(manager.partition(P).unwrap().high_watermark(), 3);
 
@@ -167,10 +168,10 @@ mod tests {
         });
         let began = Instant::now();
         let follower = async {
-            let told = service.fetch(fetch(turn(1), None)).await;
+            let told = service.fetch(fetch(turn(1), None), Default::default(), Default::default()).await.0;
             assert_eq!(told.partitions.iter().map(|p| p.log_start).collect::<Vec<_>>(), [2]);
             assert!(began.elapsed() < Duration::from_millis(100), "its fetch was parked, and would wait for 500 ms");
-            service.begin(&fetch(turn(2), Some(2))).unwrap();
+            service.begin(&fetch(turn(2), Some(2)), &Default::default()).unwrap();
         };
         let gone = |low_watermark| vec![RecordsDeleted { low_watermark, error: None }];
         let ((), deleted) = tokio::join!(follower, manager.delete_records(vec![(P, 2)], TIMEOUT));

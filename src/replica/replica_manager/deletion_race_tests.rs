@@ -26,7 +26,7 @@ fn overtaken_leader() -> Arc<ReplicaManager> {
     }
     let partition = manager.partition(P).unwrap();
     store.clone().before_next_read(move || {
-        partition.delete_records(5).unwrap();
+        partition.delete_records(5, Default::default()).unwrap();
         store.commit();
     });
     manager
@@ -64,7 +64,7 @@ async fn a_follower_gets_offset_out_of_range_and_the_new_log_start() {
         forgotten: vec![],
     };
     let service = manager.service().unwrap();
-    service.begin(&request).unwrap();
+    service.begin(&request, &Default::default()).unwrap();
     let (response, _) = service.read_copies(&request, &Default::default(), 1 << 20).unwrap();
     let fetched = &response.partitions[0];
     assert_eq!((fetched.error, fetched.log_start, fetched.leader_epoch), (OFFSET_OUT_OF_RANGE, 5, LeaderEpoch(0)));

@@ -274,7 +274,7 @@ async fn a_hold_survives_a_restart_and_the_leaders_retention_and_its_tail_expire
     for (log_start, remaining) in [(4, "ZW"), (5, "W")] {
         let mut pair = Pair::holding().await;
         pair.produce(OTHER, "YZW", 1);
-        pair.partition(OTHER).delete_records(log_start).unwrap();
+        pair.partition(OTHER).delete_records(log_start, Default::default()).unwrap();
         pair.restart(ME);
         pair.assert_keeps_holding("abcd").await;
         pair.elect(OTHER, LeaderRecoveryState::Recovering);

@@ -51,11 +51,7 @@ impl PartitionEvents for EventRouter {
         self.sessions.mark_quiet(id, followers_of(&self.image.load(), id, self.node));
     }
 
-    fn follower_synced(&self, id: TopicIdPartition, leader_epoch: LeaderEpoch, synced: i64) {
-        self.follower_synced_with(id, leader_epoch, &|| Some(synced));
-    }
-
-    fn follower_synced_with(&self, id: TopicIdPartition, leader_epoch: LeaderEpoch, synced: &dyn Fn() -> Option<i64>) {
+    fn follower_synced(&self, id: TopicIdPartition, leader_epoch: LeaderEpoch, synced: &dyn Fn() -> Option<i64>) {
         let leader = self.image.load().partition(id).map_or(NodeId::NONE, |p| p.leader);
         self.fetch_tasks.synced(leader, id, leader_epoch, synced);
     }

@@ -56,7 +56,7 @@ impl Follower {
     ) -> Result<IsolatedRead, ReplicaError> {
         let bounds = FetchBounds { max_wait, min_bytes: 1, max_bytes: 1 << 20 };
         let location = ClientLocation { rack: "a".into(), listener: "PLAINTEXT".into() };
-        self.manager.fetch_isolated(context, bounds, isolation, Some(location)).await.reads.remove(0).result
+        self.manager.fetch(context, bounds, isolation, Some(location)).await.reads.remove(0).result
     }
 
     /// The number of batches, or Kafka's error code.
@@ -73,7 +73,7 @@ fn at(offset: i64) -> ConsumerFetch {
 fn session(fetch: ConsumerFetch) -> (FetchSessionCache, FetchContext) {
     let mut cache = FetchSessionCache::new(1, usize::MAX, Duration::ZERO);
     let first = cache
-        .begin_as(anonymous_client(), (0, INITIAL_EPOCH), vec![(named("t"), fetch)], &[], Duration::ZERO, || 7)
+        .begin(anonymous_client(), (0, INITIAL_EPOCH), vec![(named("t"), fetch)], &[], Duration::ZERO, || 7)
         .unwrap();
     (cache, first)
 }
@@ -93,14 +93,10 @@ async fn an_idle_session_counts_as_a_consumer_and_wakes_with_the_aborted_transac
     assert!(!follower.partition.has_follower_consumers());
     let (mut cache, first) = session(at(1));
     follower.fetch(&first, ReadCommitted, Duration::ZERO).await.unwrap();
-    first.must_mention_isolated(
-        0,
-        FetchNews { high_watermark: 2, log_start: 0, has_records: false, must_say: false },
-        1,
-    );
+    first.must_include(0, FetchNews { high_watermark: 2, log_start: 0, has_records: false, must_say: false }, 1);
     follower.clock.advance(Duration::from_secs(60));
     follower.manager.heartbeat_answered(follower.clock.now());
-    let next = cache.begin_as(anonymous_client(), (7, 1), vec![], &[], Duration::ZERO, || 7).unwrap();
+    let next = cache.begin(anonymous_client(), (7, 1), vec![], &[], Duration::ZERO, || 7).unwrap();
     let mut waiting = Box::pin(follower.fetch(&next, ReadCommitted, Duration::from_hours(1)));
     assert!((&mut waiting).now_or_never().is_none() && follower.partition.has_follower_consumers());
     follower.receive(&[], 3);

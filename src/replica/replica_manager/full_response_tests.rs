@@ -42,7 +42,7 @@ impl Leader {
             changed,
             forgotten: Vec::new(),
         };
-        self.manager.service().unwrap().begin(&request).unwrap()
+        self.manager.service().unwrap().begin(&request, &Default::default()).unwrap()
     }
 
     fn collect(&self, slot: &SessionSlot, max_bytes: usize) -> Vec<FetchedPartition> {

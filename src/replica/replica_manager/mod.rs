@@ -477,7 +477,7 @@ impl ReplicaManager {
 
     /// Serves a fetch, waiting for records within `bounds`. Followers serve only a consumer with a
     /// `location`.
-    pub async fn fetch_isolated(
+    pub async fn fetch(
         &self,
         fetch: &FetchContext,
         bounds: FetchBounds,
@@ -488,13 +488,13 @@ impl ReplicaManager {
     }
 
     /// ListOffsets by time for many partitions, in their order. A partition without a result needs
-    /// [`Self::find_offset_isolated`].
+    /// [`Self::find_offset`].
     pub async fn search_local_logs(&self, searches: &[TimeSearch], isolation: IsolationLevel) -> Vec<LocalResult> {
         self.offsets.search_locally(searches, isolation).await
     }
 
     /// ListOffsets for one partition.
-    pub async fn find_offset_isolated(
+    pub async fn find_offset(
         &self,
         id: TopicIdPartition,
         current_leader_epoch: LeaderEpoch,

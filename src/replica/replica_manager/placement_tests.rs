@@ -157,7 +157,7 @@ async fn run_move(broker: &mut Broker, mut visit: impl FnMut(&mut Broker, usize)
             }
             1 => {
                 if event == 11 {
-                    broker.replica().delete_records(3).unwrap();
+                    broker.replica().delete_records(3, Default::default()).unwrap();
                 }
                 if broker.write(100) {
                     expected = broker.contents();

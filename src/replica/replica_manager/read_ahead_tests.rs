@@ -44,11 +44,11 @@ impl Behind {
         let asked = ConsumerFetch { offset, current_leader_epoch: -1, last_fetched_epoch: -1, max_bytes };
         let asked = vec![(named("t"), asked)];
         let mut sessions = FetchSessionCache::new(1, usize::MAX, Duration::ZERO);
-        let fetch = sessions.begin_as(anonymous_client(), (0, FINAL_EPOCH), asked, &[], Duration::ZERO, || 7).unwrap();
+        let fetch = sessions.begin(anonymous_client(), (0, FINAL_EPOCH), asked, &[], Duration::ZERO, || 7).unwrap();
         let bounds = FetchBounds { max_wait: KEPT / 2, min_bytes, max_bytes: 1 << 20 };
         let read = self
             .manager
-            .fetch_isolated(&fetch, bounds, ReadUncommitted, None)
+            .fetch(&fetch, bounds, ReadUncommitted, None)
             .await
             .reads
             .remove(0)
@@ -108,7 +108,7 @@ async fn a_backlog_is_served_from_the_read_ahead_when_min_bytes_exceeds_the_part
 async fn what_was_deleted_meanwhile_is_not_served() {
     let behind = Behind::read_ahead().await;
     behind.store.set_reads_left(None);
-    behind.manager.partition(P).unwrap().delete_records(3).unwrap();
+    behind.manager.partition(P).unwrap().delete_records(3, Default::default()).unwrap();
     assert!(matches!(behind.fetch(2, 2).await, Err(ReplicaError::OffsetOutOfRange { .. })));
 }
 

@@ -417,7 +417,7 @@ impl Reconciler {
         let state = partition_state(image, id, registration);
         let brokers =
             if state.leader == self.context.node { broker_views(image, registration, &state) } else { BTreeMap::new() };
-        let applied = partition.apply_with_elr(&state, &registration.elr, &brokers);
+        let applied = partition.apply(&state, &registration.elr, &brokers);
         let keeps_role = matches!(applied, Ok(Applied::StillLeader | Applied::Nothing));
         match applied {
             Ok(Applied::BecameLeader) => {

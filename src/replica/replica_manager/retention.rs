@@ -122,7 +122,7 @@ impl Retention {
             |(partition, leader_epoch, start), reads| {
                 let result = match start {
                     Ok(_) if partition.role() != (Role::Leader, leader_epoch) => Ok(()),
-                    Ok(start) => partition.delete_records_with(start, reads),
+                    Ok(start) => partition.delete_records(start, reads),
                     Err(error) => Err(error.into()),
                 };
                 (partition.id(), result)

@@ -17,7 +17,6 @@ use super::uploaded::UnconfirmedUpload;
 use crate::error::{CORRUPT_MESSAGE, OFFSET_OUT_OF_RANGE, ReplicaError};
 use crate::message::DivergingEpoch;
 use crate::partition::Partition;
-use crate::partition::hold::REMOVAL_DEFERRED;
 use rookery_protocol::batch::RecordBatchHeader;
 use rookery_protocol::error::ErrorCode;
 use rookery_raft::ids::{LeaderEpoch, NodeId};
@@ -69,7 +68,7 @@ impl ContentComparison {
             let replica = partition.clone();
             let truncate = move || replica.resolve_divergence(leader_epoch, end, diverging, CompactionState::default());
             match storage::blocking(truncate).await.ok_or(StorageError::Closed)? {
-                Err(error) if error == REMOVAL_DEFERRED && partition.tail_to_save().is_some() => return Ok(false),
+                Err(ReplicaError::RemovalDeferred) if partition.tail_to_save().is_some() => return Ok(false),
                 truncated => truncated?,
             };
         }

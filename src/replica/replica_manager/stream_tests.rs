@@ -191,7 +191,7 @@ async fn a_follower_that_catches_up_does_not_wait_for_its_queued_copy() {
             changed: vec![of_p, of_q],
             forgotten: Vec::new(),
         };
-        let slot = service.begin(&request).unwrap();
+        let slot = service.begin(&request, &Default::default()).unwrap();
         let response = || match service.collect(&slot, 999, true, true) {
             Collected::Answer(all) => {
                 Vec::from_iter(all.iter().filter(|it| it.id == P).map(|it| (it.error, it.batches.len())))
@@ -223,7 +223,7 @@ async fn a_follower_that_catches_up_does_not_wait_for_its_queued_copy() {
 async fn the_fetch_stream_serves_an_urgent_replica_from_the_cache() {
     let pair = Pair::new(alone_of_two("p", TOPIC));
     let log = pair.leader.partition(P).unwrap().log();
-    log.advance_log_start(3).unwrap();
+    log.advance_log_start(3, Default::default()).unwrap();
     append(&pair.leader, P, 0).unwrap();
     pair.until(|| pair.copy().log_end == 4).await;
     assert!(!pair.has_used_copy_stream());
@@ -278,8 +278,8 @@ async fn a_log_start_is_reported_once_it_is_on_disk() {
     pair.until(|| follower.high_watermark() == 3).await;
     let (_, leader_epoch) = follower.role();
     // The writes of an earlier leader's stream, which this stream does not know.
-    follower.follow_log_start_with(leader_epoch, 1, Default::default()).unwrap();
-    follower.follow_log_start_with(leader_epoch, 2, Default::default()).unwrap();
+    follower.follow_log_start(leader_epoch, 1, Default::default()).unwrap();
+    follower.follow_log_start(leader_epoch, 2, Default::default()).unwrap();
     let reported = || follower.follower_position(leader_epoch).unwrap().log_start;
     assert_eq!(reported(), 0);
     let planted = plant(Mistake::ReportUnsyncedLogStart);
@@ -327,12 +327,12 @@ async fn a_slow_fetch_of_a_replaced_session_makes_the_follower_report_its_positi
         forgotten: Vec::new(),
     };
     let id = std::thread::scope(|scope| {
-        scope.spawn(|| service.begin(&fetch(SessionTurn::default(), &[2])).map(drop));
+        scope.spawn(|| service.begin(&fetch(SessionTurn::default(), &[2]), &Default::default()).map(drop));
         waiting.recv().unwrap();
-        let newer = service.begin(&fetch(SessionTurn::default(), &[3])).unwrap();
+        let newer = service.begin(&fetch(SessionTurn::default(), &[3]), &Default::default()).unwrap();
         drop(waiting);
         newer.session_id()
     });
-    let next = service.begin(&fetch(SessionTurn { id, epoch: 1 }, &[]));
+    let next = service.begin(&fetch(SessionTurn { id, epoch: 1 }, &[]), &Default::default());
     assert_eq!(next.err(), Some(ReplicaError::FetchSessionNotFound));
 }

@@ -393,8 +393,7 @@ async fn a_disk_short_of_space_takes_no_records_of_clients_and_everything_else()
         manager.set_disk_space(space);
         let refused = append(&manager, P, 0).unwrap_err();
         assert_eq!((refused.clone(), refused.kafka_code()), (ReplicaError::ShortOfSpace, 56), "clients try again");
-        let read =
-            manager.find_offset_isolated(P, LeaderEpoch::NONE, OffsetSpec::Latest, ReadUncommitted).await.unwrap();
+        let read = manager.find_offset(P, LeaderEpoch::NONE, OffsetSpec::Latest, ReadUncommitted).await.unwrap();
         assert!(read.offset > 0, "it is read");
     }
     let partition = manager.partition(P).unwrap();
@@ -405,7 +404,7 @@ async fn a_disk_short_of_space_takes_no_records_of_clients_and_everything_else()
         "offsets are committed"
     );
     store.commit();
-    assert_eq!(partition.delete_records(2), Ok(()), "space is given back");
+    assert_eq!(partition.delete_records(2, Default::default()), Ok(()), "space is given back");
     manager.set_disk_space(DiskSpace::Ample);
     assert_eq!(append(&manager, P, 0), Ok(2));
 }
@@ -538,7 +537,7 @@ fn first_answers(
         forgotten: vec![],
     };
     let service = manager.service().expect("the cluster is known");
-    let slot = service.begin(&request).expect("a session");
+    let slot = service.begin(&request, &Default::default()).expect("a session");
     let next = || match service.collect(&slot, max_bytes as usize, true, true) {
         Collected::Answer(read) => read.iter().filter(|read| !read.batches.is_empty()).map(|read| read.id).collect(),
         other => panic!("{other:?}"),

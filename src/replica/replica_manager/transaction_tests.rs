@@ -50,11 +50,11 @@ impl Leader {
         max_wait: Duration,
     ) -> Option<IsolatedRead> {
         let bounds = FetchBounds { max_wait, min_bytes: 1, max_bytes: 1 << 20 };
-        self.manager.fetch_isolated(context, bounds, isolation, None).await.reads.pop().map(|read| read.result.unwrap())
+        self.manager.fetch(context, bounds, isolation, None).await.reads.pop().map(|read| read.result.unwrap())
     }
 
     async fn offset(&self, spec: OffsetSpec, isolation: IsolationLevel) -> i64 {
-        self.manager.find_offset_isolated(P, LeaderEpoch::NONE, spec, isolation).await.unwrap().offset
+        self.manager.find_offset(P, LeaderEpoch::NONE, spec, isolation).await.unwrap().offset
     }
 }
 
@@ -64,7 +64,7 @@ fn sessions() -> FetchSessionCache {
 
 fn full_fetch(sessions: &mut FetchSessionCache, epoch: i32, offset: i64, max_bytes: usize) -> FetchContext {
     let fetch = ConsumerFetch { offset, current_leader_epoch: -1, last_fetched_epoch: -1, max_bytes };
-    sessions.begin_as(anonymous_client(), (0, epoch), vec![(named("t"), fetch)], &[], Duration::ZERO, || 7).unwrap()
+    sessions.begin(anonymous_client(), (0, epoch), vec![(named("t"), fetch)], &[], Duration::ZERO, || 7).unwrap()
 }
 
 #[tokio::test]
@@ -88,13 +88,8 @@ async fn a_session_rests_at_the_last_stable_offset_until_its_isolation_level_cha
     let mut sessions = sessions();
     let first = full_fetch(&mut sessions, INITIAL_EPOCH, 0, usize::MAX);
     assert_eq!(leader.fetch(&first, ReadCommitted, Duration::ZERO).await.unwrap().read.size, 0);
-    first.must_mention_isolated(
-        0,
-        FetchNews { high_watermark: 1, log_start: 0, has_records: false, must_say: false },
-        0,
-    );
-    let mut next =
-        |epoch| sessions.begin_as(anonymous_client(), (7, epoch), vec![], &[], Duration::ZERO, || 7).unwrap();
+    first.must_include(0, FetchNews { high_watermark: 1, log_start: 0, has_records: false, must_say: false }, 0);
+    let mut next = |epoch| sessions.begin(anonymous_client(), (7, epoch), vec![], &[], Duration::ZERO, || 7).unwrap();
     assert!(leader.fetch(&next(1), ReadCommitted, Duration::ZERO).await.is_none());
     let result = leader.fetch(&next(2), ReadUncommitted, Duration::ZERO).await.unwrap();
     assert_eq!((result.read.batches.len(), result.last_stable_offset), (1, 0));
@@ -168,7 +163,7 @@ async fn list_offsets_ends_at_the_last_stable_offset() {
         assert_eq!(leader.offset(spec, ReadUncommitted).await, uncommitted, "{spec:?}");
     }
     leader.write(1, 1);
-    leader.partition.delete_records(1).unwrap();
+    leader.partition.delete_records(1, Default::default()).unwrap();
     assert_eq!(leader.offset(OffsetSpec::Latest, ReadCommitted).await, 1, "the log start");
 }
 

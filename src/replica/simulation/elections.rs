@@ -18,7 +18,7 @@ fn an_uncleanly_elected_leader_exposes_only_synced_records() {
     let node = Lone::new(me);
     let entry = Controller::new(&[leader, me]).now().clone();
     let (mut state, brokers) = (entry.state, entry.brokers);
-    node.partition.apply(&state, &brokers).expect("it follows");
+    node.partition.apply(&state, &[], &brokers).expect("it follows");
     let mut record = batch(7, 0, 1).to_vec();
     record[12..16].copy_from_slice(&0_i32.to_be_bytes()); // its leader's epoch
     node.partition
@@ -27,7 +27,7 @@ fn an_uncleanly_elected_leader_exposes_only_synced_records() {
     assert_eq!((node.partition.high_watermark(), node.partition.log().offsets().synced_end), (1, 0));
     (state.leader, state.leader_epoch, state.partition_epoch) = (me, LeaderEpoch(1), PartitionEpoch(1));
     state.isr = [me].into();
-    assert_eq!(node.partition.apply(&state, &brokers), Ok(Applied::BecameLeader));
+    assert_eq!(node.partition.apply(&state, &[], &brokers), Ok(Applied::BecameLeader));
     assert_eq!(node.partition.high_watermark(), 0);
 }
 
@@ -37,7 +37,7 @@ fn a_leader_reports_a_sequence_gap_only_after_a_confirmation() {
     let (me, other) = (NodeId(1), NodeId(2));
     let node = Lone::new(me);
     let entry = Controller::new(&[me, other]).now().clone();
-    node.partition.apply(&entry.state, &entry.brokers).expect("it leads");
+    node.partition.apply(&entry.state, &[], &entry.brokers).expect("it leads");
     node.append(batch(7, 0, 1));
     let came = node.pass(10);
     let third = || node.try_append(batch(7, 2, 3)).map(drop);
@@ -57,7 +57,7 @@ fn a_fetch_that_waited_for_a_paused_leader_does_not_confirm_it() {
     let third = |leader: &Leader| leader.node.try_append(batch(7, 2, 3)).map(drop);
     let fetch = |leader: &mut Leader| {
         let fetch = leader.next_fetch(0, 0);
-        leader.node.service.begin(&fetch).expect("in turn")
+        leader.node.service.begin(&fetch, &Default::default()).expect("in turn")
     };
     let answer = |leader: &Leader, fetch| {
         leader.node.service.collect(fetch, 1000, true, true);

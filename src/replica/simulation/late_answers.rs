@@ -31,10 +31,10 @@ fn a_late_truncation_keeps_what_the_next_stream_has_synced() {
         }
         node.store.commit();
     };
-    node.partition.apply(&state, &entry.brokers).expect("it follows");
+    node.partition.apply(&state, &[], &entry.brokers).expect("it follows");
     follow(0, [0, 1]);
     (state.leader_epoch, state.partition_epoch) = (LeaderEpoch(1), PartitionEpoch(1));
-    node.partition.apply(&state, &entry.brokers).expect("it follows");
+    node.partition.apply(&state, &[], &entry.brokers).expect("it follows");
 
     let (asked, diverging) = (node.partition.log().end(), DivergingEpoch { epoch: LeaderEpoch(0), end_offset: 1 });
     node.partition.truncate(LeaderEpoch(1), asked, diverging).expect("the next stream's");
@@ -46,6 +46,6 @@ fn a_late_truncation_keeps_what_the_next_stream_has_synced() {
     assert_eq!(node.partition.append_as_follower(LeaderEpoch(1), asked, &[], 3), refused, "its high watermark neither");
     assert_eq!((node.partition.log().offsets().synced_end, node.partition.high_watermark()), (3, 1));
     // A late change of the log start is harmless.
-    node.partition.follow_log_start_with(LeaderEpoch(1), 9, Default::default()).expect("up to the high watermark");
+    node.partition.follow_log_start(LeaderEpoch(1), 9, Default::default()).expect("up to the high watermark");
     assert_eq!((node.partition.log().offsets().log_start, node.partition.log().end()), (1, end));
 }

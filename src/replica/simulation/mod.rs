@@ -31,26 +31,22 @@ pub(super) use world::{compacted, rollback};
 
 /// One run; fails with the first violation.
 pub(crate) fn run(seed: u64) -> Result<world::Seen, Violation> {
-    run_with(seed, |_| {})
+    run_in(World::new(seed), |_| {})
 }
 
 /// Like [`run`], but replicas restart while the proposal to add them is in flight (KIP-903).
 pub(crate) fn run_lives(seed: u64) -> Result<(), Violation> {
-    run_with(seed, World::overtake_proposal).map(drop)
+    run_in(World::new(seed), World::overtake_proposal).map(drop)
 }
 
 /// Like [`run`], but disks are marked as slow at random. The last marks stay during the recovery.
 pub(crate) fn run_slow_disks(seed: u64) -> Result<(), Violation> {
-    run_with(seed, World::change_slow_disk).map(drop)
+    run_in(World::new(seed), World::change_slow_disk).map(drop)
 }
 
 /// Like [`run`], but elections compare no logs, as before `metadata.version` 7.
 pub(crate) fn run_uncompared(seed: u64) -> Result<(), Violation> {
     run_in(World::with(seed, controller::Controller::trusting_the_elr), |_| {}).map(drop)
-}
-
-fn run_with(seed: u64, also: fn(&mut World)) -> Result<world::Seen, Violation> {
-    run_in(World::new(seed), also)
 }
 
 fn run_in(mut world: World, also: fn(&mut World)) -> Result<world::Seen, Violation> {

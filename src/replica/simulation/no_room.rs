@@ -7,7 +7,7 @@ use crate::leader::replica_service::Collected;
 fn fetch(leader: &mut Leader, (log_start, end): (i64, i64), max_bytes: u32) -> Vec<(usize, i64)> {
     let mut request = leader.next_fetch(end, end);
     (request.changed[0].log_start, request.changed[0].max_bytes) = (log_start, max_bytes);
-    let slot = leader.node.service.begin(&request).expect("in turn");
+    let slot = leader.node.service.begin(&request, &Default::default()).expect("in turn");
     let Collected::Answer(answers) = leader.node.service.collect(&slot, 1000, true, true) else { panic!("no answer") };
     answers.iter().map(|answer| (answer.batches.len(), answer.log_start)).collect()
 }
@@ -18,7 +18,7 @@ fn a_follower_without_room_hears_of_deletions_and_counts_for_nothing_else() {
     assert_eq!([0, 1, 2, 3].map(|round| leader.append(round)), [1, 2, 3, 4]);
     leader.node.store.commit();
     fetch(&mut leader, (0, 2), 1000);
-    leader.node.partition.delete_records(2).expect("they are committed");
+    leader.node.partition.delete_records(2, Default::default()).expect("they are committed");
 
     assert_eq!(fetch(&mut leader, (0, 3), 0), [(0, 2)]);
     assert_eq!(fetch(&mut leader, (2, 3), 0), []);

@@ -24,10 +24,10 @@ impl Leader {
         let ids = [NodeId(1), NodeId(2)];
         let node = Lone::new(ids[0]);
         let entry = Controller::new(&ids).now().clone();
-        node.partition.apply(&entry.state, &entry.brokers).expect("it leads");
+        node.partition.apply(&entry.state, &[], &entry.brokers).expect("it leads");
         node.partition.update_metadata(&entry.brokers, MIN_INSYNC);
         let mut leader = Self { node, session: SessionTurn::default() };
-        let slot = leader.node.service.begin(&leader.fetch(0, 0)).expect("a session");
+        let slot = leader.node.service.begin(&leader.fetch(0, 0), &Default::default()).expect("a session");
         leader.session = SessionTurn { id: slot.session_id(), epoch: 0 };
         leader
     }
@@ -92,7 +92,7 @@ fn the_leaders_commit_and_a_followers_progress_never_miss_each_other() {
     for round in 0..ROUNDS {
         let end = leader.append(round);
         let fetch = leader.next_fetch(end, end - 1);
-        leader.node.service.begin(&fetch).expect("in turn");
+        leader.node.service.begin(&fetch, &Default::default()).expect("in turn");
         let progress = leader.progress(end);
         let commit = || assert!(leader.node.store.commit() > 0);
         meet(round, commit, || leader.node.service.progress(&progress).expect("its fetch is here"));
@@ -109,7 +109,7 @@ fn a_progress_that_meets_its_fetch_is_counted_or_said_again() {
         let fetch = leader.next_fetch(end, end - 1);
         let progress = leader.progress(end);
         let said = || while leader.node.service.progress(&progress).is_err() {};
-        meet(round, || drop(leader.node.service.begin(&fetch).expect("in turn")), said);
+        meet(round, || drop(leader.node.service.begin(&fetch, &Default::default()).expect("in turn")), said);
         assert_eq!(leader.node.partition.high_watermark(), end, "round {round}");
     }
 }

@@ -17,7 +17,7 @@ fn lead_alone(leader: &Lone, epoch: i32) {
         min_insync_replicas: 1,
         ..entry.state
     };
-    leader.partition.apply(&state, &entry.brokers).expect("it leads");
+    leader.partition.apply(&state, &[], &entry.brokers).expect("it leads");
 }
 
 /// Has confirmed the deletion of the first of its four records.
@@ -64,7 +64,7 @@ fn further_deletions_do_not_keep_a_follower_out() {
     let leader = leader();
     assert!(!joins(&leader, 0));
     let deletion = leader.partition.begin_deletion(2, Default::default()).unwrap();
-    leader.partition.delete_records(3).unwrap();
+    leader.partition.delete_records(3, Default::default()).unwrap();
     assert!(joins(&leader, 1) && deletion.is_awaited());
     assert!(joins(&leader, 2) && !deletion.is_awaited());
 }

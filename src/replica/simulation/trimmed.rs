@@ -65,13 +65,13 @@ impl Metadata {
         self.state.partition_epoch = PartitionEpoch(epoch);
         self.state.isr = [leader].into();
         self.state.min_insync_replicas = 1;
-        assert_eq!(replica.partition.apply(&self.state, &self.brokers), Ok(Applied::BecameLeader));
+        assert_eq!(replica.partition.apply(&self.state, &[], &self.brokers), Ok(Applied::BecameLeader));
     }
 
     fn fetcher(&self, id: NodeId, follower: &Lone) -> Fetcher {
         let partition = &follower.partition;
         let epoch = self.state.leader_epoch;
-        partition.apply(&self.state, &self.brokers).unwrap();
+        partition.apply(&self.state, &[], &self.brokers).unwrap();
         let mut fetcher = Fetcher::new(ClusterId::NONE, id, BrokerEpoch(id.0.into()), FetcherConfig::default());
         fetcher.start(PARTITION, epoch, partition.follower_position(epoch).unwrap());
         fetcher
@@ -83,7 +83,8 @@ impl Metadata {
         let epoch = self.state.leader_epoch;
         let mut fetcher = self.fetcher(id, follower);
         for fetch in 1..=10 {
-            let slot = leader.service.begin(&fetcher.next_request(Duration::ZERO).unwrap()).unwrap();
+            let slot =
+                leader.service.begin(&fetcher.next_request(Duration::ZERO).unwrap(), &Default::default()).unwrap();
             // Once proposed, it can join the ISR and be elected without handling any response.
             if leader.partition.pending_proposal().is_some() && has_transaction(follower) && !has_transaction(leader) {
                 return Err(format!("fetch {fetch} counts with a transaction that the leader does not have"));
@@ -100,7 +101,7 @@ impl Metadata {
             match event {
                 FetchEvent::Records { asked, batches, high_watermark, log_start, .. } => partition
                     .append_fetched(epoch, asked, &batches, high_watermark, Default::default())
-                    .and_then(|_| partition.follow_log_start_with(epoch, log_start, Default::default()).map(drop)),
+                    .and_then(|_| partition.follow_log_start(epoch, log_start, Default::default()).map(drop)),
                 FetchEvent::Diverged { asked, diverging, .. } => {
                     partition.resolve_divergence(epoch, asked, diverging, Default::default()).map(drop)
                 }
@@ -133,7 +134,7 @@ fn write(leader: &Lone, batches: i64, is_transactional: bool) {
 }
 
 fn trim(leader: &Lone, log_start: i64) {
-    leader.partition.delete_records(log_start).unwrap();
+    leader.partition.delete_records(log_start, Default::default()).unwrap();
     leader.store.commit();
 }
 
@@ -227,7 +228,7 @@ fn a_follower_that_could_be_elected_keeps_an_empty_log_that_starts_above_the_lea
         for (isr, elr) in steps {
             metadata.state.isr = isr.iter().copied().collect();
             metadata.state.partition_epoch.0 += 1;
-            leader.partition.apply_with_elr(&metadata.state, elr, &metadata.brokers).unwrap();
+            leader.partition.apply(&metadata.state, elr, &metadata.brokers).unwrap();
             metadata.replicate(&leader, NEW, &follower).unwrap();
         }
         follower.partition.log().offsets().log_start
@@ -239,12 +240,12 @@ fn a_follower_that_could_be_elected_keeps_an_empty_log_that_starts_above_the_lea
 fn a_position_that_becomes_valid_during_its_fetch_must_be_sent_again() {
     let (metadata, leader, follower) = follower_above_the_leaders_start();
     let mut fetcher = metadata.fetcher(NEW, &follower);
-    let slot = leader.service.begin(&fetcher.next_request(Duration::ZERO).unwrap()).unwrap();
+    let slot = leader.service.begin(&fetcher.next_request(Duration::ZERO).unwrap(), &Default::default()).unwrap();
     trim(&leader, 4);
     let Collected::Answer(partitions) = leader.service.collect(&slot, usize::MAX, true, true) else {
         unreachable!("a forced response");
     };
     assert!(fetcher.on_response(slot.response(partitions).0, Duration::ZERO).is_empty());
-    leader.service.begin(&fetcher.next_request(Duration::from_secs(60)).unwrap()).unwrap();
+    leader.service.begin(&fetcher.next_request(Duration::from_secs(60)).unwrap(), &Default::default()).unwrap();
     assert!(leader.partition.pending_proposal().is_some());
 }

@@ -11,7 +11,6 @@ use crate::follower::fetcher::{FetchEvent, Fetcher, FetcherConfig};
 use crate::leader::replica_service::{Collected, ReplicaService, Replicas, SessionSlot};
 use crate::leader::state::IsrProposal;
 use crate::message::{CompactionStates, ReplicaFetchRequest, ReplicaFetchResponse, ReplicaProgress};
-use crate::partition::hold::REMOVAL_DEFERRED;
 use crate::partition::leader_ops::{AckWait, AppendRequest, RequiredAcks};
 use crate::partition::purgatory::DelayedProduce;
 use crate::partition::{Applied, Clock, Partition, PartitionEvents, ReplicaConfig, ReplicaContext, Role};
@@ -73,8 +72,10 @@ impl PartitionEvents for Events {
     fn high_watermark_moved(&self, _: TopicIdPartition) {
         self.0.lock().push(Event::HighWatermark);
     }
-    fn follower_synced(&self, _: TopicIdPartition, epoch: LeaderEpoch, synced: i64) {
-        self.0.lock().push(Event::Synced(epoch, synced));
+    fn follower_synced(&self, _: TopicIdPartition, epoch: LeaderEpoch, synced: &dyn Fn() -> Option<i64>) {
+        if let Some(synced) = synced() {
+            self.0.lock().push(Event::Synced(epoch, synced));
+        }
     }
     fn isr_proposed(&self, _: TopicIdPartition, proposal: IsrProposal) {
         self.0.lock().push(Event::Proposal(proposal));
@@ -784,7 +785,7 @@ impl World {
         if !node.up {
             return self.fetch_failed(from, to, request);
         }
-        match node.service.begin_with(&asked, &states) {
+        match node.service.begin(&asked, &states) {
             Err(error) => self.send_answer(to, from, request, &ReplicaFetchResponse::refused(&error).encode()),
             Ok(slot) => {
                 if self.aside.random_range(0..100) < self.evictions {
@@ -866,7 +867,7 @@ impl World {
                     node.store.set_reads_left(reads);
                     let mut first = node.partition.resolve_divergence(leader_epoch, asked, diverging, state);
                     // After a rollback, other events come before and after the copy.
-                    if first == Err(REMOVAL_DEFERRED) && !self.has_rolled_back {
+                    if first == Err(ReplicaError::RemovalDeferred) && !self.has_rolled_back {
                         node.store.set_reads_left(None);
                         save_tail(&node.partition);
                         node.store.set_reads_left(reads);
@@ -940,8 +941,7 @@ impl World {
             return;
         }
         node.context.image.store(self.controller.images[to - 1].clone());
-        let applied =
-            node.partition.apply_with_elr(&entry.state, &Vec::from_iter(entry.elr.iter().copied()), &entry.brokers);
+        let applied = node.partition.apply(&entry.state, &Vec::from_iter(entry.elr.iter().copied()), &entry.brokers);
         node.partition.update_metadata(&entry.brokers, MIN_INSYNC);
         match applied {
             Ok(Applied::BecameLeader) => {

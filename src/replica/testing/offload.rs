@@ -31,6 +31,6 @@ pub async fn offload(manager: &ReplicaManager, metadata: &mut Log, local_start: 
     delta.replay_tiering(MetadataOffset(metadata.0.offset.0 + 1), &TieringRecord::Pointer { id: P, pointer }).unwrap();
     metadata.0 = Arc::new(delta.apply());
     manager.on_metadata_update(&delta, &metadata.0);
-    log.advance_local_start(local_start).unwrap();
+    log.advance_local_start(local_start, Default::default()).unwrap();
     faults
 }

@@ -300,7 +300,7 @@ impl Run<'_> {
         }
         let by_request = (log_start + self.random.random_range(0..12)).min(self.high_watermark);
         self.history.log_start = by_size.unwrap_or(by_request);
-        self.log.advance_log_start(self.history.log_start).unwrap();
+        self.log.advance_log_start(self.history.log_start, Default::default()).unwrap();
         Ok(())
     }
 

@@ -47,7 +47,7 @@ impl Run<'_> {
                 let start = self.model.offset_at(part);
                 if start > local_start {
                     self.model.local_start = start;
-                    self.wrote(|log| _ = log.advance_local_start(start).unwrap());
+                    self.wrote(|log| _ = log.advance_local_start(start, Default::default()).unwrap());
                 }
             }
             TieringOp::DeleteRemote(part) => {

@@ -3,7 +3,7 @@
 use super::super::batch_header::{OwnedBatch, checked};
 use super::super::error::{AppendError, StorageError};
 use super::super::leader_epoch_cache::OffsetAndEpoch;
-use super::super::log_store::{Durability, ExtendedOp, ExtendedWrite, StoreOp, StoreWrite};
+use super::super::log_store::{Durability, StoreOp, StoreWrite};
 use super::super::producer_state::{AppendOrigin, ChangedProducers};
 use super::super::tail_cache::{EvictTail, TailBatch};
 use super::super::verification::{CheckedAppendError, TransactionCheck, check_marker};
@@ -268,15 +268,11 @@ impl PartitionLog {
         let due = (has_grown && state.has_outgrown_snapshot(0)) || (is_transactional && state.snapshots.is_empty());
         let snapshot = due.then(|| state.producer_snapshot());
         ops.extend(snapshot.iter().flat_map(|s| s.ops.iter().cloned()));
-        let mut extended = Vec::from_iter(is_transactional.then_some(ExtendedOp::RaiseFormat));
-        extended.extend(changed.aborted.iter().copied().map(ExtendedOp::PutAborted));
+        ops.extend(is_transactional.then_some(StoreOp::RaiseFormat));
+        ops.extend(changed.aborted.iter().copied().map(StoreOp::PutAborted));
         let has_marker = batches.iter().any(|(header, _)| header.is_control()) && !planted!(MarkerWithoutFsync);
         let durability = if has_marker { Durability::Fsync } else { state.counts_from };
-        let write = ExtendedWrite {
-            write: StoreWrite { partition: self.id, durability, ops },
-            ops: extended,
-            has_checked_batches: true,
-        };
+        let write = StoreWrite { partition: self.id, durability, ops, has_checked_batches: true };
         self.submit_write(state, write, Some(log_end), None)?;
 
         if let Some(snapshot) = snapshot {

@@ -19,7 +19,7 @@ use super::time_lookup::end_of_entries_below;
 use super::version::LogVersion;
 use super::{LogState, PartitionLog};
 use crate::batch_header::checked;
-use crate::log_store::{ExtendedOp, StoreOp};
+use crate::log_store::StoreOp;
 use crate::partition_meta::{ClassRange, PartitionMeta};
 use crate::producer_state::ProducerState;
 use crate::time_index::{OpenChunk, TimeIndexEntry};
@@ -111,8 +111,8 @@ impl PartitionLog {
         let meta = PartitionMeta { local_start: offsets.end, start_position: state.start_position, ..self.meta(state) };
         let mut ops = state.delete_batches(offsets.clone());
         ops.extend([StoreOp::DeleteTimeEntries(offsets.clone()), StoreOp::PutMeta(meta.encode())]);
-        let aborted = state.delete_aborted(offsets);
-        self.submit_extended(state, ops, aborted, None, None)?;
+        ops.extend(state.delete_aborted(offsets));
+        self.submit(state, ops, None, None)?;
         state.queued_piece = None;
         Ok(())
     }
@@ -248,11 +248,11 @@ impl LogBackfill {
         ops.extend(snapshot.clone().map(|snapshot| StoreOp::PutProducerSnapshot { offset: end, snapshot }));
         ops.push(StoreOp::PutMeta(meta.encode()));
         let aborted = self.aborted.iter().filter(|entry| has_marker(piece, entry));
-        let mut extended: Vec<_> = aborted.copied().map(ExtendedOp::PutAborted).collect();
-        let has_aborted = !extended.is_empty();
-        extended.push(ExtendedOp::RaiseFormat);
+        let has_aborted = aborted.clone().next().is_some();
+        ops.extend(aborted.copied().map(StoreOp::PutAborted));
+        ops.push(StoreOp::RaiseFormat);
         let ticket = state.next_ticket;
-        log.io_budget().write(IoClass::Copy, bytes, || log.submit_extended(state, ops, extended, None, None))?;
+        log.io_budget().write(IoClass::Copy, bytes, || log.submit(state, ops, None, None))?;
 
         state.queued_piece = Some(QueuedPiece { ticket, start, position: meta.start_position });
         state.start_position = meta.start_position + bytes;

@@ -40,7 +40,7 @@ fn replica(source: &Rig, start: i64, is_new: bool) -> Rig {
         rig.log.append_as_follower(batch, rig.log.end(), 0).unwrap();
     }
     rig.store.commit();
-    rig.log.advance_local_start(start).unwrap();
+    rig.log.advance_local_start(start, Default::default()).unwrap();
     rig.store.commit();
     rig
 }
@@ -94,8 +94,8 @@ proptest! {
             assert_equal_from_local_start(&source, &rig);
             match event {
                 0 => rig = rig.restarted(0),
-                1 => _ = rig.log.advance_local_start(offset).unwrap(),
-                2 => _ = rig.log.advance_log_start(offset / 3).unwrap(),
+                1 => _ = rig.log.advance_local_start(offset, Default::default()).unwrap(),
+                2 => _ = rig.log.advance_log_start(offset / 3, Default::default()).unwrap(),
                 3 => rig.log.set_class(LogClass::ALL[max_bytes % 3]).unwrap(),
                 _ => rig.log.checkpoint(16).unwrap(),
             }

@@ -239,7 +239,7 @@ mod tests {
         let next_offset =
             |from, bound| rig.log.try_read_again(from, bound, FETCH).map(|read| read.unwrap().next_offset);
         assert_eq!([next_offset(1, 3), next_offset(3, 3), next_offset(14, 99)], [Ok(3), Ok(3), Ok(16)]);
-        rig.log.advance_log_start(2).unwrap();
+        rig.log.advance_log_start(2, Default::default()).unwrap();
         assert!(matches!(next_offset(1, 99), Err(StorageError::OffsetOutOfRange { .. })));
     }
 

@@ -18,8 +18,7 @@ use crate::batch_header::header_of;
 use crate::error::StorageError;
 use crate::log_class::LogClass;
 use crate::log_store::{
-    Durability, ExtendedOp, ExtendedWrite, LocalPartitionId, LogStore, StoreGeneration, StoreOp, StoreWrite,
-    StoredPartition, WriteCompletion,
+    Durability, LocalPartitionId, LogStore, StoreGeneration, StoreOp, StoreWrite, StoredPartition, WriteCompletion,
 };
 use crate::partition_meta::UNFINISHED_COPY;
 use crate::producer_state::ProducerState;
@@ -144,10 +143,10 @@ impl LogCopy {
             ops.push(StoreOp::PutBatch { class, last_offset, batch });
         }
         ops.extend(entries.iter().copied().map(StoreOp::PutTimeEntry));
+        ops.extend(aborted.iter().copied().map(StoreOp::PutAborted));
         let budget = self.target.io_budget();
         budget.expect_copy(read.size);
-        let extended = aborted.iter().copied().map(ExtendedOp::PutAborted).collect();
-        let submitted = budget.write(crate::IoClass::Copy, read.size as u64, || self.submit(ops, extended));
+        let submitted = budget.write(crate::IoClass::Copy, read.size as u64, || self.submit(ops));
         submitted.inspect_err(|_| budget.withdraw_copy(read.size))?;
         self.bytes += read.size as u64;
         self.next_offset = end;
@@ -210,18 +209,17 @@ impl LogCopy {
             });
         }
         let mut ops: SmallVec<StoreOp, 4> = SmallVec::from([StoreOp::PutMeta(meta.encode())]);
-        let mut extended = Vec::new();
         let deleted = self.first_offset..meta.local_start;
         if !deleted.is_empty() {
             ops.extend(
                 self.classes.iter().map(|&class| StoreOp::DeleteBatches { class, last_offsets: deleted.clone() }),
             );
             ops.push(StoreOp::DeleteTimeEntries(deleted.clone()));
-            extended.push(ExtendedOp::DeleteAborted(deleted));
         }
         let snapshots = producer_snapshots.iter().cloned();
         ops.extend(snapshots.map(|(offset, snapshot)| StoreOp::PutProducerSnapshot { offset, snapshot }));
-        self.submit(ops, extended)?;
+        ops.extend((!deleted.is_empty()).then_some(StoreOp::DeleteAborted(deleted)));
+        self.submit(ops)?;
         self.target.store.note_deleted(self.bytes.saturating_sub(self.source.size_bytes()));
         self.sealed = Some(StoredPartition { id: self.target.id, meta: meta.encode(), producer_snapshots });
         Ok(())
@@ -248,11 +246,11 @@ impl LogCopy {
         Err(StorageError::Truncated { new_end: self.source.offsets().log_end })
     }
 
-    fn submit(&self, ops: SmallVec<StoreOp, 4>, extended: Vec<ExtendedOp>) -> Result<(), StorageError> {
-        if ops.is_empty() && extended.is_empty() {
+    fn submit(&self, ops: SmallVec<StoreOp, 4>) -> Result<(), StorageError> {
+        if ops.is_empty() {
             return Ok(());
         }
-        self.target.submit_extended(&mut self.target.state.lock(), ops, extended, None, None)
+        self.target.submit(&mut self.target.state.lock(), ops, None, None)
     }
 }
 
@@ -276,8 +274,7 @@ pub(crate) fn discard_copy(
     impl WriteCompletion for Unobserved {
         fn complete(&self, _: u64, _: &Result<(), StorageError>) {}
     }
-    let ops = SmallVec::from([StoreOp::DeletePartition { classes: LogClass::ALL.to_vec() }]);
-    let write = StoreWrite { partition, durability: Durability::Fsync, ops };
-    let write = ExtendedWrite::new(write, vec![ExtendedOp::IgnoreQueueLimit]);
-    store.submit_extended(generation, write, Arc::new(Unobserved), 0)
+    let ops = SmallVec::from([StoreOp::DeletePartition { classes: LogClass::ALL.to_vec() }, StoreOp::IgnoreQueueLimit]);
+    let write = StoreWrite::new(partition, Durability::Fsync, ops);
+    store.submit(generation, write, Arc::new(Unobserved), 0)
 }

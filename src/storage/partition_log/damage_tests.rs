@@ -173,7 +173,7 @@ fn truncation_and_a_new_log_start_leave_nothing_to_mend() {
     // Without its offset delta, the log cannot tell where the damaged batch begins.
     [25, 26].into_iter().for_each(|at| rig.corrupt(1, at));
     rig.log.truncate_to(1, rig.log.end(), 0).unwrap_err();
-    rig.log.advance_log_start(2).unwrap();
+    rig.log.advance_log_start(2, Default::default()).unwrap();
     assert_eq!(rig.noted(), [0; 0]);
     assert_eq!(rig.log.repair(1, 4, &rig.batches[1]), Err(RepairError::NotDamaged));
     rig.store.commit();

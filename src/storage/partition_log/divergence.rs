@@ -3,7 +3,7 @@
 
 use super::super::error::StorageError;
 use super::super::leader_epoch_cache::{EpochEntry, OffsetAndEpoch};
-use super::super::log_store::{Durability, ExtendedOp, ExtendedWrite, StoreOp, StoreWrite};
+use super::super::log_store::{Durability, StoreOp, StoreWrite};
 use super::super::partition_meta::PartitionMeta;
 use super::super::saved_tails::SavedTails;
 use super::super::saved_tails::format::{END, TailHeader, UNREADABLE, put_frame};
@@ -53,7 +53,7 @@ impl PartitionLog {
         let mut state = self.state.lock();
         let meta = PartitionMeta { held_from: Some(from), high_watermark, ..self.meta(&state) };
         if !state.has_failed_by_damage() {
-            self.sync_meta(&mut state, &meta, Vec::new())?;
+            self.sync_meta(&mut state, &meta, None)?;
         }
         state.held_from = meta.held_from;
         state.high_watermark = high_watermark;
@@ -66,7 +66,7 @@ impl PartitionLog {
         if state.held_from.take().is_some() {
             let meta = self.meta(&state);
             // An idle log would never repeat the write. Only an offline log or store refuses it.
-            let _offline = self.sync_meta(&mut state, &meta, vec![ExtendedOp::IgnoreQueueLimit]);
+            let _offline = self.sync_meta(&mut state, &meta, Some(StoreOp::IgnoreQueueLimit));
         }
     }
 
@@ -74,12 +74,13 @@ impl PartitionLog {
         self: &Arc<Self>,
         state: &mut LogState,
         meta: &PartitionMeta,
-        extended: Vec<ExtendedOp>,
+        extra_op: Option<StoreOp>,
     ) -> Result<(), StorageError> {
         state.check_online()?;
-        let ops = SmallVec::from([StoreOp::PutMeta(meta.encode())]);
-        let write = StoreWrite { partition: self.id, durability: Durability::Fsync, ops };
-        self.submit_write(state, ExtendedWrite::new(write, extended), None, None)
+        let mut ops: SmallVec<StoreOp, 4> = SmallVec::from([StoreOp::PutMeta(meta.encode())]);
+        ops.extend(extra_op);
+        let write = StoreWrite::new(self.id, Durability::Fsync, ops);
+        self.submit_write(state, write, None, None)
     }
 }
 

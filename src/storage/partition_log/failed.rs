@@ -2,7 +2,7 @@
 //! can still be saved. One that was loaded completely can also return to service.
 
 use super::super::error::StorageError;
-use super::super::log_store::ExtendedOp;
+use super::super::log_store::StoreOp;
 use super::{LogState, PartitionLog, notify};
 use std::sync::Arc;
 
@@ -34,7 +34,7 @@ impl PartitionLog {
         if state.held_from.is_some() {
             let meta = self.meta(&state);
             // Only an offline store refuses it, and the reopened log is compared again.
-            let _offline = self.sync_meta(&mut state, &meta, vec![ExtendedOp::IgnoreQueueLimit]);
+            let _offline = self.sync_meta(&mut state, &meta, Some(StoreOp::IgnoreQueueLimit));
         }
         true
     }

@@ -81,12 +81,6 @@ impl PartitionLog {
         unwritten.map_or(state.log_start, |start| start.previous)
     }
 
-    /// Advances the log start offset, and deletes the batches that end below it. Returns the
-    /// decrease in [`size_bytes`](Self::size_bytes). Never lowers the start. **Blocks** (reads).
-    pub fn advance_log_start(self: &Arc<Self>, offset: i64) -> Result<u64, StorageError> {
-        self.advance_log_start_with(offset, LogStartReads::default())
-    }
-
     /// Makes the reads for a log start or local start at `offset`, and changes nothing. **Blocks.**
     pub fn read_for_log_start(&self, offset: i64) -> LogStartReads {
         let _removal = self.removal.lock();
@@ -96,8 +90,10 @@ impl PartitionLog {
         reads
     }
 
-    /// [`advance_log_start`](Self::advance_log_start), which reads only what `reads` lacks.
-    pub fn advance_log_start_with(self: &Arc<Self>, offset: i64, reads: LogStartReads) -> Result<u64, StorageError> {
+    /// Advances the log start offset, and deletes the batches that end below it. Returns the
+    /// decrease in [`size_bytes`](Self::size_bytes). Never lowers the start. **Blocks** to read
+    /// what `reads` lacks.
+    pub fn advance_log_start(self: &Arc<Self>, offset: i64, reads: LogStartReads) -> Result<u64, StorageError> {
         let _removal = self.removal.lock();
         let mut state = self.state.lock();
         state.check_online()?;
@@ -117,12 +113,7 @@ impl PartitionLog {
 
     /// Like [`advance_log_start`](Self::advance_log_start), but the log start and the leader epochs
     /// stay. Remote storage must have the records. Needs `metadata.version` 7. **Blocks** (reads).
-    pub fn advance_local_start(self: &Arc<Self>, offset: i64) -> Result<u64, StorageError> {
-        self.advance_local_start_with(offset, LogStartReads::default())
-    }
-
-    /// [`advance_local_start`](Self::advance_local_start), which reads only what `reads` lacks.
-    pub fn advance_local_start_with(self: &Arc<Self>, offset: i64, reads: LogStartReads) -> Result<u64, StorageError> {
+    pub fn advance_local_start(self: &Arc<Self>, offset: i64, reads: LogStartReads) -> Result<u64, StorageError> {
         let _removal = self.removal.lock();
         self.cancel_piece_below(&mut self.state.lock(), offset)?;
         let log_start = self.offsets().log_start;
@@ -159,9 +150,9 @@ impl PartitionLog {
         let spent = meta.class_ranges.partition_point(|e| e.from_offset <= offset).saturating_sub(1);
         meta.class_ranges.drain(..spent);
         ops.push(StoreOp::PutMeta(meta.encode()));
-        let mut extended = state.delete_aborted(state.local_start..offset);
-        extended.extend(state.delete_unknown_snapshots(0..offset));
-        self.submit_extended(&mut state, ops, extended, None, None)?;
+        ops.extend(state.delete_aborted(state.local_start..offset));
+        ops.extend(state.delete_unknown_snapshots(0..offset));
+        self.submit(&mut state, ops, None, None)?;
 
         state.raise_log_start(log_start);
         let size_before = state.size_bytes();

@@ -20,7 +20,7 @@ use super::append::{LogBatches, corrupt};
 use super::{LogState, PartitionLog, StorageError};
 use crate::error::AppendError;
 use crate::leader_epoch_cache::OffsetAndEpoch;
-use crate::log_store::ExtendedOp;
+use crate::log_store::StoreOp;
 use crate::mirror_meta::MirrorMeta;
 use crate::tail_cache::EvictTail;
 use bytes::Bytes;
@@ -177,7 +177,7 @@ impl PartitionLog {
             state.mirror = mirror;
             let meta = self.meta(state);
             // Only an offline log or store refuses this, and it refuses all later batches too.
-            let _offline = self.sync_meta(state, &meta, vec![ExtendedOp::IgnoreQueueLimit]);
+            let _offline = self.sync_meta(state, &meta, Some(StoreOp::IgnoreQueueLimit));
         }
     }
 

@@ -126,8 +126,7 @@ use super::leader_epoch_cache::{EpochEndOffset, EpochEntry, LeaderEpochCache, Of
 use super::log_class::LogClass;
 use super::log_config::LogConfig;
 use super::log_store::{
-    Durability, ExtendedOp, ExtendedWrite, LocalPartitionId, LogStore, StoreGeneration, StoreHealth, StoreOp,
-    StoreWrite, WriteCompletion,
+    Durability, LocalPartitionId, LogStore, StoreGeneration, StoreHealth, StoreOp, StoreWrite, WriteCompletion,
 };
 use super::mirror_meta::MirrorMeta;
 use super::partition_meta::{ClassRange, PartitionMeta};
@@ -607,32 +606,20 @@ impl PartitionLog {
         synced_end: Option<i64>,
         truncates_to: Option<i64>,
     ) -> Result<(), StorageError> {
-        self.submit_extended(state, ops, Vec::new(), synced_end, truncates_to)
-    }
-
-    /// The same with `extended` operations in the same write.
-    fn submit_extended(
-        self: &Arc<Self>,
-        state: &mut LogState,
-        ops: SmallVec<StoreOp, 4>,
-        extended: Vec<ExtendedOp>,
-        synced_end: Option<i64>,
-        truncates_to: Option<i64>,
-    ) -> Result<(), StorageError> {
-        let write = StoreWrite { partition: self.id, durability: state.counts_from, ops };
-        self.submit_write(state, ExtendedWrite::new(write, extended), synced_end, truncates_to)
+        let write = StoreWrite::new(self.id, state.counts_from, ops);
+        self.submit_write(state, write, synced_end, truncates_to)
     }
 
     /// The same for a write that has its own durability.
     fn submit_write(
         self: &Arc<Self>,
         state: &mut LogState,
-        write: ExtendedWrite,
+        write: StoreWrite,
         synced_end: Option<i64>,
         truncates_to: Option<i64>,
     ) -> Result<(), StorageError> {
         let ticket = state.next_ticket;
-        self.store.submit_extended(self.generation, write, self.clone(), ticket)?;
+        self.store.submit(self.generation, write, self.clone(), ticket)?;
         state.next_ticket += 1;
         state.in_flight.push_back(InFlight {
             ticket,

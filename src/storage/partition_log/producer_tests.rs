@@ -76,7 +76,7 @@ fn retention_and_expiry_in_small_steps_do_not_write_a_snapshot_each() {
     checkpoint(&rig);
     let size = rig.log.producers().snapshot_bytes();
     let written = snapshot_bytes_of(&rig, 15, |step| {
-        rig.log.advance_log_start(1001 + step).unwrap();
+        rig.log.advance_log_start(1001 + step, Default::default()).unwrap();
         assert_eq!(rig.log.expire_producers(DAY_MS + step, DAY_MS), 10);
         rig.log.checkpoint_producers().unwrap();
     });

@@ -50,7 +50,7 @@ fn count_unlocked_reads(rig: &Rig) -> Arc<AtomicUsize> {
 fn delete_before_next_read(rig: &Rig, offset: i64) {
     let (log, store) = (rig.log.clone(), rig.store.clone());
     rig.store.before_next_read(move || {
-        log.advance_log_start(offset).unwrap();
+        log.advance_log_start(offset, Default::default()).unwrap();
         store.commit();
     });
 }
@@ -63,7 +63,7 @@ fn last_sequence(log: &PartitionLog) -> Option<i32> {
 fn a_new_log_start_takes_a_few_reads_and_none_under_the_lock() {
     let rig = follower(3000);
     let reads = count_unlocked_reads(&rig);
-    rig.log.advance_log_start(2990).unwrap();
+    rig.log.advance_log_start(2990, Default::default()).unwrap();
     assert_eq!(reads.load(Ordering::Relaxed), 4, "one index entry, and 3 MB in three reads");
     rig.log.truncate_to(2990, rig.log.end(), 0).unwrap();
     assert_eq!(last_sequence(&rig.log), Some(2989), "the snapshot holds the deleted batches");
@@ -75,7 +75,7 @@ fn a_log_start_that_was_read_ahead_needs_no_read_although_the_log_has_grown() {
     let ahead = rig.log.read_for_log_start(190);
     follow(&rig.log);
     let reads = count_unlocked_reads(&rig);
-    assert_eq!(rig.log.advance_log_start_with(190, ahead), control.log.advance_log_start(190));
+    assert_eq!(rig.log.advance_log_start(190, ahead), control.log.advance_log_start(190, Default::default()));
     assert_eq!(reads.load(Ordering::Relaxed), 0);
     rig.log.truncate_to(190, rig.log.end(), 0).unwrap();
     assert_eq!(last_sequence(&rig.log), Some(189));
@@ -88,7 +88,7 @@ fn reads_for_a_log_start_are_repeated_after_a_truncation() {
         let ahead = rig.log.read_for_log_start(190);
         rig.log.truncate_fully_and_start_at(189, rig.log.end()).unwrap();
         (0..2).for_each(|_| follow(&rig.log));
-        rig.log.advance_log_start_with(190, ahead).unwrap();
+        rig.log.advance_log_start(190, ahead).unwrap();
         rig.log.size_bytes() <= 2000
     };
     assert!(is_size_kept());
@@ -104,7 +104,7 @@ fn a_new_log_start_reads_no_batch_of_a_log_without_producers() {
         rig.store.commit();
     }
     rig.store.set_reads_left(Some(0));
-    rig.log.advance_log_start(90).unwrap();
+    rig.log.advance_log_start(90, Default::default()).unwrap();
     assert_eq!(rig.log.offsets().log_start, 90);
 }
 
@@ -128,7 +128,7 @@ fn appends_checkpoints_and_commits_go_on_while_a_new_log_start_reads() {
         log.checkpoint(1000).unwrap();
         store.upgrade().unwrap().commit();
     });
-    rig.log.advance_log_start(1990).unwrap();
+    rig.log.advance_log_start(1990, Default::default()).unwrap();
     rig.store.before_each_read(|| ());
     assert_eq!(rig.log.offsets(), LogOffsets { log_start: 1990, log_end: 2003, synced_end: 2003 });
     rig.store.commit();
@@ -151,7 +151,8 @@ fn a_truncation_is_refused_if_the_log_grows_while_it_reads() {
 #[test]
 fn a_removal_writes_nothing_to_a_log_that_is_deleted_while_it_reads() {
     type Removal = fn(&Arc<PartitionLog>) -> Option<StorageError>;
-    let removals: [Removal; 2] = [|log| log.advance_log_start(5).err(), |log| log.truncate_to(5, log.end(), 0).err()];
+    let removals: [Removal; 2] =
+        [|log| log.advance_log_start(5, Default::default()).err(), |log| log.truncate_to(5, log.end(), 0).err()];
     for remove in removals {
         // Without producers or closed chunks, the deletion meets the last read of a new log start.
         let rig = rig_with(1 << 20);
@@ -172,7 +173,7 @@ fn removals_and_retention_exclude_each_other_while_they_read() {
     let log = Arc::downgrade(&rig.log);
     rig.store.before_each_read(move || assert!(log.upgrade().unwrap().removal.is_locked()));
     assert_eq!(rig.log.retention_candidate(102, 100, -1, 10), Ok(Some(2)));
-    rig.log.advance_log_start(2).unwrap();
+    rig.log.advance_log_start(2, Default::default()).unwrap();
     assert_eq!(rig.log.truncate_to(5, rig.log.end(), 0), Ok(5));
 }
 
@@ -200,7 +201,7 @@ fn a_read_that_is_overtaken_between_two_classes_ends_before_the_hole() {
     let (log, store) = (rig.log.clone(), rig.store.clone());
     rig.store.before_next_read(move || {
         store.clone().before_next_read(move || {
-            log.advance_log_start(4).unwrap();
+            log.advance_log_start(4, Default::default()).unwrap();
             store.commit();
         });
     });

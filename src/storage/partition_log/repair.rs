@@ -21,7 +21,7 @@ use super::damage::RepairError;
 use super::{LogState, PartitionLog};
 use crate::batch_header::checked;
 use crate::error::StorageError;
-use crate::log_store::{ExtendedOp, StoreOp};
+use crate::log_store::StoreOp;
 use crate::partition_meta::ClassRange;
 use bytes::Bytes;
 use rookery_base::planted::planted;
@@ -113,12 +113,12 @@ impl PartitionLog {
             return Ok(());
         }
         self.noted(self.check_cuts(&deletions))?;
-        let ops = deletions.into_iter().chain(puts).collect();
-        let entries = dropped_markers.iter().map(|&marker| ExtendedOp::DeleteAborted(marker..marker + 1)).collect();
+        let entries = dropped_markers.iter().map(|&marker| StoreOp::DeleteAborted(marker..marker + 1));
+        let ops = deletions.into_iter().chain(puts).chain(entries).collect();
         let mut state = self.state.lock();
         // `removal` does not prevent a deletion or a failure of the log.
         last_offsets.iter().try_for_each(|&last_offset| state.check_repairable(last_offset, committed_end))?;
-        self.submit_extended(&mut state, ops, entries, None, None)?;
+        self.submit(&mut state, ops, None, None)?;
         for marker in dropped_markers {
             state.aborted.remove(marker);
         }

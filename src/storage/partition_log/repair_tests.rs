@@ -122,7 +122,7 @@ fn each_copy_of_a_run_is_checked_and_the_usable_ones_take_one_write() {
 #[test]
 fn a_peer_returns_a_bounded_prefix_and_skips_its_own_damage() {
     let peer = Replica::new("a b c d efg h");
-    peer.log.advance_log_start(1).unwrap();
+    peer.log.advance_log_start(1, Default::default()).unwrap();
     peer.corrupt([2]);
     let read = |last_offsets: &[i64], max_bytes| peer.log.read_for_repair(last_offsets, 7, max_bytes).unwrap();
     let versions = read(&[0, 1, 2, 3, 6, 7], usize::MAX);

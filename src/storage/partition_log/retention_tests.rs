@@ -25,7 +25,7 @@ impl Rig {
     /// Applies retention until it deletes nothing, and returns the log start offset.
     fn retain(&self, now_ms: i64, retention_ms: i64) -> i64 {
         while let Some(start) = self.log.retention_candidate(now_ms, retention_ms, -1, i64::MAX).unwrap() {
-            self.log.advance_log_start(start).unwrap();
+            self.log.advance_log_start(start, Default::default()).unwrap();
             self.store.commit();
         }
         self.log.offsets().log_start

@@ -19,7 +19,7 @@
 //!    a later read of their block may succeed.
 
 use super::LogState;
-use crate::log_store::ExtendedOp;
+use crate::log_store::StoreOp;
 use crate::producer_state::ProducerState;
 use bytes::Bytes;
 use std::ops::Range;
@@ -42,7 +42,7 @@ impl LogState {
     }
 
     /// Deletes the snapshots in the range, if the store may have some that the log does not know.
-    pub(super) fn delete_unknown_snapshots(&self, offsets: Range<i64>) -> Option<ExtendedOp> {
-        (self.derived_damage.snapshots && !offsets.is_empty()).then_some(ExtendedOp::DeleteProducerSnapshots(offsets))
+    pub(super) fn delete_unknown_snapshots(&self, offsets: Range<i64>) -> Option<StoreOp> {
+        (self.derived_damage.snapshots && !offsets.is_empty()).then_some(StoreOp::DeleteProducerSnapshots(offsets))
     }
 }

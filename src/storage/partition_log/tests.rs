@@ -329,7 +329,7 @@ fn timestamps_are_found_in_any_order_and_after_their_neighbours_are_gone() {
         );
         assert_eq!(rig.newest(), Some(2));
         rig.store.commit();
-        rig.log.advance_log_start(4).unwrap();
+        rig.log.advance_log_start(4, Default::default()).unwrap();
         rig.store.commit();
         assert_eq!((rig.found(5), rig.found(45), rig.found(75), rig.found(81)), (Some(4), Some(5), Some(8), None));
         assert_eq!(rig.newest(), Some(8), "the deleted future does not count");
@@ -349,7 +349,7 @@ fn retention_by_time_stops_at_the_first_chunk_that_stays_and_at_the_high_waterma
     assert_eq!(candidate(150, 8), Some(4), "the chunk with the future waits for it");
     assert_eq!(candidate(150, 3), Some(2), "never above the high watermark");
     assert_eq!(candidate(10_000, 8), Some(8), "all of it is old: the log may be empty");
-    rig.log.advance_log_start(8).unwrap();
+    rig.log.advance_log_start(8, Default::default()).unwrap();
     rig.store.commit();
     assert_eq!(rig.log.size_bytes(), 0);
     rig.log.set_class(LogClass::Compacted).unwrap();
@@ -364,7 +364,7 @@ fn an_emptied_log_keeps_its_end_over_a_reopen() {
     for _ in 0..3 {
         rig.timed(1, 100);
     }
-    rig.log.advance_log_start(3).unwrap();
+    rig.log.advance_log_start(3, Default::default()).unwrap();
     rig.store.commit();
     rig.store.crash(0);
     rig.store.reopen().unwrap();
@@ -404,14 +404,14 @@ fn a_log_start_is_on_disk_when_its_write_is_and_frees_what_lay_below() {
     }
     rig.store.commit();
     let (size, batch) = (rig.log.size_bytes(), rig.log.size_bytes() / 8);
-    assert_eq!(rig.log.advance_log_start(4).unwrap(), 4 * batch);
+    assert_eq!(rig.log.advance_log_start(4, Default::default()).unwrap(), 4 * batch);
     let mut written = rig.log.when_written();
     assert!(written.try_recv().is_err(), "it moves no end, and is waited for all the same");
     rig.store.commit();
     assert_eq!(written.try_recv(), Ok(Ok(())));
     assert_eq!(rig.log.size_bytes(), size - 4 * batch);
     // The log starts inside a chunk of two batches, so the deleted one still counts.
-    rig.log.advance_log_start(5).unwrap();
+    rig.log.advance_log_start(5, Default::default()).unwrap();
     assert_eq!(rig.log.size_bytes(), 4 * batch);
     rig.store.commit();
     rig.timed(1, 100);

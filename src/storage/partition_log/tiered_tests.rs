@@ -60,7 +60,7 @@ fn an_export_fails_if_a_truncation_removes_a_marker_meanwhile() {
 #[test]
 fn a_checkpoint_has_the_producers_of_deleted_batches_until_they_expire() {
     let rig = source();
-    rig.log.advance_log_start(1).unwrap();
+    rig.log.advance_log_start(1, Default::default()).unwrap();
     let known = || export(&rig, 1, 6).unwrap().unwrap().checkpoint.producers.producers().len();
     assert_eq!(known(), 3);
     rig.log.expire_producers(i64::MAX, 0);
@@ -124,7 +124,7 @@ fn a_read_that_local_retention_overtakes_skips_nothing() {
         let Rig { log, store, .. } = source();
         let reader = log.clone();
         store.clone().before_next_read(move || {
-            log.advance_local_start(3).unwrap();
+            log.advance_local_start(3, Default::default()).unwrap();
             store.commit();
         });
         assert_eq!(
@@ -139,8 +139,8 @@ fn a_truncation_below_the_local_start_empties_the_log_at_the_log_start() {
     for (is_planted, start) in [(false, 1), (true, 3)] {
         let _planted = is_planted.then(|| plant(Mistake::TruncationRaisesLogStart));
         let log = source().log;
-        log.advance_local_start(5).unwrap();
-        assert_eq!(log.advance_log_start(1), Ok(0));
+        log.advance_local_start(5, Default::default()).unwrap();
+        assert_eq!(log.advance_log_start(1, Default::default()), Ok(0));
         assert_eq!(log.written_log_start(), 0);
         assert_eq!(log.truncate_to(3, log.end(), 0), Ok(start));
         assert_eq!((log.offsets().log_start, log.local_start(), log.end().epoch), (start, start, LeaderEpoch::NONE));
@@ -150,12 +150,12 @@ fn a_truncation_below_the_local_start_empties_the_log_at_the_log_start() {
 #[test]
 fn a_copy_to_another_directory_keeps_both_starts_although_local_retention_overtakes_it() {
     let rig = source();
-    rig.log.advance_local_start(1).unwrap();
+    rig.log.advance_local_start(1, Default::default()).unwrap();
     let target = rig_with(0);
     let mut moving = LogCopy::begin(rig.log.clone(), target.store.clone()).unwrap();
     moving.step(1).unwrap();
     let log = rig.log.clone();
-    rig.store.before_next_read(move || _ = log.advance_local_start(4).unwrap());
+    rig.store.before_next_read(move || _ = log.advance_local_start(4, Default::default()).unwrap());
     while !moving.step(1).unwrap() {}
     moving.seal().unwrap();
     target.store.commit();

@@ -185,7 +185,7 @@ fn deleting_a_damaged_marker_does_not_leave_its_transaction_open() {
     let rig = log_of([data(1, 0, 0), data(2, 0, 0), abort(1, 0), TestBatch::default().build(), data(2, 0, 1)]);
     let rig = rig.restarted(1000);
     rot(&rig, 2, 2);
-    rig.log.advance_log_start(3).unwrap();
+    rig.log.advance_log_start(3, Default::default()).unwrap();
     rig.store.commit();
     assert_eq!(rig.restarted(1000).log.last_stable_offset(5), 4);
 }

@@ -15,7 +15,7 @@
 
 use super::super::aborted_index::{AbortedCache, AbortedTransaction, cached_entries};
 use super::super::error::{AppendError, StorageError};
-use super::super::log_store::{ExtendedOp, LocalPartitionId, LogStore};
+use super::super::log_store::{LocalPartitionId, LogStore, StoreOp};
 use super::super::producer_state::ProducerState;
 use super::super::verification::VerificationGuard;
 use super::abort_replay::AbortReplay;
@@ -33,8 +33,8 @@ impl LogState {
     }
 
     /// Deletes the index entries of the markers in the range. A log without any writes nothing.
-    pub(super) fn delete_aborted(&self, marker_offsets: Range<i64>) -> Vec<ExtendedOp> {
-        Vec::from_iter(self.aborted.may_have(&marker_offsets).then_some(ExtendedOp::DeleteAborted(marker_offsets)))
+    pub(super) fn delete_aborted(&self, marker_offsets: Range<i64>) -> Option<StoreOp> {
+        self.aborted.may_have(&marker_offsets).then_some(StoreOp::DeleteAborted(marker_offsets))
     }
 }
 

@@ -7,7 +7,7 @@
 use super::super::cleaner_meta::CleanerMeta;
 use super::super::error::StorageError;
 use super::super::leader_epoch_cache::OffsetAndEpoch;
-use super::super::log_store::{ExtendedOp, StoreOp};
+use super::super::log_store::StoreOp;
 use super::super::partition_meta::ClassRange;
 use super::super::tiered::LogCheckpoint;
 use super::super::time_index::OpenChunk;
@@ -117,10 +117,11 @@ impl PartitionLog {
         let needs_snapshot = rebuilt.producers.has_transactions() && state.snapshots.iter().all(|s| s.0 > end);
         let snapshot = needs_snapshot.then(|| rebuilt.producers.encode());
         ops.extend(snapshot.clone().map(|snapshot| StoreOp::PutProducerSnapshot { offset: end, snapshot }));
-        let mut extended =
-            if planted!(TruncationKeepsAbortedEntries) { Vec::new() } else { state.delete_aborted(end..i64::MAX) };
-        extended.extend(state.delete_unknown_snapshots(end + 1..i64::MAX));
-        self.submit_extended(&mut state, ops, extended, Some(end), Some(end))?;
+        if !planted!(TruncationKeepsAbortedEntries) {
+            ops.extend(state.delete_aborted(end..i64::MAX));
+        }
+        ops.extend(state.delete_unknown_snapshots(end + 1..i64::MAX));
+        self.submit(&mut state, ops, Some(end), Some(end))?;
 
         state.epochs = meta.epochs;
         state.class_ranges = meta.class_ranges;
@@ -183,15 +184,15 @@ impl PartitionLog {
         meta.start_position = state.chunk.position();
         meta.class_ranges = vec![ClassRange { from_offset: offset, class: state.class() }];
         ops.push(StoreOp::PutMeta(meta.encode()));
-        let mut extended = state.delete_aborted(0..i64::MAX);
-        // Extended operations come last, so these must spare the new snapshot.
-        extended.extend(state.delete_unknown_snapshots(0..offset));
-        extended.extend(state.delete_unknown_snapshots(offset.saturating_add(needs_snapshot.into())..i64::MAX));
+        ops.extend(state.delete_aborted(0..i64::MAX));
+        // These follow the new snapshot, so they must spare it.
+        ops.extend(state.delete_unknown_snapshots(0..offset));
+        ops.extend(state.delete_unknown_snapshots(offset.saturating_add(needs_snapshot.into())..i64::MAX));
         if producers.has_transactions() || meta.cleaner != CleanerMeta::default() {
-            extended.push(ExtendedOp::RaiseFormat);
+            ops.push(StoreOp::RaiseFormat);
         }
         // `truncates_to` is 0, because this write removes every entry of the time index.
-        self.submit_extended(&mut state, ops, extended, Some(offset), Some(0))?;
+        self.submit(&mut state, ops, Some(offset), Some(0))?;
 
         let lost = state.lower_end(offset);
         state.log_start = log_start;

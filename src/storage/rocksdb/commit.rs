@@ -25,7 +25,7 @@
 pub(super) mod by_caller;
 
 use super::super::error::StorageError;
-use super::super::log_store::{ExtendedWrite, WriteCompletion};
+use super::super::log_store::{StoreWrite, WriteCompletion};
 use super::errors::StoreFailure;
 use super::open_mark::OpenMark;
 use super::writer::Writer;
@@ -47,7 +47,7 @@ const WRITE_BYTES_MIN: usize = 2 << 10;
 const SLOW: Duration = Duration::from_millis(10);
 
 struct QueuedWrite {
-    write: ExtendedWrite,
+    write: StoreWrite,
     done: Arc<dyn WriteCompletion>,
     ticket: u64,
     bytes: usize,
@@ -114,7 +114,7 @@ impl CommitQueue {
     /// Queues a write. An empty queue accepts even one that exceeds its capacity.
     pub fn push(
         self: &Arc<Self>,
-        write: ExtendedWrite,
+        write: StoreWrite,
         done: Arc<dyn WriteCompletion>,
         ticket: u64,
     ) -> Result<(), StorageError> {

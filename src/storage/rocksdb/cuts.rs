@@ -18,7 +18,7 @@ use super::store::reads;
 use crate::error::StorageError;
 use crate::journal::extent::{self, LocatedBatch};
 use crate::log_class::LogClass;
-use crate::log_store::{ExtendedOp, ExtendedWrite, LocalPartitionId, StoreOp};
+use crate::log_store::{LocalPartitionId, StoreOp, StoreWrite};
 use crate::partition_meta::PartitionMeta;
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -64,21 +64,13 @@ pub fn merge_ranges(ranges: &mut Vec<Range<i64>>, gap: i64) {
     });
 }
 
-/// The classes and last offsets of the batches that a write stores through the journal.
-pub fn puts(write: &ExtendedWrite) -> impl Iterator<Item = (LogClass, i64)> {
-    write.write.ops.iter().filter_map(|op| match op {
-        StoreOp::PutBatch { class, last_offset, .. } => Some((*class, *last_offset)),
-        _ => None,
-    })
-}
-
 impl Replacement {
     /// `None` if the write neither deletes nor stages a batch.
-    pub fn of(write: &ExtendedWrite) -> Option<Self> {
+    pub fn of(write: &StoreWrite) -> Option<Self> {
         let single = |offset: i64| offset..offset.saturating_add(1);
         let mut classes = BTreeMap::<LogClass, Replaced>::new();
         let mut meta = None;
-        for op in &write.write.ops {
+        for op in &write.ops {
             match op {
                 StoreOp::DeleteBatches { class, last_offsets } => {
                     classes.entry(*class).or_default().ranges.push(last_offsets.clone());
@@ -87,16 +79,11 @@ impl Replacement {
                     used.iter().for_each(|class| classes.entry(*class).or_default().ranges.push(0..i64::MAX));
                 }
                 StoreOp::PutMeta(encoded) => meta = Some(encoded),
-                _ => {}
-            }
-        }
-        for op in &write.ops {
-            match *op {
-                ExtendedOp::DeleteBatch { class, last_offset } => {
-                    classes.entry(class).or_default().ranges.push(single(last_offset));
+                StoreOp::DeleteBatch { class, last_offset } => {
+                    classes.entry(*class).or_default().ranges.push(single(*last_offset));
                 }
-                ExtendedOp::PutStaged { class, last_offset, .. } => {
-                    classes.entry(class).or_default().puts.push(last_offset);
+                StoreOp::PutStaged { class, last_offset, .. } => {
+                    classes.entry(*class).or_default().puts.push(*last_offset);
                 }
                 _ => {}
             }
@@ -104,14 +91,18 @@ impl Replacement {
         if classes.is_empty() {
             return None;
         }
-        puts(write).for_each(|(class, last_offset)| classes.entry(class).or_default().puts.push(last_offset));
+        for op in &write.ops {
+            if let StoreOp::PutBatch { class, last_offset, .. } = op {
+                classes.entry(*class).or_default().puts.push(*last_offset);
+            }
+        }
         for replaced in classes.values_mut() {
             replaced.puts.sort_unstable();
             replaced.ranges.extend(replaced.puts.iter().copied().map(single));
             merge_ranges(&mut replaced.ranges, 0);
         }
         let local_start = meta.and_then(|meta| PartitionMeta::decode(meta)).map(|meta| meta.local_start);
-        Some(Self { partition: write.write.partition, classes, local_start })
+        Some(Self { partition: write.partition, classes, local_start })
     }
 
     pub fn note(&self, edits: &mut Edits) {

@@ -198,7 +198,7 @@ fn a_table_that_compaction_cannot_read_leaves_the_directory_online() {
     let table = File::options().write(true).open(temp.path().join(&image.table)).unwrap();
     table.write_all_at(&[0xee; 512], image.bytes() as u64 / 2).unwrap();
     // The deleted batches are in the damaged table, so the compaction is the first to read it.
-    log.advance_log_start(10).unwrap();
+    log.advance_log_start(10, Default::default()).unwrap();
     log.when_written().blocking_recv().unwrap().unwrap();
     let compacted = store.with_engine(|engine| {
         let db = engine.index.current()?;

@@ -115,7 +115,7 @@ fn retain(log: &Arc<PartitionLog>, retention_ms: i64, retention_bytes: i64) -> i
     for _ in 0..4 {
         let end = log.offsets().log_end;
         if let Some(start) = log.retention_candidate(NOW_MS, retention_ms, retention_bytes, end).unwrap() {
-            log.advance_log_start(start).unwrap();
+            log.advance_log_start(start, Default::default()).unwrap();
             written(log);
         }
     }
@@ -191,7 +191,7 @@ fn an_expired_open_chunk_does_not_delete_the_chunks_of_a_damaged_time_block() {
 fn retention_by_size_keeps_its_bytes_with_a_damaged_time_block() {
     for place in PLACES {
         let (disk, mut log) = timed_log(place, None);
-        log.advance_log_start(1).unwrap();
+        log.advance_log_start(1, Default::default()).unwrap();
         for kept in (3..BATCHES as u64 - 10).rev().step_by(73) {
             let keep = kept * BATCH_BYTES + 1;
             let left = (BATCHES - retain(&log, -1, keep as i64)) as u64 * BATCH_BYTES;
@@ -300,7 +300,12 @@ fn lost_snapshots_fail_only_a_log_with_remote_records() {
     for is_tiered in [false, true] {
         let disk = Disk::new();
         let all = logs_with_snapshots(&disk);
-        if is_tiered { all[1].advance_local_start(BATCHES) } else { all[1].advance_log_start(BATCHES) }.unwrap();
+        if is_tiered {
+            all[1].advance_local_start(BATCHES, Default::default())
+        } else {
+            all[1].advance_log_start(BATCHES, Default::default())
+        }
+        .unwrap();
         written(&all[1]);
         disk.flip(&MARKED_PRODUCER.to_be_bytes());
         let failed = all.map(|log| disk.load(log.topic_id_partition()).failure().is_some());
@@ -313,10 +318,10 @@ fn an_undecodable_snapshot_is_replaced_by_an_older_one() {
     let disk = Disk::new();
     let log = disk.create();
     [data(1, 0), data(2, 0), marker(2, true)].into_iter().for_each(|batch| put(&log, batch));
-    log.advance_local_start(1).unwrap();
+    log.advance_local_start(1, Default::default()).unwrap();
     let ops =
         smallvec::SmallVec::from([StoreOp::PutProducerSnapshot { offset: 3, snapshot: Bytes::from_static(&[2, 9]) }]);
-    let write = StoreWrite { partition: FIRST, durability: Durability::Fsync, ops };
+    let write = StoreWrite::new(FIRST, Durability::Fsync, ops);
     disk.store.submit(disk.store.generation(), write, Arc::new(Unobserved), 0).unwrap();
     disk.store.reopen().unwrap();
     let loaded = disk.load(log.topic_id_partition());

@@ -13,7 +13,7 @@ use super::witness::last_commit;
 use super::writer::{Swap, Writer};
 use crate::batch_header::testing::TestBatch;
 use crate::journal::{CommitNumbers, SEGMENT_BYTES, SegmentId};
-use crate::log_store::{ExtendedWrite, StoreOp, StoreWrite};
+use crate::log_store::{StoreOp, StoreWrite};
 use crate::{Durability, IoClass, LocalPartitionId, LogClass, LogStore, StorageError, StoreHealth};
 use ::rocksdb::WriteBatch;
 use std::ops::Range;
@@ -35,9 +35,8 @@ fn delete(last_offsets: Range<i64>) -> StoreOp {
 /// Makes one commit of each operation.
 fn commit(writer: &mut Writer, ops: impl IntoIterator<Item = StoreOp>) {
     for op in ops {
-        let write =
-            StoreWrite { partition: PARTITION, durability: Durability::Os, ops: smallvec::SmallVec::from([op]) };
-        writer.commit([ExtendedWrite::from(write)].iter()).unwrap();
+        let write = StoreWrite::new(PARTITION, Durability::Os, smallvec::SmallVec::from([op]));
+        writer.commit([write].iter()).unwrap();
     }
 }
 

@@ -77,7 +77,7 @@ fn a_flipped_bit_in_each_record_costs_nothing_after_a_kill() {
         log.checkpoint(0).unwrap();
     }
     log.truncate_to(5, log.end(), 0).unwrap();
-    log.advance_log_start(2).unwrap();
+    log.advance_log_start(2, Default::default()).unwrap();
     append(&directory.get_or_create(deleted, LogClass::Hours256).unwrap(), 1, 1000);
     directory.delete(&deleted).unwrap();
     append(&log, 2, 1000);

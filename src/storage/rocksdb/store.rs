@@ -43,8 +43,8 @@ use crate::io_budget::IoBudget;
 use crate::journal::bad_sectors;
 use crate::log_class::LogClass;
 use crate::log_store::{
-    ExtendedOp, ExtendedWrite, IndexSummary, LocalPartitionId, LogStore, Loss, StagedBatch, StoreGeneration,
-    StoreHealth, StoreIdentity, StoreWrite, StoredBatch, StoredPartition, TableDamage, WriteCompletion,
+    IndexSummary, LocalPartitionId, LogStore, Loss, StagedBatch, StoreGeneration, StoreHealth, StoreIdentity, StoreOp,
+    StoreWrite, StoredBatch, StoredPartition, TableDamage, WriteCompletion,
 };
 use crate::salvage::LogLoss;
 use crate::saved_tails::SavedTails;
@@ -287,16 +287,6 @@ impl LogStore for RocksDbStore {
         done: Arc<dyn WriteCompletion>,
         ticket: u64,
     ) -> Result<(), StorageError> {
-        self.submit_extended(generation, write.into(), done, ticket)
-    }
-
-    fn submit_extended(
-        &self,
-        generation: StoreGeneration,
-        write: ExtendedWrite,
-        done: Arc<dyn WriteCompletion>,
-        ticket: u64,
-    ) -> Result<(), StorageError> {
         let current = self.generation();
         if generation != current {
             return Err(StorageError::StaleGeneration { held: generation, current });
@@ -304,7 +294,7 @@ impl LogStore for RocksDbStore {
         let queue = self.commit_queue(generation)?;
         if write.is_stamp() {
             self.raise_format_first(&queue, STAMP_FORMAT)?;
-        } else if write.ops.contains(&ExtendedOp::RaiseFormat) {
+        } else if write.ops.iter().any(|op| matches!(op, StoreOp::RaiseFormat)) {
             self.raise_format_first(&queue, COMPACTION_FORMAT)?;
         }
         queue.push(write, done, ticket)

@@ -291,7 +291,7 @@ fn retention_frees_the_disk() {
     let full = stored(temp.path());
     assert!(full > 9_000_000, "{full} bytes stored");
     let start = log.retention_candidate(0, -1, 0, 200).unwrap().unwrap();
-    log.advance_log_start(start).unwrap();
+    log.advance_log_start(start, Default::default()).unwrap();
     append(&log, 1, 10);
     store.reclaim().unwrap();
     let left = stored(temp.path());
@@ -404,7 +404,7 @@ fn a_panic_of_the_commit_thread_fails_the_store() {
     let broken = store.broken();
     let partition = store.allocate_partition();
     let ops = SmallVec::from([StoreOp::DeleteProducerSnapshot { offset: 0 }]);
-    let write = StoreWrite { partition, durability: Durability::Fsync, ops };
+    let write = StoreWrite::new(partition, Durability::Fsync, ops);
     store.submit(store.generation(), write, Arc::new(Panics), 0).unwrap();
     let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
     runtime.block_on(broken.cancelled());

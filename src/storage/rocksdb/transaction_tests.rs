@@ -29,7 +29,7 @@ fn a_directory_keeps_format_2_until_its_first_transaction() {
     let log = logs(&store).get_or_create(new_partition(), LogClass::Hours1).unwrap();
     append(&log, 3, 10);
     log.checkpoint(1).unwrap();
-    log.advance_log_start(1).unwrap();
+    log.advance_log_start(1, Default::default()).unwrap();
     log.truncate_to(2, log.end(), 0).unwrap();
     append(&log, 1, 10);
     assert_eq!(format_of(directory.path()), 2);
@@ -48,7 +48,7 @@ fn index_entries_survive_a_kill_and_leave_with_their_markers() {
     append_aborted(&deleted, 1);
     append_aborted(&kept, 4);
     directory.delete(&deleted.topic_id_partition()).unwrap();
-    kept.advance_log_start(3).unwrap();
+    kept.advance_log_start(3, Default::default()).unwrap();
     kept.truncate_to(7, kept.end(), 0).unwrap();
     append(&kept, 1, 10);
     copy(live.path(), killed.path());

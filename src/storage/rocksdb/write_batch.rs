@@ -1,7 +1,7 @@
-//! Translates an [`ExtendedWrite`] into batches for a journal record and changes to the index.
+//! Translates a [`StoreWrite`] into batches for a journal record and changes to the index.
 
 use super::super::log_class::LogClass;
-use super::super::log_store::{ExtendedOp, ExtendedWrite, LocalPartitionId, StoreOp};
+use super::super::log_store::{LocalPartitionId, StoreOp, StoreWrite};
 use super::changes::{Changes, FamilyId};
 use super::index::Index;
 use super::keys::{STAMP, aborted_key, encode_stamp, meta_key, offset_key, snapshot_key};
@@ -22,19 +22,20 @@ fn is_for_journal(engine: &Engine, class: LogClass, batch: &[u8]) -> bool {
 }
 
 /// The batches that [`add`] passes to the record, in order.
-pub fn journal_batches<'a>(engine: &Engine, extended: &'a ExtendedWrite) -> impl Iterator<Item = &'a [u8]> {
-    extended.write.ops.iter().filter_map(|op| match op {
+pub fn journal_batches<'a>(engine: &Engine, write: &'a StoreWrite) -> impl Iterator<Item = &'a [u8]> {
+    write.ops.iter().filter_map(|op| match op {
         StoreOp::PutBatch { class, batch, .. } if is_for_journal(engine, *class, batch) => Some(&batch[..]),
         _ => None,
     })
 }
 
 /// Adds the operations of a write.
-pub fn add<'a>(engine: &Engine, batch: &mut Changes, record: &mut Record<'a>, extended: &'a ExtendedWrite) {
+pub fn add<'a>(engine: &Engine, batch: &mut Changes, record: &mut Record<'a>, write: &'a StoreWrite) {
     let index = &engine.index;
-    let write = &extended.write;
     let id = write.partition;
-    for op in &write.ops {
+    let mut before_staged = None;
+    let mut rest = &write.ops[..];
+    while let Some(op) = rest.split_off_first() {
         match op {
             StoreOp::PutBatch { class, last_offset, batch: bytes } => {
                 let family = index.class_id(*class);
@@ -42,7 +43,7 @@ pub fn add<'a>(engine: &Engine, batch: &mut Changes, record: &mut Record<'a>, ex
                     true => batch.put(
                         family,
                         &offset_key(id, *last_offset),
-                        &record.add(bytes, extended.has_checked_batches).encode(),
+                        &record.add(bytes, write.has_checked_batches).encode(),
                     ),
                     false => batch.put(family, &offset_key(id, *last_offset), bytes),
                 }
@@ -68,17 +69,14 @@ pub fn add<'a>(engine: &Engine, batch: &mut Changes, record: &mut Record<'a>, ex
             StoreOp::DeleteProducerSnapshot { offset } => batch.delete(FamilyId::DEFAULT, &snapshot_key(id, *offset)),
             StoreOp::PutMeta(meta) => batch.put(FamilyId::DEFAULT, &meta_key(id), meta),
             StoreOp::DeletePartition { classes } => delete_partition(index, batch, id, classes),
-        }
-    }
-    let mut rest = &extended.ops[..];
-    while let Some(op) = rest.split_off_first() {
-        match op {
             // The store has handled these when it queued the write.
-            ExtendedOp::RaiseFormat | ExtendedOp::IgnoreQueueLimit => {}
-            ExtendedOp::PutStamp(stamp) => batch.put(FamilyId::DEFAULT, STAMP, &encode_stamp(*stamp)),
-            ExtendedOp::PutStaged { class, last_offset, batch: staged } => {
+            StoreOp::RaiseFormat | StoreOp::IgnoreQueueLimit => {}
+            StoreOp::PutStamp(stamp) => batch.put(FamilyId::DEFAULT, STAMP, &encode_stamp(*stamp)),
+            StoreOp::PutStaged { class, last_offset, batch: staged } => {
                 let family = index.class_id(*class);
-                match emptied_range(extended, *class, *last_offset).filter(|_| engine.has_extents()) {
+                // Searching the staged operations too would take quadratic time.
+                let earlier = *before_staged.get_or_insert(&write.ops[..write.ops.len() - rest.len() - 1]);
+                match emptied_range(earlier, *class, *last_offset).filter(|_| engine.has_extents()) {
                     Some(emptied) => {
                         let mut batches = Vec::from_iter(staged_batch(op, *class));
                         while let Some(next) = rest.first().and_then(|next| staged_batch(next, *class))
@@ -94,40 +92,40 @@ pub fn add<'a>(engine: &Engine, batch: &mut Changes, record: &mut Record<'a>, ex
                     None => batch.put(family, &offset_key(id, *last_offset), &staged.location),
                 }
             }
-            ExtendedOp::DeleteBatch { class, last_offset } => {
+            StoreOp::DeleteBatch { class, last_offset } => {
                 batch.delete(index.class_id(*class), &offset_key(id, *last_offset));
             }
-            ExtendedOp::DeleteProducerSnapshots(range) => {
+            StoreOp::DeleteProducerSnapshots(range) => {
                 batch.delete_range(FamilyId::DEFAULT, &snapshot_key(id, range.start), &snapshot_key(id, range.end))
             }
-            ExtendedOp::PutAborted(entry) => {
+            StoreOp::PutAborted(entry) => {
                 batch.put(FamilyId::DEFAULT, &aborted_key(id, entry.marker_offset), &entry.encode())
             }
             // Compaction deletes entries one by one, and range tombstones slow down every read.
-            ExtendedOp::DeleteAborted(range) if range.end - range.start == 1 => {
+            StoreOp::DeleteAborted(range) if range.end - range.start == 1 => {
                 batch.delete(FamilyId::DEFAULT, &aborted_key(id, range.start))
             }
-            ExtendedOp::DeleteAborted(range) => {
+            StoreOp::DeleteAborted(range) => {
                 batch.delete_range(FamilyId::DEFAULT, &aborted_key(id, range.start), &aborted_key(id, range.end))
             }
         }
     }
 }
 
-/// The range around `offset` that the write deletes, and fills only with staged batches. Those are
-/// then consecutive in the index.
-fn emptied_range(write: &ExtendedWrite, of_class: LogClass, offset: i64) -> Option<&Range<i64>> {
-    let range = write.write.ops.iter().find_map(|op| match op {
+/// The range around `offset` that `ops` delete, if they store no batch. The staged batches that
+/// fill it are then consecutive in the index.
+fn emptied_range(ops: &[StoreOp], of_class: LogClass, offset: i64) -> Option<&Range<i64>> {
+    let range = ops.iter().find_map(|op| match op {
         StoreOp::DeleteBatches { class, last_offsets } if *class == of_class && last_offsets.contains(&offset) => {
             Some(last_offsets)
         }
         _ => None,
     });
-    range.filter(|_| super::cuts::puts(write).next().is_none())
+    range.filter(|_| !ops.iter().any(|op| matches!(op, StoreOp::PutBatch { .. })))
 }
 
-fn staged_batch(op: &ExtendedOp, of_class: LogClass) -> Option<LocatedBatch> {
-    let ExtendedOp::PutStaged { class, last_offset, batch } = op else { return None };
+fn staged_batch(op: &StoreOp, of_class: LogClass) -> Option<LocatedBatch> {
+    let StoreOp::PutStaged { class, last_offset, batch } = op else { return None };
     let location = Location::decode(&batch.location).filter(|_| *class == of_class)?;
     Some(LocatedBatch { last_offset: *last_offset, location })
 }

@@ -23,7 +23,7 @@
 //!    cut or an extent in place only lists existing locations under other keys.
 
 use super::super::error::StorageError;
-use super::super::log_store::{Durability, ExtendedWrite, StoreOp};
+use super::super::log_store::{Durability, StoreOp, StoreWrite};
 use super::changes::{self, Changes, FamilyId};
 use super::cuts::Replacement;
 use super::database::{Database, families};
@@ -237,11 +237,11 @@ impl Writer {
     /// Commits the writes together. Returns the time that the journal append took.
     pub fn commit<'a>(
         &mut self,
-        writes: impl Iterator<Item = &'a ExtendedWrite> + Clone,
+        writes: impl Iterator<Item = &'a StoreWrite> + Clone,
     ) -> Result<Duration, StorageError> {
         let mut record = self.journal.record();
         if self.journal.is_direct() {
-            record.align(writes.clone().flat_map(|extended| write_batch::journal_batches(&self.engine, extended)));
+            record.align(writes.clone().flat_map(|write| write_batch::journal_batches(&self.engine, write)));
         }
         let mut changes = Changes::default();
         let mut durability = Durability::Os;
@@ -250,9 +250,8 @@ impl Writer {
         let mut small_bytes = 0;
         let mut replaced_in = BTreeSet::new();
         let mut begins_extents = false;
-        for extended in writes {
-            let write = &extended.write;
-            if let Some(replacement) = Replacement::of(extended) {
+        for write in writes {
+            if let Some(replacement) = Replacement::of(write) {
                 if self.engine.has_extents() && replacement.needs_cuts() {
                     if replaced_in.contains(&write.partition) {
                         took += self.write(&record, std::mem::take(&mut changes), durability)?;
@@ -271,7 +270,7 @@ impl Writer {
                     small_bytes += Some(batch.len() as u64).filter(|bytes| *bytes < LARGE_BATCH).unwrap_or(0);
                 }
             }
-            write_batch::add(&self.engine, &mut changes, &mut record, extended);
+            write_batch::add(&self.engine, &mut changes, &mut record, write);
             if write.partition.0 >= self.next_partition {
                 self.next_partition = write.partition.0 + 1;
                 changes.put(FamilyId::DEFAULT, NEXT_PARTITION, &self.next_partition.to_be_bytes());
@@ -279,7 +278,7 @@ impl Writer {
             if write.durability == Durability::Fsync {
                 durability = Durability::Fsync;
             }
-            begins_extents |= extended.is_stamp() && !self.engine.has_extents();
+            begins_extents |= write.is_stamp() && !self.engine.has_extents();
         }
         // Background work commits too, and must not slow down for its own sake.
         took += match appended_bytes {

@@ -161,7 +161,7 @@ fn exchange(leader: &Broker, follower: &Broker) {
 async fn nothing_is_cleaned_or_sent_in_a_new_format_before_finalization() {
     let mut broker = Broker::new(&[FeatureLevel::METADATA_2.as_newest(), alone("t", TOPIC)].concat());
     broker.produce(P, "abab");
-    broker.partition().delete_records(1).unwrap();
+    broker.partition().delete_records(1, Default::default()).unwrap();
     assert_eq!(broker.due(), []);
     assert_eq!(broker.partition().compaction_state(), CompactionState::default());
     broker.apply(&[FeatureLevel::METADATA_3.record()]);
@@ -434,7 +434,7 @@ async fn an_empty_log_forgets_an_open_transaction_only_if_its_marker_may_be_gone
         open.push(0, Some(b"a"), None, &[]);
         partition.append_as_follower(EPOCH, log.end(), &[open.build().unwrap().into_bytes()], 1).unwrap();
         broker.store.commit();
-        partition.follow_log_start_with(EPOCH, 1, Default::default()).unwrap();
+        partition.follow_log_start(EPOCH, 1, Default::default()).unwrap();
 
         let leader = CompactionState { horizon, basis_offset: 3, ..CompactionState::default() };
         partition.append_fetched(EPOCH, log.end(), &[keyed(b'b', 2, 0)], 3, leader).unwrap();

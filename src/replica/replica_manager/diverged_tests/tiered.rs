@@ -205,7 +205,7 @@ async fn replicas_keep_and_copy_all_records_while_the_bucket_is_foreign() {
 async fn a_damaged_batch_that_no_other_disk_has_is_repaired_from_the_bucket() {
     let (mut pair, bucket) = Pair::tiered("delete").await;
     pair.upload(&bucket, 2).await;
-    pair.partition(OTHER).log().advance_local_start(2).unwrap();
+    pair.partition(OTHER).log().advance_local_start(2, Default::default()).unwrap();
     for class in LogClass::ALL {
         pair.brokers[&ME].store.corrupt_batch(LocalPartitionId(0), class, 1, 62);
     }

@@ -68,7 +68,7 @@ pub use pass::{CleanerError, CleanerPass, CleanerStep};
 use super::{LogOffsets, LogState, PartitionLog};
 use crate::cleaner_meta::{CleanerMeta, CompactionState};
 use crate::error::StorageError;
-use crate::log_store::{Durability, ExtendedOp, ExtendedWrite, StoreOp, StoreWrite};
+use crate::log_store::{Durability, StoreOp, StoreWrite};
 use crate::partition_meta::PartitionMeta;
 use crate::time_index::TimeIndexEntry;
 use rookery_base::planted::planted;
@@ -200,19 +200,20 @@ impl PartitionLog {
         self.state.lock().cleaner_rewrites()
     }
 
-    /// Queues the operations together with `meta`, and adopts its cleaner state.
+    /// Queues `ops`, `meta` and `last_ops` as one write, and adopts the cleaner state of `meta`.
     fn submit_cleaner_write(
         self: &Arc<Self>,
         state: &mut LogState,
         meta: PartitionMeta,
         mut ops: SmallVec<StoreOp, 4>,
-        mut extended: Vec<ExtendedOp>,
+        last_ops: Vec<StoreOp>,
     ) -> Result<(), StorageError> {
         ops.push(StoreOp::PutMeta(meta.encode()));
-        extended.push(ExtendedOp::RaiseFormat);
+        ops.extend(last_ops);
+        ops.push(StoreOp::RaiseFormat);
         // Also under `durability=os`: other replicas rely on the clean offset.
-        let write = StoreWrite { partition: self.id, durability: Durability::Fsync, ops };
-        self.submit_write(state, ExtendedWrite::new(write, extended), None, None)?;
+        let write = StoreWrite::new(self.id, Durability::Fsync, ops);
+        self.submit_write(state, write, None, None)?;
         state.cleaner.stored = meta.cleaner;
         Ok(())
     }

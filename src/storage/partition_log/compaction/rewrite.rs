@@ -13,7 +13,7 @@ use super::span::{Span, metered};
 use crate::LogClass;
 use crate::cleaner_meta::CleanerMeta;
 use crate::error::StorageError;
-use crate::log_store::{ExtendedOp, StoreOp};
+use crate::log_store::StoreOp;
 use crate::partition_meta::ClassRange;
 use crate::time_index::{OpenChunk, TimeIndexEntry};
 use bytes::Bytes;
@@ -95,7 +95,7 @@ impl CleanerPass {
         let position = self.position_after(&from, &span, cursor.offset)?;
         cursor.position = Some(position);
         let shift = position.wrapping_sub(cursor.chunk.position()).cast_signed();
-        let (mut ops, extended) = self.batch_ops(from.offset..cursor.offset, &mut changes)?;
+        let (mut ops, last_ops) = self.batch_ops(from.offset..cursor.offset, &mut changes)?;
         let last_offsets = from.chunk_start..cursor.offset;
         if !last_offsets.is_empty() {
             ops.push(StoreOp::DeleteTimeEntries(last_offsets.clone()));
@@ -124,7 +124,7 @@ impl CleanerPass {
             meta.cleaner.first_expirable = cursor.seen.first_expirable;
         }
         let ticket = state.next_ticket;
-        log.submit_cleaner_write(&mut state, meta, ops, extended)?;
+        log.submit_cleaner_write(&mut state, meta, ops, last_ops)?;
         log.store.note_deleted(changes.step.garbage_bytes);
 
         for marker in changes.abort_markers {
@@ -220,12 +220,13 @@ impl CleanerPass {
         Ok(changes)
     }
 
-    /// Stages the survivors, and returns the operations on batches and on the aborted index.
+    /// Stages the survivors, and returns the operations on batches and on the aborted index:
+    /// those that begin the write, and those that end it.
     fn batch_ops(
         &self,
         span: Range<i64>,
         changes: &mut Changes,
-    ) -> Result<(SmallVec<StoreOp, 4>, Vec<ExtendedOp>), StorageError> {
+    ) -> Result<(SmallVec<StoreOp, 4>, Vec<StoreOp>), StorageError> {
         let class_ranges = self.log.state.lock().class_ranges.clone();
         // A span from the tail cache has not shown that its part of the index is readable.
         let is_cached = self.log.is_cached(span.end - 1);
@@ -248,11 +249,11 @@ impl CleanerPass {
             ops = deletions;
             changes.deleted.clear();
         }
-        let mut extended = Vec::new();
+        let mut last_ops = Vec::new();
         for Survivor { last_offset, batch, is_changed } in changes.survivors.drain(..) {
             let class = class_at(&class_ranges, last_offset);
             if let Some(staged) = staged.next() {
-                extended.push(ExtendedOp::PutStaged { class, last_offset, batch: staged });
+                last_ops.push(StoreOp::PutStaged { class, last_offset, batch: staged });
                 if !is_changed {
                     changes.step.written_bytes += batch.len() as u64;
                     changes.step.garbage_bytes += batch.len() as u64;
@@ -265,10 +266,10 @@ impl CleanerPass {
             }
         }
         for &last_offset in &changes.deleted {
-            extended.push(ExtendedOp::DeleteBatch { class: class_at(&class_ranges, last_offset), last_offset });
+            last_ops.push(StoreOp::DeleteBatch { class: class_at(&class_ranges, last_offset), last_offset });
         }
-        extended.extend(changes.abort_markers.iter().map(|&marker| ExtendedOp::DeleteAborted(marker..marker + 1)));
-        Ok((ops, extended))
+        last_ops.extend(changes.abort_markers.iter().map(|&marker| StoreOp::DeleteAborted(marker..marker + 1)));
+        Ok((ops, last_ops))
     }
 }
 

@@ -411,7 +411,7 @@ fn a_malformed_batch_supersedes_nothing_and_keeps_later_tombstones_until_it_is_d
         assert_eq!(batches.remove(1).header().crc, header.crc);
         assert_eq!(Vec::from_iter(batches.iter().flat_map(records_of).map(|record| record.offset)), [1, 6, 8]);
 
-        f.log.advance_log_start(5).unwrap();
+        f.log.advance_log_start(5, Default::default()).unwrap();
         f.put("c");
         assert_eq!(f.clean(), [9]);
     }

@@ -210,11 +210,11 @@ fn an_append_commits_wherever_background_work_yields() {
     assert!(in_background(&|| assert_eq!(log.scrub(0, 100_000).unwrap().damaged, 0)) > 0);
     assert!(in_background(&|| drop(log.export(0, 10, 100_000, None).unwrap())) > 0);
     assert!(in_background(&|| clean(&log)) > 0);
-    assert!(in_background(&|| assert!(log.advance_log_start(25).is_ok())) > 0);
+    assert!(in_background(&|| assert!(log.advance_log_start(25, Default::default()).is_ok())) > 0);
     assert!(yields(&|| store.reclaim().unwrap()) > 0);
 
     // Writes wait for this pass.
-    log.advance_log_start(log.offsets().log_end).unwrap();
+    log.advance_log_start(log.offsets().log_end, Default::default()).unwrap();
     store.set_space_pressure(super::tests::SHORT);
     assert_eq!(yields(&|| store.reclaim().unwrap()), 0);
     assert!(stored(temp.path()) < 20_000, "{} bytes", stored(temp.path()));

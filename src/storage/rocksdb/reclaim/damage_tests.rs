@@ -123,7 +123,7 @@ fn the_batches_between_and_after_damaged_blocks_are_kept() {
 fn wherever_bits_flip_each_live_batch_is_visited_once_or_pinned() {
     let indexed = Indexed::new();
     // Tombstones and keys of a newer table, and of the memtable, within the table's range.
-    indexed.hit.advance_log_start(60).unwrap();
+    indexed.hit.advance_log_start(60, Default::default()).unwrap();
     indexed.hit.truncate_to(450, indexed.hit.end(), 0).unwrap();
     append(&indexed.hit, 20, 700);
     indexed.store.with_engine(Engine::checkpoint).unwrap();
@@ -168,12 +168,12 @@ fn an_illegible_block_pins_nothing_once_its_records_are_deleted() {
         let indexed = Indexed::new();
         indexed.overwrite(0, &[0; 512]);
         indexed.directory.delete(&indexed.old.topic_id_partition()).unwrap();
-        indexed.hit.advance_log_start(20).unwrap();
+        indexed.hit.advance_log_start(20, Default::default()).unwrap();
         indexed.store.reclaim().unwrap();
         assert!(indexed.old_segment.exists(), "the block has live keys");
         match is_log_deleted {
             true => indexed.directory.delete(&indexed.hit.topic_id_partition()).unwrap(),
-            false => drop(indexed.hit.advance_log_start(300).unwrap()),
+            false => drop(indexed.hit.advance_log_start(300, Default::default()).unwrap()),
         }
         indexed.store.reclaim().unwrap();
         assert!(!indexed.old_segment.exists());
@@ -218,7 +218,7 @@ fn a_class_with_a_damaged_table_frees_small_batches_and_keeps_few_tables() {
     indexed.flip(FIRST_KEY);
     let log = indexed.directory.get_or_create(new_partition(), CLASS).unwrap();
     for _ in 0..3 * SMALL_TABLES_MAX {
-        log.advance_log_start(log.offsets().log_end).unwrap();
+        log.advance_log_start(log.offsets().log_end, Default::default()).unwrap();
         synced(&log);
         append(&log, 5, 400);
         indexed.store.reclaim().unwrap();

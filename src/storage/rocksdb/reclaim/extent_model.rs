@@ -10,7 +10,7 @@ use super::*;
 use crate::LogClass;
 use crate::batch_header::checked;
 use crate::batch_header::testing::TestBatch;
-use crate::log_store::{ExtendedOp, ExtendedWrite, StoreOp, StoreWrite, WriteCompletion};
+use crate::log_store::{StoreOp, StoreWrite, WriteCompletion};
 use crate::partition_meta::PartitionMeta;
 use crate::rocksdb::keys::DEFAULT;
 use crate::rocksdb::tests::{logs, new_partition};
@@ -159,19 +159,19 @@ impl Model {
         log.batches.retain(|offset, _| !deleted.iter().any(|range| range.contains(offset)));
         let ops = deleted.into_iter().map(|last_offsets| StoreOp::DeleteBatches { class, last_offsets }).collect();
         let partition = LocalPartitionId(number as u32);
-        let mut write = ExtendedWrite::from(StoreWrite { partition, durability: Durability::Fsync, ops });
+        let mut write = StoreWrite::new(partition, Durability::Fsync, ops);
         let batches: Vec<Bytes> = put.iter().map(|offset| new_batch(random, *offset)).collect();
         let generation = self.store.generation();
         let mut staged = self.store.stage_batches(generation, if stages { &batches } else { &[] }).unwrap().into_iter();
         for (last_offset, batch) in put.into_iter().zip(batches) {
             log.batches.insert(last_offset, batch.clone());
             match staged.next() {
-                Some(batch) => write.ops.push(ExtendedOp::PutStaged { class, last_offset, batch }),
-                None => write.write.ops.push(StoreOp::PutBatch { class, last_offset, batch }),
+                Some(batch) => write.ops.push(StoreOp::PutStaged { class, last_offset, batch }),
+                None => write.ops.push(StoreOp::PutBatch { class, last_offset, batch }),
             }
         }
-        write.write.ops.extend(has_meta.then(|| StoreOp::PutMeta(log.meta.encode())));
-        self.store.submit_extended(generation, write, Arc::new(Succeeds), 0).unwrap();
+        write.ops.extend(has_meta.then(|| StoreOp::PutMeta(log.meta.encode())));
+        self.store.submit(generation, write, Arc::new(Succeeds), 0).unwrap();
     }
 
     /// Commits several writes as one group.

@@ -320,7 +320,7 @@ fn a_flipped_bit_in_an_extent_is_corrected_by_a_read_or_a_cut() {
     // A log would read the index first. Here the commit thread meets the damage.
     overwrite(&table, start as u64, &[intact[start] ^ 1]);
     let ops = smallvec::SmallVec::from([StoreOp::DeleteBatches { class: CLASS, last_offsets: 15..i64::MAX }]);
-    let write = StoreWrite { partition: LocalPartitionId(0), durability: Durability::Fsync, ops };
+    let write = StoreWrite::new(LocalPartitionId(0), Durability::Fsync, ops);
     node.disk.0.submit(node.disk.0.generation(), write, Arc::new(Unobserved), 0).unwrap();
     node.disk.0.commit_queue(node.disk.0.generation()).unwrap().settle().unwrap();
     assert!(fs::read(&table).unwrap() == intact);
@@ -380,7 +380,7 @@ fn a_full_disk_stops_the_sorter_and_gets_back_the_deleted_part_of_an_extent() {
     assert!(node.sorting_problem().unwrap().contains("over an hour"));
     node.disk.0.set_space_pressure(SpacePressure::default());
     assert_eq!((node.sort(), node.sorting_problem()), (2, None));
-    node.logs[0].advance_log_start(390).unwrap();
+    node.logs[0].advance_log_start(390, Default::default()).unwrap();
     node.disk.0.set_space_pressure(SHORT);
     node.sort();
     assert!(node.moved().iter().map(|path| path.metadata().unwrap().len()).sum::<u64>() < 450_000);
@@ -417,7 +417,7 @@ fn steady_relocation_leaves_the_sorter_its_turns() {
     let add_garbage = move || {
         let older = files_ending(&path, "journal").pop_last().unwrap();
         super::super::tests::append(&other, 90, 200_000);
-        other.advance_log_start(other.offsets().log_end - 1).unwrap();
+        other.advance_log_start(other.offsets().log_end - 1, Default::default()).unwrap();
         seal(&store);
         set_age(&older, 2 * AGE_MIN);
     };

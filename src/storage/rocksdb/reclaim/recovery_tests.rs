@@ -164,7 +164,7 @@ fn keys_that_a_dropped_table_had_deleted_or_replaced_do_not_return() {
     node.compact(CLASS.column_family());
     truncated.truncate_to(50, truncated.end(), 0).unwrap();
     write(&truncated, 5, 200);
-    trimmed.advance_log_start(40).unwrap();
+    trimmed.advance_log_start(40, Default::default()).unwrap();
     write(&hit, 300, 100);
     node.checkpoint();
     let written = [&truncated, &trimmed].map(|log| node.read(log).unwrap());
@@ -172,7 +172,7 @@ fn keys_that_a_dropped_table_had_deleted_or_replaced_do_not_return() {
     overwrite(&table, 30_000, &SECTOR);
     node.find_damage(CLASS.column_family());
 
-    hit.advance_log_start(250).unwrap();
+    hit.advance_log_start(250, Default::default()).unwrap();
     sweep(&node.store);
     assert!(node.marked().is_empty());
     assert_eq!(with_pass(&node.store, |pass| pass.count_keys(CLASS.column_family())).unwrap().count, 55 + 60 + 50);
@@ -252,7 +252,7 @@ fn a_block_with_more_than_a_flipped_bit_stays_unchanged_until_its_records_are_de
     assert_eq!(node.marked(), [CLASS.column_family()]);
     assert!(fs::read(&table).unwrap() == damaged);
 
-    log.advance_log_start(80).unwrap();
+    log.advance_log_start(80, Default::default()).unwrap();
     node.assert_is_normal();
     assert!(node.read(&log).unwrap() == written[80..]);
 }

@@ -244,7 +244,7 @@ fn an_index_is_rewritten_once_a_fifth_of_it_is_deleted() {
     assert_eq!(stored(temp.path()), 0, "and no longer in the journal");
     let table = largest().unwrap();
     for (start, stays) in [(10, true), (30, true), (50, false)] {
-        log.advance_log_start(start).unwrap();
+        log.advance_log_start(start, Default::default()).unwrap();
         synced(&log);
         store.reclaim().unwrap();
         let live = store.with_engine(|engine| engine.index.live_files()).unwrap();
@@ -262,7 +262,7 @@ fn segments_are_freed_while_a_compaction_of_the_index_runs() {
     append(&large, 10, 100_000);
     store.reclaim().unwrap();
     let before = table_names(&store);
-    small.advance_log_start(100).unwrap();
+    small.advance_log_start(100, Default::default()).unwrap();
     store.with_reclaimer(|reclaimer| reclaimer.history.lock().jobs.wait = Duration::ZERO);
     let hook = store.with_engine(|engine| Ok(engine.compaction_hook.clone())).unwrap();
     // The compaction cannot begin without this lock.
@@ -391,7 +391,7 @@ fn a_shortage_purges_a_table_of_which_less_than_a_tenth_is_deleted() {
     let log = small_batches(&store);
     let bytes = || tables(&store, LogClass::Hours1).iter().map(|table| table.size).sum::<usize>();
     let (before, written) = (bytes(), log.read(500, 6000, EVERYTHING).unwrap().batches);
-    log.advance_log_start(500).unwrap();
+    log.advance_log_start(500, Default::default()).unwrap();
     log.when_written().blocking_recv().unwrap().unwrap();
     // A crash could undo a deletion that is not flushed.
     let is_deleted =
@@ -416,7 +416,7 @@ fn a_purge_frees_what_was_deleted_after_the_checkpoint_of_its_pass() {
     with_pass(&store, |pass| {
         let family = LogClass::Hours1.column_family();
         let live = pass.count_keys(family).unwrap();
-        log.advance_log_start(500).unwrap();
+        log.advance_log_start(500, Default::default()).unwrap();
         log.when_written().blocking_recv().unwrap().unwrap();
         pass.compact(family, live).unwrap();
     });
@@ -458,7 +458,7 @@ fn tables_of_tombstones_and_of_live_keys_do_not_accumulate() {
     let growing = directory.get_or_create(new_partition(), LogClass::Infinite).unwrap();
     for round in 1..=4 * SMALL_TABLES_MAX {
         append(&emptied, 1, 1000);
-        emptied.advance_log_start(round as i64).unwrap();
+        emptied.advance_log_start(round as i64, Default::default()).unwrap();
         store.reclaim().unwrap();
         assert!(count(LogClass::Hours1) <= 2 * SMALL_TABLES_MAX);
     }
@@ -482,7 +482,7 @@ fn small_files_of_relocated_batches_do_not_accumulate() {
     for round in 1..=12 {
         slow.iter().for_each(|log| append(log, 1, 1000));
         append(&fast, 1, 200_000);
-        fast.advance_log_start(round).unwrap();
+        fast.advance_log_start(round, Default::default()).unwrap();
         for pressure in [SHORT, AMPLE] {
             store.set_space_pressure(pressure);
             store.reclaim().unwrap();
@@ -582,7 +582,7 @@ fn a_shortage_rewrites_no_hard_linked_table() {
         let (table, backup) = (table_names(&store).pop_first().unwrap(), temp.path().join("backup"));
         fs::hard_link(temp.path().join("log").join(&table[1..]), &backup).unwrap();
         store.set_space_pressure(SHORT);
-        log.advance_log_start(start).unwrap();
+        log.advance_log_start(start, Default::default()).unwrap();
         store.reclaim().unwrap();
         assert!(table_names(&store).contains(&table));
         with_pass(&store, |pass| {
@@ -632,7 +632,7 @@ fn a_purge_that_drops_nothing_is_repeated_only_after_another_deletion() {
         store.reclaim().unwrap();
         assert_eq!(table_names(&store), purged);
     }
-    log.advance_log_start(10).unwrap();
+    log.advance_log_start(10, Default::default()).unwrap();
     store.reclaim().unwrap();
     assert!(!table_names(&store).is_superset(&purged));
     assert_eq!(log.read(10, 6000, EVERYTHING).unwrap().batches.len(), 5990);
@@ -683,10 +683,10 @@ fn a_large_index_is_walked_only_after_large_deletions() {
         stored(temp.path()) / 100_000
     };
     let before = batches_left();
-    small.advance_log_start(1).unwrap();
+    small.advance_log_start(1, Default::default()).unwrap();
     assert!(batches_left() >= before);
     directory.delete(&deleted.topic_id_partition()).unwrap();
     assert!(batches_left() <= before - 21);
-    trimmed.advance_log_start(20).unwrap();
+    trimmed.advance_log_start(20, Default::default()).unwrap();
     assert_eq!(batches_left(), 0);
 }

@@ -113,7 +113,7 @@ pub fn template(has_extents: bool, ending: Ending) -> (TempDir, Contents) {
     workload.checkpoint(&store);
     let [overwritten, shortened, deleted, _, compacted] = workload.logs.clone();
     overwritten.truncate_to(30, overwritten.end(), 0).unwrap();
-    deleted.advance_log_start(20).unwrap();
+    deleted.advance_log_start(20, Default::default()).unwrap();
     clean(&compacted);
     workload.epoch = 2;
     workload.write(10);

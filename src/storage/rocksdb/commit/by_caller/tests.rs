@@ -18,7 +18,7 @@ impl<F: Fn(&Result<(), StorageError>) + Send + Sync> WriteCompletion for Callbac
 
 fn submit(store: &RocksDbStore, done: impl Fn(&Result<(), StorageError>) + Send + Sync + 'static) {
     let ops = smallvec::SmallVec::from([StoreOp::DeleteProducerSnapshot { offset: 0 }]);
-    let write = StoreWrite { partition: store.allocate_partition(), durability: Durability::Fsync, ops };
+    let write = StoreWrite::new(store.allocate_partition(), Durability::Fsync, ops);
     store.submit(store.generation(), write, Arc::new(Callback(done)), 0).unwrap();
 }
 
