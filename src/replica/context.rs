@@ -2,13 +2,13 @@
 //! the leader lease and the disk space level.
 
 use super::activity::Activity;
-use super::consumer::answer_budget::AnswerBudget;
 use super::consumer::read_ahead::ReadAhead;
+use super::consumer::response_budget::ResponseBudget;
+use super::decompressors::Decompressors;
 use super::leader::state::{FollowerFetch, IsrProposal, LeaderState};
 use super::partition::backfill::BackfillTargets;
 use super::partition::purgatory::PurgatoryLimit;
 use super::table::AppliedImage;
-use super::unpackers::Unpackers;
 use arc_swap::ArcSwap;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
@@ -65,9 +65,9 @@ pub struct ReplicaConfig {
     /// How many fetches may wait for records.
     pub fetch_purgatory: PurgatoryLimit,
     /// The memory budget for consumers' fetch responses.
-    pub answer_budget: AnswerBudget,
+    pub response_budget: ResponseBudget,
     /// The threads and memory for decompressing batches.
-    pub unpackers: Unpackers,
+    pub decompressors: Decompressors,
 }
 
 impl Default for ReplicaConfig {
@@ -77,8 +77,8 @@ impl Default for ReplicaConfig {
             lease: Duration::from_secs(3),
             produce_purgatory: PurgatoryLimit::new("produce", 100_000),
             fetch_purgatory: PurgatoryLimit::new("fetch", 100_000),
-            answer_budget: AnswerBudget::new(256 << 20),
-            unpackers: Unpackers::default(),
+            response_budget: ResponseBudget::new(256 << 20),
+            decompressors: Decompressors::default(),
         }
     }
 }
@@ -275,13 +275,13 @@ impl ReplicaContext {
     }
 
     /// Records that the controller has confirmed the heartbeat that was **sent** at `sent`.
-    pub fn heartbeat_answered(&self, sent: Duration) {
+    pub fn heartbeat_acknowledged(&self, sent: Duration) {
         let mut confirmations = self.confirmations.lock();
         confirmations.heartbeat = confirmations.heartbeat.max(Some(sent));
     }
 
     /// Records a follower's fetch, which counts for the lease of every partition in its session.
-    pub fn fetch_heard(&self, from: NodeId, fetch: FollowerFetch) {
+    pub fn fetch_received(&self, from: NodeId, fetch: FollowerFetch) {
         self.confirmations.lock().fetches.insert(from, fetch);
     }
 
@@ -301,22 +301,22 @@ impl ReplicaContext {
 
     /// Whether the controller has confirmed this broker within the lease time. If so, every local
     /// leader holds its lease.
-    pub(super) fn is_heard(&self, now: Duration) -> bool {
+    pub(super) fn has_lease(&self, now: Duration) -> bool {
         let confirmations = self.confirmations.lock();
         let heartbeat = confirmations.heartbeat.filter(|_| !confirmations.is_isolated);
         heartbeat.is_some_and(|sent| now.saturating_sub(sent) <= self.config.lease)
     }
 
-    pub(super) fn stands(&self, term: &LeaderState, now: Duration) -> bool {
-        self.is_confirmed(term, now.saturating_sub(self.config.lease), now)
+    pub(super) fn stands(&self, leader_state: &LeaderState, now: Duration) -> bool {
+        self.is_confirmed(leader_state, now.saturating_sub(self.config.lease), now)
     }
 
     /// Whether the controller or the ISR has confirmed this leadership at or after `since`.
-    pub(super) fn is_confirmed(&self, term: &LeaderState, since: Duration, now: Duration) -> bool {
+    pub(super) fn is_confirmed(&self, leader_state: &LeaderState, since: Duration, now: Duration) -> bool {
         let confirmations = self.confirmations.lock();
         if confirmations.is_isolated {
-            return term.follower_ids().next().is_none();
+            return leader_state.follower_ids().next().is_none();
         }
-        term.has_standing(confirmations.heartbeat, &confirmations.fetches, now, now.saturating_sub(since))
+        leader_state.has_standing(confirmations.heartbeat, &confirmations.fetches, now, now.saturating_sub(since))
     }
 }

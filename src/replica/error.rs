@@ -83,7 +83,7 @@ pub enum ReplicaError {
     InvalidFetchSessionEpoch,
     /// A search found a batch whose decompressed size exceeds this limit in bytes.
     #[error("a batch decompresses to more than the {0} bytes that this node's memory.budget allows: raise the budget")]
-    UnpacksToMore(usize),
+    DecompressionLimit(usize),
     /// The batches were refused; nothing was appended.
     #[error(transparent)]
     Append(AppendError),
@@ -126,13 +126,14 @@ impl ReplicaError {
             Self::StaleBrokerEpoch => 77,
             Self::OffsetNotAvailable | Self::RemovalDeferred => 78,
             Self::Append(AppendError::CorruptBatch(_) | AppendError::NotAtLogEnd { .. })
-            | Self::Storage(StorageError::NowhereSound(_)) => CORRUPT_MESSAGE,
+            | Self::Storage(StorageError::NoIntactCopy(_)) => CORRUPT_MESSAGE,
             Self::Append(AppendError::InvalidBatch(_)) => 87,
             Self::UnknownTopicId => 100,
             Self::InconsistentClusterId => 104,
-            Self::ShortOfSpace | Self::UnpacksToMore(_) | Self::Storage(_) | Self::Append(AppendError::Storage(_)) => {
-                KAFKA_STORAGE_ERROR
-            }
+            Self::ShortOfSpace
+            | Self::DecompressionLimit(_)
+            | Self::Storage(_)
+            | Self::Append(AppendError::Storage(_)) => KAFKA_STORAGE_ERROR,
         }
     }
 }

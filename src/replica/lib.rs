@@ -14,7 +14,7 @@
 //! | `activity` | the partitions that need periodic work |
 //! | `context` | what partitions share: settings, clock, broker epoch, leader lease |
 //! | [`message`], `replica_lane` | the messages between brokers, and their peer-port endpoint |
-//! | `producer_admission`, `unpackers` | limits on producer state and on decompression |
+//! | `producer_admission`, `decompressors` | limits on producer state and on decompression |
 //! | `latency` | the histogram of produce latency for the HTTP API's history |
 //! | `load` | sizes, traffic and latency for the balancer |
 //! | [`traffic`], [`named_topic`], [`error`] | per-topic counters; topics by name or id; errors |
@@ -34,6 +34,7 @@
 mod activity;
 pub mod consumer;
 mod context;
+mod decompressors;
 pub mod error;
 pub mod follower;
 pub mod latency;
@@ -54,13 +55,14 @@ mod table;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
 pub mod traffic;
-mod unpackers;
 
-pub use consumer::answer_budget::AnswerBudget;
 pub use consumer::fetch::{FetchBounds, PartitionResult};
-pub use consumer::fetch_session::{ConsumerFetch, FetchContext, FetchNews, FetchSessionCache};
+pub use consumer::fetch_session::{ConsumerFetch, FetchContext, FetchSessionCache, ReadSummary};
 pub use consumer::list_offsets::TimeSearch;
 pub use consumer::replica_selector::ClientLocation;
+pub use consumer::response_budget::ResponseBudget;
+pub use decompressors::Decompressors;
+pub use decompressors::PLAIN_BYTES_MAX;
 pub use error::ReplicaError;
 pub use follower::fetch_task::{KIND_FETCH, KIND_PROGRESS};
 pub use leader::isr_task::IsrChannel;
@@ -82,9 +84,7 @@ pub use replica_manager::links::ReplicaLinks;
 pub use replica_manager::local_store::LocalStore;
 pub use replica_manager::log_mover::FutureLog;
 pub use replica_manager::queue_holds::{QueueProgress, StartOffsets};
-pub use replica_manager::repair::{DamageCounts, KIND_BATCH, LogNews};
+pub use replica_manager::repair::{DamageCounts, KIND_BATCH, UnreportedLogs};
 pub use replica_manager::scrub::{ScrubConfig, ScrubStatus};
 pub use replica_manager::{ReplicaCounts, ReplicaManager, ReplicaManagerConfig};
 pub use rookery_remote::Download;
-pub use unpackers::PLAIN_BYTES_MAX;
-pub use unpackers::Unpackers;

@@ -82,21 +82,21 @@ pub struct FetchPartition {
     /// The leader epoch that the follower knows.
     pub leader_epoch: LeaderEpoch,
     /// The fetch offset: the follower's log end, synced or not.
-    pub wanted: i64,
-    /// The follower has all records below this offset on disk. Never above `wanted`.
+    pub fetch_offset: i64,
+    /// The follower has all records below this offset on disk. Never above `fetch_offset`.
     pub synced: i64,
     /// The epoch of its last batch, `NONE` for an empty log.
     pub last_fetched_epoch: LeaderEpoch,
     /// The follower's log start offset.
     pub log_start: i64,
-    /// The byte limit, which the first batch may exceed. For 0, see [`has_room`](Self::has_room).
+    /// The byte limit, which the first batch may exceed. For 0, see [`has_space`](Self::has_space).
     pub max_bytes: u32,
 }
 
 impl FetchPartition {
     /// Whether the follower accepts records. If its disk is full it does not, and the leader
     /// ignores its position. They still exchange log start offsets, because deletions free space.
-    pub fn has_room(&self) -> bool {
+    pub fn has_space(&self) -> bool {
         self.max_bytes > 0
     }
 }
@@ -158,7 +158,7 @@ pub struct FetchedPartition {
     pub log_start: i64,
     /// If set, there are no batches, and the follower must truncate and fetch again.
     pub diverging: Option<DivergingEpoch>,
-    /// Whole batches from the wanted offset on, in order.
+    /// Whole batches from the fetch offset on, in order.
     pub batches: Vec<Bytes>,
 }
 
@@ -244,7 +244,7 @@ impl ReplicaFetchRequest {
         for partition in &self.changed {
             put_id(&mut out, partition.id);
             out.put_i32(partition.leader_epoch.0);
-            out.put_i64(partition.wanted);
+            out.put_i64(partition.fetch_offset);
             out.put_i64(partition.synced);
             out.put_i32(partition.last_fetched_epoch.0);
             out.put_i64(partition.log_start);
@@ -266,15 +266,15 @@ impl ReplicaFetchRequest {
         let changed = reader.list("changed partitions", FETCH_PARTITION_LEN, |reader| {
             let id = reader.id()?;
             let leader_epoch = LeaderEpoch(reader.i32()?);
-            let wanted = reader.offset("wanted offset")?;
+            let fetch_offset = reader.offset("fetch offset")?;
             let synced = reader.offset("synced offset")?;
             let last_fetched_epoch = LeaderEpoch(reader.i32()?);
             let log_start = reader.offset("log start offset")?;
-            if synced > wanted {
+            if synced > fetch_offset {
                 return Err(MessageError::Impossible { field: "synced offset", value: synced });
             }
             let max_bytes = reader.u32()?;
-            Ok(FetchPartition { id, leader_epoch, wanted, synced, last_fetched_epoch, log_start, max_bytes })
+            Ok(FetchPartition { id, leader_epoch, fetch_offset, synced, last_fetched_epoch, log_start, max_bytes })
         })?;
         let forgotten = reader.list("forgotten partitions", PARTITION_LEN, Reader::id)?;
         reader.close()?;
@@ -532,7 +532,7 @@ mod tests {
         let partition = FetchPartition {
             id: id(7, 3),
             leader_epoch: LeaderEpoch(2),
-            wanted: 90,
+            fetch_offset: 90,
             synced: 80,
             last_fetched_epoch: LeaderEpoch(1),
             log_start: 5,

@@ -155,7 +155,7 @@ impl ProducerAdmission {
             for round in 0..u64::MAX {
                 tokio::time::sleep(until_tick(MEASURE_INTERVAL)).await;
                 let limit = self.budget.limit();
-                let has_started = is_starting && replicas.knows_its_life();
+                let has_started = is_starting && replicas.has_own_registration();
                 let is_short = producer_expiry::is_short_of_memory(&replicas.directories(), limit);
                 if has_started || (!is_starting && is_short && round.is_multiple_of(SHRINK_EVERY)) {
                     is_starting = false;

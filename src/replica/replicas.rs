@@ -36,7 +36,7 @@ pub trait Replicas: Send + Sync {
     }
     /// The memory limit of each replication response to or from this broker; never 0. The first
     /// batch may exceed it.
-    fn answer_bytes_max(&self) -> usize {
+    fn response_bytes_max(&self) -> usize {
         usize::MAX
     }
 }
@@ -153,7 +153,7 @@ impl Replicas for LocalReplicas {
 
     /// One response per other broker is in flight in each direction. Each gets an equal share, so
     /// none waits for memory.
-    fn answer_bytes_max(&self) -> usize {
+    fn response_bytes_max(&self) -> usize {
         let others = self.table.image.load().cluster.len().saturating_sub(1).max(1);
         (self.memory_bytes / (2 * others)).max(1)
     }

@@ -49,7 +49,7 @@ pub struct DiskReserve {
     held: AtomicU64,
     /// Whether the reserve was released and has not been recreated.
     released: AtomicBool,
-    wanted_back: AtomicBool,
+    must_release: AtomicBool,
     working: Mutex<()>,
 }
 
@@ -64,7 +64,7 @@ impl DiskReserve {
             size: AtomicU64::new(size_max),
             held: AtomicU64::new(0),
             released: AtomicBool::new(false),
-            wanted_back: AtomicBool::new(false),
+            must_release: AtomicBool::new(false),
             working: Mutex::new(()),
         };
         match fs::metadata(&reserve.path) {
@@ -100,11 +100,11 @@ impl DiskReserve {
         self.released.load(Ordering::Acquire)
     }
 
-    /// The partition store's memtable limit: `wanted`, reduced so that a flush fits the reserve.
-    pub fn write_buffer_bytes(&self, wanted: usize) -> usize {
+    /// The partition store's memtable limit: `desired`, reduced so that a flush fits the reserve.
+    pub fn write_buffer_bytes(&self, desired: usize) -> usize {
         match usize::try_from(self.size() / 5 * 4).unwrap_or(usize::MAX) {
-            0 => wanted,
-            fits => wanted.min(fits),
+            0 => desired,
+            fits => desired.min(fits),
         }
     }
 
@@ -115,9 +115,9 @@ impl DiskReserve {
 
     /// Deletes the file, so that a store can use its space. Idempotent. Blocks.
     pub fn release(&self) -> io::Result<()> {
-        self.wanted_back.store(true, Ordering::Release);
+        self.must_release.store(true, Ordering::Release);
         let _working = self.working.lock();
-        self.wanted_back.store(false, Ordering::Release);
+        self.must_release.store(false, Ordering::Release);
         if self.size() == 0 {
             return Ok(());
         }
@@ -148,8 +148,8 @@ impl DiskReserve {
         if self.owed() == 0 {
             return Ok(());
         }
-        let made = File::create(&self.path).and_then(|file| self.fill(file, allocate));
-        if let Err(error) = made {
+        let created = File::create(&self.path).and_then(|file| self.fill(file, allocate));
+        if let Err(error) = created {
             self.remove()?;
             return Err(error);
         }
@@ -186,7 +186,7 @@ impl DiskReserve {
         let mut left = self.size();
         self.held.store(0, Ordering::Release);
         while left > 0 {
-            if self.wanted_back.load(Ordering::Acquire) {
+            if self.must_release.load(Ordering::Acquire) {
                 return Err(io::Error::new(io::ErrorKind::Interrupted, "a store needs the space"));
             }
             for word in piece.as_chunks_mut::<8>().0 {
@@ -278,7 +278,7 @@ mod tests {
         let path = temp.path().join("written");
         reserve.write(&mut File::create(&path).unwrap()).unwrap();
         assert_eq!(fs::metadata(&path).unwrap().len(), 4 * MIB);
-        reserve.wanted_back.store(true, Ordering::Release);
+        reserve.must_release.store(true, Ordering::Release);
         let ended = reserve.write(&mut File::create(&path).unwrap());
         assert_eq!(ended.unwrap_err().kind(), io::ErrorKind::Interrupted);
     }

@@ -52,7 +52,7 @@ pub enum StorageError {
     Corrupt(Arc<str>),
     /// Like [`Corrupt`](Self::Corrupt), and no replica has an intact copy.
     #[error("corrupt data on disk, and no replica has an intact copy: {0}")]
-    NowhereSound(Arc<str>),
+    NoIntactCopy(Arc<str>),
     /// The log was truncated below the awaited offset. From a read: the offset is below the local
     /// start, so only remote storage has it.
     #[error("the log was truncated to {new_end}")]

@@ -71,7 +71,7 @@ impl TransactionCheck {
     }
 }
 
-/// An append error `E`, or a refusal for which the released error types have no variant.
+/// An append error `E`, or a refusal by the transaction checks.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum CheckedAppendError<E> {
     #[error("{0}")]

@@ -1,4 +1,4 @@
-//! Consumer fetches, which wait for records and for memory to hold them ([`super::answer_budget`]).
+//! Consumer fetches, which wait for records and for memory ([`super::response_budget`]).
 //!
 //! Each round reads the partitions that may have changed ([`super::fetch_session`]). If that yields
 //! too few bytes, the fetch releases them and waits for a partition to change or for its timeout.
@@ -7,12 +7,12 @@
 //! size limit leaves records behind, the consumer has a backlog, and waiting would only slow it.
 //! `remote_wait` has the rules for partitions that are read from the bucket.
 
-use super::answer_budget;
 use super::fetch_clock::FetchClock;
-use super::fetch_session::{Asked, ConsumerFetch, FetchContext};
+use super::fetch_session::{ConsumerFetch, FetchContext, RequestedPartition};
 use super::read_ahead::{ReadAheadJob, Served};
 use super::remote_wait::{self, RemoteMiss};
 use super::replica_selector::ClientLocation;
+use super::response_budget;
 use crate::context::ReplicaContext;
 use crate::error::{KAFKA_STORAGE_ERROR, ReplicaError};
 use crate::leader::replica_service::FollowerSessions;
@@ -47,7 +47,7 @@ pub struct FetchBounds {
 /// One partition's part of a fetch response.
 #[derive(Debug)]
 pub struct PartitionResult {
-    pub asked: Asked,
+    pub requested: RequestedPartition,
     pub id: Option<TopicIdPartition>,
     pub result: Result<IsolatedRead, ReplicaError>,
     pub(super) miss: Option<RemoteMiss>,
@@ -66,7 +66,7 @@ impl PartitionResult {
     fn has_backlog(&self) -> bool {
         let Ok(result) = &self.result else { return false };
         let last = result.read.batches.last().and_then(|batch| RecordBatchHeader::parse(batch).ok());
-        last.map_or(self.asked.fetch.offset, |header| header.last_offset() + 1) < result.upper_bound()
+        last.map_or(self.requested.fetch.offset, |header| header.last_offset() + 1) < result.upper_bound()
     }
 }
 
@@ -115,25 +115,26 @@ impl ConsumerFetches {
         fetch.set_isolation(isolation);
         let mut clock = FetchClock::start();
         let mut timed_out = bounds.max_wait.is_zero();
-        let mut least = answer_budget::SMALL.min(bounds.max_bytes);
+        let mut least = response_budget::SMALL.min(bounds.max_bytes);
         loop {
-            let mut memory = self.context.config.answer_budget.reserve(least, bounds.max_bytes).await;
-            let room = memory.bytes().min(bounds.max_bytes);
-            let all = !self.context.is_heard(self.context.clock.now());
-            let asked = fetch.asked(all);
+            let mut memory = self.context.config.response_budget.reserve(least, bounds.max_bytes).await;
+            let capacity = memory.bytes().min(bounds.max_bytes);
+            let all = !self.context.has_lease(self.context.clock.now());
+            let requested = fetch.requested(all);
             // True if there is nothing to wait for, or the response is full.
-            let mut is_over = asked.is_none();
-            let asked = asked.unwrap_or_default();
-            let count = asked.len();
-            let pass = Pass { location: location.clone(), incremental: fetch.incremental, isolation, max_bytes: room };
-            let mut reads = match self.read_all(&asked, &pass, |disk| Break(disk.read_ahead_job())) {
+            let mut is_over = requested.is_none();
+            let requested = requested.unwrap_or_default();
+            let count = requested.len();
+            let pass =
+                Pass { location: location.clone(), incremental: fetch.incremental, isolation, max_bytes: capacity };
+            let mut reads = match self.read_all(&requested, &pass, |disk| Break(disk.read_ahead_job())) {
                 Continue(reads) => {
                     // A waiting fetch keeps no copy of its partitions.
-                    drop(asked);
+                    drop(requested);
                     reads
                 }
                 // Boxed, to keep the future of a fetch at the log end small.
-                Break(job) => Box::pin(self.read_from_disk(asked, pass, job)).await,
+                Break(job) => Box::pin(self.read_from_disk(requested, pass, job)).await,
             };
             is_over |= reads.len() < count;
             let found = || reads.iter().filter_map(|read| Some((read, read.read()?)));
@@ -143,19 +144,19 @@ impl ConsumerFetches {
                 least = size;
                 continue;
             }
-            let is_news = |read: &PartitionResult| {
+            let ends_wait = |read: &PartitionResult| {
                 read.read().is_none_or(|read| read.diverging.is_some()) || read.preferred_replica().is_some()
             };
             let bucket_wait =
                 if size == 0 { remote_wait::max_wait(&reads, clock.began, bounds.max_wait) } else { None };
-            is_over |= reads.iter().any(|read| is_news(read) && (size > 0 || read.miss.is_none()));
+            is_over |= reads.iter().any(|read| ends_wait(read) && (size > 0 || read.miss.is_none()));
             let is_due = match bucket_wait {
                 Some(wait) => is_over || Instant::now() >= clock.deadline(wait),
                 None => is_over || timed_out || size >= bounds.min_bytes,
             };
             // The log may have more than was read ahead.
             let short_read_aheads = found().filter(|(of, read)| {
-                let max_bytes = of.asked.fetch.max_bytes.min(room);
+                let max_bytes = of.requested.fetch.max_bytes.min(capacity);
                 read.from_disk.is_some_and(|read| self.context.read_ahead.forget_if_short(&read, max_bytes))
             });
             if !is_due && short_read_aheads.count() > 0 {
@@ -163,7 +164,7 @@ impl ConsumerFetches {
             }
             let has_backlog = size > 0 && reads.iter().any(PartitionResult::has_backlog);
             if has_backlog {
-                self.context.config.answer_budget.note_backlog(room, bounds.max_bytes);
+                self.context.config.response_budget.note_backlog(capacity, bounds.max_bytes);
             }
             let permit = match is_due || has_backlog {
                 true => None,
@@ -171,7 +172,7 @@ impl ConsumerFetches {
             };
             if permit.is_some() || fetch.is_kept() {
                 let watched = found().filter(|(_, read)| permit.is_some() || read.size == 0);
-                fetch.watch(watched.map(|(of, read)| (of.asked.slot, &read.seen)));
+                fetch.watch(watched.map(|(of, read)| (of.requested.slot, &read.seen)));
             }
             let Some(_permit) = permit else {
                 memory.keep(size);
@@ -187,7 +188,7 @@ impl ConsumerFetches {
                     // A follower without consumers may not have received the high watermark yet.
                     self.followers.call_back([follower]);
                 }
-                self.read_ahead(&reads, room);
+                self.read_ahead(&reads, capacity);
                 if bucket_wait.is_some() && !is_over {
                     remote_wait::fail_downloads(&mut reads);
                 }
@@ -207,52 +208,58 @@ impl ConsumerFetches {
         }
     }
 
-    /// Reads ahead in each partition that was served from disk. `room` is the response's limit.
-    fn read_ahead(&self, reads: &[PartitionResult], room: usize) {
+    /// Reads ahead in each partition that was served from disk. `capacity` is the response's limit.
+    fn read_ahead(&self, reads: &[PartitionResult], capacity: usize) {
         let served = reads.iter().filter_map(|of| {
             let found = of.read().filter(|found| found.size > 0)?;
-            let (read, max_bytes) = (found.from_disk?, of.asked.fetch.max_bytes.min(room));
+            let (read, max_bytes) = (found.from_disk?, of.requested.fetch.max_bytes.min(capacity));
             Some(Served { read, log: self.table.get(read.place.id)?.log(), size: found.size, max_bytes })
         });
-        self.context.read_ahead.go_on(served, &self.context.config.answer_budget);
+        self.context.read_ahead.go_on(served, &self.context.config.response_budget);
     }
 
     /// Repeats a pass that missed in memory. `job` is reading ahead what it missed.
     async fn read_from_disk(
         self: &Arc<Self>,
-        asked: Vec<Asked>,
+        requested: Vec<RequestedPartition>,
         pass: Pass,
         job: Option<ReadAheadJob>,
     ) -> Vec<PartitionResult> {
         if let Some(job) = job {
             job.wait().await;
-            if let Continue(reads) = self.read_all(&asked, &pass, |_| Break(())) {
+            if let Continue(reads) = self.read_all(&requested, &pass, |_| Break(())) {
                 return reads;
             }
         }
         let this = Arc::clone(self);
-        let asked = Arc::new(asked);
-        let shared = Arc::clone(&asked);
+        let requested = Arc::new(requested);
+        let shared = Arc::clone(&requested);
         let read = storage::blocking(move || this.read_all::<Infallible>(&shared, &pass, |disk| Continue(disk.run())));
-        let gone =
-            |asked| PartitionResult { asked, id: None, result: Err(ReplicaError::NotLeaderOrFollower), miss: None };
-        read.await.and_then(ControlFlow::continue_value).unwrap_or_else(|| asked.iter().cloned().map(gone).collect())
+        let gone = |requested| PartitionResult {
+            requested,
+            id: None,
+            result: Err(ReplicaError::NotLeaderOrFollower),
+            miss: None,
+        };
+        read.await
+            .and_then(ControlFlow::continue_value)
+            .unwrap_or_else(|| requested.iter().cloned().map(gone).collect())
     }
 
     /// One pass over the partitions, up to its `max_bytes`. `on_miss` either completes a read that
     /// needs the disk, or abandons the pass.
     fn read_all<B>(
         &self,
-        partitions: &[Asked],
+        partitions: &[RequestedPartition],
         pass: &Pass,
         on_miss: impl Fn(DiskRead<'_>) -> ControlFlow<B, Result<IsolatedRead, ReplicaError>>,
     ) -> ControlFlow<B, Vec<PartitionResult>> {
-        let Pass { incremental, isolation, max_bytes: room, .. } = *pass;
+        let Pass { incremental, isolation, max_bytes: capacity, .. } = *pass;
         let (table, image) = (self.table.load(), self.table.image.load());
-        let (mut left, mut nothing_yet) = (room, true);
+        let (mut left, mut nothing_yet) = (capacity, true);
         let mut reads = Vec::with_capacity(partitions.len());
-        for asked in partitions {
-            let Asked { name, fetch, .. } = asked;
+        for requested in partitions {
+            let RequestedPartition { name, fetch, .. } = requested;
             let limit = ReadLimit { max_bytes: fetch.max_bytes.min(left), at_least_one: nothing_yet };
             let id = name.find(&image);
             let from = |partition: &Partition| {
@@ -299,14 +306,14 @@ impl ConsumerFetches {
                 if incremental && is_cut && !nothing_yet {
                     break; // the response is full; the other partitions come first in the next
                 }
-                left = if is_cut && answer_budget::is_full(room - left, room) {
+                left = if is_cut && response_budget::is_full(capacity - left, capacity) {
                     0
                 } else {
                     left.saturating_sub(read.size)
                 };
                 nothing_yet &= read.size == 0;
             }
-            reads.push(PartitionResult { asked: asked.clone(), id: id.ok(), result: read, miss });
+            reads.push(PartitionResult { requested: requested.clone(), id: id.ok(), result: read, miss });
         }
         Continue(reads)
     }

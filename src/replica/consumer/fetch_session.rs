@@ -46,7 +46,7 @@
 
 mod table;
 
-use super::readers::{News, Seen, Watch};
+use super::readers::{Seen, Wakeups, Watch};
 use crate::named_topic::{NamedPartition, NamedTopic};
 use crate::partition::consumer_read::IsolationLevel;
 use parking_lot::Mutex;
@@ -84,7 +84,7 @@ pub struct ConsumerFetch {
 
 /// The parts of a read that decide whether an incremental response includes the partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct FetchNews {
+pub struct ReadSummary {
     /// The high watermark in the response.
     pub high_watermark: i64,
     /// The log start offset in the response.
@@ -92,12 +92,12 @@ pub struct FetchNews {
     /// Whether the read returned records.
     pub has_records: bool,
     /// Whether there is an error, a divergence or a preferred replica, which is always reported.
-    pub must_say: bool,
+    pub must_report: bool,
 }
 
 /// A partition to read.
 #[derive(Debug, Clone)]
-pub struct Asked {
+pub struct RequestedPartition {
     /// The partition's key within the session.
     pub slot: usize,
     /// The partition as the request names it.
@@ -111,7 +111,7 @@ struct Cached {
     name: NamedPartition,
     fetch: ConsumerFetch,
     /// The high watermark, last stable offset and log start that the client knows.
-    told: Option<[i64; 3]>,
+    last_sent: Option<[i64; 3]>,
     /// Whether the next fetch reads it. Once false, its slot stays queued until `clear_queue` runs.
     queued: bool,
     /// Whether the last response had records of this partition.
@@ -144,7 +144,7 @@ impl Partitions {
         let slot = self.next_slot;
         self.next_slot += 1;
         self.slots.insert(name.clone(), slot);
-        let cached = Cached { name, fetch, told: None, queued: true, served: false, watch: None };
+        let cached = Cached { name, fetch, last_sent: None, queued: true, served: false, watch: None };
         self.cached.insert(slot, cached);
         self.queue.push(slot);
     }
@@ -176,24 +176,24 @@ impl Partitions {
     }
 
     /// The queue in the order in which it is to be read.
-    fn in_turn(&mut self) -> Vec<Asked> {
-        let (mut asked, mut served) = (Vec::with_capacity(self.queue.len()), Vec::new());
+    fn in_turn(&mut self) -> Vec<RequestedPartition> {
+        let (mut requested, mut served) = (Vec::with_capacity(self.queue.len()), Vec::new());
         for slot in self.queue.drain(..) {
             let Some(cached) = self.cached.get_mut(&slot) else { continue };
             let behind = std::mem::take(&mut cached.served);
-            let of = Asked { slot, name: cached.name.clone(), fetch: cached.fetch };
-            if behind { served.push(of) } else { asked.push(of) }
+            let of = RequestedPartition { slot, name: cached.name.clone(), fetch: cached.fetch };
+            if behind { served.push(of) } else { requested.push(of) }
         }
-        asked.append(&mut served);
-        self.queue.extend(asked.iter().map(|asked| asked.slot));
-        asked
+        requested.append(&mut served);
+        self.queue.extend(requested.iter().map(|requested| requested.slot));
+        requested
     }
 }
 
 #[derive(Debug, Default)]
 struct Session {
     partitions: Mutex<Partitions>,
-    news: Arc<News>,
+    wakeups: Arc<Wakeups>,
 }
 
 impl Session {
@@ -220,7 +220,7 @@ impl Session {
         let left = partitions.cached.len();
         drop(partitions);
         // End the long poll of an earlier fetch.
-        self.news.wake();
+        self.wakeups.wake();
         (context, left)
     }
 }
@@ -245,7 +245,7 @@ impl FetchContext {
         &mut self,
         acls: &AclsRevision,
         mut denial: impl FnMut(&NamedTopic) -> Option<E>,
-    ) -> Vec<(Asked, E)> {
+    ) -> Vec<(RequestedPartition, E)> {
         let mut partitions = self.session.partitions.lock();
         if partitions.turn != self.turn {
             return Vec::new();
@@ -256,13 +256,15 @@ impl FetchContext {
         }
         let queued = partitions.queue.iter().filter_map(|&slot| {
             let cached = partitions.cached.get(&slot)?;
-            Some(Asked { slot, name: cached.name.clone(), fetch: cached.fetch })
+            Some(RequestedPartition { slot, name: cached.name.clone(), fetch: cached.fetch })
         });
         let queued: Vec<_> = queued.collect();
         drop(partitions);
-        let denied: Vec<_> =
-            queued.into_iter().filter_map(|asked| denial(&asked.name.topic).map(|error| (asked, error))).collect();
-        self.withheld = denied.iter().map(|(asked, _)| asked.slot).collect();
+        let denied: Vec<_> = queued
+            .into_iter()
+            .filter_map(|requested| denial(&requested.name.topic).map(|error| (requested, error)))
+            .collect();
+        self.withheld = denied.iter().map(|(requested, _)| requested.slot).collect();
         denied
     }
 
@@ -277,21 +279,21 @@ impl FetchContext {
 
     /// The partitions to read now, in order. `all` includes those with no known change. Returns
     /// `None` if the fetch must not wait: it has no partitions, or a later fetch has begun.
-    pub fn asked(&self, all: bool) -> Option<Vec<Asked>> {
+    pub fn requested(&self, all: bool) -> Option<Vec<RequestedPartition>> {
         let mut partitions = self.session.partitions.lock();
         if partitions.turn != self.turn || partitions.cached.is_empty() {
             return None;
         }
         partitions.clear_queue();
-        let marked = self.session.news.take();
+        let marked = self.session.wakeups.take();
         if all {
             partitions.enqueue_all();
         } else {
             marked.into_iter().for_each(|slot| partitions.enqueue(slot));
         }
-        let mut asked = partitions.in_turn();
-        asked.retain(|asked| !self.withheld.contains(&asked.slot));
-        Some(asked)
+        let mut requested = partitions.in_turn();
+        requested.retain(|requested| !self.withheld.contains(&requested.slot));
+        Some(requested)
     }
 
     /// Watches the partitions that were read, so that their next change marks them.
@@ -303,19 +305,19 @@ impl FetchContext {
         for (slot, seen) in read {
             let Some(cached) = partitions.cached.get_mut(&slot) else { continue };
             if !cached.watch.as_ref().is_some_and(|watch| watch.stood_at(seen)) {
-                cached.watch = seen.watch(&self.session.news, slot);
+                cached.watch = seen.watch(&self.session.wakeups, slot);
             }
         }
     }
 
     /// Completes when a watched partition may have changed.
     pub async fn woken(&self) {
-        self.session.news.woken().await;
+        self.session.wakeups.woken().await;
     }
 
     /// The same, but returns false once `deadline` has passed.
     pub(super) fn woken_before(&self, deadline: Instant) -> impl Future<Output = bool> {
-        self.session.news.woken_before(deadline)
+        self.session.wakeups.woken_before(deadline)
     }
 
     /// Whether the fetch has a session that outlives it.
@@ -324,7 +326,7 @@ impl FetchContext {
     }
 
     /// Returns whether the response must include a partition's read, and records it as sent.
-    pub fn must_include(&self, slot: usize, news: FetchNews, last_stable_offset: i64) -> bool {
+    pub fn must_include(&self, slot: usize, summary: ReadSummary, last_stable_offset: i64) -> bool {
         if !self.is_kept() {
             return true;
         }
@@ -332,15 +334,16 @@ impl FetchContext {
         if partitions.turn != self.turn {
             return true;
         }
-        let end = partitions.isolation.upper_bound(news.high_watermark, last_stable_offset);
+        let end = partitions.isolation.upper_bound(summary.high_watermark, last_stable_offset);
         let Some(cached) = partitions.cached.get_mut(&slot) else { return true };
-        let known = cached.told;
+        let known = cached.last_sent;
         // After an error, the next successful read is reported even if its offsets are unchanged.
-        cached.told = (!news.must_say).then_some([news.high_watermark, last_stable_offset, news.log_start]);
-        cached.served = news.has_records;
-        let is_at_end = !news.must_say && cached.fetch.offset >= end;
+        cached.last_sent =
+            (!summary.must_report).then_some([summary.high_watermark, last_stable_offset, summary.log_start]);
+        cached.served = summary.has_records;
+        let is_at_end = !summary.must_report && cached.fetch.offset >= end;
         cached.queued = !is_at_end || cached.watch.is_none();
-        !self.incremental || news.has_records || news.must_say || cached.told != known
+        !self.incremental || summary.has_records || summary.must_report || cached.last_sent != known
     }
 }
 
@@ -439,8 +442,8 @@ mod tests {
         ConsumerFetch { offset, current_leader_epoch: -1, last_fetched_epoch: -1, max_bytes: 100 }
     }
 
-    fn quiet(high_watermark: i64) -> FetchNews {
-        FetchNews { high_watermark, log_start: 0, has_records: false, must_say: false }
+    fn quiet(high_watermark: i64) -> ReadSummary {
+        ReadSummary { high_watermark, log_start: 0, has_records: false, must_report: false }
     }
 
     fn cache(slots: usize) -> FetchSessionCache {
@@ -467,8 +470,8 @@ mod tests {
         cache.begin(anonymous_client(), turn, fetches, &forgotten, Duration::from_secs(1), || 0)
     }
 
-    fn names(asked: &[Asked]) -> Vec<&str> {
-        let names = asked.iter().filter_map(|asked| match &asked.name.topic {
+    fn names(requested: &[RequestedPartition]) -> Vec<&str> {
+        let names = requested.iter().filter_map(|requested| match &requested.name.topic {
             NamedTopic::Name(name) => Some(name.as_str()),
             NamedTopic::Id(_) => None,
         });
@@ -481,11 +484,13 @@ mod tests {
     impl World {
         /// Returns each slot that was read, and whether the response includes it.
         fn read(&mut self, context: &FetchContext, high_watermark: i64) -> Vec<(usize, bool)> {
-            let asked = context.asked(false).expect("the latest");
-            let seen: Vec<_> =
-                asked.iter().map(|asked| (asked.slot, self.0.entry(asked.slot).or_default().look())).collect();
+            let requested = context.requested(false).expect("the latest");
+            let seen: Vec<_> = requested
+                .iter()
+                .map(|requested| (requested.slot, self.0.entry(requested.slot).or_default().capture()))
+                .collect();
             context.watch(seen.iter().map(|(slot, seen)| (*slot, seen)));
-            asked
+            requested
                 .iter()
                 .map(|a| (a.slot, context.must_include(a.slot, quiet(high_watermark), high_watermark)))
                 .collect()
@@ -501,17 +506,21 @@ mod tests {
 
         let second = next(&mut cache, (41, 1), &[("c", 0)], &["b"]).expect("in turn");
         assert!(second.incremental);
-        assert_eq!(names(&second.asked(false).unwrap()), ["c"], "the client has heard all of a, and b is forgotten");
+        assert_eq!(
+            names(&second.requested(false).unwrap()),
+            ["c"],
+            "the client has heard all of a, and b is forgotten"
+        );
         assert_eq!(world.read(&second, 0), [(2, true)], "never told before");
 
         let third = next(&mut cache, (41, 2), &[], &[]).expect("in turn");
         assert!(world.read(&third, 0).is_empty());
-        world.0[&0].tell();
+        world.0[&0].notify();
         assert_eq!(world.read(&third, 0), [(0, false)], "nothing new after all");
-        world.0[&0].tell();
+        world.0[&0].notify();
         assert_eq!(world.read(&third, 6), [(0, true)], "the high watermark moved");
         assert_eq!(world.read(&third, 6), [(0, false)], "there are records that the client has not taken");
-        assert_eq!(names(&third.asked(true).unwrap()), ["a", "c"], "asked for all");
+        assert_eq!(names(&third.requested(true).unwrap()), ["a", "c"], "asked for all");
     }
 
     #[test]
@@ -519,19 +528,22 @@ mod tests {
         let mut cache = cache(1);
         open_at(&mut cache, 5, &["a", "b"], 0);
         let context = next(&mut cache, (5, 1), &[], &[]).expect("in turn");
-        let read = |news: FetchNews| {
-            let asked = context.asked(false).unwrap();
-            asked.iter().map(|asked| context.must_include(asked.slot, news, news.high_watermark)).collect::<Vec<_>>()
+        let read = |summary: ReadSummary| {
+            let requested = context.requested(false).unwrap();
+            requested
+                .iter()
+                .map(|requested| context.must_include(requested.slot, summary, summary.high_watermark))
+                .collect::<Vec<_>>()
         };
-        let failed = FetchNews { must_say: true, ..quiet(-1) };
+        let failed = ReadSummary { must_report: true, ..quiet(-1) };
         assert_eq!(read(failed), [true, true]);
         assert_eq!(read(failed), [true, true], "an error is said each time");
         assert_eq!(read(quiet(0)), [true, true], "well again");
         assert_eq!(read(quiet(0)), [false, false], "it does not call by itself");
         let readers: Arc<Readers> = Arc::default();
-        context.watch([(0, &readers.look())].into_iter());
+        context.watch([(0, &readers.capture())].into_iter());
         assert_eq!(read(quiet(0)), [false, false]);
-        assert_eq!(names(&context.asked(false).unwrap()), ["b"]);
+        assert_eq!(names(&context.requested(false).unwrap()), ["b"]);
     }
 
     #[test]
@@ -540,8 +552,8 @@ mod tests {
         let context = cache(1)
             .begin(anonymous_client(), (0, FINAL_EPOCH), fetches, &[], Duration::ZERO, || 0)
             .expect("sessionless");
-        let asked = context.asked(false).unwrap();
-        assert_eq!(asked.iter().map(|asked| asked.fetch.offset).collect::<Vec<_>>(), [7]);
+        let requested = context.requested(false).unwrap();
+        assert_eq!(requested.iter().map(|requested| requested.fetch.offset).collect::<Vec<_>>(), [7]);
     }
 
     /// Otherwise one client could fill the broker's memory by adding partitions in every fetch.
@@ -575,10 +587,10 @@ mod tests {
         let mut cache = cache(1);
         open_at(&mut cache, 5, &["a", "b", "c"], 0);
         let first = next(&mut cache, (5, 1), &[], &[]).expect("in turn");
-        assert_eq!(names(&first.asked(false).unwrap()), ["a", "b", "c"]);
-        first.must_include(0, FetchNews { has_records: true, ..quiet(5) }, 5);
+        assert_eq!(names(&first.requested(false).unwrap()), ["a", "b", "c"]);
+        first.must_include(0, ReadSummary { has_records: true, ..quiet(5) }, 5);
         let second = next(&mut cache, (5, 2), &[("a", 5)], &[]).expect("in turn");
-        assert_eq!(names(&second.asked(false).unwrap()), ["b", "c", "a"]);
+        assert_eq!(names(&second.requested(false).unwrap()), ["b", "c", "a"]);
     }
 
     /// A client reconnects within its session. What its earlier fetch reads must not count as sent.
@@ -588,12 +600,12 @@ mod tests {
         open_at(&mut cache, 5, &["a"], 0);
         let overtaken = next(&mut cache, (5, 1), &[], &[]).expect("in turn");
         let latest = next(&mut cache, (5, 2), &[("a", 3)], &[]).expect("in turn");
-        assert!(overtaken.asked(false).is_none());
+        assert!(overtaken.requested(false).is_none());
         let readers: Arc<Readers> = Arc::default();
-        overtaken.watch([(0, &readers.look())].into_iter());
+        overtaken.watch([(0, &readers.capture())].into_iter());
         assert_eq!(readers.watching(), 0);
         overtaken.must_include(0, quiet(0), 0);
-        assert_eq!(latest.asked(false).unwrap().len(), 1);
+        assert_eq!(latest.requested(false).unwrap().len(), 1);
         assert!(latest.must_include(0, quiet(0), 0));
     }
 
@@ -604,12 +616,12 @@ mod tests {
         assert_eq!(next(&mut cache, (5, 2), &[], &[]).err(), Some(ErrorCode::InvalidFetchSessionEpoch));
         assert_eq!(next(&mut cache, (6, 1), &[], &[]).err(), Some(ErrorCode::FetchSessionIdNotFound));
         let closing = next(&mut cache, (5, FINAL_EPOCH), &[("a", 1)], &[]).expect("sessionless");
-        assert_eq!((closing.session_id, closing.asked(false).unwrap().len(), cache.len()), (0, 1, 0));
+        assert_eq!((closing.session_id, closing.requested(false).unwrap().len(), cache.len()), (0, 1, 0));
 
         open_at(&mut cache, 6, &["a"], 0);
         let emptied = next(&mut cache, (6, 1), &[], &["a"]).expect("in turn");
         assert_eq!((emptied.session_id, cache.is_empty()), (0, true));
-        assert!(emptied.asked(false).is_none(), "nothing to wait for");
+        assert!(emptied.requested(false).is_none(), "nothing to wait for");
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! Serves ListOffsets. A search by time decompresses batches, so it runs on the [`Unpackers`].
+//! Serves ListOffsets. A search by time decompresses batches, so it runs on the [`Decompressors`].
 //!
 //! It searches the local log first and the bucket second, so that it misses no record that local
 //! retention deletes meanwhile. It holds no thread while it waits for the bucket.
@@ -8,13 +8,13 @@
 //! 1. A search that shares a job with others has the result that it would have alone. If it needs
 //!    the bucket or more memory, the job leaves it without a result.
 
+use crate::decompressors::{Decompressors, SEATS_MIN};
 use crate::error::ReplicaError;
 use crate::partition::consumer_read::IsolationLevel;
 use crate::partition::offset_spec::{FoundOffset, OffsetSpec};
 use crate::partition::remote_read::bucket_error;
 use crate::partition::{Partition, time_search};
 use crate::table::PartitionTable;
-use crate::unpackers::{SEATS_MIN, Unpackers};
 use futures_util::future::join_all;
 use rookery_protocol::batch::RecordBatchHeader;
 use rookery_protocol::compression::DecompressionLimits;
@@ -23,8 +23,8 @@ use std::ops::Range;
 use std::sync::Arc;
 use tokio::sync::Semaphore;
 
-/// Concurrent searches by time. One seat of the [`Unpackers`] stays free for producers, unless a
-/// batch needs them all.
+/// Concurrent searches by time. One seat of the [`Decompressors`] stays free for producers, unless
+/// a batch needs them all.
 const SEARCHES_MAX: usize = SEATS_MIN - 1;
 /// Concurrent searches in the bucket. Each holds one batch.
 const REMOTE_SEARCHES_MAX: usize = 16;
@@ -45,17 +45,17 @@ pub(crate) type LocalResult = Option<Result<FoundOffset, ReplicaError>>;
 
 pub(crate) struct OffsetFinder {
     table: Arc<PartitionTable>,
-    unpackers: Unpackers,
-    /// One request can start thousands of searches; only a few may queue for the unpackers.
+    decompressors: Decompressors,
+    /// One request can start thousands of searches; only a few may queue for the decompressors.
     searches: Semaphore,
     remote_searches: Semaphore,
 }
 
 impl OffsetFinder {
-    pub fn new(table: Arc<PartitionTable>, unpackers: Unpackers) -> Self {
+    pub fn new(table: Arc<PartitionTable>, decompressors: Decompressors) -> Self {
         Self {
             table,
-            unpackers,
+            decompressors,
             searches: Semaphore::new(SEARCHES_MAX),
             remote_searches: Semaphore::new(REMOTE_SEARCHES_MAX),
         }
@@ -149,8 +149,11 @@ impl OffsetFinder {
         search: impl FnOnce(DecompressionLimits) -> Result<T, ReplicaError> + Clone + Send + 'static,
     ) -> Result<T, ReplicaError> {
         let turn = self.searches.acquire().await.expect("the semaphore is never closed");
-        let needs_more = |error: &ReplicaError| matches!(error, ReplicaError::UnpacksToMore(_));
-        self.unpackers.stream(Some(turn), search, needs_more).await.unwrap_or(Err(ReplicaError::NotLeaderOrFollower))
+        let needs_more = |error: &ReplicaError| matches!(error, ReplicaError::DecompressionLimit(_));
+        self.decompressors
+            .stream(Some(turn), search, needs_more)
+            .await
+            .unwrap_or(Err(ReplicaError::NotLeaderOrFollower))
     }
 }
 
@@ -163,7 +166,7 @@ fn search_local_log(
 ) -> LocalResult {
     let local_start = partition.log().local_start();
     match partition.search_by_time_within(search.current_leader_epoch, search.spec, isolation, limits) {
-        Err(ReplicaError::UnpacksToMore(_)) => None,
+        Err(ReplicaError::DecompressionLimit(_)) => None,
         Ok(_) if !unsearched_offsets(partition, local_start).is_empty() => None,
         result => Some(result),
     }

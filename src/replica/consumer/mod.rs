@@ -6,7 +6,7 @@
 //! | [`fetch_session`] | incremental fetch sessions (KIP-227) |
 //! | [`readers`] | wakes the fetches that wait on a partition |
 //! | [`read_ahead`] | prefetches from disk for consumers that are catching up |
-//! | [`answer_budget`] | bounds the memory of all fetch responses |
+//! | [`response_budget`] | bounds the memory of all fetch responses |
 //! | `list_offsets` | ListOffsets, with a limit on concurrent searches by time |
 //! | `replica_selector` | refers a consumer to a follower in its rack (KIP-392) |
 //! | `remote_wait` | how a fetch waits for the bucket |
@@ -15,7 +15,6 @@
 //! Nothing here decides which records a consumer may see:
 //! [`consumer_read`](super::partition::consumer_read) does.
 
-pub mod answer_budget;
 pub mod fetch;
 mod fetch_clock;
 pub mod fetch_session;
@@ -26,3 +25,4 @@ pub mod readers;
 mod remote_tests;
 mod remote_wait;
 pub(super) mod replica_selector;
+pub mod response_budget;

@@ -3,7 +3,7 @@
 //!
 //! A consumer that was served from disk will request the following records next, so one fetch's
 //! worth of them is read ahead. They use spare capacity of the [response
-//! budget](super::answer_budget). Without spare capacity there is no read-ahead. The log may read
+//! budget](super::response_budget). Without spare capacity there is no read-ahead. The log may read
 //! more at once and cache it; the next read-ahead then begins where that ends.
 //!
 //! | state | becomes | when |
@@ -27,7 +27,7 @@
 //!
 //! One lock guards the table. It is never held during a read.
 
-use super::answer_budget::AnswerBudget;
+use super::response_budget::ResponseBudget;
 use parking_lot::Mutex;
 use rookery_base::memory::Held;
 use rookery_raft::ids::{LeaderEpoch, TopicIdPartition};
@@ -209,7 +209,7 @@ impl ReadAhead {
 
     /// Removes the read-aheads that a response has used, and starts reading the following records
     /// if they are not cached. Must be called inside a tokio runtime.
-    pub fn go_on(&self, served: impl Iterator<Item = Served>, budget: &AnswerBudget) {
+    pub fn go_on(&self, served: impl Iterator<Item = Served>, budget: &ResponseBudget) {
         let mut served = served.peekable();
         if served.peek().is_none() {
             return;
@@ -247,7 +247,7 @@ impl ReadAhead {
         is_short && self.forget(read.place)
     }
 
-    fn plan(&self, served: &Served, budget: &AnswerBudget, job: &ReadAheadJob) -> Option<Arc<Ahead>> {
+    fn plan(&self, served: &Served, budget: &ResponseBudget, job: &ReadAheadJob) -> Option<Arc<Ahead>> {
         let Served { read, log, size, max_bytes } = served;
         let FromDisk { place, next_offset, high_watermark } = *read;
         self.forget(place);

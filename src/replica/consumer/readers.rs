@@ -3,16 +3,17 @@
 //!
 //! A consumer may fetch ten thousand partitions of which only three change, so a fetch must not
 //! poll them all. Instead each partition has a list of [`Readers`], and marks itself in the
-//! [`News`] of each. The first mark wakes a waiting fetch. A watch fires once and is renewed by the
-//! next read, so a consumer that has left costs only one notification.
+//! [`Wakeups`] of each. The first mark wakes a waiting fetch. A watch fires once and is renewed by
+//! the next read, so a consumer that has left costs only one notification.
 //!
 //! # No lost wake-ups
 //!
-//! A writer calls [`Readers::tell`] **after** its change. A reader calls [`Readers::look`]
-//! **before** its read, and [`Seen::watch`] after it. If a read misses a change, its `look`
-//! preceded the `tell`. Then either `tell` follows `watch` and finds the reader in the list, or it
-//! precedes `watch`, which sees a higher change counter and marks at once. A fetch takes its marks
-//! before it reads ([`News::take`]), so a mark set during a read remains for the next round.
+//! A writer calls [`Readers::notify`] **after** its change. A reader calls [`Readers::capture`]
+//! **before** its read, and [`Seen::watch`] after it. If a read misses a change, its `capture`
+//! preceded the `notify`. Then either `notify` follows `watch` and finds the reader in the list, or
+//! it precedes `watch`, which sees a higher change counter and marks at once. A fetch takes its
+//! marks before it reads ([`Wakeups::take`]), so a mark set during a read remains for the next
+//! round.
 //!
 //! Lock order: a partition's list, then a reader's marks. Both are held only for map operations and
 //! enclose no other lock, so they may be taken under any other.
@@ -31,24 +32,24 @@ pub struct Readers(Mutex<List>);
 #[derive(Debug, Default)]
 struct List {
     /// The change counter. A watch is valid for one value of it.
-    told: u64,
+    changes: u64,
     next: u64,
-    watching: BTreeMap<u64, (Arc<News>, usize)>,
+    watching: BTreeMap<u64, (Arc<Wakeups>, usize)>,
 }
 
 impl Readers {
     /// Captures the change counter before a read, for a later [`Seen::watch`].
-    pub fn look(self: &Arc<Self>) -> Seen {
-        Seen { readers: Arc::clone(self), told: self.0.lock().told }
+    pub fn capture(self: &Arc<Self>) -> Seen {
+        Seen { readers: Arc::clone(self), changes: self.0.lock().changes }
     }
 
     /// Marks the partition for all watching readers, and ends their watches.
-    pub fn tell(&self) {
+    pub fn notify(&self) {
         let mut list = self.0.lock();
-        list.told += 1;
+        list.changes += 1;
         let watching = std::mem::take(&mut list.watching);
         drop(list);
-        watching.into_values().for_each(|(news, slot)| news.mark(slot));
+        watching.into_values().for_each(|(wakeups, slot)| wakeups.mark(slot));
     }
 
     /// The number of active watches.
@@ -57,27 +58,27 @@ impl Readers {
     }
 }
 
-/// A partition's change counter, captured by [`Readers::look`].
+/// A partition's change counter, captured by [`Readers::capture`].
 #[derive(Debug, Clone)]
 pub struct Seen {
     readers: Arc<Readers>,
-    told: u64,
+    changes: u64,
 }
 
 impl Seen {
     /// Makes the partition's next change mark `slot`. If it has already changed, marks the slot now
     /// and returns `None`.
-    pub fn watch(&self, news: &Arc<News>, slot: usize) -> Option<Watch> {
+    pub fn watch(&self, wakeups: &Arc<Wakeups>, slot: usize) -> Option<Watch> {
         let mut list = self.readers.0.lock();
-        if list.told != self.told {
+        if list.changes != self.changes {
             drop(list);
-            news.mark(slot);
+            wakeups.mark(slot);
             return None;
         }
         let place = list.next;
         list.next += 1;
-        list.watching.insert(place, (Arc::clone(news), slot));
-        Some(Watch { readers: Arc::clone(&self.readers), told: self.told, place })
+        list.watching.insert(place, (Arc::clone(wakeups), slot));
+        Some(Watch { readers: Arc::clone(&self.readers), changes: self.changes, place })
     }
 }
 
@@ -85,7 +86,7 @@ impl Seen {
 #[derive(Debug)]
 pub struct Watch {
     readers: Arc<Readers>,
-    told: u64,
+    changes: u64,
     place: u64,
 }
 
@@ -93,7 +94,7 @@ impl Watch {
     /// Whether this watch was still active when `seen` was captured, and on the same partition: a
     /// recreated topic has new partitions with the same name.
     pub fn stood_at(&self, seen: &Seen) -> bool {
-        Arc::ptr_eq(&self.readers, &seen.readers) && self.told == seen.told
+        Arc::ptr_eq(&self.readers, &seen.readers) && self.changes == seen.changes
     }
 }
 
@@ -105,7 +106,7 @@ impl Drop for Watch {
 
 /// A reader's changed partitions, identified by the slots that it gave them.
 #[derive(Debug, Default)]
-pub struct News {
+pub struct Wakeups {
     marked: Mutex<BTreeSet<usize>>,
     wake: Notify,
     /// The timer of the last wait. Postponing a timer is one atomic operation, whereas a new one
@@ -113,7 +114,7 @@ pub struct News {
     timer: Mutex<Option<Pin<Box<Sleep>>>>,
 }
 
-impl News {
+impl Wakeups {
     fn mark(&self, slot: usize) {
         if self.marked.lock().insert(slot) {
             self.wake.notify_waiters();
@@ -167,33 +168,33 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn each_wait_has_its_own_deadline_although_the_timer_is_reused() {
-        let news = News::default();
+        let wakeups = Wakeups::default();
         let after = |millis| Instant::now() + Duration::from_millis(millis);
         for millis in [900, 100, 500] {
-            news.mark(0);
-            assert!(news.woken_before(after(500)).await);
-            news.take();
+            wakeups.mark(0);
+            assert!(wakeups.woken_before(after(500)).await);
+            wakeups.take();
             let deadline = after(millis);
-            assert!(!news.woken_before(deadline).await);
+            assert!(!wakeups.woken_before(deadline).await);
             assert_eq!(Instant::now(), deadline);
-            news.mark(0);
-            assert!(!news.woken_before(deadline).await, "a mark does not postpone the timeout");
+            wakeups.mark(0);
+            assert!(!wakeups.woken_before(deadline).await, "a mark does not postpone the timeout");
         }
     }
 
     #[test]
     fn a_reader_is_woken_by_news_and_leaves_nothing_behind() {
         let (a, b) = (Arc::new(Readers::default()), Arc::new(Readers::default()));
-        let news = Arc::new(News::default());
-        let watches = [a.look().watch(&news, 0), b.look().watch(&news, 7)];
-        assert!(news.woken().now_or_never().is_none());
-        b.tell();
-        b.tell();
-        assert!(news.woken().now_or_never().is_some());
-        assert_eq!(news.take(), BTreeSet::from([7]));
-        assert!(news.woken().now_or_never().is_none(), "what was taken wakes nobody");
-        b.tell();
-        assert!(news.take().is_empty(), "it has not looked again");
+        let wakeups = Arc::new(Wakeups::default());
+        let watches = [a.capture().watch(&wakeups, 0), b.capture().watch(&wakeups, 7)];
+        assert!(wakeups.woken().now_or_never().is_none());
+        b.notify();
+        b.notify();
+        assert!(wakeups.woken().now_or_never().is_some());
+        assert_eq!(wakeups.take(), BTreeSet::from([7]));
+        assert!(wakeups.woken().now_or_never().is_none(), "a taken mark wakes no reader");
+        b.notify();
+        assert!(wakeups.take().is_empty(), "it has not looked again");
         assert_eq!((a.watching(), b.watching()), (1, 0));
         drop(watches);
         assert_eq!(a.watching(), 0);
@@ -201,13 +202,13 @@ mod tests {
 
     #[test]
     fn what_is_told_between_a_look_and_a_watch_is_marked() {
-        let (readers, news) = (Arc::new(Readers::default()), Arc::new(News::default()));
-        let seen = readers.look();
-        readers.tell();
-        assert!(seen.watch(&news, 3).is_none());
-        assert_eq!(news.take(), BTreeSet::from([3]));
-        let watch = readers.look().watch(&news, 3).expect("nothing was told since");
-        assert!(watch.stood_at(&readers.look()) && !watch.stood_at(&seen));
+        let (readers, wakeups) = (Arc::new(Readers::default()), Arc::new(Wakeups::default()));
+        let seen = readers.capture();
+        readers.notify();
+        assert!(seen.watch(&wakeups, 3).is_none());
+        assert_eq!(wakeups.take(), BTreeSet::from([3]));
+        let watch = readers.capture().watch(&wakeups, 3).expect("nothing changed since");
+        assert!(watch.stood_at(&readers.capture()) && !watch.stood_at(&seen));
     }
 
     /// One thread increments a number and notifies. The other waits for a mark until it reads the
@@ -216,22 +217,23 @@ mod tests {
     fn a_reader_and_a_writer_never_miss_each_other() {
         const LAST: u32 = 20;
         for _ in 0..2_000 {
-            let (readers, news, number) = (Arc::new(Readers::default()), Arc::new(News::default()), AtomicU32::new(0));
+            let (readers, wakeups, number) =
+                (Arc::new(Readers::default()), Arc::new(Wakeups::default()), AtomicU32::new(0));
             thread::scope(|scope| {
                 scope.spawn(|| {
                     for next in 1..=LAST {
                         number.store(next, Ordering::Relaxed);
-                        readers.tell();
+                        readers.notify();
                     }
                 });
                 loop {
-                    news.take();
-                    let seen = readers.look();
+                    wakeups.take();
+                    let seen = readers.capture();
                     if number.load(Ordering::Relaxed) == LAST {
                         break;
                     }
-                    let _watch = seen.watch(&news, 0);
-                    while news.marked.lock().is_empty() {
+                    let _watch = seen.watch(&wakeups, 0);
+                    while wakeups.marked.lock().is_empty() {
                         thread::yield_now();
                     }
                 }

@@ -7,7 +7,8 @@ use crate::error::KAFKA_STORAGE_ERROR;
 use crate::partition::consumer_read::ReadOutcome;
 use crate::testing::*;
 use crate::{
-    ConsumerFetch, FetchBounds, FetchNews, FetchSessionCache, IsolationLevel, OffsetSpec, ReplicaManager, TierBoundary,
+    ConsumerFetch, FetchBounds, FetchSessionCache, IsolationLevel, OffsetSpec, ReadSummary, ReplicaManager,
+    TierBoundary,
 };
 use bytes::Bytes;
 use rookery_base::planted::{Mistake, plant};
@@ -100,7 +101,7 @@ async fn a_download_delays_no_other_partition_and_holds_no_response_memory() {
     leader.bucket.set_latency(HOUR);
     let mut fetch = Box::pin(leader.fetch(&[("t", 0), ("u", 0)], HOUR));
     assert!(timeout(MOMENT, &mut fetch).await.is_err());
-    assert_eq!(leader.manager.answer_budget().in_use(), 0);
+    assert_eq!(leader.manager.response_budget().in_use(), 0);
     append(&leader.manager, Q, 0).unwrap();
     leader.store.commit();
     assert_eq!(timeout(MOMENT, fetch).await.unwrap(), [Ok((vec![], vec![])), Ok((vec![0], vec![]))]);
@@ -199,11 +200,12 @@ async fn a_busy_partition_and_a_remote_one_share_an_incremental_session() {
             for of in timeout(MOMENT, fetch).await.expect("no fetch waits for the bucket").reads {
                 let Ok(read) = of.result.map(|result| result.read) else { continue };
                 let high_watermark = read.high_watermark;
-                let news = FetchNews { high_watermark, log_start: 0, has_records: read.size > 0, must_say: false };
-                context.must_include(of.asked.slot, news, news.high_watermark);
+                let summary =
+                    ReadSummary { high_watermark, log_start: 0, has_records: read.size > 0, must_report: false };
+                context.must_include(of.requested.slot, summary, summary.high_watermark);
                 if let Some(last) = read.batches.last() {
-                    positions[of.asked.slot] = RecordBatchHeader::parse(last).unwrap().next_offset();
-                    changed.push((of.asked.name, at(positions[of.asked.slot])));
+                    positions[of.requested.slot] = RecordBatchHeader::parse(last).unwrap().next_offset();
+                    changed.push((of.requested.name, at(positions[of.requested.slot])));
                 }
             }
             sleep(FAILURE_DELAY).await;

@@ -20,7 +20,7 @@ impl ClientLocation {
     pub(super) fn select(&self, image: &MetadataImage, partition: &Partition, offset: i64) -> ReadFrom {
         let context = &partition.context;
         // Without a controller, followers have no lease and would send the consumer back.
-        if self.is_near(image, context.node) || !context.is_heard(context.clock.now()) {
+        if self.is_near(image, context.node) || !context.has_lease(context.clock.now()) {
             return ReadFrom::AnyReplica;
         }
         let nearest = partition.with_leader(|led| {

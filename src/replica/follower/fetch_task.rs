@@ -63,7 +63,7 @@ pub const KIND_FETCH: u16 = rookery_peer::kind::FETCH;
 /// The kind of a follower's progress on the lane `Replication`.
 pub const KIND_PROGRESS: u16 = rookery_peer::kind::PROGRESS;
 /// The timeout of a request, in addition to the time for which the leader may park it.
-const ANSWER_MAX: Duration = Duration::from_secs(2);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How long the next fetch waits for the previous response's records to be synced.
 const SYNC_WAIT: Duration = Duration::from_millis(1);
@@ -140,17 +140,17 @@ impl FetchTask {
     }
 
     /// Starts following a partition in `leader_epoch`.
-    pub fn follow(&self, id: TopicIdPartition, leader_epoch: LeaderEpoch, position: FetchPosition, has_room: bool) {
+    pub fn follow(&self, id: TopicIdPartition, leader_epoch: LeaderEpoch, position: FetchPosition, has_space: bool) {
         let mut fetcher = self.fetcher.lock();
         fetcher.start(id, leader_epoch, position);
-        fetcher.set_room(id, has_room);
+        fetcher.set_has_space(id, has_space);
         drop(fetcher);
         self.wake.notify_one();
     }
 
-    /// See [`Fetcher::set_room`].
-    pub fn set_room(&self, id: TopicIdPartition, has_room: bool) {
-        self.fetcher.lock().set_room(id, has_room);
+    /// See [`Fetcher::set_has_space`].
+    pub fn set_has_space(&self, id: TopicIdPartition, has_space: bool) {
+        self.fetcher.lock().set_has_space(id, has_space);
         self.wake.notify_one();
     }
 
@@ -356,13 +356,13 @@ impl Stream {
 
     /// The memory for one response. The two streams share what is reserved for this leader.
     fn response_bytes_max(&self, has_copies: bool) -> u32 {
-        let bytes = u32::try_from(self.surroundings.replicas.answer_bytes_max()).unwrap_or(u32::MAX);
+        let bytes = u32::try_from(self.surroundings.replicas.response_bytes_max()).unwrap_or(u32::MAX);
         if has_copies { bytes.div_ceil(2) } else { bytes }
     }
 
     async fn fetch(&self, mut request: ReplicaFetchRequest, has_copies: bool) -> FetchResult {
         request.max_bytes = request.max_bytes.min(self.response_bytes_max(has_copies)).min(self.response_limit.bytes());
-        let timeout = Duration::from_millis(u64::from(request.max_wait_ms)) + ANSWER_MAX;
+        let timeout = Duration::from_millis(u64::from(request.max_wait_ms)) + RESPONSE_TIMEOUT;
         let sent = self.surroundings.clock.now();
         let result = self.send(&self.surroundings.pool, KIND_FETCH, &request, timeout).await;
         match &result {
@@ -375,7 +375,7 @@ impl Stream {
     }
 
     async fn send(&self, pool: &PeerPool, kind: u16, request: &ReplicaFetchRequest, timeout: Duration) -> FetchResult {
-        let replicas = request.changed.iter().filter_map(|asked| self.surroundings.replicas.replica(asked.id));
+        let replicas = request.changed.iter().filter_map(|requested| self.surroundings.replicas.replica(requested.id));
         let mut consumed = ConsumedPartitions::default();
         let replicas =
             replicas.inspect(|replica| consumed.0.extend(replica.has_follower_consumers().then(|| replica.id())));
@@ -399,9 +399,10 @@ impl Stream {
     /// Sends a progress message, and returns it if it must be repeated.
     async fn progress(&self, message: ReplicaProgress) -> Option<ReplicaProgress> {
         let body = vec![message.encode()];
-        let sent = self.surroundings.pool.call(self.source, Lane::Replication, KIND_PROGRESS, body, ANSWER_MAX).await;
+        let sent =
+            self.surroundings.pool.call(self.source, Lane::Replication, KIND_PROGRESS, body, RESPONSE_TIMEOUT).await;
         match sent {
-            Ok(answer) if answer.as_ref() == [0] => None,
+            Ok(response) if response.as_ref() == [0] => None,
             _ => Some(message),
         }
     }
@@ -474,16 +475,17 @@ impl Stream {
             _ => 0,
         };
         // A response with only a high watermark can arrive between two that fail.
-        let ends_stall = matches!(&event, FetchEvent::Records { asked, high_watermark, .. }
-            if copied > 0 || asked.offset >= *high_watermark);
+        let ends_stall = matches!(&event, FetchEvent::Records { expected_end, high_watermark, .. }
+            if copied > 0 || expected_end.offset >= *high_watermark);
         let compaction = states.get(id);
         let mut written = None;
         let applied = match event {
-            FetchEvent::Records { asked, batches, high_watermark, log_start, .. } => {
-                if copied > 0 && asked.offset < high_watermark {
-                    partition.expect_old_records(leader_epoch, asked, high_watermark, times.0.get(&id));
+            FetchEvent::Records { expected_end, batches, high_watermark, log_start, .. } => {
+                if copied > 0 && expected_end.offset < high_watermark {
+                    partition.expect_old_records(leader_epoch, expected_end, high_watermark, times.0.get(&id));
                 }
-                let appended = partition.append_fetched(leader_epoch, asked, &batches, high_watermark, compaction);
+                let appended =
+                    partition.append_fetched(leader_epoch, expected_end, &batches, high_watermark, compaction);
                 if let (Ok(position), Some(ages)) = (&appended, producers.0.get(&id))
                     && let Err(error) =
                         partition.log().adopt_producer_ages(ages, position.end(), self.surroundings.clock.wall_ms())
@@ -501,11 +503,12 @@ impl Stream {
                 }
                 appended
             }
-            FetchEvent::Diverged { asked, diverging, .. } => {
-                blocking(&partition, move |p| p.resolve_divergence(leader_epoch, asked, diverging, compaction)).await
+            FetchEvent::Diverged { expected_end, diverging, .. } => {
+                blocking(&partition, move |p| p.resolve_divergence(leader_epoch, expected_end, diverging, compaction))
+                    .await
             }
-            FetchEvent::OutOfRange { asked, log_start, .. } => {
-                let restarted = blocking(&partition, move |p| p.restart(leader_epoch, asked, log_start)).await;
+            FetchEvent::OutOfRange { expected_end, log_start, .. } => {
+                let restarted = blocking(&partition, move |p| p.restart(leader_epoch, expected_end, log_start)).await;
                 // The next fetch reports the new log start, so it must be on disk first.
                 written = restarted.is_ok().then(|| partition.log().when_written());
                 restarted
@@ -539,7 +542,7 @@ impl Stream {
                 // Part of the response may have been appended, so continue from the log end.
                 let position = partition.follower_position(leader_epoch).ok();
                 let stuck = self.fetcher.lock().stuck(id, leader_epoch, position, self.surroundings.clock.now());
-                if stuck.is_some_and(|stuck| partition.give_up_unreadable(&error, stuck)) {
+                if stuck.is_some_and(|stuck| partition.fail_if_unreadable(&error, stuck)) {
                     // An offline log must not report a position.
                     self.fetcher.lock().stop(id);
                 } else if stuck == Some(Duration::ZERO) && error != StorageError::Closed.into() {
@@ -565,16 +568,16 @@ impl Stream {
 /// Requests a restart at the remote end if the follower is new, or below the leader's local start.
 fn restarts_from_bucket(partition: &Partition, event: &FetchEvent) -> bool {
     match *event {
-        FetchEvent::Records { leader_epoch, asked, log_start, .. } => {
-            asked.offset == log_start
+        FetchEvent::Records { leader_epoch, expected_end, log_start, .. } => {
+            expected_end.offset == log_start
                 && partition.prefers_remote_restart(leader_epoch)
-                && partition.request_remote_restart(leader_epoch, asked.offset)
+                && partition.request_remote_restart(leader_epoch, expected_end.offset)
         }
-        FetchEvent::OutOfRange { leader_epoch, asked, log_start, .. } => {
+        FetchEvent::OutOfRange { leader_epoch, expected_end, log_start, .. } => {
             // The leader could not compare a position without an epoch above its log start.
-            let is_compared =
-                asked.offset == log_start || (asked.offset > log_start && asked.epoch != LeaderEpoch::NONE);
-            is_compared && partition.request_remote_restart(leader_epoch, asked.offset)
+            let is_compared = expected_end.offset == log_start
+                || (expected_end.offset > log_start && expected_end.epoch != LeaderEpoch::NONE);
+            is_compared && partition.request_remote_restart(leader_epoch, expected_end.offset)
         }
         FetchEvent::Diverged { .. } => false,
     }

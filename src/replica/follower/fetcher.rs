@@ -12,10 +12,10 @@
 //! | *copying* | its next records come from the copy stream (`copies`) | that request completes or is cancelled |
 //! | *resting* | paused after an error from the leader or the local log ([`Fetcher::stuck`]), or throttled ([`Fetcher::hold`]) | the pause ends, or newer metadata restarts it |
 //!
-//! A position has two offsets: `wanted` is the log end, and `synced` is the end of what is on disk.
-//! The next fetch may be sent as soon as the records are queued for writing (`fetch_task` decides
-//! when), so both disks and the network work in parallel. If the write completes while that fetch
-//! is parked at the leader, a progress message reports the new `synced`.
+//! A position has two offsets: `fetch_offset` is the log end, and `synced` is the end of what is on
+//! disk. The next fetch may be sent as soon as the records are queued for writing (`fetch_task`
+//! decides when), so both disks and the network work in parallel. If the write completes while that
+//! fetch is parked at the leader, a progress message reports the new `synced`.
 //!
 //! A progress message without offsets is a *call-back*: it makes the leader respond to the parked
 //! fetch now. A partition with a new leader epoch, or at the end of its pause, then need not wait
@@ -97,7 +97,7 @@ impl Default for FetcherConfig {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FetchPosition {
     /// The log end offset, where the next fetch starts.
-    pub wanted: i64,
+    pub fetch_offset: i64,
     /// The end of the records that are on disk.
     pub synced: i64,
     /// The epoch of the last record, even if it is deleted. `NONE` if the log does not know it.
@@ -109,12 +109,12 @@ pub struct FetchPosition {
 impl FetchPosition {
     /// The log's end.
     pub fn end(&self) -> OffsetAndEpoch {
-        OffsetAndEpoch { offset: self.wanted, epoch: self.last_epoch }
+        OffsetAndEpoch { offset: self.fetch_offset, epoch: self.last_epoch }
     }
 }
 
-/// What the caller must do to a log, provided that it still ends at `asked`. The caller reports the
-/// result with [`Fetcher::moved`] or [`Fetcher::stuck`].
+/// What the caller must do to a log, provided that it still ends at `expected_end`. The caller
+/// reports the result with [`Fetcher::moved`] or [`Fetcher::stuck`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum FetchEvent {
     /// Append these batches (if any), then adopt the leader's high watermark and log start.
@@ -124,8 +124,8 @@ pub enum FetchEvent {
         /// The leader epoch of the request.
         leader_epoch: LeaderEpoch,
         /// The follower's log end in the request.
-        asked: OffsetAndEpoch,
-        /// Whole batches, starting at `asked`.
+        expected_end: OffsetAndEpoch,
+        /// Whole batches, starting at `expected_end`.
         batches: Vec<Bytes>,
         /// The leader's high watermark.
         high_watermark: i64,
@@ -139,7 +139,7 @@ pub enum FetchEvent {
         /// The leader epoch of the request.
         leader_epoch: LeaderEpoch,
         /// The follower's log end in the request.
-        asked: OffsetAndEpoch,
+        expected_end: OffsetAndEpoch,
         /// The diverging epoch and its end offset in the leader's log.
         diverging: DivergingEpoch,
     },
@@ -150,7 +150,7 @@ pub enum FetchEvent {
         /// The leader epoch of the request.
         leader_epoch: LeaderEpoch,
         /// The follower's log end in the request.
-        asked: OffsetAndEpoch,
+        expected_end: OffsetAndEpoch,
         /// The leader's log start.
         log_start: i64,
     },
@@ -164,7 +164,7 @@ struct FetchState {
     in_session: bool,
     /// The log end last sent to the leader. A response is applied only if the log still ends there.
     /// If it was reopened without its unsynced tail, appending the response would leave a gap.
-    told: Option<OffsetAndEpoch>,
+    sent_end: Option<OffsetAndEpoch>,
     busy: bool,
     /// The highest offset synced while a response, even one without records, is being applied;
     /// otherwise `None`. The position passed to [`Fetcher::moved`] may predate that sync.
@@ -173,8 +173,8 @@ struct FetchState {
     stuck: Option<Stuck>,
     /// Paused by [`Fetcher::hold`]. Not even the synced offset is reported until the pause ends.
     held: bool,
-    /// See [`FetchPartition::has_room`].
-    has_room: bool,
+    /// See [`FetchPartition::has_space`].
+    has_space: bool,
     /// The byte limit in the last fetch that listed it.
     max_bytes: u32,
     /// From its first copy until the fetch stream brings records.
@@ -186,7 +186,7 @@ impl FetchState {
         FetchPartition {
             id,
             leader_epoch: self.leader_epoch,
-            wanted: self.position.wanted,
+            fetch_offset: self.position.fetch_offset,
             synced: self.position.synced,
             last_fetched_epoch: self.position.last_epoch,
             log_start: self.position.log_start,
@@ -265,12 +265,12 @@ impl Fetcher {
                 leader_epoch,
                 position,
                 in_session,
-                told: None,
+                sent_end: None,
                 busy: false,
                 synced_meanwhile: None,
                 stuck: None,
                 held: false,
-                has_room: true,
+                has_space: true,
                 max_bytes: 0,
                 schedule: None,
             },
@@ -300,10 +300,10 @@ impl Fetcher {
         }
     }
 
-    /// Sets whether to request a followed partition's records; see [`FetchPartition::has_room`].
-    pub fn set_room(&mut self, id: TopicIdPartition, has_room: bool) {
-        let Some(state) = self.partitions.get_mut(&id).filter(|state| state.has_room != has_room) else { return };
-        state.has_room = has_room;
+    /// Sets whether to request a followed partition's records; see [`FetchPartition::has_space`].
+    pub fn set_has_space(&mut self, id: TopicIdPartition, has_space: bool) {
+        let Some(state) = self.partitions.get_mut(&id).filter(|state| state.has_space != has_space) else { return };
+        state.has_space = has_space;
         self.copies.cancel(id);
         self.mention(id);
     }
@@ -318,8 +318,8 @@ impl Fetcher {
 
     /// Whether a partition's records are requested, or `None` if it is not followed.
     #[cfg(test)]
-    pub(crate) fn has_room(&self, id: TopicIdPartition) -> Option<bool> {
-        self.partitions.get(&id).map(|state| state.has_room)
+    pub(crate) fn has_space(&self, id: TopicIdPartition) -> Option<bool> {
+        self.partitions.get(&id).map(|state| state.has_space)
     }
 
     /// Whether nothing is followed here.
@@ -380,7 +380,7 @@ impl Fetcher {
             && let Some(state) = self.state(id, leader_epoch)
         {
             let synced = position.synced.max(state.synced_meanwhile.take().unwrap_or(-1));
-            let position = FetchPosition { synced: synced.min(position.wanted), ..position };
+            let position = FetchPosition { synced: synced.min(position.fetch_offset), ..position };
             let to_say = state.busy || !state.in_session || position != state.position;
             state.busy = false;
             state.position = position;
@@ -398,11 +398,11 @@ impl Fetcher {
             && synced > state.position.synced
         {
             state.synced_meanwhile = state.synced_meanwhile.map(|meanwhile| meanwhile.max(synced));
-            state.position.synced = synced.min(state.position.wanted);
-            let said_by_request = !in_flight || state.busy || !state.in_session;
+            state.position.synced = synced.min(state.position.fetch_offset);
+            let sent_by_request = !in_flight || state.busy || !state.in_session;
             if state.held {
                 // The first request after the pause reports it.
-            } else if said_by_request {
+            } else if sent_by_request {
                 self.changed.insert(id);
             } else {
                 self.unsaid.insert(id);
@@ -435,8 +435,8 @@ impl Fetcher {
             self.changed.insert(id);
         }
         self.limit_additions();
-        let nothing_asked = self.changed.is_empty() && !self.partitions.values().any(|state| state.in_session);
-        if self.partitions.is_empty() || nothing_asked {
+        let nothing_requested = self.changed.is_empty() && !self.partitions.values().any(|state| state.in_session);
+        if self.partitions.is_empty() || nothing_requested {
             return None;
         }
         let changed: Vec<_> = std::mem::take(&mut self.changed)
@@ -446,8 +446,8 @@ impl Fetcher {
                 let state = self.partitions.get_mut(&id)?;
                 let portion = if state.held { THROTTLED_BYTES } else { u32::MAX };
                 (state.in_session, state.held) = (true, false);
-                state.told = Some(state.position.end());
-                state.max_bytes = if state.has_room { self.config.partition_max_bytes.clamp(1, portion) } else { 0 };
+                state.sent_end = Some(state.position.end());
+                state.max_bytes = if state.has_space { self.config.partition_max_bytes.clamp(1, portion) } else { 0 };
                 Some(state.request(id))
             })
             .collect();
@@ -536,28 +536,28 @@ impl Fetcher {
     }
 
     fn on_partition(&mut self, partition: FetchedPartition, now: Duration) -> Option<FetchEvent> {
-        let FetchedPartition { id, leader_epoch: answering, high_watermark, log_start, .. } = partition;
+        let FetchedPartition { id, leader_epoch: response_epoch, high_watermark, log_start, .. } = partition;
         let state = self.partitions.get_mut(&id)?;
         let leader_epoch = state.leader_epoch;
-        let asked = state.position.end();
-        if state.told != Some(asked) {
+        let expected_end = state.position.end();
+        if state.sent_end != Some(expected_end) {
             // The partition was restarted or copied after the request, and will be listed again.
             return None;
         }
         if partition.error != COPY_REQUIRED {
             self.copies.cancel(id);
-        } else if answering != leader_epoch
-            || !state.has_room
+        } else if response_epoch != leader_epoch
+            || !state.has_space
             || self.resting.contains(&id)
             || !self.copies.queue(id, now)
         {
             // In each case a later fetch lists the partition.
             return None;
         }
-        if partition.error == OFFSET_OUT_OF_RANGE && answering == leader_epoch {
+        if partition.error == OFFSET_OUT_OF_RANGE && response_epoch == leader_epoch {
             state.busy = true;
             state.synced_meanwhile = Some(-1);
-            return Some(FetchEvent::OutOfRange { id, leader_epoch, asked, log_start });
+            return Some(FetchEvent::OutOfRange { id, leader_epoch, expected_end, log_start });
         }
         if partition.error == KAFKA_STORAGE_ERROR || partition.error == CORRUPT_MESSAGE {
             // The leader must repair its log first, which takes time.
@@ -568,7 +568,7 @@ impl Fetcher {
             self.rest(id, leader_epoch, now);
             return None;
         }
-        if answering != leader_epoch {
+        if response_epoch != leader_epoch {
             // The response predates the last `start`, which has put the partition in `changed`.
             return None;
         }
@@ -580,10 +580,15 @@ impl Fetcher {
         state.busy = partition.diverging.is_some() || !partition.batches.is_empty();
         state.synced_meanwhile = Some(-1);
         Some(match partition.diverging {
-            Some(diverging) => FetchEvent::Diverged { id, leader_epoch, asked, diverging },
-            None => {
-                FetchEvent::Records { id, leader_epoch, asked, batches: partition.batches, high_watermark, log_start }
-            }
+            Some(diverging) => FetchEvent::Diverged { id, leader_epoch, expected_end, diverging },
+            None => FetchEvent::Records {
+                id,
+                leader_epoch,
+                expected_end,
+                batches: partition.batches,
+                high_watermark,
+                log_start,
+            },
         })
     }
 
@@ -617,7 +622,7 @@ impl Fetcher {
         self.forgotten.clear();
         self.unsaid.clear();
         for (id, state) in &mut self.partitions {
-            state.told = None;
+            state.sent_end = None;
             self.copies.cancel(*id);
             // The others already wait to be added, so a dead leader's retries stay cheap.
             if std::mem::take(&mut state.in_session) && !state.busy && !self.resting.contains(id) {
@@ -640,8 +645,8 @@ mod tests {
     pub(super) const B: TopicIdPartition = TopicIdPartition { topic_id: TopicId::NONE, partition: 1 };
     pub(super) const EPOCH: LeaderEpoch = LeaderEpoch(3);
 
-    pub(super) fn at(wanted: i64, synced: i64) -> FetchPosition {
-        FetchPosition { wanted, synced, last_epoch: LeaderEpoch(2), log_start: 0 }
+    pub(super) fn at(fetch_offset: i64, synced: i64) -> FetchPosition {
+        FetchPosition { fetch_offset, synced, last_epoch: LeaderEpoch(2), log_start: 0 }
     }
 
     pub(super) fn ms(ms: u64) -> Duration {
@@ -718,7 +723,7 @@ mod tests {
         fetcher.moved(A, EPOCH, at(15, 10));
         let second = fetcher.next_request(ms(1)).expect("due");
         assert_eq!(second.session, SessionTurn { id: 77, epoch: 1 });
-        assert_eq!(second.changed.iter().map(|p| (p.id, p.wanted, p.synced)).collect::<Vec<_>>(), [(A, 15, 10)]);
+        assert_eq!(second.changed.iter().map(|p| (p.id, p.fetch_offset, p.synced)).collect::<Vec<_>>(), [(A, 15, 10)]);
         fetcher.on_response(answer(vec![]), ms(500));
         assert!(fetcher.next_request(ms(500)).expect("a poll").changed.is_empty());
     }
@@ -815,7 +820,7 @@ mod tests {
         fetcher.next_request(ms(1));
         fetcher.on_response(answer(vec![records(A)]), ms(2));
         fetcher.moved(A, EPOCH, at(15, 10));
-        assert_eq!(fetcher.next_request(ms(2)).expect("due").changed[0].wanted, 15);
+        assert_eq!(fetcher.next_request(ms(2)).expect("due").changed[0].fetch_offset, 15);
     }
 
     #[test]
@@ -823,7 +828,7 @@ mod tests {
         let mut fetcher = fetcher();
         fetcher.moved(A, EPOCH, at(15, 12));
         let sent = fetcher.next_request(ms(0)).expect("due").changed[0];
-        assert_eq!((sent.wanted, sent.synced), (15, 12));
+        assert_eq!((sent.fetch_offset, sent.synced), (15, 12));
     }
 
     #[test]
@@ -956,7 +961,7 @@ mod tests {
         fetcher.start(A, LeaderEpoch(4), at(8, 8));
         let late = FetchedPartition { leader_epoch: LeaderEpoch(4), ..records(A) };
         assert!(fetcher.on_response(answer(vec![late]), ms(1)).is_empty(), "it continues a tail that is gone");
-        assert_eq!(fetcher.next_request(ms(1)).expect("due").changed[0].wanted, 8);
+        assert_eq!(fetcher.next_request(ms(1)).expect("due").changed[0].fetch_offset, 8);
         fetcher.stop(A);
         fetcher.on_response(answer(vec![]), ms(2));
         assert_eq!(fetcher.next_request(ms(2)).expect("B is left").forgotten, [A]);

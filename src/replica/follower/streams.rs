@@ -113,7 +113,7 @@ impl FollowerStreams {
             if let (Role::Follower(state), _) = partition.role()
                 && let Some(stream) = self.lock().get(&state.leader)
             {
-                stream.set_room(*id, has_space);
+                stream.set_has_space(*id, has_space);
             }
         }
     }

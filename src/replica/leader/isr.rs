@@ -34,7 +34,7 @@ pub enum IsrState {
         adding: NodeId,
         /// The broker epoch in which the follower caught up. The proposal does not cover a later
         /// incarnation, which may have lost those records (KIP-903).
-        life: BrokerEpoch,
+        broker_epoch: BrokerEpoch,
     },
     /// Lagging followers are proposed to leave.
     PendingShrink {
@@ -119,7 +119,7 @@ mod tests {
 
     #[test]
     fn while_pending_the_larger_set_commits_and_the_smaller_one_counts() {
-        let expand = IsrState::PendingExpand { isr: set(&[1, 2]), adding: NodeId(3), life: BrokerEpoch(13) };
+        let expand = IsrState::PendingExpand { isr: set(&[1, 2]), adding: NodeId(3), broker_epoch: BrokerEpoch(13) };
         assert_eq!(expand.maximal(), set(&[1, 2, 3]));
         assert_eq!(expand.minimal_len(), 2);
         assert_eq!(expand.proposed(), Some(set(&[1, 2, 3])));

@@ -17,7 +17,7 @@ mod copies;
 
 use super::replica_session::ReplicaSession;
 use super::state::FollowerFetch;
-use crate::consumer::answer_budget;
+use crate::consumer::response_budget;
 use crate::context::ReplicaContext;
 use crate::error::ReplicaError;
 use crate::message::{
@@ -55,7 +55,7 @@ pub struct SessionSlot {
     opened: Duration,
     /// When the latest response was built. The follower sends its next fetch after this time,
     /// however late the leader reads that fetch.
-    answered: Mutex<Option<Duration>>,
+    last_response: Mutex<Option<Duration>>,
     /// Whether a fetch has arrived since then.
     is_serving: AtomicBool,
     /// The first partition that the last response left out or cut short for others.
@@ -82,7 +82,7 @@ impl FollowerSessions {
     /// Whether `broker` has no session, or has sent no fetch after a response older than `since`.
     pub fn is_silent_since(&self, broker: NodeId, since: Duration) -> bool {
         self.get(broker)
-            .is_none_or(|slot| !slot.is_serving.load(Ordering::Acquire) && *slot.answered.lock() < Some(since))
+            .is_none_or(|slot| !slot.is_serving.load(Ordering::Acquire) && *slot.last_response.lock() < Some(since))
     }
 
     /// Makes `broker` open a new session, in which it reports all its positions.
@@ -133,7 +133,7 @@ pub enum Collected {
     /// There is no reason to respond before the maximum wait ends.
     Quiet,
     /// The partitions of the response.
-    Answer(Vec<FetchedPartition>),
+    Ready(Vec<FetchedPartition>),
     /// Some records are only on disk. The marks remain; call again on a thread that may block.
     OnDisk,
 }
@@ -195,22 +195,25 @@ impl ReplicaService {
                 partition.follower_left(request.broker);
             }
         }
-        if let Some(sent) = *slot.answered.lock() {
+        if let Some(sent) = *slot.last_response.lock() {
             let fetch = FollowerFetch { broker_epoch: request.broker_epoch, opened: slot.opened, sent };
-            self.context.fetch_heard(request.broker, fetch);
+            self.context.fetch_received(request.broker, fetch);
         }
-        for asked in &request.changed {
-            let heard = match self.replicas.replica(asked.id) {
+        for requested in &request.changed {
+            let reported = match self.replicas.replica(requested.id) {
                 None => Err(ReplicaError::UnknownTopicOrPartition),
-                Some(partition) => {
-                    partition.follower_reports(request.broker, request.broker_epoch, asked, states.get(asked.id))
-                }
+                Some(partition) => partition.follower_reports(
+                    request.broker,
+                    request.broker_epoch,
+                    requested,
+                    states.get(requested.id),
+                ),
             };
             // Even if a later read accepts the position, the follower must send it again to count.
-            match heard {
+            match reported {
                 Ok(FollowerLog::Continues(_)) => {}
-                Ok(FollowerLog::Restarts) => slot.session.lock().set_uncounted(asked.id),
-                Err(error) => slot.session.lock().refuse(asked.id, error),
+                Ok(FollowerLog::Restarts) => slot.session.lock().set_uncounted(requested.id),
+                Err(error) => slot.session.lock().refuse(requested.id, error),
             }
         }
         drop(taking_in);
@@ -234,7 +237,7 @@ impl ReplicaService {
             taking_in: Mutex::new(()),
             session: Mutex::new(ReplicaSession::open(id, request, states)),
             opened: self.context.clock.now(),
-            answered: Mutex::new(None),
+            last_response: Mutex::new(None),
             is_serving: AtomicBool::new(true),
             left_out: Mutex::new(None),
             copying: tokio::sync::Mutex::default(),
@@ -257,71 +260,71 @@ impl ReplicaService {
         if ready.is_empty() && !force {
             return Collected::Quiet;
         }
-        let max_bytes = max_bytes.min(self.max_bytes).min(self.replicas.answer_bytes_max());
+        let max_bytes = max_bytes.min(self.max_bytes).min(self.replicas.response_bytes_max());
         let first = *slot.left_out.lock();
-        let served = ready.partition_point(|asked| Some(asked.id) < first);
+        let served = ready.partition_point(|requested| Some(requested.id) < first);
         ready.rotate_left(served);
-        let mut answers = Vec::new();
+        let mut partitions = Vec::new();
         let (mut size, mut is_full) = (0, false);
         let mut left_out = None;
-        for (i, asked) in ready.iter().enumerate() {
-            let room = max_bytes.saturating_sub(size);
-            if room == 0 || is_full {
+        for (i, requested) in ready.iter().enumerate() {
+            let capacity = max_bytes.saturating_sub(size);
+            if capacity == 0 || is_full {
                 slot.session.lock().put_back(ready[i..].iter().map(|left| left.id));
-                left_out = left_out.or(Some(asked.id));
+                left_out = left_out.or(Some(requested.id));
                 break;
             }
             let at_least_one = size == 0;
-            let limit = ReadLimit { max_bytes: (asked.max_bytes as usize).min(room), at_least_one };
-            let Some(answer) = self.read(slot, *asked, limit, may_block) else {
+            let limit = ReadLimit { max_bytes: (requested.max_bytes as usize).min(capacity), at_least_one };
+            let Some(fetched) = self.read(slot, *requested, limit, may_block) else {
                 slot.session.lock().put_back(ready.iter().map(|all| all.id));
                 return Collected::OnDisk;
             };
-            let is_too_large = size > 0 && answer.batches.first().is_some_and(|batch| size + batch.len() > max_bytes);
-            let is_empty = answer.error == 0 && answer.batches.is_empty();
-            if is_too_large || (is_empty && !at_least_one && self.has_more(slot, *asked)) {
+            let is_too_large = size > 0 && fetched.batches.first().is_some_and(|batch| size + batch.len() > max_bytes);
+            let is_empty = fetched.error == 0 && fetched.batches.is_empty();
+            if is_too_large || (is_empty && !at_least_one && self.has_more(slot, *requested)) {
                 // The partition's next batch does not fit into this response.
-                slot.session.lock().put_back([asked.id]);
-                left_out = left_out.or(Some(asked.id));
-                is_full = answer_budget::is_full(size, max_bytes);
+                slot.session.lock().put_back([requested.id]);
+                left_out = left_out.or(Some(requested.id));
+                is_full = response_budget::is_full(size, max_bytes);
                 continue;
             }
-            let is_limited_by_others = size > 0 && room < asked.max_bytes as usize;
-            if is_limited_by_others && left_out.is_none() && self.leaves_records(&answer) {
-                left_out = Some(asked.id);
+            let is_limited_by_others = size > 0 && capacity < requested.max_bytes as usize;
+            if is_limited_by_others && left_out.is_none() && self.leaves_records(&fetched) {
+                left_out = Some(requested.id);
             }
-            if slot.session.lock().is_news(&answer) {
-                size += answer.size();
-                answers.push(answer);
+            if slot.session.lock().triggers_response(&fetched) {
+                size += fetched.size();
+                partitions.push(fetched);
             }
         }
-        if answers.is_empty() && !force {
+        if partitions.is_empty() && !force {
             return Collected::Quiet;
         }
         *slot.left_out.lock() = left_out;
-        self.add_quiet(slot, &mut answers);
+        self.add_quiet(slot, &mut partitions);
         let mut session = slot.session.lock();
-        for answer in &answers {
-            session.told(answer);
+        for fetched in &partitions {
+            session.note_sent(fetched);
         }
-        *slot.answered.lock() = Some(self.context.clock.now());
+        *slot.last_response.lock() = Some(self.context.clock.now());
         slot.is_serving.store(false, Ordering::Release);
         drop(session);
-        let copies = answers.iter().filter(|answer| answer.error == COPY_REQUIRED);
-        for replica in copies.filter_map(|answer| self.replicas.replica(answer.id)) {
+        let copies = partitions.iter().filter(|fetched| fetched.error == COPY_REQUIRED);
+        for replica in copies.filter_map(|fetched| self.replicas.replica(fetched.id)) {
             self.withdraw_needless_copy(slot, &replica);
         }
-        Collected::Answer(answers)
+        Collected::Ready(partitions)
     }
 
     /// Adds changed high watermarks and log start offsets to a response that is sent anyway.
-    fn add_quiet(&self, slot: &SessionSlot, answers: &mut Vec<FetchedPartition>) {
-        let quiet = slot.session.lock().take_quiet_except(answers);
-        for asked in quiet {
-            if let Some(answer) = self.read(slot, asked, NO_RECORDS, false)
-                && !slot.session.lock().knows(&answer)
+    fn add_quiet(&self, slot: &SessionSlot, partitions: &mut Vec<FetchedPartition>) {
+        let quiet = slot.session.lock().take_quiet_except(partitions);
+        for requested in quiet {
+            if let Some(fetched) = self.read(slot, requested, NO_RECORDS, false)
+                && !slot.session.lock().knows(&fetched)
             {
-                answers.push(answer);
+                partitions.push(fetched);
             }
         }
     }
@@ -333,44 +336,46 @@ impl ReplicaService {
         last.is_some_and(|last| Some(last.next_offset()) < log_end())
     }
 
-    fn has_more(&self, slot: &SessionSlot, asked: FetchPartition) -> bool {
-        let replica = self.replicas.replica(asked.id);
+    fn has_more(&self, slot: &SessionSlot, requested: FetchPartition) -> bool {
+        let replica = self.replicas.replica(requested.id);
         replica.is_some_and(|replica| {
-            replica.follower_read(slot.broker, slot.broker_epoch, asked).is_ok_and(|read| read.has_records())
+            replica.follower_read(slot.broker, slot.broker_epoch, requested).is_ok_and(|read| read.has_records())
         })
     }
 
     fn read(
         &self,
         slot: &SessionSlot,
-        asked: FetchPartition,
+        requested: FetchPartition,
         limit: ReadLimit,
         may_block: bool,
     ) -> Option<FetchedPartition> {
-        self.try_read(slot, asked, limit, may_block).unwrap_or_else(|error| Some(refused(asked, &error)))
+        self.try_read(slot, requested, limit, may_block).unwrap_or_else(|error| Some(refused(requested, &error)))
     }
 
     /// `None` if the records are on disk and `may_block` is false.
     fn try_read(
         &self,
         slot: &SessionSlot,
-        asked: FetchPartition,
+        requested: FetchPartition,
         limit: ReadLimit,
         may_block: bool,
     ) -> Result<Option<FetchedPartition>, ReplicaError> {
         let (reported, is_uncounted) = {
             let session = slot.session.lock();
-            session.refusal(asked.id).map_or(Ok((session.reported(asked.id), session.is_uncounted(asked.id))), Err)?
+            session
+                .refusal(requested.id)
+                .map_or(Ok((session.reported(requested.id), session.is_uncounted(requested.id))), Err)?
         };
         let mut error = 0;
-        let read = self.read_checked(slot, asked, reported, |replica, read| {
+        let read = self.read_checked(slot, requested, reported, |replica, read| {
             if is_uncounted {
                 return Err(ReplicaError::OffsetNotAvailable);
             }
             if limit == NO_RECORDS || !read.has_records() {
                 return Ok(true);
             }
-            if self.requires_copy(slot, replica, asked.wanted, read.log_end()) {
+            if self.requires_copy(slot, replica, requested.fetch_offset, read.log_end()) {
                 // Only the fetch stream resolves an offset that the log no longer has.
                 read.try_read(NO_RECORDS)?;
                 error = COPY_REQUIRED;
@@ -385,7 +390,7 @@ impl ReplicaService {
             Ok(may_block)
         })?;
         let Some((response, state)) = read else { return Ok(None) };
-        slot.session.lock().set_read_in(asked.id, state);
+        slot.session.lock().set_read_in(requested.id, state);
         Ok(Some(FetchedPartition { error, ..response }))
     }
 
@@ -394,13 +399,13 @@ impl ReplicaService {
     fn read_checked(
         &self,
         slot: &SessionSlot,
-        asked: FetchPartition,
+        requested: FetchPartition,
         reported: CompactionState,
         read_records: impl FnOnce(&Partition, &mut FollowerRead) -> Result<bool, ReplicaError>,
     ) -> Result<Option<(FetchedPartition, CompactionState)>, ReplicaError> {
-        let replica = self.replicas.replica(asked.id).ok_or(ReplicaError::UnknownTopicOrPartition)?;
-        let mut read = replica.follower_read(slot.broker, slot.broker_epoch, asked)?;
-        let FollowerLog::Continues(before) = replica.check_follower_log(slot.broker, &asked, reported)? else {
+        let replica = self.replicas.replica(requested.id).ok_or(ReplicaError::UnknownTopicOrPartition)?;
+        let mut read = replica.follower_read(slot.broker, slot.broker_epoch, requested)?;
+        let FollowerLog::Continues(before) = replica.check_follower_log(slot.broker, &requested, reported)? else {
             let response = read.confirm(&replica)?;
             // A restart saves nothing, so the follower must first learn what this log lacks.
             let diverging = response.diverging.filter(|_| self.context.keeps_diverged_records());
@@ -413,7 +418,7 @@ impl ReplicaService {
         // The cleaner runs beside the read. The later state covers whatever it has removed, but no
         // single horizon describes batches that were read partly before and partly after a change.
         let after = replica.compaction_state();
-        if after.horizon != before.horizon && after.horizon > asked.wanted {
+        if after.horizon != before.horizon && after.horizon > requested.fetch_offset {
             return Err(ReplicaError::OffsetNotAvailable);
         }
         // The batches may predate a pass that has ended since.
@@ -522,11 +527,11 @@ impl ReplicaService {
                 Collected::OnDisk => {
                     let (service, slot) = (Arc::clone(self), Arc::clone(&slot));
                     let read = storage::blocking(move || service.collect(&slot, bytes, true, force)).await;
-                    read.unwrap_or(Collected::Answer(Vec::new()))
+                    read.unwrap_or(Collected::Ready(Vec::new()))
                 }
                 collected => collected,
             };
-            if let Collected::Answer(partitions) = partitions {
+            if let Collected::Ready(partitions) = partitions {
                 return slot.response(partitions);
             }
             tokio::select! {
@@ -556,17 +561,17 @@ impl SessionSlot {
     }
 }
 
-fn refused(asked: FetchPartition, error: &ReplicaError) -> FetchedPartition {
+fn refused(requested: FetchPartition, error: &ReplicaError) -> FetchedPartition {
     let log_start = match error {
         ReplicaError::OffsetOutOfRange { log_start, .. }
         | ReplicaError::Storage(storage::StorageError::OffsetOutOfRange { log_start, .. }) => *log_start,
         _ => -1,
     };
     FetchedPartition {
-        id: asked.id,
+        id: requested.id,
         error: error.kafka_code(),
         // The follower compares this with the leader epoch of its request.
-        leader_epoch: if log_start >= 0 { asked.leader_epoch } else { LeaderEpoch::NONE },
+        leader_epoch: if log_start >= 0 { requested.leader_epoch } else { LeaderEpoch::NONE },
         high_watermark: -1,
         log_start,
         diverging: None,

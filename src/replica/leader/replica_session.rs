@@ -25,15 +25,15 @@ use rookery_storage::CompactionState;
 
 #[derive(Debug, Clone)]
 struct Known {
-    asked: FetchPartition,
+    requested: FetchPartition,
     /// The follower's compaction state at that position.
     reported: CompactionState,
     /// The compaction state that belongs to the last read.
     read_in: CompactionState,
     /// The high watermark, log start and compaction state in the last response.
-    told: Option<(i64, i64, CompactionState)>,
+    last_sent: Option<(i64, i64, CompactionState)>,
     /// Records, a divergence or an error were sent. The follower must send a new position first.
-    answered: bool,
+    is_served: bool,
     /// Why the leader rejected this position. It is returned even if a later read would succeed.
     refused: Option<ReplicaError>,
     /// The leader did not count this position, because the follower had to restart its log.
@@ -69,7 +69,7 @@ impl Marked {
         self.0.sort_unstable();
         let position = |id| {
             let known = known.get_mut(&id)?;
-            (std::mem::take(flag(known)) && !known.answered).then_some(known.asked)
+            (std::mem::take(flag(known)) && !known.is_served).then_some(known.requested)
         };
         self.0.drain(..).filter_map(position).collect()
     }
@@ -133,20 +133,22 @@ impl ReplicaSession {
         for id in &request.forgotten {
             self.known.remove(id);
         }
-        for asked in &request.changed {
-            let before = self.known.get(&asked.id);
-            let told = before.filter(|known| known.asked.leader_epoch == asked.leader_epoch);
-            let is_copying = told.is_some_and(|known| known.is_copying && known.asked.wanted == asked.wanted);
+        for requested in &request.changed {
+            let before = self.known.get(&requested.id);
+            let last_sent = before.filter(|known| known.requested.leader_epoch == requested.leader_epoch);
+            let is_copying = last_sent
+                .is_some_and(|known| known.is_copying && known.requested.fetch_offset == requested.fetch_offset);
             // A follower that has not advanced may have truncated, or dropped the last response.
-            let progress = |position: &FetchPartition| (position.wanted, position.synced, position.log_start);
-            let told = told.filter(|known| progress(asked) > progress(&known.asked) && !known.is_copying);
-            let told = told.and_then(|known| known.told);
+            let progress = |position: &FetchPartition| (position.fetch_offset, position.synced, position.log_start);
+            let last_sent =
+                last_sent.filter(|known| progress(requested) > progress(&known.requested) && !known.is_copying);
+            let last_sent = last_sent.and_then(|known| known.last_sent);
             let mut known = Known {
-                asked: *asked,
-                reported: states.get(asked.id),
+                requested: *requested,
+                reported: states.get(requested.id),
                 read_in: CompactionState::default(),
-                told,
-                answered: false,
+                last_sent,
+                is_served: false,
                 refused: None,
                 is_uncounted: false,
                 is_consumed: false,
@@ -155,8 +157,8 @@ impl ReplicaSession {
                 is_ready: before.is_some_and(|known| known.is_ready),
                 is_quiet: before.is_some_and(|known| known.is_quiet),
             };
-            self.ready.add(asked.id, &mut known.is_ready);
-            self.known.insert(asked.id, known);
+            self.ready.add(requested.id, &mut known.is_ready);
+            self.known.insert(requested.id, known);
         }
     }
 
@@ -195,13 +197,13 @@ impl ReplicaSession {
     /// Raises the stored synced offset, so that a repeated read does not use an outdated one.
     pub fn progressed(&mut self, id: TopicIdPartition, synced: i64) {
         if let Some(known) = self.known.get_mut(&id) {
-            known.asked.synced = known.asked.synced.max(synced.min(known.asked.wanted));
+            known.requested.synced = known.requested.synced.max(synced.min(known.requested.fetch_offset));
         }
     }
 
     /// The offset from which the follower was told to get its next records from the copy stream.
     pub(super) fn awaited_copy(&self, id: TopicIdPartition) -> Option<i64> {
-        self.known.get(&id).filter(|known| known.awaits_copy).map(|known| known.asked.wanted)
+        self.known.get(&id).filter(|known| known.awaits_copy).map(|known| known.requested.fetch_offset)
     }
 
     /// Serves the position again that was sent to the copy stream. The follower takes the records
@@ -209,7 +211,7 @@ impl ReplicaSession {
     pub(super) fn withdraw_copy(&mut self, id: TopicIdPartition) {
         if let Some(known) = self.known.get_mut(&id).filter(|known| known.awaits_copy) {
             known.awaits_copy = false;
-            known.answered = false;
+            known.is_served = false;
             self.ready.add(id, &mut known.is_ready);
         }
     }
@@ -239,7 +241,7 @@ impl ReplicaSession {
 
     /// Marks a change of log end or leadership. Returns whether to wake a parked fetch.
     pub fn mark_ready(&mut self, id: TopicIdPartition) -> bool {
-        self.known.get_mut(&id).is_some_and(|known| !known.answered && self.ready.add(id, &mut known.is_ready))
+        self.known.get_mut(&id).is_some_and(|known| !known.is_served && self.ready.add(id, &mut known.is_ready))
     }
 
     /// Marks a change of the high watermark or the log start offset.
@@ -300,23 +302,23 @@ impl ReplicaSession {
     /// Whether this read alone justifies a response. A changed high watermark or log start does
     /// not, and becomes a quiet mark, unless consumers on the follower wait for that high
     /// watermark.
-    pub fn is_news(&mut self, read: &FetchedPartition) -> bool {
+    pub fn triggers_response(&mut self, read: &FetchedPartition) -> bool {
         let Some(known) = self.known.get_mut(&read.id) else { return false };
-        let is_awaited = known.is_consumed && known.told.is_none_or(|(sent, ..)| sent != read.high_watermark);
-        let speaks = is_awaited || read.error != 0 || read.diverging.is_some() || !read.batches.is_empty();
-        if !speaks && known.told != Some((read.high_watermark, read.log_start, known.read_in)) {
+        let is_awaited = known.is_consumed && known.last_sent.is_none_or(|(sent, ..)| sent != read.high_watermark);
+        let is_due = is_awaited || read.error != 0 || read.diverging.is_some() || !read.batches.is_empty();
+        if !is_due && known.last_sent != Some((read.high_watermark, read.log_start, known.read_in)) {
             self.quiet.add(read.id, &mut known.is_quiet);
         }
-        speaks
+        is_due
     }
 
     /// Records that the response includes this read.
-    pub fn told(&mut self, read: &FetchedPartition) {
+    pub fn note_sent(&mut self, read: &FetchedPartition) {
         if let Some(known) = self.known.get_mut(&read.id) {
-            known.told = Some((read.high_watermark, read.log_start, known.read_in));
+            known.last_sent = Some((read.high_watermark, read.log_start, known.read_in));
             known.awaits_copy = read.error == COPY_REQUIRED;
             known.is_copying |= known.awaits_copy;
-            known.answered = read.error != 0 || read.diverging.is_some() || !read.batches.is_empty();
+            known.is_served = read.error != 0 || read.diverging.is_some() || !read.batches.is_empty();
         }
     }
 
@@ -324,7 +326,7 @@ impl ReplicaSession {
     pub fn knows(&self, read: &FetchedPartition) -> bool {
         self.known
             .get(&read.id)
-            .is_some_and(|known| known.told == Some((read.high_watermark, read.log_start, known.read_in)))
+            .is_some_and(|known| known.last_sent == Some((read.high_watermark, read.log_start, known.read_in)))
     }
 }
 
@@ -338,11 +340,11 @@ mod tests {
     const B: TopicIdPartition = TopicIdPartition { topic_id: TopicId::NONE, partition: 1 };
 
     fn request(epoch: u32, changed: &[(TopicIdPartition, i64)]) -> ReplicaFetchRequest {
-        let changed = changed.iter().map(|(id, wanted)| FetchPartition {
+        let changed = changed.iter().map(|(id, fetch_offset)| FetchPartition {
             id: *id,
             leader_epoch: LeaderEpoch(0),
-            wanted: *wanted,
-            synced: *wanted,
+            fetch_offset: *fetch_offset,
+            synced: *fetch_offset,
             last_fetched_epoch: LeaderEpoch(0),
             log_start: 0,
             max_bytes: 100,
@@ -382,8 +384,8 @@ mod tests {
         assert_eq!(ids(session.take_ready()), [A, B]);
         for id in [A, B] {
             let nothing = read(id, b"", 0);
-            assert!(!session.is_news(&nothing));
-            session.told(&nothing);
+            assert!(!session.triggers_response(&nothing));
+            session.note_sent(&nothing);
         }
         session.resume(&request(1, &[]), &CompactionStates::default()).expect("in turn");
         assert!(session.take_ready().is_empty());
@@ -397,23 +399,23 @@ mod tests {
         let mut session = ReplicaSession::open(9, &request(0, &[(A, 0)]), &CompactionStates::default());
         session.take_ready();
         let sent = read(A, b"records", 0);
-        assert!(session.is_news(&sent));
-        session.told(&sent);
+        assert!(session.triggers_response(&sent));
+        session.note_sent(&sent);
         assert!(!session.mark_ready(A), "the follower must say its new position first");
         session.resume(&request(1, &[(A, 3)]), &CompactionStates::default()).expect("in turn");
-        assert_eq!(session.take_ready()[0].wanted, 3);
+        assert_eq!(session.take_ready()[0].fetch_offset, 3);
     }
 
     #[test]
     fn a_moved_high_watermark_travels_with_the_next_answer() {
         let mut session = ReplicaSession::open(9, &request(0, &[(A, 3)]), &CompactionStates::default());
         session.take_ready();
-        session.told(&read(A, b"", 0));
+        session.note_sent(&read(A, b"", 0));
         session.mark_quiet(A);
         assert!(session.take_ready().is_empty());
         assert_eq!(ids(session.take_quiet()), [A]);
         assert!(!session.knows(&read(A, b"", 3)));
-        session.told(&read(A, b"", 3));
+        session.note_sent(&read(A, b"", 3));
         assert!(session.knows(&read(A, b"", 3)));
     }
 
@@ -422,18 +424,18 @@ mod tests {
         let mut session = ReplicaSession::open(9, &request(0, &[(A, 3), (B, 3)]), &CompactionStates::default());
         session.set_consumed(A);
         session.take_ready();
-        [A, B].into_iter().for_each(|id| session.told(&read(id, b"", 0)));
-        assert!(!session.is_news(&read(A, b"", 0)));
+        [A, B].into_iter().for_each(|id| session.note_sent(&read(id, b"", 0)));
+        assert!(!session.triggers_response(&read(A, b"", 0)));
         assert_eq!([A, B].map(|id| session.high_watermark_moved(id)), [true, false]);
-        assert_eq!([A, B].map(|id| session.is_news(&read(id, b"", 3))), [true, false]);
+        assert_eq!([A, B].map(|id| session.triggers_response(&read(id, b"", 3))), [true, false]);
         session.resume(&request(1, &[(A, 4)]), &CompactionStates::default()).expect("in turn");
-        assert!(!session.is_news(&read(A, b"", 4)), "the consumers have left");
+        assert!(!session.triggers_response(&read(A, b"", 4)), "the consumers have left");
     }
 
     #[test]
     fn a_follower_that_truncates_gets_the_high_watermark_again() {
         let mut session = ReplicaSession::open(9, &request(0, &[(A, 5)]), &CompactionStates::default());
-        session.told(&read(A, b"", 3));
+        session.note_sent(&read(A, b"", 3));
         session.resume(&request(1, &[(A, 3)]), &CompactionStates::default()).expect("in turn");
         assert!(!session.knows(&read(A, b"", 3)));
     }
@@ -441,11 +443,11 @@ mod tests {
     #[test]
     fn a_follower_that_advances_by_a_copy_gets_the_high_watermark_again() {
         let mut session = ReplicaSession::open(9, &request(0, &[(A, 0)]), &CompactionStates::default());
-        session.told(&FetchedPartition { error: COPY_REQUIRED, ..read(A, b"", 2) });
-        for (epoch, wanted, knows) in [(1, 0, false), (2, 3, false), (3, 4, true)] {
-            session.resume(&request(epoch, &[(A, wanted)]), &CompactionStates::default()).expect("in turn");
+        session.note_sent(&FetchedPartition { error: COPY_REQUIRED, ..read(A, b"", 2) });
+        for (epoch, fetch_offset, knows) in [(1, 0, false), (2, 3, false), (3, 4, true)] {
+            session.resume(&request(epoch, &[(A, fetch_offset)]), &CompactionStates::default()).expect("in turn");
             assert_eq!(session.knows(&read(A, b"", 3)), knows);
-            session.told(&read(A, b"records", 3));
+            session.note_sent(&read(A, b"records", 3));
         }
     }
 

@@ -397,13 +397,13 @@ impl LeaderState {
         self.followers.get_mut(&from).is_some_and(|follower| follower.see_broker_epoch(epoch))
     }
 
-    /// Records a fetch that has passed the epoch checks, and the divergence check at `wanted`.
-    pub fn follower_fetched(&mut self, from: NodeId, wanted: i64, synced: i64, log_end: i64, now: Duration) {
+    /// Records a fetch that has passed the epoch checks and the divergence check at `fetch_offset`.
+    pub fn follower_fetched(&mut self, from: NodeId, fetch_offset: i64, synced: i64, log_end: i64, now: Duration) {
         let is_needed = self.needs(from);
         let Some(follower) = self.followers.get_mut(&from) else { return };
-        let synced = if planted!(CountUnsynced) { wanted } else { synced.min(wanted) };
+        let synced = if planted!(CountUnsynced) { fetch_offset } else { synced.min(fetch_offset) };
         follower.has(synced, log_end, now, is_needed);
-        follower.fetched = Some(Fetched { matched: wanted, synced, at: now });
+        follower.fetched = Some(Fetched { matched: fetch_offset, synced, at: now });
     }
 
     /// Records the follower's log start offset, which even a fetch for no records reports.
@@ -475,7 +475,8 @@ impl LeaderState {
                     && follower.fetched.is_some()
                     && follower.is_caught_up(log_end, now, self.lag_max))
         });
-        let synced = synced_by_all(own_synced, counted.map(|(_, follower)| follower.fetched.map(|said| said.synced)));
+        let synced =
+            synced_by_all(own_synced, counted.map(|(_, follower)| follower.fetched.map(|fetched| fetched.synced)));
         synced.is_some_and(|synced| high_watermark.advance(synced))
     }
 
@@ -498,8 +499,8 @@ impl LeaderState {
             let has_deleted = self.confirmed_log_start.is_none_or(|start| follower.log_start >= start);
             (has_deleted || planted!(RejoinBeforeLogStart)).then_some((*id, follower.broker_epoch))
         });
-        let (adding, life) = candidates.min_by_key(|(id, _)| (Some(*id) <= self.last_refused, *id))?;
-        self.isr = IsrState::PendingExpand { isr: self.isr.committed().clone(), adding, life };
+        let (adding, broker_epoch) = candidates.min_by_key(|(id, _)| (Some(*id) <= self.last_refused, *id))?;
+        self.isr = IsrState::PendingExpand { isr: self.isr.committed().clone(), adding, broker_epoch };
         self.proposal()
     }
 
@@ -570,7 +571,11 @@ impl LeaderState {
         let epoch_of = |id: &NodeId| match (&self.isr, self.followers.get(id)) {
             // Every retry names the incarnation that caught up, even if the broker has
             // re-registered.
-            (IsrState::PendingExpand { adding, life, .. }, _) if adding == id && !planted!(ProposeLaterLife) => *life,
+            (IsrState::PendingExpand { adding, broker_epoch, .. }, _)
+                if adding == id && !planted!(ProposeLaterLife) =>
+            {
+                *broker_epoch
+            }
             (_, Some(follower)) => follower.broker_epoch,
             (_, None) => self.broker_epoch,
         };
@@ -657,7 +662,7 @@ impl LeaderState {
         }
         let confirms = |id: &NodeId, follower: &FollowerReplica| {
             let last = fetches.get(id).filter(|last| last.broker_epoch == follower.broker_epoch && fresh(last.sent));
-            follower.fetched.zip(last).is_some_and(|(said, last)| said.at >= last.opened)
+            follower.fetched.zip(last).is_some_and(|(fetched, last)| fetched.at >= last.opened)
         };
         let mut others = self.followers.iter().filter(|(id, _)| self.isr.in_maximal(**id)).peekable();
         others.peek().is_some() && others.all(|(id, follower)| confirms(id, follower))
@@ -797,8 +802,8 @@ mod tests {
     fn a_follower_under_steady_load_stays_in_the_isr() {
         let mut leader = leader(&[1, 2, 3], 2);
         for step in 1..100 {
-            let (synced, wanted, end) = (10 * (step - 2), 10 * (step - 1), 10 * step);
-            leader.follower_fetched(NodeId(2), wanted, synced.max(0), end, at(step as u64));
+            let (synced, fetch_offset, end) = (10 * (step - 2), 10 * (step - 1), 10 * step);
+            leader.follower_fetched(NodeId(2), fetch_offset, synced.max(0), end, at(step as u64));
             leader.follower_fetched(NodeId(3), 10, 10, end, at(step as u64));
         }
         let proposal = leader.propose_shrink(990, at(100)).expect("3 lags");

@@ -103,7 +103,7 @@ impl Partition {
         let state = log.compaction_state();
         let batches = match log.read_for_repair(last_offsets, self.high_watermark(), RUN_BYTES_MAX) {
             // The damage may concern only the first batch.
-            Err(error @ (StorageError::Corrupt(_) | StorageError::NowhereSound(_))) => vec![Err(error)],
+            Err(error @ (StorageError::Corrupt(_) | StorageError::NoIntactCopy(_))) => vec![Err(error)],
             read => read?,
         };
         // The leader epoch may have changed during the read, and with it the log's content.

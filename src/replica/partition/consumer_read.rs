@@ -236,7 +236,7 @@ impl Partition {
         let read_limit = image.read_limit(self.id);
         if self.role.read().read_limit != read_limit {
             self.role.write().read_limit = read_limit;
-            self.readers.tell();
+            self.readers.notify();
         }
     }
 
@@ -275,7 +275,7 @@ impl Partition {
         isolation: IsolationLevel,
     ) -> Result<ReadOutcome<'_>, ReplicaError> {
         let now = self.context.clock.now();
-        let seen = self.readers.look();
+        let seen = self.readers.capture();
         let (log, leader_epoch, read_limit, as_follower) = {
             let role = self.role.read();
             let as_follower = from == ReadFrom::AnyReplica && role.role != Role::Leader;
@@ -310,7 +310,7 @@ impl Partition {
             return if as_follower { Err(ReplicaError::NotLeaderOrFollower) } else { ready(result) };
         }
         let offset = fetch.offset;
-        if as_follower && offset > offsets.log_end && offset <= self.replication.lock().told_high_watermark {
+        if as_follower && offset > offsets.log_end && offset <= self.replication.lock().leader_high_watermark {
             return Err(ReplicaError::OffsetNotAvailable);
         }
         // The consumer read that epoch in an earlier topic of this name, unless this follower lags.

@@ -22,13 +22,18 @@ use crate::message::{DivergingEpoch, FetchPartition};
 use rookery_raft::ids::{LeaderEpoch, NodeId};
 use rookery_storage::{EpochEndOffset, LogOffsets, OffsetAndEpoch, PartitionLog, StorageError};
 
-/// Where a reader's log leaves this one: its last epoch is missing here, or ends before `wanted`.
-pub(crate) fn diverges(log: &PartitionLog, wanted: i64, last_fetched_epoch: LeaderEpoch) -> Option<DivergingEpoch> {
+/// Where a reader's log leaves this one: its last epoch is missing here, or ends before
+/// `fetch_offset`.
+pub(crate) fn diverges(
+    log: &PartitionLog,
+    fetch_offset: i64,
+    last_fetched_epoch: LeaderEpoch,
+) -> Option<DivergingEpoch> {
     if last_fetched_epoch == LeaderEpoch::NONE {
         return None;
     }
     let here = log.end_offset_for_epoch(last_fetched_epoch)?;
-    let diverged = here.epoch < last_fetched_epoch || here.end_offset < wanted;
+    let diverged = here.epoch < last_fetched_epoch || here.end_offset < fetch_offset;
     diverged.then_some(DivergingEpoch { epoch: here.epoch, end_offset: here.end_offset })
 }
 
@@ -36,13 +41,15 @@ pub(crate) fn diverges(log: &PartitionLog, wanted: i64, last_fetched_epoch: Lead
 pub(super) fn check_follower_position(
     log: &PartitionLog,
     offsets: LogOffsets,
-    asked: &FetchPartition,
+    requested: &FetchPartition,
 ) -> Result<Option<DivergingEpoch>, ReplicaError> {
     let LogOffsets { log_start, log_end, .. } = offsets;
-    let diverging = diverges(log, asked.wanted, asked.last_fetched_epoch);
+    let diverging = diverges(log, requested.fetch_offset, requested.last_fetched_epoch);
     // Below the local start, the follower restarts from the bucket once it has no diverged records.
-    if asked.wanted < log_start || (diverging.is_none() && !(log.local_start()..=log_end).contains(&asked.wanted)) {
-        return Err(ReplicaError::OffsetOutOfRange { offset: asked.wanted, log_start, end: log_end });
+    if requested.fetch_offset < log_start
+        || (diverging.is_none() && !(log.local_start()..=log_end).contains(&requested.fetch_offset))
+    {
+        return Err(ReplicaError::OffsetOutOfRange { offset: requested.fetch_offset, log_start, end: log_end });
     }
     Ok(diverging)
 }
@@ -60,12 +67,12 @@ pub(super) fn consumer_diverges(
 }
 
 /// Whether one of the two logs lacks the epoch with which to compare a follower's position.
-pub(super) fn is_unverifiable(log: &PartitionLog, asked: &FetchPartition) -> bool {
+pub(super) fn is_unverifiable(log: &PartitionLog, requested: &FetchPartition) -> bool {
     let log_start = log.offsets().log_start;
-    if asked.last_fetched_epoch == LeaderEpoch::NONE {
-        asked.wanted > log_start
+    if requested.last_fetched_epoch == LeaderEpoch::NONE {
+        requested.fetch_offset > log_start
     } else {
-        asked.wanted == log_start && log_start > 0 && log.epoch_of(log_start - 1).is_none()
+        requested.fetch_offset == log_start && log_start > 0 && log.epoch_of(log_start - 1).is_none()
     }
 }
 

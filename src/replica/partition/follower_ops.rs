@@ -6,8 +6,8 @@
 //! Calls can overlap. A dropped fetch stream may leave a call on a blocking thread that runs much
 //! later, in the same leader epoch. By then the next stream may have appended records that the
 //! leader counts as synced, or the store may have been reopened. So every call that changes the log
-//! end also carries the end that its request reported (`asked`), and the log compares the two under
-//! its own lock. That is sufficient:
+//! end also carries the end that its request reported (`expected_end`), and the log compares the
+//! two under its own lock. That is sufficient:
 //!
 //! * Within a leader epoch, whether and where a log diverges depends only on its end offset and the
 //!   epoch of its last record. That pair identifies the log's content, and the leader's epoch
@@ -39,19 +39,19 @@ impl Partition {
     /// Queues the leader's batches at the log end and adopts its high watermark. Does not block;
     /// [`super::PartitionEvents::follower_synced`] reports the synced end later.
     ///
-    /// The log must still end at `asked`. A log accepts batches that begin above its end, because
-    /// compaction leaves such gaps. So only this comparison keeps a late response from leaving a
-    /// gap where an unsynced tail was lost. The response's high watermark is also valid only for
-    /// the log that ended at `asked`.
+    /// The log must still end at `expected_end`. A log accepts batches that begin above its end,
+    /// because compaction leaves such gaps. So only this comparison keeps a late response from
+    /// leaving a gap where an unsynced tail was lost. The response's high watermark is also valid
+    /// only for the log that ended at `expected_end`.
     pub fn append_as_follower(
         &self,
         leader_epoch: LeaderEpoch,
-        asked: OffsetAndEpoch,
+        expected_end: OffsetAndEpoch,
         batches: &[Bytes],
         high_watermark: i64,
     ) -> Result<FetchPosition, ReplicaError> {
         let role = self.follows(leader_epoch)?;
-        let mut expected = if planted!(AppendBeyondLogEnd) { role.log.end() } else { asked };
+        let mut expected = if planted!(AppendBeyondLogEnd) { role.log.end() } else { expected_end };
         let now_ms = self.context.clock.wall_ms();
         for batch in batches {
             expected = role.log.append_as_follower(batch.clone(), expected, now_ms)?;
@@ -60,24 +60,25 @@ impl Partition {
         if position.end() != expected {
             return Err(StorageError::EndMoved { expected, end: position.end() }.into());
         }
-        if position.wanted >= high_watermark {
+        if position.fetch_offset >= high_watermark {
             self.cancel_remote_restart();
         }
-        let local_start = role.log.local_start().min(position.wanted);
+        let local_start = role.log.local_start().min(position.fetch_offset);
         let mut replication = self.activate();
-        replication.told_high_watermark = high_watermark;
+        replication.leader_high_watermark = high_watermark;
         let matched_before = replication.matches_leader;
         // After a restore, even a member of the ISR can lack records, and must not serve consumers.
-        replication.matches_leader = matched_before || self.remote_pointer().is_none_or(|it| position.wanted >= it.end);
+        replication.matches_leader =
+            matched_before || self.remote_pointer().is_none_or(|it| position.fetch_offset >= it.end);
         let before = replication.high_watermark;
-        replication.high_watermark.follow(high_watermark, local_start, position.wanted);
+        replication.high_watermark.follow(high_watermark, local_start, position.fetch_offset);
         let moved = replication.high_watermark != before;
         drop(replication);
         if !matched_before {
             self.end_divergence(&role);
         }
         if moved {
-            self.readers.tell();
+            self.readers.notify();
         }
         Ok(position)
     }
@@ -87,12 +88,12 @@ impl Partition {
     pub(crate) fn expect_old_records(
         &self,
         leader_epoch: LeaderEpoch,
-        asked: OffsetAndEpoch,
+        expected_end: OffsetAndEpoch,
         high_watermark: i64,
         times: Option<&CopiedTimes>,
     ) {
         if let Ok(role) = self.follows(leader_epoch) {
-            role.log.expect_old_records(asked, high_watermark, times, self.context.clock.wall_ms());
+            role.log.expect_old_records(expected_end, high_watermark, times, self.context.clock.wall_ms());
         }
     }
 
@@ -110,7 +111,7 @@ impl Partition {
             return Err(ReplicaError::RemovalDeferred);
         }
         self.context.note_deleted(role.log.advance_log_start(leader_log_start.min(self.high_watermark()), reads)?);
-        self.readers.tell();
+        self.readers.notify();
         Ok(role.log.when_written())
     }
 
@@ -121,7 +122,7 @@ impl Partition {
     pub fn truncate(
         &self,
         leader_epoch: LeaderEpoch,
-        asked: OffsetAndEpoch,
+        expected_end: OffsetAndEpoch,
         diverging: DivergingEpoch,
     ) -> Result<FetchPosition, ReplicaError> {
         let role = self.follows(leader_epoch)?;
@@ -129,12 +130,12 @@ impl Partition {
             // Keep the old tail, and omit the epoch to evade the leader's divergence check.
             return Ok(FetchPosition { last_epoch: LeaderEpoch::NONE, ..position(&role.log) });
         }
-        let asked = if planted!(CutMovedEnd) { role.log.end() } else { asked };
-        let here = role.log.end_offset_for_epoch(diverging.epoch).map_or(asked.offset, |here| here.end_offset);
+        let expected_end = if planted!(CutMovedEnd) { role.log.end() } else { expected_end };
+        let here = role.log.end_offset_for_epoch(diverging.epoch).map_or(expected_end.offset, |here| here.end_offset);
         let end = here.min(diverging.end_offset);
         let high_watermark = self.high_watermark();
-        let truncate = || role.log.truncate_to(end, asked, self.context.clock.wall_ms());
-        let end = self.remove_if_permitted(&role, asked, Some(end), truncate)?;
+        let truncate = || role.log.truncate_to(end, expected_end, self.context.clock.wall_ms());
+        let end = self.remove_if_permitted(&role, expected_end, Some(end), truncate)?;
         if end < high_watermark {
             // Possible only after an unclean election, or a loss of synced data on every eligible
             // replica.
@@ -142,7 +143,7 @@ impl Partition {
         }
         self.activate().high_watermark.truncate_to(end);
         drop_uncompared_transactions(&role)?;
-        tracing::info!(partition = %self.id(), leader_epoch = leader_epoch.0, from = asked.offset, to = end, "truncated to the leader's log");
+        tracing::info!(partition = %self.id(), leader_epoch = leader_epoch.0, from = expected_end.offset, to = end, "truncated to the leader's log");
         Ok(position(&role.log))
     }
 
@@ -152,20 +153,20 @@ impl Partition {
     pub fn restart(
         &self,
         leader_epoch: LeaderEpoch,
-        asked: OffsetAndEpoch,
+        expected_end: OffsetAndEpoch,
         leader_log_start: i64,
     ) -> Result<FetchPosition, ReplicaError> {
         let _truncation = self.truncation.lock();
         let role = self.follows(leader_epoch)?;
-        let asked = if planted!(CutMovedEnd) { role.log.end() } else { asked };
+        let expected_end = if planted!(CutMovedEnd) { role.log.end() } else { expected_end };
         let offsets = role.log.offsets();
         // A log without an epoch has no records either: it consists of a gap that compaction left.
-        let empty = offsets.log_start == offsets.log_end || asked.epoch == LeaderEpoch::NONE;
+        let empty = offsets.log_start == offsets.log_end || expected_end.epoch == LeaderEpoch::NONE;
         // Evidence: the leader has deleted every offset that this log has.
         if leader_log_start > offsets.log_end || (empty && leader_log_start != offsets.log_end) {
             let size = role.log.size_bytes();
-            let restart = || role.log.truncate_fully_and_start_at(leader_log_start, asked);
-            self.remove_if_permitted(&role, asked, None, restart)?;
+            let restart = || role.log.truncate_fully_and_start_at(leader_log_start, expected_end);
+            self.remove_if_permitted(&role, expected_end, None, restart)?;
             self.context.note_deleted(size);
             let offsets = role.log.offsets();
             let high_watermark = self.high_watermark();
@@ -187,17 +188,17 @@ impl Partition {
     /// `replica.lag.time.max.ms`; until then the log is unchanged, may become readable, and can be
     /// elected. Nothing happens if the whole store has failed, because it is reopened with all its
     /// logs, or if the log may be the last copy.
-    pub fn give_up_unreadable(&self, error: &ReplicaError, stuck: Duration) -> bool {
+    pub fn fail_if_unreadable(&self, error: &ReplicaError, stuck: Duration) -> bool {
         let what = match error {
             ReplicaError::Storage(StorageError::Corrupt(what)) => what,
             ReplicaError::Storage(StorageError::Offline(what)) if stuck > self.context.config.lag_max => what,
             _ => return false,
         };
-        let gives_up = self.log().is_store_online() && self.may_give_up();
-        if gives_up {
-            self.give_up(what);
+        let marks_failed = self.log().is_store_online() && self.may_mark_failed();
+        if marks_failed {
+            self.mark_failed(what);
         }
-        gives_up
+        marks_failed
     }
 
     /// Whether the last metadata that this replica has applied lists it in the ISR.

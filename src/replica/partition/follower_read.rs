@@ -33,7 +33,7 @@ impl Partition {
         now: Duration,
     ) -> Result<(), ReplicaError> {
         check_epoch(role, current_leader_epoch)?;
-        let is_current = (role.is_in_isr || planted!(ServeOutsideIsr)) && self.context.is_heard(now);
+        let is_current = (role.is_in_isr || planted!(ServeOutsideIsr)) && self.context.has_lease(now);
         if !matches!(role.role, Role::Follower(_)) || !is_current || !self.replication.lock().matches_leader {
             return Err(ReplicaError::NotLeaderOrFollower);
         }

@@ -47,11 +47,11 @@ impl PendingTail {
 
 impl Partition {
     /// Runs `remove` if the rules allow it. The leader lacks the records from `from` on; `None` is
-    /// a restart for which it has found no divergence. The log must end at `asked`.
+    /// a restart for which it has found no divergence. The log must end at `expected_end`.
     pub(super) fn remove_if_permitted<T>(
         &self,
         role: &RoleState,
-        asked: OffsetAndEpoch,
+        expected_end: OffsetAndEpoch,
         from: Option<i64>,
         remove: impl FnOnce() -> Result<T, StorageError>,
     ) -> Result<T, ReplicaError> {
@@ -61,8 +61,8 @@ impl Partition {
             return Ok(remove()?);
         };
         let (offsets, end) = log.position();
-        if end != asked {
-            return Err(StorageError::EndMoved { expected: asked, end }.into());
+        if end != expected_end {
+            return Err(StorageError::EndMoved { expected: expected_end, end }.into());
         }
         let high_watermark = self.high_watermark().max(log.stored_high_watermark());
         let is_committed = from < high_watermark;

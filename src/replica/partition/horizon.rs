@@ -84,24 +84,25 @@ impl Partition {
     pub(crate) fn check_follower_log(
         &self,
         from: NodeId,
-        asked: &FetchPartition,
+        requested: &FetchPartition,
         follower: CompactionState,
     ) -> Result<FollowerLog, ReplicaError> {
         let mut compaction = self.compaction.lock();
         let role = self.role.read();
         if !planted!(SkipEpochOfFollower) {
-            check_epoch(&role, asked.leader_epoch)?;
+            check_epoch(&role, requested.leader_epoch)?;
         }
         let leader = compaction.state_as_leader(&role)?;
         let is_counted = |leading: &LeaderState| {
             leading.isr().in_maximal(from) || leading.follower(from).is_some_and(|known| known.fetched.is_some())
         };
         let is_trusted = || role.elr.contains(&from) || self.with_leader(is_counted) == Some(true);
-        let is_suspect = is_unverifiable(&role.log, asked) || may_hold_deleted_values(leader, asked, follower);
-        let restarts = must_restart(&role.log, leader, asked, follower) || (is_suspect && !is_trusted());
+        let is_suspect = is_unverifiable(&role.log, requested) || may_hold_deleted_values(leader, requested, follower);
+        let restarts = must_restart(&role.log, leader, requested, follower) || (is_suspect && !is_trusted());
         // If the topic was once compacted, the bucket's checkpoint can have an older state. Another
         // restart would load that state again.
-        let restarts = restarts && (is_unverifiable(&role.log, asked) || !self.is_remote_end(asked.wanted));
+        let restarts =
+            restarts && (is_unverifiable(&role.log, requested) || !self.is_remote_end(requested.fetch_offset));
         Ok(if restarts { FollowerLog::Restarts } else { FollowerLog::Continues(leader) })
     }
 
@@ -110,16 +111,18 @@ impl Partition {
         &self,
         from: NodeId,
         broker_epoch: BrokerEpoch,
-        asked: &FetchPartition,
+        requested: &FetchPartition,
         follower: CompactionState,
     ) -> Result<FollowerLog, ReplicaError> {
-        let decision = self.check_follower_log(from, asked, follower)?;
+        let decision = self.check_follower_log(from, requested, follower)?;
         let clean_offset = match decision {
             FollowerLog::Restarts if !planted!(CountRestartingFollower) => 0,
-            _ => self.follower_fetch(from, broker_epoch, asked).map(|()| follower.clean_offset.max(asked.log_start))?,
+            _ => self
+                .follower_fetch(from, broker_epoch, requested)
+                .map(|()| follower.clean_offset.max(requested.log_start))?,
         };
         let mut replication = self.activate();
-        if let Some(leading) = replication.leading.as_mut().filter(|led| led.leader_epoch() == asked.leader_epoch) {
+        if let Some(leading) = replication.leading.as_mut().filter(|led| led.leader_epoch() == requested.leader_epoch) {
             leading.follower_cleaned(from, broker_epoch, clean_offset);
         }
         Ok(decision)
@@ -150,7 +153,7 @@ impl Partition {
     pub(crate) fn append_fetched(
         &self,
         leader_epoch: LeaderEpoch,
-        mut asked: OffsetAndEpoch,
+        mut expected_end: OffsetAndEpoch,
         batches: &[Bytes],
         high_watermark: i64,
         leader: CompactionState,
@@ -159,8 +162,8 @@ impl Partition {
         {
             let role = self.follows(leader_epoch)?;
             let end = role.log.end();
-            if end != asked && !planted!(AppendBeyondLogEnd) {
-                return Err(StorageError::EndMoved { expected: asked, end }.into());
+            if end != expected_end && !planted!(AppendBeyondLogEnd) {
+                return Err(StorageError::EndMoved { expected: expected_end, end }.into());
             }
             // An empty log continues under any state, but its producers outlive their records. A
             // transaction whose marker never arrives would hold back the last stable offset.
@@ -170,7 +173,7 @@ impl Partition {
                 && !can_continue(role.log.compaction_state(), end.offset, leader)
             {
                 role.log.truncate_fully_and_start_at(end.offset, end)?;
-                asked.epoch = LeaderEpoch::NONE;
+                expected_end.epoch = LeaderEpoch::NONE;
             }
             let mut is_adopted = false;
             let local_start = role.log.local_start();
@@ -182,15 +185,15 @@ impl Partition {
                 return Err(ReplicaError::OffsetNotAvailable);
             }
             compaction.leader_clean_offset = leader.clean_offset;
-            if asked.offset < leader.clean_offset
+            if expected_end.offset < leader.clean_offset
                 && let Some(prefix) = CleanPrefix::begin(&role.log, leader_epoch, leader.clean_offset)
             {
                 compaction.clean_prefix = Some(Box::new(prefix));
             }
         }
-        let appended = self.append_as_follower(leader_epoch, asked, batches, high_watermark);
+        let appended = self.append_as_follower(leader_epoch, expected_end, batches, high_watermark);
         if let Some(prefix) = &mut compaction.clean_prefix {
-            let log_end = appended.as_ref().map_or(asked.offset, |position| position.wanted);
+            let log_end = appended.as_ref().map_or(expected_end.offset, |position| position.fetch_offset);
             prefix.extend(leader_epoch, leader.clean_offset, log_end);
         }
         appended
@@ -201,22 +204,26 @@ impl Partition {
     pub(crate) fn resolve_divergence(
         &self,
         leader_epoch: LeaderEpoch,
-        asked: OffsetAndEpoch,
+        expected_end: OffsetAndEpoch,
         diverging: DivergingEpoch,
         reported: CompactionState,
     ) -> Result<FetchPosition, ReplicaError> {
         let _truncation = self.truncation.lock();
-        let Some(log_start) = diverging.restart_offset() else { return self.truncate(leader_epoch, asked, diverging) };
+        let Some(log_start) = diverging.restart_offset() else {
+            return self.truncate(leader_epoch, expected_end, diverging);
+        };
         let _compaction = self.compaction.lock();
         let role = self.follows(leader_epoch)?;
         // A log that has been copied again can end at the same place, but not in the same state.
         if role.log.compaction_state() == reported {
             let size = role.log.size_bytes();
             // Evidence: the leader requests a restart only if it finds no records to truncate.
-            self.remove_if_permitted(&role, asked, None, || role.log.truncate_fully_and_start_at(log_start, asked))?;
+            self.remove_if_permitted(&role, expected_end, None, || {
+                role.log.truncate_fully_and_start_at(log_start, expected_end)
+            })?;
             self.context.note_deleted(size);
             self.activate().high_watermark.follow(log_start, log_start, log_start);
-            if asked.epoch == LeaderEpoch::NONE || asked.offset <= log_start {
+            if expected_end.epoch == LeaderEpoch::NONE || expected_end.offset <= log_start {
                 tracing::info!(partition = %self.id, log_start, "restarting at the leader's log start offset");
             } else {
                 metrics::counter!("rookery_cleaner_replica_restarts_total").increment(1);
@@ -268,25 +275,25 @@ fn lacks_basis(log: &PartitionLog, state: CompactionState) -> Option<DivergingEp
 fn must_restart(
     log: &PartitionLog,
     leader: CompactionState,
-    asked: &FetchPartition,
+    requested: &FetchPartition,
     follower: CompactionState,
 ) -> bool {
-    if asked.wanted <= asked.log_start {
+    if requested.fetch_offset <= requested.log_start {
         return false;
     }
     // A log that was copied from the middle of a gap does not know the epochs in that gap.
-    let ends_in_gap = asked.wanted < leader.basis_offset
-        && asked.wanted > log.offsets().log_start
-        && log.epoch_of(asked.wanted - 1).is_none();
+    let ends_in_gap = requested.fetch_offset < leader.basis_offset
+        && requested.fetch_offset > log.offsets().log_start
+        && log.epoch_of(requested.fetch_offset - 1).is_none();
     let lost_its_basis = lacks_basis(log, follower).is_some() && !planted!(KeepLogWithoutBasis);
-    ends_in_gap || lost_its_basis || !can_continue(follower, asked.wanted, leader)
+    ends_in_gap || lost_its_basis || !can_continue(follower, requested.fetch_offset, leader)
 }
 
 /// Whether the follower's log reaches the leader's horizon, but is not clean up to there.
 /// [`can_continue`] judges shorter logs.
-fn may_hold_deleted_values(leader: CompactionState, asked: &FetchPartition, follower: CompactionState) -> bool {
-    let resolved_end = follower.clean_offset.max(follower.horizon).max(asked.log_start);
-    resolved_end < leader.horizon && leader.horizon <= asked.wanted && !planted!(KeepDeletedValues)
+fn may_hold_deleted_values(leader: CompactionState, requested: &FetchPartition, follower: CompactionState) -> bool {
+    let resolved_end = follower.clean_offset.max(follower.horizon).max(requested.log_start);
+    resolved_end < leader.horizon && leader.horizon <= requested.fetch_offset && !planted!(KeepDeletedValues)
 }
 
 /// Whether a non-empty log has the leader's lineage, and would receive every tombstone and marker

@@ -35,7 +35,7 @@ impl Partition {
         self.has_in_sync_peer() || state.elr.iter().any(|id| *id != self.context.node && can_lead(*id))
     }
 
-    pub(crate) fn may_give_up(&self) -> bool {
+    pub(crate) fn may_mark_failed(&self) -> bool {
         // Evidence: a member of the ISR has every committed record, unless a hold shows otherwise.
         self.has_in_sync_peer() && !awaits_election(&self.context.image.load(), &self.log())
     }
@@ -46,10 +46,10 @@ impl Partition {
         let is_needed = !self.has_successor() || awaits_election(&self.context.image.load(), &self.log());
         let mut role = self.role.write();
         // Only the report of the failure makes the controller end a resigned epoch.
-        let has_resigned = role.leader == self.context.node && role.given_up >= Some(role.leader_epoch);
+        let has_resigned = role.leader == self.context.node && role.failed_in >= Some(role.leader_epoch);
         let resumes = is_needed && !has_resigned && !planted!(LastCopyGivesUp) && role.log.resume();
         if resumes {
-            role.given_up = None;
+            role.failed_in = None;
             role.has_been_in_isr = false;
         }
         resumes

@@ -129,8 +129,8 @@ impl Deletion {
 /// A follower's validated fetch of one partition, ready to be read.
 pub struct FollowerRead {
     log: Arc<PartitionLog>,
-    asked: FetchPartition,
-    answer: FetchedPartition,
+    requested: FetchPartition,
+    response: FetchedPartition,
     upper_bound: i64,
 }
 
@@ -169,7 +169,8 @@ impl Partition {
             return error;
         }
         let now = self.context.clock.now();
-        let is_confirmed = |since| self.with_leader(|term| self.context.is_confirmed(term, since, now)) == Some(true);
+        let is_confirmed =
+            |since| self.with_leader(|leader_state| self.context.is_confirmed(leader_state, since, now)) == Some(true);
         match self.refused.is_certain(batch, self.role().1, now, is_confirmed) {
             true => error,
             false => ReplicaError::NotLeaderOrFollower,
@@ -287,7 +288,7 @@ impl Partition {
 
     /// Sends events, so the caller must hold no lock.
     pub(super) fn log_start_moved(&self) {
-        self.readers.tell();
+        self.readers.notify();
         self.context.events.high_watermark_moved(self.id());
         self.advance_now();
     }
@@ -305,8 +306,8 @@ impl Partition {
         now: Duration,
     ) -> Result<(), ReplicaError> {
         check_epoch(role, current_leader_epoch)?;
-        let stands =
-            role.role == Role::Leader && self.with_leader(|term| self.context.stands(term, now)).unwrap_or(false);
+        let stands = role.role == Role::Leader
+            && self.with_leader(|leader_state| self.context.stands(leader_state, now)).unwrap_or(false);
         let stands = stands || (planted!(IgnoreLease) && role.role == Role::Leader);
         if stands { Ok(()) } else { Err(ReplicaError::NotLeaderOrFollower) }
     }
@@ -318,23 +319,25 @@ impl Partition {
         &self,
         from: NodeId,
         broker_epoch: BrokerEpoch,
-        asked: &FetchPartition,
+        requested: &FetchPartition,
     ) -> Result<(), ReplicaError> {
         let now = self.context.clock.now();
         let role = self.role.read();
-        self.check_follower(&role, from, broker_epoch, asked.leader_epoch)?;
+        self.check_follower(&role, from, broker_epoch, requested.leader_epoch)?;
         let offsets = role.log.offsets();
-        match check_follower_position(&role.log, offsets, asked) {
+        match check_follower_position(&role.log, offsets, requested) {
             Ok(None) => {}
-            Ok(Some(_)) if planted!(SkipDivergenceCheck) && asked.wanted <= offsets.log_end => {}
+            Ok(Some(_)) if planted!(SkipDivergenceCheck) && requested.fetch_offset <= offsets.log_end => {}
             _ => return Ok(()),
         }
-        if let Some(term) = self.activate().leading.as_mut() {
-            match asked.has_room() {
-                true => term.follower_fetched(from, asked.wanted, asked.synced, offsets.log_end, now),
-                false => term.follower_left(from),
+        if let Some(leader_state) = self.activate().leading.as_mut() {
+            match requested.has_space() {
+                true => {
+                    leader_state.follower_fetched(from, requested.fetch_offset, requested.synced, offsets.log_end, now)
+                }
+                false => leader_state.follower_left(from),
             }
-            term.follower_starts_at(from, asked.log_start);
+            leader_state.follower_starts_at(from, requested.log_start);
         }
         self.advance_after(role, now);
         Ok(())
@@ -346,16 +349,16 @@ impl Partition {
     /// the position in its own [`advance`](Self::advance), or is seen here. In the other order each
     /// could miss the other, and the high watermark would stall until the next message.
     fn advance_after(&self, role: RwLockReadGuard<'_, RoleState>, now: Duration) {
-        let (term, offsets) = (role.leader_epoch, role.log.offsets());
+        let (leader_epoch, offsets) = (role.leader_epoch, role.log.offsets());
         drop(role);
-        self.advance(term, offsets, now);
+        self.advance(leader_epoch, offsets, now);
     }
 
     /// Discards the position of a follower that has removed the partition from its session, so its
     /// fetches no longer confirm the lease.
     pub fn follower_left(&self, from: NodeId) {
-        if let Some(term) = self.activate().leading.as_mut() {
-            term.follower_left(from);
+        if let Some(leader_state) = self.activate().leading.as_mut() {
+            leader_state.follower_left(from);
         }
     }
 
@@ -365,21 +368,21 @@ impl Partition {
         &self,
         from: NodeId,
         broker_epoch: BrokerEpoch,
-        asked: FetchPartition,
+        requested: FetchPartition,
     ) -> Result<FollowerRead, ReplicaError> {
         let role = self.role.read();
-        self.check_follower(&role, from, broker_epoch, asked.leader_epoch)?;
+        self.check_follower(&role, from, broker_epoch, requested.leader_epoch)?;
         let offsets = role.log.offsets();
-        let answer = FetchedPartition {
+        let response = FetchedPartition {
             id: self.id(),
             error: 0,
             leader_epoch: role.leader_epoch,
             high_watermark: self.high_watermark(),
             log_start: offsets.log_start,
-            diverging: check_follower_position(&role.log, offsets, &asked)?,
+            diverging: check_follower_position(&role.log, offsets, &requested)?,
             batches: Vec::new(),
         };
-        Ok(FollowerRead { log: Arc::clone(&role.log), asked, answer, upper_bound: offsets.log_end })
+        Ok(FollowerRead { log: Arc::clone(&role.log), requested, response, upper_bound: offsets.log_end })
     }
 
     /// Records the offset that a follower has synced while its fetch is parked.
@@ -394,8 +397,8 @@ impl Partition {
         let role = self.role.read();
         self.check_follower(&role, from, broker_epoch, leader_epoch)?;
         let log_end = role.log.offsets().log_end;
-        if let Some(term) = self.activate().leading.as_mut() {
-            term.follower_synced(from, synced, log_end, now);
+        if let Some(leader_state) = self.activate().leading.as_mut() {
+            leader_state.follower_synced(from, synced, log_end, now);
         }
         self.advance_after(role, now);
         Ok(())
@@ -408,20 +411,20 @@ impl Partition {
         broker_epoch: BrokerEpoch,
         leader_epoch: LeaderEpoch,
     ) -> Result<(), ReplicaError> {
-        let same_term = leader_epoch == role.leader_epoch || planted!(SkipEpochOfFollower);
-        if !same_term {
+        let same_epoch = leader_epoch == role.leader_epoch || planted!(SkipEpochOfFollower);
+        if !same_epoch {
             check_epoch(role, leader_epoch)?;
         }
-        if role.role != Role::Leader || !same_term {
+        if role.role != Role::Leader || !same_epoch {
             return Err(ReplicaError::NotLeaderOrFollower);
         }
         let mut replication = self.activate();
-        let term = replication.leading.as_mut().ok_or(ReplicaError::NotLeaderOrFollower)?;
-        if term.follower(from).is_none() {
+        let leader_state = replication.leading.as_mut().ok_or(ReplicaError::NotLeaderOrFollower)?;
+        if leader_state.follower(from).is_none() {
             // The replica's assignment has not reached this broker yet. Kafka does the same.
             return Err(ReplicaError::UnknownLeaderEpoch);
         }
-        if term.accept_broker_epoch(from, broker_epoch) { Ok(()) } else { Err(ReplicaError::StaleBrokerEpoch) }
+        if leader_state.accept_broker_epoch(from, broker_epoch) { Ok(()) } else { Err(ReplicaError::StaleBrokerEpoch) }
     }
 }
 
@@ -432,17 +435,17 @@ impl FollowerRead {
         if !self.has_records() {
             return Ok(true);
         }
-        let Some(read) = self.log.try_read_cached(self.asked.wanted, self.upper_bound, limit)? else {
+        let Some(read) = self.log.try_read_cached(self.requested.fetch_offset, self.upper_bound, limit)? else {
             return Ok(false);
         };
-        self.answer.batches = read.batches;
+        self.response.batches = read.batches;
         Ok(true)
     }
 
     /// Reads from memory or disk. **Blocks.**
     pub fn read(&mut self, limit: ReadLimit) -> Result<(), ReplicaError> {
         if self.has_records() {
-            self.answer.batches = self.log.read(self.asked.wanted, self.upper_bound, limit)?.batches;
+            self.response.batches = self.log.read(self.requested.fetch_offset, self.upper_bound, limit)?.batches;
         }
         Ok(())
     }
@@ -454,7 +457,9 @@ impl FollowerRead {
 
     /// Whether there is something to read at all.
     pub fn has_records(&self) -> bool {
-        self.answer.diverging.is_none() && self.asked.has_room() && self.asked.wanted < self.upper_bound
+        self.response.diverging.is_none()
+            && self.requested.has_space()
+            && self.requested.fetch_offset < self.upper_bound
     }
 
     /// Returns the response if this replica still leads in the epoch that was checked. Otherwise
@@ -462,7 +467,7 @@ impl FollowerRead {
     /// never checked for divergence.
     pub fn confirm(self, partition: &Partition) -> Result<FetchedPartition, ReplicaError> {
         match partition.role() {
-            (Role::Leader, epoch) if epoch == self.answer.leader_epoch => Ok(self.answer),
+            (Role::Leader, epoch) if epoch == self.response.leader_epoch => Ok(self.response),
             _ => Err(ReplicaError::NotLeaderOrFollower),
         }
     }

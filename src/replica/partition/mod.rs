@@ -38,8 +38,8 @@
 //! | any | `Offline` | it is elected, but lacks records of the bucket; it leads once it has rebuilt its log |
 //!
 //! Only [`Partition::apply`], [`Partition::store_failed`], [`Partition::store_reopened`] and
-//! [`Partition::give_up`] change the role. An online replica applies a partition's metadata only if
-//! its (leader epoch, partition epoch) is newer.
+//! [`Partition::mark_failed`] change the role. An online replica applies a partition's metadata
+//! only if its (leader epoch, partition epoch) is newer.
 //!
 //! # Locks
 //!
@@ -190,7 +190,7 @@ pub(super) struct RoleState {
     is_rebuilding: bool,
     /// The leader epoch in which the log was marked failed. Positions that this replica reported up
     /// to that epoch are invalid.
-    given_up: Option<LeaderEpoch>,
+    failed_in: Option<LeaderEpoch>,
 }
 
 pub(super) struct Replication {
@@ -205,7 +205,7 @@ pub(super) struct Replication {
     /// Publishes the low watermark during this leader epoch.
     low_watched: Option<watch::Sender<i64>>,
     /// The last high watermark received from a leader, not capped at the local log end.
-    pub told_high_watermark: i64,
+    pub leader_high_watermark: i64,
     /// Whether a follower has received a high watermark in this leader epoch, and has reached the
     /// remote end.
     matches_leader: bool,
@@ -217,11 +217,11 @@ pub(super) struct Replication {
 
 #[cfg(test)]
 impl Replication {
-    fn remembering(&self, mut term: LeaderState) -> LeaderState {
+    fn remembering(&self, mut leader_state: LeaderState) -> LeaderState {
         if let Some(earlier) = self.earlier.as_ref().filter(|_| planted!(RememberAnotherTerm)) {
-            term.remember(earlier);
+            leader_state.remember(earlier);
         }
-        term
+        leader_state
     }
 }
 
@@ -264,7 +264,7 @@ impl Partition {
                 log: Arc::downgrade(&log),
                 watched: None,
                 low_watched: None,
-                told_high_watermark: 0,
+                leader_high_watermark: 0,
                 matches_leader: false,
                 idle: None,
                 #[cfg(test)]
@@ -284,7 +284,7 @@ impl Partition {
                 elr: Box::default(),
                 closed: false,
                 is_rebuilding: false,
-                given_up: None,
+                failed_in: None,
             }),
             produces: Arc::default(),
             readers: Arc::default(),
@@ -340,7 +340,7 @@ impl Partition {
     pub fn watch_high_watermark(&self, leader_epoch: LeaderEpoch) -> Result<watch::Receiver<i64>, ReplicaError> {
         let mut replication = self.activate();
         let high_watermark = replication.high_watermark.offset();
-        if replication.leading.as_ref().is_none_or(|term| term.leader_epoch() != leader_epoch) {
+        if replication.leading.as_ref().is_none_or(|leader_state| leader_state.leader_epoch() != leader_epoch) {
             return Err(ReplicaError::NotLeaderOrFollower);
         }
         let sender = replication.watched.get_or_insert_with(|| watch::Sender::new(high_watermark));
@@ -357,7 +357,7 @@ impl Partition {
     pub fn lag(&self) -> i64 {
         let log_end = self.log().offsets().log_end;
         let replication = self.replication.lock();
-        if replication.leading.is_some() { 0 } else { (replication.told_high_watermark - log_end).max(0) }
+        if replication.leading.is_some() { 0 } else { (replication.leader_high_watermark - log_end).max(0) }
     }
 
     /// The log, if this replica leads in `leader_epoch`. A coordinator uses it to replay its
@@ -370,9 +370,9 @@ impl Partition {
         Ok(Arc::clone(&role.log))
     }
 
-    /// Calls `look` with the leader state. Returns `None` if this replica does not lead.
-    pub fn with_leader<T>(&self, look: impl FnOnce(&LeaderState) -> T) -> Option<T> {
-        self.replication.lock().leading.as_ref().map(look)
+    /// Calls `inspect` with the leader state. Returns `None` if this replica does not lead.
+    pub fn with_leader<T>(&self, inspect: impl FnOnce(&LeaderState) -> T) -> Option<T> {
+        self.replication.lock().leading.as_ref().map(inspect)
     }
 
     /// Applies the partition's current metadata. `elr` holds the eligible leader replicas, and
@@ -390,7 +390,7 @@ impl Partition {
         if stale && role.role != Role::Offline {
             return Ok(Applied::Nothing);
         }
-        let same_term = role.leader_epoch == state.leader_epoch;
+        let same_epoch = role.leader_epoch == state.leader_epoch;
         (role.leader_epoch, role.partition_epoch) = (state.leader_epoch, state.partition_epoch);
         role.leader = state.leader;
         role.is_rebuilding = false;
@@ -408,7 +408,7 @@ impl Partition {
         }
         if matches!(role.log.failure(), Some(StorageError::Corrupt(_))) {
             self.resign(&mut role);
-            role.given_up.get_or_insert(state.leader_epoch);
+            role.failed_in.get_or_insert(state.leader_epoch);
             let waiting = self.stop_leading(None);
             drop(role);
             self.let_go(waiting);
@@ -428,7 +428,7 @@ impl Partition {
             return Ok(Applied::Waits);
         }
         if state.leader == self.context.node {
-            let continues = same_term && role.role == Role::Leader;
+            let continues = same_epoch && role.role == Role::Leader;
             if !continues && role.resigned < Some(state.leader_epoch) && self.rebuild_step(&role).is_some() {
                 role.role = Role::Offline;
                 role.is_rebuilding = true;
@@ -438,26 +438,26 @@ impl Partition {
                 return Ok(Applied::Waits);
             }
             let applied = if continues {
-                self.update_term(state, brokers, now);
+                self.update_leader_state(state, brokers, now);
                 Applied::StillLeader
             } else {
                 let applied = self.become_leader(&mut role, state, brokers, now);
-                applied.inspect_err(|_| self.readers.tell())?
+                applied.inspect_err(|_| self.readers.notify())?
             };
             let waiting = self.waiting_in_vain();
             drop(role);
             self.fail(waiting, &ReplicaError::NotEnoughReplicasAfterAppend);
             if applied != Applied::StillLeader {
-                self.readers.tell();
+                self.readers.notify();
             }
             self.advance_now();
             return Ok(applied);
         }
         let followed = matches!(role.role, Role::Follower(_));
         role.role = Role::Follower(FollowerState { leader: state.leader });
-        if same_term && followed {
+        if same_epoch && followed {
             // It may have left the ISR.
-            self.readers.tell();
+            self.readers.notify();
             return Ok(Applied::Nothing);
         }
         let dropped = divergence::drop_uncompared_transactions(&role);
@@ -491,7 +491,7 @@ impl Partition {
         }
         let offsets = role.log.offsets();
         let me = (self.context.node, self.context.broker_epoch());
-        let term = LeaderState::new(me, state, brokers, offsets.log_end, now, self.context.config.lag_max);
+        let leader_state = LeaderState::new(me, state, brokers, offsets.log_end, now, self.context.config.lag_max);
         role.role = Role::Leader;
         self.end_divergence(role);
         if let Err(error) = role.log.abort_transactions_before_switch(state.leader_epoch, self.context.clock.wall_ms())
@@ -501,7 +501,7 @@ impl Partition {
         self.meter.restart(now);
         let mut replication = self.activate();
         #[cfg(test)]
-        let term = replication.remembering(term);
+        let leader_state = replication.remembering(leader_state);
         replication.following = None;
         (replication.watched, replication.low_watched) = (None, None);
         // After an unclean election, the known high watermark may be above the synced end. Lower
@@ -515,24 +515,26 @@ impl Partition {
         }
         // If this broker was already the leader, its waiting produces keep waiting: the log was not
         // truncated in between, so it still has their records.
-        replication.leading = Some(term);
+        replication.leading = Some(leader_state);
         Ok(Applied::BecameLeader)
     }
 
     /// Applies a new partition epoch within the current leader epoch.
-    fn update_term(&self, state: &PartitionState, brokers: &BTreeMap<NodeId, BrokerView>, now: Duration) {
+    fn update_leader_state(&self, state: &PartitionState, brokers: &BTreeMap<NodeId, BrokerView>, now: Duration) {
         let mut replication = self.activate();
-        if let Some(term) = replication.leading.as_mut().filter(|term| term.leader_epoch() == state.leader_epoch) {
-            term.update(state, brokers, now);
+        if let Some(leader_state) =
+            replication.leading.as_mut().filter(|leader_state| leader_state.leader_epoch() == state.leader_epoch)
+        {
+            leader_state.update(state, brokers, now);
         }
     }
 
     /// Applies a change of broker states or `min.insync.replicas` within a partition epoch.
     pub fn update_metadata(&self, brokers: &BTreeMap<NodeId, BrokerView>, min_insync_replicas: usize) {
         let role = self.role.write();
-        if let Some(term) = self.activate().leading.as_mut() {
-            term.update_brokers(brokers);
-            term.set_min_insync_replicas(min_insync_replicas);
+        if let Some(leader_state) = self.activate().leading.as_mut() {
+            leader_state.update_brokers(brokers);
+            leader_state.set_min_insync_replicas(min_insync_replicas);
         }
         let waiting = self.waiting_in_vain();
         drop(role);
@@ -551,7 +553,7 @@ impl Partition {
     /// has ended or the log was replaced. The caller holds no lock.
     fn let_go(&self, waiting: Vec<ProduceWaiter>) {
         self.fail(waiting, &ReplicaError::NotLeaderOrFollower);
-        self.readers.tell();
+        self.readers.notify();
     }
 
     /// Records every failed batch in `refused` before completing any. A new leader epoch, which
@@ -589,7 +591,7 @@ impl Partition {
         role.log = Arc::clone(&log);
         role.closed = false;
         role.has_been_in_isr = false;
-        role.given_up = None;
+        role.failed_in = None;
         let waiting = self.stop_leading(None);
         {
             let mut replication = self.activate();
@@ -604,14 +606,14 @@ impl Partition {
 
     /// Marks the log as failed, because its damage cannot be repaired batch by batch. The replica
     /// is offline until the log is replaced or resumed.
-    pub fn give_up(&self, what: &str) {
+    pub fn mark_failed(&self, what: &str) {
         let mut role = self.role.write();
-        if role.given_up.is_some() {
+        if role.failed_in.is_some() {
             return;
         }
-        role.log.give_up(what);
+        role.log.mark_failed(what);
         self.resign(&mut role);
-        role.given_up = Some(role.leader_epoch);
+        role.failed_in = Some(role.leader_epoch);
         let waiting = self.stop_leading(None);
         drop(role);
         self.let_go(waiting);
@@ -620,8 +622,8 @@ impl Partition {
     }
 
     /// If the log is marked failed, the last leader epoch in which it was in use.
-    pub fn given_up(&self) -> Option<LeaderEpoch> {
-        self.role.read().given_up
+    pub fn failed_in(&self) -> Option<LeaderEpoch> {
+        self.role.read().failed_in
     }
 
     /// Reads a committed batch for a replica whose own copy is damaged. **Blocks.**
@@ -672,8 +674,8 @@ impl Partition {
     fn stop_leading(&self, following: Option<LeaderEpoch>) -> Vec<ProduceWaiter> {
         let mut replication = self.activate();
         #[cfg(test)]
-        if let Some(term) = replication.leading.take() {
-            replication.earlier = Some(term);
+        if let Some(leader_state) = replication.leading.take() {
+            replication.earlier = Some(leader_state);
         }
         replication.leading = None;
         (replication.watched, replication.low_watched) = (None, None);
@@ -693,24 +695,28 @@ impl Partition {
         let (moved, high_watermark, proposal) = {
             let mut replication = self.activate();
             let Replication { high_watermark, leading, watched, low_watched, .. } = &mut *replication;
-            let Some(term) = leading.as_mut().filter(|term| term.leader_epoch() == leader_epoch) else { return };
+            let Some(leader_state) =
+                leading.as_mut().filter(|leader_state| leader_state.leader_epoch() == leader_epoch)
+            else {
+                return;
+            };
             let own = if planted!(AckBeforeFsync) { offsets.log_end } else { offsets.synced_end };
-            let moved = term.advance(high_watermark, own, offsets.log_end, now);
+            let moved = leader_state.advance(high_watermark, own, offsets.log_end, now);
             if let Some(watched) = watched {
                 watched.send_replace(high_watermark.offset());
             }
-            term.inherit_deletions(offsets.log_start);
+            leader_state.inherit_deletions(offsets.log_start);
             if let Some(watched) = low_watched {
-                watched.send_replace(term.confirm_deletions(*high_watermark, offsets, now));
+                watched.send_replace(leader_state.confirm_deletions(*high_watermark, offsets, now));
             }
-            (moved, *high_watermark, term.propose_expand(*high_watermark, offsets.log_end, now))
+            (moved, *high_watermark, leader_state.propose_expand(*high_watermark, offsets.log_end, now))
         };
         if moved {
             let produces = self.produces.lock().reach(high_watermark.offset());
             for waiter in produces {
                 waiter.complete(Ok(()));
             }
-            self.readers.tell();
+            self.readers.notify();
             self.context.events.high_watermark_moved(self.id);
         }
         if let Some(proposal) = proposal {
@@ -733,7 +739,7 @@ impl Partition {
         let log_end = self.log().offsets().log_end;
         let proposal = {
             let mut replication = self.activate();
-            replication.leading.as_mut().and_then(|term| term.propose_shrink(log_end, now))
+            replication.leading.as_mut().and_then(|leader_state| leader_state.propose_shrink(log_end, now))
         };
         if let Some(proposal) = proposal {
             self.context.events.isr_proposed(self.id, proposal);
@@ -750,8 +756,8 @@ impl Partition {
     /// Rolls back an ISR proposal that the controller has rejected and can no longer commit.
     pub fn proposal_refused(&self, leader_epoch: LeaderEpoch, partition_epoch: PartitionEpoch) {
         let now = self.context.clock.now();
-        if let Some(term) = self.activate().leading.as_mut() {
-            term.proposal_refused(leader_epoch, partition_epoch, now);
+        if let Some(leader_state) = self.activate().leading.as_mut() {
+            leader_state.proposal_refused(leader_epoch, partition_epoch, now);
         }
         self.advance_now();
     }
@@ -772,7 +778,7 @@ pub(super) fn position(log: &PartitionLog) -> FetchPosition {
     let (LogOffsets { log_start, log_end, synced_end }, end) = log.position();
     // The leader would confirm a DeleteRecords request that a crash could undo.
     let log_start = log_start.min(log.written_log_start());
-    FetchPosition { wanted: log_end, synced: synced_end.min(log_end), last_epoch: end.epoch, log_start }
+    FetchPosition { fetch_offset: log_end, synced: synced_end.min(log_end), last_epoch: end.epoch, log_start }
 }
 
 /// Forwards a log's events to its partition, as long as the partition uses that log.

@@ -114,7 +114,7 @@ impl Partition {
             self.check_leads(&role, current_leader_epoch, now)?;
             (Arc::clone(&role.log), role.leader_epoch, role.read_limit)
         };
-        let epoch_start = self.with_leader(|term| term.epoch_start_offset());
+        let epoch_start = self.with_leader(|leader_state| leader_state.epoch_start_offset());
         let epoch_start = epoch_start.ok_or(ReplicaError::NotLeaderOrFollower)?;
         let found = find(log.as_ref(), Committed { high_watermark: self.high_watermark(), epoch_start, read_limit })?;
         // If the role changed meanwhile, the result may be a follower's, and lower than an offset
@@ -186,7 +186,7 @@ mod tests {
         FetchPartition {
             id: P,
             leader_epoch: LeaderEpoch(leader_epoch),
-            wanted: offset,
+            fetch_offset: offset,
             synced: offset,
             last_fetched_epoch: LeaderEpoch(0),
             log_start: 0,
@@ -266,8 +266,8 @@ mod tests {
             assert_eq!(find(spec).await, Err(ReplicaError::OffsetNotAvailable), "{spec:?}");
         }
         assert_eq!(find(OffsetSpec::Earliest).await, found(0, -1, 0));
-        let asked = follower_at(1, 1);
-        manager.partition(P).expect("a replica").follower_fetch(OTHER, BrokerEpoch(2), &asked).expect("it follows");
+        let requested = follower_at(1, 1);
+        manager.partition(P).expect("a replica").follower_fetch(OTHER, BrokerEpoch(2), &requested).expect("it follows");
         assert_eq!(find(OffsetSpec::Latest).await, found(1, -1, 1));
         assert_eq!(find(OffsetSpec::Timestamp(0)).await, found(0, 1000, 0));
     }

@@ -86,7 +86,7 @@ impl Partition {
         while let Some(from) = next {
             match log.scrub(from, STEP_BYTES) {
                 Ok(step) if step.damaged == 0 => next = step.next,
-                Ok(_) | Err(StorageError::Corrupt(_) | StorageError::NowhereSound(_)) => return Ok(false),
+                Ok(_) | Err(StorageError::Corrupt(_) | StorageError::NoIntactCopy(_)) => return Ok(false),
                 Err(error) => return Err(error.into()),
             }
         }

@@ -7,8 +7,8 @@
 //! skipped.
 
 use super::offset_spec::{FoundOffset, OffsetSpec};
+use crate::decompressors::PLAIN_BYTES_MAX;
 use crate::error::ReplicaError;
-use crate::unpackers::PLAIN_BYTES_MAX;
 use bytes::Bytes;
 use rookery_protocol::batch::RecordBatch;
 use rookery_protocol::compression::DecompressionLimits;
@@ -17,17 +17,18 @@ use rookery_storage::{PartitionLog, StorageError};
 use std::ops::{ControlFlow, Range};
 
 /// The first record in `offsets` that reaches a timestamp, or the first with the largest one. Fails
-/// with [`ReplicaError::UnpacksToMore`] if higher `limits` could give an exact result. **Blocks.**
+/// with [`ReplicaError::DecompressionLimit`] if higher `limits` could give an exact result.
+/// **Blocks.**
 pub(super) fn search(
     log: &PartitionLog,
     spec: OffsetSpec,
     offsets: Range<i64>,
     limits: DecompressionLimits,
 ) -> Result<FoundOffset, ReplicaError> {
-    let look_inside = |batch: &Bytes| record_in(log, batch, spec, offsets.start, limits).transpose();
+    let search_batch = |batch: &Bytes| record_in(log, batch, spec, offsets.start, limits).transpose();
     let found = match spec {
-        OffsetSpec::Timestamp(ms) => log.search_by_timestamp(ms, offsets.clone(), look_inside)?,
-        _ => log.find_batch_of_max_timestamp(offsets.end)?.as_ref().and_then(look_inside),
+        OffsetSpec::Timestamp(ms) => log.search_by_timestamp(ms, offsets.clone(), search_batch)?,
+        _ => log.find_batch_of_max_timestamp(offsets.end)?.as_ref().and_then(search_batch),
     };
     found.unwrap_or(Ok(FoundOffset::NONE))
 }
@@ -62,7 +63,7 @@ pub(crate) fn record_in(
     match scanned {
         Ok(_) => {}
         Err(error) if error.is_beyond_limit() && limits.plain_bytes < PLAIN_BYTES_MAX => {
-            return Err(ReplicaError::UnpacksToMore(limits.plain_bytes));
+            return Err(ReplicaError::DecompressionLimit(limits.plain_bytes));
         }
         Err(error) => {
             tracing::debug!(offset = header.base_offset, %error, "searching a batch by its header alone");

@@ -200,12 +200,13 @@ impl Backfill {
                 break;
             }
             let (remote, pointer) = partition.remote_tier(missing.end - 1)?;
-            let budget = &self.context.config.answer_budget;
-            let wanted = DOWNLOAD_BYTES
+            let budget = &self.context.config.response_budget;
+            let download_bytes = DOWNLOAD_BYTES
                 .min(budget.total() as u64 / MEMORY_PARTS)
                 .min(partition.bytes_below_limit(config))
                 .min(self.rate());
-            let located = remote.locate_last(id, &pointer, missing.clone(), wanted).await.map_err(bucket_error)?;
+            let located =
+                remote.locate_last(id, &pointer, missing.clone(), download_bytes).await.map_err(bucket_error)?;
             let bytes = located.bytes();
             if !self.wait_for_rate(bytes, || self.config_of(id) == Some(config)).await {
                 break;

@@ -3,11 +3,11 @@
 use super::*;
 use crate::IsolatedRead;
 use crate::IsolationLevel::ReadUncommitted;
-use crate::consumer::answer_budget;
 use crate::consumer::fetch::{FetchBounds, FetchResult};
 use crate::consumer::fetch_session::{
-    ConsumerFetch, FINAL_EPOCH, FetchContext, FetchNews, FetchSessionCache, INITIAL_EPOCH,
+    ConsumerFetch, FINAL_EPOCH, FetchContext, FetchSessionCache, INITIAL_EPOCH, ReadSummary,
 };
+use crate::consumer::response_budget;
 use crate::named_topic::NamedPartition;
 use crate::testing::*;
 use rand::rngs::StdRng;
@@ -26,8 +26,8 @@ fn within(max_wait: Duration) -> FetchBounds {
     FetchBounds { max_wait, min_bytes: 1, max_bytes: 50 << 20 }
 }
 
-fn begin(cache: &mut FetchSessionCache, turn: (i32, i32), asked: &[(&str, i64)]) -> FetchContext {
-    let fetches = asked.iter().map(|(name, offset)| (named(name), from(*offset))).collect();
+fn begin(cache: &mut FetchSessionCache, turn: (i32, i32), requested: &[(&str, i64)]) -> FetchContext {
+    let fetches = requested.iter().map(|(name, offset)| (named(name), from(*offset))).collect();
     cache.begin(anonymous_client(), turn, fetches, &[], Duration::ZERO, || 7).expect("in turn")
 }
 
@@ -36,8 +36,8 @@ fn sessions() -> FetchSessionCache {
 }
 
 /// A fetch without a session.
-fn once(asked: &[(&str, i64)]) -> FetchContext {
-    begin(&mut sessions(), (0, FINAL_EPOCH), asked)
+fn once(requested: &[(&str, i64)]) -> FetchContext {
+    begin(&mut sessions(), (0, FINAL_EPOCH), requested)
 }
 
 type Told = Result<(i64, i64), i16>;
@@ -46,7 +46,7 @@ type Told = Result<(i64, i64), i16>;
 fn heard(context: &FetchContext, answer: &FetchResult) -> Vec<(NamedPartition, Told, Option<i64>)> {
     let mut heard = Vec::new();
     for read in &answer.reads {
-        let (told, end, must_say) = match &read.result {
+        let (told, end, must_report) = match &read.result {
             Err(error) => (Err(error.kafka_code()), None, true),
             Ok(IsolatedRead { read: found, .. }) => {
                 let last = found.batches.last().map(|batch| RecordBatchHeader::parse(batch).expect("a batch"));
@@ -55,9 +55,9 @@ fn heard(context: &FetchContext, answer: &FetchResult) -> Vec<(NamedPartition, T
             }
         };
         let (high_watermark, log_start) = told.unwrap_or((-1, -1));
-        let news = FetchNews { high_watermark, log_start, has_records: end.is_some(), must_say };
-        if context.must_include(read.asked.slot, news, news.high_watermark) {
-            heard.push((read.asked.name.clone(), told, end));
+        let news = ReadSummary { high_watermark, log_start, has_records: end.is_some(), must_report };
+        if context.must_include(read.requested.slot, news, news.high_watermark) {
+            heard.push((read.requested.name.clone(), told, end));
         }
     }
     heard
@@ -89,7 +89,7 @@ async fn answers_wait_for_memory_and_a_fetch_that_waits_for_records_holds_none()
     let manager = start(&store);
     log.register(&manager, 1);
     log.tell(&manager, &alone("t", TOPIC));
-    let budget = manager.context.config.answer_budget.clone();
+    let budget = manager.context.config.response_budget.clone();
     let fetch = |offset, max_wait| {
         let context = once(&[("t", offset)]);
         let manager = manager.clone();
@@ -112,17 +112,17 @@ async fn answers_wait_for_memory_and_a_fetch_that_waits_for_records_holds_none()
     // Other responses hold all of the budget.
     let mut others = Vec::new();
     while budget.in_use() < budget.total() {
-        others.push(budget.reserve(answer_budget::SMALL, answer_budget::SMALL).await);
+        others.push(budget.reserve(response_budget::SMALL, response_budget::SMALL).await);
     }
     let mut next = Box::pin(fetch(0, Duration::ZERO));
     assert!(futures_util::poll!(&mut next).is_pending());
     others.pop();
     let answer = next.await;
-    assert_eq!(budget.in_use(), others.len() * answer_budget::SMALL + size_of(&answer));
+    assert_eq!(budget.in_use(), others.len() * response_budget::SMALL + size_of(&answer));
     drop(answer);
 
     let mut large = RecordBatchBuilder::new();
-    large.push(1000, None, Some(&vec![0; 2 * answer_budget::LEAST]), &[]);
+    large.push(1000, None, Some(&vec![0; 2 * response_budget::LEAST]), &[]);
     let how = acks_of_leader(LeaderEpoch::NONE);
     manager.partition(P).unwrap().append_as_leader(large.build().unwrap().into_bytes(), how).unwrap();
     store.commit();
@@ -133,7 +133,7 @@ async fn answers_wait_for_memory_and_a_fetch_that_waits_for_records_holds_none()
     drop(overtakes);
     drop(others);
     let answer = next.await;
-    assert!(size_of(&answer) > 2 * answer_budget::LEAST && answer.memory.bytes() == size_of(&answer));
+    assert!(size_of(&answer) > 2 * response_budget::LEAST && answer.memory.bytes() == size_of(&answer));
 }
 
 #[tokio::test(start_paused = true)]
@@ -153,9 +153,10 @@ async fn a_fetch_waits_for_min_bytes_only_at_the_end_of_its_partitions() {
         for min_bytes in [two_and_a_half, 10 << 20] {
             for (offset, expected_wait) in [(0, Duration::ZERO), (2, Duration::ZERO), (3, max_wait)] {
                 let backlog = ConsumerFetch { max_bytes: partition_max, ..from(offset) };
-                let asked = vec![(named("u"), from(0)), (named("t"), backlog)];
-                let context =
-                    sessions().begin(anonymous_client(), (0, FINAL_EPOCH), asked, &[], Duration::ZERO, || 7).unwrap();
+                let requested = vec![(named("u"), from(0)), (named("t"), backlog)];
+                let context = sessions()
+                    .begin(anonymous_client(), (0, FINAL_EPOCH), requested, &[], Duration::ZERO, || 7)
+                    .unwrap();
                 let began = tokio::time::Instant::now();
                 let bounds = FetchBounds { max_wait, min_bytes, max_bytes: response_max };
                 let answer = manager.fetch(&context, bounds, ReadUncommitted, None).await;
@@ -179,7 +180,7 @@ async fn an_idle_session_reads_nothing_until_a_partition_calls() {
     assert_eq!(heard(&first, &answer).len(), 2);
 
     let idle = begin(&mut cache, (first.session_id, 1), &[]);
-    assert!(idle.asked(false).expect("its turn").is_empty());
+    assert!(idle.requested(false).expect("its turn").is_empty());
     let of = manager.clone();
     let waiting = tokio::spawn(async move {
         let answer = of.fetch(&idle, within(Duration::from_secs(3600)), ReadUncommitted, None).await;
@@ -202,8 +203,8 @@ async fn a_leader_that_nobody_confirms_says_so_of_partitions_without_news() {
     log.tell(&manager, &topic("t", TOPIC, ME));
     let mut cache = sessions();
     let mut turn = (0, INITIAL_EPOCH);
-    let mut next = async |asked: &[(&str, i64)]| {
-        let context = begin(&mut cache, turn, asked);
+    let mut next = async |requested: &[(&str, i64)]| {
+        let context = begin(&mut cache, turn, requested);
         turn = (context.session_id, turn.1 + 1);
         let answer = manager.fetch(&context, within(Duration::ZERO), ReadUncommitted, None).await;
         heard(&context, &answer)
@@ -214,7 +215,7 @@ async fn a_leader_that_nobody_confirms_says_so_of_partitions_without_news() {
     let refused = [(named("t"), Err(ReplicaError::NotLeaderOrFollower.kafka_code()), None)];
     assert_eq!(next(&[]).await, refused);
     assert_eq!(next(&[]).await, refused);
-    manager.heartbeat_answered(clock.now());
+    manager.heartbeat_acknowledged(clock.now());
     assert_eq!(next(&[]).await, [(named("t"), Ok((0, 0)), None)]);
     assert_eq!(next(&[]).await, []);
 }
@@ -294,8 +295,8 @@ impl World {
 
     /// Fetches, and advances the positions if `takes`. Returns whether the response was new.
     async fn fetch(&mut self, max_bytes: usize, takes: bool) -> bool {
-        let asked: Vec<(&str, i64)> = self.changed.iter().map(|name| (*name, self.consumer[name].0)).collect();
-        let context = begin(&mut self.cache, self.turn, &asked);
+        let requested: Vec<(&str, i64)> = self.changed.iter().map(|name| (*name, self.consumer[name].0)).collect();
+        let context = begin(&mut self.cache, self.turn, &requested);
         self.turn = (context.session_id, self.turn.1 + 1);
         self.changed.clear();
         let bounds = FetchBounds { max_bytes, ..within(Duration::ZERO) };
@@ -329,8 +330,8 @@ impl World {
         }
         // One response may be filled by records that the consumer did not take before.
         while self.fetch(200, true).await || self.fetch(200, true).await {}
-        let asked: Vec<(&str, i64)> = self.consumer.iter().map(|(name, (offset, _))| (*name, *offset)).collect();
-        let all = once(&asked);
+        let requested: Vec<(&str, i64)> = self.consumer.iter().map(|(name, (offset, _))| (*name, *offset)).collect();
+        let all = once(&requested);
         let answer = self.manager.fetch(&all, within(Duration::ZERO), ReadUncommitted, None).await;
         for (name, told, end) in heard(&all, &answer) {
             let (_, last) = self.consumer.iter().find(|(topic, _)| named(topic) == name).expect("asked for").1;

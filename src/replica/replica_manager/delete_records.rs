@@ -45,12 +45,12 @@ pub(super) struct RecordDeleter {
 impl RecordDeleter {
     pub async fn delete(
         self: &Arc<Self>,
-        asked: Vec<(TopicIdPartition, i64)>,
+        requested: Vec<(TopicIdPartition, i64)>,
         timeout: Duration,
     ) -> Vec<RecordsDeleted> {
         let deadline = Instant::now() + timeout;
-        let (this, places) = (self.clone(), asked.len());
-        let begin = move || this.begin_deletions(asked);
+        let (this, places) = (self.clone(), requested.len());
+        let begin = move || this.begin_deletions(requested);
         let begun: Option<Vec<_>> = storage::blocking(begin).await;
         let Some(begun) = begun else {
             // The process is ending.
@@ -64,10 +64,10 @@ impl RecordDeleter {
     }
 
     /// **Blocks.**
-    fn begin_deletions(&self, asked: Vec<(TopicIdPartition, i64)>) -> Vec<Result<Deletion, ReplicaError>> {
+    fn begin_deletions(&self, requested: Vec<(TopicIdPartition, i64)>) -> Vec<Result<Deletion, ReplicaError>> {
         let mut followers = BTreeSet::new();
         let deletions = advance_in_groups(
-            asked,
+            requested,
             |&(id, offset)| {
                 let partition = self.deletable(id).ok()?;
                 let offset = if offset == HIGH_WATERMARK { partition.high_watermark() } else { offset };
@@ -125,7 +125,7 @@ mod tests {
         let changed = log_start.map(|log_start| FetchPartition {
             id: P,
             leader_epoch: LeaderEpoch(0),
-            wanted: 3,
+            fetch_offset: 3,
             synced: 3,
             last_fetched_epoch: LeaderEpoch(0),
             log_start,

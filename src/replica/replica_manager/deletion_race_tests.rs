@@ -35,19 +35,19 @@ fn overtaken_leader() -> Arc<ReplicaManager> {
 #[tokio::test]
 async fn a_consumer_gets_offset_out_of_range() {
     let manager = overtaken_leader();
-    let asked = ConsumerFetch { offset: 2, current_leader_epoch: -1, last_fetched_epoch: -1, max_bytes: 1 << 20 };
+    let requested = ConsumerFetch { offset: 2, current_leader_epoch: -1, last_fetched_epoch: -1, max_bytes: 1 << 20 };
     let limit = ReadLimit { max_bytes: 1 << 20, at_least_one: true };
-    let error = manager.partition(P).unwrap().consumer_read(&asked, limit, true).unwrap_err();
+    let error = manager.partition(P).unwrap().consumer_read(&requested, limit, true).unwrap_err();
     assert_eq!(error.kafka_code(), OFFSET_OUT_OF_RANGE);
 }
 
 #[tokio::test]
 async fn a_follower_gets_offset_out_of_range_and_the_new_log_start() {
     let manager = overtaken_leader();
-    let asked = FetchPartition {
+    let requested = FetchPartition {
         id: P,
         leader_epoch: LeaderEpoch(0),
-        wanted: 2,
+        fetch_offset: 2,
         synced: 2,
         last_fetched_epoch: LeaderEpoch(0),
         log_start: 0,
@@ -60,7 +60,7 @@ async fn a_follower_gets_offset_out_of_range_and_the_new_log_start() {
         session: SessionTurn::default(),
         max_wait_ms: 0,
         max_bytes: 1 << 20,
-        changed: vec![asked],
+        changed: vec![requested],
         forgotten: vec![],
     };
     let service = manager.service().unwrap();

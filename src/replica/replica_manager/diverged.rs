@@ -131,19 +131,19 @@ impl DivergedLogs {
             let partition = self.table.get(id);
             let started = Instant::now();
             if let Some(partition) = &partition
-                && let Some(tail) = partition.tail_to_save().filter(|_| partition.given_up().is_none())
+                && let Some(tail) = partition.tail_to_save().filter(|_| partition.failed_in().is_none())
             {
                 if let Err(error) = self.save_and_resume(partition, &tail).await {
                     unsaved.failed(format_args!("{error}; the replica keeps its log and does not follow"));
                     if let TailCopyError::Log(error) = error {
-                        partition.give_up_unreadable(&error.into(), unreadable_since.get_or_insert(started).elapsed());
+                        partition.fail_if_unreadable(&error.into(), unreadable_since.get_or_insert(started).elapsed());
                     }
                     self.pause(id, retry_pause(started)).await;
                 }
             } else if let Some(partition) = partition.as_ref().filter(|it| it.pending_truncation().is_some()) {
                 if let Err(error) = self.truncate_for_resync(partition.clone()).await {
                     untruncated.failed(&error);
-                    partition.give_up_unreadable(&error.into(), unreadable_since.get_or_insert(started).elapsed());
+                    partition.fail_if_unreadable(&error.into(), unreadable_since.get_or_insert(started).elapsed());
                     sleep(retry_pause(started)).await;
                 }
             } else if let Some(partition) = partition.filter(|it| it.uncompared_leader().is_some()) {
@@ -278,7 +278,7 @@ impl DivergedLogs {
                 return Err(io::Error::other("the disk is nearly full, so free some space").into());
             }
             let _turn = self.steps.acquire().await;
-            let _memory = self.context.config.answer_budget.reserve(2 * STEP_BYTES, 2 * STEP_BYTES).await;
+            let _memory = self.context.config.response_budget.reserve(2 * STEP_BYTES, 2 * STEP_BYTES).await;
             let copy = copy.clone();
             if storage::blocking(move || copy.lock().step(STEP_BYTES)).await.ok_or(StorageError::Closed)?? {
                 return Ok(());

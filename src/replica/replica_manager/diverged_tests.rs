@@ -204,7 +204,7 @@ impl Pair {
 
     /// Commits one record of `bytes` per letter, which is also its key.
     fn produce(&self, node: NodeId, letters: &str, bytes: usize) {
-        self.manager(node).heartbeat_answered(self.time.now());
+        self.manager(node).heartbeat_acknowledged(self.time.now());
         let partition = self.partition(node);
         for letter in letters.bytes() {
             let mut batch = RecordBatchBuilder::new();

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::IsolatedRead;
-use crate::consumer::fetch_session::{ConsumerFetch, FetchNews, FetchSessionCache, INITIAL_EPOCH};
+use crate::consumer::fetch_session::{ConsumerFetch, FetchSessionCache, INITIAL_EPOCH, ReadSummary};
 use crate::testing::*;
 use IsolationLevel::{ReadCommitted, ReadUncommitted};
 use bytes::Bytes;
@@ -93,9 +93,9 @@ async fn an_idle_session_counts_as_a_consumer_and_wakes_with_the_aborted_transac
     assert!(!follower.partition.has_follower_consumers());
     let (mut cache, first) = session(at(1));
     follower.fetch(&first, ReadCommitted, Duration::ZERO).await.unwrap();
-    first.must_include(0, FetchNews { high_watermark: 2, log_start: 0, has_records: false, must_say: false }, 1);
+    first.must_include(0, ReadSummary { high_watermark: 2, log_start: 0, has_records: false, must_report: false }, 1);
     follower.clock.advance(Duration::from_secs(60));
-    follower.manager.heartbeat_answered(follower.clock.now());
+    follower.manager.heartbeat_acknowledged(follower.clock.now());
     let next = cache.begin(anonymous_client(), (7, 1), vec![], &[], Duration::ZERO, || 7).unwrap();
     let mut waiting = Box::pin(follower.fetch(&next, ReadCommitted, Duration::from_hours(1)));
     assert!((&mut waiting).now_or_never().is_none() && follower.partition.has_follower_consumers());

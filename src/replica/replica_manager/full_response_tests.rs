@@ -10,10 +10,18 @@ struct Leader {
     manager: Arc<ReplicaManager>,
 }
 
-/// A follower in the current leader epoch whose log ends at `wanted`.
-fn at(id: TopicIdPartition, wanted: i64, last_epoch: i32) -> FetchPartition {
+/// A follower in the current leader epoch whose log ends at `fetch_offset`.
+fn at(id: TopicIdPartition, fetch_offset: i64, last_epoch: i32) -> FetchPartition {
     let (leader_epoch, last_fetched_epoch) = (LeaderEpoch(i32::from(id == P)), LeaderEpoch(last_epoch));
-    FetchPartition { id, leader_epoch, wanted, synced: wanted, last_fetched_epoch, log_start: 0, max_bytes: 1 << 20 }
+    FetchPartition {
+        id,
+        leader_epoch,
+        fetch_offset,
+        synced: fetch_offset,
+        last_fetched_epoch,
+        log_start: 0,
+        max_bytes: 1 << 20,
+    }
 }
 
 impl Leader {
@@ -47,7 +55,7 @@ impl Leader {
 
     fn collect(&self, slot: &SessionSlot, max_bytes: usize) -> Vec<FetchedPartition> {
         match self.manager.service().unwrap().collect(slot, max_bytes, true, true) {
-            Collected::Answer(partitions) => partitions,
+            Collected::Ready(partitions) => partitions,
             other => panic!("{other:?}"),
         }
     }
@@ -76,7 +84,10 @@ async fn a_partition_that_got_only_the_rest_of_a_response_is_first_in_the_next()
         append(&leader.manager, Q, 0).unwrap();
     }
     let one_batch = batch(&[1000]).len();
-    let of_p = |wanted, last_epoch| FetchPartition { max_bytes: 3 * one_batch as u32, ..at(P, wanted, last_epoch) };
+    let of_p = |fetch_offset, last_epoch| FetchPartition {
+        max_bytes: 3 * one_batch as u32,
+        ..at(P, fetch_offset, last_epoch)
+    };
     let batches = |slot: &SessionSlot| {
         let partitions = leader.collect(slot, 4 * one_batch).into_iter().filter(|fetched| fetched.size() > 0);
         partitions.map(|fetched| (fetched.id, fetched.batches.len())).collect::<Vec<_>>()

@@ -34,7 +34,7 @@ impl Broker {
         let position = FetchPartition {
             id: P,
             leader_epoch: LeaderEpoch(0),
-            wanted: 0,
+            fetch_offset: 0,
             synced: 0,
             last_fetched_epoch: LeaderEpoch::NONE,
             log_start: 0,
@@ -55,7 +55,7 @@ impl Broker {
     async fn shrinks_after(&self, time: Duration) -> bool {
         self.manager.checkpoint();
         self.clock.advance(time);
-        self.manager.heartbeat_answered(self.clock.now());
+        self.manager.heartbeat_acknowledged(self.clock.now());
         self.manager.maintenance.check_lag().await;
         self.partition.pending_proposal().is_some()
     }

@@ -42,7 +42,7 @@ impl ReplicaLinks {
     }
 
     /// Whether a follower has fetched since the last call.
-    pub fn take_fetch_heard(&mut self) -> bool {
+    pub fn take_fetch_received(&mut self) -> bool {
         let last_fetch = self.context.last_fetch();
         std::mem::replace(&mut self.last_fetch, last_fetch) != last_fetch
     }
@@ -93,7 +93,7 @@ impl ReplicaLinks {
 
     /// Fails the produces and wakes the fetches that wait on a replica that may no longer serve.
     pub fn fail_requests_without_lease(&self) {
-        if !self.context.is_heard(self.context.clock.now()) {
+        if !self.context.has_lease(self.context.clock.now()) {
             self.table.load_full().values().for_each(|partition| partition.fail_requests_without_lease());
         }
     }

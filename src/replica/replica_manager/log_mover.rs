@@ -197,7 +197,7 @@ impl LogMover {
             }
             match result {
                 // Without a controller, the replica would stay suspended.
-                Ok(true) if self.context.is_heard(self.context.clock.now()) => {
+                Ok(true) if self.context.has_lease(self.context.clock.now()) => {
                     settle(&copy, Instant::now() + WRITE_MAX).await?;
                     return Ok(Some(copy));
                 }

@@ -203,7 +203,7 @@ impl Maintenance {
         metrics::gauge!("rookery_replica_under_replicated").set(counts.under_replicated as f64);
         metrics::gauge!("rookery_replica_under_min_isr").set(counts.under_min_isr as f64);
         metrics::gauge!("rookery_replica_offline").set(counts.offline as f64);
-        metrics::gauge!("rookery_replica_answer_bytes").set(self.context.config.answer_budget.in_use() as f64);
+        metrics::gauge!("rookery_replica_answer_bytes").set(self.context.config.response_budget.in_use() as f64);
     }
 
     pub fn checkpoint(&self) {

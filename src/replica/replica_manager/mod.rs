@@ -100,12 +100,13 @@ mod uploaded;
 
 pub use super::activity::ReplicaCounts;
 
-use super::consumer::answer_budget::AnswerBudget;
 use super::consumer::fetch::{ConsumerFetches, FetchBounds, FetchResult};
 use super::consumer::fetch_session::FetchContext;
 use super::consumer::list_offsets::{LocalResult, OffsetFinder, TimeSearch};
 use super::consumer::replica_selector::ClientLocation;
+use super::consumer::response_budget::ResponseBudget;
 use super::context::{Clock, ReplicaConfig, ReplicaContext};
+use super::decompressors::Decompressors;
 use super::error::ReplicaError;
 use super::follower::fetch_task::FetchSurroundings;
 use super::follower::fetcher::FetcherConfig;
@@ -121,7 +122,6 @@ use super::partition::offset_spec::{FoundOffset, OffsetSpec};
 use super::replicas::{LocalReplicas, Replicas};
 use super::table::PartitionTable;
 use super::traffic::TopicTraffic;
-use super::unpackers::Unpackers;
 use cleaner::{Cleaner, CleanerConfigs, CompactionProblem};
 use delete_records::{RecordDeleter, RecordsDeleted};
 use diverged::DivergedLogs;
@@ -133,7 +133,7 @@ use logs::Logs;
 use maintenance::Maintenance;
 use open_transactions::OpenTransactions;
 use reconcile::Reconciler;
-use repair::{DamageCounts, LogNews, Repair};
+use repair::{DamageCounts, Repair, UnreportedLogs};
 use retention::Retention;
 use rookery_base::stalls::Stalls;
 use rookery_peer::PeerPool;
@@ -321,7 +321,7 @@ impl ReplicaManager {
                 traffic,
                 followers: events.sessions.clone(),
             }),
-            offsets: OffsetFinder::new(table.clone(), config.replica.unpackers.clone()),
+            offsets: OffsetFinder::new(table.clone(), config.replica.decompressors.clone()),
             deleter: Arc::new(RecordDeleter { node, table: table.clone(), sessions: events.sessions.clone() }),
             produce_latency: Arc::default(),
             service: OnceLock::new(),
@@ -451,13 +451,13 @@ impl ReplicaManager {
     }
 
     /// This node's threads and memory for decompression.
-    pub fn unpackers(&self) -> &Unpackers {
-        &self.context.config.unpackers
+    pub fn decompressors(&self) -> &Decompressors {
+        &self.context.config.decompressors
     }
 
     /// The memory for records on their way to consumers.
-    pub fn answer_budget(&self) -> &AnswerBudget {
-        &self.context.config.answer_budget
+    pub fn response_budget(&self) -> &ResponseBudget {
+        &self.context.config.response_budget
     }
 
     /// The metadata that the replicas have applied.
@@ -522,8 +522,8 @@ impl ReplicaManager {
     }
 
     /// The controller confirmed the heartbeat that was sent at `sent`.
-    pub fn heartbeat_answered(&self, sent: Duration) {
-        self.context.heartbeat_answered(sent);
+    pub fn heartbeat_acknowledged(&self, sent: Duration) {
+        self.context.heartbeat_acknowledged(sent);
     }
 
     /// Adopts a new broker epoch, and restarts every fetch stream under it.
@@ -532,7 +532,7 @@ impl ReplicaManager {
     }
 
     /// Whether the last applied image holds this process's current broker epoch.
-    pub fn knows_its_life(&self) -> bool {
+    pub fn has_own_registration(&self) -> bool {
         self.reconciler.has_own_registration(&self.table.image.load())
     }
 
@@ -592,14 +592,14 @@ impl ReplicaManager {
         self.maintenance.repair.damage()
     }
 
-    /// Marked when there may be [`log_news`](Self::log_news).
-    pub fn given_up(&self) -> watch::Receiver<()> {
-        self.maintenance.repair.given_up()
+    /// Marked when there may be [`unreported_logs`](Self::unreported_logs).
+    pub fn log_failures(&self) -> watch::Receiver<()> {
+        self.maintenance.repair.log_failures()
     }
 
     /// The failed and the replaced logs that must be reported to the controller.
-    pub fn log_news(&self) -> LogNews {
-        self.maintenance.repair.log_news()
+    pub fn unreported_logs(&self) -> UnreportedLogs {
+        self.maintenance.repair.unreported_logs()
     }
 
     /// Reads one committed batch for a replica whose own copy is damaged.
@@ -650,8 +650,8 @@ impl Replicas for ReplicaManager {
         self.replicas.pause_after_copying(id, bytes, now)
     }
 
-    fn answer_bytes_max(&self) -> usize {
-        self.replicas.answer_bytes_max()
+    fn response_bytes_max(&self) -> usize {
+        self.replicas.response_bytes_max()
     }
 }
 

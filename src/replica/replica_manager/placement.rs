@@ -159,8 +159,9 @@ impl Placement {
             return false;
         }
         let has_resigned = registration.leader == self.context.node && registration.leader_epoch == leader_epoch;
-        let wanted = [(named != assignment.directory).then_some(assignment.directory), has_resigned.then_some(named)];
-        let next = wanted.into_iter().flatten().find(|directory| self.is_usable(image, *directory));
+        let candidates =
+            [(named != assignment.directory).then_some(assignment.directory), has_resigned.then_some(named)];
+        let next = candidates.into_iter().flatten().find(|directory| self.is_usable(image, *directory));
         next.inspect(|directory| self.request(replica, *directory, AssignmentKind::Moved)).is_some()
     }
 

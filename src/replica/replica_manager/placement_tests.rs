@@ -319,15 +319,15 @@ async fn a_damaged_log_is_replaced_in_its_directory() {
     broker.create(topic("t", TOPIC, ME));
     broker.assign();
     broker.write(1);
-    broker.replica().give_up("test");
-    assert_eq!(broker.manager.log_news().lost, [P]);
+    broker.replica().mark_failed("test");
+    assert_eq!(broker.manager.unreported_logs().lost, [P]);
     broker.change(P, |change| {
         lead_elsewhere(change);
         change.directories.as_mut().unwrap()[0] = DirectoryId::LOST;
     });
     let failed = broker.replica().log();
     assert_eq!(broker.manager.reconciler.delete_retired(&failed, retired::Proof::Replicated(failed.end())), Ok(true));
-    assert!(broker.manager.log_news().is_empty());
+    assert!(broker.manager.unreported_logs().is_empty());
     assert_eq!(broker.assign(), [(B, AssignmentKind::Rebuilt)]);
     assert!(matches!(broker.replica().role().0, Role::Follower(_)));
     assert_eq!((broker.replica().log().offsets().log_end, broker.tick()), (0, [1, 1]));
@@ -338,13 +338,13 @@ async fn a_failed_last_copy_requests_its_directory_again() {
     let mut broker = Broker::new();
     broker.create(topic("t", TOPIC, ME));
     broker.write(1);
-    broker.replica().give_up("test");
+    broker.replica().mark_failed("test");
     broker.change(P, |change| {
         change.leader = Some(NodeId::NONE);
         change.isr = Some(Default::default());
         change.directories.as_mut().unwrap()[0] = DirectoryId::LOST;
     });
-    broker.manager.maintenance.repair.mend(&mut Default::default()).await;
+    broker.manager.maintenance.repair.run_round(&mut Default::default()).await;
     assert_eq!(broker.assign(), [(A, AssignmentKind::Rebuilt)]);
     assert!(broker.replica().log_report().unwrap().log.is_some());
     assert_eq!(broker.replica().log().offsets().log_end, 3);

@@ -41,10 +41,10 @@ impl Behind {
 
     async fn fetch_at_least(&self, offset: i64, batches: usize, least: usize) -> Result<Vec<i64>, ReplicaError> {
         let (max_bytes, min_bytes) = (batches * self.batch_bytes, least * self.batch_bytes);
-        let asked = ConsumerFetch { offset, current_leader_epoch: -1, last_fetched_epoch: -1, max_bytes };
-        let asked = vec![(named("t"), asked)];
+        let requested = ConsumerFetch { offset, current_leader_epoch: -1, last_fetched_epoch: -1, max_bytes };
+        let requested = vec![(named("t"), requested)];
         let mut sessions = FetchSessionCache::new(1, usize::MAX, Duration::ZERO);
-        let fetch = sessions.begin(anonymous_client(), (0, FINAL_EPOCH), asked, &[], Duration::ZERO, || 7).unwrap();
+        let fetch = sessions.begin(anonymous_client(), (0, FINAL_EPOCH), requested, &[], Duration::ZERO, || 7).unwrap();
         let bounds = FetchBounds { max_wait: KEPT / 2, min_bytes, max_bytes: 1 << 20 };
         let read = self
             .manager
@@ -69,7 +69,7 @@ impl Behind {
     }
 
     fn held(&self) -> usize {
-        self.manager.context.config.answer_budget.in_use()
+        self.manager.context.config.response_budget.in_use()
     }
 }
 
@@ -180,7 +180,7 @@ async fn nothing_is_read_ahead_at_the_end_or_while_answers_need_the_memory() {
     let behind = Behind::new();
     assert_eq!(behind.fetch(6, 3).await, Ok(vec![6, 7, 8]));
     assert_eq!(behind.held(), 0);
-    let budget = &behind.manager.context.config.answer_budget;
+    let budget = &behind.manager.context.config.response_budget;
     let answers = budget.reserve(budget.total() / 4, 0).await;
     assert_eq!(behind.fetch(0, 2).await, Ok(vec![0, 1]));
     assert_eq!(behind.held(), answers.bytes());

@@ -34,11 +34,12 @@
 //!
 //! # Replacing a failed log
 //!
-//! 1. [`Partition::give_up`] marks the log as failed. The replica goes offline, resigns, and
+//! 1. [`Partition::mark_failed`] marks the log as failed. The replica goes offline, resigns, and
 //!    neither accepts records nor reports positions.
-//! 2. The broker reports it ([`LogNews`]) until the metadata shows the result. The controller
-//!    removes the replica from the ISR and ELR, and sets its directory to [`DirectoryId::LOST`],
-//!    which excludes it from the ISR and from all elections, even unclean ones.
+//! 2. The broker reports it ([`UnreportedLogs`]) until the metadata shows the result. The
+//!    controller removes the replica from the ISR and ELR, and sets its directory to
+//!    [`DirectoryId::LOST`], which excludes it from the ISR and from all elections, even unclean
+//!    ones.
 //! 3. The controller also bumps the leader epoch, even if the leader stays. That invalidates every
 //!    position that the old log reported, and every ISR proposal based on one.
 //! 4. The broker replaces the log with an empty one once the metadata has a **newer leader epoch**
@@ -90,11 +91,11 @@ pub struct DamageCounts {
     /// Batches known to be damaged.
     pub batches: usize,
     /// Damaged batches of which no replica has an intact copy.
-    pub nowhere_sound: usize,
+    pub no_intact_copy: usize,
     /// A description of one batch that has no intact copy.
     pub example: Option<String>,
     /// Replicas whose log is marked failed and has not been replaced yet.
-    pub given_up: usize,
+    pub failed_logs: usize,
 }
 
 /// How long each damaged batch has waited for its repair.
@@ -106,14 +107,14 @@ pub(super) struct Waiting {
 
 /// Failed and replaced logs that the metadata does not show yet.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct LogNews {
+pub struct UnreportedLogs {
     /// Replicas with a failed log that the controller or the leader may still rely on.
     pub lost: Vec<TopicIdPartition>,
     /// Replicas that have a new or resumed log but are still marked as lost.
     pub renewed: Vec<TopicIdPartition>,
 }
 
-impl LogNews {
+impl UnreportedLogs {
     /// Whether there is nothing to report.
     pub fn is_empty(&self) -> bool {
         self.lost.is_empty() && self.renewed.is_empty()
@@ -128,8 +129,8 @@ pub(super) struct Repair {
     cleaner: Arc<Cleaner>,
     signals: Arc<Signals>,
     pool: PeerPool,
-    /// Marked while there are [`LogNews`] for the controller.
-    given_up: watch::Sender<()>,
+    /// Marked while there are [`UnreportedLogs`] for the controller.
+    log_failures: watch::Sender<()>,
     /// False from a round that leaves no damage to the next one. All new damage starts a round.
     may_have_damage: AtomicBool,
     /// Limits concurrent reads for other replicas.
@@ -152,7 +153,7 @@ impl Repair {
             cleaner,
             signals,
             pool,
-            given_up: watch::Sender::new(()),
+            log_failures: watch::Sender::new(()),
             may_have_damage: AtomicBool::new(false),
             batches: Semaphore::new(REQUESTS_MAX),
         }
@@ -163,7 +164,7 @@ impl Repair {
         let mut waiting = Waiting::default();
         loop {
             let found = self.signals.damage_found.notified();
-            let pause = self.mend(&mut waiting).await;
+            let pause = self.run_round(&mut waiting).await;
             tokio::select! {
                 () = found => {}
                 () = async { tokio::time::sleep(pause.unwrap_or_default()).await }, if pause.is_some() => {}
@@ -172,7 +173,7 @@ impl Repair {
     }
 
     /// Runs one repair round. If damage remains, returns the pause before the next.
-    pub(super) async fn mend(&self, waiting: &mut Waiting) -> Option<Duration> {
+    pub(super) async fn run_round(&self, waiting: &mut Waiting) -> Option<Duration> {
         self.may_have_damage.store(true, Ordering::Relaxed);
         let mut pause: Option<Duration> = None;
         let mut sooner = |at: Duration| pause = Some(pause.map_or(at, |pause: Duration| pause.min(at)));
@@ -180,7 +181,7 @@ impl Repair {
         let mut unrepaired = BTreeMap::new();
         let mut earlier = std::mem::take(&mut waiting.logs);
         for (id, partition) in table.iter() {
-            Self::give_up_unreadable(partition);
+            Self::fail_if_unreadable(partition);
             let mut waits = earlier.remove(id).unwrap_or_default();
             self.repair_log(partition, &mut waits).await;
             let Some(pause) = waits.pause(self.context.clock.now()) else { continue };
@@ -195,16 +196,16 @@ impl Repair {
             stall.failed(format_args!("the batch that ends at offset {offset} is damaged, and {cause}"));
         }
         self.reconciler.resume_or_replace_failed_logs();
-        if !self.log_news().is_empty() {
-            self.given_up.send_replace(());
+        if !self.unreported_logs().is_empty() {
+            self.log_failures.send_replace(());
             sooner(AGAIN);
         }
         let counts = self.damage();
         self.may_have_damage.store(counts != DamageCounts::default(), Ordering::Relaxed);
         metrics::gauge!("rookery_storage_damaged_batches").set(counts.batches as f64);
-        metrics::gauge!("rookery_storage_nowhere_sound_batches").set(counts.nowhere_sound as f64);
-        metrics::gauge!("rookery_replica_given_up").set(counts.given_up as f64);
-        if counts.given_up > 0 {
+        metrics::gauge!("rookery_storage_nowhere_sound_batches").set(counts.no_intact_copy as f64);
+        metrics::gauge!("rookery_replica_given_up").set(counts.failed_logs as f64);
+        if counts.failed_logs > 0 {
             sooner(AGAIN);
         }
         pause
@@ -212,11 +213,11 @@ impl Repair {
 
     /// Fails a log with an unreadable block, which cannot be repaired in place, unless it may be
     /// the last copy.
-    fn give_up_unreadable(partition: &Partition) {
+    fn fail_if_unreadable(partition: &Partition) {
         let log = partition.log();
         let Some(what) = log.unreadable() else { return };
-        if partition.may_give_up() {
-            partition.give_up(&what);
+        if partition.may_mark_failed() {
+            partition.mark_failed(&what);
         } else if log.note_only_copy() {
             tracing::error!(partition = %partition.id(), %what, "stored data is unreadable, and NO OTHER REPLICA is in sync to repair it from");
         }
@@ -230,18 +231,18 @@ impl Repair {
     pub fn damage(&self) -> DamageCounts {
         let mut counts = DamageCounts::default();
         for (id, partition) in self.table.load().iter() {
-            counts.given_up += usize::from(partition.given_up().is_some());
+            counts.failed_logs += usize::from(partition.failed_in().is_some());
             let is_accepted = || partition.log().salvage_loss().is_some_and(|loss| loss.is_accepted);
             if let Some(what) = partition.log().unreadable().filter(|_| !partition.has_in_sync_peer() && !is_accepted())
             {
                 counts.batches += 1;
-                counts.nowhere_sound += 1;
+                counts.no_intact_copy += 1;
                 counts.example.get_or_insert_with(|| what.to_string());
             }
             for damage in partition.log().damaged() {
                 counts.batches += 1;
-                if damage.nowhere_sound {
-                    counts.nowhere_sound += 1;
+                if damage.no_intact_copy {
+                    counts.no_intact_copy += 1;
                     counts
                         .example
                         .get_or_insert_with(|| format!("{id}, the batch that ends at offset {}", damage.last_offset));
@@ -253,33 +254,33 @@ impl Repair {
 
     // ---- failed logs ----
 
-    /// Marked when there may be [`log_news`](Self::log_news).
-    pub fn given_up(&self) -> watch::Receiver<()> {
-        self.given_up.subscribe()
+    /// Marked when there may be [`unreported_logs`](Self::unreported_logs).
+    pub fn log_failures(&self) -> watch::Receiver<()> {
+        self.log_failures.subscribe()
     }
 
     /// The failed and the replaced logs that must be reported to the controller.
-    pub fn log_news(&self) -> LogNews {
-        let (image, mut news) = (self.table.image.load(), LogNews::default());
+    pub fn unreported_logs(&self) -> UnreportedLogs {
+        let (image, mut unreported) = (self.table.image.load(), UnreportedLogs::default());
         for (id, partition) in self.table.load().iter() {
             let Some(registration) = image.partition(*id).filter(|p| has_other_replicas(p, self.context.node)) else {
                 continue;
             };
             let is_marked = registration.directory_of(self.context.node) == Some(DirectoryId::LOST);
-            match partition.given_up() {
+            match partition.failed_in() {
                 // The mark is for an earlier log, and the leader may have a position from this one.
                 Some(since) if is_marked && registration.has_leader() && registration.leader_epoch <= since => {
-                    news.lost.push(*id);
+                    unreported.lost.push(*id);
                 }
                 // A replaceable log needs no report, because it is about to be replaced.
                 Some(since) if !is_marked && !is_replaceable(registration, self.context.node, since) => {
-                    news.lost.push(*id)
+                    unreported.lost.push(*id)
                 }
                 // With several directories, `placement.rs` reports the new log and its directory.
-                None if is_marked && !self.reconciler.logs.has_several() => news.renewed.push(*id),
+                None if is_marked && !self.reconciler.logs.has_several() => unreported.renewed.push(*id),
                 _ => {}
             }
         }
-        news
+        unreported
     }
 }

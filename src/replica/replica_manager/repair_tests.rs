@@ -6,7 +6,7 @@ use crate::consumer::fetch_session::ConsumerFetch;
 use crate::error::{CORRUPT_MESSAGE, KAFKA_STORAGE_ERROR};
 use crate::message::{BatchRequest, DivergingEpoch, FetchPartition, RUN_BATCHES_MAX, RunRequest};
 use crate::partition::{FollowerState, Role};
-use crate::replica_manager::repair::{DamageCounts, LogNews};
+use crate::replica_manager::repair::{DamageCounts, UnreportedLogs};
 use crate::testing::*;
 use bytes::Bytes;
 use rookery_raft::ids::DirectoryId;
@@ -59,7 +59,7 @@ impl Broker {
     }
 
     /// Runs a round, compares a failed log with the leader's, and returns the number of writes.
-    async fn mend(&mut self) -> usize {
+    async fn run_round(&mut self) -> usize {
         self.round().await;
         self.manager.maintenance.diverged.retire_once(P).await;
         self.store.commit()
@@ -67,20 +67,20 @@ impl Broker {
 
     /// Runs a round without a commit, and returns the pause before the next.
     async fn round(&mut self) -> Option<Duration> {
-        self.manager.maintenance.repair.mend(&mut self.waiting).await
+        self.manager.maintenance.repair.run_round(&mut self.waiting).await
     }
 
     /// Applies a fetch response with these batches and this high watermark.
     fn bring(&self, leader_epoch: LeaderEpoch, batches: &[Bytes], high_watermark: i64) {
-        let (partition, asked) = (self.partition(), self.partition().log().end());
-        partition.append_as_follower(leader_epoch, asked, batches, high_watermark).unwrap();
+        let (partition, requested) = (self.partition(), self.partition().log().end());
+        partition.append_as_follower(leader_epoch, requested, batches, high_watermark).unwrap();
     }
 
     /// The error of a consumer's fetch, or how many batches it gets.
     fn consume(&self, offset: i64) -> Result<usize, i16> {
-        let asked = ConsumerFetch { offset, max_bytes: 1 << 20, current_leader_epoch: -1, last_fetched_epoch: -1 };
+        let requested = ConsumerFetch { offset, max_bytes: 1 << 20, current_leader_epoch: -1, last_fetched_epoch: -1 };
         let limit = ReadLimit { max_bytes: 1 << 20, at_least_one: true };
-        let read = self.partition().consumer_read(&asked, limit, true);
+        let read = self.partition().consumer_read(&requested, limit, true);
         read.map(|read| read.expect("it may block").batches.len()).map_err(|error| error.kafka_code())
     }
 }
@@ -114,7 +114,7 @@ impl Pair {
     fn register(&mut self) {
         for (broker, epoch) in [(&self.leader, EPOCHS[0]), (&self.follower, EPOCHS[1])] {
             broker.manager.registered(BrokerEpoch(epoch));
-            broker.manager.heartbeat_answered(Duration::ZERO);
+            broker.manager.heartbeat_acknowledged(Duration::ZERO);
         }
         self.tell(&[]);
     }
@@ -129,16 +129,16 @@ impl Pair {
     /// The follower reports `synced`, and receives it back as the high watermark.
     fn commit(&self, synced: i64) {
         let (_, leader_epoch) = self.leader.partition().role();
-        let asked = FetchPartition {
+        let requested = FetchPartition {
             id: P,
             leader_epoch,
-            wanted: synced,
+            fetch_offset: synced,
             synced,
             last_fetched_epoch: LeaderEpoch(0),
             log_start: 0,
             max_bytes: 1,
         };
-        self.leader.partition().follower_fetch(OTHER, BrokerEpoch(EPOCHS[1]), &asked).unwrap();
+        self.leader.partition().follower_fetch(OTHER, BrokerEpoch(EPOCHS[1]), &requested).unwrap();
         self.follower.bring(leader_epoch, &[], synced);
         let both = [&self.leader, &self.follower].map(|broker| broker.partition().high_watermark());
         assert_eq!(both, [synced; 2]);
@@ -153,15 +153,15 @@ async fn what_a_scrub_finds_on_a_follower_is_mended_from_its_leader() {
     assert_eq!(pair.follower.scrub().await, 1);
     assert_eq!(pair.follower.manager.damage().batches, 1);
     pair.wire.cut(ME);
-    pair.follower.mend().await;
+    pair.follower.run_round().await;
     assert_eq!(pair.follower.manager.damage().batches, 1, "nobody answers");
     let lane = crate::ReplicaLane::default();
     lane.open(pair.leader.manager.clone());
     pair.wire.join(ME, lane);
-    pair.follower.mend().await;
+    pair.follower.run_round().await;
     assert_eq!(pair.follower.manager.damage().batches, 1, "the retry is not due");
     pair.follower.clock.advance(Duration::from_secs(1));
-    pair.follower.mend().await;
+    pair.follower.run_round().await;
     assert_eq!(pair.follower.manager.damage(), DamageCounts::default());
     assert_eq!(stored(&pair.leader.store), stored(&pair.follower.store));
     assert_eq!(pair.follower.scrub().await, 0);
@@ -174,7 +174,7 @@ async fn what_a_consumer_finds_on_a_leader_is_mended_from_an_in_sync_follower() 
     assert_eq!(pair.leader.consume(0), Ok(1));
     assert_eq!(pair.leader.consume(1), Err(KAFKA_STORAGE_ERROR), "it tries again");
     assert_eq!(pair.leader.consume(2), Ok(1));
-    pair.leader.mend().await;
+    pair.leader.run_round().await;
     assert_eq!(pair.leader.consume(0), Ok(3));
     assert_eq!(stored(&pair.leader.store), stored(&pair.follower.store));
 }
@@ -186,8 +186,8 @@ async fn one_failed_read_starts_the_repair_of_the_following_batches_too() {
     pair.leader.corrupt(2);
     assert_eq!(pair.leader.consume(0), Err(KAFKA_STORAGE_ERROR));
     assert_eq!(pair.leader.manager.damage().batches, 1);
-    pair.leader.mend().await;
-    pair.leader.mend().await;
+    pair.leader.run_round().await;
+    pair.leader.run_round().await;
     assert_eq!(stored(&pair.leader.store), stored(&pair.follower.store));
 }
 
@@ -196,7 +196,7 @@ async fn a_run_of_damaged_batches_takes_one_request_and_one_write() {
     let mut pair = Pair::with_batches(600);
     (50..550).for_each(|offset| pair.leader.corrupt(offset));
     assert_eq!(pair.leader.consume(50), Err(KAFKA_STORAGE_ERROR));
-    assert_eq!((pair.leader.mend().await, pair.wire.requests()), (1, 1));
+    assert_eq!((pair.leader.run_round().await, pair.wire.requests()), (1, 1));
     assert!(stored(&pair.leader.store) == stored(&pair.follower.store));
     assert_eq!(pair.leader.round().await, None);
 }
@@ -207,7 +207,7 @@ async fn a_mebibyte_of_small_batches_is_repaired_in_one_round_without_waiting_fo
     let mut pair = Pair::with_batches(count as i64);
     (0..count as i64).for_each(|offset| pair.leader.corrupt(offset));
     assert_eq!(pair.leader.consume(0), Err(KAFKA_STORAGE_ERROR));
-    let writes = pair.leader.mend().await;
+    let writes = pair.leader.run_round().await;
     assert!(writes <= count / RUN_BATCHES_MAX + 2, "{writes} writes for {count} batches");
     assert_eq!(pair.wire.requests(), writes as u64);
     assert!(stored(&pair.leader.store) == stored(&pair.follower.store));
@@ -223,7 +223,7 @@ async fn stalled_commits_limit_the_queued_repairs() {
     let queued = pair.leader.store.queued();
     assert_eq!(pair.leader.round().await, Some(Duration::from_secs(1)));
     assert_eq!(pair.leader.store.commit(), queued);
-    assert_ne!(pair.leader.mend().await, 0);
+    assert_ne!(pair.leader.run_round().await, 0);
     assert!(stored(&pair.leader.store) == stored(&pair.follower.store));
     assert_eq!(pair.leader.round().await, None);
 }
@@ -237,7 +237,7 @@ async fn a_round_leaves_the_rest_of_a_slow_repair_to_the_next() {
     assert_eq!(pair.leader.consume(0), Err(KAFKA_STORAGE_ERROR));
     assert_eq!(pair.leader.round().await, Some(Duration::ZERO));
     assert!(pair.leader.store.commit() <= 100);
-    pair.leader.mend().await;
+    pair.leader.run_round().await;
     assert!(stored(&pair.leader.store) == stored(&pair.follower.store));
 }
 
@@ -247,8 +247,8 @@ async fn batches_without_a_copy_do_not_hold_up_the_rest_of_their_run() {
     (0..200).for_each(|offset| pair.leader.corrupt(offset));
     (0..150).for_each(|offset| pair.follower.corrupt(offset));
     pair.leader.scrub().await;
-    assert_eq!((pair.leader.mend().await, pair.wire.requests()), (1, 1));
-    assert_eq!(pair.leader.manager.damage().nowhere_sound, 150);
+    assert_eq!((pair.leader.run_round().await, pair.wire.requests()), (1, 1));
+    assert_eq!(pair.leader.manager.damage().no_intact_copy, 150);
     assert_eq!(pair.leader.consume(150), Ok(50));
     assert_eq!(pair.leader.round().await, Some(Duration::from_secs(30)));
 }
@@ -260,12 +260,12 @@ async fn a_run_is_read_once_however_often_its_repair_is_retried() {
     assert_eq!(pair.leader.consume(0), Err(KAFKA_STORAGE_ERROR));
     pair.leader.store.set_reads_left(Some(1));
     pair.wire.cut(OTHER);
-    assert_eq!(pair.leader.mend().await, 0);
+    assert_eq!(pair.leader.run_round().await, 0);
     let lane = crate::ReplicaLane::default();
     lane.open(pair.follower.manager.clone());
     pair.wire.join(OTHER, lane);
     pair.leader.clock.advance(Duration::from_secs(1));
-    assert_eq!(pair.leader.mend().await, 1);
+    assert_eq!(pair.leader.run_round().await, 1);
     pair.leader.store.set_reads_left(None);
     assert_eq!(pair.leader.consume(0), Ok(100));
 }
@@ -301,20 +301,20 @@ async fn a_batch_that_is_sound_nowhere_is_told_and_never_invented() {
     pair.follower.corrupt(1);
     let damaged = stored(&pair.leader.store);
     pair.leader.scrub().await;
-    pair.leader.mend().await;
+    pair.leader.run_round().await;
     assert_eq!(pair.leader.consume(1), Err(CORRUPT_MESSAGE), "as Kafka has it");
     assert_eq!((pair.leader.consume(0), pair.leader.consume(2)), (Ok(1), Ok(1)), "the rest is served");
     let damage = pair.leader.manager.damage();
-    assert_eq!((damage.batches, damage.nowhere_sound), (1, 1));
+    assert_eq!((damage.batches, damage.no_intact_copy), (1, 1));
     assert!(damage.example.is_some());
     assert_eq!(stored(&pair.leader.store), damaged);
     // The follower has found its own damage by now. Flipping the byte again restores its copy.
     assert_eq!(pair.follower.manager.damage().batches, 1);
     pair.follower.corrupt(1);
     pair.leader.clock.advance(Duration::from_secs(30));
-    pair.leader.manager.heartbeat_answered(Duration::from_secs(30));
-    pair.leader.mend().await;
-    pair.follower.mend().await;
+    pair.leader.manager.heartbeat_acknowledged(Duration::from_secs(30));
+    pair.leader.run_round().await;
+    pair.follower.run_round().await;
     assert_eq!(pair.leader.consume(0), Ok(3));
     assert_eq!(pair.follower.manager.damage().batches, 0);
 }
@@ -325,9 +325,9 @@ async fn while_somebody_cannot_be_asked_nothing_is_given_up() {
     pair.leader.corrupt(1);
     pair.wire.cut(OTHER);
     pair.leader.scrub().await;
-    pair.leader.mend().await;
+    pair.leader.run_round().await;
     assert_eq!(pair.leader.consume(1), Err(KAFKA_STORAGE_ERROR));
-    assert_eq!(pair.leader.manager.damage().nowhere_sound, 0);
+    assert_eq!(pair.leader.manager.damage().no_intact_copy, 0);
 }
 
 #[tokio::test]
@@ -385,12 +385,12 @@ async fn damage_that_is_not_committed_waits_for_the_high_watermark() {
     pair.follower.store.commit();
     pair.follower.corrupt(3);
     pair.follower.scrub().await;
-    pair.follower.mend().await;
+    pair.follower.run_round().await;
     assert_eq!(pair.follower.manager.damage().batches, 1);
     assert_eq!(pair.follower.partition().log().offsets().synced_end, 5, "what was said to be synced stays");
     pair.commit(5);
     pair.follower.clock.advance(Duration::from_secs(1));
-    pair.follower.mend().await;
+    pair.follower.run_round().await;
     assert_eq!(pair.follower.manager.damage().batches, 0);
     assert_eq!(stored(&pair.leader.store), stored(&pair.follower.store));
 }
@@ -413,29 +413,29 @@ async fn a_log_that_cannot_be_opened_is_reported_and_copied_again() {
     let manager = pair.follower.manager.clone();
     assert_eq!(pair.follower.partition().role().0, Role::Offline);
     assert!(
-        !manager.reconciler.streams.lock().values().any(|stream| stream.fetcher().lock().has_room(P).is_some()),
+        !manager.reconciler.streams.lock().values().any(|stream| stream.fetcher().lock().has_space(P).is_some()),
         "it says nothing to its leader"
     );
-    assert_eq!(manager.log_news().lost, [P]);
+    assert_eq!(manager.unreported_logs().lost, [P]);
 
     let held = stored(&pair.follower.store);
-    pair.follower.mend().await;
+    pair.follower.run_round().await;
     assert_eq!(stored(&pair.follower.store), held, "it is in the ISR still");
     pair.tell(&[isr(1, NodeId::NONE, &[ME])]);
-    pair.follower.mend().await;
+    pair.follower.run_round().await;
     assert_eq!(stored(&pair.follower.store), held, "nobody leads: it may be the last copy");
-    assert_eq!(manager.damage().given_up, 1);
+    assert_eq!(manager.damage().failed_logs, 1);
 
     pair.tell(&[isr(2, ME, &[ME])]);
-    assert_eq!(manager.log_news(), LogNews::default());
-    pair.follower.mend().await;
+    assert_eq!(manager.unreported_logs(), UnreportedLogs::default());
+    pair.follower.run_round().await;
     assert_eq!(stored(&pair.follower.store), Vec::<Bytes>::new());
     assert_eq!(pair.follower.partition().role(), (Role::Follower(FollowerState { leader: ME }), LeaderEpoch(2)));
     let log = pair.follower.partition().log();
     assert_eq!((log.offsets().log_end, pair.follower.partition().high_watermark(), log.failure()), (0, 0, None));
     assert_eq!(manager.damage(), DamageCounts::default());
     assert!(
-        manager.reconciler.streams.lock().values().any(|stream| stream.fetcher().lock().has_room(P).is_some()),
+        manager.reconciler.streams.lock().values().any(|stream| stream.fetcher().lock().has_space(P).is_some()),
         "from the beginning"
     );
 }
@@ -455,11 +455,11 @@ async fn a_log_with_an_unreadable_key_is_replaced() {
     pair.follower.store.corrupt_key(LocalPartitionId(0), LogClass::Hours256, 1);
     assert_eq!(pair.follower.scrub().await, 0, "no batch is known to be damaged");
     assert_eq!(pair.follower.manager.scrub_status().last.unwrap().logs_unread, 1);
-    pair.follower.mend().await;
-    assert_eq!(pair.follower.manager.log_news().lost, [P]);
-    assert_eq!(pair.follower.manager.damage().given_up, 1);
+    pair.follower.run_round().await;
+    assert_eq!(pair.follower.manager.unreported_logs().lost, [P]);
+    assert_eq!(pair.follower.manager.damage().failed_logs, 1);
     pair.tell(&[isr(1, ME, &[ME])]);
-    pair.follower.mend().await;
+    pair.follower.run_round().await;
     assert!(stored(&pair.follower.store).is_empty(), "copied anew");
     assert_eq!(pair.follower.manager.damage(), DamageCounts::default());
 
@@ -467,9 +467,9 @@ async fn a_log_with_an_unreadable_key_is_replaced() {
     pair.tell(&[isr(2, ME, &[ME, OTHER])]);
     pair.leader.store.corrupt_key(LocalPartitionId(0), LogClass::Hours256, 2);
     pair.leader.scrub().await;
-    pair.leader.mend().await;
+    pair.leader.run_round().await;
     assert_eq!(pair.leader.partition().role().0, Role::Offline);
-    assert_eq!(pair.leader.manager.log_news().lost, [P]);
+    assert_eq!(pair.leader.manager.unreported_logs().lost, [P]);
 }
 
 #[tokio::test]
@@ -479,9 +479,9 @@ async fn the_only_complete_copy_is_never_marked_failed() {
     pair.tell(&[MetadataRecord::PartitionChange(PartitionChange { isr, adding, ..change(1) })]);
     pair.leader.store.corrupt_key(LocalPartitionId(0), LogClass::Hours256, 2);
     pair.leader.scrub().await;
-    pair.leader.mend().await;
+    pair.leader.run_round().await;
     assert_eq!(pair.leader.partition().role().0, Role::Leader);
-    assert_eq!(pair.leader.manager.log_news(), LogNews::default());
+    assert_eq!(pair.leader.manager.unreported_logs(), UnreportedLogs::default());
 }
 
 fn lost(n: i32, leader: NodeId, of: NodeId) -> MetadataRecord {
@@ -494,16 +494,16 @@ fn lost(n: i32, leader: NodeId, of: NodeId) -> MetadataRecord {
 #[tokio::test]
 async fn the_new_log_of_a_lost_replica_is_reported_to_the_controller() {
     let mut pair = Pair::new();
-    pair.follower.partition().give_up("as told");
+    pair.follower.partition().mark_failed("as told");
     pair.tell(&[lost(1, NodeId::NONE, OTHER)]);
-    assert_eq!(pair.follower.manager.log_news(), LogNews::default(), "it knows");
+    assert_eq!(pair.follower.manager.unreported_logs(), UnreportedLogs::default(), "it knows");
     pair.tell(&[lost(2, ME, OTHER)]);
-    pair.follower.mend().await;
+    pair.follower.run_round().await;
     assert!(stored(&pair.follower.store).is_empty());
-    assert_eq!(pair.follower.manager.log_news(), LogNews { lost: vec![], renewed: vec![P] });
+    assert_eq!(pair.follower.manager.unreported_logs(), UnreportedLogs { lost: vec![], renewed: vec![P] });
     // The new log fails before it was reported. Its positions must be invalidated too.
-    pair.follower.partition().give_up("again");
-    assert_eq!(pair.follower.manager.log_news(), LogNews { lost: vec![P], renewed: vec![] });
+    pair.follower.partition().mark_failed("again");
+    assert_eq!(pair.follower.manager.unreported_logs(), UnreportedLogs { lost: vec![P], renewed: vec![] });
 }
 
 /// In that leader epoch, the leader may still count the old log's position.
@@ -511,12 +511,12 @@ async fn the_new_log_of_a_lost_replica_is_reported_to_the_controller() {
 async fn a_log_is_not_replaced_in_the_term_in_which_it_took_part() {
     let mut pair = Pair::new();
     pair.tell(&[isr(1, ME, &[ME])]);
-    pair.follower.partition().give_up("as told");
-    assert_eq!(pair.follower.manager.log_news().lost, [P], "though it is in no set");
-    pair.follower.mend().await;
+    pair.follower.partition().mark_failed("as told");
+    assert_eq!(pair.follower.manager.unreported_logs().lost, [P], "though it is in no set");
+    pair.follower.run_round().await;
     assert!(!stored(&pair.follower.store).is_empty());
     pair.tell(&[isr(2, ME, &[ME])]);
-    pair.follower.mend().await;
+    pair.follower.run_round().await;
     assert!(stored(&pair.follower.store).is_empty());
 }
 
@@ -526,9 +526,9 @@ async fn a_failed_log_waits_for_a_comparison_with_the_leader_from_level_7() {
         let mut pair = Pair::new();
         pair.tell(&level.as_newest());
         pair.wire.cut(ME);
-        pair.follower.partition().give_up("as told");
+        pair.follower.partition().mark_failed("as told");
         pair.tell(&[lost(1, ME, OTHER)]);
-        pair.follower.mend().await;
+        pair.follower.run_round().await;
         assert_eq!(!stored(&pair.follower.store).is_empty(), is_kept, "{level}");
     }
 }
@@ -542,12 +542,12 @@ async fn a_leader_whose_uncommitted_batch_is_damaged_gives_its_log_up_after_a_wh
     pair.leader.store.commit();
     pair.leader.corrupt(3);
     pair.leader.scrub().await;
-    pair.leader.mend().await;
+    pair.leader.run_round().await;
     assert_eq!(pair.leader.partition().role().0, Role::Leader, "followers may get over it yet");
     pair.leader.clock.advance(Duration::from_secs(60));
-    pair.leader.mend().await;
+    pair.leader.run_round().await;
     assert_eq!(pair.leader.partition().role().0, Role::Offline);
-    assert_eq!(pair.leader.manager.log_news().lost, [P]);
+    assert_eq!(pair.leader.manager.unreported_logs().lost, [P]);
 }
 
 /// A truncation's reads fail while the store stays online.
@@ -570,24 +570,24 @@ async fn a_replica_recovers_from_read_errors_in_a_truncation_without_a_restart()
     let partition = pair.follower.partition();
     store.set_reads_left(Some(1));
     let error = truncate(&partition, 1, 4).unwrap_err();
-    assert!(!partition.give_up_unreadable(&error, Duration::from_secs(1)), "it may come round");
-    assert_eq!(partition.follower_position(LeaderEpoch(1)).unwrap().wanted, 5);
+    assert!(!partition.fail_if_unreadable(&error, Duration::from_secs(1)), "it may come round");
+    assert_eq!(partition.follower_position(LeaderEpoch(1)).unwrap().fetch_offset, 5);
 
     // If it is elected meanwhile, it still has every record that it has reported.
     pair.tell(&[isr(2, OTHER, &[ME, OTHER])]);
     assert_eq!(partition.role(), (Role::Leader, LeaderEpoch(2)));
     pair.tell(&[isr(3, ME, &[ME, OTHER])]);
     store.set_reads_left(None);
-    assert_eq!(truncate(&partition, 3, 4).unwrap().wanted, 4, "by itself");
+    assert_eq!(truncate(&partition, 3, 4).unwrap().fetch_offset, 4, "by itself");
 
     store.set_reads_left(Some(1));
     let error = truncate(&partition, 3, 3).unwrap_err();
     let long = Duration::from_secs(60);
-    assert!(!partition.give_up_unreadable(&StorageError::QueueFull { queued_bytes: 1 }.into(), long), "a busy disk");
-    assert!(partition.give_up_unreadable(&error, long));
-    assert_eq!(pair.follower.manager.log_news().lost, [P]);
+    assert!(!partition.fail_if_unreadable(&StorageError::QueueFull { queued_bytes: 1 }.into(), long), "a busy disk");
+    assert!(partition.fail_if_unreadable(&error, long));
+    assert_eq!(pair.follower.manager.unreported_logs().lost, [P]);
     pair.tell(&[lost(4, ME, OTHER)]);
-    pair.follower.mend().await;
+    pair.follower.run_round().await;
     store.set_reads_left(None);
     assert!(stored(&store).is_empty(), "copied anew");
     assert_eq!(partition.role(), (Role::Follower(FollowerState { leader: ME }), LeaderEpoch(4)));
@@ -603,9 +603,9 @@ async fn a_store_that_has_failed_is_opened_anew_and_no_log_of_it_is_given_up() {
     pair.follower.store.crash(0);
     let errors = [StorageError::Corrupt("a table".into()), StorageError::Offline("a disk".into())];
     for error in errors.iter().cloned().map(ReplicaError::Storage) {
-        assert!(!partition.give_up_unreadable(&error, Duration::from_secs(60)));
+        assert!(!partition.fail_if_unreadable(&error, Duration::from_secs(60)));
     }
     pair.follower.store.reopen().unwrap();
-    assert!(!partition.give_up_unreadable(&errors[1].clone().into(), Duration::from_secs(60)), "the log is an old one");
-    assert_eq!(partition.given_up(), None);
+    assert!(!partition.fail_if_unreadable(&errors[1].clone().into(), Duration::from_secs(60)), "the log is an old one");
+    assert_eq!(partition.failed_in(), None);
 }

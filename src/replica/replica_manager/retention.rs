@@ -65,14 +65,14 @@ impl Retention {
     /// Requests the progress of the queues that hold back a partition which this broker leads.
     pub async fn request_queue_reports(&self) {
         let image = self.table.image.load_full();
-        let mut wanted = BTreeSet::new();
+        let mut requested = BTreeSet::new();
         for (topic_id, queues) in queue_topics::holders(&image) {
             let topic = image.topics.by_id(topic_id);
             if topic.is_some_and(|topic| topic.iter().any(|(_, partition)| partition.leader == self.context.node)) {
-                wanted.extend(queues.into_iter().map(str::to_owned));
+                requested.extend(queues.into_iter().map(str::to_owned));
             }
         }
-        let reports = self.queue_holds.request(wanted).await;
+        let reports = self.queue_holds.request(requested).await;
         *self.queue_reports.lock() = reports;
     }
 

@@ -96,7 +96,7 @@ impl ContentComparison {
             let log = partition.log();
             let read = move || log.read(start, offsets.log_end, ReadLimit { max_bytes: 0, at_least_one: true });
             let own = match storage::blocking(read).await.ok_or(StorageError::Closed)? {
-                Err(StorageError::Corrupt(_) | StorageError::NowhereSound(_)) => break,
+                Err(StorageError::Corrupt(_) | StorageError::NoIntactCopy(_)) => break,
                 read => read?.batches.into_iter().next().unwrap_or_default(),
             };
             let Ok(header) = RecordBatchHeader::parse(&own) else { break };

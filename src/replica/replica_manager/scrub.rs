@@ -101,13 +101,13 @@ pub(super) struct Scrub {
     logs: Arc<Logs>,
     config: ScrubConfig,
     status: Mutex<ScrubStatus>,
-    asked: Notify,
+    requested: Notify,
 }
 
 impl Scrub {
     pub(super) fn new(config: ScrubConfig, context: Arc<ReplicaContext>, logs: Arc<Logs>) -> Self {
         let status = config.progress.as_deref().and_then(read_progress).unwrap_or_default();
-        Self { context, logs, config, status: Mutex::new(status), asked: Notify::new() }
+        Self { context, logs, config, status: Mutex::new(status), requested: Notify::new() }
     }
 
     fn is_due(&self, now_ms: i64) -> bool {
@@ -142,7 +142,7 @@ impl Scrub {
             }
             begins
         };
-        self.asked.notify_one();
+        self.requested.notify_one();
         begins
     }
 
@@ -167,7 +167,7 @@ impl Scrub {
             }
             let never = self.config.interval.is_zero();
             tokio::select! {
-                () = self.asked.notified() => {}
+                () = self.requested.notified() => {}
                 () = sleep(IDLE), if !never => {}
             }
         }

@@ -31,7 +31,7 @@ fn fetch(manager: &ReplicaManager, offset: i64) {
     let position = FetchPartition {
         id: P,
         leader_epoch: LeaderEpoch(0),
-        wanted: offset,
+        fetch_offset: offset,
         synced: offset,
         last_fetched_epoch: LeaderEpoch(0),
         log_start: 0,

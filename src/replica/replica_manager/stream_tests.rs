@@ -174,13 +174,13 @@ async fn a_follower_that_catches_up_does_not_wait_for_its_queued_copy() {
         let of_p = FetchPartition {
             id: P,
             leader_epoch,
-            wanted: 4,
+            fetch_offset: 4,
             synced: 0,
             last_fetched_epoch: leader_epoch,
             log_start: 0,
             max_bytes: 999,
         };
-        let of_q = FetchPartition { id: Q, wanted: 0, last_fetched_epoch: LeaderEpoch::NONE, ..of_p };
+        let of_q = FetchPartition { id: Q, fetch_offset: 0, last_fetched_epoch: LeaderEpoch::NONE, ..of_p };
         let request = ReplicaFetchRequest {
             cluster: ClusterId::NONE,
             broker: OTHER,
@@ -193,7 +193,7 @@ async fn a_follower_that_catches_up_does_not_wait_for_its_queued_copy() {
         };
         let slot = service.begin(&request, &Default::default()).unwrap();
         let response = || match service.collect(&slot, 999, true, true) {
-            Collected::Answer(all) => {
+            Collected::Ready(all) => {
                 Vec::from_iter(all.iter().filter(|it| it.id == P).map(|it| (it.error, it.batches.len())))
             }
             other => panic!("{other:?}"),
@@ -318,7 +318,7 @@ async fn a_slow_fetch_of_a_replaced_session_makes_the_follower_report_its_positi
         changed: Vec::from_iter(synced.iter().map(|&synced| FetchPartition {
             id: P,
             leader_epoch: LeaderEpoch(0),
-            wanted: 3,
+            fetch_offset: 3,
             synced,
             last_fetched_epoch: LeaderEpoch(0),
             log_start: 0,

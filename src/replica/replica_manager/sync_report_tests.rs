@@ -47,7 +47,7 @@ impl Follower {
     /// The log end and the synced offset of the next request.
     fn reported(&self) -> (i64, i64) {
         let sent = self.fetcher.lock().next_request(Duration::ZERO).unwrap().changed[0];
-        (sent.wanted, sent.synced)
+        (sent.fetch_offset, sent.synced)
     }
 }
 

@@ -376,7 +376,7 @@ async fn a_transient_refusal_causes_no_sequence_error_for_the_next_batch() {
     assert_eq!(send(0), Ok(0));
     clock.advance(Duration::from_secs(8));
     assert_eq!(send(1), Err(ReplicaError::NotLeaderOrFollower), "nobody has confirmed that it leads");
-    manager.heartbeat_answered(clock.now());
+    manager.heartbeat_acknowledged(clock.now());
     assert_eq!(send(2), Err(ReplicaError::NotLeaderOrFollower), "1 came before it");
     assert_eq!((send(1), send(2)), (Ok(1), Ok(2)), "again, in order");
 }
@@ -422,7 +422,7 @@ async fn the_last_room_is_for_the_clusters_own_topics() {
             .streams
             .lock()
             .get(&OTHER)
-            .map(|stream| [P, Q].map(|id| stream.fetcher().lock().has_room(id).expect("it hears of deletions")))
+            .map(|stream| [P, Q].map(|id| stream.fetcher().lock().has_space(id).expect("it hears of deletions")))
     };
     assert_eq!(followed(), Some([true, true]));
     manager.set_disk_space(DiskSpace::Low);
@@ -520,7 +520,7 @@ fn first_answers(
     let from_the_start = |&id| FetchPartition {
         id,
         leader_epoch: LeaderEpoch(0),
-        wanted: 0,
+        fetch_offset: 0,
         synced: 0,
         last_fetched_epoch: LeaderEpoch::NONE,
         log_start: 0,
@@ -539,7 +539,7 @@ fn first_answers(
     let service = manager.service().expect("the cluster is known");
     let slot = service.begin(&request, &Default::default()).expect("a session");
     let next = || match service.collect(&slot, max_bytes as usize, true, true) {
-        Collected::Answer(read) => read.iter().filter(|read| !read.batches.is_empty()).map(|read| read.id).collect(),
+        Collected::Ready(read) => read.iter().filter(|read| !read.batches.is_empty()).map(|read| read.id).collect(),
         other => panic!("{other:?}"),
     };
     [next(), next()]

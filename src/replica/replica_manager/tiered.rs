@@ -268,7 +268,7 @@ impl TieredLogs {
                 return Err(StepError::Incomplete(pointer.end));
             }
             let bytes: usize = batches.iter().map(bytes::Bytes::len).sum();
-            let _memory = self.context.config.answer_budget.reserve(bytes, bytes).await;
+            let _memory = self.context.config.response_budget.reserve(bytes, bytes).await;
             self.blocking(partition, move |it| it.append_downloaded(leader_epoch, &batches)).await?;
             written(partition).await?;
         }

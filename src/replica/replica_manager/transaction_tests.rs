@@ -1,7 +1,7 @@
 //! Markers, `read_committed` and the gauges on a broker's replicas.
 
 use super::*;
-use crate::consumer::fetch_session::{ConsumerFetch, FINAL_EPOCH, FetchNews, FetchSessionCache, INITIAL_EPOCH};
+use crate::consumer::fetch_session::{ConsumerFetch, FINAL_EPOCH, FetchSessionCache, INITIAL_EPOCH, ReadSummary};
 use crate::testing::*;
 use crate::{AppendOutcome, IsolatedRead};
 use IsolationLevel::{ReadCommitted, ReadUncommitted};
@@ -88,7 +88,7 @@ async fn a_session_rests_at_the_last_stable_offset_until_its_isolation_level_cha
     let mut sessions = sessions();
     let first = full_fetch(&mut sessions, INITIAL_EPOCH, 0, usize::MAX);
     assert_eq!(leader.fetch(&first, ReadCommitted, Duration::ZERO).await.unwrap().read.size, 0);
-    first.must_include(0, FetchNews { high_watermark: 1, log_start: 0, has_records: false, must_say: false }, 0);
+    first.must_include(0, ReadSummary { high_watermark: 1, log_start: 0, has_records: false, must_report: false }, 0);
     let mut next = |epoch| sessions.begin(anonymous_client(), (7, epoch), vec![], &[], Duration::ZERO, || 7).unwrap();
     assert!(leader.fetch(&next(1), ReadCommitted, Duration::ZERO).await.is_none());
     let result = leader.fetch(&next(2), ReadUncommitted, Duration::ZERO).await.unwrap();
@@ -146,7 +146,7 @@ async fn an_aborted_batch_that_was_read_ahead_is_not_served_once_compaction_remo
         leader.clock.advance(Duration::from_millis(100));
     }
     assert_eq!(log.aborted_transactions(2..4).unwrap(), []);
-    assert!(leader.manager.context.config.answer_budget.in_use() > 0, "the read-ahead is still held");
+    assert!(leader.manager.context.config.response_budget.in_use() > 0, "the read-ahead is still held");
     let batches = fetch(2).await.read.batches;
     let mut headers = batches.iter().map(|batch| RecordBatchHeader::parse(batch).unwrap());
     assert_eq!(headers.find(|header| header.records_count > 0).unwrap().base_offset, 4);
@@ -198,7 +198,7 @@ async fn a_transaction_is_late_five_minutes_after_the_maximum_timeout() {
     assert_eq!(measure(), (Duration::from_mins(20), 0));
     leader.clock.advance(Duration::from_mins(1));
     assert_eq!(measure(), (Duration::from_mins(21), 1));
-    leader.manager.heartbeat_answered(leader.clock.now());
+    leader.manager.heartbeat_acknowledged(leader.clock.now());
     leader.end(1, false).unwrap();
     assert_eq!(measure(), (Duration::ZERO, 0));
 }

@@ -36,14 +36,19 @@ fn a_late_truncation_keeps_what_the_next_stream_has_synced() {
     (state.leader_epoch, state.partition_epoch) = (LeaderEpoch(1), PartitionEpoch(1));
     node.partition.apply(&state, &[], &entry.brokers).expect("it follows");
 
-    let (asked, diverging) = (node.partition.log().end(), DivergingEpoch { epoch: LeaderEpoch(0), end_offset: 1 });
-    node.partition.truncate(LeaderEpoch(1), asked, diverging).expect("the next stream's");
+    let (expected_end, diverging) =
+        (node.partition.log().end(), DivergingEpoch { epoch: LeaderEpoch(0), end_offset: 1 });
+    node.partition.truncate(LeaderEpoch(1), expected_end, diverging).expect("the next stream's");
     follow(1, [1, 2]);
     let end = node.partition.log().end();
-    let refused = Err(ReplicaError::Storage(StorageError::EndMoved { expected: asked, end }));
-    assert_eq!(node.partition.truncate(LeaderEpoch(1), asked, diverging), refused);
-    assert_eq!(node.partition.restart(LeaderEpoch(1), asked, 9), refused);
-    assert_eq!(node.partition.append_as_follower(LeaderEpoch(1), asked, &[], 3), refused, "its high watermark neither");
+    let refused = Err(ReplicaError::Storage(StorageError::EndMoved { expected: expected_end, end }));
+    assert_eq!(node.partition.truncate(LeaderEpoch(1), expected_end, diverging), refused);
+    assert_eq!(node.partition.restart(LeaderEpoch(1), expected_end, 9), refused);
+    assert_eq!(
+        node.partition.append_as_follower(LeaderEpoch(1), expected_end, &[], 3),
+        refused,
+        "its high watermark neither"
+    );
     assert_eq!((node.partition.log().offsets().synced_end, node.partition.high_watermark()), (3, 1));
     // A late change of the log start is harmless.
     node.partition.follow_log_start(LeaderEpoch(1), 9, Default::default()).expect("up to the high watermark");

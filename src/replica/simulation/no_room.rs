@@ -8,7 +8,7 @@ fn fetch(leader: &mut Leader, (log_start, end): (i64, i64), max_bytes: u32) -> V
     let mut request = leader.next_fetch(end, end);
     (request.changed[0].log_start, request.changed[0].max_bytes) = (log_start, max_bytes);
     let slot = leader.node.service.begin(&request, &Default::default()).expect("in turn");
-    let Collected::Answer(answers) = leader.node.service.collect(&slot, 1000, true, true) else { panic!("no answer") };
+    let Collected::Ready(answers) = leader.node.service.collect(&slot, 1000, true, true) else { panic!("no answer") };
     answers.iter().map(|answer| (answer.batches.len(), answer.log_start)).collect()
 }
 

@@ -38,17 +38,17 @@ impl Leader {
     }
 
     /// The next fetch of the session.
-    pub fn next_fetch(&mut self, wanted: i64, synced: i64) -> ReplicaFetchRequest {
+    pub fn next_fetch(&mut self, fetch_offset: i64, synced: i64) -> ReplicaFetchRequest {
         self.session.epoch += 1;
-        self.fetch(wanted, synced)
+        self.fetch(fetch_offset, synced)
     }
 
-    fn fetch(&self, wanted: i64, synced: i64) -> ReplicaFetchRequest {
-        let last_fetched_epoch = if wanted == 0 { LeaderEpoch::NONE } else { LeaderEpoch(0) };
-        let asked = FetchPartition {
+    fn fetch(&self, fetch_offset: i64, synced: i64) -> ReplicaFetchRequest {
+        let last_fetched_epoch = if fetch_offset == 0 { LeaderEpoch::NONE } else { LeaderEpoch(0) };
+        let requested = FetchPartition {
             id: PARTITION,
             leader_epoch: LeaderEpoch(0),
-            wanted,
+            fetch_offset,
             synced,
             last_fetched_epoch,
             log_start: 0,
@@ -61,7 +61,7 @@ impl Leader {
             session: self.session,
             max_wait_ms: 0,
             max_bytes: 1000,
-            changed: vec![asked],
+            changed: vec![requested],
             forgotten: vec![],
         }
     }

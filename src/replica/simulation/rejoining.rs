@@ -34,16 +34,16 @@ fn leader() -> Lone {
 
 /// Whether a follower that has all records from `log_start` on is proposed for the ISR.
 fn joins(leader: &Lone, log_start: i64) -> bool {
-    let asked = FetchPartition {
+    let requested = FetchPartition {
         id: PARTITION,
         leader_epoch: leader.partition.role().1,
-        wanted: 4,
+        fetch_offset: 4,
         synced: 4,
         last_fetched_epoch: LeaderEpoch(0),
         log_start,
         max_bytes: 1000,
     };
-    leader.partition.follower_fetch(NodeId(2), BrokerEpoch(2), &asked).unwrap();
+    leader.partition.follower_fetch(NodeId(2), BrokerEpoch(2), &requested).unwrap();
     leader.partition.pending_proposal().is_some()
 }
 

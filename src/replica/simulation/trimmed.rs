@@ -89,7 +89,7 @@ impl Metadata {
             if leader.partition.pending_proposal().is_some() && has_transaction(follower) && !has_transaction(leader) {
                 return Err(format!("fetch {fetch} counts with a transaction that the leader does not have"));
             }
-            let Collected::Answer(partitions) = leader.service.collect(&slot, usize::MAX, true, true) else {
+            let Collected::Ready(partitions) = leader.service.collect(&slot, usize::MAX, true, true) else {
                 unreachable!("a forced response");
             };
             let mut events = fetcher.on_response(slot.response(partitions).0, Duration::ZERO);
@@ -99,13 +99,15 @@ impl Metadata {
             }
             let Some(event) = events.pop() else { return Ok(()) };
             match event {
-                FetchEvent::Records { asked, batches, high_watermark, log_start, .. } => partition
-                    .append_fetched(epoch, asked, &batches, high_watermark, Default::default())
+                FetchEvent::Records { expected_end, batches, high_watermark, log_start, .. } => partition
+                    .append_fetched(epoch, expected_end, &batches, high_watermark, Default::default())
                     .and_then(|_| partition.follow_log_start(epoch, log_start, Default::default()).map(drop)),
-                FetchEvent::Diverged { asked, diverging, .. } => {
-                    partition.resolve_divergence(epoch, asked, diverging, Default::default()).map(drop)
+                FetchEvent::Diverged { expected_end, diverging, .. } => {
+                    partition.resolve_divergence(epoch, expected_end, diverging, Default::default()).map(drop)
                 }
-                FetchEvent::OutOfRange { asked, log_start, .. } => partition.restart(epoch, asked, log_start).map(drop),
+                FetchEvent::OutOfRange { expected_end, log_start, .. } => {
+                    partition.restart(epoch, expected_end, log_start).map(drop)
+                }
             }
             .map_err(|error| format!("the follower is stuck: {error}"))?;
             follower.store.commit();
@@ -242,7 +244,7 @@ fn a_position_that_becomes_valid_during_its_fetch_must_be_sent_again() {
     let mut fetcher = metadata.fetcher(NEW, &follower);
     let slot = leader.service.begin(&fetcher.next_request(Duration::ZERO).unwrap(), &Default::default()).unwrap();
     trim(&leader, 4);
-    let Collected::Answer(partitions) = leader.service.collect(&slot, usize::MAX, true, true) else {
+    let Collected::Ready(partitions) = leader.service.collect(&slot, usize::MAX, true, true) else {
         unreachable!("a forced response");
     };
     assert!(fetcher.on_response(slot.response(partitions).0, Duration::ZERO).is_empty());

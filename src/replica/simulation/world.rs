@@ -365,7 +365,7 @@ impl Lone {
 
     /// Confirms the heartbeat that was sent at `sent`.
     pub fn confirm(&self, sent: Duration) {
-        self.context.heartbeat_answered(sent);
+        self.context.heartbeat_acknowledged(sent);
     }
 
     /// Offers a client's batch with acks=all.
@@ -563,7 +563,7 @@ impl World {
         producer.on_the_wire -= 1;
         let next = producer.window.iter_mut().find(|batch| matches!(batch.state, Flight::Unsent));
         let arrived = next.expect("what is on the wire has not been sent before");
-        node.context.heartbeat_answered(node.context.clock.now());
+        node.context.heartbeat_acknowledged(node.context.clock.now());
         let records = batch(producer.id, arrived.sequence, arrived.value);
         match node.partition.append_as_leader(records, by_client()) {
             Ok(outcome) => {
@@ -587,7 +587,7 @@ impl World {
     /// Delivers a batch of the caller's own producer. Returns what its acknowledgement waits for.
     pub fn send(&mut self, to: usize, records: Bytes) -> Result<AckWait, ReplicaError> {
         let node = Some(&self.nodes[to]).filter(|node| node.up).ok_or(ReplicaError::NotLeaderOrFollower)?;
-        node.context.heartbeat_answered(node.context.clock.now());
+        node.context.heartbeat_acknowledged(node.context.clock.now());
         let taken = node.partition.append_as_leader(records, by_client());
         self.settle();
         taken.map(|outcome| outcome.wait)
@@ -780,12 +780,12 @@ impl World {
     }
 
     fn deliver_fetch(&mut self, from: NodeId, to: NodeId, request: u64, bytes: Bytes) {
-        let (asked, states) = CompactionStates::decode(bytes, ReplicaFetchRequest::decode).expect("our own bytes");
+        let (requested, states) = CompactionStates::decode(bytes, ReplicaFetchRequest::decode).expect("our own bytes");
         let node = &mut self.nodes[Self::index(to)];
         if !node.up {
             return self.fetch_failed(from, to, request);
         }
-        match node.service.begin(&asked, &states) {
+        match node.service.begin(&requested, &states) {
             Err(error) => self.send_answer(to, from, request, &ReplicaFetchResponse::refused(&error).encode()),
             Ok(slot) => {
                 if self.aside.random_range(0..100) < self.evictions {
@@ -808,7 +808,7 @@ impl World {
         let to = self.nodes[at].id;
         for parked in std::mem::take(&mut self.nodes[at].parked) {
             match self.nodes[at].service.collect(&parked.slot, 300, true, force) {
-                Collected::Answer(partitions) => {
+                Collected::Ready(partitions) => {
                     let (response, states) = parked.slot.response(partitions);
                     self.send_answer(to, parked.from, parked.request, &states.encode(response.encode()));
                 }
@@ -856,32 +856,33 @@ impl World {
             // A dropped stream applies nothing more.
             let Some(fetcher) = node.fetchers.get_mut(&source) else { continue };
             let (id, epoch, moved) = match event {
-                FetchEvent::Records { id, leader_epoch, asked, batches, high_watermark, .. } => {
-                    let appended = node.partition.append_fetched(leader_epoch, asked, &batches, high_watermark, state);
+                FetchEvent::Records { id, leader_epoch, expected_end, batches, high_watermark, .. } => {
+                    let appended =
+                        node.partition.append_fetched(leader_epoch, expected_end, &batches, high_watermark, state);
                     (id, leader_epoch, appended)
                 }
-                FetchEvent::Diverged { id, leader_epoch, asked, diverging } => {
+                FetchEvent::Diverged { id, leader_epoch, expected_end, diverging } => {
                     self.seen.truncations += 1;
                     // A truncation whose read fails midway must leave the log unchanged.
                     let reads = Some(self.aside.random_range(0..4));
                     node.store.set_reads_left(reads);
-                    let mut first = node.partition.resolve_divergence(leader_epoch, asked, diverging, state);
+                    let mut first = node.partition.resolve_divergence(leader_epoch, expected_end, diverging, state);
                     // After a rollback, other events come before and after the copy.
                     if first == Err(ReplicaError::RemovalDeferred) && !self.has_rolled_back {
                         node.store.set_reads_left(None);
                         save_tail(&node.partition);
                         node.store.set_reads_left(reads);
-                        first = node.partition.resolve_divergence(leader_epoch, asked, diverging, state);
+                        first = node.partition.resolve_divergence(leader_epoch, expected_end, diverging, state);
                     }
                     node.store.set_reads_left(None);
                     if let Ok(position) = first {
                         fetcher.moved(id, leader_epoch, position);
                         continue;
                     }
-                    (id, leader_epoch, node.partition.resolve_divergence(leader_epoch, asked, diverging, state))
+                    (id, leader_epoch, node.partition.resolve_divergence(leader_epoch, expected_end, diverging, state))
                 }
-                FetchEvent::OutOfRange { id, leader_epoch, asked, log_start } => {
-                    (id, leader_epoch, node.partition.restart(leader_epoch, asked, log_start))
+                FetchEvent::OutOfRange { id, leader_epoch, expected_end, log_start } => {
+                    (id, leader_epoch, node.partition.restart(leader_epoch, expected_end, log_start))
                 }
             };
             match moved {
@@ -910,11 +911,11 @@ impl World {
         // The stream is gone, so the result is ignored.
         let (event, state) = node.left_behind.swap_remove(next);
         match event {
-            FetchEvent::Diverged { leader_epoch, asked, diverging, .. } => {
-                drop(node.partition.resolve_divergence(leader_epoch, asked, diverging, state));
+            FetchEvent::Diverged { leader_epoch, expected_end, diverging, .. } => {
+                drop(node.partition.resolve_divergence(leader_epoch, expected_end, diverging, state));
             }
-            FetchEvent::OutOfRange { leader_epoch, asked, log_start, .. } => {
-                drop(node.partition.restart(leader_epoch, asked, log_start));
+            FetchEvent::OutOfRange { leader_epoch, expected_end, log_start, .. } => {
+                drop(node.partition.restart(leader_epoch, expected_end, log_start));
             }
             FetchEvent::Records { .. } => unreachable!("it cuts nothing"),
         }

@@ -46,7 +46,7 @@ pub fn read(log: &PartitionLog, from: i64, to: i64) -> Vec<Record> {
         let found = match log.read(at, to, limit) {
             Ok(found) => found,
             // Damaged: what lies behind it can be read.
-            Err(StorageError::Corrupt(_) | StorageError::NowhereSound(_)) => {
+            Err(StorageError::Corrupt(_) | StorageError::NoIntactCopy(_)) => {
                 at += 1;
                 continue;
             }

@@ -251,7 +251,7 @@ impl Log {
     /// Registers the broker under `epoch`, both in the metadata and in `manager`.
     pub fn register(&mut self, manager: &ReplicaManager, epoch: i64) {
         manager.registered(BrokerEpoch(epoch));
-        manager.heartbeat_answered(Duration::ZERO);
+        manager.heartbeat_acknowledged(Duration::ZERO);
         self.tell(manager, &[registration(ME, epoch)]);
     }
 }

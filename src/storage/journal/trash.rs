@@ -57,7 +57,7 @@ const WITHIN: Duration = Duration::from_secs(20);
 /// Recycling a smaller file would save little, and much of a larger one would stay unused.
 const SPARE_BYTES: RangeInclusive<u64> = SEGMENT_BYTES / 2..=SEGMENT_BYTES / 4 * 5;
 /// How often the thread checks for low disk space while there are spares.
-const LOOK_EVERY: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// The lowest deletion rate, in bytes per second.
 const RATE_MIN: f64 = (16 << 20) as f64;
 /// The most bytes that one truncation removes.
@@ -92,7 +92,7 @@ struct Files {
     /// The first is being deleted.
     doomed: VecDeque<Dead>,
     /// When a spare was last wanted.
-    asked: Option<Instant>,
+    last_request: Option<Instant>,
     /// The time between the last two requests.
     interval: Duration,
     is_closed: bool,
@@ -108,7 +108,7 @@ impl Files {
     }
 
     fn take(&mut self, now: Instant) -> Option<Dead> {
-        self.interval = now - self.asked.replace(now).unwrap_or(now);
+        self.interval = now - self.last_request.replace(now).unwrap_or(now);
         self.spare.pop_back()
     }
 
@@ -196,8 +196,8 @@ impl Trash {
             return Ok(());
         }
         let mut files = self.bin.files.lock();
-        let is_wanted =
-            SPARE_BYTES.contains(&dead.bytes) && files.asked.is_some_and(|at| at.elapsed() < files.reserved_for());
+        let is_wanted = SPARE_BYTES.contains(&dead.bytes)
+            && files.last_request.is_some_and(|at| at.elapsed() < files.reserved_for());
         if is_wanted { &mut files.spare } else { &mut files.doomed }.push_back(dead);
         self.bin.changed.notify_one();
         Ok(())
@@ -242,7 +242,7 @@ impl Bin {
             match (files.is_closed, files.spare.is_empty()) {
                 (true, _) => return None,
                 (false, true) => self.changed.wait(&mut files),
-                (false, false) => drop(self.changed.wait_for(&mut files, LOOK_EVERY)),
+                (false, false) => drop(self.changed.wait_for(&mut files, POLL_INTERVAL)),
             }
             return Some(());
         };

@@ -33,8 +33,8 @@ impl UncachedFile {
         }
         let skipped = range.start % BLOCK as u64;
         let start = range.start - skipped;
-        let wanted = (range.end - start).min(CHUNK as u64) as usize;
-        let buffer = &mut self.buffer[..wanted.next_multiple_of(BLOCK)];
+        let needed = (range.end - start).min(CHUNK as u64) as usize;
+        let buffer = &mut self.buffer[..needed.next_multiple_of(BLOCK)];
         let read = match self.file.read_at(buffer, start) {
             // The device has larger sectors.
             Err(error) if error.kind() == io::ErrorKind::InvalidInput => {

@@ -8,12 +8,12 @@
 //! |---|---|---|
 //! | damaged | being repaired | [`PartitionLog::repair`] queues an intact copy |
 //! | being repaired | forgotten | that copy is committed |
-//! | damaged | unrepairable | no replica has an intact copy ([`PartitionLog::note_nowhere_sound`]) |
+//! | damaged | unrepairable | no replica has an intact copy ([`PartitionLog::note_no_intact_copy`]) |
 //! | any | forgotten | a truncation or a new log start removes it, or a recheck finds it intact |
 //!
 //! If keys or index blocks are damaged, the log cannot know which batches are missing. It is then
 //! **unreadable** in that range. Reads there fail until the replica marks the log failed
-//! ([`PartitionLog::give_up`]) in order to copy it from another replica.
+//! ([`PartitionLog::mark_failed`]) in order to copy it from another replica.
 //!
 //! Loading and truncation rebuild the producer state and the time index from batch headers. A
 //! damaged batch does not fail the log then, if its header can be recovered
@@ -49,15 +49,15 @@ pub struct Damage {
     /// What is wrong with it.
     pub what: Arc<str>,
     /// No replica has an intact copy.
-    pub nowhere_sound: bool,
+    pub no_intact_copy: bool,
 }
 
 #[derive(Clone, Debug)]
 pub(super) struct Note {
     what: Arc<str>,
-    nowhere_sound: bool,
+    no_intact_copy: bool,
     /// A copy is queued.
-    pub mending: bool,
+    pub is_repair_queued: bool,
     /// A recheck has found no key from this offset up to the batch's own.
     pub keyless_from: Option<i64>,
 }
@@ -133,7 +133,7 @@ impl LogState {
         if outside || self.damaged.contains_key(&last_offset) || !self.can_note(limit) {
             return false;
         }
-        let note = Note { what: what.into(), nowhere_sound: false, mending: false, keyless_from: None };
+        let note = Note { what: what.into(), no_intact_copy: false, is_repair_queued: false, keyless_from: None };
         self.damaged.insert(last_offset, note);
         true
     }
@@ -176,7 +176,7 @@ impl LogState {
     /// The error of a read that meets this batch first.
     pub(super) fn unreadable(&self, last_offset: i64, what: &str) -> StorageError {
         match self.damaged.get(&last_offset) {
-            Some(note) if note.nowhere_sound => StorageError::NowhereSound(what.into()),
+            Some(note) if note.no_intact_copy => StorageError::NoIntactCopy(what.into()),
             _ => StorageError::corrupt(what),
         }
     }
@@ -194,9 +194,9 @@ impl PartitionLog {
             (is_new, noted.only_copy)
         };
         if is_new {
-            self.tell_damage(what);
+            self.report_damage(&[what]);
         }
-        if only_copy { Err(StorageError::NowhereSound(what.clone())) } else { read }
+        if only_copy { Err(StorageError::NoIntactCopy(what.clone())) } else { read }
     }
 
     /// Reads the index at the ends of the ranges that `ops` delete. Their commit does the same to
@@ -262,7 +262,7 @@ impl PartitionLog {
     }
 
     /// Records that no other replica can replace the unreadable part, so reads of it return
-    /// [`StorageError::NowhereSound`]. Returns whether that is a change.
+    /// [`StorageError::NoIntactCopy`]. Returns whether that is a change.
     pub fn note_only_copy(&self) -> bool {
         self.state
             .lock()
@@ -274,22 +274,17 @@ impl PartitionLog {
     /// The known damaged batches that have no repair queued, ascending.
     pub fn damaged(&self) -> Vec<Damage> {
         let state = self.state.lock();
-        let noted = state.damaged.iter().filter(|(_, note)| !note.mending);
+        let noted = state.damaged.iter().filter(|(_, note)| !note.is_repair_queued);
         let damage = |(at, note): (&i64, &Note)| Damage {
             last_offset: *at,
             what: note.what.clone(),
-            nowhere_sound: note.nowhere_sound,
+            no_intact_copy: note.no_intact_copy,
         };
         noted.map(damage).collect()
     }
 
     /// Logs and counts new damage, and notifies the store and the listener. The caller must not
-    /// hold `state`.
-    pub(super) fn tell_damage(&self, what: &str) {
-        self.report_damage(&[what]);
-    }
-
-    /// [`tell_damage`](Self::tell_damage) for any number of batches. Logs only the first.
+    /// hold `state`. Logs only the first cause.
     pub(super) fn report_damage(&self, causes: &[impl AsRef<str>]) {
         let Some(what) = causes.first().map(AsRef::as_ref) else { return };
         tracing::error!(partition = %self.partition, %what, batches = causes.len(), "a stored batch is damaged");
@@ -317,7 +312,7 @@ impl PartitionLog {
         let found = self.noted(self.read_disk(&pass, max_bytes))?;
         let is_marker = |stored: &&DiskBatch| stored.header.as_ref().is_ok_and(RecordBatchHeader::is_control);
         let markers: Vec<i64> = found.iter().filter(is_marker).map(|stored| stored.last_offset).collect();
-        let mut told = Vec::new();
+        let mut causes = Vec::new();
         let mut state = self.state.lock();
         state.check_online()?;
         if state.truncations != pass.truncations {
@@ -330,12 +325,12 @@ impl PartitionLog {
             if let Err(what) = header.and_then(|header| self.check_epoch(&state, &header)) {
                 step.damaged += 1;
                 if state.note(last_offset, &what) {
-                    told.push(what);
+                    causes.push(what);
                 }
             }
         }
         drop(state);
-        self.report_damage(&told);
+        self.report_damage(&causes);
         // Reading the markers' entries in the aborted-transaction index verifies their blocks.
         if let Some((&first, &last)) = markers.first().zip(markers.last()) {
             self.scrub_aborted_index(first..last + 1)?;
@@ -350,10 +345,10 @@ impl PartitionLog {
     }
 
     /// Sets whether all replicas lack an intact copy of a damaged batch. If so, reads of it return
-    /// [`StorageError::NowhereSound`].
-    pub fn note_nowhere_sound(&self, last_offset: i64, nowhere_sound: bool) {
+    /// [`StorageError::NoIntactCopy`].
+    pub fn note_no_intact_copy(&self, last_offset: i64, no_intact_copy: bool) {
         if let Some(note) = self.state.lock().damaged.get_mut(&last_offset) {
-            note.nowhere_sound = nowhere_sound;
+            note.no_intact_copy = no_intact_copy;
         }
     }
 }

@@ -81,8 +81,8 @@ fn a_read_returns_the_batches_before_a_damaged_one() {
     assert!(matches!(rig.log.read(1, i64::MAX, EVERYTHING), Err(StorageError::Corrupt(_))));
     assert_eq!(rig.log.read(2, i64::MAX, EVERYTHING).unwrap().batches, rig.batches[2..]);
     assert_eq!(rig.noted(), [1], "once");
-    rig.log.note_nowhere_sound(1, true);
-    assert!(matches!(rig.log.read(1, i64::MAX, EVERYTHING), Err(StorageError::NowhereSound(_))));
+    rig.log.note_no_intact_copy(1, true);
+    assert!(matches!(rig.log.read(1, i64::MAX, EVERYTHING), Err(StorageError::NoIntactCopy(_))));
     assert_eq!(rig.log.read(0, i64::MAX, EVERYTHING).unwrap().batches.len(), 1);
 }
 
@@ -335,7 +335,7 @@ fn a_repair_writes_nothing_if_the_log_fails_during_its_read() {
     let log = rig.log.clone();
     rig.store.before_next_read(move || {
         assert!(!log.state.is_locked(), "a read under the lock of the state");
-        log.give_up("no intact copy");
+        log.mark_failed("no intact copy");
     });
     assert!(matches!(rig.log.repair(1, 4, &rig.batches[1]), Err(RepairError::Storage(_))));
     rig.store.commit();

@@ -124,7 +124,7 @@ impl PartitionLog {
         loop {
             let limit = ReadLimit { max_bytes: READ_BYTES.min(max_bytes.saturating_sub(all.size)), at_least_one: true };
             let batches = match self.read(all.next_offset, offsets.end, limit) {
-                Err(StorageError::Corrupt(_) | StorageError::NowhereSound(_)) if all.size > 0 => Vec::new(),
+                Err(StorageError::Corrupt(_) | StorageError::NoIntactCopy(_)) if all.size > 0 => Vec::new(),
                 read => read?.batches,
             };
             if batches.is_empty() {

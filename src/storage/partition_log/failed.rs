@@ -14,7 +14,7 @@ impl LogState {
 
 impl PartitionLog {
     /// Marks the log failed because of unrepairable damage. All later reads and appends fail.
-    pub fn give_up(&self, what: &str) {
+    pub fn mark_failed(&self, what: &str) {
         let mut state = self.state.lock();
         let is_resumable = state.failed.is_none() || state.is_resumable;
         let waiters = state.fail(StorageError::corrupt(what));
@@ -23,8 +23,8 @@ impl PartitionLog {
         notify(waiters);
     }
 
-    /// Undoes [`give_up`](Self::give_up), unless anything else has failed the log. Returns whether
-    /// it did.
+    /// Undoes [`mark_failed`](Self::mark_failed), unless anything else has failed the log. Returns
+    /// whether it did.
     pub fn resume(self: &Arc<Self>) -> bool {
         let mut state = self.state.lock();
         if !std::mem::take(&mut state.is_resumable) {

@@ -15,8 +15,8 @@
 //!
 //! | state | becomes | when |
 //! |---|---|---|
-//! | online | failed | a commit fails, the store closes, loading finds unrecoverable damage, or the replica calls `give_up` |
-//! | failed by `give_up` alone | online | the replica calls `resume` |
+//! | online | failed | a commit fails, the store closes, loading finds unrecoverable damage, or the replica calls `mark_failed` |
+//! | failed by `mark_failed` alone | online | the replica calls `resume` |
 //! | online, or failed by damage | deleted | the directory deletes the log |
 //!
 //! No other log returns to online. Reopening the store and loading the directory creates a new
@@ -187,9 +187,9 @@ pub trait LogListener: Send + Sync {
 
 type Waiter = oneshot::Sender<Result<(), StorageError>>;
 /// A waiter and the result to send to it.
-type Answered = (Waiter, Result<(), StorageError>);
+type Notification = (Waiter, Result<(), StorageError>);
 
-fn notify(waiters: Vec<Answered>) {
+fn notify(waiters: Vec<Notification>) {
     for (waiter, result) in waiters {
         // The receiver may have been dropped.
         let _ = waiter.send(result);
@@ -270,7 +270,7 @@ struct LogState {
     unreadable: Option<damage::Unreadable>,
     derived_damage: DerivedDamage,
     failed: Option<StorageError>,
-    /// Only `give_up` has failed the log, so this state still matches the store.
+    /// Only `mark_failed` has failed the log, so this state still matches the store.
     is_resumable: bool,
 }
 
@@ -370,7 +370,7 @@ impl LogState {
         self.in_flight.iter().filter_map(|w| w.truncates_to).fold(self.log_end, i64::min)
     }
 
-    fn fail(&mut self, error: StorageError) -> Vec<Answered> {
+    fn fail(&mut self, error: StorageError) -> Vec<Notification> {
         let failed = std::mem::take(&mut self.waiters).into_values().map(|w| (w, Err(error.clone()))).collect();
         self.is_resumable = false;
         self.failed.get_or_insert(error);
@@ -668,7 +668,7 @@ impl PartitionLog {
 }
 
 struct Settled {
-    waiters: Vec<Answered>,
+    waiters: Vec<Notification>,
     moved: Option<LogOffsets>,
 }
 

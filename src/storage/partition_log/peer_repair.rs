@@ -192,17 +192,17 @@ impl PartitionLog {
         let log_start = state.local_start;
         let basis_offset = state.compaction_state().basis_offset;
         drop(state);
-        let (deleted, wanted) = last_offsets.split_at(last_offsets.partition_point(|offset| *offset < log_start));
+        let (deleted, requested) = last_offsets.split_at(last_offsets.partition_point(|offset| *offset < log_start));
         let out_of_range = |&offset| Err(StorageError::OffsetOutOfRange { offset, log_start, log_end: committed_end });
         let mut versions: Vec<_> = deleted.iter().map(out_of_range).collect();
-        let Some((&first, &last)) = wanted.first().zip(wanted.last()) else { return Ok(versions) };
+        let Some((&first, &last)) = requested.first().zip(requested.last()) else { return Ok(versions) };
         let end = last.saturating_add(1).min(committed_end);
         // A batch after the last offset shows that the ones before it are removed.
         let mut batches = self.batches(first..end, PIECE_BYTES).chain(self.batches(end.max(first)..committed_end, 0));
         let mut current: Option<DiskBatch> = None;
         let mut bytes = 0;
         let mut new_damage = Vec::new();
-        'offsets: for &last_offset in wanted.iter().take_while(|offset| **offset < committed_end) {
+        'offsets: for &last_offset in requested.iter().take_while(|offset| **offset < committed_end) {
             let stored = loop {
                 if let Some(stored) = current.take_if(|stored| stored.last_offset >= last_offset) {
                     break stored;

@@ -129,7 +129,7 @@ impl PartitionLog {
 
     /// Reads from memory or disk. **Blocks.** Returns whole batches that end below `upper_bound`.
     /// Every batch that comes from disk is checked; one that is damaged ends the read before it,
-    /// and is [`StorageError::Corrupt`] if it comes first ([`StorageError::NowhereSound`] once it
+    /// and is [`StorageError::Corrupt`] if it comes first ([`StorageError::NoIntactCopy`] once it
     /// is known that no replica has an intact copy).
     pub fn read(&self, from: i64, upper_bound: i64, limit: ReadLimit) -> Result<LogRead, StorageError> {
         let mut read = LogRead { next_offset: from, ..LogRead::default() };
@@ -178,7 +178,7 @@ impl PartitionLog {
                     let is_new = state.note(last_offset, &what);
                     drop(state);
                     if is_new {
-                        self.tell_damage(&what);
+                        self.report_damage(&[&what]);
                     }
                     // Serve the batches before the damage. The next read gets the error.
                     return if read.batches.is_empty() { Err(error) } else { Ok(read) };
@@ -228,10 +228,10 @@ impl PartitionLog {
             _ if last_offset < state.local_start => Ok(()),
             Some(epoch) if epoch.0 == header.partition_leader_epoch => Ok(()),
             known => {
-                let said = header.partition_leader_epoch;
+                let header_epoch = header.partition_leader_epoch;
                 Err(self.damage(
                     last_offset,
-                    &format!("it has leader epoch {said}, but the leader epoch cache has {known:?}"),
+                    &format!("it has leader epoch {header_epoch}, but the leader epoch cache has {known:?}"),
                 ))
             }
         }

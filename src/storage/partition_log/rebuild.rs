@@ -209,7 +209,7 @@ impl PartitionLog {
             Err(error) => return Err(error),
         }
         drop(state);
-        damage.iter().for_each(|what| log.tell_damage(what));
+        damage.iter().for_each(|what| log.report_damage(&[what]));
         log.store.salvage_loss(stored.id).inspect(|loss| log.note_salvaged(loss));
         Ok(log)
     }

@@ -97,14 +97,14 @@ impl PartitionLog {
                     break;
                 };
                 note.keyless_from = Some(next);
-                run.damaged.extend((!note.mending).then_some(last_offset));
+                run.damaged.extend((!note.is_repair_queued).then_some(last_offset));
             }
             bytes += batch.len();
             next = last_offset + 1;
         }
         let confirmed = &run.damaged[earlier..];
         let is_kept = |offset: &i64| !(pass.from..next).contains(offset) || confirmed.binary_search(offset).is_ok();
-        state.damaged.retain(|last_offset, note| note.mending || is_kept(last_offset));
+        state.damaged.retain(|last_offset, note| note.is_repair_queued || is_kept(last_offset));
         drop(state);
         run.next = Some(next);
         self.report_damage(&new_damage);

@@ -49,7 +49,7 @@ impl RepairWrite {
 impl LogState {
     fn check_repairable(&self, last_offset: i64, committed_end: i64) -> Result<(), RepairError> {
         self.check_online()?;
-        let is_noted = self.damaged.get(&last_offset).is_some_and(|note| !note.mending);
+        let is_noted = self.damaged.get(&last_offset).is_some_and(|note| !note.is_repair_queued);
         let is_committed = (self.local_start..committed_end.min(self.synced_end)).contains(&last_offset);
         if is_noted && is_committed { Ok(()) } else { Err(RepairError::NotDamaged) }
     }
@@ -123,7 +123,7 @@ impl PartitionLog {
             state.aborted.remove(marker);
         }
         for last_offset in &last_offsets {
-            state.damaged.entry(*last_offset).and_modify(|note| note.mending = true);
+            state.damaged.entry(*last_offset).and_modify(|note| note.is_repair_queued = true);
         }
         state.in_flight.back_mut().expect("just submitted").repairs = last_offsets.into();
         Ok(())

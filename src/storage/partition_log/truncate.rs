@@ -12,7 +12,7 @@ use super::super::partition_meta::ClassRange;
 use super::super::tiered::LogCheckpoint;
 use super::super::time_index::OpenChunk;
 use super::read::DiskBatch;
-use super::{Answered, LogState, PartitionLog, notify};
+use super::{LogState, Notification, PartitionLog, notify};
 use rookery_base::planted::planted;
 use smallvec::SmallVec;
 use std::ops::Range;
@@ -35,7 +35,7 @@ impl LogState {
 
     /// Sets the log end offset, and clamps the other offsets to it. Returns the waiters for offsets
     /// that were truncated.
-    fn lower_end(&mut self, end: i64) -> Vec<Answered> {
+    fn lower_end(&mut self, end: i64) -> Vec<Notification> {
         self.log_end = end;
         self.synced_end = self.synced_end.min(end);
         self.high_watermark = self.high_watermark.min(end);
@@ -135,7 +135,7 @@ impl PartitionLog {
         let damage = state.take_rebuilt(rebuilt);
         drop(state);
         notify(lost);
-        damage.iter().for_each(|what| self.tell_damage(what));
+        damage.iter().for_each(|what| self.report_damage(&[what]));
         Ok(end)
     }
 

@@ -151,15 +151,15 @@ impl CommitQueue {
         &self,
         chore: impl FnOnce(&mut Writer) -> Result<T, StorageError> + Send + 'static,
     ) -> Result<T, StorageError> {
-        let (tell, told) = mpsc::sync_channel(1);
+        let (result_sender, result_receiver) = mpsc::sync_channel(1);
         self.post(move |writer| {
             let result = chore(writer);
             let failure = result.as_ref().err().cloned();
             // Cannot fail: the caller is waiting.
-            let _ = tell.send(result.map_err(|cause| StoreFailure::new(cause).for_callers()));
+            let _ = result_sender.send(result.map_err(|cause| StoreFailure::new(cause).for_callers()));
             failure.map_or(Ok(()), Err)
         })?;
-        told.recv().unwrap_or_else(|_| Err(self.failure().unwrap_or(StorageError::Closed)))
+        result_receiver.recv().unwrap_or_else(|_| Err(self.failure().unwrap_or(StorageError::Closed)))
     }
 
     /// Like [`run`](Self::run), but returns at once.

@@ -32,7 +32,7 @@ impl StoreFailure {
     /// The damage that caused the failure, if any did.
     pub fn damage(&self) -> Option<&str> {
         match &self.0 {
-            StorageError::Corrupt(what) | StorageError::NowhereSound(what) => Some(what),
+            StorageError::Corrupt(what) | StorageError::NoIntactCopy(what) => Some(what),
             _ => None,
         }
     }

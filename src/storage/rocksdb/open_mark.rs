@@ -72,12 +72,12 @@ impl OpenMark {
     }
 
     fn cache(&self) -> String {
-        life_of_cache(self.path.parent().expect("a file lies in a directory")).unwrap_or_else(|| UNKNOWN.to_owned())
+        page_cache_id(self.path.parent().expect("a file lies in a directory")).unwrap_or_else(|| UNKNOWN.to_owned())
     }
 }
 
 #[cfg(target_os = "linux")]
-fn life_of_cache(directory: &Path) -> Option<String> {
+fn page_cache_id(directory: &Path) -> Option<String> {
     use rustix::fs::{AtFlags, CWD, StatxFlags, statx};
     let boot = fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()?;
     let found = statx(CWD, directory, AtFlags::empty(), StatxFlags::from_bits_retain(UNIQUE_MOUNT)).ok()?;
@@ -91,7 +91,7 @@ fn unique_mount_id(mask: u32, id: u64) -> Option<u64> {
 }
 
 #[cfg(not(target_os = "linux"))]
-fn life_of_cache(_: &Path) -> Option<String> {
+fn page_cache_id(_: &Path) -> Option<String> {
     None
 }
 
@@ -112,7 +112,7 @@ mod tests {
         let temp = tempfile::tempdir().unwrap();
         let mark = OpenMark::of(temp.path());
         assert!(!mark.begin(false).unwrap(), "a new directory");
-        let is_told = life_of_cache(temp.path()).is_some();
+        let is_told = page_cache_id(temp.path()).is_some();
         assert_eq!(mark.begin(false).unwrap(), !is_told, "the process was killed");
         assert!(!mark.begin(true).unwrap(), "it lives");
         mark.end().unwrap();

@@ -9,7 +9,7 @@ use std::sync::Weak;
 
 /// Returns a function that updates a store's metrics, and passes the pending compaction bytes to
 /// `pending`. It does nothing once the database is closed.
-pub fn teller(
+pub fn reporter(
     store: &'static str,
     db: Weak<Database>,
     pending: impl Fn(u64) + Send + 'static,
@@ -24,7 +24,7 @@ pub fn teller(
     ];
     move || {
         if let Some(db) = db.upgrade() {
-            pending(tell(&gauges, &db));
+            pending(report(&gauges, &db));
         }
     }
 }
@@ -35,7 +35,7 @@ pub fn of_family(db: &Database, family: &impl AsColumnFamilyRef, property: &str)
     db.property_int_value_cf(family, property).ok().flatten().unwrap_or(0)
 }
 
-fn tell(gauges: &[SharedGauge; 4], db: &Database) -> u64 {
+fn report(gauges: &[SharedGauge; 4], db: &Database) -> u64 {
     let [stopped, delayed, errors, backlog] = gauges;
     let number = |property: &str| db.property_int_value(property).ok().flatten().unwrap_or(0) as f64;
     stopped.set(number("rocksdb.is-write-stopped"));

@@ -170,8 +170,8 @@ impl QuorumLog {
         let Witnessed { db, mark, .. } = witnessed;
         check_format(db.get(FORMAT_KEY).map_err(|e| quorum_error(store_error(e)))?.as_deref())?;
         let db = Arc::new(db);
-        let teller = properties::teller("quorum", Arc::downgrade(&db), |_| {});
-        let mark = SyncMarkWriter::start(mark, mark_interval, teller).map_err(io)?;
+        let reporter = properties::reporter("quorum", Arc::downgrade(&db), |_| {});
+        let mark = SyncMarkWriter::start(mark, mark_interval, reporter).map_err(io)?;
         let marked = mark.handle();
         known.0.fetch_max(commit, Ordering::AcqRel);
         Ok(Self { db, commit, synced: commit, marked, mark: Some(mark), known, failed: None })

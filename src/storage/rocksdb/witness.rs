@@ -41,7 +41,7 @@ impl Witnessed {
             self.mark.write(synced).map_err(io_error)?;
         }
         if synced > self.recovered && !std::mem::replace(&mut self.lost, true) {
-            tell_loss(self.db.path(), self.recovered, synced, false);
+            report_loss(self.db.path(), self.recovered, synced, false);
         }
         Ok(())
     }
@@ -136,13 +136,13 @@ impl<'a> Evidence<'a> {
         }
         let lost = recovered < mark.commit() || witness_gone;
         if lost {
-            tell_loss(self.database, recovered, mark.commit(), witness_gone);
+            report_loss(self.database, recovered, mark.commit(), witness_gone);
         }
         Ok(Witnessed { db, mark, recovered, lost })
     }
 }
 
-fn tell_loss(database: &Path, recovered: u64, must_hold: u64, witness_gone: bool) {
+fn report_loss(database: &Path, recovered: u64, must_hold: u64, witness_gone: bool) {
     tracing::error!(path = %database.display(), recovered, must_hold, witness_gone, "synced data is missing");
 }
 

@@ -61,7 +61,7 @@ const FULL_SEGMENT_GAP: Duration = Duration::from_secs(5);
 /// failure of RocksDB shows soon, and an idle store needs no timer.
 const APPLY_EVERY: Duration = Duration::from_millis(100);
 /// How often a checkpoint polls for the end of its flush.
-const LOOK_EVERY: Duration = Duration::from_millis(2);
+const POLL_INTERVAL: Duration = Duration::from_millis(2);
 /// The memtable bytes that trigger a checkpoint. A small memory budget lowers the threshold.
 const UNFLUSHED_MAX: usize = 32 << 20;
 /// Pending flushes that postpone a checkpoint. With one more, a request for a flush blocks.
@@ -101,15 +101,15 @@ impl Engine {
     pub fn checkpoint(&self) -> Result<(), StorageError> {
         let db = self.index.current()?;
         let end_in = |tier| journal_end(db, tier).map(|end| end.map(|end| (end.segment, end.offset)));
-        let wanted = end_in(ReadTier::All)?;
+        let target = end_in(ReadTier::All)?;
         // RocksDB 11.8 confuses the memtables that a flush waits for, and can return several
         // flushes early or late. So poll instead, and use a waiting flush only to get an error.
         self.flush(false)?;
-        while end_in(ReadTier::Persisted)? < wanted {
+        while end_in(ReadTier::Persisted)? < target {
             if db.property_int_value("rocksdb.background-errors").map_err(store_error)? != Some(0) {
                 self.flush(true)?;
             }
-            std::thread::sleep(LOOK_EVERY);
+            std::thread::sleep(POLL_INTERVAL);
         }
         Ok(())
     }
@@ -332,9 +332,9 @@ impl Writer {
         &mut self,
         record: &Record<'_>,
         mut changes: Changes,
-        asked: Durability,
+        requested: Durability,
     ) -> Result<Duration, StorageError> {
-        let durability = if self.syncs_all > 0 { Durability::Fsync } else { asked };
+        let durability = if self.syncs_all > 0 { Durability::Fsync } else { requested };
         let numbers = CommitNumbers { commit: self.numbers.commit + 1, ..self.numbers };
         self.edits.commit(numbers.commit, &mut changes, self.engine.has_extents());
         let begin = Instant::now();

@@ -61,7 +61,8 @@ impl Stream {
         is_outpaced: bool,
     ) -> (Option<Fetched>, Option<CopyTurn>) {
         let budget = {
-            let replicas = || request.changed.iter().filter_map(|asked| self.surroundings.replicas.replica(asked.id));
+            let replicas =
+                || request.changed.iter().filter_map(|requested| self.surroundings.replicas.replica(requested.id));
             let is_paced = !is_outpaced && !replicas().any(|replica| is_urgent(&replica));
             replicas().next().filter(|_| is_paced).map(|first| first.log().io_budget()).unwrap_or_default()
         };

@@ -51,7 +51,7 @@ impl Stream {
         let failing_for = self.fetcher.lock().log_start_failed(start, now);
         let Some(failing_for) = failing_for.filter(|_| error != ReplicaError::NotLeaderOrFollower) else { return };
         self.stalls().failed(work(start.id), &error);
-        if partition.is_some_and(|partition| partition.give_up_unreadable(&error, failing_for)) {
+        if partition.is_some_and(|partition| partition.fail_if_unreadable(&error, failing_for)) {
             // An offline log must not report a position.
             self.fetcher.lock().stop(start.id);
         } else if failing_for.is_zero() {

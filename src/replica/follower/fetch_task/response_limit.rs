@@ -1,7 +1,7 @@
 //! Keeps responses small enough for a slow link. A response that cannot arrive within the timeout
 //! would otherwise be requested again and again.
 
-use super::ANSWER_MAX;
+use super::RESPONSE_TIMEOUT;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
@@ -27,7 +27,7 @@ impl ResponseLimit {
     pub fn received(&self, bytes: usize, took: Duration) {
         let limit = self.bytes();
         // The next response can be four times as large as this one.
-        if bytes >= limit as usize / 2 && took < ANSWER_MAX / 4 {
+        if bytes >= limit as usize / 2 && took < RESPONSE_TIMEOUT / 4 {
             self.0.store(limit.saturating_mul(2), Ordering::Relaxed);
         }
     }
@@ -44,7 +44,7 @@ mod tests {
             let size = || limit.bytes().min(10 << 20);
             for _ in 0..10 {
                 let took = Duration::from_secs_f64(f64::from(size()) / bytes_per_second);
-                assert!(took < ANSWER_MAX);
+                assert!(took < RESPONSE_TIMEOUT);
                 limit.received(size() as usize, took);
             }
             assert_eq!(size() >> 20, expected_mib);

@@ -118,7 +118,7 @@ impl Fetcher {
         }
         let ids = self.copies.waiting.ids().take(COPY_PARTITIONS_MAX);
         let changed: Vec<_> = ids.filter_map(|id| Some(self.partitions.get(&id)?.request(id))).collect();
-        self.copies.sent = changed.iter().map(|asked| asked.id).collect();
+        self.copies.sent = changed.iter().map(|requested| requested.id).collect();
         self.copies.in_flight = Some(now);
         let bytes_max = if self.is_copy_outpaced() { OUTPACED_BYTES_MAX } else { PACED_COPY_BYTES_MAX };
         Some(ReplicaFetchRequest {
@@ -175,15 +175,22 @@ impl Fetcher {
             return None;
         }
         if let Some(last) = batches.last().and_then(|batch| RecordBatchHeader::parse(batch).ok()) {
-            let schedule = state.schedule.get_or_insert(Schedule::new(state.position.wanted, high_watermark));
+            let schedule = state.schedule.get_or_insert(Schedule::new(state.position.fetch_offset, high_watermark));
             schedule.reached(last.next_offset(), high_watermark);
         }
         state.busy = true;
         state.synced_meanwhile = Some(-1);
         self.overtaken.remove(&id);
         // A fetch in flight may have the old position. Its response is dropped.
-        state.told = None;
-        Some(FetchEvent::Records { id, leader_epoch, asked: state.position.end(), batches, high_watermark, log_start })
+        state.sent_end = None;
+        Some(FetchEvent::Records {
+            id,
+            leader_epoch,
+            expected_end: state.position.end(),
+            batches,
+            high_watermark,
+            log_start,
+        })
     }
 }
 

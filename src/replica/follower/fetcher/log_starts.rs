@@ -89,7 +89,7 @@ impl Fetcher {
             _ => self.log_starts.cancel(start.id),
         }
         if let Some(state) = self.state(start.id, start.leader_epoch) {
-            state.position.log_start = log_start.min(state.position.wanted);
+            state.position.log_start = log_start.min(state.position.fetch_offset);
         }
         self.mention(start.id);
     }
@@ -116,7 +116,7 @@ mod tests {
     fn reported(fetcher: &mut Fetcher) -> Option<i64> {
         let request = fetcher.next_request(ms(0)).unwrap();
         fetcher.on_response(answer(vec![]), ms(0));
-        request.changed.iter().find(|asked| asked.id == A).map(|asked| asked.log_start)
+        request.changed.iter().find(|requested| requested.id == A).map(|requested| requested.log_start)
     }
 
     #[test]

@@ -57,18 +57,21 @@ impl ReplicaService {
         let response = async {
             let slot = self.session_of(&request)?;
             let _copying = slot.copying.try_lock().map_err(|_| ReplicaError::Overloaded)?;
-            let max_bytes = self.max_bytes.min(self.replicas.answer_bytes_max()).min(request.max_bytes as usize);
+            let max_bytes = self.max_bytes.min(self.replicas.response_bytes_max()).min(request.max_bytes as usize);
             request.changed.truncate(COPY_PARTITIONS_MAX);
             let is_paced =
                 |replica: &Arc<Partition>| replica.with_leader(LeaderState::needs_follower_urgently) != Some(true);
-            request.changed.sort_by_cached_key(|asked| self.replicas.replica(asked.id).as_ref().is_none_or(is_paced));
-            let paced = request.changed.iter().find_map(|asked| self.replicas.replica(asked.id)).filter(is_paced);
+            request
+                .changed
+                .sort_by_cached_key(|requested| self.replicas.replica(requested.id).as_ref().is_none_or(is_paced));
+            let paced =
+                request.changed.iter().find_map(|requested| self.replicas.replica(requested.id)).filter(is_paced);
             let is_urgent = paced.is_none();
             let paced = paced.filter(|_| request.max_bytes <= PACED_COPY_BYTES_MAX);
             let mut budget = paced.map(|replica| replica.log().io_budget()).unwrap_or_default();
             // The budget sizes a step by earlier disk reads, so it would starve a cached copy. The
             // partitions that are left out keep their place in the follower's queue.
-            let cached = request.changed.iter().take_while(|asked| !self.is_on_disk(asked)).count();
+            let cached = request.changed.iter().take_while(|requested| !self.is_on_disk(requested)).count();
             if cached > 0 {
                 request.changed.truncate(cached);
                 budget = storage::IoBudget::default();
@@ -84,8 +87,10 @@ impl ReplicaService {
         response.await.unwrap_or_else(|error| (ReplicaFetchResponse::refused(&error), CompactionStates::default()))
     }
 
-    fn is_on_disk(&self, asked: &FetchPartition) -> bool {
-        self.replicas.replica(asked.id).is_some_and(|replica| replica.log().is_on_disk(asked.wanted, i64::MAX))
+    fn is_on_disk(&self, requested: &FetchPartition) -> bool {
+        self.replicas
+            .replica(requested.id)
+            .is_some_and(|replica| replica.log().is_on_disk(requested.fetch_offset, i64::MAX))
     }
 
     /// Reads the request's partitions in order, until the response is full. **Blocks.**
@@ -100,16 +105,16 @@ impl ReplicaService {
         let mut partitions = Vec::new();
         let mut read_in = Vec::new();
         let mut size = 0;
-        for asked in request.changed.iter().take(COPY_PARTITIONS_MAX) {
-            let room = max_bytes - size;
-            let limit = ReadLimit { max_bytes: (asked.max_bytes as usize).min(room), at_least_one: size == 0 };
-            let read =
-                self.read_checked(&slot, *asked, states.get(asked.id), |_, read| read.read(limit).map(|()| true));
-            let read = read.unwrap_or_else(|error| Some((refused(*asked, &error), CompactionState::default())));
+        for requested in request.changed.iter().take(COPY_PARTITIONS_MAX) {
+            let capacity = max_bytes - size;
+            let limit = ReadLimit { max_bytes: (requested.max_bytes as usize).min(capacity), at_least_one: size == 0 };
+            let read = self
+                .read_checked(&slot, *requested, states.get(requested.id), |_, read| read.read(limit).map(|()| true));
+            let read = read.unwrap_or_else(|error| Some((refused(*requested, &error), CompactionState::default())));
             // A partition whose batch does not fit is the first of the next request.
             let Some((response, state)) = read.filter(|(response, _)| size == 0 || response.size() > 0) else { break };
             size += response.size();
-            read_in.push((asked.id, state));
+            read_in.push((requested.id, state));
             partitions.push(response);
             // The next partition would lose its turn for a few bytes.
             if size > max_bytes / 2 {

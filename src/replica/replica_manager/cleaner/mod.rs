@@ -13,7 +13,7 @@
 //! - A log has at most one pass. A pass stops at its next step if the topic is no longer compacted,
 //!   if its configs now keep records for longer, or if the cleaner is paused.
 //! - The key maps and buffers of all passes fit the cleaner's part of `memory.budget`.
-//!   Decompression uses the node's [`Unpackers`](crate::Unpackers). A step holds its seat
+//!   Decompression uses the node's [`Decompressors`](crate::Decompressors). A step holds its seat
 //!   during disk I/O, so ordinary steps leave half of the seats to producers.
 //! - Surveys and steps run on blocking threads.
 
@@ -87,7 +87,7 @@ impl Cleaner {
         configs: CleanerConfigs,
     ) -> Self {
         Self {
-            steps: Semaphore::new(context.config.unpackers.seats() / 2),
+            steps: Semaphore::new(context.config.decompressors.seats() / 2),
             context,
             table,
             fetch_tasks,
@@ -211,7 +211,7 @@ impl Cleaner {
                 let step = || IoClass::Cleaner.run(|| pass.lock().step(step_bytes, limits, now_ms));
                 storage::in_background(is_outpaced, step)
             };
-            let result = self.context.config.unpackers.stream(permit, step, CleanerError::is_beyond_limit).await;
+            let result = self.context.config.decompressors.stream(permit, step, CleanerError::is_beyond_limit).await;
             match result {
                 None | Some(Err(CleanerError::Superseded)) => break,
                 Some(Err(CleanerError::Storage(StorageError::QueueFull { .. }))) => sleep(QUEUE_FULL_PAUSE).await,

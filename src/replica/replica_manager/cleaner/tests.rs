@@ -59,7 +59,7 @@ impl Broker {
 
     /// Appends one batch per letter; see [`keyed`].
     fn produce(&self, id: TopicIdPartition, keys: &str) {
-        self.manager.heartbeat_answered(self.cleaner.context.clock.now());
+        self.manager.heartbeat_acknowledged(self.cleaner.context.clock.now());
         for key in keys.bytes() {
             let partition = self.manager.partition(id).unwrap();
             partition.append_as_leader(keyed(key, 0, 0), acks_of_leader(LeaderEpoch::NONE)).unwrap();
@@ -69,7 +69,7 @@ impl Broker {
 
     /// Appends 2 MB of updates to one key.
     fn produce_much(&self, id: TopicIdPartition) {
-        self.manager.heartbeat_answered(self.cleaner.context.clock.now());
+        self.manager.heartbeat_acknowledged(self.cleaner.context.clock.now());
         for _ in 0..20 {
             let mut batch = RecordBatchBuilder::new();
             batch.push(0, Some(b"a"), Some(&[0; 100_000]), &[]);
@@ -124,12 +124,12 @@ fn keyed(key: u8, offset: i64, epoch: i32) -> Bytes {
     batch.build().unwrap().into_bytes()
 }
 
-fn position(leader_epoch: LeaderEpoch, wanted: i64) -> FetchPartition {
+fn position(leader_epoch: LeaderEpoch, fetch_offset: i64) -> FetchPartition {
     FetchPartition {
         id: P,
         leader_epoch,
-        wanted,
-        synced: wanted,
+        fetch_offset,
+        synced: fetch_offset,
         last_fetched_epoch: EPOCH,
         log_start: 0,
         max_bytes: 1,
@@ -174,7 +174,7 @@ async fn a_consumer_gets_the_batch_after_an_empty_one_even_above_its_limit() {
     let broker = Broker::new(&alone("t", TOPIC));
     broker.produce(P, "aab");
     broker.clean().await;
-    broker.manager.heartbeat_answered(broker.cleaner.context.clock.now());
+    broker.manager.heartbeat_acknowledged(broker.cleaner.context.clock.now());
     let limit = ReadLimit { max_bytes: 100, at_least_one: true };
     let counts = |batches: Vec<Bytes>| -> Vec<_> {
         batches.iter().map(|batch| RecordBatchHeader::parse(batch).unwrap().records_count).collect()
@@ -340,9 +340,9 @@ async fn a_repair_waits_until_the_peer_has_cleaned_as_far() {
     let log = leader.partition().log();
     log.scrub(0, usize::MAX).unwrap();
     for damaged in [1, 0] {
-        leader.manager.maintenance.repair.mend(&mut Waiting::default()).await;
+        leader.manager.maintenance.repair.run_round(&mut Waiting::default()).await;
         leader.store.commit();
-        assert_eq!((log.damaged().len(), leader.manager.damage().nowhere_sound), (damaged, 0));
+        assert_eq!((log.damaged().len(), leader.manager.damage().no_intact_copy), (damaged, 0));
         follower.clean().await;
     }
     assert_eq!(leader.offsets(), [1, 2]);
@@ -355,7 +355,7 @@ async fn a_damaged_batch_that_the_peer_has_removed_is_removed_too() {
     follower.store.rot(P, 1, 30);
     follower.clean().await;
     assert!(matches!(follower.cleaner.problems()[..], [(P, CompactionProblem::Uncleanable(_))]));
-    follower.manager.maintenance.repair.mend(&mut Waiting::default()).await;
+    follower.manager.maintenance.repair.run_round(&mut Waiting::default()).await;
     follower.store.commit();
     assert_eq!(follower.offsets(), [0, 2, 3]);
 }
@@ -371,9 +371,9 @@ async fn a_log_that_needs_a_tombstone_that_its_peer_has_removed_is_marked_failed
     follower.store.rot(P, 1, 30);
     follower.partition().log().scrub(0, usize::MAX).unwrap();
     let mut waiting = Waiting::default();
-    for given_up in [None, Some(EPOCH)] {
-        follower.manager.maintenance.repair.mend(&mut waiting).await;
-        assert_eq!(follower.partition().given_up(), given_up);
+    for failed_in in [None, Some(EPOCH)] {
+        follower.manager.maintenance.repair.run_round(&mut waiting).await;
+        assert_eq!(follower.partition().failed_in(), failed_in);
         follower.clock.advance(Duration::from_secs(601));
     }
 }
@@ -400,8 +400,9 @@ async fn a_follower_that_ends_before_the_leaders_first_batch_restarts() {
     let source = CompactionState { basis_offset: 6, basis_epoch: 1, ..CompactionState::default() };
     partition.append_fetched(LeaderEpoch(1), partition.log().end(), &[keyed(b'a', 5, 1)], 6, source).unwrap();
     broker.apply(&[change_of(2, ME)]);
-    let check =
-        |wanted| partition.check_follower_log(OTHER, &position(LeaderEpoch(2), wanted), CompactionState::default());
+    let check = |fetch_offset| {
+        partition.check_follower_log(OTHER, &position(LeaderEpoch(2), fetch_offset), CompactionState::default())
+    };
     assert!(matches!(check(3), Ok(FollowerLog::Restarts)), "epoch 1 may have begun below offset 3");
     assert!(matches!(check(0), Ok(FollowerLog::Continues(_))));
 }
@@ -419,9 +420,9 @@ async fn an_epoch_without_records_before_a_gap_does_not_restart_an_in_sync_follo
     partition.append_fetched(LeaderEpoch(2), partition.log().end(), &[keyed(b'a', 5, 2)], 6, source).unwrap();
     broker.apply(&[change_of(3, ME)]);
 
-    let asked = FetchPartition { last_fetched_epoch: LeaderEpoch(2), ..position(LeaderEpoch(3), 6) };
+    let requested = FetchPartition { last_fetched_epoch: LeaderEpoch(2), ..position(LeaderEpoch(3), 6) };
     let follower = CompactionState { basis_offset: 5, basis_epoch: 0, ..CompactionState::default() };
-    assert!(matches!(partition.check_follower_log(OTHER, &asked, follower), Ok(FollowerLog::Continues(_))));
+    assert!(matches!(partition.check_follower_log(OTHER, &requested, follower), Ok(FollowerLog::Continues(_))));
 }
 
 #[tokio::test(start_paused = true)]
@@ -454,15 +455,15 @@ async fn a_peer_that_was_unavailable_gets_time_to_clean_before_the_log_is_marked
     leader.apply(&elections);
     let repair = &leader.manager.maintenance.repair;
     let mut waiting = Waiting::default();
-    repair.mend(&mut waiting).await;
+    repair.run_round(&mut waiting).await;
     leader.clock.advance(Duration::from_secs(601));
 
     follower.apply(&elections);
-    repair.mend(&mut waiting).await;
-    assert_eq!((leader.partition().given_up(), log.damaged().len()), (None, 1));
+    repair.run_round(&mut waiting).await;
+    assert_eq!((leader.partition().failed_in(), log.damaged().len()), (None, 1));
     follower.clean().await;
     leader.clock.advance(Duration::from_secs(1));
-    repair.mend(&mut waiting).await;
+    repair.run_round(&mut waiting).await;
     leader.store.commit();
     assert_eq!(leader.offsets(), [1, 2]);
 }
@@ -471,7 +472,7 @@ async fn a_peer_that_was_unavailable_gets_time_to_clean_before_the_log_is_marked
 async fn a_step_waits_while_other_steps_hold_half_of_the_decompression_seats() {
     let broker = Broker::new(&alone("t", TOPIC));
     broker.produce(P, "aa");
-    let half = broker.cleaner.context.config.unpackers.seats() / 2;
+    let half = broker.cleaner.context.config.decompressors.seats() / 2;
     let others = broker.cleaner.steps.try_acquire_many(half as u32).unwrap();
     let mut clean = std::pin::pin!(broker.clean());
     assert!(tokio::time::timeout(Duration::from_secs(1), &mut clean).await.is_err());

@@ -40,7 +40,7 @@ impl Pair {
 
     /// The replica on [`ME`], with a fresh lease.
     fn leader(&self) -> Arc<Partition> {
-        self.manager(ME).heartbeat_answered(self.time.now());
+        self.manager(ME).heartbeat_acknowledged(self.time.now());
         self.partition(ME)
     }
 }

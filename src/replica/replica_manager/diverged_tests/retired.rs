@@ -18,7 +18,7 @@ impl Pair {
     }
 
     fn has_failed(&self) -> bool {
-        self.partition(ME).given_up().is_some()
+        self.partition(ME).failed_in().is_some()
     }
 }
 
@@ -94,8 +94,8 @@ async fn a_damaged_log_serves_until_another_replica_is_in_sync() {
     let mut pair = Pair::ahead(1).await;
     pair.damage_index(ME, 0);
     pair.run_for(Duration::from_secs(5)).await;
-    assert_eq!((pair.log(OTHER).as_str(), pair.manager(ME).damage().nowhere_sound), ("abcde", 1));
-    assert!(matches!(pair.partition(ME).log().scrub(0, 1), Err(StorageError::NowhereSound(_))));
+    assert_eq!((pair.log(OTHER).as_str(), pair.manager(ME).damage().no_intact_copy), ("abcde", 1));
+    assert!(matches!(pair.partition(ME).log().scrub(0, 1), Err(StorageError::NoIntactCopy(_))));
     pair.change(|change| change.isr = Some([ME, OTHER].into_iter().collect()));
     pair.until(Pair::has_failed).await;
 }
@@ -113,7 +113,7 @@ async fn a_failed_log_saves_what_the_leader_lacks_before_it_is_replaced() {
             // Empties the cache.
             pair.restart(ME);
             pair.damage_index(ME, 3);
-            pair.partition(ME).give_up("damaged");
+            pair.partition(ME).mark_failed("damaged");
         }
         assert!(pair.has_failed());
         pair.elect(OTHER, Recovering);
@@ -126,7 +126,7 @@ async fn a_failed_log_saves_what_the_leader_lacks_before_it_is_replaced() {
 async fn a_failed_log_with_committed_records_holds_and_either_side_can_be_elected() {
     for (winner, loser, log, saved) in [(ME, OTHER, "abcde", "X"), (OTHER, ME, "abX", "cde")] {
         let mut pair = Pair::ahead(1).await;
-        pair.partition(ME).give_up("damaged");
+        pair.partition(ME).mark_failed("damaged");
         pair.elect(OTHER, Recovered);
         pair.produce(OTHER, "X", 1);
         pair.assert_keeps_holding("abcde").await;
@@ -139,15 +139,15 @@ async fn a_failed_log_with_committed_records_holds_and_either_side_can_be_electe
 #[tokio::test(start_paused = true)]
 async fn a_failed_log_becomes_a_candidate_when_no_replica_is_in_sync() {
     let mut pair = Pair::ahead(1).await;
-    pair.partition(ME).give_up("damaged");
+    pair.partition(ME).mark_failed("damaged");
     pair.run_for(Duration::from_secs(2)).await;
-    assert_eq!(pair.manager(ME).log_news().lost, [P], "its resigned epoch must end");
+    assert_eq!(pair.manager(ME).unreported_logs().lost, [P], "its resigned epoch must end");
     pair.change(|change| {
         change.leader = Some(NodeId::NONE);
         change.isr = Some(Default::default());
         change.directories = Some([DirectoryId::LOST, DirectoryId::NONE].into_iter().collect());
     });
-    pair.until(|pair| pair.manager(ME).log_news().renewed == [P]).await;
+    pair.until(|pair| pair.manager(ME).unreported_logs().renewed == [P]).await;
     assert!(pair.partition(ME).log_report().unwrap().log.is_some());
     pair.assign(&[ME, OTHER]);
     pair.elect(ME, Recovering);

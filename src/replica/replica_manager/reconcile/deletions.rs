@@ -26,7 +26,7 @@ impl Reconciler {
         }
         let used = partition.log();
         if Arc::ptr_eq(&used, log) {
-            let is_failed = is_replaceable(state, node, partition.given_up()?);
+            let is_failed = is_replaceable(state, node, partition.failed_in()?);
             return is_failed.then(|| Retired::Failed { high_watermark: partition.high_watermark() });
         }
         let is_named = state.directory_of(node) == Some(used.directory_id());
@@ -143,12 +143,12 @@ impl Reconciler {
 
     /// Resumes the failed logs that may be last copies, and replaces the retired ones.
     pub fn resume_or_replace_failed_logs(&self) {
-        if self.table.load().values().all(|partition| partition.given_up().is_none()) {
+        if self.table.load().values().all(|partition| partition.failed_in().is_none()) {
             return;
         }
         let _publishing = self.publishing.lock();
         let image = self.table.image.load_full();
-        for (id, partition) in self.table.load_full().iter().filter(|(_, it)| it.given_up().is_some()) {
+        for (id, partition) in self.table.load_full().iter().filter(|(_, it)| it.failed_in().is_some()) {
             // It may still be in a session, and report its position there.
             self.streams.unfollow(*id, None);
             if self.is_suspended(*id) {

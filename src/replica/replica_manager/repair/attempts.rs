@@ -182,7 +182,7 @@ impl Repair {
         if role == Role::Offline || first >= high_watermark {
             let is_stuck = now.saturating_sub(since) > self.context.config.lag_max;
             if role == Role::Leader && is_stuck && !partition.log().is_cached(first) && partition.has_successor() {
-                partition.give_up("an uncommitted batch is damaged");
+                partition.mark_failed("an uncommitted batch is damaged");
             }
             return run.into_iter().for_each(|last_offset| waits.retry_soon(last_offset, now));
         }
@@ -270,7 +270,7 @@ impl Repair {
             let Some(wait) = waits.batches.get_mut(&batch.last_offset) else { continue };
             is_stuck |= batch.is_incompatible
                 && now.saturating_sub(*wait.incompatible_since.get_or_insert(now)) > INCOMPATIBLE_MAX;
-            log.note_nowhere_sound(batch.last_offset, !batch.may_exist);
+            log.note_no_intact_copy(batch.last_offset, !batch.may_exist);
             if batch.may_exist {
                 waits.retry_soon(batch.last_offset, now);
             } else {
@@ -284,8 +284,8 @@ impl Repair {
             let what = what.as_deref().unwrap_or_default();
             tracing::error!(partition = %partition.id(), offset, batches = lost.len(), %what, "NO REPLICA has an intact copy of a damaged batch");
         }
-        if is_stuck && partition.may_give_up() {
-            partition.give_up("a batch is damaged, and the other replicas have compacted it differently");
+        if is_stuck && partition.may_mark_failed() {
+            partition.mark_failed("a batch is damaged, and the other replicas have compacted it differently");
         }
     }
 

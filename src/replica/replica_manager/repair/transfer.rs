@@ -100,11 +100,11 @@ impl Repair {
             return missing(last_offsets.len());
         };
         let uploaded = pointer.log_start..partition.local_start_limit().unwrap_or(0);
-        let wanted: Vec<i64> = last_offsets.iter().copied().take_while(|offset| uploaded.contains(offset)).collect();
-        let Some(&first) = wanted.first() else {
+        let requested: Vec<i64> = last_offsets.iter().copied().take_while(|offset| uploaded.contains(offset)).collect();
+        let Some(&first) = requested.first() else {
             return missing(last_offsets.iter().take_while(|offset| !uploaded.contains(offset)).count());
         };
-        let max_bytes = if wanted.len() > 1 { RUN_BYTES_MAX } else { 0 };
+        let max_bytes = if requested.len() > 1 { RUN_BYTES_MAX } else { 0 };
         let limit = storage::ReadLimit { max_bytes, at_least_one: true };
         let read = remote.read(partition.id(), &pointer, first, pointer.end, limit);
         let found = match tokio::time::timeout(TIMEOUT, read).await.ok()? {
@@ -115,7 +115,7 @@ impl Repair {
         let ends_before =
             |batch: &Bytes, offset| RecordBatchHeader::parse(batch).is_ok_and(|it| it.last_offset() < offset);
         let copy_at = |offset: &i64| found.get(found.partition_point(|batch| ends_before(batch, *offset))).cloned();
-        let batches: Vec<BatchCopy> = wanted.iter().map_while(copy_at).map(|batch| Ok(Some(batch))).collect();
+        let batches: Vec<BatchCopy> = requested.iter().map_while(copy_at).map(|batch| Ok(Some(batch))).collect();
         if batches.is_empty() { missing(1) } else { Some(Copies { batches, state: None }) }
     }
 
@@ -197,7 +197,7 @@ struct Requester {
 fn error_code(error: &ReplicaError) -> i16 {
     match error {
         // This replica repairs its own copy; the requester tries another one.
-        ReplicaError::Storage(StorageError::Corrupt(_) | StorageError::NowhereSound(_)) => CORRUPT_MESSAGE,
+        ReplicaError::Storage(StorageError::Corrupt(_) | StorageError::NoIntactCopy(_)) => CORRUPT_MESSAGE,
         error => error.kafka_code(),
     }
 }

@@ -128,7 +128,7 @@ impl Compacted {
         let how = AppendRequest { acks: RequiredAcks::None, origin: AppendOrigin::Coordinator, ..by_client() };
         for node in self.world.nodes.iter().filter(|node| node.up) {
             let (Role::Leader, epoch) = node.partition.role() else { continue };
-            node.context.heartbeat_answered(node.context.clock.now());
+            node.context.heartbeat_acknowledged(node.context.clock.now());
             if let Ok(outcome) = node.partition.append_as_leader(batch.clone(), how) {
                 let history = self.histories.get_mut(&epoch.0).expect("the election was observed");
                 history.extend(keyed::entries(&node.partition.log(), outcome.info.first_offset));

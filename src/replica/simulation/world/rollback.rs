@@ -89,7 +89,7 @@ impl Rollback {
         for node in self.world.nodes.iter().filter(|node| node.up) {
             self.world.next_value += 1;
             let value = self.world.next_value;
-            node.context.heartbeat_answered(node.context.clock.now());
+            node.context.heartbeat_acknowledged(node.context.clock.now());
             let outcome = node.partition.append_as_leader(batch(-1, -1, value), by_client());
             if let Ok(AckWait::Committed(wait)) = outcome.map(|outcome| outcome.wait) {
                 self.waiting.push((value, wait));

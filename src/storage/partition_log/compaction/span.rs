@@ -73,7 +73,7 @@ impl PartitionLog {
             if let Err(what) = stored.header {
                 let is_new = self.state.lock().note(stored.last_offset, &what);
                 if is_new {
-                    self.tell_damage(&what);
+                    self.report_damage(&[&what]);
                 }
                 return Err(StorageError::corrupt(what));
             }

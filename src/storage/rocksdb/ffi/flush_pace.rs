@@ -77,8 +77,8 @@ impl FlushPace {
 
 /// Bytes per second when the memtables hold `used` of `limit` bytes.
 fn rate(used: usize, limit: usize) -> i64 {
-    let wanted = (used as u128).saturating_pow(2).saturating_mul(4) / (limit as u128).max(1);
-    i64::try_from(wanted).unwrap_or(i64::MAX).clamp(RATE_MIN, UNLIMITED)
+    let desired = (used as u128).saturating_pow(2).saturating_mul(4) / (limit as u128).max(1);
+    i64::try_from(desired).unwrap_or(i64::MAX).clamp(RATE_MIN, UNLIMITED)
 }
 
 #[cfg(test)]

@@ -74,19 +74,19 @@ impl Pass<'_> {
         let mut parts: Vec<Vec<LogRange>> = Vec::new();
         let walked = self.walked_classes();
         for class in LogClass::ALL.into_iter().filter(|class| !walked.contains(class)) {
-            let mut room = 0;
+            let mut capacity = 0;
             for &segment in &portion.segments {
                 let runs = runs::of_segment(self.engine.index.current()?, segment, Some(class), |_| true)?;
                 // A segment that is split between two parts is read twice.
-                if runs.iter().map(weight).sum::<u64>() > room {
-                    room = 0;
+                if runs.iter().map(weight).sum::<u64>() > capacity {
+                    capacity = 0;
                 }
                 for run in runs {
-                    if weight(&run) > room {
+                    if weight(&run) > capacity {
                         parts.push(Vec::new());
-                        room = self.chunk_bytes().max(weight(&run));
+                        capacity = self.chunk_bytes().max(weight(&run));
                     }
-                    room -= weight(&run);
+                    capacity -= weight(&run);
                     bytes += run.bytes;
                     if let Some(part) = parts.last_mut() {
                         part.push(run.range);

@@ -111,13 +111,13 @@ impl Pass<'_> {
         (self.engine.pace.limit() as u64 / 3 * 2).clamp(4 * MIB, SEGMENT_BYTES)
     }
 
-    /// Reads the `wanted` entries of the ranges, and batches in the index until they take
+    /// Reads the selected entries of the ranges, and batches in the index until they take
     /// `inline_max` bytes of memory. Call [`watch`](Self::watch) first.
     pub(super) fn gather(
         &mut self,
         mut ranges: Vec<LogRange>,
         mut inline_max: u64,
-        wanted: impl Fn(&Extent) -> bool,
+        is_selected: impl Fn(&Extent) -> bool,
     ) -> Result<Entries, StorageError> {
         ranges.sort_unstable_by_key(|range| (range.log, range.offsets.start));
         let mut entries = Entries::default();
@@ -129,7 +129,7 @@ impl Pass<'_> {
             self.read_range(&LogRange { log, offsets }, local_start, |last_offset, value, batches| {
                 let previous = previous.replace(last_offset);
                 match batches {
-                    Some(batches) if wanted(&batches) => entries.list.push(Entry { log, previous, batches }),
+                    Some(batches) if is_selected(&batches) => entries.list.push(Entry { log, previous, batches }),
                     None if inline_max > 0 => {
                         let location = Location::of(value, SegmentId::INDEX, entries.inline.len() as u64);
                         entries.inline.extend_from_slice(value);

@@ -211,12 +211,16 @@ fn current(at: &DBRawIteratorWithThreadMode<'_, Database>) -> Result<Option<Run>
     at.item().map(|(key, value)| Run::decode(key, value).ok_or_else(|| damaged("a run of batches"))).transpose()
 }
 
-/// The runs under the keys, for as long as they are `wanted`.
-fn read(db: &Database, keys: Range<Vec<u8>>, mut wanted: impl FnMut(&Run) -> bool) -> Result<Vec<Run>, StorageError> {
+/// The runs under the keys, for as long as `is_selected` holds.
+fn read(
+    db: &Database,
+    keys: Range<Vec<u8>>,
+    mut is_selected: impl FnMut(&Run) -> bool,
+) -> Result<Vec<Run>, StorageError> {
     let mut at = iterator(db, keys);
     let mut runs = Vec::new();
     at.seek_to_first();
-    while let Some(run) = current(&at)?.filter(&mut wanted) {
+    while let Some(run) = current(&at)?.filter(&mut is_selected) {
         runs.push(run);
         at.next();
     }
@@ -240,15 +244,15 @@ pub(super) fn last_in(db: &Database, log: LogKey, offsets: Range<i64>) -> Result
     current(&at)
 }
 
-/// The runs of a segment in one class or in all, for as long as they are `wanted`. **Blocks.**
+/// The runs of a segment in one class or in all, for as long as `is_selected` holds. **Blocks.**
 pub(super) fn of_segment(
     db: &Database,
     segment: SegmentId,
     class: Option<LogClass>,
-    wanted: impl FnMut(&Run) -> bool,
+    is_selected: impl FnMut(&Run) -> bool,
 ) -> Result<Vec<Run>, StorageError> {
     let key = |class: u8| [&segment_prefix(SEGMENT_RUN_PREFIX, segment)[..], &[class]].concat();
-    read(db, class.map_or_else(|| key(0)..key(u8::MAX), |class| key(class as u8)..key(class as u8 + 1)), wanted)
+    read(db, class.map_or_else(|| key(0)..key(u8::MAX), |class| key(class as u8)..key(class as u8 + 1)), is_selected)
 }
 
 /// **Blocks.**

@@ -86,7 +86,7 @@ impl File {
         self.id.is_journal() && self.garbage() >= GARBAGE_MIN && self.live < self.bytes / 8
     }
 
-    fn by_what_lives(&self, other: &Self) -> Ordering {
+    fn by_live_share(&self, other: &Self) -> Ordering {
         (u128::from(self.live) * u128::from(other.bytes)).cmp(&(u128::from(other.live) * u128::from(self.bytes)))
     }
 
@@ -176,7 +176,7 @@ impl Files {
 
     fn emptiest(&self, is_candidate: impl Fn(&File) -> bool, budget: u64) -> Option<Portion> {
         let mut files: Vec<&File> = self.sealed.iter().filter(|file| is_candidate(file)).collect();
-        files.sort_by(|one, other| one.by_what_lives(other));
+        files.sort_by(|one, other| one.by_live_share(other));
         let mut portion = self.fitting(&files, budget);
         if portion.segments.is_empty() {
             portion.segments.insert(files.first()?.id);

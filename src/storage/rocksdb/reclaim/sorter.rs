@@ -208,11 +208,11 @@ impl Pass<'_> {
                 break;
             }
             let runs = runs::of_segment(self.engine.index.current()?, one.segment, Some(one.class), |run| {
-                let has_room = bytes < bytes_max;
+                let has_capacity = bytes < bytes_max;
                 // A batch from the index is in memory twice, beside its entry.
                 let copied = run.unsorted_bytes() * if run.segment == SegmentId::INDEX { 4 } else { 1 };
                 bytes += if copied > 0 { copied.max(run.keys * CHUNK_BYTES_PER_KEY) } else { 0 };
-                has_room
+                has_capacity
             })?;
             chosen.extend(runs.into_iter().filter(|run| run.unsorted_bytes() > 0));
         }

@@ -86,9 +86,10 @@ impl RocksDbStore {
 
         let db = Arc::new(db);
         let queue = Arc::new(CommitQueue::new(self.config.queued_bytes_max));
-        let told = pace.clone();
-        let teller = properties::teller("log", Arc::downgrade(&db), move |pending| told.compactions_pending(pending));
-        let mark = SyncMarkWriter::start(mark, self.config.mark_interval, teller).map_err(io_error)?;
+        let reported_pace = pace.clone();
+        let reporter =
+            properties::reporter("log", Arc::downgrade(&db), move |pending| reported_pace.compactions_pending(pending));
+        let mark = SyncMarkWriter::start(mark, self.config.mark_interval, reporter).map_err(io_error)?;
         let failing = Arc::downgrade(&queue);
         let index = Arc::new(Index::new(db, move |error| {
             // A queue that refuses this has failed already, or meets the error when it closes.

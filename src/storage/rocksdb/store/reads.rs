@@ -61,8 +61,8 @@ pub(super) fn batches(
             };
             match locate(key_offset, value)? {
                 Some(batches) => {
-                    let wanted = extent::starting_at(&batches, last_offsets.start.min(key_offset));
-                    for &LocatedBatch { last_offset, location } in wanted {
+                    let requested = extent::starting_at(&batches, last_offsets.start.min(key_offset));
+                    for &LocatedBatch { last_offset, location } in requested {
                         if !takes(last_offset, location.length as usize, found.is_empty()) {
                             return Ok(());
                         }

@@ -36,22 +36,22 @@ const SHARE: usize = 16;
 /// Read-ahead gets nothing if more than `1 / SPARED` of the budget would be in use.
 const SPARED: usize = 4;
 
-/// Whether a response with `bytes` of its limit `room` should end at a batch that does not fit.
+/// Whether a response with `bytes` of its limit `capacity` should end at a batch that does not fit.
 /// Continuing would read a batch from disk for each further partition, mostly in vain. A response
 /// that is less than half full does continue, so that one large batch cannot keep it small.
-pub(crate) fn is_full(bytes: usize, room: usize) -> bool {
-    bytes >= room / 2
+pub(crate) fn is_full(bytes: usize, capacity: usize) -> bool {
+    bytes >= capacity / 2
 }
 
 /// A node's memory budget for fetch responses. Clones share it.
 #[derive(Clone, Debug)]
-pub struct AnswerBudget {
+pub struct ResponseBudget {
     general: Pool,
     medium: Pool,
     small: Pool,
 }
 
-impl AnswerBudget {
+impl ResponseBudget {
     /// Creates a budget of `total` bytes.
     pub fn new(total: usize) -> Self {
         let small = total / 16;
@@ -70,9 +70,9 @@ impl AnswerBudget {
         self.general.in_use() + self.medium.in_use() + self.small.in_use()
     }
 
-    /// Reserves up to `wanted` bytes, and at least `least` bytes or a whole pool. Waits if no pool
+    /// Reserves up to `desired` bytes, and at least `least` bytes or a whole pool. Waits if no pool
     /// that accepts `least` bytes has capacity.
-    pub async fn reserve(&self, least: usize, wanted: usize) -> Held {
+    pub async fn reserve(&self, least: usize, desired: usize) -> Held {
         let share = (self.total() - self.in_use()) / SHARE;
         let pools = [
             (&self.general, usize::MAX, share.max(LEAST)),
@@ -80,7 +80,7 @@ impl AnswerBudget {
             (&self.small, SMALL, SMALL),
         ];
         let offers =
-            pools.map(|(pool, batch_max, limit)| (least <= batch_max).then_some((pool, wanted.min(limit).max(least))));
+            pools.map(|(pool, batch_max, limit)| (least <= batch_max).then_some((pool, desired.min(limit).max(least))));
         // Waiters disconnect slow clients, so wait only if no pool has capacity.
         if let Some(held) = offers.iter().flatten().find_map(|(pool, bytes)| pool.try_take(*bytes)) {
             return held;
@@ -89,11 +89,11 @@ impl AnswerBudget {
         select_all(waits).await.0
     }
 
-    /// Reports a response that leaves records behind because it had only `reserved` of the `wanted`
-    /// bytes. If it came from the small pool, slow clients in the other pools are disconnected, so
-    /// that they cannot keep all responses small.
-    pub fn note_backlog(&self, reserved: usize, wanted: usize) {
-        if reserved <= SMALL && reserved < wanted {
+    /// Reports a response that leaves records behind because it had only `reserved` of the
+    /// `desired` bytes. If it came from the small pool, slow clients in the other pools are
+    /// disconnected, so that they cannot keep all responses small.
+    pub fn note_backlog(&self, reserved: usize, desired: usize) {
+        if reserved <= SMALL && reserved < desired {
             self.general.note_missed();
             self.medium.note_missed();
         }
@@ -117,13 +117,13 @@ mod tests {
 
     const MIB: usize = 1 << 20;
 
-    fn now(budget: &AnswerBudget, least: usize, wanted: usize) -> Option<Held> {
-        Box::pin(budget.reserve(least, wanted)).now_or_never()
+    fn now(budget: &ResponseBudget, least: usize, desired: usize) -> Option<Held> {
+        Box::pin(budget.reserve(least, desired)).now_or_never()
     }
 
     #[test]
     fn answers_get_smaller_as_the_budget_is_used_up_and_the_last_ones_wait() {
-        let budget = AnswerBudget::new(64 * MIB);
+        let budget = ResponseBudget::new(64 * MIB);
         let mut held = vec![now(&budget, MIB, 50 * MIB).unwrap()];
         assert_eq!(held[0].bytes(), 4 * MIB, "a sixteenth");
         while let Some(more) = now(&budget, MIB, 50 * MIB) {
@@ -143,7 +143,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn memory_is_awaited_while_a_backlog_gets_only_small_responses() {
         use rookery_base::memory::{holdings_are_awaited, track_holdings};
-        let budget = AnswerBudget::new(64 * MIB);
+        let budget = ResponseBudget::new(64 * MIB);
         track_holdings(async {
             let _stalled = budget.reserve(MIB, MIB).await;
             budget.note_backlog(LEAST, 50 * MIB);
@@ -159,7 +159,7 @@ mod tests {
 
     #[test]
     fn larger_batches_cannot_take_the_capacity_of_smaller_ones() {
-        let budget = AnswerBudget::new(64 * MIB);
+        let budget = ResponseBudget::new(64 * MIB);
         let exhaust = |least| -> Vec<Held> { std::iter::from_fn(|| now(&budget, least, 50 * MIB)).collect() };
         let large = exhaust(8 * MIB);
         let medium = exhaust(1_048_588);

@@ -29,20 +29,20 @@ const SEATS_MAX: usize = 16;
 
 /// A node's threads and memory for decompression. Clones share them.
 #[derive(Clone, Debug)]
-pub struct Unpackers {
+pub struct Decompressors {
     free: Arc<Semaphore>,
     large_work: Arc<Semaphore>,
     seats: u32,
     seat_bytes: usize,
 }
 
-impl Default for Unpackers {
+impl Default for Decompressors {
     fn default() -> Self {
         Self::new(128 << 20)
     }
 }
 
-impl Unpackers {
+impl Decompressors {
     /// Divides `bytes` of memory into seats.
     pub fn new(bytes: usize) -> Self {
         let seats = available_parallelism().map_or(1, usize::from).clamp(SEATS_MIN, SEATS_MAX);
@@ -154,7 +154,7 @@ mod tests {
     #[tokio::test]
     async fn together_they_never_may_unpack_more_than_there_is_and_one_alone_gets_all_of_it() {
         const MOST: usize = 720_720; // every number of seats divides it
-        let (unpackers, allowed) = (Unpackers::new(MOST * COST), Arc::new(AtomicUsize::new(0)));
+        let (decompressors, allowed) = (Decompressors::new(MOST * COST), Arc::new(AtomicUsize::new(0)));
         let unpack = |bytes: usize| {
             let allowed = allowed.clone();
             let work = move |limit| {
@@ -163,7 +163,7 @@ mod tests {
                 allowed.fetch_sub(limit, Ordering::SeqCst);
                 if bytes <= limit { Ok(bytes) } else { Err(limit) }
             };
-            unpackers.run(work, |_| true)
+            decompressors.run(work, |_| true)
         };
         let done = join_all([1, MOST, MOST + 1].repeat(30).into_iter().map(unpack)).await;
         assert_eq!(done, [Some(Ok(1)), Some(Ok(MOST)), Some(Err(MOST))].repeat(30));
@@ -171,7 +171,7 @@ mod tests {
 
     #[tokio::test]
     async fn an_ordinary_batch_passes_any_number_of_bombs() {
-        let unpackers = Unpackers::default();
+        let decompressors = Decompressors::default();
         let (started, mut starts) = tokio::sync::mpsc::unbounded_channel();
         let gate = Arc::new(parking_lot::RwLock::new(()));
         let closed = gate.clone();
@@ -190,7 +190,7 @@ mod tests {
             }
             Err::<(), _>(limits.plain_bytes)
         };
-        let for_bombs = unpackers.clone();
+        let for_bombs = decompressors.clone();
         static TURNS: Semaphore = Semaphore::const_new(1);
         let bombs = tokio::spawn(async move {
             let run = async |bomb| for_bombs.stream(TURNS.acquire().await.ok(), bomb, |_| true).await;
@@ -198,7 +198,7 @@ mod tests {
         });
         starts.recv().await.unwrap();
         let ordinary = async {
-            unpackers.stream(TURNS.acquire().await.ok(), |limits| Ok::<_, ()>(limits.plain_bytes), |_| true).await
+            decompressors.stream(TURNS.acquire().await.ok(), |limits| Ok::<_, ()>(limits.plain_bytes), |_| true).await
         };
         let ordinary = tokio::time::timeout(std::time::Duration::from_secs(60), ordinary).await;
         drop(open);
