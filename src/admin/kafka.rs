@@ -17,7 +17,7 @@ use rookery_client::group_description::{GroupDescription, GroupType};
 use rookery_client::queue_setup::DescribedConfigs;
 use rookery_client::retry::{Attempt, Repeat, Retries};
 use rookery_client::share_groups::{self, ShareOffsets};
-use rookery_client::{ClientConfig, ClientError, Connections, address, ask_in_turn, check, configs};
+use rookery_client::{ClientConfig, ClientError, Connections, address, check, configs, send_in_turn};
 use rookery_coordinator::group::partition_of;
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::error::ErrorCode;
@@ -52,7 +52,7 @@ const DISKS_MAX: Duration = Duration::from_secs(5);
 pub const CLIENT_ID: &str = "rookery-http";
 const CONFIG: ClientConfig = ClientConfig {
     client_id: CLIENT_ID,
-    answer_max: RESPONSE_TIMEOUT,
+    request_timeout: RESPONSE_TIMEOUT,
     connections_max: CONNECTIONS_MAX,
     silence: None,
 };
@@ -167,7 +167,7 @@ impl Kafka {
         brokers.sort_by_key(|broker| broker.id() != self.brokers.node);
         let routes: Vec<_> = brokers.iter().take(BROKERS_TRIED_MAX).filter_map(|b| self.route(b.id()).ok()).collect();
         let targets: Vec<_> = routes.iter().map(|route| (&*route.connections, route.address.as_str())).collect();
-        ask_in_turn(&targets, request).await
+        send_in_turn(&targets, request).await
     }
 
     /// Makes one attempt, in a version no higher than `version_max`.
@@ -178,7 +178,7 @@ impl Kafka {
         version_max: i16,
     ) -> Result<R::Response, ClientError> {
         let Route { connections, address } = self.route(broker)?;
-        connections.ask(&address, request, version_max).await
+        connections.send(&address, request, version_max).await
     }
 
     fn route(&self, id: NodeId) -> Result<Route, ClientError> {
@@ -252,7 +252,7 @@ impl Kafka {
         self.send_idempotent(&DescribeQuorumRequest { topics }, |response| {
             check(response.error_code, response.error_message.as_ref())?;
             let log = response.topics.into_iter().flat_map(|topic| topic.partitions).next();
-            let log = log.ok_or_else(|| ClientError::nothing_said_of("the metadata quorum"))?;
+            let log = log.ok_or_else(|| ClientError::omitted("the metadata quorum"))?;
             check(log.error_code, log.error_message.as_ref()).map(|()| log)
         })
         .await
@@ -390,12 +390,12 @@ impl Leader<'_> {
 
     /// Sends a request in a version no higher than `version_max`.
     pub async fn send<R: Request>(&self, request: &R, version_max: i16) -> Result<R::Response, ClientError> {
-        self.connections.ask(&self.address, request, version_max).await
+        self.connections.send(&self.address, request, version_max).await
     }
 
     /// Appends one batch with `acks=all`.
     pub async fn produce(&self, batch: Bytes) -> Result<PartitionProduceResponse, ClientError> {
-        self.connections.produce(&self.address, self.topic, self.partition, batch).await
+        self.connections.produce(&self.address, self.topic, self.partition, batch, -1).await
     }
 
     /// Returns the partition's offset at a ListOffsets timestamp.

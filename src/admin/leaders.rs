@@ -87,7 +87,7 @@ impl<K: Ord + Clone> ByLeader<K> {
         for (mut response, led) in join_all(requests).await.into_iter().zip(by_leader.into_values()) {
             for key in led {
                 results.entry(key).or_insert_with_key(|key| match &mut response {
-                    Ok(all) => all.remove(key).unwrap_or_else(|| Err(ClientError::nothing_said_of("the partition"))),
+                    Ok(all) => all.remove(key).unwrap_or_else(|| Err(ClientError::omitted("the partition"))),
                     Err(error) => Err(error.clone()),
                 });
             }

@@ -129,7 +129,7 @@ use rookery_raft::controller::VoterFeatures;
 use rookery_raft::ids::NodeId;
 use rookery_raft::image::MetadataImage;
 use rookery_raft::image::topic_configs::TopicConfigs;
-use rookery_replica::Unpackers;
+use rookery_replica::Decompressors;
 use rookery_security::Security;
 use rookery_share::rpc::ShareRouter;
 use rookery_storage::open_files::ListenerShares;
@@ -217,7 +217,7 @@ pub struct AdminConfig {
     /// Its part of `memory.budget`.
     pub memory_bytes: usize,
     /// Decompresses the records that the API reads.
-    pub unpackers: Unpackers,
+    pub decompressors: Decompressors,
 }
 
 /// The parts of a running node that routes use.
@@ -263,7 +263,7 @@ struct Api {
     known_groups: Arc<v3::KnownGroups>,
     bounds: Bounds,
     memory: Memory,
-    unpackers: Unpackers,
+    decompressors: Decompressors,
     topic_configs: Arc<TopicConfigs>,
 }
 
@@ -331,7 +331,7 @@ fn router_with(config: AdminConfig, bounds: Bounds, callers: Arc<Callers>, topic
         redrive: Arc::default(),
         known_groups: Arc::default(),
         memory: memory.clone(),
-        unpackers: config.unpackers,
+        decompressors: config.decompressors,
         topic_configs,
         bounds,
     };

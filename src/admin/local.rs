@@ -66,14 +66,14 @@ fn client_error(status: u16, kafka_code: Option<i16>, detail: &str) -> ClientErr
     match code {
         Some(code) => ClientError::Refused { code, message: Some(detail.into()) },
         None if status >= StatusCode::INTERNAL_SERVER_ERROR.as_u16() => ClientError::Interrupted(detail.to_owned()),
-        None => ClientError::Unsayable(detail.to_owned()),
+        None => ClientError::Invalid(detail.to_owned()),
     }
 }
 
 impl Admin for LocalAdmin {
     type Queues = Steps;
 
-    async fn ask<R: Request>(&mut self, broker: Option<i32>, request: &R) -> Result<R::Response, ClientError> {
+    async fn send<R: Request>(&mut self, broker: Option<i32>, request: &R) -> Result<R::Response, ClientError> {
         self.caller.kafka().send_once(broker.map_or(self.caller.node_id(), NodeId), request, i16::MAX).await
     }
 
@@ -96,7 +96,7 @@ impl Admin for LocalAdmin {
 
     async fn preview(&mut self, request: &PreviewRequest) -> Result<ChangePreviews, ClientError> {
         let response = self.http(Method::Post(json!(request)), "/admin/v1/previews").await?;
-        serde_json::from_value(response).map_err(|error| ClientError::Unsayable(error.to_string()))
+        serde_json::from_value(response).map_err(|error| ClientError::Invalid(error.to_string()))
     }
 
     fn queues(&mut self) -> &mut Steps {

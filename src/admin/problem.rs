@@ -151,7 +151,7 @@ impl From<ClientError> for Problem {
     fn from(error: ClientError) -> Self {
         let (status, error_code) = match (&error, error.kafka()) {
             (_, Some(kafka)) => meaning(kafka),
-            (ClientError::Unsayable(_), _) => (StatusCode::BAD_REQUEST, KAFKA_BAD_REQUEST),
+            (ClientError::Invalid(_), _) => (StatusCode::BAD_REQUEST, KAFKA_BAD_REQUEST),
             _ if error.is_unsent() => (StatusCode::SERVICE_UNAVAILABLE, BROKER_NOT_AVAILABLE),
             (ClientError::Refused { .. }, None) => (StatusCode::INTERNAL_SERVER_ERROR, KAFKA_ERROR),
             _ => (StatusCode::SERVICE_UNAVAILABLE, KAFKA_RETRIABLE),

@@ -199,7 +199,7 @@ async fn append(
         let headers: Vec<_> = headers.iter().map(|(name, value)| (name.as_str(), value.as_deref())).collect();
         batch.push(*timestamp, key.as_deref(), value.as_deref(), &headers);
     }
-    let batch = batch.build().map_err(|error| ClientError::Unsayable(error.to_string()))?.into_bytes();
+    let batch = batch.build().map_err(|error| ClientError::Invalid(error.to_string()))?.into_bytes();
     let appended = kafka.on_leader(topic, partition, |leader| {
         let batch = batch.clone();
         async move { leader.produce(batch).await }

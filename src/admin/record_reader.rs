@@ -15,8 +15,8 @@ use super::{Api, Problem};
 use axum::http::StatusCode;
 use rookery_base::memory;
 use rookery_client::{
-    BatchFilter, ClientError, EARLIEST, IsolationLevel, NAMED_TOPICS_VERSION_MAX, Unpacked, check, size_in_memory,
-    unpack_streaming,
+    BatchFilter, ClientError, EARLIEST, FetchedRecords, IsolationLevel, NAMED_TOPICS_VERSION_MAX, check,
+    decode_fetched, size_in_memory,
 };
 use rookery_protocol::batch::{BatchError, Record, RecordBatch, RecordBatches, RecordWindow};
 use rookery_protocol::codec::Records;
@@ -26,7 +26,7 @@ use rookery_protocol::messages::FetchRequest;
 use rookery_protocol::messages::fetch::{FetchPartition, FetchTopic, PartitionData};
 use rookery_raft::ids::{LeaderEpoch, TopicPartition};
 use rookery_raft::image::MetadataImage;
-use rookery_replica::Unpackers;
+use rookery_replica::Decompressors;
 use std::ops::Range;
 use std::pin::pin;
 use std::time::Duration;
@@ -118,7 +118,7 @@ async fn fetch_within_memory(
         };
         check(response.error_code, None)?;
         let data = response.responses.into_iter().flat_map(|topic| topic.partitions).next();
-        let data = data.ok_or_else(|| ClientError::nothing_said_of("the partition"))?;
+        let data = data.ok_or_else(|| ClientError::omitted("the partition"))?;
         check(data.error_code, None)?;
         let needed = data.records.as_ref().map_or(0, Records::len) * FETCHED_COST;
         if memory.try_grow_to(needed) {
@@ -154,15 +154,15 @@ fn divide(limits: DecompressionLimits) -> (usize, DecompressionLimits) {
     (record_bytes, DecompressionLimits { memory_bytes: limits.memory_bytes - limits.memory_bytes / 4, ..limits })
 }
 
-/// Up to `records_max` records of a fetch at `offset`. Runs in [`Unpackers::read`].
+/// Up to `records_max` records of a fetch at `offset`. Runs in [`Decompressors::read`].
 pub fn decode_page(
     fetched: PartitionData,
     offset: i64,
     records_max: usize,
     limits: DecompressionLimits,
-) -> Result<Unpacked, BatchError> {
+) -> Result<FetchedRecords, BatchError> {
     let (record_bytes, stream) = divide(limits);
-    unpack_streaming(fetched, offset, records_max, record_bytes, stream)
+    decode_fetched(fetched, offset, records_max, record_bytes, stream)
 }
 
 /// The result of decompressing the batches from `offset` on.
@@ -194,10 +194,14 @@ pub struct PlainBatches {
 
 impl PlainBatches {
     /// `fetched` is the response to a fetch at the start of `range`.
-    pub async fn decompress(unpackers: &Unpackers, fetched: PartitionData, range: Range<i64>) -> Result<Self, Problem> {
+    pub async fn decompress(
+        decompressors: &Decompressors,
+        fetched: PartitionData,
+        range: Range<i64>,
+    ) -> Result<Self, Problem> {
         let offset = range.start;
         let work = move |limits| Self::within(fetched, range, limits);
-        let plain = decoded(unpackers.read(work, BatchError::is_beyond_limit).await, offset)?;
+        let plain = decoded(decompressors.read(work, BatchError::is_beyond_limit).await, offset)?;
         if plain.offsets.end <= offset {
             return Err(Problem::unavailable(format!("the leader does not serve offset {offset} yet: retry")));
         }
@@ -307,8 +311,8 @@ impl<'a> RecordReader<'a> {
                 batches.map_while(Result::ok).last().map(|it| LeaderEpoch(it.header().partition_leader_epoch));
             decode_page(fetched, offset, usize::MAX, limits).map(|records| (records, last_epoch))
         };
-        let decompressed = self.api.unpackers.read(decompress, BatchError::is_beyond_limit).await;
-        let (Unpacked { records, next_offset }, last_epoch) = decoded(decompressed, offset)?;
+        let decompressed = self.api.decompressors.read(decompress, BatchError::is_beyond_limit).await;
+        let (FetchedRecords { records, next_offset }, last_epoch) = decoded(decompressed, offset)?;
         if next_offset <= offset {
             // The high watermark of a new leader lags, so this does not show that a record is gone.
             return Err(Problem::unavailable(format!("the leader of {id} does not serve offset {offset} yet: retry")));

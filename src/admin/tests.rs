@@ -82,7 +82,7 @@ impl AsScene for Scenario {
 
 pub(super) fn config(node: i32) -> AdminConfig {
     let names = HostNames::from_iter(["n"]);
-    AdminConfig { node_id: NodeId(node), names, memory_bytes: 64 << 20, unpackers: Unpackers::default() }
+    AdminConfig { node_id: NodeId(node), names, memory_bytes: 64 << 20, decompressors: Decompressors::default() }
 }
 
 async fn ask(reasons: &[&str], request: &str) -> String {

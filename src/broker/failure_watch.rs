@@ -302,7 +302,7 @@ impl FailureWatch {
                     }
                     let evidence = match outcome {
                         ProbeOutcome::ConnectionRefused => Some(Evidence::PingRefused { id, epoch }),
-                        ProbeOutcome::Answered { identity, .. } | ProbeOutcome::Rejected { identity, .. }
+                        ProbeOutcome::Responded { identity, .. } | ProbeOutcome::Rejected { identity, .. }
                             if identity.node_id == id =>
                         {
                             Some(Evidence::PingResponse { id, incarnation: identity.incarnation })

@@ -181,7 +181,7 @@ impl QuorumAdmin {
     /// Probes `nodes` concurrently and returns those that do not respond.
     pub async fn unreachable(&self, nodes: Vec<NodeId>) -> Vec<NodeId> {
         let probes = nodes.into_iter().map(|node| async move {
-            let responded = matches!(self.pool.probe(node, RESPONSE_TIMEOUT).await, ProbeOutcome::Answered { .. });
+            let responded = matches!(self.pool.probe(node, RESPONSE_TIMEOUT).await, ProbeOutcome::Responded { .. });
             (!responded).then_some(node)
         });
         join_all(probes).await.into_iter().flatten().collect()
@@ -342,7 +342,7 @@ impl QuorumAdmin {
         }
         // Probe before changing the address book: a wrong address could cut off a healthy voter.
         let there = self.pool.probe_at(node, &address, RESPONSE_TIMEOUT).await;
-        if !matches!(there, ProbeOutcome::Answered { identity, .. } if identity.node_id == node) {
+        if !matches!(there, ProbeOutcome::Responded { identity, .. } if identity.node_id == node) {
             return Err(no_answer(node, &address));
         }
         book.set(node, address.as_str(), None);

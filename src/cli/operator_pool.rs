@@ -25,5 +25,5 @@ pub fn operator_pool(secret_file: Option<&Path>) -> Result<PeerPool> {
         broker_epoch: BrokerEpoch::UNKNOWN,
     });
     let jitter = Arc::new(rand::random::<f64>);
-    Ok(PeerPool::secured(identity, AddressBook::new(), PeerConfig::default(), PeerEvents::new(), jitter, security))
+    Ok(PeerPool::new(identity, AddressBook::new(), PeerConfig::default(), PeerEvents::new(), jitter, security))
 }

@@ -138,7 +138,7 @@ impl CoordinatorLog for ReplicaLog {
     async fn advance_log_start(&self, partition: i32, leader_epoch: LeaderEpoch, to: i64) -> Result<(), AppendError> {
         let partition = self.partition(partition).ok_or(AppendError::NotLeader)?;
         partition.log_as_leader(leader_epoch).map_err(|_| AppendError::NotLeader)?;
-        match storage::blocking(move || partition.delete_records(to)).await {
+        match storage::blocking(move || partition.delete_records(to, Default::default())).await {
             Some(Ok(_)) => Ok(()),
             Some(Err(error)) => Err(AppendError::Failed(error.to_string())),
             None => Err(AppendError::Failed(STOPPING.to_owned())),

@@ -15,7 +15,7 @@ use rookery_raft::controller::{CommandResponse, ControllerCommand};
 use rookery_raft::ids::{NodeId, TopicIdPartition};
 use rookery_raft::image::MetadataImage;
 use rookery_raft::mirror::{Mirror, MirrorCommand, MirrorSpec, Refusals};
-use rookery_replica::{Clock, Unpackers};
+use rookery_replica::{Clock, Decompressors};
 use rookery_security::audit::Audit;
 use rookery_security::sasl::Sasl;
 use std::collections::{BTreeMap, BTreeSet};
@@ -33,7 +33,7 @@ pub struct MirrorParts {
     pub pool: PeerPool,
     pub envelopes: Arc<EnvelopeService>,
     pub clock: Arc<dyn Clock>,
-    pub unpackers: Unpackers,
+    pub decompressors: Decompressors,
     pub audit: Audit,
     pub sasl: Arc<Sasl>,
 }
@@ -47,7 +47,7 @@ pub struct MirrorContext {
     pub memory: Pool,
     /// For group offsets and configs. Separate, so that a `verify` cannot delay a promotion.
     pub group_memory: Pool,
-    pub unpackers: Unpackers,
+    pub decompressors: Decompressors,
     pub audit: Audit,
     pub sasl: Arc<Sasl>,
     pub sources: Sources,
@@ -61,7 +61,7 @@ pub struct MirrorContext {
 
 impl MirrorContext {
     pub fn new(parts: MirrorParts) -> Arc<Self> {
-        let MirrorParts { config, metadata, pool, envelopes, clock, unpackers, audit, sasl } = parts;
+        let MirrorParts { config, metadata, pool, envelopes, clock, decompressors, audit, sasl } = parts;
         let node = config.node_id;
         let bytes = config.limits.memory.mirrors();
         let fetches = Pool::new("mirror_fetches", bytes / 2);
@@ -77,7 +77,7 @@ impl MirrorContext {
             node,
             config,
             clock,
-            unpackers,
+            decompressors,
             audit,
             sasl,
             metadata,

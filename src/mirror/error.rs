@@ -59,7 +59,7 @@ impl From<ClientError> for MirrorError {
         let message = printable(&error);
         match error {
             ClientError::Refused { code, .. } => Self::Refused { code, message },
-            ClientError::Unsayable(_) => Self::Invalid(message),
+            ClientError::Invalid(_) => Self::Invalid(message),
             _ => Self::Unavailable(message),
         }
     }

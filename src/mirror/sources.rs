@@ -58,7 +58,7 @@ impl Sources {
         if self.allowed.allows(address) {
             return Ok(());
         }
-        Err(ClientError::Unsayable(match host_of(address) {
+        Err(ClientError::Invalid(match host_of(address) {
             Some(_) => format!("mirror.sources does not allow {address}: add it to that setting on every node"),
             // It may contain a password.
             None => "a source address must be HOST:PORT, such as kafka1:9092".to_owned(),
@@ -74,7 +74,7 @@ impl Sources {
         let files = self.files.clone();
         let addresses = addresses.to_vec();
         match tokio::task::spawn_blocking(move || find_security(&files, &addresses)).await {
-            Ok(found) => found.map_err(ClientError::Unsayable),
+            Ok(found) => found.map_err(ClientError::Invalid),
             Err(_) => Err(ClientError::Unreachable("this node is stopping".to_owned())),
         }
     }

@@ -147,7 +147,7 @@ impl Call for ReadPartitionEpoch {
 
     fn serve(self, on: &Registry) -> BoxFuture<'_, Result<Self::Response, PeerError>> {
         // Until it has applied its registration, a restarted broker may have forgotten an election.
-        let is_registered = on.parts.replicas.manager().is_some_and(|replicas| replicas.knows_its_life());
+        let is_registered = on.parts.replicas.manager().is_some_and(|replicas| replicas.has_own_registration());
         let image = on.parts.image();
         let state = image.partition(self.partition).filter(|_| is_registered);
         Box::pin(ready(Ok(state.map(|state| state.partition_epoch))))

@@ -7,7 +7,7 @@ use rookery_peer::{PeerError, PeerPool, Retry};
 use rookery_raft::ids::{LeaderEpoch, NodeId, TopicIdPartition};
 use rookery_raft::image::MetadataImage;
 use rookery_raft::schemas::SCHEMAS_TOPIC;
-use rookery_replica::{Clock, Partition, ReplicaLane, Unpackers};
+use rookery_replica::{Clock, Decompressors, Partition, ReplicaLane};
 use serde::{Deserialize, Serialize};
 use std::fmt::Display;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -27,7 +27,7 @@ pub struct RegistryParts {
     pub pool: PeerPool,
     pub replicas: ReplicaLane,
     pub clock: Arc<dyn Clock>,
-    pub unpackers: Unpackers,
+    pub decompressors: Decompressors,
     /// For a new `_schemas`.
     pub replication_factor: i16,
     /// `schema.registry.max.bytes`.

@@ -128,7 +128,7 @@ impl Reader {
                 // Only after a response, so that known ids are served until a reload is possible.
                 Ok(_) if route.id_epoch != first.id_epoch => break,
                 Ok(Fetched { progress: Progress::Continue { next, end }, batches }) => {
-                    replay(&parts.unpackers, catalog, batches, bytes_max).await?;
+                    replay(&parts.decompressors, catalog, batches, bytes_max).await?;
                     from = Some(next);
                     if published.is_some() || next.offset >= end {
                         published = Some(route);

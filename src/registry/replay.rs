@@ -5,7 +5,7 @@ use crate::context::STOPPING;
 use parking_lot::RwLockWriteGuard;
 use rookery_protocol::batch::{BatchError, RecordBatch};
 use rookery_protocol::compression::Compression;
-use rookery_replica::Unpackers;
+use rookery_replica::Decompressors;
 use rookery_storage::blocking;
 use std::sync::Arc;
 
@@ -17,7 +17,7 @@ const RECORDS_PER_LOCK: usize = 64;
 /// Fails if the catalog exceeds `bytes_max`, or a batch the memory for decompression. The catalog
 /// is then incomplete.
 pub(crate) async fn replay(
-    unpackers: &Unpackers,
+    decompressors: &Decompressors,
     catalog: &Arc<Catalog>,
     batches: Vec<RecordBatch>,
     bytes_max: usize,
@@ -33,7 +33,7 @@ pub(crate) async fn replay(
         };
         let applied = match is_plain {
             true => blocking(move || work(usize::MAX)).await,
-            false => unpackers.run(work, BatchError::is_beyond_limit).await,
+            false => decompressors.run(work, BatchError::is_beyond_limit).await,
         };
         let too_large = |error| format!("cannot read offset {offset} of _schemas: {error}; raise memory.budget");
         done += applied.ok_or(STOPPING)?.map_err(too_large)?;
@@ -113,7 +113,7 @@ mod tests {
                 batch(2, Compression::Gzip, padding),
                 batch(3, Compression::Gzip, 0),
             ];
-            let error = replay(&Unpackers::new(2 << 20), &catalog, batches, bytes_max).await.err();
+            let error = replay(&Decompressors::new(2 << 20), &catalog, batches, bytes_max).await.err();
             assert_eq!(error.as_deref().and_then(|error| error.rsplit(' ').next()), remedy);
             let status = catalog.read().status();
             assert_eq!((status.versions, status.skipped_records), (versions, versions as u64));

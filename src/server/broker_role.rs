@@ -118,7 +118,7 @@ impl BrokerRole {
             TransactionConfig::new(config).map_err(|error| StartError::Refused(error.to_string()))?;
         let producers = Arc::new(ProducerAdmission::new(&producer_budget, &logs));
         let has_real_disks = scrub_progress.is_some();
-        let replica_config = settings::replicas(config, node.unpackers.clone(), scrub_progress);
+        let replica_config = settings::replicas(config, node.decompressors.clone(), scrub_progress);
         let spaces = std::iter::once(space).chain(others.iter().flatten().map(|other| other.space.clone())).collect();
         let others = others.into_iter().map(|other| other.map(|other| other.logs)).collect();
         let replicas = ReplicaManager::with_directories(
@@ -145,7 +145,7 @@ impl BrokerRole {
 
         let rng = Mutex::new(rng);
         let random = move || rng.lock().random::<u64>();
-        let groups = Arc::new(GroupCoordinator::with_protocol_configs(
+        let groups = Arc::new(GroupCoordinator::new(
             settings::groups(config),
             settings::group_protocols(config),
             random,

@@ -20,7 +20,7 @@ use rookery_raft::image::MetadataImage;
 use rookery_raft::tiering::BucketSettings;
 use rookery_registry::{Registry, RegistryParts};
 use rookery_remote::Bucket;
-use rookery_replica::{ReplicaLane, Unpackers};
+use rookery_replica::{Decompressors, ReplicaLane};
 use rookery_security::Security;
 use rookery_share::rpc::ShareRouter;
 use rookery_tiering::{Tiering, TieringParts};
@@ -58,7 +58,7 @@ pub struct NodeContext {
     pub tiering: Option<Arc<Tiering>>,
     pub departures: Arc<Departures>,
     /// Decompression memory, shared by the broker and the HTTP API.
-    pub unpackers: Unpackers,
+    pub decompressors: Decompressors,
 }
 
 impl NodeContext {
@@ -89,7 +89,7 @@ impl NodeContext {
         let share_memory = config.limits.memory.share_groups();
         let config = Arc::new(config);
         let envelopes = Arc::new(EnvelopeService::default());
-        let unpackers = Unpackers::new(config.limits.memory.unpacking);
+        let decompressors = Decompressors::new(config.limits.memory.decompression);
         let replica_lane = ReplicaLane::default();
         let (schemas, registry_task) = Registry::new(RegistryParts {
             node: config.node_id,
@@ -98,7 +98,7 @@ impl NodeContext {
             pool: pool.dedicated("schemas"),
             replicas: replica_lane.clone(),
             clock: Arc::new(clock),
-            unpackers: unpackers.clone(),
+            decompressors: decompressors.clone(),
             replication_factor: config.groups.offsets_replication_factor,
             bytes_max: config.limits.memory.schemas(&config.settings).expect("ServerConfig has checked the limit"),
             cache_bytes: config.limits.memory.schema_cache(),
@@ -112,7 +112,7 @@ impl NodeContext {
                 pool: pool.clone(),
                 envelopes: envelopes.clone(),
                 clock: Arc::new(clock),
-                unpackers: unpackers.clone(),
+                decompressors: decompressors.clone(),
                 audit: security.audit.clone(),
                 sasl: security.sasl.clone(),
             }),
@@ -127,7 +127,7 @@ impl NodeContext {
             balancer: Balancer::new(config.node_id, Arc::new(metadata.clone()), &pool),
             history: History::new(config.node_id, &pool, config.limits.memory.history()),
             quorum_admin: QuorumAdmin::new(config.node_id, voters, metadata.clone(), pool.clone()),
-            unpackers,
+            decompressors,
             transaction_service: Arc::new(TransactionService::new(config.limits.memory.transaction_coordinator())),
             addresses: Arc::new(Addresses::new(config.node_id, addresses)),
             former_ids: Vec::new(),

@@ -65,7 +65,7 @@ impl ControllerWatch {
         let mut stalls = MetadataStalls::default();
         loop {
             stalls.update(&metadata, channel.stalls());
-            let response = channel.ask(ControllerRequest::DescribeQuorum, RESPONSE_TIMEOUT).await;
+            let response = channel.send(ControllerRequest::DescribeQuorum, RESPONSE_TIMEOUT).await;
             if let Err(ChannelError::TimedOut(_)) = response {
                 *self.last.lock() = LastPoll::default();
                 if last_warning.is_none_or(|at| at.elapsed() >= WARNING_INTERVAL) {

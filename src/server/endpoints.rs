@@ -53,7 +53,7 @@ pub fn serve_peers(
     security: Option<PeerSecurity>,
 ) -> Result<PeerServer, StartError> {
     let events = node.peer_events.clone();
-    let bound = PeerServer::bind_secured(
+    let bound = PeerServer::bind(
         address,
         node.identity.clone(),
         node.pool.book().clone(),
@@ -117,7 +117,7 @@ pub fn admin_parts(node: &NodeContext, view: &Arc<View>) -> (AdminConfig, NodeSe
         node_id: config.node_id,
         names: host_names(config),
         memory_bytes: config.limits.memory.http,
-        unpackers: node.unpackers.clone(),
+        decompressors: node.decompressors.clone(),
     };
     let gossip = {
         let view = view.clone();
@@ -190,9 +190,8 @@ pub async fn start_gossip(
     let config = GossipConfig { socket, identity, cluster_id, profile, seed: rand::random() };
     let _control = node.tasks.control.enter();
     let signatures = Signatures { secret: node.security.secret.clone(), mode: node.security.peer_mode };
-    let gossip =
-        Gossip::start_signed(config, signatures, metadata.gossip_seeds.clone(), metadata.gossip_events.clone())
-            .map_err(|e| ListenerError { address: address.to_string(), reason: e.to_string() })?;
+    let gossip = Gossip::start(config, signatures, metadata.gossip_seeds.clone(), metadata.gossip_events.clone())
+        .map_err(|e| ListenerError { address: address.to_string(), reason: e.to_string() })?;
     tokio::spawn(node.tasks.vital.task("the gossip task", gossip.ended()));
     Ok(gossip)
 }

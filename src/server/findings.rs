@@ -50,7 +50,7 @@ impl View {
 }
 
 fn damage_findings(damage: DamageCounts) -> impl Iterator<Item = Finding> {
-    let DamageCounts { batches, nowhere_sound: lost, example, given_up: failed } = damage;
+    let DamageCounts { batches, no_intact_copy: lost, example, failed_logs: failed } = damage;
     let repairing = (batches > lost).then(|| {
         let cause = format!("{} stored batches are damaged and being repaired from other replicas", batches - lost);
         Finding::new(Code::BatchesDamaged, cause)

@@ -202,6 +202,6 @@ impl BrokerHooks for Hooks {
     }
 
     fn confirmed(&self, sent: Instant) {
-        self.replicas.heartbeat_answered(self.clock.at(sent));
+        self.replicas.heartbeat_acknowledged(self.clock.at(sent));
     }
 }

@@ -114,7 +114,7 @@ impl IdentityCheck {
         let outcome = self.pool.probe_at(node, &address, RESPONSE_MAX).await;
         let identity = match outcome {
             ProbeOutcome::Rejected { refusal: Refusal::ShuttingDown, .. } => return ProbeResult::Silent,
-            ProbeOutcome::Answered { identity, .. } | ProbeOutcome::Rejected { identity, .. } => identity,
+            ProbeOutcome::Responded { identity, .. } | ProbeOutcome::Rejected { identity, .. } => identity,
             ProbeOutcome::ConnectionRefused | ProbeOutcome::TimedOut | ProbeOutcome::Failed(_) => {
                 return ProbeResult::Silent;
             }

@@ -143,7 +143,7 @@ impl Node {
         let peer_security = endpoints::peer_security(&security)?;
         let mut context = NodeContext::new(config, security, identity, control, |identity, addresses, events| {
             let jitter = Arc::new(rand::random::<f64>);
-            PeerPool::secured(identity, addresses, peer_config.clone(), events, jitter, peer_security.clone())
+            PeerPool::new(identity, addresses, peer_config.clone(), events, jitter, peer_security.clone())
         });
         if let Some(settings) = context.config.remote() {
             let bucket = Bucket::open(&settings).map_err(|error| StartError::Refused(error.to_string()))?;

@@ -36,7 +36,7 @@ pub fn measure(view: &View) {
             metrics::gauge!("rookery_quorum_queued_requests", "queue" => queue).set(queued as f64);
         }
         // A leader that has lost its majority may still believe it leads, but is not active.
-        is_controller = status.leadership.in_office;
+        is_controller = status.leadership.is_controller;
         measure_voters(&status);
     }
     metrics::gauge!("rookery_quorum_is_controller").set(f64::from(u8::from(is_controller)));

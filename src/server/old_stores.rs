@@ -53,7 +53,7 @@ impl OldStores {
         loop {
             sleep(INTERVAL).await;
             // Earlier metadata may show this broker in ISRs that it has left.
-            if !self.store.is_online() || !self.replicas.knows_its_life() {
+            if !self.store.is_online() || !self.replicas.has_own_registration() {
                 continue;
             }
             let logs = self.store.logs();

@@ -78,7 +78,7 @@ pub async fn keep_voters_recorded(data_dir: PathBuf, mut images: watch::Receiver
 
 /// The active controller's view of the quorum.
 pub async fn describe_quorum(channel: &ControllerChannel) -> Result<QuorumDescription, String> {
-    match channel.ask(ControllerRequest::DescribeQuorum, DESCRIBE_TIMEOUT).await {
+    match channel.send(ControllerRequest::DescribeQuorum, DESCRIBE_TIMEOUT).await {
         Ok(ControllerResponse::DescribeQuorum(quorum)) => Ok(quorum),
         Ok(_) => Err("unexpected response to DescribeQuorum".to_owned()),
         Err(error) => Err(error.to_string()),

@@ -14,7 +14,7 @@ use rookery_raft::quorum::{QuorumConfig, QuorumNode};
 use rookery_raft::record::{Address, ConfigResourceType, FeatureLevel, Listener};
 use rookery_raft::shell;
 use rookery_replica::follower::fetcher::FetcherConfig;
-use rookery_replica::{AnswerBudget, ReplicaConfig, ReplicaManagerConfig, ScrubConfig, Unpackers};
+use rookery_replica::{Decompressors, ReplicaConfig, ReplicaManagerConfig, ResponseBudget, ScrubConfig};
 use rookery_storage::LogConfig;
 use rookery_storage::tail_cache::TailCache;
 use std::collections::BTreeMap;
@@ -64,14 +64,18 @@ pub fn logs(config: &ServerConfig) -> LogConfig {
     LogConfig { tail_cache: Arc::new(TailCache::new(config.limits.memory.log_cache)), ..LogConfig::default() }
 }
 
-pub fn replicas(config: &ServerConfig, unpackers: Unpackers, scrub_progress: Option<PathBuf>) -> ReplicaManagerConfig {
+pub fn replicas(
+    config: &ServerConfig,
+    decompressors: Decompressors,
+    scrub_progress: Option<PathBuf>,
+) -> ReplicaManagerConfig {
     let ServerConfig { timing, limits, .. } = config;
     let bytes = |n: usize| u32::try_from(n).unwrap_or(u32::MAX);
     let replica = ReplicaConfig {
         lag_max: timing.replica_lag_max,
         lease: timing.broker_session,
-        answer_budget: AnswerBudget::new(limits.memory.answers),
-        unpackers,
+        response_budget: ResponseBudget::new(limits.memory.responses),
+        decompressors,
         ..ReplicaConfig::default()
     };
     ReplicaManagerConfig {

@@ -10,7 +10,7 @@ use futures_util::future::{BoxFuture, pending, ready};
 use parking_lot::Mutex;
 use rookery_base::config::{ServerConfig, Settings};
 use rookery_base::stalls::Stalls;
-use rookery_broker::topics::AskedTopics;
+use rookery_broker::topics::TopicCreator;
 use rookery_broker::*;
 use rookery_peer::{AddressBook, PeerConfig, PeerEvents, PeerPool};
 use rookery_raft::controller::security_control::{SecurityCommand, SecurityResponse};
@@ -38,7 +38,7 @@ use tokio_util::sync::CancellationToken;
 
 /// A pool that knows no address.
 fn pool() -> PeerPool {
-    PeerPool::new(identity(ME), AddressBook::new(), PeerConfig::default(), PeerEvents::new(), Arc::new(|| 0.5))
+    PeerPool::new(identity(ME), AddressBook::new(), PeerConfig::default(), PeerEvents::new(), Arc::new(|| 0.5), None)
 }
 
 /// A local controller that refuses everything until it is ready.
@@ -173,7 +173,7 @@ async fn requests_that_the_controller_refuses_are_reported_until_it_accepts_them
     tokio::spawn(lifecycle(&controller, &channel, sender).run(CancellationToken::new()));
     tokio::spawn(ProducerIds::new(channel.clone(), registration).keep_reserve(CancellationToken::new()));
 
-    let topics = AskedTopics::new(channel.clone());
+    let topics = TopicCreator::new(channel.clone());
     let request_topic = async || topics.create_group_metadata_topic(&config.groups);
     let expected = [
         "anchor the audit log: try again: busy",

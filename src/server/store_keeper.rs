@@ -41,7 +41,7 @@ use rookery_base::stalls::{Kind, Work};
 use rookery_broker::{ControllerChannel, Registration};
 use rookery_raft::controller::{ControllerRequest, DiskSpace, UpdateDirectoriesRequest};
 use rookery_raft::image::MetadataImage;
-use rookery_replica::{Clock, LogNews, ReplicaManager};
+use rookery_replica::{Clock, ReplicaManager, UnreportedLogs};
 use rookery_storage::{self as storage, LogConfig, LogDirectory, LogStore, Loss, StorageError};
 use std::sync::Arc;
 use std::time::Duration;
@@ -121,7 +121,7 @@ impl StoreKeeper {
             };
             let is_wrong = recorded.is_some_and(|recorded| !recorded.contains(&self.reports.now()));
             if is_wrong {
-                self.send_report(false, LogNews::default()).await;
+                self.send_report(false, UnreportedLogs::default()).await;
                 sleep(REPORT_RETRY).await;
                 continue;
             }
@@ -135,11 +135,11 @@ impl StoreKeeper {
 
     /// Reports failed and replaced logs. The keeper of the first online directory does so for all.
     async fn report_logs(&self) {
-        let mut given_up = self.replicas.given_up();
+        let mut given_up = self.replicas.log_failures();
         while given_up.changed().await.is_ok() {
             let first = self.directories.opened().find(|reports| reports.local.is_online());
             if first.is_some_and(|first| Arc::ptr_eq(first, &self.reports)) {
-                let news = self.replicas.log_news();
+                let news = self.replicas.unreported_logs();
                 if !news.is_empty() {
                     self.send_report(false, news).await;
                 }
@@ -180,7 +180,7 @@ impl StoreKeeper {
             }
         }
         tracing::info!("the data directory is online again");
-        while !self.send_report(true, LogNews::default()).await {
+        while !self.send_report(true, UnreportedLogs::default()).await {
             sleep(RETRY).await;
         }
     }
@@ -207,14 +207,14 @@ impl StoreKeeper {
                  up before it rejoins the ISR"
             );
             self.directories.request_new_epoch();
-            while self.reports.has_unreported_loss() || !self.replicas.knows_its_life() {
+            while self.reports.has_unreported_loss() || !self.replicas.has_own_registration() {
                 sleep(REPORT_RETRY).await;
             }
         }
         self.replicas.store_reopened(directory)
     }
 
-    async fn send_report(&self, reopened: bool, LogNews { lost, renewed }: LogNews) -> bool {
+    async fn send_report(&self, reopened: bool, UnreportedLogs { lost, renewed }: UnreportedLogs) -> bool {
         let Some(Registration { id, epoch }) = *self.registration.borrow() else { return false };
         let request = ControllerRequest::UpdateDirectories(UpdateDirectoriesRequest {
             id,
@@ -225,7 +225,7 @@ impl StoreKeeper {
             renewed,
         });
         let work = Work::new(Kind::Metadata, "report the data directory's state");
-        match self.channel.ask(request, REPORT_TIMEOUT).await {
+        match self.channel.send(request, REPORT_TIMEOUT).await {
             Ok(_) => {
                 self.channel.stalls().clear(work);
                 true

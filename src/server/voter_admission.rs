@@ -173,7 +173,7 @@ impl VoterAdmission {
 /// The process that is `node` of this cluster at `address`.
 pub async fn responder(pool: &PeerPool, node: NodeId, address: &str) -> Option<IncarnationId> {
     match pool.probe_at(node, address, RESPONSE_MAX).await {
-        ProbeOutcome::Answered { identity, .. } => Some(identity.incarnation),
+        ProbeOutcome::Responded { identity, .. } => Some(identity.incarnation),
         ProbeOutcome::Rejected { identity, refusal } if refusal.is_transient() => Some(identity.incarnation),
         _ => None,
     }

@@ -60,8 +60,8 @@ impl Carrier for SimulatedCarrier {
         self.0.lock().push(Sent::Probe { to: node, answer });
         async move {
             match answered.await {
-                Ok(ProbeOutcome::Answered { identity, .. }) => {
-                    ProbeOutcome::Answered { identity, elapsed: asked.elapsed() }
+                Ok(ProbeOutcome::Responded { identity, .. }) => {
+                    ProbeOutcome::Responded { identity, elapsed: asked.elapsed() }
                 }
                 Ok(outcome) => outcome,
                 Err(_) => ProbeOutcome::TimedOut,
@@ -432,7 +432,7 @@ impl Network {
                 None if !cut => drop(answer.send(ProbeOutcome::ConnectionRefused)),
                 Some(end) if !cut && !end.paused => {
                     let elapsed = Duration::ZERO;
-                    let _ = answer.send(ProbeOutcome::Answered { identity: end.identity, elapsed });
+                    let _ = answer.send(ProbeOutcome::Responded { identity: end.identity, elapsed });
                 }
                 _ => later.push(((self.now + 20, number), (from, to, answer))),
             }

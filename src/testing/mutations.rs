@@ -41,30 +41,26 @@ const TRIES: u64 = 2_500;
 #[derive(Clone, Copy)]
 enum Mistake {
     Broker(planted::Mistake),
-    Controller(raft::Mistake),
-    ControllerMutation(raft::Mutation),
+    Controller(raft::Mutation),
 }
 
 impl Mistake {
     fn all() -> impl Iterator<Item = Mistake> {
         let broker = planted::Mistake::ALL.iter().copied().map(Mistake::Broker);
-        let controller = raft::Mistake::ALL.iter().copied().map(Mistake::Controller);
-        broker.chain(controller).chain(raft::Mutation::ALL.iter().copied().map(Mistake::ControllerMutation))
+        broker.chain(raft::Mutation::ALL.iter().copied().map(Mistake::Controller))
     }
 
     fn name(self) -> String {
         match self {
             Mistake::Broker(mistake) => format!("{mistake:?}"),
-            Mistake::Controller(mistake) => format!("{mistake:?}"),
-            Mistake::ControllerMutation(mutation) => format!("{mutation:?}"),
+            Mistake::Controller(mutation) => format!("{mutation:?}"),
         }
     }
 
     fn plant(self) -> (Option<planted::Planted>, Option<raft::Planted>) {
         match self {
             Mistake::Broker(mistake) => (Some(planted::plant(mistake)), None),
-            Mistake::Controller(mistake) => (None, Some(raft::plant(mistake))),
-            Mistake::ControllerMutation(mutation) => (None, Some(mutation.plant())),
+            Mistake::Controller(mutation) => (None, Some(mutation.plant())),
         }
     }
 }

@@ -12,7 +12,7 @@ use rookery_raft::ids::{
 };
 use rookery_raft::image::{MetadataImage, supported_features};
 use rookery_raft::record::{
-    Address, Conviction, Directory, DirectoryState, LeaderRecoveryState, Listener, MetadataRecord, SecurityProtocol,
+    Address, Directory, DirectoryState, FenceReason, LeaderRecoveryState, Listener, MetadataRecord, SecurityProtocol,
 };
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -63,10 +63,10 @@ impl Scenario {
         let author = Author { controller: NodeId::NONE, term: 1, unix_ms: self.now.as_millis() as i64 };
         let mut batch = Batch::new(author, self.image.clone());
         use ControllerCommand::{Mirror, Schemas, Tiering};
-        let is_internal = matches!(command, Mirror(_) | Schemas(_) | Tiering(_));
+        let skips_events = matches!(command, Mirror(_) | Schemas(_) | Tiering(_));
         let response = self.controller.handle_command(&mut batch, command, self.now);
-        if is_internal {
-            // Only the batch's image has the internal records. It lacks the causes of events.
+        if skips_events {
+            // The batch's image lacks the causes, so these commands make no events.
             let offset = MetadataOffset(self.image.offset.0 + 1);
             self.image = Arc::new(MetadataImage { offset, ..MetadataImage::clone(batch.image()) });
         } else {
@@ -133,7 +133,7 @@ impl Scenario {
 
     pub fn kill(&mut self, id: i32) {
         let (id, epoch) = (NodeId(id), self.epochs[&NodeId(id)]);
-        let why = Conviction::ConnectionClosedAndRefused;
+        let why = FenceReason::ConnectionClosedAndRefused;
         self.ask(ControllerRequest::FenceBroker { id, epoch, why });
     }
 

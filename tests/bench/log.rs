@@ -49,7 +49,7 @@ impl Log {
 
     fn forget(&self) {
         self.store.commit();
-        self.log.advance_log_start(self.log.offsets().log_end).expect("deleted");
+        self.log.advance_log_start(self.log.offsets().log_end, Default::default()).expect("deleted");
         self.store.commit();
     }
 }

@@ -284,16 +284,8 @@ fn older_node(id: i32) -> PeerServer {
     });
     let address = "127.0.0.1:0".parse().unwrap();
     let config = PeerConfig { version_max: 1, ..PeerConfig::default() };
-    PeerServer::bind_secured(
-        address,
-        identity,
-        AddressBook::new(),
-        PeerServices::new(),
-        config,
-        PeerEvents::new(),
-        None,
-    )
-    .unwrap()
+    PeerServer::bind(address, identity, AddressBook::new(), PeerServices::new(), config, PeerEvents::new(), None)
+        .unwrap()
 }
 
 #[test]

@@ -75,7 +75,9 @@ pub fn because(event: &Event) -> String {
     // partition.
     let text = match cause {
         Cause::Observed => "",
-        Cause::Convicted(conviction) if about_partitions => return format!("a broker was declared dead: {conviction}"),
+        Cause::DeclaredDead(conviction) if about_partitions => {
+            return format!("a broker was declared dead: {conviction}");
+        }
         Cause::SessionExpired if about_partitions => "a broker's session expired without a heartbeat",
         Cause::Registration if about_partitions => "a broker re-registered",
         Cause::CaughtUp if about_partitions => "a broker was unfenced",

@@ -301,9 +301,7 @@ impl Logs {
     }
 
     fn input(&self, id: &TopicPartition, current: &Offsets) -> Result<ResetInput, ClientError> {
-        let find = |offsets: &PartialOffsets| {
-            offsets.get(id).cloned().unwrap_or_else(|| Err(ClientError::nothing_said_of(id)))
-        };
+        let find = |offsets: &PartialOffsets| offsets.get(id).cloned().unwrap_or_else(|| Err(ClientError::omitted(id)));
         Ok(ResetInput {
             start: find(&self.starts)?,
             end: find(&self.ends)?,

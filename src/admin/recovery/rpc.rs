@@ -79,7 +79,7 @@ impl RecoveryService {
     }
 
     async fn unknown_logs(&self) -> Result<LogListing, PeerError> {
-        let replicas = self.replicas.manager().filter(|replicas| replicas.knows_its_life());
+        let replicas = self.replicas.manager().filter(|replicas| replicas.has_own_registration());
         let replicas = replicas.ok_or_else(|| refusal("the broker is not registered"))?;
         let online = replicas.stores().iter().flatten().filter(|store| store.is_online());
         let directories: Vec<_> = online.map(|store| store.logs()).collect();

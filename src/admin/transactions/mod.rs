@@ -168,6 +168,6 @@ async fn abort_hanging_transaction(
     // Not retried: a second marker could end the producer's next transaction.
     let response = caller.kafka().send_once(leader, &WriteTxnMarkersRequest { markers: vec![marker] }, 1).await?;
     let result = response.markers.iter().flat_map(|marker| &marker.topics).flat_map(|topic| &topic.partitions).next();
-    check(result.ok_or_else(|| ClientError::nothing_said_of(&id))?.error_code, None)?;
+    check(result.ok_or_else(|| ClientError::omitted(&id))?.error_code, None)?;
     Ok(Json(blocking))
 }

@@ -31,7 +31,7 @@ pub async fn on_topic(kafka: &Kafka, name: &str) -> Result<Vec<String>, ClientEr
     };
     let attempt = || async {
         let result = kafka.send_to_any(&request).await?.topics.into_iter().next();
-        let result = result.ok_or_else(|| ClientError::nothing_said_of("the topic"))?;
+        let result = result.ok_or_else(|| ClientError::omitted("the topic"))?;
         check(result.error_code, None).map(|()| result.topic_authorized_operations)
     };
     let bits = kafka.retry(Repeat::Idempotent, Some(name), &|| Box::pin(attempt())).await?;

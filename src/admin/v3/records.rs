@@ -17,7 +17,7 @@ use axum::Json;
 use axum::extract::State;
 use axum::response::{IntoResponse, Response};
 use rookery_api::{Data, DecodedRecord, RecordHeaderData, rfc3339};
-use rookery_client::{IsolationLevel, Unpacked, size_in_memory};
+use rookery_client::{FetchedRecords, IsolationLevel, size_in_memory};
 use rookery_protocol::batch::{BatchError, Record};
 use rookery_protocol::codec::Records;
 use rookery_protocol::compression::DecompressionLimits;
@@ -109,7 +109,8 @@ async fn list_records(
         // The work goes on if the client leaves.
         decode_page(fetched, offset, limit, limits).map(|page| (page, memory))
     };
-    let respond = move |Unpacked { records, next_offset }: Unpacked, json: Vec<Option<Box<DecodedRecord>>>| {
+    let respond = move |FetchedRecords { records, next_offset }: FetchedRecords,
+                        json: Vec<Option<Box<DecodedRecord>>>| {
         let path = format!("topics/{topic}/partitions/{number}/records");
         let this = scope.url(&path);
         let is_more = next_offset > offset && next_offset < end;
@@ -128,10 +129,11 @@ async fn list_records(
             let (page, _memory) = decompress(limits)?;
             Ok(responses.take(record_escape_bytes(&page.records)).map(|_escapes| respond(page, Vec::new())))
         };
-        return decoded(api.unpackers.read(show, BatchError::is_beyond_limit).await, offset)?;
+        return decoded(api.decompressors.read(show, BatchError::is_beyond_limit).await, offset)?;
     };
     // Decoding may wait for the registry, so it holds no unpacker and no memory for fetches.
-    let (mut page, fetch_memory) = decoded(api.unpackers.read(decompress, BatchError::is_beyond_limit).await, offset)?;
+    let (mut page, fetch_memory) =
+        decoded(api.decompressors.read(decompress, BatchError::is_beyond_limit).await, offset)?;
     let record_bytes: usize = page.records.iter().map(size_in_memory).sum();
     let bytes = fetch_memory.bytes() + record_bytes * SHOWN_COST + record_escape_bytes(&page.records);
     let mut held = responses.take(bytes)?;

@@ -195,7 +195,7 @@ async fn create_topic(scope: Scope, JsonBody(body): JsonBody<CreateTopicRequestD
     let topics = vec![creatable(body)?];
     let request = CreateTopicsRequest { topics, timeout_ms: CHANGE_MAX_MS, validate_only };
     let result = scope.caller.kafka().send_to_any(&request).await?.topics.into_iter().next();
-    let result = result.ok_or_else(|| ClientError::nothing_said_of("the topic"))?;
+    let result = result.ok_or_else(|| ClientError::omitted("the topic"))?;
     let CreatableTopicResult { name, error_code, error_message, num_partitions, replication_factor, .. } = result;
     check(error_code, error_message.as_ref())?;
     let count = |count: i32| usize::try_from(count).unwrap_or(0);
@@ -250,7 +250,7 @@ async fn grow_topic(
     let topic = CreatePartitionsTopic { name: SmolStr::new(&name), count: body.partitions_count, assignments: None };
     let request = CreatePartitionsRequest { topics: vec![topic], timeout_ms: CHANGE_MAX_MS, validate_only: false };
     let result = scope.caller.kafka().send_to_any(&request).await?.results.into_iter().next();
-    let result = result.ok_or_else(|| ClientError::nothing_said_of("the topic"))?;
+    let result = result.ok_or_else(|| ClientError::omitted("the topic"))?;
     check(result.error_code, result.error_message.as_ref())?;
     scope.refresh();
     Ok(Json(known(&scope, scope.topic()?)))
@@ -274,7 +274,7 @@ async fn delete_topic(scope: Scope, Query(query): Query<DeletionQuery>) -> Resul
         request.topic_names.push(name);
     }
     let result = scope.caller.kafka().send_to_any(&request).await?.responses.into_iter().next();
-    let result = result.ok_or_else(|| ClientError::nothing_said_of("the topic"))?;
+    let result = result.ok_or_else(|| ClientError::omitted("the topic"))?;
     check(result.error_code, result.error_message.as_ref())?;
     Ok(StatusCode::NO_CONTENT)
 }

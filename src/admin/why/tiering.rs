@@ -7,7 +7,8 @@ use crate::health::tiering::{combine, figures, findings, missing_bucket};
 use crate::tiering::problem_lists;
 use rookery_api::TieringStatus;
 use rookery_raft::image::events::{Event, Happening};
-use rookery_raft::tiering::{BucketClaim, TIERING_CHANGED};
+use rookery_raft::record::Cause;
+use rookery_raft::tiering::BucketClaim;
 
 const EVENTS_MAX: usize = 5;
 const CONFIG_PREFIXES: [&str; 2] = ["remote.", "local.retention."];
@@ -17,7 +18,7 @@ fn concerns_tiering(event: &Event) -> bool {
         Happening::ConfigsChanged(changes) => {
             changes.listed.iter().any(|change| CONFIG_PREFIXES.iter().any(|prefix| change.name.starts_with(prefix)))
         }
-        _ => event.provenance.cause == TIERING_CHANGED,
+        _ => event.provenance.cause == Cause::TieringChanged,
     }
 }
 

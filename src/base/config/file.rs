@@ -29,7 +29,7 @@ pub(super) fn read(path: &Path) -> Result<ConfigFile, String> {
     let has_extension = |expected: &str| path.extension().is_some_and(|found| found.eq_ignore_ascii_case(expected));
     if has_extension("toml") {
         let pairs = parse_toml(&text).map_err(|error| {
-            format!("invalid TOML in {error}. If this is a Java properties file, end its name in .properties")
+            format!("invalid TOML in {error}. Quote its values, or end the name of a properties file in .properties")
         })?;
         return Ok(ConfigFile { pairs, is_properties: false });
     }
@@ -42,10 +42,12 @@ pub(super) fn read(path: &Path) -> Result<ConfigFile, String> {
     Ok(ConfigFile { pairs: properties::parse(&text), is_properties: true })
 }
 
-/// A table header, a quoted name or value, or an array. An IPv6 address also starts with a bracket.
+/// A table header, a quoted name or value, an array or a table. An IPv6 address starts with a
+/// bracket too.
 fn is_toml(name: &str, value: &str) -> bool {
     let is_array = value.starts_with('[') && (!value.contains("]:") || value.contains(['"', '\'']));
-    name.starts_with(['"', '\'', '[']) || is_array || value.starts_with(['"', '\''])
+    let is_table = value.starts_with('{') && value.contains('=');
+    name.starts_with(['"', '\'', '[']) || is_array || is_table || value.starts_with(['"', '\''])
 }
 
 /// In TOML, `log.dirs` cannot be both a value and the table that holds `log.dirs.reserve.bytes`.

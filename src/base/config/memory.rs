@@ -271,7 +271,7 @@ impl MemoryShares {
             ("the index", self.write_buffers),
             ("writes that wait", self.commit_queue),
             ("log.cache.bytes", self.log_cache),
-            ("unpacking", self.decompression),
+            ("decompression", self.decompression),
             ("HTTP", self.http),
         ]
     }

@@ -40,7 +40,13 @@ fn the_extension_of_a_file_decides_its_format() {
     }
     assert_refused(load_from("a.toml", b"node.id = 1\nssl.key.password = \"hunter2", &[]), "TOML in line 2");
     assert_refused(load_from("a.toml", b"log.dirs = /data # disk", &[]), "TOML in line 1");
-    for toml in ["ssl.key.password = 'hunter2'", "[log]", "listeners = [", "listeners = ['A://[::1]:1']"] {
+    for toml in [
+        "ssl.key.password = 'hunter2'",
+        "[log]",
+        "log = { dirs = '/' }",
+        "listeners = [",
+        "listeners = ['A://[::1]:1']",
+    ] {
         assert_refused(load_from("a.conf", format!("node.id = 1\n{toml}").as_bytes(), &[]), "line 2 may be TOML");
     }
     assert_refused(load_from("a.properties", b"ssl.key.password=hunter2\xE9", &[]), "line 1 is not UTF-8");

@@ -112,7 +112,7 @@ impl LinkMonitor {
     }
 
     fn check_isolation(&mut self, image: &MetadataImage, is_confirmed: bool) {
-        if self.replicas.take_fetch_heard() {
+        if self.replicas.take_fetch_received() {
             self.isolation.on_contact();
         }
         let mut witnesses = witnesses(image, self.broker.config.node_id).peekable();

@@ -60,7 +60,7 @@ pub async fn restore(arguments: &RestoreArguments, url: &str) -> Result<()> {
     }
     // Only now, so that a wrong URL fails at once.
     let reported = Once::new();
-    let bucket = bucket.patient(PATIENCE, move |error| reported.call_once(|| say(format_args!("{error}; retrying"))));
+    let bucket = bucket.retrying(PATIENCE, move |error| reported.call_once(|| say(format_args!("{error}; retrying"))));
     let names = point::kept(&bucket).await?;
     let name = choose(arguments, &names)?;
     let newest = *names.last().unwrap_or(&name);

@@ -169,7 +169,7 @@ async fn a_leader_has_a_coordinator_again_once_its_lease_is_renewed() {
     tokio::pin!(committing);
     // Leaves time for the append to be refused.
     assert!(tokio::time::timeout(Duration::from_millis(200), &mut committing).await.is_err());
-    f.replicas.heartbeat_answered(Duration::from_secs(3600));
+    f.replicas.heartbeat_acknowledged(Duration::from_secs(3600));
     committing.await;
     f.until(Ok(3)).await;
 }

@@ -37,7 +37,7 @@ pub async fn handle(
     let count = partitions.len();
     let allow_replication_factor_change = request.allow_replication_factor_change;
     let alter = ControllerRequest::AlterPartitionReassignments(Alter { partitions, allow_replication_factor_change });
-    let outcomes = match handlers.broker.ask_controller(alter, bounded_timeout(request.timeout_ms)).await {
+    let outcomes = match handlers.broker.call_controller(alter, bounded_timeout(request.timeout_ms)).await {
         Ok(ControllerResponse::AlterPartitionReassignments(outcomes)) if outcomes.len() == count => outcomes,
         Ok(_) => return refused(ErrorCode::UnknownServerError, "unexpected response from the controller"),
         Err(error) => return refused(channel_code(&error), &error.to_string()),

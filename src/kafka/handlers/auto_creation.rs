@@ -17,7 +17,7 @@ pub async fn create(handlers: &Handlers, context: &RequestContext, mut names: Ve
         return errors;
     }
     let Ok(mut change) = auditing::begin_auto_creation(handlers, context, &names) else { return errors };
-    let results = handlers.broker.create_asked_topics(names).await;
+    let results = handlers.broker.auto_create_topics(names).await;
     quota.refund_failed(results.iter().map(|result| result.code()));
     for (index, (error, result)) in errors.iter_mut().zip(results).enumerate() {
         *error = result;

@@ -154,7 +154,7 @@ async fn send(
     let is_enforced = context.session.access.as_ref().is_some_and(|access| access.authorizer().is_enforcing());
     let is_supported = handlers.broker.image().features.is_finalized(FeatureLevel::METADATA_7);
     if !is_enforced || !is_supported || principal.is_node() {
-        return handlers.broker.ask_controller(request, timeout).await;
+        return handlers.broker.call_controller(request, timeout).await;
     }
     let mut client = DeadLetterOwner::new(principal.to_string(), context.connection.peer.ip().to_string());
     if handlers.broker.image().features.is_finalized(FeatureLevel::METADATA_8) {

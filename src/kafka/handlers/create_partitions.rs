@@ -47,7 +47,7 @@ pub async fn handle(
             validate_only: request.validate_only,
         };
         let timeout = bounded_timeout(request.timeout_ms);
-        let reply = handlers.broker.ask_controller(ControllerRequest::CreatePartitions(create), timeout).await;
+        let reply = handlers.broker.call_controller(ControllerRequest::CreatePartitions(create), timeout).await;
         match reply {
             Ok(ControllerResponse::CreatePartitions(outcomes)) if outcomes.len() == accepted.len() => {
                 results.extend(accepted.iter().zip(outcomes).map(|(topic, outcome)| {

@@ -57,7 +57,7 @@ pub async fn handle(
             validate_only: request.validate_only,
         };
         let timeout = bounded_timeout(request.timeout_ms);
-        let reply = handlers.broker.ask_controller(ControllerRequest::CreateTopics(create), timeout).await;
+        let reply = handlers.broker.call_controller(ControllerRequest::CreateTopics(create), timeout).await;
         match reply {
             Ok(ControllerResponse::CreateTopics(outcomes)) if outcomes.len() == accepted.len() => {
                 for ((topic, new), outcome) in accepted.iter().zip(outcomes) {

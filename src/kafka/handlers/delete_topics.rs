@@ -72,7 +72,7 @@ async fn delete(
         })
         .collect();
     let reply =
-        handlers.broker.ask_controller(ControllerRequest::DeleteTopics { topics }, bounded_timeout(timeout_ms)).await;
+        handlers.broker.call_controller(ControllerRequest::DeleteTopics { topics }, bounded_timeout(timeout_ms)).await;
     match reply {
         Ok(ControllerResponse::DeleteTopics(outcomes)) if outcomes.len() == requested.len() => requested
             .iter()

@@ -48,7 +48,7 @@ pub async fn handle(
         error_message: Some(SmolStr::new(why)),
         ..Default::default()
     };
-    match handlers.broker.ask_controller(ControllerRequest::DescribeQuorum, bounded_timeout(TIMEOUT_MS)).await {
+    match handlers.broker.call_controller(ControllerRequest::DescribeQuorum, bounded_timeout(TIMEOUT_MS)).await {
         Ok(ControllerResponse::DescribeQuorum(quorum)) => described(context.version, &quorum),
         Ok(_) => failed(ErrorCode::UnknownServerError, "unexpected response from the controller".to_owned()),
         Err(error) => failed(channel_code(&error), error.to_string()),

@@ -54,7 +54,7 @@ pub async fn handle(
     });
     let requested = partitions.clone().unwrap_or_default();
     let elect = ControllerRequest::ElectLeaders(Elect { election, partitions });
-    match handlers.broker.ask_controller(elect, bounded_timeout(request.timeout_ms)).await {
+    match handlers.broker.call_controller(elect, bounded_timeout(request.timeout_ms)).await {
         Ok(ControllerResponse::ElectLeaders(outcomes)) => {
             let mut replica_election_results = by_topic(outcomes.into_iter().map(|(partition, outcome)| {
                 let result = result(partition.partition, outcome);

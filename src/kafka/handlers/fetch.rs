@@ -18,10 +18,10 @@ use rookery_protocol::messages::{FetchRequest, FetchResponse};
 use rookery_raft::ids::NodeId;
 use rookery_raft::image::MetadataImage;
 use rookery_raft::record::FeatureLevel;
-use rookery_replica::consumer::fetch_session::{Asked, SessionClient};
+use rookery_replica::consumer::fetch_session::{RequestedPartition, SessionClient};
 use rookery_replica::{
-    ClientLocation, ConsumerFetch, FetchBounds, FetchNews, IsolatedRead, IsolationLevel, NamedPartition, NamedTopic,
-    PartitionResult,
+    ClientLocation, ConsumerFetch, FetchBounds, IsolatedRead, IsolationLevel, NamedPartition, NamedTopic,
+    PartitionResult, ReadSummary,
 };
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -62,7 +62,7 @@ pub async fn handle(handlers: &Handlers, context: &mut RequestContext, request: 
     let client_id = context.client_id.as_deref().unwrap_or_default();
     let client = SessionClient { principal: &context.session.principal, client_id, uses_topic_ids: by_id };
     let begun =
-        sessions.cache.lock().begin_as(client, turn, requested, &forgotten, sessions.began.elapsed(), rand::random);
+        sessions.cache.lock().begin(client, turn, requested, &forgotten, sessions.began.elapsed(), rand::random);
     let mut fetch = match begun {
         Ok(fetch) => fetch,
         Err(error) => return refused(error.code()),
@@ -79,7 +79,7 @@ pub async fn handle(handlers: &Handlers, context: &mut RequestContext, request: 
     };
     let isolation = IsolationLevel::from_wire(request.isolation_level);
     let location = client_location(handlers, context, &request.rack_id);
-    let fetched = handlers.replicas.fetch_isolated(&fetch, bounds, isolation, location).await;
+    let fetched = handlers.replicas.fetch(&fetch, bounds, isolation, location).await;
     let advertising = handlers.broker.advertising();
     let image = handlers.broker.image();
     let mut topics: Vec<FetchableTopicResponse> = Vec::new();
@@ -89,7 +89,7 @@ pub async fn handle(handlers: &Handlers, context: &mut RequestContext, request: 
     let version = context.version;
     let metadata = &*image;
     let reads = fetched.reads.into_iter().map(move |read| {
-        let requested = read.asked.clone();
+        let requested = read.requested.clone();
         let data = match denial(&requested.name.topic) {
             Some(error_code) => failed(&requested, error_code),
             None => partition_data(metadata, advertising, version, read),
@@ -98,13 +98,13 @@ pub async fn handle(handlers: &Handlers, context: &mut RequestContext, request: 
     });
     let withheld = withheld.into_iter().map(|(requested, error_code)| (failed(&requested, error_code), requested));
     for (data, requested) in reads.chain(withheld) {
-        let news = FetchNews {
+        let news = ReadSummary {
             high_watermark: data.high_watermark,
             log_start: data.log_start_offset,
             has_records: data.records.as_ref().is_some_and(|r| !r.is_empty()),
-            must_say: data.error_code != 0 || data.diverging_epoch.epoch >= 0 || data.preferred_read_replica >= 0,
+            must_report: data.error_code != 0 || data.diverging_epoch.epoch >= 0 || data.preferred_read_replica >= 0,
         };
-        if !fetch.must_mention_isolated(requested.slot, news, data.last_stable_offset) {
+        if !fetch.must_include(requested.slot, news, data.last_stable_offset) {
             continue;
         }
         leaders.extend(Some(data.current_leader.leader_id).filter(|l| *l >= 0));
@@ -153,7 +153,7 @@ fn consumer_fetch(p: &FetchPartition) -> ConsumerFetch {
     }
 }
 
-fn failed(requested: &Asked, error_code: i16) -> PartitionData {
+fn failed(requested: &RequestedPartition, error_code: i16) -> PartitionData {
     PartitionData {
         partition_index: requested.name.partition,
         error_code,
@@ -169,14 +169,14 @@ fn partition_data(
     version: i16,
     read: PartitionResult,
 ) -> PartitionData {
-    let PartitionResult { asked, id, result, .. } = read;
+    let PartitionResult { requested, id, result, .. } = read;
     let refused = |code: i16| {
         let moved = [ErrorCode::NotLeaderOrFollower, ErrorCode::FencedLeaderEpoch].map(ErrorCode::code).contains(&code);
         let (leader_id, leader_epoch) = match id {
             Some(id) if moved && version >= HINTS_FROM => leader_of(image, advertising, id),
             _ => (-1, -1),
         };
-        PartitionData { current_leader: LeaderIdAndEpoch { leader_id, leader_epoch }, ..failed(&asked, code) }
+        PartitionData { current_leader: LeaderIdAndEpoch { leader_id, leader_epoch }, ..failed(&requested, code) }
     };
     match result {
         Err(error) if version < STORAGE_ERROR_FROM && error.kafka_code() == ErrorCode::KafkaStorageError.code() => {
@@ -185,7 +185,7 @@ fn partition_data(
         Err(error) => refused(error.kafka_code()),
         Ok(IsolatedRead { read, isolation, last_stable_offset, aborted, preferred_replica }) => PartitionData {
             preferred_read_replica: preferred_replica.unwrap_or(NodeId::NONE).0,
-            partition_index: asked.name.partition,
+            partition_index: requested.name.partition,
             high_watermark: read.high_watermark,
             last_stable_offset,
             log_start_offset: read.log_start,

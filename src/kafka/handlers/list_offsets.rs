@@ -107,7 +107,7 @@ async fn partition(
         Err(error) => return refused(error.code()),
     };
     let epoch = LeaderEpoch(requested.current_leader_epoch);
-    let find = || handlers.replicas.find_offset_isolated(id, epoch, spec, isolation);
+    let find = || handlers.replicas.find_offset(id, epoch, spec, isolation);
     let found = match (searched, TierBoundary::from_wire(requested.timestamp), max_wait) {
         (Some(found), ..) => found,
         (None, Some(boundary), _) => match handlers.replicas.partition(id) {

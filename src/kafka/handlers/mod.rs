@@ -227,7 +227,7 @@ impl Handlers {
 
     /// Without a registry, Produce refuses the records of topics that validate schemas.
     pub fn with_schemas(self, registry: Arc<Registry>) -> Self {
-        let validator = schema_validation::SchemaValidator::new(registry, self.replicas.unpackers().clone());
+        let validator = schema_validation::SchemaValidator::new(registry, self.replicas.decompressors().clone());
         Self { schemas: Some(Arc::new(validator)), ..self }
     }
 

@@ -195,7 +195,7 @@ pub async fn handle(handlers: &Handlers, context: &mut RequestContext, mut reque
     // For the metrics' `durability` label: true if any topic of the request uses `fsync`.
     let mut fsync = false;
     let verifications = Verifications::of(handlers, &image, &request, version, by_id).await;
-    let validator = RecordValidator::new(handlers.replicas.unpackers());
+    let validator = RecordValidator::new(handlers.replicas.decompressors());
     let local_writes = context.session.awaits_local_writes.then(Vec::new);
     let access = context.session.access.as_deref();
     let principal = &context.session.principal;

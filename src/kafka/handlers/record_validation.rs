@@ -1,7 +1,7 @@
 //! Validates the records of produced batches, and converts them to the topic's `compression.type`.
 //!
 //! A small batch is validated on the connection's task, which costs less than a change of thread.
-//! The others go to the node's [`Unpackers`]. The connection waits meanwhile, because its appends
+//! The others go to the node's [`Decompressors`]. The connection waits meanwhile, because its appends
 //! must keep their order.
 
 use super::produce_config::ProduceConfig;
@@ -10,7 +10,7 @@ use rookery_protocol::batch::{
     BatchError, InvalidRecords, ProduceRules, RecordBatch, RecordInspector, TimestampType, ValidatedBatch,
 };
 use rookery_protocol::compression::{Compression, DecompressionLimits};
-use rookery_replica::Unpackers;
+use rookery_replica::Decompressors;
 use std::time::Duration;
 // Simulations pause this clock, so that the load of their machine cannot cause a yield.
 use tokio::time::Instant;
@@ -65,7 +65,7 @@ impl RecordRules {
     }
 }
 
-/// Divides the memory of one [`Unpackers`] job between the codec and an inspector's copy of a
+/// Divides the memory of one [`Decompressors`] job between the codec and an inspector's copy of a
 /// record.
 pub fn for_inspection(limits: DecompressionLimits) -> DecompressionLimits {
     DecompressionLimits { memory_bytes: limits.memory_bytes / 2, ..limits }
@@ -73,14 +73,14 @@ pub fn for_inspection(limits: DecompressionLimits) -> DecompressionLimits {
 
 /// Validates the batches of one request.
 pub struct RecordValidator<'a> {
-    unpackers: &'a Unpackers,
+    decompressors: &'a Decompressors,
     /// Time spent validating on this task since it last yielded.
     inline_time: Duration,
 }
 
 impl<'a> RecordValidator<'a> {
-    pub fn new(unpackers: &'a Unpackers) -> Self {
-        Self { unpackers, inline_time: Duration::ZERO }
+    pub fn new(decompressors: &'a Decompressors) -> Self {
+        Self { decompressors, inline_time: Duration::ZERO }
     }
 
     /// The batch as the log stores it, and `inspector` after one pass over its records. `None`
@@ -126,6 +126,6 @@ impl<'a> RecordValidator<'a> {
             store(valid, inspector, limits)
         };
         // Boxed, because every request allocates and copies the future that contains this one.
-        Box::pin(self.unpackers.stream(None, work, needs_more)).await
+        Box::pin(self.decompressors.stream(None, work, needs_more)).await
     }
 }

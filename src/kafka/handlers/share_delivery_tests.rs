@@ -36,7 +36,8 @@ async fn start_sharing() -> (Fixture, Arc<ShareRouter>) {
     let mut f = Fixture::start_with(records);
     let Handlers { broker, replicas, groups, .. } = f.handlers.clone();
     let identity = LocalIdentity::new(PeerIdentity { node_id: ME, ..PEER });
-    let pool = PeerPool::new(identity, AddressBook::new(), PeerConfig::default(), PeerEvents::new(), Arc::new(|| 0.5));
+    let pool =
+        PeerPool::new(identity, AddressBook::new(), PeerConfig::default(), PeerEvents::new(), Arc::new(|| 0.5), None);
     let clock = Arc::new(TestClock::default());
     let router = ShareRouter::new(ME, f.metadata.clone(), &pool, clock.clone(), 1 << 20);
     let manager = ShareManager::new(ShareManagerParts {

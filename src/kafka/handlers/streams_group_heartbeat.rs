@@ -65,7 +65,7 @@ async fn create_topics(handlers: &Handlers, context: &RequestContext, mut topics
         Err(error) => return vec![error.to_string()],
     };
     let request = ControllerRequest::CreateTopics(CreateTopicsRequest { topics, validate_only: false });
-    let results = match handlers.broker.ask_controller(request, CREATE_TIMEOUT).await {
+    let results = match handlers.broker.call_controller(request, CREATE_TIMEOUT).await {
         Ok(ControllerResponse::CreateTopics(results)) => results,
         Ok(_) => return vec!["unexpected response from the controller".to_owned()],
         Err(error) => return vec![error.to_string()],

@@ -240,7 +240,12 @@ impl Fixture {
         let (store, mut log) = (store(), Log::new());
         let replicas = start(&store);
         let groups = GroupConfig { initial_rebalance_delay: Duration::ZERO, ..GroupConfig::default() };
-        let groups = Arc::new(GroupCoordinator::new(groups, || 7));
+        let groups = Arc::new(GroupCoordinator::new(
+            groups,
+            Default::default(),
+            || 7,
+            StateBudget::unlimited(StateKind::Groups),
+        ));
         let elections = Arc::new(GroupElections::new(replicas.clone(), groups.clone()));
         let stop = CancellationToken::new();
         tokio::spawn(elections.clone().run(stop.clone()));
@@ -265,7 +270,7 @@ impl Fixture {
             broker_epoch: BrokerEpoch(1),
         });
         let (book, events) = (AddressBook::new(), PeerEvents::new());
-        let pool = PeerPool::new(identity, book, PeerConfig::default(), events, Arc::new(|| 0.5));
+        let pool = PeerPool::new(identity, book, PeerConfig::default(), events, Arc::new(|| 0.5), None);
         let metadata = Arc::new(Standing(watch::Sender::new(log.0)));
         let quorum = QuorumAdmin::new(ME, BTreeMap::new(), MetadataCell::default(), pool.clone());
         let channel = ControllerChannel::new(ME, metadata.clone(), pool.clone());

@@ -360,7 +360,7 @@ fn set_mirror_state(f: &Fixture, state: TopicState) {
     let index = MetadataOffset(f.metadata.image().offset.0 + 1);
     let mut delta = MetadataDelta::new(f.metadata.image());
     let topic = MirroredTopic::new("old", None, state);
-    delta.replay_mirror(index, &MirrorRecord::Topic { id: TOPIC, topic }).unwrap();
+    delta.replay(index, &MetadataRecord::from(MirrorRecord::Topic { id: TOPIC, topic })).unwrap();
     let image = Arc::new(delta.apply());
     f.handlers.replicas.on_metadata_update(&delta, &image);
     f.metadata.0.send_replace(image);

@@ -18,7 +18,7 @@ pub async fn handle(
     request: UnregisterBrokerRequest,
 ) -> UnregisterBrokerResponse {
     let unregister = ControllerRequest::UnregisterBroker { id: NodeId(request.broker_id) };
-    match handlers.broker.ask_controller(unregister, bounded_timeout(TIMEOUT_MS)).await {
+    match handlers.broker.call_controller(unregister, bounded_timeout(TIMEOUT_MS)).await {
         Ok(_) => UnregisterBrokerResponse { error_message: None, ..Default::default() },
         Err(error) => UnregisterBrokerResponse {
             error_code: channel_code(&error).code(),

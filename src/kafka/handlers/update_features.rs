@@ -28,7 +28,7 @@ pub async fn handle(
         return refused(ErrorCode::InvalidUpdateVersion, "The controller does not support the given upgrade type.");
     };
     let update = ControllerRequest::UpdateFeatures(Update { updates, validate_only: request.validate_only });
-    if let Err(error) = handlers.broker.ask_controller(update, bounded_timeout(request.timeout_ms)).await {
+    if let Err(error) = handlers.broker.call_controller(update, bounded_timeout(request.timeout_ms)).await {
         return refused(channel_code(&error), &error.to_string());
     }
     let done = |update: FeatureUpdateKey| UpdatableFeatureResult {

@@ -99,7 +99,7 @@ impl Suspects {
             if !read.is_visible {
                 continue;
             }
-            let plain = decompress(comparison.logs.unpackers, &read.batch).await?;
+            let plain = decompress(comparison.logs.decompressors, &read.batch).await?;
             for record in read.batch.walk(&plain) {
                 let record = record.map_err(|error| invalid(read.batch.base_offset(), &error))?;
                 let Some(key) = record.key else { continue };

@@ -15,7 +15,7 @@ pub(crate) use pairs::{Pair, Pairs};
 use crate::reader::{Log, ReadBatch, decompress, invalid};
 use keys::Suspects;
 use rookery_client::IsolationLevel;
-use rookery_replica::Unpackers;
+use rookery_replica::Decompressors;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -49,7 +49,7 @@ impl Side {
 pub(crate) struct Logs<'a> {
     pub source: &'a dyn Log,
     pub local: &'a dyn Log,
-    pub unpackers: &'a Unpackers,
+    pub decompressors: &'a Decompressors,
 }
 
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -134,7 +134,7 @@ impl Comparison<'_> {
                         let in_local = self.suspect_keys(pass, Side::Local, local).await?;
                         difference = difference.or(in_source).or(in_local);
                     } else if is_visible && !pass.suspects.is_empty() {
-                        let plain = decompress(self.logs.unpackers, &local.batch).await?;
+                        let plain = decompress(self.logs.decompressors, &local.batch).await?;
                         for key in local.batch.walk(&plain).filter_map(|record| record.ok()?.key) {
                             pass.suspects.remove(key);
                         }
@@ -160,7 +160,7 @@ impl Comparison<'_> {
 
     /// Makes each key of a batch suspect. A record without a key may be a difference at once.
     async fn suspect_keys(&self, pass: &mut Pass, side: Side, read: &ReadBatch) -> Result<Option<Difference>, String> {
-        let plain = decompress(self.logs.unpackers, &read.batch).await?;
+        let plain = decompress(self.logs.decompressors, &read.batch).await?;
         for record in read.batch.walk(&plain) {
             let record = record.map_err(|error| invalid(read.batch.base_offset(), &error))?;
             if let Some(key) = record.key {

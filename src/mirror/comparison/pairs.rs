@@ -5,7 +5,7 @@ use crate::fetcher::has_new_header;
 use crate::reader::{BatchReader, ReadBatch, decompress, invalid, is_complete};
 use rookery_client::IsolationLevel;
 use rookery_protocol::batch::{HEADER_BYTES, RecordBatch, RecordBatchHeader};
-use rookery_replica::Unpackers;
+use rookery_replica::Decompressors;
 use std::ops::Range;
 
 pub(crate) enum Pair {
@@ -22,7 +22,7 @@ pub(crate) struct Pairs<'a> {
     pub local: BatchReader<'a>,
     source_ahead: Option<ReadBatch>,
     local_ahead: Option<ReadBatch>,
-    unpackers: &'a Unpackers,
+    decompressors: &'a Decompressors,
 }
 
 impl<'a> Pairs<'a> {
@@ -32,7 +32,7 @@ impl<'a> Pairs<'a> {
             local: BatchReader::new(logs.local, range, isolation),
             source_ahead: None,
             local_ahead: None,
-            unpackers: logs.unpackers,
+            decompressors: logs.decompressors,
         }
     }
 
@@ -56,7 +56,7 @@ impl<'a> Pairs<'a> {
                     self.source_ahead = Some(source);
                     (Side::Local, local)
                 }
-                (Some(source), Some(local)) => return overlapping(self.unpackers, source, local).await.map(Some),
+                (Some(source), Some(local)) => return overlapping(self.decompressors, source, local).await.map(Some),
             };
             if read.batch.next_offset() > self.source.log_start.max(self.local.log_start) {
                 return Ok(Some(Pair::Only(side, read)));
@@ -65,7 +65,7 @@ impl<'a> Pairs<'a> {
     }
 }
 
-async fn overlapping(unpackers: &Unpackers, source: ReadBatch, local: ReadBatch) -> Result<Pair, String> {
+async fn overlapping(decompressors: &Decompressors, source: ReadBatch, local: ReadBatch) -> Result<Pair, String> {
     let (left, right) = (&source.batch, &local.batch);
     if without_epoch(left) == without_epoch(right) {
         return Ok(Pair::Same { source, local, is_identical: true });
@@ -74,8 +74,8 @@ async fn overlapping(unpackers: &Unpackers, source: ReadBatch, local: ReadBatch)
     if origin(left.header()) != origin(right.header()) {
         return Ok(Pair::Conflict { offset: first_offset });
     }
-    let left_plain = decompress(unpackers, left).await?;
-    let right_plain = decompress(unpackers, right).await?;
+    let left_plain = decompress(decompressors, left).await?;
+    let right_plain = decompress(decompressors, right).await?;
     let mut others = right.walk(&right_plain).map_while(Result::ok).peekable();
     for record in left.walk(&left_plain) {
         let record = record.map_err(|error| invalid(first_offset, &error))?;

@@ -6,7 +6,7 @@ use rookery_protocol::messages::fetch::AbortedTransaction;
 async fn compare(source: &TestLog, local: &TestLog) -> Option<i64> {
     let end = source.end().min(local.end());
     let comparison = Comparison {
-        logs: Logs { source, local, unpackers: &Unpackers::default() },
+        logs: Logs { source, local, decompressors: &Decompressors::default() },
         start: 0,
         stable_end: end,
         end,

@@ -42,7 +42,7 @@ pub async fn send<R: Request>(
     request: &R,
     version_max: i16,
 ) -> Result<R::Response, MirrorError> {
-    match timeout(REQUEST_TIMEOUT, connection.ask(request, version_max)).await {
+    match timeout(REQUEST_TIMEOUT, connection.call(request, version_max)).await {
         Ok(response) => Ok(response?),
         Err(_) => Err(MirrorError::Unavailable(format!("the {} request timed out", R::KEY.name()))),
     }
@@ -63,8 +63,8 @@ pub async fn source_logs(
     let source_log = |probe: &Probe| -> Result<SourceLog, ClientError> {
         Ok(SourceLog {
             leader_epoch: probe.leader_epoch,
-            start: starts.of(probe)?.ok_or_else(|| ClientError::nothing_said_of("the log start"))?,
-            end: ends.of(probe)?.ok_or_else(|| ClientError::nothing_said_of("the log end"))?,
+            start: starts.of(probe)?.ok_or_else(|| ClientError::omitted("the log start"))?,
+            end: ends.of(probe)?.ok_or_else(|| ClientError::omitted("the log end"))?,
             epoch_end: copied_ends.of(probe)?,
         })
     };

@@ -15,7 +15,7 @@ use rookery_client::{BatchFilter, IsolationLevel};
 use rookery_protocol::batch::{BatchError, RecordBatch, RecordBatches};
 use rookery_protocol::compression::Compression;
 use rookery_protocol::messages::fetch::PartitionData;
-use rookery_replica::Unpackers;
+use rookery_replica::Decompressors;
 use std::ops::Range;
 use std::time::Duration;
 
@@ -142,13 +142,13 @@ pub(crate) fn is_complete(batch: &RecordBatch) -> bool {
 }
 
 /// The input for [`RecordBatch::walk`].
-pub(crate) async fn decompress(unpackers: &Unpackers, batch: &RecordBatch) -> Result<Bytes, String> {
+pub(crate) async fn decompress(decompressors: &Decompressors, batch: &RecordBatch) -> Result<Bytes, String> {
     let plain = if matches!(batch.header().compression(), Ok(Compression::None)) {
         batch.plain_records(usize::MAX)
     } else {
         let batch = batch.clone();
         let work = move |limit| batch.plain_records(limit);
-        unpackers.run(work, BatchError::is_beyond_limit).await.ok_or("the node is stopping")?
+        decompressors.run(work, BatchError::is_beyond_limit).await.ok_or("the node is stopping")?
     };
     plain.map_err(|error| invalid(batch.base_offset(), &error))
 }

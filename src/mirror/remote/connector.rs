@@ -64,7 +64,7 @@ impl SourceConnector {
         self.sources.check_allowed(address)?;
         let security = self.security().await?;
         if security.tls.is_none() {
-            return Err(ClientError::Unsayable(format!(
+            return Err(ClientError::Invalid(format!(
                 "users are copied only over TLS: set security.protocol to SASL_SSL or SSL in {CONFIG_FILE}"
             )));
         }
@@ -112,13 +112,13 @@ impl SourceConnector {
         security: &ClientSecurity,
     ) -> Result<Connection<Stream>, ClientError> {
         let memory = Some(FrameMemory::WhileRead(self.sources.responses.clone()));
-        let opened = Connection::connect_with(address, client_id, security, self.sources.dialer.get(), memory).await;
+        let opened = Connection::connect(address, client_id, security, self.sources.dialer.get(), memory).await;
         let mut connection = opened.map_err(|error| match error {
-            ClientError::Unsayable(why) => ClientError::Unsayable(why.replace("--command-config", CONFIG_FILE)),
+            ClientError::Invalid(why) => ClientError::Invalid(why.replace("--command-config", CONFIG_FILE)),
             other => other,
         })?;
         // A SASL listener serves ApiVersions, and closes the connection at any other request.
-        let response = connection.ask(&metadata_request(Some(&[])), i16::MAX).await.map_err(|error| {
+        let response = connection.call(&metadata_request(Some(&[])), i16::MAX).await.map_err(|error| {
             ClientError::Unreachable(match security.login {
                 Some(_) => error.to_string(),
                 None => format!("{error}; if the listener needs SASL, put the login in {CONFIG_FILE}"),
@@ -129,7 +129,7 @@ impl SourceConnector {
     }
 
     fn check_cluster_id(&self, address: &str, id: &str) -> Result<(), ClientError> {
-        let refuse = |why: &str| Err(ClientError::Unsayable(format!("{address} {why}")));
+        let refuse = |why: &str| Err(ClientError::Invalid(format!("{address} {why}")));
         if !(1..=CLUSTER_ID_BYTES_MAX).contains(&id.len()) || id.contains(char::is_control) {
             return refuse("reports no valid cluster id");
         }

@@ -50,7 +50,7 @@ impl LocalCluster {
             Origin { principal: Principal::node(), address: Ipv4Addr::LOCALHOST.into(), listener: LISTENER.into() };
         let connections = Connections::relayed(CONFIG, self.envelopes.relay(origin, id, epoch));
         let name = format!("broker {id}");
-        connections.ask(&name, request, version_max).await
+        connections.send(&name, request, version_max).await
     }
 
     /// Without addresses and replica lists.

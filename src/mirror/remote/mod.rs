@@ -40,7 +40,7 @@ pub const CLIENT_ID: &str = "rookery-mirror";
 /// Includes the time to connect. A timeout inside a request must be shorter.
 pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
 const CONFIG: ClientConfig =
-    ClientConfig { client_id: CLIENT_ID, answer_max: REQUEST_TIMEOUT, connections_max: 8, silence: None };
+    ClientConfig { client_id: CLIENT_ID, request_timeout: REQUEST_TIMEOUT, connections_max: 8, silence: None };
 
 /// Clones share their connections.
 #[derive(Clone)]

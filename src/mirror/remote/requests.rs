@@ -131,7 +131,7 @@ impl Remote {
         let fetched = self.node(leader.id, &request, NAMED_TOPICS_VERSION_MAX).await.and_then(|response| {
             check(response.error_code, None)?;
             let data = response.responses.into_iter().flat_map(|topic| topic.partitions).next();
-            let data = data.ok_or_else(|| ClientError::nothing_said_of(partition))?;
+            let data = data.ok_or_else(|| ClientError::omitted(partition))?;
             checked(data.error_code, None, data)
         });
         if let (Err(_), Target::Source(source)) = (&fetched, &self.0) {
@@ -198,7 +198,7 @@ fn complete<K: Ord + Clone, V>(keys: &[K], mut found: Result<Results<K, V>, Mirr
     let mut results = Results::new();
     for key in keys {
         results.entry(key.clone()).or_insert_with(|| match &mut found {
-            Ok(found) => found.remove(key).unwrap_or_else(|| Err(ClientError::nothing_said_of("it").into())),
+            Ok(found) => found.remove(key).unwrap_or_else(|| Err(ClientError::omitted("it").into())),
             Err(error) => Err(error.clone()),
         });
     }

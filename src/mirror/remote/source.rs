@@ -52,7 +52,7 @@ impl SourceCluster {
         version_max: i16,
     ) -> Result<R::Response, ClientError> {
         let began = Instant::now();
-        let response = self.connections.ask(address, request, version_max).await;
+        let response = self.connections.send(address, request, version_max).await;
         if let Err(ClientError::Interrupted(why)) = &response {
             self.connector.back_off(address, began, &ClientError::Unreachable(why.clone()));
         }
@@ -76,7 +76,7 @@ impl SourceCluster {
                 ClientError::Refused { .. } => true,
                 ClientError::Interrupted(_) => !changes_nothing(R::KEY),
                 // The connection works, so the source lacks the API.
-                ClientError::Unsayable(_) => self.connector.backoff_end(&address).is_none(),
+                ClientError::Invalid(_) => self.connector.backoff_end(&address).is_none(),
                 _ => false,
             };
             if is_final {

@@ -251,7 +251,7 @@ impl PartitionResync {
         let reservation = readers.reserve(self.search.is_compacted).await;
         let source = readers.log(Side::Source, &self.partition);
         let local = readers.log(Side::Local, &self.partition);
-        let logs = Logs { source: &source, local: &local, unpackers: &readers.run.ctx.unpackers };
+        let logs = Logs { source: &source, local: &local, decompressors: &readers.run.ctx.decompressors };
         let kept = self.search.kept(logs, reservation.spare_bytes()).await;
         kept.map_err(|error| format!("{}: {error}", self.partition))
     }

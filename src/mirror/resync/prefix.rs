@@ -182,7 +182,7 @@ pub(super) async fn end_without_transactions(log: &dyn Log, range: Range<i64>) -
 mod tests {
     use super::*;
     use crate::reader::test_log::TestLog;
-    use rookery_replica::Unpackers;
+    use rookery_replica::Decompressors;
     use std::sync::atomic::Ordering;
 
     const COPIED_EPOCH: i32 = 3;
@@ -193,7 +193,7 @@ mod tests {
         let source_epochs = vec![SourceEpoch { epoch: COPIED_EPOCH, start_offset: 0 }];
         let search =
             PrefixSearch { local: 0..local.end(), bound, stable_end: bound, source_epochs, ..Default::default() };
-        search.kept(Logs { source, local: &local, unpackers: &Unpackers::default() }, 1000).await.unwrap().end
+        search.kept(Logs { source, local: &local, decompressors: &Decompressors::default() }, 1000).await.unwrap().end
     }
 
     #[tokio::test]
@@ -215,7 +215,7 @@ mod tests {
     async fn records_before_the_switch_stay_if_only_the_source_has_deleted_them() {
         let source = TestLog::parse("_ _ c=1", COPIED_EPOCH);
         let local = TestLog::parse("a=1 b=1 c=2", 0);
-        let logs = Logs { source: &source, local: &local, unpackers: &Unpackers::default() };
+        let logs = Logs { source: &source, local: &local, decompressors: &Decompressors::default() };
         for (local, is_bound_at_switch, expected) in [(0..3, true, 2), (0..3, false, 0), (2..3, true, 0)] {
             let search = PrefixSearch { local, source_start: 2, bound: 2, is_bound_at_switch, ..Default::default() };
             assert_eq!(search.kept(logs, 1000).await.unwrap().end, expected);
@@ -234,7 +234,7 @@ mod tests {
             let source = TestLog::parse(source, COPIED_EPOCH);
             let bound = source.end().min(2);
             let search = PrefixSearch { local: 0..3, bound, stable_end: bound, ..Default::default() };
-            let logs = Logs { source: &source, local: &local, unpackers: &Unpackers::default() };
+            let logs = Logs { source: &source, local: &local, decompressors: &Decompressors::default() };
             assert_eq!(search.loss_before_switch(2, search.kept(logs, 1000).await.unwrap()), expected, "{case}");
         }
     }

@@ -122,7 +122,7 @@ fn translate(
         }
     }
     if !described.contains_key("cleanup.policy") || !described.contains_key("retention.ms") {
-        return Err(ClientError::nothing_said_of("cleanup.policy or retention.ms").into());
+        return Err(ClientError::omitted("cleanup.policy or retention.ms").into());
     }
     if let Some(difference) = described.remove(TIMESTAMP_DIFFERENCE) {
         for name in TIMESTAMP_LIMITS {

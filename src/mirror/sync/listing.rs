@@ -109,7 +109,7 @@ pub fn topic_id(topic: &MetadataResponseTopic) -> Option<Uuid> {
 pub fn partition_count(topic: &MetadataResponseTopic) -> Result<i32, MirrorError> {
     check(topic.error_code, None)?;
     let count = i32::try_from(topic.partitions.len()).ok().filter(|count| *count > 0);
-    count.ok_or_else(|| ClientError::nothing_said_of("the topic's partitions").into())
+    count.ok_or_else(|| ClientError::omitted("the topic's partitions").into())
 }
 
 fn presence(source: Option<&MetadataResponseTopic>, pinned_id: Option<Uuid>, partitions: usize) -> Presence {

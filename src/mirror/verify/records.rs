@@ -163,7 +163,7 @@ async fn compare_range(verification: &Verification, readers: &Readers, range: Co
     let source = readers.log(Side::Source, &partition);
     let local = readers.log(Side::Local, &partition);
     let comparison = Comparison {
-        logs: Logs { source: &source, local: &local, unpackers: &ctx.unpackers },
+        logs: Logs { source: &source, local: &local, decompressors: &ctx.decompressors },
         start,
         stable_end,
         end,

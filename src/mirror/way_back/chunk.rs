@@ -7,7 +7,7 @@ use crate::reader::{BatchReader, Log, decompress, invalid};
 use rookery_client::IsolationLevel;
 use rookery_protocol::batch::{BatchError, RecordBatch, RecordBatchBuilder, RecordRef};
 use rookery_protocol::compression::Compression;
-use rookery_replica::Unpackers;
+use rookery_replica::Decompressors;
 use std::collections::{BTreeSet, VecDeque};
 use std::ops::Range;
 
@@ -51,7 +51,11 @@ struct Draft {
     local_end: i64,
 }
 
-pub(super) async fn read(log: &dyn Log, unpackers: &Unpackers, limits: &ChunkLimits<'_>) -> Result<Chunk, String> {
+pub(super) async fn read(
+    log: &dyn Log,
+    decompressors: &Decompressors,
+    limits: &ChunkLimits<'_>,
+) -> Result<Chunk, String> {
     // Compression can enlarge its input: snappy by up to a sixth.
     let batch_bytes = limits.message_bytes.min(BATCH_BYTES_MAX) / 4 * 3;
     let mut reader = BatchReader::new(log, limits.range.clone(), IsolationLevel::ReadCommitted);
@@ -69,7 +73,7 @@ pub(super) async fn read(log: &dyn Log, unpackers: &Unpackers, limits: &ChunkLim
         }
         let header = read.batch.header();
         let compression = header.compression().map_err(|error| invalid(header.base_offset, &error))?;
-        let plain = decompress(unpackers, &read.batch).await?;
+        let plain = decompress(decompressors, &read.batch).await?;
         for record in read.batch.walk(&plain) {
             let record = record.map_err(|error| invalid(header.base_offset, &error))?;
             let offset = record.offset(header);
@@ -99,7 +103,7 @@ pub(super) async fn read(log: &dyn Log, unpackers: &Unpackers, limits: &ChunkLim
     }
     chunk.has_gaps = reader.has_gaps;
     for Draft { builder, local_end, .. } in drafts {
-        let built = unpackers.run(move |_| builder.build(), BatchError::is_beyond_limit).await;
+        let built = decompressors.run(move |_| builder.build(), BatchError::is_beyond_limit).await;
         let batch = built.ok_or("the node is stopping")?.map_err(|error| error.to_string())?;
         chunk.batches.push_back(OutgoingBatch { batch, local_end });
     }
@@ -129,7 +133,7 @@ mod tests {
         let aborted = vec![AbortedTransaction { producer_id: 2, first_offset: 3 }];
         let log = TestLog { aborted, ..TestLog::parse("1:a=1,b=1 1:commit 2:x=1 c=1,d,e=1,f=1", 0) };
         let limits = ChunkLimits { range: 1..7, group_offsets: &BTreeSet::from([5]), message_bytes: 999, bytes: 999 };
-        let chunk = read(&log, &Unpackers::default(), &limits).await.unwrap();
+        let chunk = read(&log, &Decompressors::default(), &limits).await.unwrap();
         assert_eq!((shape(&chunk), chunk.end, chunk.has_skipped), (vec![(2, 5), (2, 7)], 7, false));
         let copy = chunk.batches[1].batch.records(999).unwrap().next().unwrap().unwrap();
         let original = log.batches[3].records(999).unwrap().nth(1).unwrap().unwrap();
@@ -140,7 +144,7 @@ mod tests {
     async fn deleted_records_are_skipped_and_both_size_limits_hold() {
         let log = TestLog { start: 1, ..TestLog::parse("a=1,b=1,c=1,d=1", 0) };
         let limits = ChunkLimits { range: 0..4, group_offsets: &BTreeSet::new(), message_bytes: 100, bytes: 60 };
-        let chunk = read(&log, &Unpackers::default(), &limits).await.unwrap();
+        let chunk = read(&log, &Decompressors::default(), &limits).await.unwrap();
         assert_eq!((shape(&chunk), chunk.end, chunk.has_skipped), (vec![(1, 2), (1, 3)], 3, true));
     }
 }

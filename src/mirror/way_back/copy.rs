@@ -102,7 +102,8 @@ async fn read(
             message_bytes: copy.message_bytes,
             bytes: share.min(budget),
         };
-        let chunk = chunk::read(&readers.log(Side::Local, &copy.partition), &readers.run.ctx.unpackers, &limits).await;
+        let chunk =
+            chunk::read(&readers.log(Side::Local, &copy.partition), &readers.run.ctx.decompressors, &limits).await;
         let topic = topics.entry(copy.topic).or_default();
         match chunk.and_then(|chunk| topic.check_tombstones(&copy, &chunk).map(|()| chunk)) {
             Ok(chunk) => {

@@ -223,7 +223,7 @@ impl Producer {
             let request = ProduceRequest { transactional_id, acks: -1, timeout_ms: PRODUCE_TIMEOUT_MS, topic_data };
             requests.push(async move { self.source.node(leader, &request, PRODUCE_VERSION_MAX).await });
         }
-        let mut failure = MirrorError::from(ClientError::nothing_said_of("the offset of a batch"));
+        let mut failure = MirrorError::from(ClientError::omitted("the offset of a batch"));
         for response in join_all(requests).await {
             let Ok(response) = response.map_err(|error| failure = error) else { continue };
             for topic in response.responses {

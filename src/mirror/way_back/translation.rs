@@ -79,7 +79,7 @@ async fn search(readers: Arc<Readers>, partition: TopicPartition, producer_id: i
     let search = Search {
         local: &readers.log(Side::Local, &partition),
         source: &readers.log(Side::Source, &partition),
-        unpackers: &readers.run.ctx.unpackers,
+        decompressors: &readers.run.ctx.decompressors,
         producer_id,
         fingerprints_max: reservation.spare_bytes() / FINGERPRINT_BYTES,
     };

@@ -15,8 +15,8 @@ use rookery_peer::{AddressBook, Carrier, Lane, PeerError, PeerEvents, PeerServic
 use rookery_protocol::batch::{RecordBatch, RecordBatchBuilder};
 use rookery_protocol::compression::DecompressionLimits;
 use rookery_raft::controller::{AlterPartitionRequest, ControllerError};
-use rookery_raft::history::{Stamp, TermId};
-use rookery_raft::ids::{DirectoryId, QuorumNodeId};
+use rookery_raft::history::Stamp;
+use rookery_raft::ids::{DirectoryId, QuorumNodeId, TermId};
 use rookery_raft::quorum::recovery::{Rewrite, StoredMetadata};
 use rookery_raft::quorum::{MemoryDisk, MemorySnapshots};
 use rookery_raft::record::{ConfigResource, FeatureLevel, LeaderRecoveryState, MetadataRecord, PartitionChange, Voter};

@@ -8,7 +8,8 @@ use rookery_base::planted::{Mistake, plant};
 use rookery_peer::{AddressBook, PeerConfig, PeerEvents};
 use rookery_protocol::batch::{RecordBatchBuilder, TransactionMarker};
 use rookery_raft::controller::directory_control::AssignmentKind;
-use rookery_raft::history::{Stamp, TermId};
+use rookery_raft::history::Stamp;
+use rookery_raft::ids::TermId;
 use rookery_raft::record::{Directory, DirectoryState, MetadataRecord, PartitionChange};
 use rookery_storage::memory_store::Fault;
 use rookery_storage::{IoBudget, IoClass, LogCopy, LogStore, MarkerRules, MemoryStore, ReadLimit};
@@ -30,8 +31,14 @@ impl Broker {
     }
 
     fn start(stores: [Arc<MemoryStore>; 2], mut metadata: Log) -> Self {
-        let pool =
-            PeerPool::new(identity(ME), AddressBook::new(), PeerConfig::default(), PeerEvents::new(), Arc::new(|| 0.5));
+        let pool = PeerPool::new(
+            identity(ME),
+            AddressBook::new(),
+            PeerConfig::default(),
+            PeerEvents::new(),
+            Arc::new(|| 0.5),
+            None,
+        );
         let clock = Arc::new(TestClock::default());
         let others = vec![Ok(open(&stores[1]))];
         let manager =

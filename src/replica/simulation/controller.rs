@@ -19,7 +19,7 @@ use rookery_raft::ids::{
 };
 use rookery_raft::image::{MetadataImage, supported_features};
 use rookery_raft::record::{
-    Address, Conviction, Directory, DirectoryState, LeaderRecoveryState, Listener, MetadataRecord, PartitionChange,
+    Address, Directory, DirectoryState, FenceReason, LeaderRecoveryState, Listener, MetadataRecord, PartitionChange,
     PartitionRegistration, SecurityProtocol,
 };
 use std::collections::{BTreeMap, BTreeSet};
@@ -133,7 +133,7 @@ impl Controller {
 
     pub fn fence(&mut self, id: NodeId) {
         let epoch = self.now().brokers[&id].epoch;
-        let why = Conviction::SilentAndPingsUnanswered;
+        let why = FenceReason::SilentAndPingsUnanswered;
         self.ask(ControllerRequest::FenceBroker { id, epoch, why }).expect("fenced, or not unfenced");
     }
 
@@ -141,8 +141,6 @@ impl Controller {
     fn command(&mut self, command: ControllerCommand) {
         let mut batch = Batch::new(Author { controller: NodeId::NONE, term: 1, unix_ms: 0 }, self.image.clone());
         if self.decider.handle_command(&mut batch, command, self.now).is_ok() {
-            // Only the batch's image has the internal records, such as the mark of a slow disk.
-            Arc::make_mut(&mut self.image).cluster = batch.image().cluster.clone();
             self.write(batch.records());
         }
     }

@@ -112,8 +112,14 @@ pub fn start(store: &Arc<MemoryStore>) -> Arc<ReplicaManager> {
 
 /// Like [`start`], with the given clock.
 pub fn start_with_clock(store: &Arc<MemoryStore>, clock: Arc<impl Clock + 'static>) -> Arc<ReplicaManager> {
-    let pool =
-        PeerPool::new(identity(ME), AddressBook::new(), PeerConfig::default(), PeerEvents::new(), Arc::new(|| 0.5));
+    let pool = PeerPool::new(
+        identity(ME),
+        AddressBook::new(),
+        PeerConfig::default(),
+        PeerEvents::new(),
+        Arc::new(|| 0.5),
+        None,
+    );
     start_as(ME, open(store), clock, pool)
 }
 

@@ -28,7 +28,12 @@ pub async fn offload(manager: &ReplicaManager, metadata: &mut Log, local_start: 
     assert_eq!(pointer.end, end);
 
     let mut delta = MetadataDelta::new(metadata.0.clone());
-    delta.replay_tiering(MetadataOffset(metadata.0.offset.0 + 1), &TieringRecord::Pointer { id: P, pointer }).unwrap();
+    delta
+        .replay(
+            MetadataOffset(metadata.0.offset.0 + 1),
+            &MetadataRecord::Tiering(TieringRecord::Pointer { id: P, pointer }),
+        )
+        .unwrap();
     metadata.0 = Arc::new(delta.apply());
     manager.on_metadata_update(&delta, &metadata.0);
     log.advance_local_start(local_start, Default::default()).unwrap();

@@ -9,7 +9,7 @@ use crate::rpc::{Blob, RpcError};
 use bytes::Bytes;
 use rookery_protocol::batch::{HEADER_BYTES, RecordBatch, RecordBatchBuilder, RecordBatchHeader, RecordRef};
 use rookery_protocol::error::ErrorCode;
-use rookery_replica::{ConsumerFetch, Partition, ReplicaError, Unpackers};
+use rookery_replica::{ConsumerFetch, Decompressors, Partition, ReplicaError};
 use rookery_storage::ReadLimit;
 use std::sync::Arc;
 
@@ -49,14 +49,14 @@ impl Pass {
 
 impl Copier {
     /// One batch for each of the first records.
-    pub async fn run(self, source: Arc<Partition>, unpackers: &Unpackers) -> Result<Vec<Blob>, RpcError> {
+    pub async fn run(self, source: Arc<Partition>, decompressors: &Decompressors) -> Result<Vec<Blob>, RpcError> {
         let copier = Arc::new(self);
         let work = move |limit| match copier.pass(|offset| read_batch(&source, offset), limit) {
             Ok(pass) if pass.needs_memory => Err(pass),
             result => Ok(result),
         };
         // If the largest limit is too small as well, the references stand.
-        let result = unpackers.run(work, |_| true).await.ok_or(ErrorCode::NotLeaderOrFollower)?;
+        let result = decompressors.run(work, |_| true).await.ok_or(ErrorCode::NotLeaderOrFollower)?;
         Ok(result.unwrap_or_else(Ok)?.batches)
     }
 

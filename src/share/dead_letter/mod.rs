@@ -91,7 +91,7 @@ impl ShareRouter {
         let mut memory = self.dead_letter_memory.take(self.dead_letter_memory.total() / 3).await;
         let write_bytes = WRITE_BYTES.min(memory.bytes());
         let copier = Copier { letters, source_topic, topic, write_bytes, now_ms: self.clock.wall_ms() };
-        let batches = copier.run(source, local.replicas.unpackers()).await?;
+        let batches = copier.run(source, local.replicas.decompressors()).await?;
         memory.keep(batches.iter().map(|batch| 2 * batch.0.len()).sum());
 
         let call = AppendDeadLetters { partition, batches };

@@ -129,7 +129,7 @@ async fn create(broker: &Broker, image: &MetadataImage, name: &str, source: &str
     let request = ControllerRequest::CreateTopics(CreateTopicsRequest { topics: vec![topic], validate_only: false });
     let failed =
         |cause: String| RpcError::new(ErrorCode::UnknownTopicOrPartition, format!("cannot create it: {cause}"));
-    let response = broker.ask_controller(request, CREATE_TIMEOUT).await.map_err(|error| failed(error.to_string()))?;
+    let response = broker.call_controller(request, CREATE_TIMEOUT).await.map_err(|error| failed(error.to_string()))?;
     if let ControllerResponse::CreateTopics(results) = response
         && let Some(Err(error)) = results.first()
         && !matches!(error, ControllerError::TopicAlreadyExists(_))

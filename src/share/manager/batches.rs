@@ -7,7 +7,7 @@ use rookery_base::varint;
 use rookery_protocol::batch::{BatchError, HEADER_BYTES, RecordBatch};
 use rookery_protocol::compression::{Compression, CompressionError};
 use rookery_protocol::error::ErrorCode;
-use rookery_replica::Unpackers;
+use rookery_replica::Decompressors;
 
 /// Up to this size, an uncompressed batch is decoded on the caller's thread.
 const INLINE_BYTES_MAX: usize = 64 << 10;
@@ -29,11 +29,11 @@ pub(super) struct Decoded {
 }
 
 impl Decoded {
-    pub async fn new(batch: &RecordBatch, unpackers: &Unpackers) -> Result<Self, RpcError> {
+    pub async fn new(batch: &RecordBatch, decompressors: &Decompressors) -> Result<Self, RpcError> {
         let source = batch.clone();
         let decode = move |limit| Self::within(source, limit);
         let decoded = if is_compressed(batch) || batch.size() > INLINE_BYTES_MAX {
-            unpackers.run(decode, BatchError::is_beyond_limit).await.ok_or(ErrorCode::NotLeaderOrFollower)?
+            decompressors.run(decode, BatchError::is_beyond_limit).await.ok_or(ErrorCode::NotLeaderOrFollower)?
         } else {
             decode(usize::MAX)
         };

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use rookery_base::memory::Held;
 use rookery_coordinator::group::share::FencingToken;
 use rookery_raft::ids::TopicIdPartition;
-use rookery_replica::consumer::answer_budget;
+use rookery_replica::consumer::response_budget;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -62,10 +62,10 @@ impl ShareManager {
         if max_records == 0 {
             return fetched;
         }
-        let budget = self.context.parts.replicas.answer_budget();
+        let budget = self.context.parts.replicas.response_budget();
         let requester = Requester::Fetch(&request.holder);
         let mut poll = LongPoll::begin(&self.table, group, requester, partitions, arrived, max_wait);
-        let mut least = answer_budget::SMALL;
+        let mut least = response_budget::SMALL;
         loop {
             let slots = poll.next(max_records).await;
             if slots.is_empty() {

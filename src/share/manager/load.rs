@@ -96,8 +96,7 @@ async fn initial_offset(slot: &Slot, policy: &SharePolicy) -> Result<Option<i64>
     let end = slot.replica.visible_offsets(slot.leader_epoch, isolation)?.upper_bound;
     let replicas = &slot.context.parts.replicas;
     let max_wait = if slot.replica.remote_offsets().is_empty() { Duration::MAX } else { BUCKET_SEARCH_WAIT };
-    let search =
-        timeout(max_wait, replicas.find_offset_isolated(slot.key.partition, slot.leader_epoch, spec, isolation));
+    let search = timeout(max_wait, replicas.find_offset(slot.key.partition, slot.leader_epoch, spec, isolation));
     let found = search.await.unwrap_or(Err(ReplicaError::OffsetNotAvailable))?;
     Ok(Some(if found.offset < 0 { end } else { found.offset }))
 }

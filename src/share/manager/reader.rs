@@ -206,7 +206,7 @@ impl Slot {
         };
         let mut cache = cache.lock();
         remember(&mut cache.reads, (chunk.offsets.end, chunk.bytes));
-        if let Some(memory) = self.context.parts.replicas.answer_budget().spare(chunk.bytes) {
+        if let Some(memory) = self.context.parts.replicas.response_budget().spare(chunk.bytes) {
             remember(&mut cache.chunks, (chunk.clone(), memory));
         }
         Ok(Some(chunk))
@@ -218,12 +218,12 @@ impl Slot {
         {
             self.reader.decoded.lock().misses += 1;
         }
-        Decoded::new(batch, self.context.parts.replicas.unpackers()).await
+        Decoded::new(batch, self.context.parts.replicas.decompressors()).await
     }
 
     /// Keeps a batch that is visible under `isolation`, if there is spare memory.
     pub fn cache_decoded(&self, decoded: Decoded, isolation: IsolationLevel) {
-        let budget = self.context.parts.replicas.answer_budget();
+        let budget = self.context.parts.replicas.response_budget();
         let last_offset = decoded.plain.last_offset();
         let bytes = decoded.bytes();
         let mut cache = self.reader.decoded.lock();

@@ -16,7 +16,7 @@ use std::time::Duration;
 const LISTENER: &str = "RETENTION";
 const CONFIG: ClientConfig = ClientConfig {
     client_id: "rookery-retention",
-    answer_max: Duration::from_secs(10),
+    request_timeout: Duration::from_secs(10),
     connections_max: 1,
     silence: None,
 };
@@ -35,7 +35,7 @@ impl QueueProgress for ShareRouter {
                 Origin { principal: Principal::node(), address: Ipv4Addr::LOCALHOST.into(), listener: LISTENER.into() };
             let relay = self.local().ok()?.envelopes.relay(origin, node, image.cluster.broker(node)?.epoch());
             let connections = Connections::relayed(CONFIG, relay);
-            let response = connections.ask("the coordinator", &describe_offsets(queue), WITHOUT_LAG).await.ok()?;
+            let response = connections.send("the coordinator", &describe_offsets(queue), WITHOUT_LAG).await.ok()?;
             let group = response.groups.first()?;
             check(group.error_code, None).ok()?;
             let mut offsets = StartOffsets::new();

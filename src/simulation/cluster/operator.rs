@@ -16,7 +16,7 @@ use rookery_raft::image::config_def::{
     DURABILITY, DURABILITY_FSYNC, DURABILITY_OS, MIN_INSYNC_REPLICAS, UNCLEAN_LEADER_ELECTION_ENABLE,
 };
 use rookery_raft::image::{MetadataImage, PartitionRegistration};
-use rookery_raft::record::{ConfigResource, Conviction};
+use rookery_raft::record::{ConfigResource, FenceReason};
 use std::collections::BTreeMap;
 use tokio::task::JoinHandle;
 use uuid::Uuid;
@@ -196,7 +196,7 @@ impl World {
     /// Fences a running broker sooner than the failure watcher would.
     pub(super) fn fence(&mut self, at: usize) {
         let broker = self.machines[at].process.as_ref().expect("the broker runs").identity();
-        let why = Conviction::SilentAndPingsUnanswered;
+        let why = FenceReason::SilentAndPingsUnanswered;
         self.submit(ControllerRequest::FenceBroker { id: broker.node_id, epoch: broker.broker_epoch, why });
     }
 

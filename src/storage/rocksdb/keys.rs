@@ -23,8 +23,8 @@
 use super::super::log_store::LocalPartitionId;
 use crate::log_class::LogClass;
 use bytes::Buf;
-use rookery_raft::history::{Stamp, TermId};
-use rookery_raft::ids::MetadataOffset;
+use rookery_raft::history::Stamp;
+use rookery_raft::ids::{MetadataOffset, TermId};
 
 pub const TIME: &str = "time";
 /// The column family of metadata, producer snapshots and aborted transactions.

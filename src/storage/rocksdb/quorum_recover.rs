@@ -22,8 +22,7 @@ use super::quorum_log::{
 use super::quorum_rebuild::{self, MARK_INTERVAL, RebuildError, at, create_empty_log, move_aside, old_log};
 use crate::fs::{sync_parent, write_durably};
 use crate::journal::bad_sectors;
-use rookery_raft::history::TermId;
-use rookery_raft::ids::{ClusterId, DirectoryId, QuorumNodeId};
+use rookery_raft::ids::{ClusterId, DirectoryId, QuorumNodeId, TermId};
 use rookery_raft::image::MetadataImage;
 use rookery_raft::quorum::recovery::{RecoveryError, Rewrite, StoredMetadata};
 use rookery_raft::quorum::{QuorumStorageError, SnapshotFiles};

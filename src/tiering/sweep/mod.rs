@@ -244,7 +244,7 @@ async fn sweep_folder(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use rookery_raft::history::TermId;
+    use rookery_raft::ids::TermId;
     use rookery_raft::ids::{ClusterId, MetadataOffset};
 
     #[test]

@@ -58,7 +58,7 @@ async fn send(
     commits: Vec<PointerCommit>,
 ) -> Result<Vec<Result<(), ControllerError>>, TieringError> {
     let epoch = replicas.image().cluster.broker(tiering.node).map(|broker| broker.epoch());
-    let Some(epoch) = epoch.filter(|_| replicas.knows_its_life()) else {
+    let Some(epoch) = epoch.filter(|_| replicas.has_own_registration()) else {
         return Err(TieringError::Unavailable("this broker is not registered".to_owned()));
     };
     match tiering.command(TieringCommand::Commit { broker: tiering.node, epoch, commits }).await? {

@@ -186,7 +186,7 @@ fn by_local_batch(log: &PartitionLog, offset: i64, remote: &Bytes) -> Result<Evi
     match log.read(offset, log_end, ReadLimit { max_bytes: 0, at_least_one: true }) {
         Ok(read) if read.batches.first() == Some(remote) => Ok(Evidence::Confirmed),
         Ok(_) => Ok(Evidence::Refuted),
-        Err(StorageError::Corrupt(_) | StorageError::NowhereSound(_)) => Ok(Evidence::Consistent),
+        Err(StorageError::Corrupt(_) | StorageError::NoIntactCopy(_)) => Ok(Evidence::Consistent),
         Err(error) => Err(error),
     }
 }

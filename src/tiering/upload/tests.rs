@@ -102,7 +102,7 @@ impl Leadership for AlwaysLeader {
     }
 
     fn expire(&self, offset: i64, _: &Survey) -> Result<(), TieringError> {
-        Ok(self.log.advance_log_start(offset).map(drop)?)
+        Ok(self.log.advance_log_start(offset, Default::default()).map(drop)?)
     }
 }
 
@@ -224,7 +224,7 @@ async fn uploads_continue_after_a_loss_and_repair_what_the_log_still_has() {
         let mut f = Fixture::new();
         let first = f.upload(&[1, 1]).await.unwrap();
         let second = f.upload(&[1, 1]).await.unwrap();
-        f.log.advance_local_start(local_start).unwrap();
+        f.log.advance_local_start(local_start, Default::default()).unwrap();
         match lost {
             "manifest" => f.remove(second.manifest, ObjectKind::Manifest).await,
             "segment" => f.remove(f.segments().await[1].id, ObjectKind::Segment).await,
@@ -249,7 +249,7 @@ async fn an_adopted_manifest_survives_a_sweep_that_is_already_running() {
         f.upload(&[]).await.unwrap();
         f.pointer = previous;
         let floor = f.upload(&[]).await.unwrap();
-        f.log.advance_local_start(floor.end).unwrap();
+        f.log.advance_local_start(floor.end, Default::default()).unwrap();
         let bucket = f.faults.bucket();
         let needed = Manifest::read(&bucket, P, floor.manifest).await.unwrap().objects(&bucket).await.unwrap();
 
@@ -271,7 +271,7 @@ async fn an_adoption_copies_nothing_until_the_lost_offsets_are_stable() {
     let mut f = Fixture::new();
     f.upload(&[1, 1]).await.unwrap();
     let lost = f.upload(&[1, 1]).await.unwrap();
-    f.log.advance_local_start(2).unwrap();
+    f.log.advance_local_start(2, Default::default()).unwrap();
     f.remove(lost.manifest, ObjectKind::Manifest).await;
     let before = f.faults.keys().await;
     f.stable_end = Some(3);
@@ -299,8 +299,8 @@ async fn a_lost_segment_or_page_is_uploaded_again_if_the_disk_has_its_records() 
         for _ in 0..25 {
             f.upload(&[1; 16]).await.unwrap();
         }
-        f.log.advance_local_start(local_start).unwrap();
-        f.log.advance_log_start(log_start).unwrap();
+        f.log.advance_local_start(local_start, Default::default()).unwrap();
+        f.log.advance_log_start(log_start, Default::default()).unwrap();
         let before = f.pointer;
         assert!(f.repair().await.lost.is_empty() && f.pointer == before);
         match segment {
@@ -341,10 +341,10 @@ async fn retention_passes_a_lost_page_that_contains_the_log_start() {
         f.upload(&[1; 16]).await.unwrap();
     }
     f.upload(&[NOW_MS; 2]).await.unwrap();
-    f.log.advance_local_start(402).unwrap();
+    f.log.advance_local_start(402, Default::default()).unwrap();
     let keys = f.faults.keys().await;
     f.faults.remove(keys.iter().find(|key| key.ends_with(".page")).unwrap()).await;
-    f.log.advance_log_start(100).unwrap();
+    f.log.advance_log_start(100, Default::default()).unwrap();
     assert_eq!(f.upload(&[]).await.unwrap().log_start, 100);
 
     f.retention = by_time(100);
@@ -364,7 +364,7 @@ async fn retention_drops_whole_segments_up_to_the_local_start() {
     for (timestamps, retention, expected) in cases {
         let mut f = Fixture::new();
         f.upload(&timestamps).await.unwrap();
-        f.log.advance_local_start(5).unwrap();
+        f.log.advance_local_start(5, Default::default()).unwrap();
         f.retention = retention;
         assert_eq!(f.upload(&[]).await.unwrap().log_start, expected, "{timestamps:?}");
         assert_eq!(f.log.offsets().log_start, expected);
@@ -379,7 +379,7 @@ async fn only_retention_by_size_passes_the_unfinished_records_of_a_queue() {
     {
         let mut f = Fixture::new();
         f.upload(&[1; 6]).await.unwrap();
-        f.log.advance_local_start(5).unwrap();
+        f.log.advance_local_start(5, Default::default()).unwrap();
         f.retention = retention;
         f.finished_below = finished_below;
         assert_eq!(f.upload(&[]).await.unwrap().log_start, expected, "{retention:?}, {finished_below}");
@@ -392,7 +392,7 @@ async fn uploads_resume_at_a_log_start_above_the_remote_end() {
     let mut f = Fixture::new();
     f.upload(&[1, 1]).await.unwrap();
     f.append(&[1, 1]);
-    f.log.advance_log_start(4).unwrap();
+    f.log.advance_log_start(4, Default::default()).unwrap();
     let empty = f.upload(&[]).await.unwrap();
     assert!(FlushTarget { partition: P, log_start: 4, end: 4 }.is_covered_by(Some(&empty)));
     f.upload(&[1]).await.unwrap();

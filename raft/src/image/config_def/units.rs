@@ -26,6 +26,7 @@ pub fn bytes(text: &str) -> Option<u64> {
 
 /// Parses a duration such as `500ms`, `1.5h`, `7 days` or `1h30m`. Returns `None` for a number
 /// without a unit, for `M` (minutes or months), for other text and on overflow.
+/// Not `humantime`, which reads `1M` as a month and refuses `2 Days`.
 pub fn duration(text: &str) -> Option<Duration> {
     let mut rest = text.trim();
     let mut nanos: u128 = 0;

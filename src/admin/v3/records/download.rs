@@ -60,7 +60,7 @@ async fn download_record(
         Err(problem) if !problem.is(ErrorCode::OffsetOutOfRange) => return Err(problem),
         _ => return Err(missing()),
     };
-    let plain = PlainBatches::decompress(&api.unpackers, fetched, offset..offset + 1).await?;
+    let plain = PlainBatches::decompress(&api.decompressors, fetched, offset..offset + 1).await?;
     let _memory = api.memory.take(plain.stored_bytes + 2 * plain.plain_bytes)?;
     let bytes = decoded(blocking(move || copy_part(&plain, offset, is_key)).await, offset)?.ok_or_else(missing)?;
     // A browser must never render a record as a page of this origin.

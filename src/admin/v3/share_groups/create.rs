@@ -259,7 +259,7 @@ impl QueueAdmin for Steps {
         let request = CreateTopicsRequest { topics: vec![topic], timeout_ms: CHANGE_MAX_MS, validate_only: false };
         let kafka = self.0.kafka();
         let created = kafka.send_idempotent(&request, |response| {
-            let result = response.topics.first().ok_or_else(|| ClientError::nothing_said_of("the topic"))?;
+            let result = response.topics.first().ok_or_else(|| ClientError::omitted("the topic"))?;
             if result.error_code == ErrorCode::TopicAlreadyExists.code() {
                 return Ok(None);
             }

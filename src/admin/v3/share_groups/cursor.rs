@@ -54,7 +54,7 @@ impl Cursors {
             let topics = vec![OffsetForLeaderTopic { topic: (*id.topic).into(), partitions }];
             let response = leader.send(&OffsetForLeaderEpochRequest { replica_id: -1, topics }, i16::MAX).await?;
             let found = response.topics.into_iter().flat_map(|topic| topic.partitions).next();
-            let found = found.ok_or_else(|| ClientError::nothing_said_of("the partition"))?;
+            let found = found.ok_or_else(|| ClientError::omitted("the partition"))?;
             check(found.error_code, None)?;
             Ok((found.leader_epoch == leader_epoch).then_some(found.end_offset))
         });

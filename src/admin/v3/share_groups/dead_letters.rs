@@ -66,7 +66,7 @@ pub async fn pending(caller: &Caller, group: &str, topic: &TopicImage) -> Result
     let mut ends = list_offsets(kafka, ids.iter(), LATEST, IsolationLevel::ReadUncommitted).await?;
     let mut pending = Vec::new();
     for id in ids {
-        let (start, end) = starts.remove(&id).zip(ends.remove(&id)).ok_or_else(|| ClientError::nothing_said_of(&id))?;
+        let (start, end) = starts.remove(&id).zip(ends.remove(&id)).ok_or_else(|| ClientError::omitted(&id))?;
         let cursors = &cursors;
         pending.push(async move {
             let start = cursors.next_offset(&id, start?).await?;

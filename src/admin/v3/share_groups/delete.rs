@@ -196,7 +196,7 @@ async fn delete_topic(caller: &Caller, id: TopicId) -> Result<(), ClientError> {
     let topics = vec![DeleteTopicState { name: None, topic_id: id.0 }];
     let request = DeleteTopicsRequest { topics, timeout_ms: CHANGE_MAX_MS, ..Default::default() };
     let result = caller.kafka().send_to_any(&request).await?.responses.pop();
-    let result = result.ok_or_else(|| ClientError::nothing_said_of("the topic"))?;
+    let result = result.ok_or_else(|| ClientError::omitted("the topic"))?;
     check(result.error_code, result.error_message.as_ref())
 }
 

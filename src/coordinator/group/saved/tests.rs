@@ -36,7 +36,7 @@ fn target(source: &Bench, end: i64) -> Bench {
     let pointer = RemotePointer { end, last_epoch: LeaderEpoch(3), ..Default::default() };
     let mut delta = MetadataDelta::new(source.image.clone());
     for record in [TieringRecord::Claim(claim), TieringRecord::Pointer { id: partition(source), pointer }] {
-        delta.replay_tiering(MetadataOffset(source.image.offset.0 + 1), &record).unwrap();
+        delta.replay(MetadataOffset(source.image.offset.0 + 1), &MetadataRecord::Tiering(record)).unwrap();
     }
     let mut target = Fixture::new(&[]).bench;
     target.set_image(&Arc::new(delta.apply()));

@@ -12,7 +12,7 @@ use rookery_raft::ids::TopicId;
 use rookery_raft::image::MetadataImage;
 use rookery_raft::record::AclOperation::{Describe, DescribeTokens, Read, Write};
 use rookery_raft::record::ResourceType;
-use rookery_replica::consumer::fetch_session::Asked;
+use rookery_replica::consumer::fetch_session::RequestedPartition;
 use rookery_replica::{FetchContext, NamedTopic};
 use rookery_security::acl::Action;
 
@@ -57,7 +57,7 @@ pub fn withhold_unreadable(
     handlers: &Handlers,
     context: &RequestContext,
     fetch: &mut FetchContext,
-) -> Vec<(Asked, i16)> {
+) -> Vec<(RequestedPartition, i16)> {
     let withhold =
         |caller: &Caller<'_>| fetch.withhold(caller.image.acls.revision(), read_denials(context, caller.image));
     with_caller(handlers, context, withhold).unwrap_or_default()

@@ -144,7 +144,7 @@ impl RecordInspector for RecordCheck {
                 Some(Resolution::Parsed(_)) if timed_out => {}
                 Some(Resolution::Parsed(Ok(schema))) => {
                     let body = framed.body(schema.format());
-                    let result = body.and_then(|body| schema.validate_with(&body.message, body.payload, rules.formats));
+                    let result = body.and_then(|body| schema.validate(&body.message, body.payload, rules.formats));
                     if let Err(error) = result {
                         fail(refuses_payloads, &format_args!("it does not match schema {}: {error}", framed.id));
                     }

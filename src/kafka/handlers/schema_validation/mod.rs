@@ -12,7 +12,7 @@
 //!
 //! 1. An id is refused only after the registry has caught up. If it cannot, the client retries.
 //! 2. A trial refuses no batch, even if the registry is unavailable.
-//! 3. At most one check of records uses the [`Unpackers`], which other topics need too.
+//! 3. At most one check of records uses the [`Decompressors`], which other topics need too.
 //! 4. One topic's checks leave a thread for the other topics.
 //! 5. A retry of a stored batch is not refused for its schemas, which may have changed since.
 //! 6. A response quotes a schema only to a producer that may read it.
@@ -37,7 +37,7 @@ use rookery_protocol::compression::DecompressionLimits;
 use rookery_raft::ids::TopicId;
 use rookery_raft::image::{AclsImage, TopicImage};
 use rookery_registry::{Catalog, Registry, RegistryError};
-use rookery_replica::{Partition, Unpackers};
+use rookery_replica::{Decompressors, Partition};
 use rookery_security::acl::Access;
 use rookery_storage::blocking;
 use rookery_storage::process::CpuDeadline;
@@ -49,7 +49,7 @@ use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, timeout};
 
-/// The most that a batch may decompress to without the [`Unpackers`].
+/// The most that a batch may decompress to without the [`Decompressors`].
 const SMALL_PLAIN_BYTES: usize = 2 << 20;
 /// The decoder and buffers of one check.
 const CHECK_BYTES: usize = 3 * SMALL_PLAIN_BYTES;
@@ -80,7 +80,7 @@ fn stopping() -> SchemaRefusal {
 /// What the checks of one broker share.
 pub struct SchemaValidator {
     registry: Arc<Registry>,
-    unpackers: Unpackers,
+    decompressors: Decompressors,
     memory: Pool,
     topic_checks: PerClient<TopicId, Semaphore>,
     checks_per_topic: usize,
@@ -94,13 +94,13 @@ pub struct SchemaValidator {
 }
 
 impl SchemaValidator {
-    pub fn new(registry: Arc<Registry>, unpackers: Unpackers) -> Self {
+    pub fn new(registry: Arc<Registry>, decompressors: Decompressors) -> Self {
         let threads = (available_parallelism().map_or(1, usize::from) / 2).clamp(2, 16);
         let memory = Pool::new("schema_checks", registry.cache_bytes_max().max(2 * CHECK_BYTES + (1 << 20)));
         let threads = threads.min(memory.total() / CHECK_BYTES - 1);
         Self {
             registry,
-            unpackers,
+            decompressors,
             memory,
             topic_checks: PerClient::default(),
             checks_per_topic: threads,
@@ -153,7 +153,7 @@ impl SchemaValidator {
         }
         let thread = self.large_checks.clone().acquire_owned().await.ok()?;
         let large = work(thread, self.memory.take(validation_bytes).await);
-        self.unpackers.stream(None, move |limits| large(for_inspection(limits)), BatchError::is_beyond_limit).await
+        self.decompressors.stream(None, move |limits| large(for_inspection(limits)), BatchError::is_beyond_limit).await
     }
 }
 

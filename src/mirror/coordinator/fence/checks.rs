@@ -188,7 +188,7 @@ async fn views_of(
     let results: BTreeMap<_, _> =
         response.results.iter().map(|result| (result.resource_name.as_str(), result)).collect();
     let view = |topic: &LocalTopic| -> Result<LeaderView, MirrorError> {
-        let result = results.get(topic.name.as_str()).ok_or_else(|| ClientError::nothing_said_of("the configs"))?;
+        let result = results.get(topic.name.as_str()).ok_or_else(|| ClientError::omitted("the configs"))?;
         check(result.error_code, result.error_message.as_ref())?;
         let (fence, is_set) = if needs_acl(topic) {
             (SourceFence::DenyAcl, denied.as_ref().map_err(MirrorError::clone)?.contains(&deny_writes(&topic.name)))

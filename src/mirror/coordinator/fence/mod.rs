@@ -196,7 +196,7 @@ async fn apply<'a>(
             let mut sent = send(&run.source, &names, fence, is_set).await;
             for &topic in chunk {
                 let result = sent.as_mut().map_err(|error| error.clone()).and_then(|sent| {
-                    let result = sent.remove(&topic.name).ok_or_else(|| ClientError::nothing_said_of("the fence"))?;
+                    let result = sent.remove(&topic.name).ok_or_else(|| ClientError::omitted("the fence"))?;
                     result.map_err(MirrorError::from)
                 });
                 results.push((topic, result));

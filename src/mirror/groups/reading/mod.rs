@@ -262,7 +262,7 @@ impl BrokerRead<'_> {
             let Some(group) = self.groups.get_mut(id.as_str()) else { continue };
             group.error = match results.remove(id) {
                 Some(result) => apply(id, group, result).err(),
-                None => Some(ClientError::nothing_said_of("the group").into()),
+                None => Some(ClientError::omitted("the group").into()),
             };
         }
     }

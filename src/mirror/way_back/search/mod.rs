@@ -15,7 +15,7 @@ use crate::comparison::Side;
 use crate::reader::{BatchReader, Log, decompress, invalid, is_complete};
 use rookery_client::IsolationLevel::ReadCommitted;
 use rookery_protocol::batch::{RecordBatch, RecordRef, TimestampType};
-use rookery_replica::Unpackers;
+use rookery_replica::Decompressors;
 use siphasher::sip::SipHasher13;
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{Hash, Hasher};
@@ -30,7 +30,7 @@ pub(super) const FINGERPRINT_BYTES: usize = 32;
 pub(super) struct Search<'a> {
     pub local: &'a dyn Log,
     pub source: &'a dyn Log,
-    pub unpackers: &'a Unpackers,
+    pub decompressors: &'a Decompressors,
     pub producer_id: i64,
     pub fingerprints_max: usize,
 }
@@ -213,7 +213,7 @@ impl Search<'_> {
         range: &Range<i64>,
         mut visit: impl FnMut(i64, &RecordRef<'_>),
     ) -> Result<(), String> {
-        let plain = decompress(self.unpackers, batch).await?;
+        let plain = decompress(self.decompressors, batch).await?;
         for record in batch.walk(&plain) {
             let record = record.map_err(|error| invalid(batch.base_offset(), &error))?;
             let offset = record.offset(batch.header());

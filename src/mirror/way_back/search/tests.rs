@@ -77,7 +77,7 @@ struct Totals {
 /// Also asserts that no group skips a record, and that none rereads one without a remark.
 async fn translate_all(seeds: u64, conditions: Conditions) -> Totals {
     let mut totals = Totals::default();
-    let unpackers = Unpackers::default();
+    let decompressors = Decompressors::default();
     for seed in 0..seeds {
         let dice = &mut Dice(seed);
         let [mut local, mut source] = [(); 2].map(|()| Writer {
@@ -117,7 +117,7 @@ async fn translate_all(seeds: u64, conditions: Conditions) -> Totals {
         let search = Search {
             local: &local.log,
             source: &source.log,
-            unpackers: &unpackers,
+            decompressors: &decompressors,
             producer_id: OWN,
             fingerprints_max,
         };
@@ -173,8 +173,8 @@ async fn a_checkpoint_of_version_0_3_translates_a_rewind_without_reading_the_who
     let source = TestLog::parse(&"7:a=1,a=1,a=1,a=1 7:commit ".repeat(250), 0);
     let checkpoint = Checkpoint::decode("id/1/0", "id/1/0 0:0 3e8:4e1").unwrap().unwrap();
     let Lookup::Between(span) = checkpoint.look_up(981) else { panic!("981 has no anchor") };
-    let unpackers = &Unpackers::default();
-    let search = Search { local: &local, source: &source, unpackers, producer_id: OWN, fingerprints_max: 1 };
+    let decompressors = &Decompressors::default();
+    let search = Search { local: &local, source: &source, decompressors, producer_id: OWN, fingerprints_max: 1 };
     assert_eq!(search.translate(&[span]).await.unwrap()[&981], Translation { offset: 1226, is_exact: true });
     assert!([local, source].iter().all(|log| log.fetches.load(Ordering::Relaxed) < 10));
 }

@@ -54,7 +54,12 @@ fn a_stored_schema_works_on_the_slowest_node() {
             assert_eq!(registry.register("a", body.clone()), Ok((1, 1)));
             let found = registry.catalog.lookup(&subject, &body, true, Deleted::Exclude).unwrap();
             let schema = registry.catalog.parsed(&found.schema).unwrap();
-            assert_eq!(payloads.map(|payload| schema.validate(&[0], payload.as_bytes()).is_ok()), [true, false]);
+            assert_eq!(
+                payloads.map(|payload| schema
+                    .validate(&[0], payload.as_bytes(), rookery_schema::StringFormats::Unchecked)
+                    .is_ok()),
+                [true, false]
+            );
         }
     }
 }

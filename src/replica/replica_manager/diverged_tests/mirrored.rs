@@ -31,8 +31,8 @@ impl Pair {
         let index = MetadataOffset(image.offset.0 + 1);
         let mut delta = MetadataDelta::new(image);
         delta.replay(index, &MetadataRecord::PartitionChange(change(leader_epoch.0))).unwrap();
-        delta.replay_mirror(index, &MirrorRecord::Topic { id: TOPIC, topic }).unwrap();
-        delta.replay_mirror(index, &MirrorRecord::History { id: P, history }).unwrap();
+        delta.replay(index, &MetadataRecord::from(MirrorRecord::Topic { id: TOPIC, topic })).unwrap();
+        delta.replay(index, &MetadataRecord::from(MirrorRecord::History { id: P, history })).unwrap();
         self.metadata.0 = Arc::new(delta.apply());
         self.brokers.values().for_each(|broker| broker.manager.on_metadata_update(&delta, &self.metadata.0));
         leader_epoch

@@ -39,7 +39,7 @@ impl Pair {
         }
         let record = TieringRecord::Pointer { id: P, pointer: manifest.write(&bucket, 1).await.unwrap() };
         let mut delta = MetadataDelta::new(self.metadata.0.clone());
-        delta.replay_tiering(MetadataOffset(self.metadata.0.offset.0 + 1), &record).unwrap();
+        delta.replay(MetadataOffset(self.metadata.0.offset.0 + 1), &MetadataRecord::Tiering(record)).unwrap();
         self.metadata.0 = Arc::new(delta.apply());
         self.brokers.values().for_each(|broker| broker.manager.on_metadata_update(&delta, &self.metadata.0));
     }

@@ -20,7 +20,7 @@ pub(super) async fn only_batches_that_fit_the_response_are_acquired() {
         assert_eq!(fetched.memory.unwrap().bytes(), acquired.batches.iter().map(Bytes::len).sum::<usize>());
     }
     sleep(2 * SECOND).await;
-    assert_eq!(leader.replicas.answer_budget().in_use(), 0, "the read cache expires");
+    assert_eq!(leader.replicas.response_budget().in_use(), 0, "the read cache expires");
 }
 
 #[tokio::test(start_paused = true)]
@@ -54,7 +54,7 @@ async fn offsets_without_a_record_are_never_acquired() {
     compacted.push_at(1, 0, None, None, &[]).push_at(4, 0, None, None, &[]);
     leader.append(P, compacted.build().unwrap().into_bytes());
     assert_eq!(leader.poll("m").await, Ok(vec![0]));
-    leader.replica().delete_records(2).unwrap();
+    leader.replica().delete_records(2, Default::default()).unwrap();
     leader.store.commit();
     assert_eq!(leader.consume("n").await, [2, 4, 7]);
     assert_eq!(leader.backend.unfinished(), [0]);
@@ -112,7 +112,7 @@ async fn a_batch_is_decoded_once_however_many_fetches_share_it() {
         }
         assert_eq!(leader.manager.table.get(GROUP, P).unwrap().reader.batches_decoded(), 10);
         sleep(10 * SECOND).await;
-        assert_eq!(leader.replicas.answer_budget().in_use(), 0, "the cache expires");
+        assert_eq!(leader.replicas.response_budget().in_use(), 0, "the cache expires");
     }
 }
 
@@ -186,7 +186,7 @@ async fn a_log_start_inside_a_transaction_does_not_expose_its_aborted_records() 
         leader.set("share.isolation.level", "read_committed");
         (0..3).for_each(|sequence| leader.append(P, testing::transactional_batch(1, 0, sequence)));
         assert_eq!(leader.fetch("m").await, NONE);
-        leader.replica().delete_records(1).unwrap();
+        leader.replica().delete_records(1, Default::default()).unwrap();
         leader.store.commit();
         assert_eq!(leader.fetch("m").await, NONE, "the transaction is still open");
         let marker = TransactionMarker::new(1, 0, 0, commits);

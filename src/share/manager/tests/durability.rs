@@ -260,7 +260,7 @@ async fn no_record_is_skipped_if_an_unclean_leader_reuses_offsets_that_were_dele
     old.produce("a");
     assert_eq!(old.consume("m").await, [0]);
     old.produce("bcd");
-    old.replica().delete_records(4).unwrap();
+    old.replica().delete_records(4, Default::default()).unwrap();
     old.store.commit();
     assert_eq!(old.fetch("m").await, NONE);
     sleep(2 * SECOND).await;
@@ -278,7 +278,7 @@ async fn a_log_that_was_emptied_neither_repeats_nor_skips_records_after_a_leader
     assert_eq!(leader.consume("m").await, [0]);
     leader.reelect(1);
     leader.produce("bc");
-    leader.replica().delete_records(3).unwrap();
+    leader.replica().delete_records(3, Default::default()).unwrap();
     leader.store.commit();
     for election in [2, 3] {
         assert_eq!(leader.fetch("m").await, NONE);

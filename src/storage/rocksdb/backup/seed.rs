@@ -9,7 +9,7 @@ use super::files::{at, plain};
 use super::restore::check_owner;
 use super::target::{Target, TargetKind};
 use crate::backup::{ClusterSeed, StagedSeed};
-use rookery_raft::history::TermId;
+use rookery_raft::ids::TermId;
 use rookery_raft::quorum::SnapshotFiles;
 use rookery_raft::quorum::recovery::{Rewrite, StoredMetadata};
 use rookery_raft::record::Voter;

@@ -9,7 +9,7 @@ impl Fixture {
     async fn restored(timestamps: &[i64], local_start: i64) -> Self {
         let mut f = Self::new();
         f.upload(timestamps).await.unwrap();
-        f.log.advance_local_start(local_start).unwrap();
+        f.log.advance_local_start(local_start, Default::default()).unwrap();
         f.empty_bucket().await;
         f
     }
@@ -89,7 +89,7 @@ async fn without_a_pointer_two_histories_need_a_local_batch_or_a_producer() {
         let mut f = Fixture::new();
         f.append_batches(batches);
         f.upload(&[]).await.unwrap();
-        f.log.advance_local_start(local_start).unwrap();
+        f.log.advance_local_start(local_start, Default::default()).unwrap();
         f.other_history().upload(&[1, 20, 30]).await.unwrap();
         f.pointer = None;
         match f.upload(&[]).await {
@@ -106,7 +106,7 @@ async fn the_log_start_passes_only_records_that_have_left_the_bucket() {
         let mut other = f.other_history();
         let first = other.upload(&[1, 2, 3, 4, 5, 6, 7]).await.unwrap();
         let segments = other.segments().await;
-        other.log.advance_log_start(deleted_before).unwrap();
+        other.log.advance_log_start(deleted_before, Default::default()).unwrap();
         other.upload(&[]).await.unwrap();
         if is_swept {
             f.remove(first.manifest, ObjectKind::Manifest).await;
@@ -137,7 +137,7 @@ async fn a_cut_keeps_the_outcomes_of_the_transactions_that_cross_it() {
     f.append_batches(&[data(1), data(2), data(3), data(4)]);
     f.append_batches(&[marker(1, false), marker(2, true), marker(3, false), marker(4, false)]);
     f.upload(&[]).await.unwrap();
-    f.log.advance_local_start(3).unwrap();
+    f.log.advance_local_start(3, Default::default()).unwrap();
     f.pointer = None;
     f.upload(&[]).await.unwrap();
     let cut = segment::read(&f.transfer.bucket, P, &f.segments().await[1]).await.unwrap();

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use rookery_gossip::{GossipEvent, Liveness};
-use rookery_raft::controller::failure_watcher::{Evidence, FailureWatcher, FailureWatcherConfig, Verdict};
+use rookery_raft::controller::failure_watcher::{Evidence, FailureWatcher, FailureWatcherConfig, WatchAction};
 use rookery_raft::controller::{
     BrokerHeartbeatRequest, Controller, ControllerConfig, ControllerRequest, ControllerResponse, CreateTopicsRequest,
     DiskSpace, NewTopic, RegisterBrokerRequest,
@@ -185,29 +185,29 @@ impl Cluster {
                 let image = images.borrow_and_update().clone();
                 self.watcher.lock().on_cluster(&image.cluster, self.began.elapsed());
             }
-            let verdicts = self.watcher.lock().tick(self.began.elapsed());
-            self.carry_out(verdicts);
+            let actions = self.watcher.lock().tick(self.began.elapsed());
+            self.carry_out(actions);
         }
     }
 
     fn on_evidence(self: &Arc<Self>, evidence: Evidence) {
-        let verdicts = self.watcher.lock().on_evidence(evidence, self.began.elapsed());
-        self.carry_out(verdicts);
+        let actions = self.watcher.lock().on_evidence(evidence, self.began.elapsed());
+        self.carry_out(actions);
     }
 
-    fn carry_out(self: &Arc<Self>, verdicts: Vec<Verdict>) {
-        for verdict in verdicts {
-            match verdict {
+    fn carry_out(self: &Arc<Self>, actions: Vec<WatchAction>) {
+        for action in actions {
+            match action {
                 // A machine without power does not even refuse a ping.
-                Verdict::Ping { id, .. } if !self.running.lock().contains_key(&id) => {}
-                Verdict::Ping { id, .. } => {
-                    self.on_evidence(Evidence::PingAnswered { id, incarnation: incarnation(id) })
+                WatchAction::Ping { id, .. } if !self.running.lock().contains_key(&id) => {}
+                WatchAction::Ping { id, .. } => {
+                    self.on_evidence(Evidence::PingResponse { id, incarnation: incarnation(id) })
                 }
-                Verdict::Fence { id, epoch, why } => {
+                WatchAction::Fence { id, epoch, why } => {
                     let this = self.clone();
                     tokio::spawn(async move {
                         let _ = this.quorum.submit(ControllerRequest::FenceBroker { id, epoch, why }).await;
-                        this.watcher.lock().on_answer(id, epoch, this.began.elapsed());
+                        this.watcher.lock().on_fence_response(id, epoch, this.began.elapsed());
                     });
                 }
             }

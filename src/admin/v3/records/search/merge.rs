@@ -29,7 +29,7 @@ use futures_util::future::{BoxFuture, join_all};
 use parking_lot::Mutex;
 use rookery_protocol::batch::BatchError;
 use rookery_protocol::messages::fetch::PartitionData;
-use rookery_replica::Unpackers;
+use rookery_replica::Decompressors;
 use rookery_storage::blocking;
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -102,7 +102,7 @@ impl RoundMemory<'_> {
 
 pub struct Merger<'a> {
     pub source: &'a dyn RecordSource,
-    pub unpackers: &'a Unpackers,
+    pub decompressors: &'a Decompressors,
     pub filter_threads: FilterThreads<'a>,
     pub query: Arc<PageQuery>,
     pub topic: &'a str,
@@ -190,7 +190,7 @@ impl Merger<'_> {
         let partition = scan.partition;
         let from = if is_backward { low.max(high - i64::from(window)) } else { low };
         let fetched = self.source.fetch(partition, from, fetch_bytes).await?;
-        let plain = match PlainBatches::decompress(self.unpackers, fetched, from..high).await {
+        let plain = match PlainBatches::decompress(self.decompressors, fetched, from..high).await {
             // The records above a batch that cannot be decoded are still readable.
             Err(_) if is_backward && high - from > 1 => {
                 scan.unread.window = full_window(((high - from) / 2) as f64);

@@ -257,7 +257,7 @@ async fn read_page(
     }
     let merger = Merger {
         source: &reader,
-        unpackers: &api.unpackers,
+        decompressors: &api.decompressors,
         filter_threads: FilterThreads { slots: &api.filter_threads, tenant: (&scope.caller).into() },
         query,
         topic: &topic.name,

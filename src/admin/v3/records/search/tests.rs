@@ -12,7 +12,7 @@ use rookery_base::fairness::{Slots, Tenant};
 use rookery_protocol::batch::{RecordBatch, RecordBatchBuilder, TransactionMarker};
 use rookery_protocol::compression::Compression;
 use rookery_protocol::messages::fetch::{AbortedTransaction, PartitionData};
-use rookery_replica::Unpackers;
+use rookery_replica::Decompressors;
 use serde_json::{Value, json};
 
 #[derive(Default)]
@@ -95,11 +95,11 @@ impl Logs {
     }
 
     async fn page(&self, unread: &mut BTreeMap<i32, Unread>, query: &PageQuery) -> merge::MergedPage {
-        let unpackers = &Unpackers::default();
+        let decompressors = &Decompressors::default();
         let slots = Slots::new(self.logs.len(), self.logs.len());
         let merger = Merger {
             source: self,
-            unpackers,
+            decompressors,
             filter_threads: share(&slots),
             query: Arc::new(query.clone()),
             topic: "t",
