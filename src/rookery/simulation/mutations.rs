@@ -44,5 +44,5 @@ const SIMULATIONS: &[(&str, Simulation)] = &[
 
 #[test]
 fn simulations_catch_the_mutations() {
-    check("simulation", SIMULATIONS);
+    check("rookery/simulation", SIMULATIONS);
 }

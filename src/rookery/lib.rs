@@ -8,8 +8,9 @@
 //! # Crates
 //!
 //! Rookery is a program: no crate is published, and every Rust name can change. Each folder of
-//! `src/` with a `Cargo.toml` is the crate `rookery-FOLDER`. The architecture page lists them in
-//! their layers. This crate has [`server`], which assembles a node from its roles.
+//! `src/` is a crate, and the architecture page lists them in their layers. This one is built by
+//! the root `Cargo.toml`, and has [`server`], which assembles a node from its roles. The others are
+//! named `rookery-FOLDER`.
 //!
 //! A crate's `testing` feature adds fixtures and hooks for the tests of other crates. It is also on
 //! in the binary that the integration tests run, so a hook does nothing until a test sets it. This
@@ -22,14 +23,14 @@
 //! | authorize a Kafka request | `kafka/handlers/authorization/table.rs` |
 //! | authorize an HTTP request | `admin/access/table.rs` |
 //! | add a Kafka API | "Add an API" in `kafka/handlers/mod.rs` |
-//! | add a coordinator | "Add a coordinator" in `coordinator/lib.rs`; `server/broker_role.rs` |
+//! | add a coordinator | "Add a coordinator" in `coordinator/lib.rs`; `rookery/server/broker_role.rs` |
 //! | bound a consumer's read | `upper_bound` in `replica/partition/consumer_read.rs` |
 //! | add a security setting | `base/config/scope.rs`; `security/lib.rs` |
 //! | add a disk or node-to-node format | `raft/src/record/feature_level.rs`, the upgrade gate |
 //! | add a node setting | `base/config/definitions.rs` |
 //! | add a topic config | `raft/src/image/config_def/topic.rs` |
 //! | retry something without a limit | `base/backoff.rs`; `base/stalls.rs` shows the failures |
-//! | report a problem to the operator | `base/findings/catalogue.rs`; `server/findings.rs` |
+//! | report a problem to the operator | `base/findings/catalogue.rs`; `rookery/server/findings.rs` |
 //! | add a metric | `base/telemetry/catalogue.rs` |
 //!
 //! # The path of a Produce request

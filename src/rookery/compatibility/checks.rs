@@ -238,6 +238,6 @@ fn the_tools_that_checks_run_are_told_to_work() {
     let told: BTreeSet<&str> = shown.map(|tool| tool.name.strip_prefix("kafka-").unwrap_or(tool.name)).collect();
     assert_eq!(
         run, told,
-        "left: what tests/clients/kafka-tool runs; right: what has checks in src/compatibility/tools.rs"
+        "left: what tests/clients/kafka-tool runs; right: what has checks in src/rookery/compatibility/tools.rs"
     );
 }
