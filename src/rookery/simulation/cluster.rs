@@ -1,10 +1,10 @@
-//! Three machines, their disks, the faults that befall them, the clients, and who looks on.
+//! Three machines with their disks, faults and clients, and the checks that observe them.
 //!
 //! | file | what |
 //! |---|---|
 //! | `machine` | a process and the disks that outlive it |
 //! | `faults` | what befalls them, chosen by the seed |
-//! | `operator` | the topic and its configs, elections that are asked for, voters that have lost their vote |
+//! | `operator` | the topic and its configs, requested elections, voters that have lost their vote |
 //! | `clients` | producers |
 //! | `kafka` | sends Kafka requests to the handlers of a node |
 //! | `links` | runs with partial network failures, and with reads from followers |
@@ -103,14 +103,14 @@ struct Producer {
     partition: i32,
     sequence: i32,
     value: u64,
-    /// How often it was answered.
+    /// The number of acknowledged batches.
     acks: u64,
     state: ProducerState,
 }
 
 enum ProducerState {
     Idle { not_before: u64 },
-    Waiting { at: NodeId, life: u64, epoch: LeaderEpoch, offset: i64, wait: DelayedProduce, until: u64 },
+    Waiting { at: NodeId, incarnation: u64, epoch: LeaderEpoch, offset: i64, wait: DelayedProduce, until: u64 },
 }
 
 /// Counts the events of a run. A run without faults, or without progress during them, proves
@@ -147,7 +147,7 @@ struct World {
     unaudited_bucket: Option<FaultyBucket>,
     producers: Vec<Producer>,
     next_value: u64,
-    next_life: u64,
+    next_incarnation: u64,
     next_fault: u64,
     /// Which faults this seed knows.
     climate: Vec<Fault>,
@@ -155,7 +155,7 @@ struct World {
     rolling: Vec<(u64, usize)>,
     rotten: Vec<Rot>,
     wishes: Wishes,
-    /// The next event to be looked at.
+    /// The next event to check.
     events: u64,
     gossip: bool,
     /// Overrides of node settings. `{node}` stands for the node's id.
@@ -168,7 +168,7 @@ struct World {
     fenced: FencedLeader,
     history: OneHistory,
     cluster: OneCluster,
-    mends: Vec<u64>,
+    link_fault_ends: Vec<u64>,
     seen: Seen,
     controllers: BTreeSet<(u64, NodeId)>,
     checked: (i64, usize),
@@ -226,7 +226,7 @@ impl World {
             unaudited_bucket: None,
             producers: Vec::new(),
             next_value: PRODUCERS as u64,
-            next_life: 0,
+            next_incarnation: 0,
             next_fault: 0,
             climate: Vec::new(),
             rolling: Vec::new(),
@@ -242,7 +242,7 @@ impl World {
             fenced: FencedLeader::default(),
             history: OneHistory::default(),
             cluster: OneCluster::default(),
-            mends: Vec::new(),
+            link_fault_ends: Vec::new(),
             seen: Seen::default(),
             controllers: BTreeSet::new(),
             checked: (0, 0),
@@ -348,9 +348,9 @@ impl World {
             self.next_fault = self.now + self.rng.random_range(100..900);
             self.fault();
         }
-        self.mend_links();
-        self.make_room();
-        self.look_at_rot();
+        self.repair_links();
+        self.free_disk_space();
+        self.poll_corruption();
         self.leave_in_turn();
         self.start_and_resume();
         self.travel();
@@ -363,7 +363,7 @@ impl World {
         for at in 0..self.producers.len() {
             self.produce(at)?;
         }
-        self.look()
+        self.check_invariants()
     }
 
     fn travel(&mut self) {
@@ -423,7 +423,7 @@ impl World {
 
     /// Numbers the next process, and returns its seed.
     fn next_process(&mut self) -> u64 {
-        self.next_life += 1;
+        self.next_incarnation += 1;
         self.rng.random()
     }
 
@@ -437,7 +437,7 @@ impl World {
             quorum_disk: machine.quorum_disk.clone(),
             snapshots: machine.snapshots.clone(),
             cluster: machine.cluster.clone(),
-            life: self.next_life,
+            incarnation: self.next_incarnation,
             now: self.now,
             seed,
             gossip: self.gossip,
@@ -499,6 +499,6 @@ impl World {
     }
 }
 
-fn life_of(process: &Process) -> u64 {
+fn incarnation_of(process: &Process) -> u64 {
     process.identity().incarnation.0.as_u64_pair().1
 }

@@ -27,17 +27,17 @@ use tokio::io::{DuplexStream, duplex};
 use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
 
-/// Milliseconds after which an end that gets no answer gives a connection up.
+/// Milliseconds after which an end that gets no response closes a connection.
 const UNACKNOWLEDGED_MAX: u64 = 5000;
 const CONNECT_MAX: u64 = 1000;
 
-type Answer = Result<Bytes, PeerError>;
+type CallResult = Result<Bytes, PeerError>;
 
 /// What a process has given to the network.
 pub(super) enum Sent {
-    Call { to: NodeId, lane: Lane, kind: u16, body: Bytes, answer: oneshot::Sender<Answer> },
-    Response { connection: u64, call: u64, result: Answer },
-    Probe { to: NodeId, answer: oneshot::Sender<ProbeOutcome> },
+    Call { to: NodeId, lane: Lane, kind: u16, body: Bytes, reply: oneshot::Sender<CallResult> },
+    Response { connection: u64, call: u64, result: CallResult },
+    Probe { to: NodeId, reply: oneshot::Sender<ProbeOutcome> },
     Datagram { to: SocketAddr, bytes: Bytes },
 }
 
@@ -48,20 +48,20 @@ pub(super) type Outbox = Arc<Mutex<Vec<Sent>>>;
 pub(super) struct SimulatedCarrier(pub Outbox);
 
 impl Carrier for SimulatedCarrier {
-    fn call(&self, node: NodeId, lane: Lane, kind: u16, body: Bytes) -> BoxFuture<'static, Answer> {
-        let (answer, answered) = oneshot::channel();
-        self.0.lock().push(Sent::Call { to: node, lane, kind, body, answer });
-        async move { answered.await.unwrap_or(Err(PeerError::Closed(node))) }.boxed()
+    fn call(&self, node: NodeId, lane: Lane, kind: u16, body: Bytes) -> BoxFuture<'static, CallResult> {
+        let (reply, receiver) = oneshot::channel();
+        self.0.lock().push(Sent::Call { to: node, lane, kind, body, reply });
+        async move { receiver.await.unwrap_or(Err(PeerError::Closed(node))) }.boxed()
     }
 
     fn probe(&self, node: NodeId) -> BoxFuture<'static, ProbeOutcome> {
-        let (answer, answered) = oneshot::channel();
-        let asked = Instant::now();
-        self.0.lock().push(Sent::Probe { to: node, answer });
+        let (reply, receiver) = oneshot::channel();
+        let sent_at = Instant::now();
+        self.0.lock().push(Sent::Probe { to: node, reply });
         async move {
-            match answered.await {
+            match receiver.await {
                 Ok(ProbeOutcome::Responded { identity, .. }) => {
-                    ProbeOutcome::Responded { identity, elapsed: asked.elapsed() }
+                    ProbeOutcome::Responded { identity, elapsed: sent_at.elapsed() }
                 }
                 Ok(outcome) => outcome,
                 Err(_) => ProbeOutcome::TimedOut,
@@ -138,7 +138,7 @@ pub(super) struct End<'a> {
     pub identity: PeerIdentity,
     pub events: &'a PeerEvents,
     pub arrived: &'a Arc<Arrived>,
-    /// Its kernel answers; it does not.
+    /// Its kernel responds, but the process does not.
     pub paused: bool,
 }
 
@@ -155,7 +155,7 @@ pub(super) struct Arrival {
 
 enum Flying {
     Request { call: u64, kind: u16, body: Bytes },
-    Response { call: u64, result: Answer },
+    Response { call: u64, result: CallResult },
 }
 
 struct Connection {
@@ -166,7 +166,7 @@ struct Connection {
     lane: Lane,
     /// By direction: with the dialling end's requests, and back.
     ways: [VecDeque<(u64, Flying)>; 2],
-    waiting: BTreeMap<u64, oneshot::Sender<Answer>>,
+    waiting: BTreeMap<u64, oneshot::Sender<CallResult>>,
     /// Since when one end's process is gone, and whether that was the dialling one.
     half_dead: Option<(u64, bool)>,
     /// Another one has taken its place: it ends with its last call.
@@ -193,10 +193,10 @@ pub(super) struct Network {
     current: BTreeMap<(NodeId, NodeId, Lane), u64>,
     numbers: u64,
     datagrams: BTreeMap<(u64, u64), (NodeId, NodeId, Bytes)>,
-    /// Answers of no connection: failed connects.
-    failures: BTreeMap<(u64, u64), (NodeId, oneshot::Sender<Answer>, PeerError)>,
+    /// Failed connection attempts, which belong to no connection.
+    failures: BTreeMap<(u64, u64), (NodeId, oneshot::Sender<CallResult>, PeerError)>,
     probes: BTreeMap<(u64, u64), (NodeId, NodeId, oneshot::Sender<ProbeOutcome>)>,
-    /// Everything that travelled and happened, if it is wanted.
+    /// Every message and event, if tracing is enabled.
     pub trace: Trace,
 }
 
@@ -242,7 +242,7 @@ impl Network {
         self.ways.entry((from, to)).or_default()
     }
 
-    pub fn mend(&mut self) {
+    pub fn repair(&mut self) {
         self.ways.clear();
     }
 
@@ -270,7 +270,7 @@ impl Network {
     /// Takes in what a process has sent.
     pub fn send(&mut self, from: NodeId, sent: Sent, ends: &Ends<'_>) {
         match sent {
-            Sent::Call { to, lane, kind, body, answer } => self.call(from, to, lane, (kind, body), answer, ends),
+            Sent::Call { to, lane, kind, body, reply } => self.call(from, to, lane, (kind, body), reply, ends),
             Sent::Response { connection, call, result } => {
                 let Some((to, me)) = self.connections.get(&connection).map(|c| (c.from_host, c.to.node_id)) else {
                     return;
@@ -279,9 +279,9 @@ impl Network {
                 self.connections.get_mut(&connection).expect("it is there").ways[1]
                     .push_back((at, Flying::Response { call, result }));
             }
-            Sent::Probe { to, answer } => {
+            Sent::Probe { to, reply } => {
                 let key = (self.arrival(from, to).0, self.number());
-                self.probes.insert(key, (from, to, answer));
+                self.probes.insert(key, (from, to, reply));
             }
             Sent::Datagram { to, bytes } => {
                 let to = NodeId(i32::from(match to {
@@ -309,7 +309,7 @@ impl Network {
         to: NodeId,
         lane: Lane,
         (kind, body): (u16, Bytes),
-        answer: oneshot::Sender<Answer>,
+        reply: oneshot::Sender<CallResult>,
         ends: &Ends<'_>,
     ) {
         let me = ends[&from].identity;
@@ -324,7 +324,7 @@ impl Network {
             Some(number) => number,
             None => {
                 let Some(target) = ends.get(&to).filter(|_| self.is_open(lane, from, to)) else {
-                    return self.cannot_connect((from, to, lane), answer, ends);
+                    return self.cannot_connect((from, to, lane), reply, ends);
                 };
                 let number = self.number();
                 let (peer, ways) = (target.identity, [VecDeque::new(), VecDeque::new()]);
@@ -347,7 +347,7 @@ impl Network {
         };
         let (call, at) = (self.number(), self.delivery(from, to));
         let connection = self.connections.get_mut(&number).expect("it is current");
-        connection.waiting.insert(call, answer);
+        connection.waiting.insert(call, reply);
         connection.ways[0].push_back((at, Flying::Request { call, kind, body }));
     }
 
@@ -358,7 +358,7 @@ impl Network {
     fn cannot_connect(
         &mut self,
         (from, to, lane): (NodeId, NodeId, Lane),
-        answer: oneshot::Sender<Answer>,
+        reply: oneshot::Sender<CallResult>,
         ends: &Ends<'_>,
     ) {
         let refused = self.is_open(lane, from, to) && !ends.contains_key(&to);
@@ -368,7 +368,7 @@ impl Network {
         };
         let error = PeerError::Connect { node: to, address: address(to).to_string().into(), kind };
         let key = (self.now + after, self.number());
-        self.failures.insert(key, (from, answer, error));
+        self.failures.insert(key, (from, reply, error));
     }
 
     /// A process has ended: its connections end where the news can travel.
@@ -400,8 +400,8 @@ impl Network {
     pub fn tick(&mut self, now: u64, ends: &Ends<'_>) -> Vec<Arrival> {
         self.now = now;
         while let Some(entry) = self.failures.first_entry().filter(|entry| entry.key().0 <= now) {
-            let (_, answer, error) = entry.remove();
-            let _ = answer.send(Err(error));
+            let (_, reply, error) = entry.remove();
+            let _ = reply.send(Err(error));
         }
         while let Some(entry) = self.datagrams.first_entry().filter(|entry| entry.key().0 <= now) {
             let (from, to, bytes) = entry.remove();
@@ -410,7 +410,7 @@ impl Network {
                 end.arrived.push(address(from), bytes);
             }
         }
-        self.answer_probes(ends);
+        self.respond_to_probes(ends);
         let due = self.connections.iter().filter(|(_, connection)| self.is_due(connection, now));
         let numbers: Vec<u64> = due.map(|(number, _)| *number).collect();
         let mut arrivals = Vec::new();
@@ -420,21 +420,21 @@ impl Network {
         arrivals
     }
 
-    fn answer_probes(&mut self, ends: &Ends<'_>) {
+    fn respond_to_probes(&mut self, ends: &Ends<'_>) {
         let mut later = Vec::new();
         while let Some(entry) = self.probes.first_entry().filter(|entry| entry.key().0 <= self.now) {
-            let ((_, number), (from, to, answer)) = entry.remove_entry();
-            if answer.is_closed() {
+            let ((_, number), (from, to, reply)) = entry.remove_entry();
+            if reply.is_closed() {
                 continue;
             }
             let cut = self.is_cut(from, to) || self.is_cut(to, from);
             match ends.get(&to) {
-                None if !cut => drop(answer.send(ProbeOutcome::ConnectionRefused)),
+                None if !cut => drop(reply.send(ProbeOutcome::ConnectionRefused)),
                 Some(end) if !cut && !end.paused => {
                     let elapsed = Duration::ZERO;
-                    let _ = answer.send(ProbeOutcome::Responded { identity: end.identity, elapsed });
+                    let _ = reply.send(ProbeOutcome::Responded { identity: end.identity, elapsed });
                 }
-                _ => later.push(((self.now + 20, number), (from, to, answer))),
+                _ => later.push(((self.now + 20, number), (from, to, reply))),
             }
         }
         self.probes.extend(later);
@@ -467,7 +467,7 @@ impl Network {
             return self.close(number, ClosedReason::Lost, ends);
         }
         let connection = self.connections.get_mut(&number).expect("it is there");
-        connection.waiting.retain(|_, answer| !answer.is_closed());
+        connection.waiting.retain(|_, reply| !reply.is_closed());
         if connection.retired && connection.waiting.is_empty() {
             return self.close(number, ClosedReason::Goodbye, ends);
         }
@@ -486,9 +486,9 @@ impl Network {
                     }
                     Flying::Response { call, result } => {
                         let (lane, length) = (connection.lane, result.as_ref().map_or(0, Bytes::len));
-                        self.trace.note(|| format!("{now} {lane} {to} {from} answer {length}"));
-                        if let Some(answer) = connection.waiting.remove(&call) {
-                            let _ = answer.send(result);
+                        self.trace.note(|| format!("{now} {lane} {to} {from} response {length}"));
+                        if let Some(reply) = connection.waiting.remove(&call) {
+                            let _ = reply.send(result);
                         }
                     }
                 }

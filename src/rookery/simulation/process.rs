@@ -58,8 +58,8 @@ pub(super) struct Start {
     pub snapshots: MemorySnapshots,
     /// The cluster that its data directory is bound to.
     pub cluster: Arc<OnceLock<ClusterId>>,
-    /// Unlike that of every other process.
-    pub life: u64,
+    /// Unique among all processes.
+    pub incarnation: u64,
     /// When it starts.
     pub now: u64,
     pub seed: u64,
@@ -125,14 +125,14 @@ impl Process {
         self.node.listening.get().filter(|_| !self.has_left()).cloned()
     }
 
-    /// Lives on, if there is a reason to.
+    /// Advances the process if it is awake or has fallen too far behind.
     pub fn tick(&mut self, now: u64) {
         if now <= self.awake || now >= self.lived + BEHIND_MAX {
             self.live_until(now);
         }
     }
 
-    /// Something reaches it now: it has lived until then, and lives on.
+    /// Advances the process to `now` for an incoming event, and keeps it awake.
     pub fn reach(&mut self, now: u64) {
         self.live_until(now);
         self.awake = now + AWAKE;
@@ -182,7 +182,7 @@ impl Process {
         self.runtime.spawn(work)
     }
 
-    /// Its operator asks it for other voters; of whatever outcome.
+    /// Requests a change of voters, and ignores the result.
     pub fn change_voters(&self, change: VoterChange) -> JoinHandle<()> {
         let admin = self.node.context.quorum_admin.clone();
         self.spawn(async move { drop(admin.change_voters(change).await) })
@@ -265,7 +265,7 @@ pub(super) struct SimulatedNode {
 impl SimulatedNode {
     /// Starts the metadata role.
     async fn start(start: &Start) -> Self {
-        let unique = Uuid::from_u128(u128::from(start.life));
+        let unique = Uuid::from_u128(u128::from(start.incarnation));
         let identity = PeerIdentity {
             cluster_id: start.cluster.get().copied(),
             node_id: start.id,
@@ -348,7 +348,7 @@ impl SimulatedNode {
         let incarnation = self.context.identity.current().incarnation;
         let config = GossipConfig {
             socket: SimulatedSocket { address, outbox: self.outbox.clone(), arrived: self.arrived.clone() },
-            identity: GossipIdentity { node_id: start.id, generation: start.life, incarnation, address },
+            identity: GossipIdentity { node_id: start.id, generation: start.incarnation, incarnation, address },
             cluster_id,
             profile: GossipProfile::LAN,
             seed: start.seed,

@@ -2,7 +2,7 @@
 //! an unknown outcome and is retried.
 
 use super::machine::Machine;
-use super::{NODES, PRODUCERS, ProducerState, World, life_of};
+use super::{NODES, PRODUCERS, ProducerState, World, incarnation_of};
 use crate::simulation::process::SESSION;
 use rand::RngExt;
 use rookery_raft::ids::{LeaderEpoch, NodeId, TopicIdPartition};
@@ -22,12 +22,12 @@ impl World {
         match &mut producer.state {
             ProducerState::Idle { not_before } if *not_before > self.now => Ok(()),
             ProducerState::Idle { .. } => self.send(at, id),
-            ProducerState::Waiting { at: node, life, epoch, offset, wait, until } => {
-                let (node, life, epoch, offset, until) = (*node, *life, *epoch, *offset, *until);
+            ProducerState::Waiting { at: node, incarnation, epoch, offset, wait, until } => {
+                let (node, incarnation, epoch, offset, until) = (*node, *incarnation, *epoch, *offset, *until);
                 let same = self
                     .machines
                     .iter()
-                    .any(|m| m.id == node && m.process.as_ref().is_some_and(|p| life_of(p) == life));
+                    .any(|m| m.id == node && m.process.as_ref().is_some_and(|p| incarnation_of(p) == incarnation));
                 let result = if same { wait.try_result() } else { None };
                 match result {
                     Some(Ok(())) => self.acknowledged(at, id, epoch, offset),
@@ -78,16 +78,22 @@ impl World {
                 if matches!(refusal, ReplicaError::Append(AppendError::OutOfOrderSequence { .. }))
                     && self.partitions[&id].had_unclean_elections()
                 {
-                    self.begin_anew(at);
+                    self.restart_producer(at);
                     return Ok(());
                 }
                 return no_gap(producer.id, producer.sequence, &refusal);
             }
         };
         let AckWait::Committed(wait) = outcome.wait else { unreachable!("acks=all waits for the high watermark") };
-        let (life, offset) = (life_of(process), outcome.info.last_offset);
-        producer.state =
-            ProducerState::Waiting { at: to, life, epoch: leader_epoch, offset, wait, until: self.now + patience };
+        let (incarnation, offset) = (incarnation_of(process), outcome.info.last_offset);
+        producer.state = ProducerState::Waiting {
+            at: to,
+            incarnation,
+            epoch: leader_epoch,
+            offset,
+            wait,
+            until: self.now + patience,
+        };
         // A leader that has the only replica needs no confirmation from followers.
         if partition.with_leader(|term| term.follower_ids().next().is_none()) == Some(true) {
             return Ok(());
@@ -99,8 +105,8 @@ impl World {
         self.fenced.took_a_record(to, epoch, times, lease)
     }
 
-    /// Under another id; what it had under way stays unknown.
-    pub(super) fn begin_anew(&mut self, at: usize) {
+    /// Restarts a producer with a new id. The outcome of its batch in flight stays unknown.
+    pub(super) fn restart_producer(&mut self, at: usize) {
         let producer = &mut self.producers[at];
         if matches!(producer.state, ProducerState::Waiting { .. }) {
             producer.state = ProducerState::Idle { not_before: self.now };
@@ -120,7 +126,7 @@ impl World {
         self.seen.add("acks");
         let value = self.producers[at].value;
         let find = |records: &[Record]| records.iter().rev().find(|(o, _, v)| (*o, *v) == (offset, value)).copied();
-        self.machines.iter_mut().for_each(|machine| machine.look_at(id));
+        self.machines.iter_mut().for_each(|machine| machine.refresh_log_view(id));
         // A lost record may be an earlier attempt at the same offset in an earlier leader epoch.
         // That does not count as a copy of this record.
         let present = self.machines.iter().filter_map(|m| m.on_disk(id, find)).max();

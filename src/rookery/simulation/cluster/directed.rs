@@ -67,7 +67,7 @@ pub(crate) fn gap_at_deposed_leader(seed: u64) -> Result<Seen, Violation> {
             world.until(3_000, "another leader", |world| world.all_partitions(|p| !p.isr.contains(&id)))?;
             world.hold_producers(world.now);
             world.pass(600)?;
-            world.network.mend();
+            world.network.repair();
         }
         Ok(())
     })

@@ -51,7 +51,7 @@ pub(super) enum Fault {
     Rolling,
     /// An operator changes `min.insync.replicas`.
     MinInsync,
-    /// An operator allows unclean elections, or asks for one.
+    /// An operator allows unclean elections, or requests one.
     Unclean,
     /// An operator starts or cancels a reassignment. It has its own schedule, so that the seeds of
     /// the other schedules keep their meaning.
@@ -134,7 +134,7 @@ impl World {
                 if self.chance(40) {
                     self.machines[at].disk_hangs_until = until;
                 }
-                self.mends.push(until);
+                self.link_fault_ends.push(until);
             }
             Fault::FullDisk => self.fill_disk(at, until),
             Fault::QuorumDisk => self.fail_quorum_disk(at, until),
@@ -157,11 +157,11 @@ impl World {
                     self.rolling.push((self.now + 1500 * at as u64, at));
                 }
             }
-            Fault::MinInsync => self.ask_for_min_insync(),
-            Fault::Unclean => self.ask_for_unclean_elections(until + long),
-            Fault::Move => self.ask_for_move(),
-            Fault::Vote => self.ask_for_removal(at),
-            Fault::Durability => self.ask_for_durability(),
+            Fault::MinInsync => self.request_min_insync(),
+            Fault::Unclean => self.request_unclean_elections(until + long),
+            Fault::Move => self.request_reassignment(),
+            Fault::Vote => self.request_voter_removal(at),
+            Fault::Durability => self.request_durability(),
         }
     }
 
@@ -232,7 +232,7 @@ impl World {
             self.network.way(id, other).cut |= out;
             self.network.way(other, id).cut |= inward;
         }
-        self.mends.push(until);
+        self.link_fault_ends.push(until);
     }
 
     /// Two nodes cannot reach each other; the third reaches both.
@@ -241,7 +241,7 @@ impl World {
         let (one, other) = (self.machines[at].id, self.machines[(at + 1) % self.machines.len()].id);
         self.network.way(one, other).cut = true;
         self.network.way(other, one).cut = true;
-        self.mends.push(until);
+        self.link_fault_ends.push(until);
     }
 
     pub(super) fn stop_votes(&mut self, until: u64) {
@@ -249,7 +249,7 @@ impl World {
         for (from, to) in self.pairs() {
             self.network.way(from, to).votes_cut = true;
         }
-        self.mends.push(until);
+        self.link_fault_ends.push(until);
     }
 
     pub(super) fn pairs(&self) -> Vec<(NodeId, NodeId)> {
@@ -264,14 +264,14 @@ impl World {
             let way = self.network.way(from, to);
             (way.loss, way.delay) = (loss, delay);
         }
-        self.mends.push(until);
+        self.link_fault_ends.push(until);
     }
 
-    pub(super) fn mend_links(&mut self) {
-        let before = self.mends.len();
-        self.mends.retain(|until| *until > self.now);
-        if self.mends.len() < before && self.mends.is_empty() {
-            self.network.mend();
+    pub(super) fn repair_links(&mut self) {
+        let before = self.link_fault_ends.len();
+        self.link_fault_ends.retain(|until| *until > self.now);
+        if self.link_fault_ends.len() < before && self.link_fault_ends.is_empty() {
+            self.network.repair();
             self.machines.iter_mut().for_each(|machine| machine.slow_disk = false);
         }
     }
@@ -315,7 +315,7 @@ impl World {
         let Some(last) = committed.last_key_value().map(|(last, _)| *last) else { return };
         let offset = self.rng.random_range(0..=last);
         let copies: Vec<_> = self.machines.iter().map(|machine| machine.store.stored_batch(id, offset)).collect();
-        let Some(sound) = copies[at].clone().filter(|sound| copies.iter().all(|copy| copy.as_ref() == Some(sound)))
+        let Some(intact) = copies[at].clone().filter(|intact| copies.iter().all(|copy| copy.as_ref() == Some(intact)))
         else {
             return;
         };
@@ -326,7 +326,7 @@ impl World {
             return;
         }
         self.seen.add("rotten");
-        let byte = self.rng.random_range(8..sound.len());
+        let byte = self.rng.random_range(8..intact.len());
         self.machines[at].store.rot(id, offset, byte);
         if byte.is_multiple_of(3) {
             // The offset delta too: a log cannot recover such a header when it opens.
@@ -337,7 +337,7 @@ impl World {
 
     /// Forgets corrupt batches that have been repaired or removed with their log, and triggers a
     /// scrub for the rest.
-    pub(super) fn look_at_rot(&mut self) {
+    pub(super) fn poll_corruption(&mut self) {
         if self.rotten.is_empty() || !self.now.is_multiple_of(20) {
             return;
         }
@@ -345,16 +345,16 @@ impl World {
         let stored = |at: usize, rot: &Rot| machines[at].store.stored_batch(rot.id, rot.offset);
         // A batch is intact if another machine has the same bytes. After an unclean election it may
         // be a different record from the original.
-        let is_sound = |rot: &Rot, here: &Bytes| {
+        let is_intact = |rot: &Rot, here: &Bytes| {
             (0..machines.len()).any(|at| at != rot.at && stored(at, rot).as_ref() == Some(here))
         };
         let (rotten, over): (Vec<Rot>, Vec<Rot>) = std::mem::take(&mut self.rotten)
             .into_iter()
-            .partition(|rot| stored(rot.at, rot).is_some_and(|here| !is_sound(rot, &here)));
+            .partition(|rot| stored(rot.at, rot).is_some_and(|here| !is_intact(rot, &here)));
         self.rotten = rotten;
         for rot in over {
             self.seen.add("mended");
-            self.machines[rot.at].look_again_at(rot.id);
+            self.machines[rot.at].drop_log_view(rot.id);
         }
         if self.now.is_multiple_of(300) {
             for at in self.rotten.iter().map(|rot| rot.at).collect::<Vec<_>>() {
@@ -366,7 +366,7 @@ impl World {
         }
     }
 
-    pub(super) fn make_room(&mut self) {
+    pub(super) fn free_disk_space(&mut self) {
         for machine in self.machines.iter().filter(|machine| self.now >= machine.full_until) {
             machine.space.empty();
         }
@@ -386,7 +386,7 @@ impl World {
         let id = self.machines[at].id;
         let spared = self.all_partitions(|p| has_other_candidate(p, id));
         let others_have_theirs = self.machines.iter().all(|m| m.id == id || (!m.lost && m.voting.is_settled()));
-        // What only this one has in sync, or sound, must not go.
+        // The only in-sync or intact copy must not be lost.
         let needed = self.wishes.least_insync < MIN_INSYNC || self.rotten.iter().any(|rot| rot.at != at);
         !needed && spared && others_have_theirs && self.machines[at].voting.is_settled() && !self.machines[at].lost
     }
@@ -448,8 +448,8 @@ impl World {
 
     pub(super) fn heal(&mut self) {
         self.network.trace.note(|| format!("{} healed", self.now));
-        self.network.mend();
-        self.mends.clear();
+        self.network.repair();
+        self.link_fault_ends.clear();
         self.rolling.clear();
         self.wishes.heal();
         self.tiered.iter_mut().for_each(|tiered| tiered.faults.end());

@@ -103,7 +103,7 @@ impl World {
         let settled = (self.partition_epochs(), self.controllers.len());
         self.produce_for(CUT_MS - STALL_MAX_MS, &mut producers)?;
         require(settled == (self.partition_epochs(), self.controllers.len()), "flapping", || self.describe())?;
-        self.network.mend();
+        self.network.repair();
         self.produce_for(STALL_MAX_MS, &mut producers)?;
         self.end_whole()
     }

@@ -52,9 +52,9 @@ pub(super) struct Machine {
     /// Records lost with a disk, or in a power cut before they were synced. They did exist when the
     /// broker reported them.
     pub gone: BTreeMap<TopicIdPartition, Vec<Record>>,
-    /// The metadata that it had when it was looked at last.
+    /// The metadata that it had at the last check.
     pub image: Option<Arc<MetadataImage>>,
-    /// What open logs have on disk, as far as it was looked at.
+    /// What open logs have on disk, as of the last check.
     seen: BTreeMap<TopicIdPartition, SeenLog>,
 }
 
@@ -63,8 +63,8 @@ pub(super) enum Voting {
     Votes,
     /// Its disk was wiped, or it was removed.
     Without,
-    /// A change was asked for, of whatever outcome.
-    Asked(JoinHandle<()>),
+    /// A change was requested. Its result is ignored.
+    Requested(JoinHandle<()>),
 }
 
 impl Voting {
@@ -159,7 +159,7 @@ impl Machine {
 
     /// Updates the cached view of a log. Call it whenever the process has advanced: it relies on no
     /// log being truncated and rewritten within one millisecond.
-    pub fn look_at(&mut self, id: TopicIdPartition) {
+    pub fn refresh_log_view(&mut self, id: TopicIdPartition) {
         let Some(partition) = self.open_replica(id) else {
             self.seen.remove(&id);
             return;
@@ -180,7 +180,7 @@ impl Machine {
     }
 
     /// Drops the cached view of a log after an unreadable part of it has been repaired.
-    pub fn look_again_at(&mut self, id: TopicIdPartition) {
+    pub fn drop_log_view(&mut self, id: TopicIdPartition) {
         self.seen.remove(&id);
     }
 
@@ -200,15 +200,15 @@ impl Machine {
         self.lose(self.seen.iter().map(behind_left).collect());
     }
 
-    /// What its disk holds of a partition; of an open log, as it was looked at last.
-    pub fn on_disk<T>(&self, id: TopicIdPartition, look: impl FnOnce(&[Record]) -> T) -> T {
+    /// What its disk holds of a partition; of an open log, as of the last check.
+    pub fn on_disk<T>(&self, id: TopicIdPartition, inspect: impl FnOnce(&[Record]) -> T) -> T {
         if self.process.is_none() || self.store.health() != StoreHealth::Online {
-            return look(self.left.get(&id).map_or(&[], Vec::as_slice));
+            return inspect(self.left.get(&id).map_or(&[], Vec::as_slice));
         }
         match self.seen.get(&id).filter(|_| self.open_replica(id).is_some()) {
-            Some(seen) => look(&seen.durable),
+            Some(seen) => inspect(&seen.durable),
             // Not open yet, or no more: as a start would find it.
-            None => look(durable(&self.store).get(&id).map_or(&[], Vec::as_slice)),
+            None => inspect(durable(&self.store).get(&id).map_or(&[], Vec::as_slice)),
         }
     }
 }

@@ -37,16 +37,16 @@ pub(super) struct Wishes {
     pub unsynced_counted: bool,
     /// `unclean.leader.election.enable` is true until then.
     unclean_until: u64,
-    /// Replicas are to move, or a move is to end; asked for once.
+    /// A reassignment to start or end. It is requested once.
     moves: Vec<PartitionReassignment>,
-    /// An unclean election is asked for, where there is no leader.
+    /// Requests an unclean election for partitions without a leader.
     election: bool,
-    /// It was allowed or asked for once.
+    /// It was allowed or requested at least once.
     pub unclean_was_allowed: bool,
     /// Since when there are partitions without leader, and nothing breaks any more.
     leaderless_since: Option<u64>,
     healing: bool,
-    asked: Option<JoinHandle<()>>,
+    pending_request: Option<JoinHandle<()>>,
 }
 
 impl Default for Wishes {
@@ -62,7 +62,7 @@ impl Default for Wishes {
             unclean_was_allowed: false,
             leaderless_since: None,
             healing: false,
-            asked: None,
+            pending_request: None,
         }
     }
 }
@@ -98,7 +98,7 @@ impl World {
         let votes = voters.iter().any(|voter| voter.id == me);
         match &machine.voting {
             Voting::Votes if !votes => machine.voting = Voting::Without,
-            Voting::Asked(task) if task.is_finished() => machine.voting = Voting::Without,
+            Voting::Requested(task) if task.is_finished() => machine.voting = Voting::Without,
             // While the node's previous directory is still listed, the change is half done and also
             // needs a majority of the old voters.
             Voting::Without if votes && voters.iter().filter(|voter| voter.id.node_id == me.node_id).count() > 1 => {}
@@ -109,7 +109,7 @@ impl World {
                 if process.quorum().is_some_and(|quorum| quorum.no_vote().is_some()) {
                     // Through the node itself: it knows who may be the controller.
                     process.reach(self.now);
-                    machine.voting = Voting::Asked(process.change_voters(VoterChange::Add(me, None)));
+                    machine.voting = Voting::Requested(process.change_voters(VoterChange::Add(me, None)));
                 }
             }
             _ => {}
@@ -117,7 +117,7 @@ impl World {
     }
 
     /// Of one of three voters.
-    pub(super) fn ask_for_removal(&mut self, at: usize) {
+    pub(super) fn request_voter_removal(&mut self, at: usize) {
         if self.machines.iter().any(|machine| machine.lost || !machine.voting.is_settled()) {
             return;
         }
@@ -126,11 +126,11 @@ impl World {
         let Some(process) = machine.running() else { return };
         process.reach(now);
         let removal = VoterChange::Remove(QuorumNodeId { node_id, directory_id: DirectoryId::NONE });
-        machine.voting = Voting::Asked(process.change_voters(removal));
+        machine.voting = Voting::Requested(process.change_voters(removal));
         self.seen.add("removals");
     }
 
-    pub(super) fn ask_for_min_insync(&mut self) {
+    pub(super) fn request_min_insync(&mut self) {
         self.seen.add("min_insync_changes");
         // The change clears an ELR that is no longer valid. If the ISR has just lost its disk, or
         // is about to discard a corrupt log, no candidate would remain.
@@ -140,7 +140,7 @@ impl World {
         self.wishes.least_insync = self.wishes.least_insync.min(self.wishes.min_insync);
     }
 
-    pub(super) fn ask_for_unclean_elections(&mut self, until: u64) {
+    pub(super) fn request_unclean_elections(&mut self, until: u64) {
         self.seen.add("unclean_asked");
         self.wishes.unclean_was_allowed = true;
         match self.chance(50) {
@@ -159,7 +159,7 @@ impl World {
 
     /// Usually lets records count before they are synced. If every replica that had them then loses
     /// power, an election may lose some.
-    pub(super) fn ask_for_durability(&mut self) {
+    pub(super) fn request_durability(&mut self) {
         self.seen.add("durability_changes");
         let os = self.chance(70);
         self.set_os_durability(os);
@@ -172,7 +172,7 @@ impl World {
     }
 
     /// Of one partition, to any brokers in any order; or back to where it began.
-    pub(super) fn ask_for_move(&mut self) {
+    pub(super) fn request_reassignment(&mut self) {
         self.seen.add("moves");
         let partition = TopicPartition { topic: TOPIC.into(), partition: self.rng.random_range(0..PARTITIONS) };
         let mut brokers: Vec<NodeId> = (1..=NODES).map(NodeId).collect();
@@ -215,7 +215,7 @@ impl World {
     }
 
     fn follow_wishes(&mut self) {
-        if self.wishes.asked.as_ref().is_some_and(|task| !task.is_finished()) {
+        if self.wishes.pending_request.as_ref().is_some_and(|task| !task.is_finished()) {
             return;
         }
         let Some(image) = self.history.newest().cloned() else { return };
@@ -243,7 +243,7 @@ impl World {
                 allow_replication_factor_change,
             })
         };
-        self.wishes.asked = self.submit(request);
+        self.wishes.pending_request = self.submit(request);
     }
 
     /// The first config that is not as it should be.
@@ -261,7 +261,7 @@ impl World {
         (unclean != is_unclean).then(|| change(UNCLEAN_LEADER_ELECTION_ENABLE, unclean.to_string()))
     }
 
-    /// Asks the active controller, if there is one.
+    /// Sends the request to the active controller, if there is one.
     pub(super) fn submit(&mut self, request: ControllerRequest) -> Option<JoinHandle<()>> {
         let now = self.now;
         let active = self.machines.iter_mut().filter_map(Machine::running);

@@ -151,7 +151,7 @@ impl World {
         self.history = Default::default();
         self.fenced = Default::default();
         self.events = 0;
-        (0..self.producers.len()).for_each(|producer| self.begin_anew(producer));
+        (0..self.producers.len()).for_each(|producer| self.restart_producer(producer));
         let mut owed = Owed::new();
         for (id, invariants) in std::mem::take(&mut self.partitions) {
             owed.push((id, invariants.acked.among(&self.stored_records(id))));

@@ -91,7 +91,7 @@ impl World {
         })?;
         self.lose_disk(wiped, 50, true);
         self.crash(dead, 6_000);
-        self.network.mend();
+        self.network.repair();
         self.pass(5_000)?;
         self.end_whole()
     }
@@ -107,7 +107,7 @@ impl World {
         self.isolate(at, u64::MAX, (true, true));
         for time in [5_000, 1_000, 1_000] {
             self.pass(time)?;
-            (0..self.producers.len()).for_each(|producer| self.begin_anew(producer));
+            (0..self.producers.len()).for_each(|producer| self.restart_producer(producer));
         }
         self.end_whole()
     }
@@ -156,7 +156,7 @@ impl World {
     fn run_caching(&mut self) -> Result<Seen, Violation> {
         self.climate.retain(|fault| !matches!(fault, Fault::Rot | Fault::LoseDisk));
         self.climate.extend([Fault::Durability, Fault::Crash, Fault::PowerCut]);
-        self.ask_for_durability();
+        self.request_durability();
         self.run()
     }
 
@@ -174,7 +174,7 @@ impl World {
                     (*value, *at) = (producer.value, self.now);
                 } else if self.now > *at + ACK_WITHIN {
                     let waits = matches!(producer.state, ProducerState::Waiting { .. });
-                    let what = format!("producer {} has no answer (waits: {waits})", producer.id);
+                    let what = format!("producer {} has no response (waits: {waits})", producer.id);
                     return Err(stuck(format!("without a quorum: {what}; {}", self.describe())));
                 }
             }

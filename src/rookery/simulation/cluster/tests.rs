@@ -49,12 +49,12 @@ fn a_cluster_keeps_every_promise_under_faults() {
     assert!(!are_many || missing.is_empty(), "never: {missing:?}; {total:?}");
 }
 
-/// How one of three nodes stops answering.
+/// How one of three nodes stops responding.
 #[derive(Clone, Copy, Debug)]
 enum Silence {
     Stopped,
     CutOff,
-    /// Its kernel tells.
+    /// Its kernel closes its connections.
     Killed,
     /// All else of it goes on.
     DiskHangs,

@@ -14,17 +14,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 impl World {
-    pub(super) fn look(&mut self) -> Result<(), Violation> {
-        self.look_at_metadata()?;
+    pub(super) fn check_invariants(&mut self) -> Result<(), Violation> {
+        self.check_metadata()?;
         self.tick_bucket()?;
-        self.look_at_replicas()?;
+        self.check_replicas()?;
         let state = (
             self.history.newest().map_or(-1, |image| image.offset.0),
             self.partitions.values().map(|p| p.committed.all().len()).sum(),
         );
         if state != self.checked && self.now.is_multiple_of(10) {
             self.checked = state;
-            self.look_at_candidates()?;
+            self.check_candidates()?;
         }
         if self.now.is_multiple_of(500) {
             self.check_logs()?;
@@ -51,7 +51,7 @@ impl World {
         Ok(())
     }
 
-    fn look_at_metadata(&mut self) -> Result<(), Violation> {
+    fn check_metadata(&mut self) -> Result<(), Violation> {
         let before = self.history.newest().map(|image| image.offset);
         let mut news = false;
         for machine in self.machines.iter_mut().filter(|machine| machine.kept_out.is_none()) {
@@ -75,7 +75,7 @@ impl World {
         }
         let Some(image) = self.history.newest().cloned() else { return Ok(()) };
         if news {
-            self.look_at_fences(&image);
+            self.record_fences(&image);
         }
         if Some(image.offset) != before {
             self.take_in(&image)?;
@@ -85,7 +85,7 @@ impl World {
 
     /// A fence counts only once the other brokers know of it. Until then, their fetches still
     /// confirm the leader.
-    fn look_at_fences(&mut self, image: &MetadataImage) {
+    fn record_fences(&mut self, image: &MetadataImage) {
         let now = Duration::from_millis(self.now);
         for broker in image.cluster.brokers() {
             let (id, epoch) = (broker.id(), broker.epoch());
@@ -140,7 +140,7 @@ impl World {
     ) -> Result<(), Violation> {
         self.seen.add("unclean_elections");
         if !self.wishes.unclean_was_allowed && !image.cluster.history().is_recovering() {
-            return Err(Violation::new("unclean", "an unclean election that nobody has allowed".to_owned()));
+            return Err(Violation::new("unclean", "an unclean election that no operator has allowed".to_owned()));
         }
         for transition in partitions {
             let Some(topic_id) = image.topics.id_of(&transition.topic) else { continue };
@@ -153,14 +153,14 @@ impl World {
         Ok(())
     }
 
-    fn look_at_replicas(&mut self) -> Result<(), Violation> {
+    fn check_replicas(&mut self) -> Result<(), Violation> {
         let now = self.now;
         for machine in &mut self.machines {
             if machine.process.as_ref().is_none_or(|process| !process.is_at(now)) {
                 continue;
             }
             for (id, invariants) in &mut self.partitions {
-                machine.look_at(*id);
+                machine.refresh_log_view(*id);
                 let Some(partition) = machine.replica(*id) else { continue };
                 let (Role::Leader, epoch) = partition.role() else { continue };
                 machine.on_disk(*id, |disk| invariants.leads(machine.id, epoch, disk))?;
@@ -177,7 +177,7 @@ impl World {
         Ok(())
     }
 
-    fn look_at_candidates(&self) -> Result<(), Violation> {
+    fn check_candidates(&self) -> Result<(), Violation> {
         let Some(image) = self.history.newest() else { return Ok(()) };
         for (id, invariants) in &self.partitions {
             let Some(registration) = image.partition(*id) else { continue };
@@ -231,8 +231,8 @@ impl World {
             let ends: Vec<i64> = ends.collect();
             ends.len() == NODES as usize && ends.iter().all(|end| *end == ends[0])
         });
-        let sound = self.rotten.is_empty();
-        voters && sound && same && in_sync && idle && ends
+        let intact = self.rotten.is_empty();
+        voters && intact && same && in_sync && idle && ends
     }
 
     pub(super) fn final_checks(&self) -> Result<(), Violation> {

@@ -57,7 +57,7 @@ pub(super) struct Shared {
     next_connection: u64,
     /// Connections whose end the brokers have yet to notice.
     closed: Vec<u64>,
-    /// The number of transactions whose producers have asked to end them.
+    /// The number of transactions whose producers have requested their end.
     pub ended: u64,
     pub history: ExactlyOnce,
     pub queue: Queue,

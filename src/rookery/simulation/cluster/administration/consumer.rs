@@ -13,7 +13,7 @@
 //!
 //! Unlike Java, it ignores a leader hint (KIP-951) that may belong to a deleted topic.
 
-use super::session::{BY_ID, PartitionName, Session, Wanted};
+use super::session::{BY_ID, PartitionFetch, PartitionName, Session};
 use super::{Client, NODES, TOPICS, Violation};
 use crate::simulation::cluster::workload::records::{Content, fetched_records};
 use futures_util::FutureExt;
@@ -309,13 +309,13 @@ impl Consumer {
 
     // ---- records ----
 
-    fn fetchable(&self, broker: NodeId, max_bytes: i32) -> BTreeMap<PartitionName, Wanted> {
+    fn fetchable(&self, broker: NodeId, max_bytes: i32) -> BTreeMap<PartitionName, PartitionFetch> {
         let state = self.state.borrow();
         let is_java = self.library == Library::Java;
-        let wanted = state.positions.iter().filter_map(|(name, position)| {
+        let requested = state.positions.iter().filter_map(|(name, position)| {
             let leader =
                 position.leader.filter(|leader| leader.id == broker && position.state == FetchState::Fetching)?;
-            let wanted = Wanted {
+            let requested = PartitionFetch {
                 topic_id: state.topic_ids.get(name.0).copied().filter(|_| is_java).unwrap_or_default(),
                 offset: position.offset,
                 current_leader_epoch: leader.epoch,
@@ -323,9 +323,9 @@ impl Consumer {
                 max_bytes,
             };
             // A partition with buffered records leaves the session for a while.
-            (!self.client.misbehaves(3)).then_some((*name, wanted))
+            (!self.client.misbehaves(3)).then_some((*name, requested))
         });
-        wanted.collect()
+        requested.collect()
     }
 
     async fn fetch_from(&self, broker: NodeId) -> Result<(), Violation> {
@@ -333,11 +333,11 @@ impl Consumer {
         let max_bytes = 1 << self.client.random(8..13);
         loop {
             self.client.sleep(10..50).await;
-            let wanted = self.fetchable(broker, max_bytes);
-            if wanted.is_empty() {
+            let requested = self.fetchable(broker, max_bytes);
+            if requested.is_empty() {
                 continue;
             }
-            let (version, request) = session.request(wanted);
+            let (version, request) = session.request(requested);
             let request = FetchRequest {
                 max_wait_ms: FETCH_MAX_WAIT_MS as i32,
                 min_bytes: 1,
@@ -360,8 +360,8 @@ impl Consumer {
                     .get_or_insert(format!("at {}, {broker} returned {mismatch}", self.client.now()));
             }
             for (name, data) in accepted.partitions {
-                let wanted = session.partitions[&name];
-                self.apply_fetch(name, wanted, (version == BY_ID).then_some(wanted.topic_id), data)?;
+                let requested = session.partitions[&name];
+                self.apply_fetch(name, requested, (version == BY_ID).then_some(requested.topic_id), data)?;
             }
         }
     }
@@ -370,7 +370,7 @@ impl Consumer {
     fn apply_fetch(
         &self,
         name: PartitionName,
-        wanted: Wanted,
+        requested: PartitionFetch,
         topic_id: Option<Uuid>,
         data: PartitionData,
     ) -> Result<(), Violation> {
@@ -385,7 +385,8 @@ impl Consumer {
             self.follow_leaders(state);
         }
         let position = state.positions.get_mut(&name);
-        let Some(position) = position.filter(|p| p.state == FetchState::Fetching && p.offset == wanted.offset) else {
+        let Some(position) = position.filter(|p| p.state == FetchState::Fetching && p.offset == requested.offset)
+        else {
             return Ok(());
         };
         match ErrorCode::from_code(data.error_code).expect("the code is Kafka's") {
@@ -393,7 +394,7 @@ impl Consumer {
                 self.client.count("diverging_epochs");
                 position.state = FetchState::Validating;
             }
-            ErrorCode::None => self.receive(name, wanted, topic_id, position, data)?,
+            ErrorCode::None => self.receive(name, requested, topic_id, position, data)?,
             ErrorCode::OffsetOutOfRange => position.state = FetchState::Resetting,
             error if error.is_retriable() => self.needs_metadata.set(true),
             error => return Err(self.violation("stuck_client", name, &format!("Fetch failed with {error:?}"))),
@@ -404,15 +405,15 @@ impl Consumer {
     fn receive(
         &self,
         name: PartitionName,
-        wanted: Wanted,
+        requested: PartitionFetch,
         topic_id: Option<Uuid>,
         position: &mut FetchPosition,
         data: PartitionData,
     ) -> Result<(), Violation> {
-        for record in fetched_records(data).into_iter().filter(|record| record.offset >= wanted.offset) {
+        for record in fetched_records(data).into_iter().filter(|record| record.offset >= requested.offset) {
             // Nothing is compacted, so offsets have no gaps. A position in an epoch that the leader
             // has not reached belongs to a deleted topic, and must be out of range.
-            if record.offset != position.offset || wanted.last_fetched_epoch > wanted.current_leader_epoch {
+            if record.offset != position.offset || requested.last_fetched_epoch > requested.current_leader_epoch {
                 return Err(self.violation("skipped_record", name, &format!("{record:?} follows {position:?}")));
             }
             position.offset = record.offset + 1;

@@ -19,7 +19,7 @@ pub(super) type PartitionName = (&'static str, i32);
 
 /// What a consumer requests of one partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Wanted {
+pub(super) struct PartitionFetch {
     /// Nil if it is unknown.
     pub topic_id: Uuid,
     pub offset: i64,
@@ -33,7 +33,7 @@ pub(super) struct Session {
     id: i32,
     /// 0 if the next request is a full one.
     epoch: i32,
-    pub partitions: BTreeMap<PartitionName, Wanted>,
+    pub partitions: BTreeMap<PartitionName, PartitionFetch>,
 }
 
 /// The usable part of a response.
@@ -46,13 +46,13 @@ pub(super) struct Accepted {
 
 impl Session {
     /// Returns the version and the request that make `next` the partitions of the session.
-    pub fn request(&mut self, next: BTreeMap<PartitionName, Wanted>) -> (i16, FetchRequest) {
+    pub fn request(&mut self, next: BTreeMap<PartitionName, PartitionFetch>) -> (i16, FetchRequest) {
         let mut previous = std::mem::replace(&mut self.partitions, next);
         if self.epoch == 0 {
             previous.clear();
         }
         let removed = previous.iter().filter(|(name, _)| !self.partitions.contains_key(name));
-        let by_id = self.partitions.iter().chain(removed).all(|(_, wanted)| !wanted.topic_id.is_nil());
+        let by_id = self.partitions.iter().chain(removed).all(|(_, requested)| !requested.topic_id.is_nil());
         let forgotten = previous.iter().filter(|(name, old)| match self.partitions.get(name) {
             Some(new) => by_id && !old.topic_id.is_nil() && old.topic_id != new.topic_id,
             None => true,
@@ -62,16 +62,16 @@ impl Session {
             topic_id: old.topic_id,
             partitions: vec![partition],
         });
-        let changed = self.partitions.iter().filter(|(name, wanted)| previous.get(name) != Some(wanted));
-        let topics = changed.map(|(&(topic, partition), wanted)| FetchTopic {
+        let changed = self.partitions.iter().filter(|(name, requested)| previous.get(name) != Some(requested));
+        let topics = changed.map(|(&(topic, partition), requested)| FetchTopic {
             topic: topic.into(),
-            topic_id: wanted.topic_id,
+            topic_id: requested.topic_id,
             partitions: vec![FetchPartition {
                 partition,
-                fetch_offset: wanted.offset,
-                current_leader_epoch: wanted.current_leader_epoch,
-                last_fetched_epoch: wanted.last_fetched_epoch,
-                partition_max_bytes: wanted.max_bytes,
+                fetch_offset: requested.offset,
+                current_leader_epoch: requested.current_leader_epoch,
+                last_fetched_epoch: requested.last_fetched_epoch,
+                partition_max_bytes: requested.max_bytes,
                 ..Default::default()
             }],
         });
@@ -103,9 +103,11 @@ impl Session {
         for topic in response.responses {
             let name = match version {
                 BY_NAME => TOPICS.into_iter().find(|name| *name == topic.topic),
-                _ => {
-                    self.partitions.iter().find(|(_, wanted)| wanted.topic_id == topic.topic_id).map(|(name, _)| name.0)
-                }
+                _ => self
+                    .partitions
+                    .iter()
+                    .find(|(_, requested)| requested.topic_id == topic.topic_id)
+                    .map(|(name, _)| name.0),
             };
             for data in topic.partitions {
                 let index = data.partition_index;

@@ -72,7 +72,7 @@ pub(super) fn run(
 impl<'a> ClusterPair<'a> {
     fn new(mut worlds: [&'a mut World; 2], has_faults: bool) -> Result<Self, Violation> {
         // A cluster's id comes from the incarnation that forms it.
-        worlds[1].next_life = SEPARATE_IDS;
+        worlds[1].next_incarnation = SEPARATE_IDS;
         for world in &mut worlds {
             world.producers.clear();
             world.settings.push(("mirror.sources", "*:9092"));

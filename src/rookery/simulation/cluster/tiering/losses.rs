@@ -98,7 +98,7 @@ impl World {
         })?;
         // The operator then adopts the new topic id.
         self.topic = None;
-        (0..self.producers.len()).for_each(|producer| self.begin_anew(producer));
+        (0..self.producers.len()).for_each(|producer| self.restart_producer(producer));
         self.hold_producers(self.now);
         self.heal();
         self.until_writable()?;

@@ -55,7 +55,7 @@ pub(in crate::simulation::cluster) async fn fetch_committed(
     partition: i32,
     offset: i64,
 ) -> Result<PartitionData, Stop> {
-    let wanted = FetchPartition {
+    let requested = FetchPartition {
         partition,
         fetch_offset: offset,
         partition_max_bytes: 1 << client.random(6..13),
@@ -65,7 +65,7 @@ pub(in crate::simulation::cluster) async fn fetch_committed(
         max_wait_ms: 300,
         min_bytes: 1,
         isolation_level: 1,
-        topics: vec![FetchTopic { topic: TOPIC.into(), partitions: vec![wanted], ..Default::default() }],
+        topics: vec![FetchTopic { topic: TOPIC.into(), partitions: vec![requested], ..Default::default() }],
         ..Default::default()
     };
     let call = Call { target: Target::Partition(partition), version: 12, late: Late::Never, request };

@@ -1,7 +1,7 @@
 //! Carries client requests to the handlers, and delays some requests between brokers.
 
 use crate::simulation::cluster::kafka::exchange;
-use crate::simulation::cluster::{World, life_of};
+use crate::simulation::cluster::{World, incarnation_of};
 use crate::simulation::network::{Arrival, Sent};
 use bytes::Bytes;
 use futures_util::FutureExt;
@@ -122,13 +122,13 @@ impl World {
             });
             self.peer_delays.requests.push(LateRequest {
                 arrives: self.now + delay,
-                incarnation: life_of(process),
+                incarnation: incarnation_of(process),
                 request,
             });
         }
         for late in self.peer_delays.requests.extract_if(.., |late| late.arrives <= self.now) {
             let mut processes = self.machines.iter().filter_map(|machine| machine.process.as_ref());
-            if let Some(process) = processes.find(|process| life_of(process) == late.incarnation) {
+            if let Some(process) = processes.find(|process| incarnation_of(process) == late.incarnation) {
                 self.seen.add(if late.request.kind == kind::MARKER { "late_markers" } else { "late_share_requests" });
                 process.serve(late.request, Duration::ZERO);
             }
