@@ -6,10 +6,10 @@
 use bytes::Bytes;
 use divan::counter::BytesCount;
 use divan::{Bencher, black_box};
-use rookery_protocol::batch::{ProduceRules, RecordBatch, RecordBatchBuilder};
+use rookery_protocol::batch::{ProduceRules, RecordBatch, RecordBatchBuilder, ValidatedBatch};
 use rookery_protocol::checksum::crc32c;
 use rookery_protocol::codec::Decoder;
-use rookery_protocol::compression::Compression;
+use rookery_protocol::compression::{Compression, DecompressionLimits};
 use rookery_protocol::messages::fetch::{FetchPartition, FetchTopic, FetchableTopicResponse, PartitionData};
 use rookery_protocol::messages::produce::{PartitionProduceData, TopicProduceData};
 use rookery_protocol::messages::{
@@ -60,17 +60,21 @@ fn decode_produce(bencher: Bencher<'_, '_>, partitions: i32) {
 #[divan::bench(args = [100, 1024])]
 fn validate_batch(bencher: Bencher<'_, '_>, record_bytes: usize) {
     let (records, rules) = (batch(record_bytes), ProduceRules::default());
-    let validate = || RecordBatch::from_produce(black_box(records.clone()), &rules).expect("it is sound");
+    let validate = || RecordBatch::from_produce(black_box(records.clone()), &rules).expect("a valid header");
     bencher.counter(BytesCount::new(records.len())).bench(validate);
+}
+
+fn validate_fully(records: Bytes) -> ValidatedBatch {
+    let rules = ProduceRules::default();
+    let batch = RecordBatch::from_produce(records, &rules).expect("a valid header");
+    batch.validate_records(&rules, DecompressionLimits::of(64 << 20), &mut ()).expect("valid records")
 }
 
 /// The whole validation of an uncompressed batch.
 #[divan::bench(args = [100, 1024])]
 fn validate_every_record(bencher: Bencher<'_, '_>, record_bytes: usize) {
     let records = batch(record_bytes);
-    let rules = ProduceRules { every_record: true, ..Default::default() };
-    let validate = || RecordBatch::from_produce(black_box(records.clone()), &rules).expect("it is sound");
-    bencher.counter(BytesCount::new(records.len())).bench(validate);
+    bencher.counter(BytesCount::new(records.len())).bench(|| validate_fully(black_box(records.clone())));
 }
 
 /// The whole validation of a compressed batch, per decompressed byte.
@@ -83,9 +87,7 @@ fn validate_compressed(bencher: Bencher<'_, '_>, codec: &Compression) {
         batch.push(1_000, None, Some(value.as_bytes()), &[]);
     }
     let records = batch.build().expect("a batch").into_bytes();
-    let rules = ProduceRules { every_record: true, ..Default::default() };
-    let validate = || RecordBatch::from_produce(black_box(records.clone()), &rules).expect("it is valid");
-    bencher.counter(BytesCount::new(BATCH_BYTES)).bench(validate);
+    bencher.counter(BytesCount::new(BATCH_BYTES)).bench(|| validate_fully(black_box(records.clone())));
 }
 
 /// A client without a session names all its partitions each time.

@@ -5,7 +5,7 @@ use kafka_protocol::records as theirs;
 use proptest::prelude::*;
 
 use super::*;
-use crate::compression::Compression;
+use crate::compression::{Compression, DecompressionLimits};
 use crate::error::ErrorCode;
 
 const LIMIT: usize = 16 << 20;
@@ -36,8 +36,20 @@ fn produce(bytes: impl Into<Bytes>, rules: &ProduceRules) -> Result<RecordBatch,
     RecordBatch::from_produce(bytes.into(), rules).map_err(|error| error.code())
 }
 
-fn deep() -> ProduceRules {
-    ProduceRules { every_record: true, ..ProduceRules::default() }
+/// Checks the header and then every record, as the broker does.
+fn validate(bytes: impl Into<Bytes>, rules: &ProduceRules) -> Result<ValidatedBatch, ErrorCode> {
+    let validated = produce(bytes, rules)?.validate_records(rules, DecompressionLimits::of(LIMIT), &mut ());
+    validated.map_err(|invalid| invalid.error.code())
+}
+
+/// A batch that passes validation and needs no renumbering.
+fn accepted(bytes: impl Into<Bytes>) -> RecordBatch {
+    let rules = ProduceRules::default();
+    let batch = produce(bytes, &rules).expect("a valid header");
+    validate(batch.bytes().clone(), &rules).expect("valid records");
+    let offsets = batch.records(LIMIT).expect("decompresses").map(|record| record.expect("valid").offset);
+    assert!(offsets.eq(0..batch.next_offset()));
+    batch
 }
 
 type Plain = (i64, Option<Vec<u8>>, Option<Vec<u8>>, Vec<(String, Option<Vec<u8>>)>);
@@ -108,7 +120,7 @@ proptest! {
         let mut bytes = BytesMut::new();
         let options = theirs::RecordEncodeOptions { version: 2, compression: codec };
         theirs::RecordBatchEncoder::encode(&mut bytes, &set, &options).expect("the oracle writes it");
-        let batch = RecordBatch::from_produce(bytes.freeze(), &deep()).expect("valid");
+        let batch = accepted(bytes.freeze());
         for (record, plain) in batch.records(LIMIT).expect("unpacks").zip(&records) {
             let record = record.expect("valid");
             prop_assert_eq!(record.timestamp, plain.0);
@@ -129,7 +141,7 @@ proptest! {
         } else {
             bytes.truncate(bytes.len().max(cut) - cut);
         }
-        let _ = RecordBatch::from_produce(bytes.clone().into(), &deep());
+        let _ = validate(bytes.clone(), &ProduceRules::default());
         for batch in RecordBatches::new(bytes.into()).flatten() {
             if let Ok(records) = batch.records(LIMIT) {
                 records.for_each(drop);
@@ -147,7 +159,7 @@ fn a_batch_alone_in_its_frame_is_patched_in_place() {
     drop(frame);
     let before = records.as_ptr();
 
-    let mut placed = produce(records, &deep()).expect("valid").assign_offsets(500, 7);
+    let mut placed = accepted(records).assign_offsets(500, 7);
     assert_eq!(placed.bytes().as_ptr(), before, "not copied");
     placed.check().expect("the checksum does not cover what was rewritten");
     assert_eq!(RecordBatch::parse(placed.bytes().clone()).expect("valid"), placed);
@@ -211,20 +223,21 @@ fn what_a_client_may_not_send_is_refused_with_kafkas_code() {
     let small = ProduceRules { batch_bytes_max: bytes.len() - 1, ..rules.clone() };
     assert_eq!(produce(bytes.clone(), &small), Err(MessageTooLarge));
     let late = ProduceRules { timestamps: 0..=1_001, ..rules };
-    assert_eq!(produce(bytes.clone(), &late), Err(InvalidTimestamp), "the largest is 1002");
-    assert_eq!(produce(build(batch_of(2)).into_bytes(), &late).err(), None);
+    assert_eq!(validate(bytes.clone(), &late).err(), Some(InvalidTimestamp), "the largest is 1002");
+    assert_eq!(validate(build(batch_of(2)).into_bytes(), &late).err(), None);
 }
 
 #[test]
-fn every_record_is_looked_at_only_when_asked() {
+fn validation_finds_what_the_header_does_not_show() {
     use ErrorCode::InvalidRecord;
+    let rules = ProduceRules::default();
     for codec in Compression::ALL {
         let mut builder = batch_of(2).compression(codec);
         builder.push(1_003, None, Some(b"no key"), &[]);
         let bytes = build(builder).into_bytes();
-        assert!(produce(bytes.clone(), &deep()).is_ok());
+        accepted(bytes.clone());
         let keys = ProduceRules { keys_required: true, ..ProduceRules::default() };
-        assert_eq!(produce(bytes, &keys), Err(InvalidRecord), "{codec}: a record without key");
+        assert_eq!(validate(bytes, &keys).err(), Some(InvalidRecord), "{codec}: a record without key");
 
         let mut builder = batch_of(2).compression(codec);
         builder.push_at(5, 1_003, None, None, &[]);
@@ -233,13 +246,17 @@ fn every_record_is_looked_at_only_when_asked() {
         assert_eq!(produce(batch.bytes().clone(), &ProduceRules::default()), Err(InvalidRecord));
         let claims_three = forged(&batch, 23, &[0, 0, 0, 2]);
         assert!(produce(claims_three.clone(), &ProduceRules::default()).is_ok());
-        assert_eq!(produce(claims_three, &deep()), Err(InvalidRecord), "{codec}: an offset is left out");
+        assert!(validate(claims_three, &rules).expect("valid").needs_rewrite(codec), "{codec}: an offset is left out");
 
         let batch = build(batch_of(3).compression(codec));
         let two = [&[0, 0, 0, 1][..], &batch.bytes()[27..57], &[0, 0, 0, 2]].concat();
-        assert_eq!(produce(forged(&batch, 23, &two), &deep()), Err(InvalidRecord), "{codec}: one record too many");
+        assert_eq!(
+            validate(forged(&batch, 23, &two), &rules).err(),
+            Some(InvalidRecord),
+            "{codec}: one record too many"
+        );
         let four = [&[0, 0, 0, 3][..], &batch.bytes()[27..57], &[0, 0, 0, 4]].concat();
-        assert_eq!(produce(forged(&batch, 23, &four), &deep()), Err(InvalidRecord), "{codec}: one too few");
+        assert_eq!(validate(forged(&batch, 23, &four), &rules).err(), Some(InvalidRecord), "{codec}: one too few");
     }
 }
 
@@ -247,8 +264,9 @@ fn every_record_is_looked_at_only_when_asked() {
 fn a_bomb_in_a_batch_is_refused() {
     let mut builder = RecordBatchBuilder::new().compression(Compression::Zstd);
     builder.push(0, None, Some(&vec![0; 4 << 20]), &[]);
-    let rules = ProduceRules { plain_bytes_max: 1 << 20, ..deep() };
-    assert_eq!(produce(build(builder).into_bytes(), &rules), Err(ErrorCode::InvalidRecord));
+    let validated =
+        build(builder).validate_records(&ProduceRules::default(), DecompressionLimits::of(1 << 20), &mut ());
+    assert_eq!(validated.unwrap_err().error.code(), ErrorCode::InvalidRecord);
 }
 
 #[test]

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use thiserror::Error;
 
 use super::rewrite::Rewrite;
-use super::{BatchError, HEADER_BYTES, NO_SEQUENCE, RecordBatch, RecordBatches, RecordInspector, TimestampType};
+use super::{BatchError, HEADER_BYTES, NO_SEQUENCE, RecordBatch, RecordBatches, RecordInspector};
 use crate::compression::{Compression, DecompressionLimits};
 
 /// The timestamp of a record that has none. As in Kafka, it passes every range check.
@@ -22,29 +22,17 @@ pub struct ProduceRules {
     /// `max.message.bytes`: the batch with its header, compressed.
     pub batch_bytes_max: usize,
     /// The accepted CreateTime timestamps, in milliseconds since 1970: from now minus
-    /// `message.timestamp.before.max.ms` to now plus `message.timestamp.after.max.ms`. The range
-    /// applies to the batch's base and largest timestamps, and to each record's if the records are
-    /// checked. A topic with LogAppendTime accepts any, because its leader overwrites them.
+    /// `message.timestamp.before.max.ms` to now plus `message.timestamp.after.max.ms`. A topic
+    /// with LogAppendTime accepts any, because its leader overwrites them.
     pub timestamps: RangeInclusive<i64>,
-    /// Whether to check every record: sizes, offsets, counts and keys.
-    pub every_record: bool,
-    /// Whether to reject records without a key, as compacted topics must. Implies checking every
-    /// record.
+    /// Whether to reject records without a key, as compacted topics must.
     pub keys_required: bool,
-    /// The maximum decompressed size of the records when they are checked, in bytes.
-    pub plain_bytes_max: usize,
 }
 
 impl Default for ProduceRules {
-    /// Kafka's default size limit, any timestamp, and no per-record checks.
+    /// Kafka's default size limit, any timestamp, and optional keys.
     fn default() -> Self {
-        Self {
-            batch_bytes_max: (1 << 20) + 12,
-            timestamps: i64::MIN..=i64::MAX,
-            every_record: false,
-            keys_required: false,
-            plain_bytes_max: 64 << 20,
-        }
+        Self { batch_bytes_max: (1 << 20) + 12, timestamps: i64::MIN..=i64::MAX, keys_required: false }
     }
 }
 
@@ -109,8 +97,7 @@ impl ValidatedBatch {
 
 impl RecordBatch {
     /// Parses the one batch that a produce request carries for a partition, and checks its checksum
-    /// and header. If the rules require per-record checks, the records must also be valid and have
-    /// consecutive offsets.
+    /// and header. Of the `rules`, only the size applies: [`Self::validate_records`] has the rest.
     pub fn from_produce(records: Bytes, rules: &ProduceRules) -> Result<Self, BatchError> {
         let mut batches = RecordBatches::new(records);
         let batch = batches.next().ok_or(BatchError::NotOneBatch)??;
@@ -123,18 +110,11 @@ impl RecordBatch {
             return Err(BatchError::TooLarge { size, max: rules.batch_bytes_max });
         }
         batch.check()?;
-        batch.check_produced_header(rules)?;
-        if rules.every_record || rules.keys_required {
-            let limits = DecompressionLimits::of(rules.plain_bytes_max);
-            let scanned = batch.check_records(rules, limits, &mut ()).map_err(|invalid| invalid.error)?;
-            if let Some(index) = scanned.first_misnumbered {
-                return Err(BatchError::MalformedRecord { index, what: "its offset is not consecutive" });
-            }
-        }
+        batch.check_produced_header()?;
         Ok(batch)
     }
 
-    fn check_produced_header(&self, rules: &ProduceRules) -> Result<(), BatchError> {
+    fn check_produced_header(&self) -> Result<(), BatchError> {
         let header = self.header();
         if header.base_offset != 0 {
             return Err(BatchError::NonZeroBaseOffset(header.base_offset));
@@ -150,16 +130,12 @@ impl RecordBatch {
             let (producer_id, base_sequence) = (header.producer_id, header.base_sequence);
             return Err(BatchError::InvalidSequence { producer_id, base_sequence });
         }
-        if header.timestamp_type() == TimestampType::CreateTime {
-            check_timestamp(header.base_timestamp, rules)?;
-            check_timestamp(header.max_timestamp, rules)?;
-        }
         Ok(())
     }
 
     /// Checks every record of a produced batch, decompressing it as a stream within `limits`. All
     /// clients must be able to read the framing, each record must parse, the count must match the
-    /// header, and keys and timestamps must satisfy `rules`.
+    /// header, and keys and timestamps must satisfy `rules`. `inspector` receives the records.
     ///
     /// Clients cannot be trusted with the header's largest timestamp and timestamp type. The result
     /// is marked CreateTime and has the largest timestamp of its records.
@@ -167,36 +143,12 @@ impl RecordBatch {
         self,
         rules: &ProduceRules,
         limits: DecompressionLimits,
-    ) -> Result<ValidatedBatch, InvalidRecords> {
-        self.validate_and_inspect(rules, limits, &mut ())
-    }
-
-    /// [`Self::validate_records`], which also passes the records to `inspector`.
-    pub fn validate_and_inspect(
-        self,
-        rules: &ProduceRules,
-        limits: DecompressionLimits,
         inspector: &mut impl RecordInspector,
     ) -> Result<ValidatedBatch, InvalidRecords> {
-        let scanned = self.check_records(rules, limits, inspector)?;
-        Ok(ValidatedBatch {
-            batch: self.assign_create_time(scanned.max_timestamp),
-            plain_bytes: scanned.plain_bytes,
-            has_consecutive_offsets: scanned.first_misnumbered.is_none(),
-            is_portable: scanned.is_portable,
-        })
-    }
-
-    fn check_records(
-        &self,
-        rules: &ProduceRules,
-        limits: DecompressionLimits,
-        inspector: &mut impl RecordInspector,
-    ) -> Result<Scanned, InvalidRecords> {
         let header = self.header();
         header.compression()?.check_framing(&self.bytes()[HEADER_BYTES..]).map_err(BatchError::from)?;
         let mut max_timestamp = NO_TIMESTAMP;
-        let mut first_misnumbered = None;
+        let mut has_consecutive_offsets = true;
         let mut records = Vec::new();
         let mut stream = self.decompressor(limits)?;
         stream.check_portability();
@@ -204,9 +156,7 @@ impl RecordBatch {
             let index = record.index;
             let timestamp = header.base_timestamp.wrapping_add(record.timestamp_delta);
             max_timestamp = max_timestamp.max(timestamp);
-            if usize::try_from(record.offset_delta) != Ok(index) {
-                first_misnumbered.get_or_insert(index);
-            }
+            has_consecutive_offsets &= usize::try_from(record.offset_delta) == Ok(index);
             if rules.keys_required && !record.has_key {
                 records.push((index, BatchError::MissingKey { index }));
             } else if let Err(error) = check_timestamp(timestamp, rules) {
@@ -221,7 +171,10 @@ impl RecordBatch {
             error => error.into(),
         })?;
         let Some(&(index, _)) = records.first() else {
-            return Ok(Scanned { plain_bytes, max_timestamp, first_misnumbered, is_portable: stream.is_portable() });
+            let is_portable = stream.is_portable();
+            drop(stream);
+            let batch = self.assign_create_time(max_timestamp);
+            return Ok(ValidatedBatch { batch, plain_bytes, has_consecutive_offsets, is_portable });
         };
         let invalid_timestamp = records.iter().find_map(|(_, error)| match error {
             BatchError::Timestamp(timestamp) => Some(BatchError::Timestamp(*timestamp)),
@@ -229,14 +182,6 @@ impl RecordBatch {
         });
         Err(InvalidRecords { error: invalid_timestamp.unwrap_or(BatchError::MissingKey { index }), records })
     }
-}
-
-/// What a pass over valid records has found.
-struct Scanned {
-    plain_bytes: usize,
-    max_timestamp: i64,
-    first_misnumbered: Option<usize>,
-    is_portable: bool,
 }
 
 fn check_timestamp(timestamp: i64, rules: &ProduceRules) -> Result<(), BatchError> {

@@ -40,7 +40,7 @@ fn with_header(batch: &RecordBatch, change: impl FnOnce(&mut RecordBatchHeader))
 }
 
 fn stored(batch: RecordBatch, codec: Compression) -> RecordBatch {
-    let valid = batch.validate_records(&ProduceRules::default(), LIMITS).unwrap();
+    let valid = batch.validate_records(&ProduceRules::default(), LIMITS, &mut ()).unwrap();
     let stored = valid.into_stored(codec, None, 1 << 20, LIMITS).unwrap();
     let parsed = RecordBatch::parse(stored.bytes().clone()).unwrap();
     parsed.check().unwrap();
@@ -54,7 +54,7 @@ fn records(batch: &RecordBatch) -> Vec<Record> {
 
 /// The error code and the indexes of the records that are named.
 fn refusal(batch: RecordBatch, rules: &ProduceRules) -> (ErrorCode, Vec<usize>) {
-    let invalid = batch.validate_records(rules, LIMITS).unwrap_err();
+    let invalid = batch.validate_records(rules, LIMITS, &mut ()).unwrap_err();
     (invalid.error.code(), invalid.records.iter().map(|(index, _)| *index).collect())
 }
 
@@ -88,7 +88,7 @@ fn bytes_of_another_codec_than_the_header_names_are_refused() {
     for named in Compression::ALL {
         for actual in Compression::ALL {
             let batch = batch_of_bytes(named, 1, &actual.compress(&RECORD).unwrap());
-            let validated = batch.validate_records(&ProduceRules::default(), LIMITS);
+            let validated = batch.validate_records(&ProduceRules::default(), LIMITS, &mut ());
             assert_eq!(validated.is_ok(), named == actual, "{actual} named {named}");
         }
     }
@@ -101,7 +101,8 @@ fn a_compressed_stream_must_be_complete_even_after_the_last_record() {
         for bytes in
             (0..compressed.len()).map(|end| compressed[..end].to_vec()).chain([[&compressed[..], b"x"].concat()])
         {
-            let validated = batch_of_bytes(codec, 1, &bytes).validate_records(&ProduceRules::default(), LIMITS);
+            let validated =
+                batch_of_bytes(codec, 1, &bytes).validate_records(&ProduceRules::default(), LIMITS, &mut ());
             assert!(validated.is_err(), "{codec}: {} of {} bytes", bytes.len(), compressed.len());
         }
     }
@@ -184,7 +185,7 @@ fn an_encoding_that_some_client_misreads_is_compressed_again() {
         ("an empty block", Compression::Lz4, lz4(&[(RAW, b""), (RAW, &plain)]), false),
     ] {
         let validate = |batch: RecordBatch| {
-            batch.validate_records(&ProduceRules::default(), DecompressionLimits::of(1 << 20)).unwrap()
+            batch.validate_records(&ProduceRules::default(), DecompressionLimits::of(1 << 20), &mut ()).unwrap()
         };
         let batch = batch_of_bytes(codec, 1, &compressed);
         assert_eq!(validate(batch.clone()).needs_rewrite(codec), !is_portable, "{what}");
@@ -222,7 +223,7 @@ fn a_batch_larger_than_the_memory_limit_is_validated_and_recompressed() {
     let batch = builder.build().unwrap();
     assert_eq!(records(&stored(batch.clone(), Compression::Lz4)), records(&batch));
 
-    let valid = batch.validate_records(&ProduceRules::default(), LIMITS).unwrap();
+    let valid = batch.validate_records(&ProduceRules::default(), LIMITS, &mut ()).unwrap();
     let uncompressed = |batch_bytes_max| valid.clone().into_stored(Compression::None, None, batch_bytes_max, LIMITS);
     assert_eq!(uncompressed(1 << 20).unwrap_err().code(), ErrorCode::MessageTooLarge);
     assert!(uncompressed(100 << 20).unwrap_err().is_beyond_limit());
@@ -235,7 +236,7 @@ fn a_bomb_is_refused_whether_its_records_are_large_or_many() {
     let many = batch_of_plain(Compression::Zstd, i32::MAX, &RECORD.repeat(1 << 19));
     for bomb in [huge, many] {
         let limits = DecompressionLimits { plain_bytes: 3 << 20, ..LIMITS };
-        assert!(bomb.validate_records(&ProduceRules::default(), limits).unwrap_err().error.is_beyond_limit());
+        assert!(bomb.validate_records(&ProduceRules::default(), limits, &mut ()).unwrap_err().error.is_beyond_limit());
     }
 }
 
@@ -292,7 +293,7 @@ fn an_inspector_sees_whole_records_across_chunks_within_the_memory_limit() {
         }
         let batch = builder.build().unwrap();
         let mut seen = Sizes(Vec::new());
-        batch.clone().validate_and_inspect(&ProduceRules::default(), LIMITS, &mut seen).unwrap();
+        batch.clone().validate_records(&ProduceRules::default(), LIMITS, &mut seen).unwrap();
         assert_eq!(seen.0, sizes, "{codec}");
         let tight = DecompressionLimits { memory_bytes: 1 << 20, ..LIMITS };
         let inspected = batch.inspect_records(tight, &mut Sizes(Vec::new()));

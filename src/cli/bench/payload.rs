@@ -294,6 +294,7 @@ impl Mold {
 mod tests {
     use super::*;
     use rookery_protocol::batch::ProduceRules;
+    use rookery_protocol::compression::DecompressionLimits;
 
     fn shape(codec: Compression) -> Shape {
         Shape { value_bytes: 100, key_bytes: 0, batch_bytes: 16 << 10, codec, compressibility: 0.5 }
@@ -305,8 +306,10 @@ mod tests {
 
     /// Every check that a broker has, and the stamps.
     fn stamps(batch: &SealedBatch) -> Vec<Stamp> {
-        let rules = ProduceRules { every_record: true, ..ProduceRules::default() };
+        let rules = ProduceRules::default();
         let checked = RecordBatch::from_produce(batch.bytes.clone(), &rules).unwrap();
+        checked.clone().validate_records(&rules, DecompressionLimits::of(1 << 20), &mut ()).unwrap();
+        assert!(checked.records(1 << 20).unwrap().map(|record| record.unwrap().offset).eq(0..checked.next_offset()));
         let plain = checked.plain_records(1 << 20).unwrap();
         checked.walk(&plain).map(|record| Stamp::read(record.unwrap().value.unwrap()).unwrap()).collect()
     }
