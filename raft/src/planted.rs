@@ -136,28 +136,39 @@ mod switch {
     }
 
     impl Mutation {
-        /// Enables the mutation on this thread until the guard is dropped.
+        /// Enables the mutation on this thread, in addition to any others, until the guard
+        /// is dropped.
         #[must_use]
         pub fn plant(self) -> Planted {
-            MUTATION.set(Some(self));
-            Planted(())
+            PLANTED.with(|planted| planted[self as usize].set(true));
+            Planted(self)
         }
 
         pub(crate) fn is_planted(self) -> bool {
-            MUTATION.get() == Some(self)
+            PLANTED.with(|planted| planted[self as usize].get())
         }
     }
 
     thread_local! {
-        static MUTATION: Cell<Option<Mutation>> = const { Cell::new(None) };
+        static PLANTED: [Cell<bool>; Mutation::ALL.len()] = const { [const { Cell::new(false) }; Mutation::ALL.len()] };
     }
 
     /// Disables the mutation when dropped.
-    pub struct Planted(());
+    pub struct Planted(Mutation);
 
     impl Drop for Planted {
         fn drop(&mut self) {
-            MUTATION.set(None);
+            PLANTED.with(|planted| planted[self.0 as usize].set(false));
         }
+    }
+
+    #[test]
+    fn each_mutation_stays_planted_until_its_own_guard_is_dropped() {
+        let planted = || [Mutation::FenceKeepsIsr, Mutation::IgnoreStamps].map(Mutation::is_planted);
+        let _first = Mutation::FenceKeepsIsr.plant();
+        let second = Mutation::IgnoreStamps.plant();
+        assert_eq!(planted(), [true, true]);
+        drop(second);
+        assert_eq!(planted(), [true, false]);
     }
 }
