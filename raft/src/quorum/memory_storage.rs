@@ -44,7 +44,6 @@ struct Disk {
     synced: Contents,
     unsynced: Vec<Vec<LogWrite>>,
     generation: u64,
-    synced_writes: u64,
     fault: Option<WriteFault>,
     lies_about_sync: bool,
 }
@@ -113,11 +112,6 @@ impl MemoryDisk {
     pub fn lie_about_sync(&self) {
         self.disk.lock().lies_about_sync = true;
     }
-
-    /// How many writes were synced.
-    pub fn synced_writes(&self) -> u64 {
-        self.disk.lock().synced_writes
-    }
 }
 
 /// An open handle to a [`MemoryDisk`].
@@ -157,11 +151,8 @@ impl QuorumStorage for MemoryStorage {
             fault(batch, durability)?;
         }
         disk.unsynced.push(batch.to_vec());
-        if durability == Durability::Synced {
-            disk.synced_writes += 1;
-            if !disk.lies_about_sync {
-                disk.sync();
-            }
+        if durability == Durability::Synced && !disk.lies_about_sync {
+            disk.sync();
         }
         Ok(())
     }
