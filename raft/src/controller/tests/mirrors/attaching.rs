@@ -3,6 +3,9 @@
 use super::*;
 use crate::record::mirror::limits::EPOCH_RANGES_MAX;
 
+const SOURCE_TOPIC_ID: Option<Uuid> = Some(Uuid::from_u128(7));
+const SOURCE_EPOCHS: [SourceEpoch; 1] = [SourceEpoch { epoch: 0, start_offset: 0 }];
+
 impl Cluster {
     pub(super) fn attachment(&self, ids: &[TopicIdPartition]) -> MirrorCommand {
         let revisions = ids.iter().map(|id| (id.topic_id, self.revision(*id))).collect();
@@ -19,39 +22,68 @@ impl Cluster {
     }
 }
 
-#[test]
-fn attaching_needs_level_8_and_keeps_what_the_resync_and_the_fence_need() {
+/// A level 7 cluster whose topic has been fenced and has switched at offset 5. The mirror is still
+/// being promoted.
+fn switched_at_level_7() -> (Cluster, TopicIdPartition) {
     let (mut cluster, id) = Cluster::mirroring_at_level_7();
-    let source_topic_id = Some(Uuid::from_u128(7));
     let positions = vec![ResyncPosition { truncate_to: None, resume_offset: 0 }];
     cluster.send(action(&["t"], Resync)).unwrap();
-    cluster.send(cluster.topic_change(id, TopicChange::Resynced { source_topic_id, positions })).unwrap();
-    let epochs = vec![SourceEpoch { epoch: 0, start_offset: 0 }];
-    cluster.send(cluster.leader_report(id, LeaderEvent::SourceEpochs(epochs.clone()))).unwrap();
+    cluster
+        .send(cluster.topic_change(id, TopicChange::Resynced { source_topic_id: SOURCE_TOPIC_ID, positions }))
+        .unwrap();
+    cluster.send(cluster.leader_report(id, LeaderEvent::SourceEpochs(SOURCE_EPOCHS.to_vec()))).unwrap();
     cluster.send(cluster.coordinated(CoordinatorChange::GroupsRead { at_ms: 1 })).unwrap();
     cluster.send(action(&[], Promote { fence: true })).unwrap();
     cluster.send(cluster.topic_change(id, TopicChange::Fence(Some(SourceFence::DenyAcl)))).unwrap();
     cluster.send(cluster.topic_change(id, TopicChange::Switch)).unwrap();
     cluster.send(cluster.leader_report(id, sealed(5, 0))).unwrap();
+    (cluster, id)
+}
+
+/// [`switched_at_level_7`], upgraded, with the mirror closed and the topic read-only.
+fn promoted() -> (Cluster, TopicIdPartition) {
+    let (mut cluster, id) = switched_at_level_7();
+    cluster.finalize();
+    cluster.send(cluster.coordinated(CoordinatorChange::Close)).unwrap();
+    cluster.set_config(ConfigResource::topic("t"), READ_ONLY, ConfigOp::Set("true".into())).unwrap();
+    (cluster, id)
+}
+
+#[test]
+fn attaching_needs_level_8_and_a_finished_promotion() {
+    let (mut cluster, id) = switched_at_level_7();
     assert!(cluster.send(cluster.attachment(&[id])).unwrap_err().contains("finalize-upgrade"));
     cluster.finalize();
     assert!(cluster.send(cluster.attachment(&[id])).unwrap_err().contains("being promoted"));
-    cluster.send(cluster.coordinated(CoordinatorChange::Close)).unwrap();
-    cluster.set_config(ConfigResource::topic("t"), READ_ONLY, ConfigOp::Set("true".into())).unwrap();
+}
 
+#[test]
+fn attaching_reopens_the_mirror_and_fences_its_old_coordinator() {
+    let (mut cluster, id) = promoted();
     let of_old_coordinator = cluster.coordinated(new_topic("late", 1));
     cluster.send(cluster.attachment(&[id])).unwrap();
     cluster.send(of_old_coordinator).unwrap_err();
     let mirror = cluster.image.mirrors().get("m").unwrap();
     assert_eq!((mirror.phase, mirror.groups_read_ms), (MirrorPhase::Active, None));
+}
+
+#[test]
+fn an_attached_topic_resyncs_with_its_source_id_fence_and_history() {
+    let (mut cluster, id) = promoted();
+    cluster.send(cluster.attachment(&[id])).unwrap();
     let topic = cluster.image.mirrors().topic(id.topic_id).unwrap();
-    assert_eq!((topic.source_topic_id, topic.fence), (source_topic_id, Some(SourceFence::DenyAcl)));
+    assert_eq!((topic.source_topic_id, topic.fence), (SOURCE_TOPIC_ID, Some(SourceFence::DenyAcl)));
     let history = cluster.mirror_history(id);
-    assert_eq!((history.switch_offset, &history.source_epochs), (Some(5), &epochs));
+    assert_eq!((history.switch_offset, &history.source_epochs), (Some(5), &SOURCE_EPOCHS.to_vec()));
     assert_eq!(cluster.mirror_state(id), "resyncing");
     assert!(!cluster.image.is_read_only(id.topic_id));
+}
 
-    // The local records from offset 5 on are still in the log, and are no copies.
+#[test]
+fn a_failover_before_the_resync_forgets_the_source_epochs() {
+    let (mut cluster, id) = promoted();
+    cluster.send(cluster.attachment(&[id])).unwrap();
+    // The local records from offset 5 on are still in the log, and are not copies.
     cluster.fail_over_at(&[id], 9);
     let history = cluster.mirror_history(id);
     assert_eq!((history.switch_offset, history.source_epochs.len()), (Some(9), 0));
