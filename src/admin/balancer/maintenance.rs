@@ -20,14 +20,14 @@ pub(super) fn routes() -> OpenApiRouter<Api> {
     OpenApiRouter::default().routes(routes!(can_stop)).routes(routes!(begin_maintenance, end_maintenance))
 }
 
-fn shown(broker: NodeId, check: &StopCheck) -> CanStop {
+fn can_stop_response(broker: NodeId, check: &StopCheck) -> CanStop {
     let partitions = check.partitions.first().map(|first| match check.partition_count {
         1 => format!("partition {} would be below min.insync.replicas", first.partition),
         count => format!("{count} partitions, such as {}, would be below min.insync.replicas", first.partition),
     });
     let quorum = check.breaks_quorum.then(|| "the metadata quorum would lose its majority".to_owned());
     let causes: Vec<String> = partitions.into_iter().chain(quorum).collect();
-    let listed = |blocked: &BlockedPartition| PartitionBelowMinIsr {
+    let below_min_isr = |blocked: &BlockedPartition| PartitionBelowMinIsr {
         topic: blocked.partition.topic.to_string(),
         partition: blocked.partition.partition,
         remaining: blocked.remaining,
@@ -42,7 +42,7 @@ fn shown(broker: NodeId, check: &StopCheck) -> CanStop {
         },
         breaks_quorum: check.breaks_quorum,
         partition_count: check.partition_count,
-        partitions: check.partitions.iter().map(listed).collect(),
+        partitions: check.partitions.iter().map(below_min_isr).collect(),
     }
 }
 
@@ -50,7 +50,7 @@ fn shown(broker: NodeId, check: &StopCheck) -> CanStop {
 #[utoipa::path(get, path = "/admin/v1/brokers/{broker}/can-stop", responses((status = 200, body = CanStop)))]
 async fn can_stop(caller: Caller, Path(id): Path<String>) -> Result<Json<CanStop>, Problem> {
     let id = NodeId(number("broker", &id)?);
-    Ok(Json(shown(id, &caller.balancer()?.can_stop(id).await?)))
+    Ok(Json(can_stop_response(id, &caller.balancer()?.can_stop(id).await?)))
 }
 
 /// Options for maintenance mode.
@@ -83,7 +83,7 @@ async fn begin_maintenance(
     let id = NodeId(number("broker", &id)?);
     let JsonBody(MaintenanceToBegin { duration_ms, force }) = body?;
     let duration = duration_ms.map_or(DURATION_DEFAULT, Duration::from_millis);
-    let check = shown(id, &caller.balancer()?.begin_maintenance(id, duration, force).await?);
+    let check = can_stop_response(id, &caller.balancer()?.begin_maintenance(id, duration, force).await?);
     if check.can_stop || force { Ok(Json(check)) } else { Err(Problem::conflict(check.summary)) }
 }
 

@@ -1,7 +1,7 @@
 //! The routes that drain, restore and unregister a broker.
 //!
 //! A drain first cordons the broker (`cordoned.log.dirs`, KIP-1066), so that it gets no new
-//! replicas while the others leave. Every step is safe to repeat.
+//! replicas while its current ones move away. Every step is safe to repeat.
 
 use super::leftovers::Leftovers;
 use super::requests::rate;
@@ -64,23 +64,23 @@ async fn drain_broker(
     let broker = broker(&image, &id?.0)?;
     let id = broker.id();
     let leaving = BTreeSet::from([id]);
-    let planned = |image: &MetadataImage| plan(image, &leaving, false).map_err(|e| Problem::conflict(e.to_string()));
+    let plan_drain = |image: &MetadataImage| plan(image, &leaving, false).map_err(|e| Problem::conflict(e.to_string()));
     // A fenced broker cannot change its own configs, and gets no new partitions while other brokers
     // are available.
     if !broker.fenced && !image.is_cordoned(id) {
-        // Whether it is possible at all shows before anything is changed.
-        planned(&image)?;
+        // An impossible drain fails here, before the broker is cordoned.
+        plan_drain(&image)?;
         cordon(caller.kafka(), id, Some("*")).await?;
     }
     let image = caller.image();
-    let planned = planned(&image)?;
+    let planned = plan_drain(&image)?;
     let assigned = replicas_on(&image, id);
     // Evidence: the broker itself reports that it has no logs left. Otherwise a warning says so.
     let Leftovers { logs, warnings } =
         if assigned == 0 { Leftovers::of(&caller, id).await? } else { Leftovers::default() };
-    // A fenced broker may never delete them.
-    let awaited = if broker.fenced { 0 } else { logs };
-    let drain = Drain { broker_id: id.0, replicas: assigned + awaited, begun: planned.len(), warnings };
+    // A fenced broker may never delete its leftover logs, so the drain does not wait for them.
+    let undeleted = if broker.fenced { 0 } else { logs };
+    let drain = Drain { broker_id: id.0, replicas: assigned + undeleted, begun: planned.len(), warnings };
     Executor::new(caller.kafka()).start(image, planned, rate, OnFailure::KeepStarted).await?;
     Ok(Json(drain))
 }
@@ -130,7 +130,7 @@ fn replicas_on(image: &MetadataImage, id: NodeId) -> usize {
     image.topics.partitions().filter(|(_, partition)| partition.replicas.contains(&id)).count()
 }
 
-/// Sets `cordoned.log.dirs` of a broker, or takes it back.
+/// Sets `cordoned.log.dirs` of a broker, or deletes it if `directories` is `None`.
 async fn cordon(kafka: &Kafka, id: NodeId, directories: Option<&str>) -> Result<(), ClientError> {
     let resource = ConfigResource::broker(id);
     let change = (CORDONED_LOG_DIRS.into(), directories.map(SmolStr::new));

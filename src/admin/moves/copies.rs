@@ -1,7 +1,7 @@
 //! The progress of reassignments: how much of the leader's log each new replica has, from each
 //! broker's DescribeLogDirs response.
 
-use super::super::kafka::Kafka;
+use crate::kafka::Kafka;
 use futures_util::future::join_all;
 use rookery_client::reassignment::Moving;
 use rookery_protocol::codec::SmolStr;
@@ -18,9 +18,9 @@ impl Sizes {
     /// not respond in time are missing.
     pub(super) async fn of(kafka: &Kafka, moving: &[Moving<'_>]) -> Self {
         let mut by_broker: BTreeMap<NodeId, BTreeMap<&str, Vec<i32>>> = BTreeMap::new();
-        for (topic, number, partition) in moving {
+        for (topic, index, partition) in moving {
             for broker in partition.adding.iter().chain([&partition.leader]) {
-                by_broker.entry(*broker).or_default().entry(*topic).or_default().push(*number);
+                by_broker.entry(*broker).or_default().entry(*topic).or_default().push(*index);
             }
         }
         let responses = by_broker.into_iter().map(|(broker, topics)| async move {
@@ -44,14 +44,14 @@ impl Sizes {
 
     /// The bytes that a partition's new replicas have copied, and their target: the leader's size
     /// for each of them. `None` if the leader's size is unknown.
-    pub(super) fn copied(&self, (topic, number, partition): Moving<'_>) -> Option<(u64, u64)> {
-        let size = |broker: NodeId| self.0.get(&(broker, SmolStr::new(topic), number)).copied();
-        let whole = size(partition.leader)?;
+    pub(super) fn copied(&self, (topic, index, partition): Moving<'_>) -> Option<(u64, u64)> {
+        let size = |broker: NodeId| self.0.get(&(broker, SmolStr::new(topic), index)).copied();
+        let leader_size = size(partition.leader)?;
         let copied = partition.adding.iter().map(|broker| match partition.isr.contains(broker) {
-            true => whole,
-            false => size(*broker).unwrap_or_default().min(whole),
+            true => leader_size,
+            false => size(*broker).unwrap_or_default().min(leader_size),
         });
-        Some((copied.sum(), whole * partition.adding.len() as u64))
+        Some((copied.sum(), leader_size * partition.adding.len() as u64))
     }
 }
 
@@ -76,8 +76,8 @@ mod tests {
         assert_eq!(
             copied(&[(1, 100), (3, 140)]),
             Some((100, 200)),
-            "one has what its leader has deleted, one nothing yet"
+            "a replica counts at most its leader's size, and 0 if its size is unknown"
         );
-        assert_eq!(copied(&[(3, 40), (4, 30)]), None, "of how much is not known");
+        assert_eq!(copied(&[(3, 40), (4, 30)]), None, "the leader's size is unknown");
     }
 }

@@ -1,4 +1,4 @@
-//! The table [`StateTable::AutomaticMoves`], which tells the balancer's moves from an operator's.
+//! The table [`StateTable::AutomaticMoves`], which marks a reassignment as the balancer's.
 //!
 //! A key is `TOPIC_ID:PARTITION`. A value is `STATE REASON FROM TO`, such as
 //! `started repair 1,2,3 1,2,4`.
@@ -137,6 +137,7 @@ pub(in crate::controller) fn overrides<'r>(
     records
 }
 
+/// Removes each mark that is still in the given state, unless its move is running.
 pub(super) fn forget(batch: &mut Batch, ended: &[(TopicIdPartition, MarkState)]) -> Result<(), ControllerError> {
     let image = batch.image();
     let unchanged = ended.iter().filter(|(id, state)| {

@@ -1,7 +1,8 @@
 //! Makes switched and returned topics follow their mirror's source again.
 //!
-//! It is an adoption by the topic's own mirror, which knows the switch offsets and the source's
-//! epochs. The mirror changes first, and then each topic in a decision of its own.
+//! Attaching works like the adoption of an existing topic, except that the mirror already knows the
+//! switch offsets and the source's epochs. The mirror changes first, and then each topic in a
+//! decision of its own.
 
 use super::edit::TopicEdit;
 use super::operator::{begin_adoption, clear_read_only};
@@ -13,6 +14,8 @@ use crate::record::Cause;
 use crate::record::mirror::{Mirror, MirrorPhase, MirroredTopic, TopicState};
 use std::collections::BTreeMap;
 
+/// Attaches the topics of `revisions` to the mirror `name`, and skips those that it already
+/// mirrors. Without topics, it only reopens a closed mirror.
 pub(super) fn attach(
     cluster: &ClusterControl,
     batch: &mut Batch,
@@ -28,10 +31,11 @@ pub(super) fn attach(
         }
         let mut edit = TopicEdit::coordinated(&image, name, id, revision)?;
         image.check_attachable(id).map_err(|why| edit.refusal(&why))?;
-        reopen(&mut edit)?;
+        begin_resync(&mut edit)?;
         edits.push(edit);
     }
-    if edits.is_empty() && !(revisions.is_empty() && mirror.phase == MirrorPhase::Closed) {
+    let only_reopens_mirror = revisions.is_empty() && mirror.phase == MirrorPhase::Closed;
+    if edits.is_empty() && !only_reopens_mirror {
         return Ok(());
     }
     match mirror.phase {
@@ -55,7 +59,7 @@ pub(super) fn attach(
 
 /// Keeps the source's topic id, so that a recreated topic is noticed, and the record of the fence,
 /// so that the coordinator lifts it.
-fn reopen(edit: &mut TopicEdit<'_>) -> Result<(), ControllerError> {
+fn begin_resync(edit: &mut TopicEdit<'_>) -> Result<(), ControllerError> {
     let MirroredTopic { mirror, source_topic_id, fence, .. } = edit.mirrored.clone();
     edit.mirrored = MirroredTopic { fence, ..MirroredTopic::new(&mirror, source_topic_id, TopicState::Resyncing) };
     let topic = edit.topic;
@@ -63,7 +67,7 @@ fn reopen(edit: &mut TopicEdit<'_>) -> Result<(), ControllerError> {
         // A partition that was added after the switch has no history.
         let old = edit.history(partition).cloned().unwrap_or_default();
         begin_adoption(edit, partition, registration, old.switch_offset.unwrap_or(0))?;
-        // They prove a common prefix without reading the whole log.
+        // The source's epochs prove a common prefix without reading the whole log.
         edit.history_mut(partition).source_epochs = old.source_epochs;
     }
     Ok(())

@@ -36,7 +36,8 @@ impl<'i> JointEdit<'i> {
         all.into_iter().filter(|id| !self.edits.contains_key(id)).map(|id| TopicEdit::of(self.image, id)).collect()
     }
 
-    /// Makes one promotion of the edited topics and of the promotions that have a `named` topic.
+    /// Merges the edited topics, and every running promotion that has a `named` topic, into one
+    /// promotion. Its topics share a revision.
     pub(super) fn begin(&mut self, named: &BTreeSet<TopicId>) -> Result<(), ControllerError> {
         let mirrors = self.image.mirrors();
         let joined = mirrors.promotions(self.name).into_iter().filter(|topics| !topics.is_disjoint(named));
@@ -53,7 +54,8 @@ impl<'i> JointEdit<'i> {
         Ok(())
     }
 
-    /// Also cancels the promotions that an edit leaves without a switch.
+    /// Adds the changes to `batch`. If an edit takes a topic out of its promotion before the
+    /// switch, the promotion is cancelled for its other topics too.
     pub(super) fn push(
         mut self,
         cluster: &ClusterControl,
