@@ -88,7 +88,7 @@ impl Fixture {
             knows_group_id_not_found: true,
             topics: vec![CommittedTopic { name: "t".into(), topic_id: TopicId::NONE, partitions: vec![partition] }],
         };
-        let committing = self.groups.commit_offsets(request);
+        let committing = self.groups.offset_commit(request, 9);
         tokio::pin!(committing);
         let driven = async {
             loop {

@@ -3,11 +3,12 @@
 use super::bench::*;
 use super::*;
 use crate::CoordinatorError::{
-    self, CoordinatorLoadInProgress, CoordinatorNotAvailable, GroupMaxSizeReached, InvalidCommitOffsetSize,
-    MemberIdRequired,
+    CoordinatorLoadInProgress, CoordinatorNotAvailable, GroupMaxSizeReached, MemberIdRequired,
 };
 use bytes::Bytes;
 use rookery_base::state_budget::{StateBudget, StateKind, StateUsage};
+use rookery_protocol::error::ErrorCode::{self, InvalidCommitOffsetSize};
+use rookery_testing::scenario::Scenario;
 use std::time::Duration;
 
 const LIMIT: usize = 100_000;
@@ -25,13 +26,12 @@ fn limited() -> Bench {
 }
 
 /// Commits offset 1 without a generation; the error of each partition.
-fn commit_all(bench: &mut Bench, group: &str, partitions: &[i32], metadata: &str) -> Vec<Option<CoordinatorError>> {
+fn commit_all(bench: &mut Bench, group: &str, partitions: &[i32], metadata: &str) -> Vec<Option<ErrorCode>> {
     let mut request = commit(group, -1, "", "orders", 1);
     let of = |&partition| CommittedPartition { partition, offset: 1, leader_epoch: -1, metadata: metadata.into() };
     request.topics[0].partitions = partitions.iter().map(of).collect();
-    match bench.ask(GroupRequest::CommitOffsets(request)) {
-        Ok(GroupResponse::CommitOffsets(topics)) => topics[0].1.iter().map(|(_, error)| *error).collect(),
-        Ok(other) => panic!("{other:?}"),
+    match bench.commit_offsets(request) {
+        Ok(topics) => topics[0].1.iter().map(|(_, error)| error.map(ErrorCode::from)).collect(),
         Err(error) => vec![Some(error); partitions.len()],
     }
 }
@@ -57,7 +57,7 @@ fn an_empty_group_with_one_offset_is_counted_with_about_500_bytes() {
 fn a_group_shrinks_when_its_last_member_leaves_and_keeps_its_type_and_generation() {
     let mut bench = limited();
     let member = bench.stable("g", 1).remove(0);
-    bench.ask(GroupRequest::CommitOffsets(commit("g", 1, &member.member_id, "orders", 5))).unwrap();
+    bench.commit_offsets(commit("g", 1, &member.member_id, "orders", 5)).unwrap();
     assert!(bench.budget.usage().bytes > 4000);
     bench.ask(leave("g", &member.member_id, None)).unwrap();
     let empty = bench.budget.usage();
@@ -135,7 +135,9 @@ fn deletion_and_expiry_release_all_memory() {
     assert_eq!(bench.budget.usage(), StateUsage::default());
 
     assert_eq!(fill(&mut bench), groups);
-    bench.ask(GroupRequest::TopicsDeleted(vec![("orders".into(), rookery_raft::ids::TopicId::NONE)])).unwrap();
+    let without_topics = Scenario::with_brokers(1).image;
+    bench.set_image(&without_topics);
+    bench.settle();
     bench.pass(bench.config.offsets_retention_check_interval);
     assert_eq!(bench.budget.usage(), StateUsage::default());
 

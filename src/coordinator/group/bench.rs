@@ -12,6 +12,7 @@ use rand::SeedableRng;
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
 use rookery_base::state_budget::{StateBudget, StateKind};
+use rookery_protocol::error::ErrorCode;
 use rookery_raft::ids::TopicId;
 use rookery_raft::image::MetadataImage;
 use std::collections::BTreeMap;
@@ -20,6 +21,16 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 
 pub(super) type GroupResult = Result<GroupResponse, CoordinatorError>;
+
+/// An OffsetCommit that may still wait for the high watermark.
+pub(super) struct PendingCommit(oneshot::Receiver<Result<Result<PartitionErrors, ErrorCode>, CoordinatorError>>);
+
+impl PendingCommit {
+    /// The result, if it has arrived.
+    pub fn take(&mut self) -> Option<Result<PartitionErrors, ErrorCode>> {
+        Some(self.0.try_recv().ok()?.unwrap_or_else(|error| Err(error.into())))
+    }
+}
 
 pub(super) struct Bench {
     pub event_loop: EventLoop<GroupShard>,
@@ -193,6 +204,20 @@ impl Bench {
         let mut result = self.start_call(Access::Write { bytes: 0 }, operation);
         self.settle();
         result.try_recv().expect("the records are committed").expect("the call is admitted")
+    }
+
+    /// Starts an OffsetCommit as [`GroupCoordinator::offset_commit`] does.
+    pub fn start_commit(&mut self, commit: OffsetCommitRequest) -> PendingCommit {
+        let api_version = if commit.knows_group_id_not_found { 9 } else { 8 };
+        let access = Access::Write { bytes: commit.record_bytes() };
+        PendingCommit(self.start_call(access, move |shard, now, out| shard.apply_commit(now, commit, api_version, out)))
+    }
+
+    /// Starts an OffsetCommit and settles. Panics unless that yields the result.
+    pub fn commit_offsets(&mut self, commit: OffsetCommitRequest) -> Result<PartitionErrors, ErrorCode> {
+        let mut pending = self.start_commit(commit);
+        self.settle();
+        pending.take().expect("the records are committed")
     }
 
     pub fn take(&mut self, id: RequestId) -> Option<GroupResult> {

@@ -15,8 +15,7 @@
 
 use super::records::OffsetAndMetadata;
 use super::shard::GroupShard;
-use super::types::GroupResponse;
-use crate::{RequestId, ShardOutput};
+use crate::ShardOutput;
 use rookery_raft::ids::{TopicId, TopicName};
 use rookery_raft::image::MetadataImage;
 use std::collections::{BTreeMap, BTreeSet};
@@ -64,15 +63,6 @@ impl GroupShard {
         if !deleted.is_empty() {
             self.drop_offsets(|name, value| deleted.get(name).is_some_and(|id| may_be_same(*id, value.topic_id)), out);
         }
-    }
-
-    /// [`GroupRequest::TopicsDeleted`](super::GroupRequest), for a shard that gets no metadata.
-    pub(super) fn topics_deleted(&mut self, request: RequestId, topics: &[(TopicName, TopicId)], out: &mut Out) {
-        let is_of = |topic: &TopicName, value: &OffsetAndMetadata| {
-            topics.iter().any(|(name, id)| name == topic && may_be_same(*id, value.topic_id))
-        };
-        self.drop_offsets(is_of, out);
-        out.respond_written(request, GroupResponse::TopicsDeleted);
     }
 
     /// A tombstone drops every value of its key, pending ones too, so all of them must be stale.

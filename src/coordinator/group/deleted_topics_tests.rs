@@ -3,9 +3,9 @@
 use super::bench;
 use super::modern::fixture::Fixture;
 use super::*;
-use crate::CoordinatorError;
 use crate::batch::{LogBatch, encode_transactional_batch};
 use rookery_protocol::batch::TransactionMarker;
+use rookery_protocol::error::ErrorCode;
 use rookery_raft::ids::TopicId;
 use rookery_raft::record::{FeatureLevel, MetadataRecord};
 
@@ -23,7 +23,7 @@ impl Fixture {
     }
 
     fn commit_offset(&mut self, topic: &str, offset: i64) {
-        self.bench.ask(GroupRequest::CommitOffsets(self.commit_request(topic, offset))).unwrap();
+        self.bench.commit_offsets(self.commit_request(topic, offset)).unwrap();
     }
 
     /// Changes the metadata without notifying the shard.
@@ -136,7 +136,7 @@ fn an_offset_with_its_own_retention_is_dropped_when_its_name_is_gone_or_changes_
         if !has_id {
             request.topics[0].topic_id = rookery_raft::ids::TopicId::NONE;
         }
-        f.bench.ask(GroupRequest::CommitOffsets(request)).unwrap();
+        f.bench.commit_offsets(request).unwrap();
         f.bench.fail_over(false);
         assert_eq!(f.listed_offsets(), [5]);
         f.delete_unseen("a", recreates);
@@ -160,7 +160,7 @@ fn an_offset_with_its_own_retention_stores_no_topic_id_until_the_upgrade_is_fina
         let mut f = Fixture::new(&[]);
         f.publish(&level.as_newest());
         let request = OffsetCommitRequest { retention_ms, ..f.commit_request("a", 5) };
-        f.bench.ask(GroupRequest::CommitOffsets(request)).unwrap();
+        f.bench.commit_offsets(request).unwrap();
         f.bench.fail_over(false);
         assert_eq!(f.listed_topics()[0].topic_id, if has_id { f.topic_id("a") } else { TopicId::NONE });
     }
@@ -173,7 +173,7 @@ fn a_commit_that_a_deletion_overtook_is_refused_and_replaces_nothing() {
     f.delete_topic("a");
     f.grow("a", 1);
     f.commit_offset("a", 1);
-    let refused = f.bench.ask(GroupRequest::CommitOffsets(overtaken));
-    assert_eq!(refused, Err(CoordinatorError::CoordinatorLoadInProgress));
+    let refused = f.bench.commit_offsets(overtaken);
+    assert_eq!(refused, Err(ErrorCode::CoordinatorLoadInProgress));
     assert_eq!(f.listed_offsets(), [1]);
 }

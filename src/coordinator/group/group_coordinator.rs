@@ -15,7 +15,7 @@ use rand::rngs::StdRng;
 use rookery_base::state_budget::StateBudget;
 use rookery_protocol::topics::GROUP_METADATA_TOPIC;
 use rookery_raft::delta::MetadataDelta;
-use rookery_raft::ids::{LeaderEpoch, NodeId, TopicId, TopicName};
+use rookery_raft::ids::{LeaderEpoch, NodeId};
 use rookery_raft::image::MetadataImage;
 use rookery_raft::image::topic_configs::TopicConfigs;
 use std::collections::BTreeMap;
@@ -185,13 +185,6 @@ impl<L: CoordinatorLog> GroupCoordinator<L> {
         }
     }
 
-    /// OffsetCommit. Returns when the offsets are committed in the log.
-    pub async fn commit_offsets(&self, request: OffsetCommitRequest) -> Result<PartitionErrors, CoordinatorError> {
-        let group_id = request.group_id.clone();
-        let response = self.route_any_id(&group_id, GroupRequest::CommitOffsets(request)).await?;
-        Ok(expect!(response, GroupResponse::CommitOffsets(result) => result))
-    }
-
     /// OffsetFetch for one group.
     pub async fn fetch_offsets(&self, request: OffsetFetchRequest) -> Result<Vec<FetchedTopic>, CoordinatorError> {
         let group_id = request.group_id.clone();
@@ -273,17 +266,6 @@ impl<L: CoordinatorLog> GroupCoordinator<L> {
         };
         refused.extend(join_all(by_partition.into_iter().map(one)).await.into_iter().flatten());
         refused
-    }
-
-    /// Deletes the offsets of these topics in every loaded shard. Under [`Elections`], the shards
-    /// do that by themselves.
-    pub async fn topics_deleted(&self, topics: Vec<(TopicName, TopicId)>) {
-        let one = |partition| self.runtime.request(partition, GroupRequest::TopicsDeleted(topics.clone()));
-        for result in join_all(self.runtime.partitions().into_iter().map(one)).await {
-            if let Err(error) = result {
-                tracing::debug!(%error, "cannot delete the offsets of deleted topics; they remain until they expire");
-            }
-        }
     }
 }
 

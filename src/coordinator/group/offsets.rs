@@ -35,7 +35,7 @@ pub struct FetchedOffsets {
 
 impl OffsetCommitRequest {
     /// An upper bound on the size of its records.
-    pub(super) fn record_bytes(&self) -> usize {
+    pub(crate) fn record_bytes(&self) -> usize {
         let of_topic = |topic: &CommittedTopic| {
             let each = OFFSET_BYTES + self.group_id.len() + topic.name.len();
             topic.partitions.iter().map(|partition| each + partition.metadata.len()).sum::<usize>()
@@ -45,25 +45,8 @@ impl OffsetCommitRequest {
 }
 
 impl GroupShard {
-    /// [`apply_commit`](Self::apply_commit) for a `GroupRequest`, which has only classic errors.
-    pub(super) fn commit_offsets(&mut self, now: Now, request: RequestId, commit: OffsetCommitRequest, out: &mut Out) {
-        let api_version = if commit.knows_group_id_not_found { 9 } else { 8 };
-        let error = match self.apply_commit(now, commit, api_version, out) {
-            Ok(result) => return out.respond_written(request, GroupResponse::CommitOffsets(result)),
-            Err(ErrorCode::CoordinatorLoadInProgress) => CoordinatorError::CoordinatorLoadInProgress,
-            Err(ErrorCode::FencedInstanceId) => CoordinatorError::FencedInstanceId,
-            Err(ErrorCode::GroupIdNotFound) => CoordinatorError::GroupIdNotFound,
-            Err(ErrorCode::IllegalGeneration | ErrorCode::StaleMemberEpoch) => CoordinatorError::IllegalGeneration,
-            Err(ErrorCode::InvalidCommitOffsetSize) => CoordinatorError::InvalidCommitOffsetSize,
-            Err(ErrorCode::RebalanceInProgress) => CoordinatorError::RebalanceInProgress,
-            Err(ErrorCode::UnknownMemberId) => CoordinatorError::UnknownMemberId,
-            Err(_) => CoordinatorError::InvalidRequest,
-        };
-        out.refuse(request, error);
-    }
-
     /// OffsetCommit: by a current member, or by any client while the group is empty.
-    pub(super) fn apply_commit(
+    pub(crate) fn apply_commit(
         &mut self,
         now: Now,
         commit: OffsetCommitRequest,

@@ -173,18 +173,12 @@ impl CoordinatorShard for GroupShard {
         use GroupRequest::*;
         match request {
             Heartbeat(_) | FetchOffsets(_) | Describe(_) | List(_) => true,
-            Join(_) | Sync(_) | Leave(_) | CommitOffsets(_) | DeleteOffsets(_) | DeleteGroups(_) | TopicsDeleted(_) => {
-                false
-            }
+            Join(_) | Sync(_) | Leave(_) | DeleteOffsets(_) | DeleteGroups(_) => false,
         }
     }
 
     fn record_bytes(request: &GroupRequest) -> Option<usize> {
-        let GroupRequest::CommitOffsets(commit) = request else {
-            // TopicsDeleted is never refused, because its sender does not retry.
-            return (!Self::only_reads(request) && !matches!(request, GroupRequest::TopicsDeleted(_))).then_some(0);
-        };
-        Some(commit.record_bytes())
+        (!Self::only_reads(request)).then_some(0)
     }
 
     fn encode(change: &GroupChange) -> CoordinatorRecord {
@@ -272,7 +266,6 @@ impl CoordinatorShard for GroupShard {
             GroupRequest::Sync(sync) => self.sync(now, request_id, sync, out),
             GroupRequest::Heartbeat(heartbeat) => self.heartbeat(now, request_id, &heartbeat, out),
             GroupRequest::Leave(leave) => self.leave(now, request_id, leave, out),
-            GroupRequest::CommitOffsets(commit) => self.commit_offsets(now, request_id, commit, out),
             GroupRequest::FetchOffsets(fetch) => self.fetch_offsets(request_id, fetch, out),
             GroupRequest::DeleteOffsets(delete) => self.delete_offsets(request_id, delete, out),
             GroupRequest::Describe(ids) => {
@@ -289,7 +282,6 @@ impl CoordinatorShard for GroupShard {
                 let result = result.collect();
                 out.respond_stable(request_id, GroupResponse::DeleteGroups(result));
             }
-            GroupRequest::TopicsDeleted(topics) => self.topics_deleted(request_id, &topics, out),
         }
         self.report_usage();
     }

@@ -44,7 +44,7 @@ struct Client {
     joined: Option<JoinGroupResponse>,
     heartbeat_at: Duration,
     heartbeat: Option<RequestId>,
-    commits: Vec<(RequestId, usize, i64)>,
+    commits: Vec<(PendingCommit, usize, i64)>,
 }
 
 struct World {
@@ -58,6 +58,7 @@ struct World {
     decisions: BTreeMap<i32, String>,
     /// The requests whose response no client waits for, for example after a crash.
     abandoned: BTreeSet<RequestId>,
+    abandoned_commits: Vec<PendingCommit>,
     healed: bool,
 }
 
@@ -88,6 +89,7 @@ impl World {
             leaders: BTreeMap::new(),
             decisions: BTreeMap::new(),
             abandoned: BTreeSet::new(),
+            abandoned_commits: Vec::new(),
             healed: false,
         }
     }
@@ -161,7 +163,7 @@ impl World {
             self.abandoned.insert(id);
         }
         self.abandoned.extend(client.heartbeat.take());
-        self.abandoned.extend(client.commits.drain(..).map(|(id, _, _)| id));
+        self.abandoned_commits.extend(client.commits.drain(..).map(|(pending, _, _)| pending));
         client.member_id = "".into();
         client.phase = Phase::Down(until);
     }
@@ -196,10 +198,10 @@ impl World {
                 self.refused(i, error);
             }
         }
-        for (id, topic, value) in std::mem::take(&mut self.clients[i].commits) {
-            match self.bench.take(id) {
-                None => self.clients[i].commits.push((id, topic, value)),
-                Some(Ok(GroupResponse::CommitOffsets(result))) => {
+        for (mut pending, topic, value) in std::mem::take(&mut self.clients[i].commits) {
+            match pending.take() {
+                None => self.clients[i].commits.push((pending, topic, value)),
+                Some(Ok(result)) => {
                     assert_eq!(result[0].1[0].1, None);
                     self.acknowledged[topic] = self.acknowledged[topic].max(value);
                 }
@@ -328,8 +330,7 @@ impl World {
         self.next_value += 1;
         let client = &mut self.clients[i];
         let request = commit(GROUP, client.generation, &client.member_id, TOPICS[topic], self.next_value);
-        let id = self.bench.send(GroupRequest::CommitOffsets(request));
-        client.commits.push((id, topic, self.next_value));
+        client.commits.push((self.bench.start_commit(request), topic, self.next_value));
     }
 
     fn check_offsets(&mut self) {
@@ -374,6 +375,9 @@ impl World {
         let described = self.bench.describe(GROUP);
         assert_eq!((described.state, described.members.len()), ("Stable", self.clients.len()));
         self.bench.pass(Duration::from_secs(600));
+        for mut pending in std::mem::take(&mut self.abandoned_commits) {
+            assert!(pending.take().is_some(), "an offset commit got no response");
+        }
         for id in std::mem::take(&mut self.abandoned) {
             assert!(self.bench.take(id).is_some(), "request {id} was never answered");
         }

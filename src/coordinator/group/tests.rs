@@ -6,7 +6,10 @@ use crate::CoordinatorError::*;
 use crate::{CoordinatorRecord, LoopLimits, RewriteLimits};
 use bytes::Bytes;
 use rookery_base::memory::Pool;
+use rookery_protocol::error::ErrorCode;
 use rookery_raft::ids::{TopicId, TopicName};
+use rookery_raft::record::MetadataRecord;
+use rookery_testing::scenario::Scenario;
 use std::time::Duration;
 
 fn seconds(seconds: u64) -> Duration {
@@ -288,7 +291,7 @@ fn a_static_member_that_comes_back_takes_its_place_without_a_rebalance() {
     assert_eq!(bench.ask(GroupRequest::Heartbeat(fenced)), Err(FencedInstanceId));
     let mut commit = commit("g", 1, &second.member_id, "orders", 5);
     commit.group_instance_id = Some("i".into());
-    assert_eq!(bench.ask(GroupRequest::CommitOffsets(commit)), Err(FencedInstanceId));
+    assert_eq!(bench.commit_offsets(commit), Err(ErrorCode::FencedInstanceId));
     let refused = JoinGroupRequest { member_id: second.member_id, ..join_static("g", "i") };
     assert_eq!(bench.ask_join(refused).error, Some(FencedInstanceId));
 }
@@ -360,17 +363,17 @@ fn a_full_group_turns_newcomers_away() {
 fn a_stalled_shard_leaves_memory_for_the_others() {
     let limits = LoopLimits { memory: Pool::new("test", 100_000), ..LoopLimits::default() };
     let [mut stalled, mut other] = [1, 2].map(|seed| Bench::with(GroupConfig::default(), limits.clone(), seed));
-    let large = || GroupRequest::CommitOffsets(commit(&"g".repeat(30_000), -1, "", "orders", 1));
+    let large = || commit(&"g".repeat(30_000), -1, "", "orders", 1);
     stalled.held = true;
-    let sent = [(); 3].map(|()| stalled.send(large()));
-    assert_eq!(sent.map(|id| stalled.take(id)), [None, None, Some(Err(CoordinatorNotAvailable))]);
+    let sent = [(); 3].map(|()| stalled.start_commit(large()));
+    assert_eq!(sent.map(|mut pending| pending.take()), [None, None, Some(Err(ErrorCode::CoordinatorNotAvailable))]);
     other.held = true;
-    let sent = [(); 2].map(|()| other.send(large()));
-    assert_eq!(sent.map(|id| other.take(id)), [None, Some(Err(CoordinatorNotAvailable))]);
+    let sent = [(); 2].map(|()| other.start_commit(large()));
+    assert_eq!(sent.map(|mut pending| pending.take()), [None, Some(Err(ErrorCode::CoordinatorNotAvailable))]);
     other.release();
 
     let all = limits.memory.try_take(100_000 - limits.memory.in_use()).unwrap();
-    assert!(other.ask(GroupRequest::CommitOffsets(commit("g", -1, "", "orders", 7))).is_ok(), "a little is its own");
+    assert!(other.commit_offsets(commit("g", -1, "", "orders", 7)).is_ok(), "a little is its own");
     assert_eq!(stalled.fetch("g", "orders", 0), -1, "who reads is answered");
     drop(all);
     stalled.release();
@@ -381,7 +384,7 @@ fn a_stalled_shard_leaves_memory_for_the_others() {
 fn members_of_a_stable_group_do_not_notice_a_fail_over() {
     let mut bench = Bench::new();
     let members = bench.stable("g", 3);
-    bench.ask(GroupRequest::CommitOffsets(commit("g", 1, &members[1].member_id, "orders", 42))).unwrap();
+    bench.commit_offsets(commit("g", 1, &members[1].member_id, "orders", 42)).unwrap();
     bench.fail_over(true);
     for member in &members {
         assert_eq!(bench.ask(beat("g", 1, &member.member_id)), Ok(GroupResponse::Heartbeat));
@@ -402,24 +405,29 @@ fn members_of_a_stable_group_do_not_notice_a_fail_over() {
 #[test]
 fn offsets_are_taken_from_members_of_the_generation_or_from_anyone_while_the_group_is_empty() {
     let mut bench = Bench::new();
-    let ask = |bench: &mut Bench, commit: OffsetCommitRequest| bench.ask(GroupRequest::CommitOffsets(commit)).err();
-    assert_eq!(ask(&mut bench, commit("g", 5, "m", "orders", 1)), Some(GroupIdNotFound));
+    assert_eq!(bench.commit_offsets(commit("g", 5, "m", "orders", 1)).err(), Some(ErrorCode::GroupIdNotFound));
     let old = OffsetCommitRequest { knows_group_id_not_found: false, ..commit("g", 5, "m", "orders", 1) };
-    assert_eq!(ask(&mut bench, old), Some(IllegalGeneration));
-    assert_eq!(ask(&mut bench, commit("g", -1, "", "orders", 1)), None);
+    assert_eq!(bench.commit_offsets(old).err(), Some(ErrorCode::IllegalGeneration));
+    assert_eq!(bench.commit_offsets(commit("g", -1, "", "orders", 1)).err(), None);
     assert_eq!((bench.state("g"), bench.fetch("g", "orders", 0), bench.fetch("g", "orders", 1)), ("Empty", 1, -1));
     let waiting = bench.send(GroupRequest::Join(join("g")));
     bench.pass(seconds(3));
     let member = bench.joined(waiting);
-    assert_eq!(ask(&mut bench, commit("g", 1, &member.member_id, "orders", 2)), Some(RebalanceInProgress));
+    assert_eq!(
+        bench.commit_offsets(commit("g", 1, &member.member_id, "orders", 2)).err(),
+        Some(ErrorCode::RebalanceInProgress)
+    );
     bench.ask(GroupRequest::Sync(sync("g", &member, Vec::new()))).unwrap();
-    assert_eq!(ask(&mut bench, commit("g", 1, &member.member_id, "orders", 2)), None);
-    assert_eq!(ask(&mut bench, commit("g", 0, &member.member_id, "orders", 3)), Some(IllegalGeneration));
-    assert_eq!(ask(&mut bench, commit("g", 1, "other", "orders", 3)), Some(UnknownMemberId));
-    assert_eq!(ask(&mut bench, commit("g", -1, "", "orders", 3)), Some(UnknownMemberId));
+    assert_eq!(bench.commit_offsets(commit("g", 1, &member.member_id, "orders", 2)).err(), None);
+    assert_eq!(
+        bench.commit_offsets(commit("g", 0, &member.member_id, "orders", 3)).err(),
+        Some(ErrorCode::IllegalGeneration)
+    );
+    assert_eq!(bench.commit_offsets(commit("g", 1, "other", "orders", 3)).err(), Some(ErrorCode::UnknownMemberId));
+    assert_eq!(bench.commit_offsets(commit("g", -1, "", "orders", 3)).err(), Some(ErrorCode::UnknownMemberId));
     bench.send(GroupRequest::Join(join("g")));
     // During the join phase, members of the old generation can still commit.
-    assert_eq!(ask(&mut bench, commit("g", 1, &member.member_id, "orders", 4)), None);
+    assert_eq!(bench.commit_offsets(commit("g", 1, &member.member_id, "orders", 4)).err(), None);
     assert_eq!(bench.fetch("g", "orders", 0), 4);
 }
 
@@ -430,7 +438,7 @@ fn metadata_that_is_too_long_spoils_its_own_partition_only() {
     let mut bad = request.topics[0].partitions[0].clone();
     (bad.partition, bad.metadata) = (1, "x".repeat(4097).into());
     request.topics[0].partitions.push(bad);
-    let Ok(GroupResponse::CommitOffsets(result)) = bench.ask(GroupRequest::CommitOffsets(request)) else { panic!() };
+    let result = bench.commit_offsets(request).unwrap();
     assert_eq!(result[0].1, [(0, None), (1, Some(OffsetMetadataTooLarge))]);
     assert_eq!((bench.fetch("g", "orders", 0), bench.fetch("g", "orders", 1)), (1, -1));
 }
@@ -438,25 +446,25 @@ fn metadata_that_is_too_long_spoils_its_own_partition_only() {
 #[test]
 fn a_commit_is_acknowledged_and_visible_only_below_the_high_watermark() {
     let mut bench = Bench::new();
-    bench.ask(GroupRequest::CommitOffsets(commit("g", -1, "", "orders", 1))).unwrap();
+    bench.commit_offsets(commit("g", -1, "", "orders", 1)).unwrap();
     bench.held = true;
-    let committing = bench.send(GroupRequest::CommitOffsets(commit("g", -1, "", "orders", 2)));
+    let mut committing = bench.start_commit(commit("g", -1, "", "orders", 2));
     bench.settle();
     assert_eq!(bench.fetch("g", "orders", 0), 1);
     let stable = OffsetFetchRequest { group_id: "g".into(), topics: None, require_stable: true };
     let fetching = bench.send(GroupRequest::FetchOffsets(stable));
-    assert!(bench.responses.is_empty());
+    assert!(bench.responses.is_empty() && committing.take().is_none());
     bench.release();
-    assert!(matches!(bench.take(committing), Some(Ok(_))));
+    assert!(matches!(committing.take(), Some(Ok(_))));
     let Some(Ok(GroupResponse::FetchOffsets(topics))) = bench.take(fetching) else { panic!() };
     assert_eq!(topics[0].partitions[0].offset, 2);
     bench.held = true;
-    let late = bench.send(GroupRequest::CommitOffsets(commit("g", -1, "", "orders", 3)));
+    let mut late = bench.start_commit(commit("g", -1, "", "orders", 3));
     bench.pass(seconds(5));
-    assert_eq!(bench.take(late), Some(Err(CoordinatorNotAvailable)));
-    let lost = bench.send(GroupRequest::CommitOffsets(commit("g", -1, "", "orders", 4)));
+    assert_eq!(late.take(), Some(Err(ErrorCode::CoordinatorNotAvailable)));
+    let mut lost = bench.start_commit(commit("g", -1, "", "orders", 4));
     bench.fail_over(true);
-    assert_eq!(bench.take(lost), Some(Err(NotCoordinator)));
+    assert_eq!(lost.take(), Some(Err(ErrorCode::NotCoordinator)));
     assert_eq!(bench.fetch("g", "orders", 0), 2);
 }
 
@@ -464,7 +472,7 @@ fn a_commit_is_acknowledged_and_visible_only_below_the_high_watermark() {
 fn a_group_is_deleted_whole_and_only_when_empty() {
     let mut bench = Bench::new();
     let members = bench.stable("g", 1);
-    bench.ask(GroupRequest::CommitOffsets(commit("g", 1, &members[0].member_id, "orders", 7))).unwrap();
+    bench.commit_offsets(commit("g", 1, &members[0].member_id, "orders", 7)).unwrap();
     let delete = || GroupRequest::DeleteGroups(vec!["g".into(), "none".into()]);
     let result = |g| Ok(GroupResponse::DeleteGroups(vec![("g".into(), g), ("none".into(), Some(GroupIdNotFound))]));
     assert_eq!(bench.ask(delete()), result(Some(NonEmptyGroup)));
@@ -482,7 +490,7 @@ fn offsets_of_topics_in_use_cannot_be_deleted() {
     let mut bench = Bench::new();
     let members = bench.stable("g", 1);
     for topic in ["orders", "old"] {
-        bench.ask(GroupRequest::CommitOffsets(commit("g", 1, &members[0].member_id, topic, 7))).unwrap();
+        bench.commit_offsets(commit("g", 1, &members[0].member_id, topic, 7)).unwrap();
     }
     let topics: Vec<(TopicName, _)> = vec![("orders".into(), vec![0]), ("old".into(), vec![0, 9])];
     let delete = OffsetDeleteRequest { group_id: "g".into(), topics };
@@ -509,7 +517,7 @@ fn a_retried_deletion_waits_until_the_first_attempt_is_committed() {
         [[delete_offset(), delete_offset()], [delete_group(), delete_group()], [delete_group(), delete_offset()]]
     {
         let mut bench = Bench::new();
-        bench.ask(GroupRequest::CommitOffsets(commit("g", -1, "", "orders", 7))).unwrap();
+        bench.commit_offsets(commit("g", -1, "", "orders", 7)).unwrap();
         bench.held = true;
         let ids = requests.map(|request| bench.send(request));
         bench.settle();
@@ -537,13 +545,13 @@ fn offsets_expire_a_week_after_the_last_use_and_the_empty_group_with_them() {
     let week = seconds(7 * 24 * 60 * 60);
     let mut bench = Bench::new();
     // Without members, an offset expires by the age of its commit, or by its own retention.
-    bench.ask(GroupRequest::CommitOffsets(commit("simple", -1, "", "orders", 1))).unwrap();
+    bench.commit_offsets(commit("simple", -1, "", "orders", 1)).unwrap();
     let own = OffsetCommitRequest { retention_ms: Some(3_600_000), ..commit("simple", -1, "", "brief", 1) };
-    bench.ask(GroupRequest::CommitOffsets(own)).unwrap();
+    bench.commit_offsets(own).unwrap();
     // While members subscribe to the topic, its offsets never expire.
     let member = bench.stable("used", 1).remove(0);
     for topic in ["orders", "old"] {
-        bench.ask(GroupRequest::CommitOffsets(commit("used", 1, &member.member_id, topic, 1))).unwrap();
+        bench.commit_offsets(commit("used", 1, &member.member_id, topic, 1)).unwrap();
     }
     let live = |bench: &mut Bench, time: Duration| {
         let end = bench.now.monotonic + time;
@@ -577,10 +585,10 @@ fn an_offset_that_is_reset_in_an_empty_group_gets_a_whole_retention_time() {
     let mut bench = Bench::new();
     bench.shorten_retention();
     let member = bench.stable("g", 1).remove(0);
-    bench.ask(GroupRequest::CommitOffsets(commit("g", 1, &member.member_id, "orders", 1))).unwrap();
+    bench.commit_offsets(commit("g", 1, &member.member_id, "orders", 1)).unwrap();
     bench.ask(leave("g", &member.member_id, None)).unwrap();
     bench.pass(seconds(9));
-    bench.ask(GroupRequest::CommitOffsets(commit("g", -1, "", "orders", 0))).unwrap();
+    bench.commit_offsets(commit("g", -1, "", "orders", 0)).unwrap();
     bench.assert_retention_starts("g", "orders");
 }
 
@@ -590,7 +598,7 @@ fn a_retention_step_does_the_same_work_with_ten_times_the_groups() {
         let mut bench = Bench::new();
         bench.shorten_retention();
         for number in 0..groups {
-            bench.ask(GroupRequest::CommitOffsets(commit(&format!("g-{number}"), -1, "", "orders", 1))).unwrap();
+            bench.commit_offsets(commit(&format!("g-{number}"), -1, "", "orders", 1)).unwrap();
         }
         bench.now.unix_ms += 10_000;
         bench.pass(seconds(1));
@@ -601,28 +609,36 @@ fn a_retention_step_does_the_same_work_with_ten_times_the_groups() {
 }
 
 #[test]
-fn a_deleted_topic_takes_its_offsets_along_but_not_those_of_its_namesake() {
+fn the_offsets_of_a_deleted_topic_are_dropped_but_not_those_of_a_new_topic_with_its_name() {
     let mut bench = Bench::new();
-    let (old, new) = (TopicId(uuid::Uuid::from_u128(1)), TopicId(uuid::Uuid::from_u128(2)));
+    let mut cluster = Scenario::with_brokers(1);
+    cluster.create("orders", &[1]);
+    let old = TopicId(uuid::Uuid::from_u128(1));
+    let new = cluster.image.topics.id_of("orders").unwrap();
     for (group, id) in [("a", old), ("b", new), ("c", TopicId::NONE)] {
         let mut request = commit(group, -1, "", "orders", 1);
         request.topics[0].topic_id = id;
-        bench.ask(GroupRequest::CommitOffsets(request)).unwrap();
+        bench.commit_offsets(request).unwrap();
     }
     let topics = Some(vec![FetchTopic { name: "orders".into(), topic_id: new, partitions: vec![0] }]);
     let stale = OffsetFetchRequest { group_id: "a".into(), topics, require_stable: false };
     let Ok(GroupResponse::FetchOffsets(topics)) = bench.ask(GroupRequest::FetchOffsets(stale)) else { panic!() };
     assert_eq!(topics[0].partitions[0].offset, -1, "committed to the topic's predecessor");
-    bench.ask(GroupRequest::TopicsDeleted(vec![("orders".into(), old)])).unwrap();
-    let left = ["a", "b", "c"].map(|group| bench.fetch(group, "orders", 0));
-    assert_eq!(left, [-1, 1, -1]);
+    let mut offsets_after_publishing = |cluster: &Scenario| {
+        bench.set_image(&cluster.image);
+        bench.settle();
+        ["a", "b", "c"].map(|group| bench.fetch(group, "orders", 0))
+    };
+    assert_eq!(offsets_after_publishing(&cluster), [-1, 1, 1], "without an id, an offset belongs to the current topic");
+    cluster.replay(&[MetadataRecord::RemoveTopic { topic_id: new }]);
+    assert_eq!(offsets_after_publishing(&cluster), [-1; 3]);
 }
 
 #[test]
 fn groups_are_listed_by_state_and_type() {
     let mut bench = Bench::new();
     bench.stable("stable", 1);
-    bench.ask(GroupRequest::CommitOffsets(commit("simple", -1, "", "orders", 1))).unwrap();
+    bench.commit_offsets(commit("simple", -1, "", "orders", 1)).unwrap();
     let mut list = |states: &[&str], types: &[&str]| {
         let own = |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect();
         let filter = ListGroupsFilter { states: own(states), types: own(types) };
@@ -647,9 +663,9 @@ fn rewriting_drops_the_dead_keeps_the_live_and_what_it_does_not_understand() {
     assert_eq!(bench.event_loop.unknown_records(), 1);
     bench.stable("g", 2);
     for i in 0..400 {
-        bench.ask(GroupRequest::CommitOffsets(commit("s", -1, "", &format!("t{}", i % 7), i))).unwrap();
+        bench.commit_offsets(commit("s", -1, "", &format!("t{}", i % 7), i)).unwrap();
     }
-    bench.ask(GroupRequest::CommitOffsets(commit("gone", -1, "", "t", 1))).unwrap();
+    bench.commit_offsets(commit("gone", -1, "", "t", 1)).unwrap();
     bench.ask(GroupRequest::DeleteGroups(vec!["gone".into()])).unwrap();
     let end = bench.log_end();
     let mut steps = 0;
@@ -657,13 +673,13 @@ fn rewriting_drops_the_dead_keeps_the_live_and_what_it_does_not_understand() {
         // This commit is written before the copies and committed after them. It replaces a record
         // in the rewritten prefix.
         bench.held = true;
-        let committing = bench.send(GroupRequest::CommitOffsets(commit("s", -1, "", "t0", 1000 + steps)));
+        let mut committing = bench.start_commit(commit("s", -1, "", "t0", 1000 + steps));
         bench.settle();
         let more = bench.rewrite();
         bench.settle();
         assert_eq!(bench.event_loop.log_start_due(), None, "what replaces the stretch is not committed yet");
         bench.release();
-        assert!(matches!(bench.take(committing), Some(Ok(_))));
+        assert!(matches!(committing.take(), Some(Ok(_))));
         bench.advance_log_start();
         steps += 1;
         assert!(steps < 100);

@@ -360,13 +360,11 @@ pub enum GroupRequest {
     Sync(SyncGroupRequest),
     Heartbeat(HeartbeatRequest),
     Leave(LeaveGroupRequest),
-    CommitOffsets(OffsetCommitRequest),
     FetchOffsets(OffsetFetchRequest),
     DeleteOffsets(OffsetDeleteRequest),
     Describe(Vec<GroupId>),
     List(ListGroupsFilter),
     DeleteGroups(Vec<GroupId>),
-    TopicsDeleted(Vec<(TopicName, TopicId)>),
 }
 
 /// A shard's response: the variant with the same name as the request's.
@@ -376,13 +374,11 @@ pub enum GroupResponse {
     Sync(SyncGroupResponse),
     Heartbeat,
     Leave(Vec<LeftMember>),
-    CommitOffsets(PartitionErrors),
     FetchOffsets(Vec<FetchedTopic>),
     DeleteOffsets(PartitionErrors),
     Describe(Vec<DescribedGroup>),
     List(Vec<ListedGroup>),
     DeleteGroups(Vec<(GroupId, Option<CoordinatorError>)>),
-    TopicsDeleted,
 }
 
 /// A string in Kafka's records has an i16 length. Ids must be shorter, because a member id adds a
@@ -405,7 +401,6 @@ impl GroupRequest {
                     && fits(&join.client_id)
                     && fits(&join.client_host)
             }
-            Self::CommitOffsets(commit) => commit.is_well_formed(),
             // Other requests write no new strings; they only name existing state.
             _ => true,
         }

@@ -28,9 +28,9 @@ fn runtime(change: impl FnOnce(&mut RuntimeConfig)) -> (Arc<MemoryLog>, Arc<Runt
     (log.clone(), Arc::new(CoordinatorRuntime::new(factory, config)))
 }
 
-fn commit(offset: i64) -> GroupRequest {
+fn commit_request(offset: i64) -> OffsetCommitRequest {
     let partition = CommittedPartition { partition: 0, offset, leader_epoch: -1, metadata: "".into() };
-    GroupRequest::CommitOffsets(OffsetCommitRequest {
+    OffsetCommitRequest {
         group_id: "g".into(),
         generation: -1,
         member_id: "".into(),
@@ -38,7 +38,19 @@ fn commit(offset: i64) -> GroupRequest {
         retention_ms: None,
         knows_group_id_not_found: true,
         topics: vec![CommittedTopic { name: "t".into(), topic_id: TopicId::NONE, partitions: vec![partition] }],
-    })
+    }
+}
+
+/// Commits as [`GroupCoordinator::offset_commit`] does. Panics if the group refuses the request.
+async fn send_commit(runtime: &Runtime, request: OffsetCommitRequest) -> Result<(), CoordinatorError> {
+    let access = Access::Write { bytes: request.record_bytes() };
+    let result = runtime.call(0, access, move |shard, now, out| shard.apply_commit(now, request, 9, out)).await?;
+    result.expect("the group accepts the commit");
+    Ok(())
+}
+
+async fn commit(runtime: &Runtime, offset: i64) -> Result<(), CoordinatorError> {
+    send_commit(runtime, commit_request(offset)).await
 }
 
 /// The committed offset, once the partition is loaded.
@@ -58,11 +70,11 @@ async fn fetch(runtime: &Runtime) -> Result<i64, CoordinatorError> {
 #[tokio::test]
 async fn a_partition_answers_while_it_is_led_and_its_state_moves_with_the_log() {
     let (log, runtime) = runtime(|_| {});
-    assert_eq!(runtime.request(0, commit(1)).await, Err(CoordinatorError::NotCoordinator));
+    assert_eq!(commit(&runtime, 1).await, Err(CoordinatorError::NotCoordinator));
     log.lead(0, LeaderEpoch(1));
     runtime.elected(&log, 0, LeaderEpoch(1));
     assert_eq!(fetch(&runtime).await, Ok(-1));
-    runtime.request(0, commit(1)).await.unwrap();
+    commit(&runtime, 1).await.unwrap();
     assert_eq!(fetch(&runtime).await, Ok(1));
     // An election in an older epoch is ignored.
     runtime.elected(&log, 0, LeaderEpoch(0));
@@ -83,15 +95,15 @@ async fn a_refused_batch_is_offered_again_and_a_failed_one_means_loading_anew() 
     runtime.elected(&log, 0, LeaderEpoch(1));
     assert_eq!(fetch(&runtime).await, Ok(-1));
     log.fail_next_append(0, AppendError::Refused("too few in-sync replicas".to_owned()));
-    runtime.request(0, commit(1)).await.unwrap();
+    commit(&runtime, 1).await.unwrap();
     log.fail_next_append(0, AppendError::Failed("disk".to_owned()));
-    assert_eq!(runtime.request(0, commit(2)).await, Err(CoordinatorError::NotCoordinator));
+    assert_eq!(commit(&runtime, 2).await, Err(CoordinatorError::NotCoordinator));
     assert_eq!(fetch(&runtime).await, Ok(1));
-    runtime.request(0, commit(3)).await.unwrap();
+    commit(&runtime, 3).await.unwrap();
     assert_eq!(fetch(&runtime).await, Ok(3));
     // The coordinator is deposed without knowing it: the log refuses, and nothing is acknowledged.
     log.lead(0, LeaderEpoch(2));
-    assert_eq!(runtime.request(0, commit(4)).await, Err(CoordinatorError::NotCoordinator));
+    assert_eq!(commit(&runtime, 4).await, Err(CoordinatorError::NotCoordinator));
     assert_eq!(fetch(&runtime).await, Err(CoordinatorError::NotCoordinator));
 }
 
@@ -104,7 +116,7 @@ async fn who_waits_for_the_high_watermark_is_told_when_the_leadership_ends() {
     log.hold_high_watermark(0, true);
     let waiting = tokio::spawn({
         let runtime = runtime.clone();
-        async move { runtime.request(0, commit(1)).await }
+        async move { commit(&runtime, 1).await }
     });
     while log.bounds(0, LeaderEpoch(1)).await.unwrap().end == 0 {
         tokio::task::yield_now().await;
@@ -122,9 +134,9 @@ async fn a_new_coordinator_never_returns_an_offset_older_than_an_acknowledged_on
     log.lead(0, LeaderEpoch(1));
     runtime.elected(&log, 0, LeaderEpoch(1));
     assert_eq!(fetch(&runtime).await, Ok(-1));
-    runtime.request(0, commit(1)).await.unwrap();
+    commit(&runtime, 1).await.unwrap();
     let first = log.bounds(0, LeaderEpoch(1)).await.unwrap().end;
-    runtime.request(0, commit(2)).await.unwrap();
+    commit(&runtime, 2).await.unwrap();
     log.lead_behind(0, LeaderEpoch(2), first);
     runtime.elected(&log, 0, LeaderEpoch(2));
     let fetching = tokio::spawn({
@@ -222,7 +234,7 @@ async fn a_write_is_given_up_in_time_while_nobody_confirms_the_coordinator() {
     log.confirm(0, false);
     log.hold_high_watermark(0, true);
     let begun = Instant::now();
-    assert_eq!(runtime.request(0, commit(1)).await, Err(CoordinatorError::CoordinatorNotAvailable));
+    assert_eq!(commit(&runtime, 1).await, Err(CoordinatorError::CoordinatorNotAvailable));
     assert_eq!(begun.elapsed().as_secs(), LoopLimits::default().write_timeout.as_secs());
 }
 
@@ -235,11 +247,10 @@ async fn below_min_isr_commits_fail_at_once_and_members_stay() {
         runtime.elected(&log, 0, LeaderEpoch(1));
         assert_eq!(fetch(&runtime).await, Ok(-1));
         let member = member(&runtime).await;
-        let GroupRequest::CommitOffsets(commit) = commit(1) else { unreachable!() };
-        let commit = OffsetCommitRequest { generation: 1, member_id: member.clone(), ..commit };
+        let request = OffsetCommitRequest { generation: 1, member_id: member.clone(), ..commit_request(1) };
         log.set_below_min_isr(0, true);
         let begun = Instant::now();
-        runtime.request(0, GroupRequest::CommitOffsets(commit)).await.unwrap_err();
+        send_commit(&runtime, request).await.unwrap_err();
         let failed_at_once = begun.elapsed().is_zero();
         tokio::time::sleep(Duration::from_secs(60)).await;
         let is_member = heartbeat(&runtime, &member).await.is_ok();
@@ -288,12 +299,12 @@ async fn a_load_waits_for_memory_to_read_into() {
     log.lead(0, LeaderEpoch(1));
     runtime.elected(&log, 0, LeaderEpoch(1));
     assert_eq!(fetch(&runtime).await, Ok(-1));
-    runtime.request(0, commit(7)).await.unwrap();
+    commit(&runtime, 7).await.unwrap();
     let of_another_load = reads.take(1).await;
     log.lead(0, LeaderEpoch(2));
     runtime.elected(&log, 0, LeaderEpoch(2));
     tokio::time::sleep(Duration::from_secs(1)).await;
-    assert_eq!(runtime.request(0, commit(8)).await, Err(CoordinatorError::CoordinatorLoadInProgress));
+    assert_eq!(commit(&runtime, 8).await, Err(CoordinatorError::CoordinatorLoadInProgress));
     drop(of_another_load);
     assert_eq!(fetch(&runtime).await, Ok(7));
 }
@@ -310,7 +321,7 @@ async fn the_log_is_kept_short_while_it_is_written() {
     let mut last = 0;
     loop {
         last += 1;
-        runtime.request(0, commit(last)).await.unwrap();
+        commit(&runtime, last).await.unwrap();
         let bounds = log.bounds(0, LeaderEpoch(1)).await.unwrap();
         if bounds.start > 100 {
             break;
@@ -334,10 +345,10 @@ async fn failing_writes_and_loads_are_reported_as_stalls() {
     ] {
         let write = async || {
             log.fail_next_append(0, error.clone());
-            let _ = tokio::time::timeout(Duration::from_millis(1), runtime.request(0, commit(1))).await;
+            let _ = tokio::time::timeout(Duration::from_millis(1), commit(&runtime, 1)).await;
         };
         stalls.repeat_until_listed(&[expected], write).await;
-        stalls.repeat_until_listed(&[], async || drop(runtime.request(0, commit(2)).await)).await;
+        stalls.repeat_until_listed(&[], async || _ = commit(&runtime, 2).await).await;
     }
 
     let truncated = CoordinatorRecord { key: Bytes::from_static(&[0]), value: None };

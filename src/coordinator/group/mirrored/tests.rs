@@ -123,7 +123,7 @@ impl Mirrored {
 
     fn consume_from(&mut self, id: &str, topic: &str, offset: i64) {
         if id != QUEUE {
-            self.fixture.bench.ask(GroupRequest::CommitOffsets(bench::commit(id, -1, "", topic, offset))).unwrap();
+            self.fixture.bench.commit_offsets(bench::commit(id, -1, "", topic, offset)).unwrap();
             return;
         }
         let topic_id = self.fixture.cluster.image.topics.id_of(topic).unwrap();

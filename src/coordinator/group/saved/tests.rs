@@ -8,6 +8,7 @@ use crate::group::share::{LoadState, LoadedState, SharePartitionKey, StateEnd, S
 use crate::group::{GroupConfig, GroupRequest};
 use rookery_base::planted::{Mistake, plant};
 use rookery_base::state_budget::{StateBudget, StateKind};
+use rookery_protocol::error::ErrorCode;
 use rookery_raft::delta::MetadataDelta;
 use rookery_raft::ids::{LeaderEpoch, MetadataOffset, TopicIdPartition};
 use rookery_raft::record::{ConfigResource, MetadataRecord};
@@ -51,7 +52,7 @@ fn commit_request(bench: &Bench, group: &str, offset: i64) -> crate::group::Offs
 
 fn commit(bench: &mut Bench, group: &str, offset: i64) {
     let request = commit_request(bench, group, offset);
-    bench.ask(GroupRequest::CommitOffsets(request)).unwrap();
+    bench.commit_offsets(request).unwrap();
 }
 
 fn capture(bench: &Bench) -> Vec<SavedPage> {
@@ -174,8 +175,8 @@ async fn coordinator(image: &Arc<MetadataImage>) -> (GroupCoordinator<MemoryLog>
 async fn clients_wait_for_the_import() {
     let source = source();
     let (coordinator, _log) = coordinator(&target(&source, 100).image).await;
-    let commit = || coordinator.commit_offsets(commit_request(&source, "g", 5));
-    assert_eq!(commit().await, Err(CoordinatorError::CoordinatorLoadInProgress));
+    let commit = || coordinator.offset_commit(commit_request(&source, "g", 5), 9);
+    assert_eq!(commit().await, Err(ErrorCode::CoordinatorLoadInProgress));
     assert_eq!(coordinator.import_groups(0, POINT.into(), SavedPage::default()).await, Ok(()));
     let planted = plant(Mistake::ServeGroupsBeforeImport);
     assert!(commit().await.is_ok());
@@ -190,7 +191,7 @@ async fn a_capture_waits_for_the_commit() {
     let (coordinator, log) = coordinator(&source.image).await;
     let wait = Duration::from_millis(100);
     log.hold_high_watermark(0, true);
-    assert!(timeout(wait, coordinator.commit_offsets(commit_request(&source, "g", 5))).await.is_err());
+    assert!(timeout(wait, coordinator.offset_commit(commit_request(&source, "g", 5), 9)).await.is_err());
     assert!(timeout(wait, coordinator.capture_groups(0, Cursor::default())).await.is_err());
     let _planted = plant(Mistake::CaptureUncommittedOffsets);
     assert_eq!(coordinator.capture_groups(0, Cursor::default()).await.unwrap().page.offset_count(), 1);

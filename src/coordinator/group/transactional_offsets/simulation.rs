@@ -114,7 +114,14 @@ impl Run {
         let mut topics: Vec<_> = (0..2).map(|_| *TOPICS.choose(&mut self.rng).expect("not empty")).collect();
         let event = match self.rng.random_range(0..20) {
             0 => {
-                self.event_loop.handle(NOW, step as u64, GroupRequest::CommitOffsets(commit_of(&topics, step)));
+                let commit = commit_of(&topics, step);
+                let access = Access::Write { bytes: commit.record_bytes() };
+                let apply = |shard: &mut GroupShard, now, out: &mut ShardOutput<GroupShard>| {
+                    let result = shard.apply_commit(now, commit, 9, out);
+                    shard.report_usage();
+                    result
+                };
+                self.event_loop.call(NOW, access, apply, oneshot::channel().0);
                 Event::Write { producer: None, topics, offset: Some(step) }
             }
             1 => {

@@ -8,6 +8,7 @@ use futures_util::future::join;
 use rookery_base::clock;
 use rookery_base::state_budget::{StateBudget, StateKind};
 use rookery_raft::ids::TopicId;
+use rookery_testing::scenario::Scenario;
 use std::pin::pin;
 use std::time::Duration;
 
@@ -173,7 +174,9 @@ async fn a_commit_marker_does_not_revive_the_offset_of_a_deleted_group_or_topic(
         if deletes_group {
             assert_eq!(f.groups.delete_groups(vec!["g".into()]).await[0].1, None);
         } else {
-            f.groups.topics_deleted(vec![("t".into(), TopicId::NONE)]).await;
+            let without_topics = Scenario::with_brokers(1).image;
+            f.groups.runtime.set_image(&without_topics);
+            settle().await;
         }
         f.end(7, true).await;
         assert_eq!(f.fetch(true).await, Ok(-1));

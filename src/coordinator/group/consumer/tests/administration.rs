@@ -8,7 +8,7 @@ use crate::{CoordinatorRecord, DecodeError};
 
 /// Commits offset 7 as an administrator.
 fn commit(f: &mut Fixture, topic: &str) {
-    f.bench.ask(GroupRequest::CommitOffsets(bench::commit(GROUP, -1, "", topic, 7))).unwrap();
+    f.bench.commit_offsets(bench::commit(GROUP, -1, "", topic, 7)).unwrap();
 }
 
 #[test]

@@ -43,7 +43,7 @@ fn a_group_is_upgraded_and_downgraded_while_a_member_keeps_its_partitions() {
     let f = &mut Fixture::new(&[]);
     let all = f.partitions(&["a"]);
     let mut old = classic_owner_of_all(f);
-    f.bench.ask(GroupRequest::CommitOffsets(bench::commit(GROUP, 1, &old.member_id, "a", 7))).unwrap();
+    f.bench.commit_offsets(bench::commit(GROUP, 1, &old.member_id, "a", 7)).unwrap();
     let batches = f.bench.log.len();
     let mut new = Consumer::join(f, &join("new", &["a"]));
     assert_eq!(f.bench.log.len(), batches + 1, "the conversion is atomic");

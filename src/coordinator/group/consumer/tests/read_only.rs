@@ -21,7 +21,7 @@ fn a_read_only_shard_keeps_its_members_behind_an_uncommitted_record() {
     let f = &mut Fixture::new(&[]);
     let (mut x, _silent) = f.pair();
     f.bench.held = true;
-    f.bench.send(GroupRequest::CommitOffsets(bench::commit("other", -1, "", "a", 1)));
+    f.bench.start_commit(bench::commit("other", -1, "", "a", 1));
     f.bench.settle();
     let log_end = f.bench.log_end();
     set_read_only(f, true);

@@ -114,11 +114,11 @@ fn other_protocols_cannot_use_or_replace_an_empty_share_group() {
     for (request, expected) in [
         (bench::beat(GROUP, 1, "m"), CoordinatorError::UnknownMemberId),
         (bench::leave(GROUP, "m", None), CoordinatorError::UnknownMemberId),
-        (GroupRequest::CommitOffsets(bench::commit(GROUP, -1, "", "a", 1)), CoordinatorError::GroupIdNotFound),
         (GroupRequest::DeleteOffsets(delete), CoordinatorError::GroupIdNotFound),
     ] {
         assert_eq!(f.bench.ask(request).unwrap_err(), expected);
     }
+    assert_eq!(f.bench.commit_offsets(bench::commit(GROUP, -1, "", "a", 1)), Err(ErrorCode::GroupIdNotFound));
     let consumer = ConsumerGroupHeartbeatRequest {
         group_id: GROUP.into(),
         member_id: "m".into(),
@@ -136,7 +136,7 @@ fn other_protocols_cannot_use_or_replace_an_empty_share_group() {
 #[test]
 fn a_share_group_does_not_replace_an_empty_classic_group() {
     let mut f = Fixture::new(&[]);
-    f.bench.ask(GroupRequest::CommitOffsets(bench::commit(GROUP, -1, "", "a", 9))).unwrap();
+    f.bench.commit_offsets(bench::commit(GROUP, -1, "", "a", 9)).unwrap();
     assert_eq!(f.share_heartbeat(&join("m")).unwrap_err().code, ErrorCode::GroupIdNotFound);
     assert_eq!(f.try_load(f.load_request(0, 0)), Err(ErrorCode::GroupIdNotFound));
     assert_eq!(f.reset_offset(0, 0), ErrorCode::GroupIdNotFound.code());

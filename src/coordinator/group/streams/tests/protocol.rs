@@ -237,7 +237,7 @@ fn only_an_empty_group_changes_its_protocol_and_it_keeps_its_offsets() {
     let mut f = Fixture::new(&[]);
     let classic = f.bench.stable(GROUP, 1).remove(0);
     let commit = bench::commit(GROUP, classic.generation, &classic.member_id, "input", 7);
-    f.bench.ask(GroupRequest::CommitOffsets(commit)).unwrap();
+    f.bench.commit_offsets(commit).unwrap();
     assert_eq!(f.refusal(Client::new(0, 0).request()), ErrorCode::GroupIdNotFound);
     f.bench.ask(bench::leave(GROUP, &classic.member_id, None)).unwrap();
 
@@ -271,7 +271,7 @@ fn deleting_an_empty_group_removes_all_its_records_and_memory() {
 fn retention_starts_when_the_last_idle_member_leaves() {
     let mut f = Fixture::new(&[]);
     f.bench.shorten_retention();
-    f.bench.ask(crate::group::GroupRequest::CommitOffsets(bench::commit(GROUP, -1, "", INPUTS[0], 7))).unwrap();
+    f.bench.commit_offsets(bench::commit(GROUP, -1, "", INPUTS[0], 7)).unwrap();
     let [client] = f.stable();
     f.bench.pass(Duration::from_secs(20));
     f.send(client.bare_request(-1));
