@@ -84,6 +84,9 @@ pub enum ReplicaError {
     /// A search found a batch whose decompressed size exceeds this limit in bytes.
     #[error("a batch decompresses to more than the {0} bytes that this node's memory.budget allows: raise the budget")]
     DecompressionLimit(usize),
+    /// A rebuild cannot read or remove the records that it has set aside. The store stays online.
+    #[error("cannot use the saved tail of the salvaged log: {0}")]
+    SavedTail(String),
     /// The batches were refused; nothing was appended.
     #[error(transparent)]
     Append(AppendError),
@@ -132,6 +135,7 @@ impl ReplicaError {
             Self::InconsistentClusterId => 104,
             Self::ShortOfSpace
             | Self::DecompressionLimit(_)
+            | Self::SavedTail(_)
             | Self::Storage(_)
             | Self::Append(AppendError::Storage(_)) => KAFKA_STORAGE_ERROR,
         }

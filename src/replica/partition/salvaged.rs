@@ -34,7 +34,7 @@ use std::sync::atomic::Ordering::Relaxed;
 const STEP_BYTES: usize = 1 << 20;
 
 fn tail_error(cause: impl Display) -> ReplicaError {
-    StorageError::Offline(format!("cannot use the saved tail of the salvaged log: {cause}").into()).into()
+    ReplicaError::SavedTail(cause.to_string())
 }
 
 impl Partition {

@@ -35,6 +35,17 @@ pub(super) const SUSPENDED_MAX: Duration = Duration::from_secs(5);
 const WRITE_MAX: Duration = Duration::from_secs(60);
 const RETRY: Duration = Duration::from_secs(2);
 
+/// Why an attempt to move a log failed. The mover retries after each of these.
+#[derive(Clone, Debug, thiserror::Error)]
+enum MoveError {
+    #[error("the replica or its new directory became unavailable")]
+    Unavailable,
+    #[error("a write timed out")]
+    WriteTimedOut,
+    #[error(transparent)]
+    Storage(#[from] StorageError),
+}
+
 /// A requested move, which Kafka calls a future replica.
 #[derive(Clone, Copy, Debug)]
 pub struct FutureLog {
@@ -93,7 +104,7 @@ impl LogMover {
         }
     }
 
-    async fn advance(&self, id: TopicIdPartition, directory: DirectoryId) -> Result<(), StorageError> {
+    async fn advance(&self, id: TopicIdPartition, directory: DirectoryId) -> Result<(), MoveError> {
         if self.is_replica_expected(id) || self.reconciler.is_suspended(id) {
             return Ok(());
         }
@@ -114,7 +125,7 @@ impl LogMover {
             Some((source, target)) => {
                 // The copy would fail there again, so wait for the repair.
                 if let Some(damage) = source.damaged().first() {
-                    return Err(StorageError::Corrupt(damage.what.to_string().into()));
+                    return Err(StorageError::Corrupt(damage.what.to_string().into()).into());
                 }
                 let moved = self.move_log(source, target.clone()).await;
                 target.request_reclaim();
@@ -135,7 +146,7 @@ impl LogMover {
         store.is_online() && self.context.disk_space_in(store.id) == DiskSpace::Ample
     }
 
-    async fn move_log(&self, source: Arc<PartitionLog>, target: Arc<LocalStore>) -> Result<(), StorageError> {
+    async fn move_log(&self, source: Arc<PartitionLog>, target: Arc<LocalStore>) -> Result<(), MoveError> {
         let Some(copy) = self.catch_up(&source, &target).await? else { return Ok(()) };
         let suspended = storage::blocking({
             let reconciler = self.reconciler.clone();
@@ -144,7 +155,7 @@ impl LogMover {
             move || reconciler.suspend_for_move(&source, &target)
         });
         if suspended.await != Some(true) {
-            return Err(StorageError::Offline("the replica or its new directory became unavailable".into()));
+            return Err(MoveError::Unavailable);
         }
         let finished = self.finish(copy, &target).await;
         let copy = finished.clone().ok();
@@ -154,7 +165,7 @@ impl LogMover {
     }
 
     /// Step 1. `None` if the move is cancelled.
-    async fn catch_up(&self, source: &Arc<PartitionLog>, target: &LocalStore) -> Result<Option<LogCopy>, StorageError> {
+    async fn catch_up(&self, source: &Arc<PartitionLog>, target: &LocalStore) -> Result<Option<LogCopy>, MoveError> {
         let id = source.topic_id_partition();
         let store = target.logs().store().clone();
         let budgets = [source.io_budget(), store.io_budget()];
@@ -206,14 +217,14 @@ impl LogMover {
                 Ok(true) | Err(StorageError::QueueFull { .. } | StorageError::OffsetOutOfRange { .. }) => {
                     sleep(PAUSE).await
                 }
-                Err(error) => return Err(error),
+                Err(error) => return Err(error.into()),
             }
         }
         Ok(None)
     }
 
     /// Step 2, without any throttle.
-    async fn finish(&self, mut copy: LogCopy, target: &LocalStore) -> Result<Arc<PartitionLog>, StorageError> {
+    async fn finish(&self, mut copy: LogCopy, target: &LocalStore) -> Result<Arc<PartitionLog>, MoveError> {
         let deadline = Instant::now() + SUSPENDED_MAX;
         loop {
             let result;
@@ -222,13 +233,13 @@ impl LogMover {
                 Ok(Some(())) => break,
                 Ok(None) => {}
                 Err(StorageError::QueueFull { .. }) if Instant::now() < deadline => sleep(PAUSE / 10).await,
-                Err(error) => return Err(error),
+                Err(error) => return Err(error.into()),
             }
         }
         settle(&copy, deadline).await?;
         let logs = target.logs();
         let now_ms = self.context.clock.wall_ms();
-        storage::blocking(move || logs.adopt(&mut copy, now_ms)).await.ok_or(StorageError::Closed)?
+        Ok(storage::blocking(move || logs.adopt(&mut copy, now_ms)).await.ok_or(StorageError::Closed)??)
     }
 }
 
@@ -240,15 +251,15 @@ async fn step(
     mut copy: LogCopy,
     max_bytes: usize,
     deadline: Instant,
-) -> Result<(LogCopy, Result<bool, StorageError>), StorageError> {
+) -> Result<(LogCopy, Result<bool, StorageError>), MoveError> {
     settle(&copy, deadline).await?;
     let stepped = storage::blocking(move || {
         let result = IoClass::Copy.run(|| copy.step(max_bytes));
         (copy, result)
     });
-    stepped.await.ok_or(StorageError::Closed)
+    Ok(stepped.await.ok_or(StorageError::Closed)?)
 }
 
-async fn settle(copy: &LogCopy, deadline: Instant) -> Result<(), StorageError> {
-    timeout_at(deadline, copy.settled()).await.map_err(|_| StorageError::Offline("a write timed out".into()))?
+async fn settle(copy: &LogCopy, deadline: Instant) -> Result<(), MoveError> {
+    Ok(timeout_at(deadline, copy.settled()).await.map_err(|_| MoveError::WriteTimedOut)??)
 }
