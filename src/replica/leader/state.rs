@@ -329,11 +329,6 @@ impl LeaderState {
         self.leader_epoch
     }
 
-    /// The partition epoch of the latest metadata applied.
-    pub fn partition_epoch(&self) -> PartitionEpoch {
-        self.partition_epoch
-    }
-
     /// The first offset of this leader epoch. A high watermark below it may be stale (KIP-207).
     pub fn epoch_start_offset(&self) -> i64 {
         self.epoch_start_offset

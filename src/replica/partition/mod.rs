@@ -117,7 +117,7 @@ use refused::RefusedProducers;
 use rookery_base::planted::planted;
 use rookery_raft::ids::{LeaderEpoch, NodeId, PartitionEpoch, TopicIdPartition};
 use rookery_raft::mirror::WriteMode;
-use rookery_storage::{LogListener, LogOffsets, PartitionLog, ReadLimit, RepairError, StorageError, StoreGeneration};
+use rookery_storage::{LogListener, LogOffsets, PartitionLog, ReadLimit, StorageError, StoreGeneration};
 use std::collections::BTreeMap;
 use std::sync::atomic::AtomicI32;
 use std::sync::{Arc, Weak};
@@ -640,16 +640,6 @@ impl Partition {
         // The leader epoch may have changed during the read, and with it the log's content.
         self.log_in(leader_epoch)?;
         read.batches.into_iter().next().ok_or(ReplicaError::OffsetNotAvailable)
-    }
-
-    /// Queues another replica's copy of a damaged batch, fetched in `leader_epoch`. **Blocks**
-    /// (reads).
-    pub fn repair(&self, leader_epoch: LeaderEpoch, last_offset: i64, copy: &Bytes) -> Result<(), RepairError> {
-        let role = self.role.read();
-        if role.role == Role::Offline || role.leader_epoch != leader_epoch {
-            return Err(RepairError::NotDamaged);
-        }
-        role.log.repair(last_offset, self.high_watermark(), copy)
     }
 
     /// The log, if this replica leads or follows in `leader_epoch`.

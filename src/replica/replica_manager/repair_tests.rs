@@ -367,10 +367,10 @@ async fn a_copy_that_comes_after_a_change_of_leaders_is_not_written() {
     let copy = pair.leader.partition().committed_batch(LeaderEpoch(0), 1).unwrap();
     let partition = pair.follower.partition();
     pair.tell(&[change_of(1, ME)]);
-    assert!(partition.repair(LeaderEpoch(0), 1, &copy).is_err());
-    assert!(partition.repair_run(LeaderEpoch(0), &[(1, Some(copy.clone()))].into(), None).is_err());
+    let copies = [(1, Some(copy))].into();
+    assert!(partition.repair_run(LeaderEpoch(0), &copies, None).is_err());
     assert_eq!(pair.follower.store.queued(), 0);
-    partition.repair(LeaderEpoch(1), 1, &copy).unwrap();
+    partition.repair_run(LeaderEpoch(1), &copies, None).unwrap().remove(0).unwrap();
 }
 
 #[tokio::test]

@@ -87,25 +87,29 @@ impl PartitionLog {
     /// Assigns offsets to one or more whole batches and queues them. Header and CRC of each are
     /// checked here; callers need not. The tail cache keeps no other part of the memory around
     /// them alive.
-    pub fn append_as_leader(self: &Arc<Self>, records: Bytes, how: LeaderAppend) -> Result<AppendInfo, AppendError> {
-        self.append_checked(records, how, TransactionCheck::Trusted).map_err(CheckedAppendError::flatten)
+    pub fn append_as_leader(
+        self: &Arc<Self>,
+        records: Bytes,
+        options: LeaderAppend,
+    ) -> Result<AppendInfo, AppendError> {
+        self.append_checked(records, options, TransactionCheck::Trusted).map_err(CheckedAppendError::flatten)
     }
 
     /// The same with the checks of `storage::verification`.
     pub fn append_checked(
         self: &Arc<Self>,
         records: impl Into<LeaderRecords>,
-        how: LeaderAppend,
+        options: LeaderAppend,
         check: TransactionCheck,
     ) -> Result<AppendInfo, CheckedAppendError<AppendError>> {
-        let log_append_time = (how.timestamp_type == TimestampType::LogAppendTime).then_some(how.now_ms);
+        let log_append_time = (options.timestamp_type == TimestampType::LogAppendTime).then_some(options.now_ms);
         // Before the lock, which the commit thread needs.
         let own = |(header, bytes)| (header, OwnedBatch::new(bytes, log_append_time));
         let sent: SmallVec<_, 1> = records.into().into_batches()?.into_iter().map(own).collect();
         let mut state = self.state.lock();
         state.check_online()?;
-        if let Some(last) = state.epochs.latest().filter(|last| last.epoch > how.leader_epoch) {
-            return Err(AppendError::StaleLeaderEpoch { epoch: how.leader_epoch, last: last.epoch }.into());
+        if let Some(last) = state.epochs.latest().filter(|last| last.epoch > options.leader_epoch) {
+            return Err(AppendError::StaleLeaderEpoch { epoch: options.leader_epoch, last: last.epoch }.into());
         }
         let first_offset = state.log_end;
         let info = |first_offset, last_offset, duplicate| AppendInfo {
@@ -120,7 +124,7 @@ impl PartitionLog {
         let mut markers = Vec::new();
         let mut offset = first_offset;
         for (mut header, batch) in sent {
-            if let Some(original) = producers.check_in(&header, how.origin, check)? {
+            if let Some(original) = producers.check_in(&header, options.origin, check)? {
                 let append_time = log_append_time.map_or(-1, |_| original.timestamp);
                 let info = info(original.first_offset, original.last_offset, true);
                 return Ok(AppendInfo { log_append_time_ms: append_time, ..info });
@@ -131,21 +135,21 @@ impl PartitionLog {
                 check_marker(marker, &producers, check)?;
                 markers.push(header);
             } else if header.has_producer_id() {
-                state.fences.check_data(&header, &producers, check, how.leader_epoch)?;
+                state.fences.check_data(&header, &producers, check, options.leader_epoch)?;
             }
-            header.partition_leader_epoch = how.leader_epoch.0;
+            header.partition_leader_epoch = options.leader_epoch.0;
             header.max_timestamp = log_append_time.unwrap_or(header.max_timestamp);
             offset = i64::from(header.last_offset_delta)
                 .checked_add(1)
                 .and_then(|records| offset.checked_add(records))
                 .ok_or_else(|| AppendError::InvalidBatch("the log's offsets are exhausted".into()))?;
-            producers.add_batch(&header, marker, how.now_ms);
-            let stamped = batch.stamped(header.base_offset, how.leader_epoch.0);
+            producers.add_batch(&header, marker, options.now_ms);
+            let stamped = batch.stamped(header.base_offset, options.leader_epoch.0);
             batches.push((header, stamped.map_err(corrupt)?));
         }
         let info = info(first_offset, offset - 1, false);
         let changed = producers.finish();
-        let bytes = self.queue_batches(&mut state, batches, changed, how.now_ms)?;
+        let bytes = self.queue_batches(&mut state, batches, changed, options.now_ms)?;
         markers.iter().for_each(|marker| state.fences.record(marker, check));
         drop(state);
         let log: Weak<dyn EvictTail> = Arc::<Self>::downgrade(self);

@@ -91,7 +91,7 @@ impl PartitionLog {
 
 #[cfg(test)]
 mod tests {
-    use super::super::tests::{Rig, how, rig_with};
+    use super::super::tests::{Rig, append_options, rig_with};
     use crate::batch_header::testing::TestBatch;
     use crate::{ReadLimit, TimestampType};
     use rookery_raft::ids::LeaderEpoch;
@@ -106,7 +106,9 @@ mod tests {
     }
 
     fn append(rig: &Rig, now_ms: i64) {
-        rig.log.append_as_leader(TestBatch::default().build(), how(TimestampType::CreateTime, now_ms)).unwrap();
+        rig.log
+            .append_as_leader(TestBatch::default().build(), append_options(TimestampType::CreateTime, now_ms))
+            .unwrap();
         rig.store.commit();
     }
 

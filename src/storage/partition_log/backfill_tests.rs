@@ -1,6 +1,6 @@
 //! A log that is filled in again equals one that never lost its batches.
 
-use super::tests::{EVERYTHING, Rig, how, rig_with};
+use super::tests::{EVERYTHING, Rig, append_options, rig_with};
 use super::*;
 use crate::LogCheckpoint;
 use crate::batch_header::testing::TestBatch;
@@ -11,13 +11,16 @@ use rookery_protocol::batch::TransactionMarker;
 fn source(timestamps: &[i64]) -> Rig {
     let rig = rig_with(0);
     for (id, timestamps) in (0_i64..).zip(timestamps.chunks(3)) {
-        let how = LeaderAppend { leader_epoch: LeaderEpoch(id as i32 / 2), ..how(TimestampType::CreateTime, 0) };
+        let options =
+            LeaderAppend { leader_epoch: LeaderEpoch(id as i32 / 2), ..append_options(TimestampType::CreateTime, 0) };
         for (sequence, &timestamp) in (0..).zip(timestamps) {
             let producer = Some((id, 0, sequence));
             let batch = TestBatch { timestamp, producer, payload: vec![0; 35_000], ..TestBatch::transactional() };
-            rig.log.append_as_leader(batch.build(), how).unwrap();
+            rig.log.append_as_leader(batch.build(), options).unwrap();
         }
-        rig.log.append_as_leader(TransactionMarker::new(id, 0, 0, id % 2 == 1).to_batch(0).into_bytes(), how).unwrap();
+        rig.log
+            .append_as_leader(TransactionMarker::new(id, 0, 0, id % 2 == 1).to_batch(0).into_bytes(), options)
+            .unwrap();
     }
     rig.store.commit();
     rig

@@ -6,7 +6,7 @@
 //!
 //! | a noted batch | becomes | when |
 //! |---|---|---|
-//! | damaged | being repaired | [`PartitionLog::repair`] queues an intact copy |
+//! | damaged | being repaired | [`PartitionLog::repair_run`] queues an intact copy |
 //! | being repaired | forgotten | that copy is committed |
 //! | damaged | unrepairable | no replica has an intact copy ([`PartitionLog::note_no_intact_copy`]) |
 //! | any | forgotten | a truncation or a new log start removes it, or a recheck finds it intact |

@@ -1,6 +1,6 @@
 //! Mirrored batches on leaders, followers and replays.
 
-use super::tests::{EVERYTHING, Rig, how, rig_with};
+use super::tests::{EVERYTHING, Rig, append_options, rig_with};
 use super::*;
 use crate::batch_header::testing::TestBatch;
 use crate::compaction_model::{EAGER, LIMITS, records_of};
@@ -49,7 +49,9 @@ fn copy(rig: &Rig, batches: &[Bytes]) -> Result<i64, AppendError> {
 }
 
 fn produce(rig: &Rig, batch: Bytes, leader_epoch: LeaderEpoch) -> AppendInfo {
-    rig.log.append_as_leader(batch, LeaderAppend { leader_epoch, ..how(TimestampType::CreateTime, 0) }).unwrap()
+    rig.log
+        .append_as_leader(batch, LeaderAppend { leader_epoch, ..append_options(TimestampType::CreateTime, 0) })
+        .unwrap()
 }
 
 fn stored(rig: &Rig) -> Vec<Bytes> {
@@ -150,8 +152,8 @@ fn a_damaged_batch_after_a_gap_is_repaired() {
     let intact = stored(&rig);
     rig.store.rot(rig.log.topic_id_partition(), 5, HEADER_BYTES);
     let rig = rig.restarted(0);
-    let peer = PeerBatch { batch: intact.last().cloned(), state: Default::default() };
-    assert_eq!(rig.log.repair_from(5, 6, &peer), Ok(Repaired::Queued));
+    let copies = [(5, intact.last().cloned())].into();
+    assert_eq!(rig.log.repair_run(&copies, 6, Some(Default::default())), Ok(vec![Ok(Repaired::Queued)]));
     rig.store.commit();
     assert_eq!(stored(&rig), intact);
 }

@@ -87,20 +87,10 @@ impl PartitionLog {
         state.holds_basis_of(state.compaction_state())
     }
 
-    /// [`repair`](Self::repair) for logs that may be compacted. **Blocks** (reads).
-    pub fn repair_from(
-        self: &Arc<Self>,
-        last_offset: i64,
-        committed_end: i64,
-        peer: &PeerBatch,
-    ) -> Result<Repaired, RepairError> {
-        let copies = BTreeMap::from([(last_offset, peer.batch.clone())]);
-        self.repair_run(&copies, committed_end, Some(peer.state))?.remove(0)
-    }
-
     /// Queues the usable `copies` in one write, and returns a result for each, in order. They are
     /// keyed by last offset; `None` is a batch that the peer's compaction has removed. Without a
-    /// `peer_state`, they must be the original batches. **Blocks** (reads).
+    /// `peer_state`, they must be the original batches. Everything below `committed_end` is
+    /// committed, as far as this replica knows. **Blocks** (reads).
     pub fn repair_run(
         self: &Arc<Self>,
         copies: &BTreeMap<i64, Option<Bytes>>,

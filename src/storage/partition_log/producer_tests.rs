@@ -1,6 +1,6 @@
 //! Many producers in one log: the cost of their snapshots, and their expiry.
 
-use super::tests::{EVERYTHING, Rig, how, rig_with};
+use super::tests::{EVERYTHING, Rig, append_options, rig_with};
 use super::*;
 use crate::batch_header::testing::TestBatch;
 use rookery_protocol::batch::TransactionMarker;
@@ -9,7 +9,7 @@ use std::ops::Range;
 const DAY_MS: i64 = 86_400_000;
 
 fn append(rig: &Rig, batch: Bytes, now_ms: i64) -> AppendInfo {
-    let info = rig.log.append_as_leader(batch, how(TimestampType::CreateTime, now_ms)).unwrap();
+    let info = rig.log.append_as_leader(batch, append_options(TimestampType::CreateTime, now_ms)).unwrap();
     rig.store.commit();
     info
 }

@@ -56,15 +56,6 @@ impl LogState {
 }
 
 impl PartitionLog {
-    /// Queues an intact copy of a damaged batch under its own key. Everything below `committed_end`
-    /// is committed, as far as this replica knows. **Blocks** (reads).
-    pub fn repair(self: &Arc<Self>, last_offset: i64, committed_end: i64, copy: &Bytes) -> Result<(), RepairError> {
-        let _removal = self.removal.lock();
-        let mut write = RepairWrite::new(committed_end);
-        self.add_copy(&mut write, last_offset, copy)?;
-        self.queue_repairs(write)
-    }
-
     /// Checks a copy and adds it to `write`. Calls must have ascending offsets. **Blocks** (reads).
     pub(super) fn add_copy(&self, write: &mut RepairWrite, last_offset: i64, copy: &Bytes) -> Result<(), RepairError> {
         let wrong = |what: &str| RepairError::WrongCopy(what.to_owned());

@@ -2,7 +2,7 @@
 
 use super::super::batch_header::testing::TestBatch;
 use super::super::log_store::LocalPartitionId;
-use super::tests::{Rig, how, rig_with};
+use super::tests::{Rig, append_options, rig_with};
 use super::*;
 use rookery_protocol::batch::{RecordBatchBuilder, RecordBatchHeader};
 
@@ -18,7 +18,7 @@ fn batch(timestamp: i64, payload: usize) -> Bytes {
 
 impl Rig {
     fn store_at(&self, now_ms: i64, batch: Bytes) {
-        self.log.append_as_leader(batch, how(TimestampType::CreateTime, now_ms)).unwrap();
+        self.log.append_as_leader(batch, append_options(TimestampType::CreateTime, now_ms)).unwrap();
         self.store.commit();
     }
 

@@ -8,12 +8,15 @@ use super::super::memory_store::{Fault, MemoryStore};
 use super::super::tail_cache::TailCache;
 use super::super::{LocalPartitionId, LogStore};
 use super::*;
+use crate::RepairError;
+use bytes::Bytes;
 use parking_lot::Mutex as TestMutex;
 use rookery_raft::ids::{ClusterId, DirectoryId, TopicId};
 use std::time::Duration;
 
 pub(super) const EVERYTHING: ReadLimit = ReadLimit { max_bytes: usize::MAX, at_least_one: true };
 
+/// One log on a store in memory, which commits only when the test calls `store.commit()`.
 pub(crate) struct Rig {
     pub(crate) store: Arc<MemoryStore>,
     directory: LogDirectory,
@@ -35,7 +38,7 @@ fn rig() -> Rig {
     rig_with(1 << 20)
 }
 
-pub(super) fn how(timestamp_type: TimestampType, now_ms: i64) -> LeaderAppend {
+pub(super) fn append_options(timestamp_type: TimestampType, now_ms: i64) -> LeaderAppend {
     LeaderAppend { leader_epoch: LeaderEpoch(1), timestamp_type, origin: AppendOrigin::Client, now_ms }
 }
 
@@ -49,26 +52,35 @@ impl Rig {
         Rig { store: self.store.clone(), directory, log }
     }
     fn append(&self, batch: &TestBatch) -> Result<AppendInfo, AppendError> {
-        self.log.append_as_leader(batch.build(), how(TimestampType::CreateTime, 0))
+        self.log.append_as_leader(batch.build(), append_options(TimestampType::CreateTime, 0))
     }
+    /// Appends one record with this timestamp and `payload` bytes, and returns its offset.
     pub(crate) fn timed(&self, timestamp: i64, payload: usize) -> i64 {
         let batch = TestBatch { timestamp, payload: vec![0; payload], ..TestBatch::default() };
         self.append(&batch).unwrap().last_offset
     }
-    fn found(&self, timestamp: i64) -> Option<i64> {
+    fn offset_for_timestamp(&self, timestamp: i64) -> Option<i64> {
         let found = self.log.find_batch_by_timestamp(timestamp, 0..i64::MAX).unwrap();
         found.map(|batch| header_of(&batch).unwrap().base_offset)
     }
-    fn newest(&self) -> Option<i64> {
+    fn offset_of_max_timestamp(&self) -> Option<i64> {
         let found = self.log.find_batch_of_max_timestamp(i64::MAX).unwrap();
         found.map(|batch| header_of(&batch).unwrap().base_offset)
     }
 }
 
-#[derive(Default)]
-struct Told(TestMutex<Vec<Result<i64, StorageError>>>);
+impl PartitionLog {
+    /// Repairs one batch from a copy of the original.
+    pub(crate) fn repair(self: &Arc<Self>, offset: i64, committed_end: i64, copy: &Bytes) -> Result<(), RepairError> {
+        self.repair_run(&[(offset, Some(copy.clone()))].into(), committed_end, None)?.remove(0).map(drop)
+    }
+}
 
-impl LogListener for Told {
+/// Records each synced end offset, and each failure.
+#[derive(Default)]
+struct RecordingListener(TestMutex<Vec<Result<i64, StorageError>>>);
+
+impl LogListener for RecordingListener {
     fn synced(&self, offsets: LogOffsets) {
         self.0.lock().push(Ok(offsets.synced_end));
     }
@@ -82,7 +94,7 @@ fn expired_producers_release_their_memory_and_the_others_survive_a_truncation() 
     let rig = rig();
     let write = |id, sequence, now_ms| {
         let batch = TestBatch { producer: Some((id, 0, sequence)), ..TestBatch::default() };
-        let info = rig.log.append_as_leader(batch.build(), how(TimestampType::CreateTime, now_ms)).unwrap();
+        let info = rig.log.append_as_leader(batch.build(), append_options(TimestampType::CreateTime, now_ms)).unwrap();
         rig.log.checkpoint(info.last_offset).unwrap();
         rig.store.commit();
         info
@@ -108,8 +120,8 @@ fn expired_producers_release_their_memory_and_the_others_survive_a_truncation() 
 #[test]
 fn an_append_is_readable_at_once_and_durable_after_its_commit() {
     let rig = rig();
-    let told = Arc::new(Told::default());
-    rig.log.set_listener(told.clone());
+    let listener = Arc::new(RecordingListener::default());
+    rig.log.set_listener(listener.clone());
     let info = rig.append(&TestBatch { records: 3, ..TestBatch::default() }).unwrap();
     assert_eq!((info.first_offset, info.last_offset), (0, 2));
     assert_eq!(rig.log.offsets(), LogOffsets { log_start: 0, log_end: 3, synced_end: 0 });
@@ -118,7 +130,7 @@ fn an_append_is_readable_at_once_and_durable_after_its_commit() {
     assert!(waiter.try_recv().is_err());
     rig.store.commit();
     assert_eq!(waiter.try_recv(), Ok(Ok(())));
-    assert_eq!(*told.0.lock(), [Ok(3)]);
+    assert_eq!(*listener.0.lock(), [Ok(3)]);
     assert_eq!(rig.log.offsets().synced_end, 3);
 }
 
@@ -144,53 +156,46 @@ fn a_refused_append_changes_nothing() {
     assert_eq!((rig.log.offsets().log_end, rig.log.latest_epoch()), (0, None));
     rig.store.set_queued_bytes_max(usize::MAX);
     assert!(!rig.append(&batch).unwrap().duplicate);
-    let mut two = BytesWith::of(&TestBatch::default());
-    two.damage_second();
+    let mut second_damaged = TestBatch::default().build().repeat(2);
+    *second_damaged.last_mut().unwrap() ^= 1;
     assert!(matches!(
-        rig.log.append_as_leader(two.0.into(), how(TimestampType::CreateTime, 0)),
+        rig.log.append_as_leader(second_damaged.into(), append_options(TimestampType::CreateTime, 0)),
         Err(AppendError::CorruptBatch(_))
     ));
-    assert_eq!(rig.log.offsets().log_end, 1, "the good first batch did not go in alone");
-}
-
-struct BytesWith(Vec<u8>);
-impl BytesWith {
-    fn of(batch: &TestBatch) -> Self {
-        Self([batch.build(), batch.build()].concat())
-    }
-    fn damage_second(&mut self) {
-        *self.0.last_mut().unwrap() ^= 1;
-    }
+    assert_eq!(rig.log.offsets().log_end, 1, "the intact first batch was not appended either");
 }
 
 #[test]
-fn log_append_time_is_the_brokers() {
+fn log_append_time_comes_from_the_broker_clock() {
     let rig = rig();
-    let info = rig.log.append_as_leader(TestBatch::default().build(), how(TimestampType::LogAppendTime, 777)).unwrap();
+    let info = rig
+        .log
+        .append_as_leader(TestBatch::default().build(), append_options(TimestampType::LogAppendTime, 777))
+        .unwrap();
     assert_eq!(info.log_append_time_ms, 777);
     let read = rig.log.read(0, 1, EVERYTHING).unwrap();
     assert_eq!(checked(&read.batches[0]).unwrap().max_timestamp, 777);
 }
 
 #[test]
-fn a_failed_commit_fails_everyone_for_ever_and_a_reopened_store_needs_a_new_log() {
+fn a_failed_commit_fails_the_log_permanently_even_if_the_store_reopens() {
     let rig = rig();
-    let told = Arc::new(Told::default());
-    rig.log.set_listener(told.clone());
+    let listener = Arc::new(RecordingListener::default());
+    rig.log.set_listener(listener.clone());
     rig.append(&TestBatch::default()).unwrap();
     rig.append(&TestBatch::default()).unwrap();
     let mut waiter = rig.log.when_synced(2);
     rig.store.inject(Fault::FsyncFails { kept: 1 });
     rig.store.commit();
     assert!(matches!(waiter.try_recv(), Ok(Err(StorageError::Offline(_)))));
-    assert_eq!(told.0.lock().len(), 2);
+    assert_eq!(listener.0.lock().len(), 2);
     assert!(rig.append(&TestBatch::default()).is_err());
     assert!(rig.log.try_read_cached(0, 2, EVERYTHING).is_err());
     rig.store.reopen().unwrap();
-    assert!(rig.append(&TestBatch::default()).is_err(), "the old log stays dead");
+    assert!(rig.append(&TestBatch::default()).is_err(), "the old log stays failed");
     let directory = LogDirectory::open(rig.store.clone(), LogConfig::default(), 0).unwrap();
     let log = directory.get(&rig.log.topic_id_partition()).unwrap();
-    assert_eq!(log.offsets().log_end, 1, "the disk kept one, and nobody was told so");
+    assert_eq!(log.offsets().log_end, 1, "the disk kept one batch, which was never acknowledged");
 }
 
 #[test]
@@ -259,7 +264,7 @@ fn a_read_error_during_a_truncation_does_not_fail_the_log() {
     }
     assert!(failed > 1, "it reads more than the batch that it cuts at");
     let next = TestBatch { producer: Some((9, 0, 2)), ..TestBatch::default() };
-    assert_eq!(rig.append(&next).unwrap().first_offset, 2, "as if nothing had been");
+    assert_eq!(rig.append(&next).unwrap().first_offset, 2, "the failed truncations left the producer state intact");
     rig.store.set_reads_left(Some(0));
     rig.log.truncate_to(1, rig.log.end(), 0).unwrap_err();
     rig.directory.delete(&rig.log.topic_id_partition()).unwrap();
@@ -324,15 +329,29 @@ fn timestamps_are_found_in_any_order_and_after_their_neighbours_are_gone() {
             rig.store.commit();
         }
         assert_eq!(
-            (rig.found(5), rig.found(15), rig.found(45), rig.found(9000), rig.found(9001)),
+            (
+                rig.offset_for_timestamp(5),
+                rig.offset_for_timestamp(15),
+                rig.offset_for_timestamp(45),
+                rig.offset_for_timestamp(9000),
+                rig.offset_for_timestamp(9001)
+            ),
             (Some(0), Some(1), Some(2), Some(2), None)
         );
-        assert_eq!(rig.newest(), Some(2));
+        assert_eq!(rig.offset_of_max_timestamp(), Some(2));
         rig.store.commit();
         rig.log.advance_log_start(4, Default::default()).unwrap();
         rig.store.commit();
-        assert_eq!((rig.found(5), rig.found(45), rig.found(75), rig.found(81)), (Some(4), Some(5), Some(8), None));
-        assert_eq!(rig.newest(), Some(8), "the deleted future does not count");
+        assert_eq!(
+            (
+                rig.offset_for_timestamp(5),
+                rig.offset_for_timestamp(45),
+                rig.offset_for_timestamp(75),
+                rig.offset_for_timestamp(81)
+            ),
+            (Some(4), Some(5), Some(8), None)
+        );
+        assert_eq!(rig.offset_of_max_timestamp(), Some(8), "the deleted batch with the highest timestamp is ignored");
         assert_eq!(rig.log.find_batch_by_timestamp(75, 0..8).unwrap(), None, "not above the bound");
     }
 }
@@ -346,7 +365,7 @@ fn retention_by_time_stops_at_the_first_chunk_that_stays_and_at_the_high_waterma
     rig.store.commit();
     let candidate = |now, high_watermark| rig.log.retention_candidate(now, 100, -1, high_watermark).unwrap();
     assert_eq!(candidate(110, 8), None, "nothing is older than 100 ms");
-    assert_eq!(candidate(150, 8), Some(4), "the chunk with the future waits for it");
+    assert_eq!(candidate(150, 8), Some(4), "the chunk with the future timestamp is retained");
     assert_eq!(candidate(150, 3), Some(2), "never above the high watermark");
     assert_eq!(candidate(10_000, 8), Some(8), "all of it is old: the log may be empty");
     rig.log.advance_log_start(8, Default::default()).unwrap();
@@ -397,7 +416,7 @@ fn a_leader_epoch_without_records_does_not_invalidate_later_batches() {
 }
 
 #[test]
-fn a_log_start_is_on_disk_when_its_write_is_and_frees_what_lay_below() {
+fn advancing_the_log_start_frees_whole_chunks_and_is_durable_after_a_commit() {
     let rig = rig();
     for _ in 0..8 {
         rig.timed(1, 40_000);
@@ -406,7 +425,7 @@ fn a_log_start_is_on_disk_when_its_write_is_and_frees_what_lay_below() {
     let (size, batch) = (rig.log.size_bytes(), rig.log.size_bytes() / 8);
     assert_eq!(rig.log.advance_log_start(4, Default::default()).unwrap(), 4 * batch);
     let mut written = rig.log.when_written();
-    assert!(written.try_recv().is_err(), "it moves no end, and is waited for all the same");
+    assert!(written.try_recv().is_err(), "the write is pending although it changes no end offset");
     rig.store.commit();
     assert_eq!(written.try_recv(), Ok(Ok(())));
     assert_eq!(rig.log.size_bytes(), size - 4 * batch);
@@ -419,11 +438,11 @@ fn a_log_start_is_on_disk_when_its_write_is_and_frees_what_lay_below() {
     rig.store.inject(Fault::FsyncFails { kept: 0 });
     rig.store.commit();
     assert!(matches!(lost.try_recv(), Ok(Err(_))));
-    assert!(matches!(rig.log.when_written().try_recv(), Ok(Err(_))), "nothing is on its way any more");
+    assert!(matches!(rig.log.when_written().try_recv(), Ok(Err(_))), "a failed log reports its error at once");
 }
 
 #[test]
-fn damage_on_disk_is_noticed_also_where_the_crc_does_not_reach() {
+fn corruption_is_detected_also_in_header_fields_outside_the_crc() {
     for at in [3, 13, 30, 65] {
         let rig = rig_with(0);
         rig.timed(1, 100);
@@ -453,13 +472,13 @@ fn a_deleted_log_refuses_everything_and_its_id_is_not_used_again() {
 }
 
 #[test]
-fn appends_count_before_their_sync_only_once_the_disk_says_that_they_may() {
+fn unsynced_appends_advance_the_synced_end_only_after_os_durability_is_stored() {
     let rig = rig();
     let ends = || (rig.log.offsets().synced_end, rig.log.offsets().log_end);
     rig.log.set_durability(Durability::Os).unwrap();
     rig.timed(1, 100);
     rig.store.write();
-    assert_eq!(ends(), (0, 1), "a crash now would leave no doubt about the log");
+    assert_eq!(ends(), (0, 1), "the new durability is not on disk yet");
     rig.store.commit();
     rig.timed(1, 100);
     rig.store.write();
@@ -473,7 +492,7 @@ fn appends_count_before_their_sync_only_once_the_disk_says_that_they_may() {
 }
 
 #[test]
-fn a_loss_of_power_takes_what_counted_before_its_sync_and_leaves_a_doubt() {
+fn a_power_loss_with_os_durability_loses_unsynced_appends_and_marks_the_log_in_doubt() {
     let rig = rig();
     rig.log.set_durability(Durability::Os).unwrap();
     rig.store.commit();
@@ -516,7 +535,7 @@ fn a_large_batch_is_stamped_and_cached_where_it_was_received() {
         frame[50..].copy_from_slice(&sent);
         let received = frame.share().slice(50..);
         let (address, other) = (received.as_ptr(), (!is_last_slice).then(|| received.clone()));
-        rig.log.append_as_leader(received, how(TimestampType::CreateTime, 0)).unwrap();
+        rig.log.append_as_leader(received, append_options(TimestampType::CreateTime, 0)).unwrap();
         let cached = rig.log.try_read_cached(offset, i64::MAX, EVERYTHING).unwrap().unwrap().batches.remove(0);
         assert!(cached == crate::batch_header::stamped(sent.clone(), offset, 1, None).unwrap());
         assert_eq!(cached.as_ptr() == address, is_last_slice);

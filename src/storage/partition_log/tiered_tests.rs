@@ -1,6 +1,6 @@
 //! What the model omits of tiering: recorded markers, damage, races and deep truncations.
 
-use super::tests::{EVERYTHING, Rig, how, rig_with};
+use super::tests::{EVERYTHING, Rig, append_options, rig_with};
 use super::*;
 use crate::batch_header::testing::TestBatch;
 use crate::{ExportedRange, LogCheckpoint};
@@ -15,7 +15,7 @@ fn source() -> Rig {
     let marker = |id, committed| TransactionMarker::new(id, 0, 0, committed).to_batch(0).into_bytes();
     let first = data(0, TestBatch::default());
     for batch in [first, transactional(1), transactional(2), marker(1, true), marker(2, false), transactional(5)] {
-        rig.log.append_as_leader(batch, how(TimestampType::CreateTime, 0)).unwrap();
+        rig.log.append_as_leader(batch, append_options(TimestampType::CreateTime, 0)).unwrap();
     }
     rig.store.commit();
     rig.restarted(0)
@@ -81,7 +81,7 @@ fn a_recorded_commit_does_not_reach_a_batch_after_lost_offsets() {
         log.append_as_follower(gap_batch(lost.clone(), log.end().epoch).unwrap().into_bytes(), log.end(), 0).unwrap();
         if has_later_batch {
             let next = TestBatch { producer: Some((1, 0, 1)), ..TestBatch::transactional() }.build();
-            log.append_as_leader(next, how(TimestampType::CreateTime, 0)).unwrap();
+            log.append_as_leader(next, append_options(TimestampType::CreateTime, 0)).unwrap();
         }
         let end = log.end().offset;
         log.append_recorded_markers(&checkpoint, &[lost], log.end().epoch, 0).unwrap();

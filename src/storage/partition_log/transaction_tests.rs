@@ -4,7 +4,7 @@ use super::super::batch_header::stamped;
 use super::super::batch_header::testing::TestBatch;
 use super::super::tail_cache::TailCache;
 use super::super::{CheckedAppendError, MarkerRules, TransactionCheck};
-use super::tests::{EVERYTHING, Rig, how, rig_of, rig_with};
+use super::tests::{EVERYTHING, Rig, append_options, rig_of, rig_with};
 use super::*;
 use rookery_protocol::batch::{HEADER_BYTES, TransactionMarker};
 
@@ -19,7 +19,7 @@ fn abort(producer_id: i64, epoch: i16) -> Bytes {
 }
 
 fn append(rig: &Rig, batch: Bytes, check: TransactionCheck) -> Result<i64, CheckedAppendError<AppendError>> {
-    let appended = rig.log.append_checked(batch, how(TimestampType::CreateTime, 1000), check);
+    let appended = rig.log.append_checked(batch, append_options(TimestampType::CreateTime, 1000), check);
     rig.store.commit();
     appended.map(|info| info.first_offset)
 }

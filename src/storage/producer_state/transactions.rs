@@ -144,7 +144,8 @@ impl Transactions {
         }
     }
 
-    /// Reads that part. `open` has been filled from the snapshot's producers.
+    /// Reads what [`encode`](Self::encode) wrote; `None` if `input` is too short. The caller must
+    /// first fill `open` from the snapshot's producers.
     pub fn decode(&mut self, input: &mut &[u8]) -> Option<()> {
         for open in self.open.values_mut() {
             open.started_ms = input.try_get_i64().ok()?;

@@ -5,7 +5,7 @@ use super::journal_tests::{end, image_of, put};
 use super::tests::{EVERYTHING, append, files_ending, logs, new_partition, newest_journal, open, recovered, try_open};
 use super::{DataDirectory, QuorumLog, RocksDbStore, backup};
 use crate::disk_space::SpacePressure;
-use crate::{LogClass, LogDirectory, LogStore, PartitionLog, PeerBatch, StorageError, StoreHealth};
+use crate::{LogClass, LogDirectory, LogStore, PartitionLog, StorageError, StoreHealth};
 use bytes::Bytes;
 use rookery_raft::ids::NodeId;
 use rookery_raft::quorum::QuorumStorageError;
@@ -109,8 +109,8 @@ impl Node {
     }
 
     fn repair(&self, offset: usize) {
-        let peer = PeerBatch { batch: Some(self.written[offset].clone()), state: self.log.compaction_state() };
-        self.log.repair_from(offset as i64, i64::MAX, &peer).unwrap();
+        let copies = [(offset as i64, Some(self.written[offset].clone()))].into();
+        self.log.repair_run(&copies, i64::MAX, Some(self.log.compaction_state())).unwrap().remove(0).unwrap();
         self.settle();
     }
 
