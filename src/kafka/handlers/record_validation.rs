@@ -1,8 +1,8 @@
 //! Validates the records of produced batches, and converts them to the topic's `compression.type`.
 //!
 //! A small batch is validated on the connection's task, which costs less than a change of thread.
-//! The others go to the node's [`Decompressors`]. The connection waits meanwhile, because its appends
-//! must keep their order.
+//! The others go to the node's [`Decompressors`]. The connection waits meanwhile, because its
+//! appends must keep their order.
 
 use super::produce_config::ProduceConfig;
 use rookery_base::clock;

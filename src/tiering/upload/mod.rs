@@ -79,20 +79,21 @@ pub struct Uploader {
     transfer: Transfer,
     committer: Committer,
     /// Never held during I/O. It is taken before a log's lock or a queue's.
-    led: Mutex<BTreeMap<TopicIdPartition, Led>>,
+    led: Mutex<BTreeMap<TopicIdPartition, LedPartition>>,
     small: Queue,
     large: Queue,
     scan_now: Notify,
 }
 
 /// What the uploader remembers of a partition for one leader epoch.
-struct Led {
+struct LedPartition {
     leader_epoch: LeaderEpoch,
     schedule: Schedule,
     survey: Survey,
     checks: Checks,
     /// Queued, or in an attempt.
     is_busy: bool,
+    /// The cause of the last failure, and the guard that reports it as a stall.
     failure: Option<Box<(String, StallGuard)>>,
 }
 
@@ -168,7 +169,7 @@ impl Uploader {
     pub fn report(&self, mut visit: impl FnMut(TopicIdPartition, TieredPartition, bool)) {
         let now = Instant::now();
         let overdue = self.limits.interval * 3;
-        for (id, Led { survey, schedule, failure, .. }) in self.led.lock().iter() {
+        for (id, LedPartition { survey, schedule, failure, .. }) in self.led.lock().iter() {
             let blocked = survey.blocked_since.map(|since| now - since);
             let lag = schedule.lag(now).max(blocked.unwrap_or_default());
             let transaction = (blocked > Some(overdue))
@@ -207,8 +208,9 @@ impl Uploader {
         ownership::access(&self.tiering).state == BucketState::Writable
     }
 
-    fn with_led<T>(&self, leader: &TieredLeader, work: impl FnOnce(&mut Led) -> T) -> T {
-        let new = |is_busy| Led {
+    /// Runs `work` on the state of a partition, which is reset first if the leader epoch is new.
+    fn with_led<T>(&self, leader: &TieredLeader, work: impl FnOnce(&mut LedPartition) -> T) -> T {
+        let fresh = |is_busy| LedPartition {
             leader_epoch: leader.leader_epoch,
             schedule: Schedule::new(Instant::now()),
             survey: Survey::default(),
@@ -217,23 +219,23 @@ impl Uploader {
             failure: None,
         };
         let mut all = self.led.lock();
-        let led = all.entry(leader.partition.id()).or_insert_with(|| new(false));
+        let led = all.entry(leader.partition.id()).or_insert_with(|| fresh(false));
         if led.leader_epoch < leader.leader_epoch {
             // The sender of a flush may have seen the new epoch first, and then sends no other.
             let target = led.schedule.target.filter(|target| target.end <= leader.log.offsets().log_end);
             let requested_end = target.map_or(0, |_| led.schedule.requested_end);
-            *led = new(led.is_busy);
+            *led = fresh(led.is_busy);
             led.schedule.requested_end = requested_end;
             led.schedule.target = target;
         }
         work(led)
     }
 
-    /// Queues the partitions that are due, and returns the number of all. **Blocks.**
+    /// Queues the partitions that are due, and returns the number of led partitions. **Blocks.**
     fn scan(&self) -> usize {
         let configs = &self.tiering.config.broker_configs;
         self.transfer.set_rate(configs.number(&self.image(), "remote.log.manager.copy.max.bytes.per.second"));
-        let mut former: BTreeSet<TopicIdPartition> = self.led.lock().keys().copied().collect();
+        let mut no_longer_led: BTreeSet<TopicIdPartition> = self.led.lock().keys().copied().collect();
         for problem in self.tiering.remote.problems() {
             if let Some(led) = self.led.lock().get_mut(&problem.partition)
                 && led.survey.pointer.is_some_and(|pointer| pointer.manifest == problem.object)
@@ -249,10 +251,10 @@ impl Uploader {
         }
         let leaders = self.replicas.led_tiered();
         for leader in &leaders {
-            former.remove(&leader.partition.id());
+            no_longer_led.remove(&leader.partition.id());
             self.queue_if_due(leader, may_write);
         }
-        self.led.lock().retain(|id, led| led.is_busy || !former.contains(id));
+        self.led.lock().retain(|id, led| led.is_busy || !no_longer_led.contains(id));
         leaders.len()
     }
 
@@ -287,7 +289,7 @@ impl Uploader {
     }
 
     /// Repairs come first. During a quorum recovery, only a lost manifest is replaced.
-    fn due(&self, led: &Led, survey: &Survey) -> Option<Job> {
+    fn due(&self, led: &LedPartition, survey: &Survey) -> Option<Job> {
         let plan = led.schedule.due(survey, &self.limits, Instant::now());
         if survey.pointer.is_some_and(|pointer| led.checks.findings.lost_manifest == Some(pointer.manifest)) {
             return Some(Job::Upload(plan.unwrap_or_default()));
@@ -313,13 +315,14 @@ impl Uploader {
         Ok(survey)
     }
 
-    fn note_failure(&self, id: TopicIdPartition, led: &mut Led, cause: String) {
+    fn note_failure(&self, id: TopicIdPartition, led: &mut LedPartition, cause: String) {
         let guard = || self.replicas.stalls().guard(Work::new(Kind::Storage, "upload").on(id));
         let mut stall = led.failure.take().map_or_else(guard, |failure| failure.1);
         stall.failed(&cause);
         led.failure = Some(Box::new((cause, stall)));
     }
 
+    /// Runs attempts for the partitions in `queue`, at most `slots` at a time. Never returns.
     async fn work(self: &Arc<Self>, queue: &Queue, slots: usize) {
         let mut running = FuturesUnordered::new();
         loop {
@@ -346,8 +349,8 @@ impl Uploader {
                 self.note_failure(id, led, error.to_string());
             }
         }
-        let again = move || self.leader(id).map(|leader| self.queue_if_due(&leader, self.may_write()));
-        rookery_storage::blocking(again).await;
+        let requeue = move || self.leader(id).map(|leader| self.queue_if_due(&leader, self.may_write()));
+        rookery_storage::blocking(requeue).await;
     }
 
     async fn upload(self: &Arc<Self>, id: TopicIdPartition, began: Instant) -> Result<(), TieringError> {
@@ -413,6 +416,7 @@ fn expire_without_bucket(leader: &TieredLeader, survey: &Survey) -> Result<(), R
     leader.partition.expire_remote(leader.leader_epoch, survey.local_start)
 }
 
+/// Lets an attempt check that this broker still leads the partition and may write to the bucket.
 struct CurrentLeader {
     uploader: Arc<Uploader>,
     leader: TieredLeader,
