@@ -34,10 +34,10 @@
 //!    `group/group_coordinator.rs`.
 //! 3. **Topic.** Add a constructor to `InternalTopic` in `broker/topics.rs`. The name must satisfy
 //!    [`rookery_protocol::topics::is_internal`]. `kafka/handlers/{metadata,create_topics}.rs` and
-//!    `compatibility.rs` list the internal topics that a request can create.
-//! 4. **Wiring.** In `BrokerRole::start` (`server/broker_role.rs`), build the coordinator, pass it
-//!    to `start_coordinator`, and add the result to the publishers. This covers elections and
-//!    shutdown, in the server and in the cluster simulation. Spawn `grow_internal_topic` if the
+//!    `rookery/compatibility.rs` list the internal topics that a request can create.
+//! 4. **Wiring.** In `BrokerRole::start` (`rookery/server/broker_role.rs`), build the coordinator,
+//!    pass it to `start_coordinator`, and add the result to the publishers. This covers elections
+//!    and shutdown, in the server and in the cluster simulation. Spawn `grow_internal_topic` if the
 //!    topic should gain replicas as brokers join; then also add it to `COORDINATOR_TOPICS` in
 //!    `raft/src/image/mod.rs`, so that an operator's reassignment suspends its growth.
 //! 5. **Requests.** Give the coordinator to `Handlers` and add its
@@ -45,9 +45,10 @@
 //!    first use with `Broker::ensure_internal_topic`. If an older broker cannot read what it
 //!    writes, require a finalized feature level first.
 //! 6. **Memory.** Each runtime has its own pools, so divide the coordinators' share of memory
-//!    (`config/memory.rs`) in `server/settings.rs`. Limit the stored state in `state_budget.rs`.
+//!    (`config/memory.rs`) in `rookery/server/settings.rs`. Limit the stored state in
+//!    `state_budget.rs`.
 //! 7. **Tests.** Test the shard on a `MemoryLog`, and failover in the cluster simulation. See
-//!    `simulation/cluster/offsets.rs`.
+//!    `rookery/simulation/cluster/offsets.rs`.
 //!
 //! # When a write takes effect
 //!

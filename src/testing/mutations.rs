@@ -18,7 +18,8 @@
 //! `ROOKERY_SIM_ONLY=a,b` runs only the rows of these simulations.
 //!
 //! To watch a mutation, name it in `ROOKERY_SIM_MUTATIONS` and replay its seed. If one needs a high
-//! seed in a cluster simulation, give it a short schedule in `src/simulation/cluster/directed.rs`.
+//! seed in a cluster simulation, give it a short schedule in
+//! `src/rookery/simulation/cluster/directed.rs`.
 
 use super::invariants::Violation;
 use super::{every_seed, number};
@@ -186,7 +187,8 @@ mod tests {
     /// The cells of every row of every table.
     fn all_rows() -> Vec<Vec<String>> {
         let mut rows = Vec::new();
-        for folder in fs::read_dir(SOURCES).unwrap().map(|entry| entry.unwrap().path()) {
+        let crates = fs::read_dir(SOURCES).unwrap().map(|entry| entry.unwrap().path());
+        for folder in crates.flat_map(|root| [root.join("simulation"), root]) {
             let Ok(table) = fs::read_to_string(folder.join("mutations.tsv")) else { continue };
             assert!(folder.join("mutations.rs").exists(), "no test runs the table in {}", folder.display());
             rows.extend(table.lines().skip(1).map(|line| line.split('\t').map(str::to_owned).collect::<Vec<_>>()));

@@ -1,4 +1,5 @@
-//! The balancer's behaviour over time. `simulation/cluster/balancing.rs` runs it on whole nodes.
+//! The balancer's behaviour over time. `rookery/simulation/cluster/balancing.rs` runs it on whole
+//! nodes.
 
 mod fixture;
 mod operator;

@@ -45,7 +45,7 @@
 //!    `net/error_codes.rs`.
 //! 4. If it changes nothing, add it to `only_reads` in `memory.rs`.
 //! 5. Send it in `tests.rs`, which fails until every advertised version is covered, and regenerate
-//!    `docs/reference/compatibility.md` (see `src/compatibility.rs`).
+//!    `docs/reference/compatibility.md` (see `src/rookery/compatibility.rs`).
 //!
 //! # Authorize a request
 //!

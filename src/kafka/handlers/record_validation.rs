@@ -45,12 +45,8 @@ impl RecordRules {
                 now.saturating_sub(config.timestamp_before_max_ms)..=now.saturating_add(config.timestamp_after_max_ms)
             }
         };
-        let rules = ProduceRules {
-            batch_bytes_max: config.batch_bytes_max,
-            timestamps,
-            keys_required: config.is_compacted,
-            ..Default::default()
-        };
+        let rules =
+            ProduceRules { batch_bytes_max: config.batch_bytes_max, timestamps, keys_required: config.is_compacted };
         Self { rules, record_bytes_max: config.record_bytes_max, codec: config.codec, level: config.level }
     }
 
@@ -61,7 +57,7 @@ impl RecordRules {
         mut inspector: I,
     ) -> Result<(ValidatedBatch, I), InvalidRecords> {
         let limits = DecompressionLimits { record_bytes: self.record_bytes_max, ..limits };
-        Ok((batch.validate_and_inspect(&self.rules, limits, &mut inspector)?, inspector))
+        Ok((batch.validate_records(&self.rules, limits, &mut inspector)?, inspector))
     }
 }
 

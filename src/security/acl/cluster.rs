@@ -1,8 +1,8 @@
 //! The strictest authorizer settings of the cluster, with which every node decides.
 //!
 //! ACLs are metadata, but each node has its own settings. So a node that enforces ACLs publishes
-//! its settings in the metadata (`server/security_tasks.rs`). Every node combines them for all
-//! Kafka and HTTP requests and for dead letters. A node never publishes the combination, so a
+//! its settings in the metadata (`rookery/server/security_tasks.rs`). Every node combines them for
+//! all Kafka and HTTP requests and for dead letters. A node never publishes the combination, so a
 //! rolling restart adds a restriction with its first node and removes one with its last.
 //!
 //! # Invariants

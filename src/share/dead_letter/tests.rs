@@ -4,7 +4,7 @@ use super::copy::Pass;
 use super::*;
 use bytes::Bytes;
 use rookery_protocol::batch::{Record, RecordBatchBuilder, TimestampType};
-use rookery_protocol::compression::Compression;
+use rookery_protocol::compression::{Compression, DecompressionLimits};
 use rookery_raft::ids::TopicId;
 
 const LIMIT: usize = 1 << 20;
@@ -44,9 +44,16 @@ fn log(codec: Compression) -> impl Fn(i64) -> Result<Option<RecordBatch>, RpcErr
 }
 
 fn records(pass: Pass) -> Vec<Record> {
-    let rules = ProduceRules { every_record: true, ..Default::default() };
-    let batches = pass.batches.into_iter().map(|batch| RecordBatch::from_produce(batch.0, &rules).unwrap());
-    batches.flat_map(|batch| batch.records(LIMIT).unwrap()).map(Result::unwrap).collect()
+    let rules = ProduceRules::default();
+    let mut all = Vec::new();
+    for batch in pass.batches {
+        let batch = RecordBatch::from_produce(batch.0, &rules).unwrap();
+        batch.clone().validate_records(&rules, DecompressionLimits::of(64 << 20), &mut ()).unwrap();
+        let records: Vec<Record> = batch.records(LIMIT).unwrap().map(Result::unwrap).collect();
+        assert!(records.iter().map(|record| record.offset).eq(0..batch.next_offset()));
+        all.extend(records);
+    }
+    all
 }
 
 fn headers(record: &Record) -> Vec<(Bytes, Option<Bytes>)> {

@@ -7,7 +7,7 @@ use tokio::time::timeout;
 
 const WAIT_MAX: Duration = Duration::from_secs(3);
 
-/// One caller's share. Filters do not use the decompressors, because produce requests wait for those.
+/// One caller's share. Filters do not use the decompressors, because producers wait for those.
 pub struct FilterThreads<'a> {
     pub slots: &'a Slots<Tenant>,
     pub tenant: Tenant,
