@@ -15,7 +15,6 @@
 //! | [`mirror`] | the states, records and commands of mirrors |
 //! | [`schemas`] | the schema registry's claim on its topic |
 //! | [`tiering`] | the claim on a bucket, and the pointers of tiered topics |
-//! | [`topic_rules`] | the controller's rules for topics, and the protection against deletion |
 //! | [`limits`] | the sizes of entries, messages and frames |
 //! | [`blocking_pool`] | how many threads a runtime keeps for blocking work |
 //! | [`control_runtime`] | the thread that runs the quorum in a server |
@@ -47,4 +46,3 @@ pub mod record;
 pub mod schemas;
 pub mod shell;
 pub mod tiering;
-pub mod topic_rules;

@@ -1,4 +1,4 @@
-//! The rule for topic names ([`crate::topic_rules`]), compiled.
+//! The rule for topic names ([`crate::controller::topic_rules`]), compiled.
 
 use regex_lite::{Regex, RegexBuilder};
 use std::fmt;

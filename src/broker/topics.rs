@@ -8,12 +8,12 @@ use rookery_base::stalls::{Kind, Work};
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::topics::{GROUP_METADATA_TOPIC, TRANSACTION_STATE_TOPIC};
+use rookery_raft::controller::topic_rules;
 use rookery_raft::controller::{
     ControllerError, ControllerRequest, ControllerResponse, CreateTopicsRequest, EnsureInternalTopicRequest, NewTopic,
 };
 use rookery_raft::image::config_def::MIN_INSYNC_REPLICAS;
 use rookery_raft::schemas::SCHEMAS_TOPIC;
-use rookery_raft::topic_rules;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::Instant;

@@ -14,11 +14,11 @@ use rookery_protocol::messages::IncrementalAlterConfigsRequest;
 use rookery_protocol::messages::create_topics::{CreatableTopic, CreatableTopicConfig};
 use rookery_protocol::messages::describe_configs::DescribeConfigsResourceResult;
 use rookery_protocol::topics::is_legal_topic_name;
+use rookery_raft::controller::topic_rules::RETENTION_RULES;
 use rookery_raft::ids::TopicId;
 use rookery_raft::image::config_def::{DURABILITY, DURABILITY_FSYNC, MESSAGE_BYTES_MAX};
 use rookery_raft::image::queue_topics::CREATED_TOPIC_IDS;
 use rookery_raft::record::ConfigResource;
-use rookery_raft::topic_rules::RETENTION_RULES;
 use std::collections::BTreeMap;
 
 /// The group config that makes the broker honour per-record delays.

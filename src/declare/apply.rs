@@ -16,8 +16,8 @@ use rookery_protocol::messages::{
     AlterClientQuotasRequest, AlterUserScramCredentialsRequest, CreatePartitionsRequest, CreateTopicsRequest,
     DeleteTopicsRequest, IncrementalAlterConfigsRequest,
 };
+use rookery_raft::controller::topic_rules;
 use rookery_raft::ids::TopicId;
-use rookery_raft::topic_rules;
 use serde_json::json;
 use std::collections::{BTreeMap, VecDeque};
 use uuid::Uuid;

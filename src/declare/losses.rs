@@ -7,8 +7,8 @@ use crate::model::is_internal;
 use crate::state::Metadata;
 use rookery_api::{ChangePreview, PreviewRequest, ProposedAction, ProposedChange};
 use rookery_client::configs::of_group;
+use rookery_raft::controller::topic_rules::DELETION_PROTECTION;
 use rookery_raft::record::ConfigResourceType;
-use rookery_raft::topic_rules::DELETION_PROTECTION;
 
 /// Sets the `losses` of each change. One that may lose data and gets no preview counts as a loss.
 /// Returns the obstacles to deleting topics, because DeleteTopics has no dry run.

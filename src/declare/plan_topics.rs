@@ -25,11 +25,11 @@ use rookery_protocol::messages::CreatePartitionsRequest;
 use rookery_protocol::messages::create_partitions::CreatePartitionsTopic;
 use rookery_protocol::messages::create_topics::{CreatableTopic, CreatableTopicConfig};
 use rookery_protocol::messages::describe_configs::DescribeConfigsResourceResult as Described;
+use rookery_raft::controller::topic_rules::{self, DELETION_PROTECTION};
 use rookery_raft::image::config_def::{self, ConfigDef, ConfigType, DURABILITY, OFFSET_RESET};
 use rookery_raft::mirror::{GROWTH_REMEDY, READ_ONLY};
 use rookery_raft::record::{ConfigResource, ConfigResourceType};
 use rookery_raft::tiering::REMOTE_STORAGE_ENABLE;
-use rookery_raft::topic_rules::{self, DELETION_PROTECTION};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The warning for a topic that gets more partitions.

@@ -13,12 +13,12 @@ use rookery_api::{self as api, RestoreTopic, TopicRestoreState, TopicRestoreStat
 use rookery_base::backoff::Backoff;
 use rookery_protocol::topics::{is_internal, is_legal_topic_name, is_reserved};
 use rookery_raft::controller::CommandResponse;
+use rookery_raft::controller::topic_rules::{self, RETENTION_RULES};
 use rookery_raft::ids::{MetadataOffset, TopicId, TopicIdPartition};
 use rookery_raft::image::events::Happening;
 use rookery_raft::image::{MetadataImage, TopicImage};
 use rookery_raft::record::ConfigResource;
 use rookery_raft::tiering::{RemotePointer, RestoredPartition, RestoredTopic, TieringCommand, TieringResponse};
-use rookery_raft::topic_rules::{self, RETENTION_RULES};
 use rookery_remote::manifest::Manifest;
 use rookery_remote::plan::{PartitionPlan, plan_topic};
 use rookery_remote::point::{self, PointName, RestorePoint};

@@ -9,6 +9,7 @@ use super::{
     AlterConfigsRequest, Batch, ConfigChange, ConfigOp, ControllerError, ControllerResponse,
     IncrementalAlterConfigsRequest,
 };
+use crate::controller::topic_rules;
 use crate::ids::NodeId;
 use crate::image::mirrors::READ_ONLY;
 use crate::image::queue_topics::{CREATED_TOPIC_IDS, MIRRORED_TOPICS};
@@ -16,7 +17,6 @@ use crate::image::schema_configs::{FORMAT_VALIDATION, VALIDATION_CONFIGS};
 use crate::image::tiering_configs::REMOTE_STORAGE_ENABLE;
 use crate::image::{MetadataImage, config_def};
 use crate::record::{Cause, ConfigResource, ConfigResourceType, DeadLetterOwner, FeatureLevel, MetadataRecord};
-use crate::topic_rules;
 use std::collections::{BTreeMap, BTreeSet};
 
 const NAME_BYTES_MAX: usize = 256;

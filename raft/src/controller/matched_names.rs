@@ -89,8 +89,8 @@ fn job(pattern: Arc<NamePattern>, names: &[&str]) -> impl FnOnce() -> Vec<(Strin
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::controller::topic_rules::{MAX_PARTITIONS, NAME_PATTERN};
     use crate::record::ConfigResource;
-    use crate::topic_rules::{MAX_PARTITIONS, NAME_PATTERN};
     use std::cell::RefCell;
 
     fn with(image: &MetadataImage, configs: &[(&str, &str)]) -> Arc<MetadataImage> {

@@ -78,6 +78,7 @@ pub mod security_control;
 mod stamp_control;
 pub(crate) mod tiering_control;
 mod topic_control;
+pub mod topic_rules;
 
 pub use batch::{Author, Batch};
 pub use command::{CommandResponse, ControllerCommand};

@@ -4,10 +4,10 @@ use super::cluster_control::home_directory;
 use super::partition_change_builder::TopicRules;
 use super::partition_control::PartitionControl;
 use super::{ControllerError, Election, PartitionReassignment};
+use crate::controller::topic_rules;
 use crate::ids::{DirectoryId, NodeId, TopicIdPartition};
 use crate::image::MetadataImage;
 use crate::record::{PartitionChange, PartitionRegistration, ReplicaList};
-use crate::topic_rules;
 
 /// The most partitions in one request, whose changes must fit into one log entry.
 pub(super) const REASSIGNMENTS_MAX: usize = 10_000;

@@ -13,12 +13,12 @@ use super::{
     TopicCreated, TopicDeleted, TopicRef,
 };
 use crate::controller::matched_names::MatchedNames;
+use crate::controller::topic_rules;
 use crate::ids::{DirectoryId, NodeId, PartitionEpoch, TopicId};
 use crate::image::{BrokerRegistration, MetadataImage, TopicImage, config_def};
 use crate::record::{
     Cause, ConfigResource, DirectoryList, LeaderRecoveryState, MetadataRecord, PartitionRegistration, ReplicaList,
 };
-use crate::topic_rules;
 use rand::Rng;
 use rand::rngs::StdRng;
 use std::collections::{BTreeMap, BTreeSet};

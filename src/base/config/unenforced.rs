@@ -14,7 +14,7 @@
 
 use super::sources::variable_of;
 use super::{ConfigError, SecurityProtocol, Settings, Source, definitions, scope};
-use rookery_raft::topic_rules;
+use rookery_raft::controller::topic_rules;
 
 pub(super) const NO_JVM: &str = "Java classes and providers cannot be loaded";
 const AUTHORIZER: &str = "authorizer.class.name";

@@ -8,11 +8,11 @@ use rookery_api::MirrorFinding;
 use rookery_client::ClientError;
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::describe_configs::DescribeConfigsResourceResult;
+use rookery_raft::controller::topic_rules::DELETION_PROTECTION;
 use rookery_raft::image::MetadataImage;
 use rookery_raft::image::config_def::{self, Effect};
 use rookery_raft::mirror::READ_ONLY;
 use rookery_raft::schemas::{KEY_VALIDATION, SCHEMAS_TOPIC, VALUE_VALIDATION};
-use rookery_raft::topic_rules::DELETION_PROTECTION;
 use std::collections::BTreeMap;
 
 /// Bounds the configs that are in memory at once.

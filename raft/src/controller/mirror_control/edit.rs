@@ -4,12 +4,12 @@ use super::promotion::JointEdit;
 use super::{invalid, next_number};
 use crate::controller::cluster_control::ClusterControl;
 use crate::controller::partition_change_builder::TopicRules;
+use crate::controller::topic_rules::check_unprotected;
 use crate::controller::{Batch, ControllerError};
 use crate::ids::{LeaderEpoch, TopicId, TopicIdPartition};
 use crate::image::{MetadataImage, TopicImage};
 use crate::record::mirror::{MirrorHistory, MirrorRecord, MirroredTopic, Truncation};
 use crate::record::{Cause, MetadataRecord, PartitionRegistration};
-use crate::topic_rules::check_unprotected;
 use std::collections::{BTreeMap, BTreeSet};
 
 pub(super) struct TopicEdit<'i> {

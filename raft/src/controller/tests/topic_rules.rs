@@ -2,9 +2,9 @@
 
 use super::tiering::{CLAIM, send, set};
 use super::*;
+use crate::controller::topic_rules::*;
 use crate::image::retention_defaults;
 use crate::tiering::{RestoredPartition, RestoredTopic, TieringCommand, TieringResponse};
-use crate::topic_rules::*;
 
 pub(super) const PROTECTED: &str = "deletion.protection.enable=true";
 const RETENTION: &str = "topic.rules.min.retention.ms=1h topic.rules.max.retention.ms=30d";

@@ -1,4 +1,4 @@
-//! The cluster-wide configs of [`crate::topic_rules`], which Kafka does not have.
+//! The cluster-wide configs of [`crate::controller::topic_rules`], which Kafka does not have.
 
 use super::ConfigType::{Int, Long, Text};
 use super::Effect::Does;

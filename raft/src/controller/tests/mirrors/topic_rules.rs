@@ -2,7 +2,7 @@
 
 use super::super::topic_rules::PROTECTED;
 use super::*;
-use crate::topic_rules::{MAX_PARTITIONS, MAX_RETENTION_MS, NAME_PATTERN};
+use crate::controller::topic_rules::{MAX_PARTITIONS, MAX_RETENTION_MS, NAME_PATTERN};
 
 #[test]
 fn a_mirror_cannot_create_grow_or_configure_a_topic_against_a_rule() {
