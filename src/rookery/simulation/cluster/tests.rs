@@ -222,7 +222,7 @@ fn administration_under_faults_stalls_no_replica_and_no_consumer() {
         "unclean_elections",
         "retained_records",
     ];
-    these_see(seeds(4, 4), schedules::administration, &expected);
+    these_see(seeds(12, 4), schedules::administration, &expected);
 }
 
 #[test]
