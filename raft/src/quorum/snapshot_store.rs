@@ -230,7 +230,6 @@ const CURRENT: &str = "metadata.snapshot";
 /// Snapshots as files of one directory.
 pub struct SnapshotFiles {
     directory: PathBuf,
-    next: AtomicU64,
     current: Mutex<Option<Arc<dyn SnapshotBlob>>>,
 }
 
@@ -250,7 +249,7 @@ impl SnapshotFiles {
             Err(e) if e.kind() == io::ErrorKind::NotFound => None,
             Err(e) => return Err(e),
         };
-        Ok(Self { directory, next: AtomicU64::new(0), current: Mutex::new(current) })
+        Ok(Self { directory, current: Mutex::new(current) })
     }
 }
 
@@ -260,7 +259,10 @@ impl SnapshotStore for SnapshotFiles {
     }
 
     fn create(&self) -> io::Result<Box<dyn SnapshotSink>> {
-        let number = self.next.fetch_add(1, Ordering::Relaxed);
+        // A blob can outlive its store, and removes the file of its name when it is dropped. So a
+        // reopened store must not use that name again.
+        static NEXT: AtomicU64 = AtomicU64::new(0);
+        let number = NEXT.fetch_add(1, Ordering::Relaxed);
         let path = self.directory.join(format!("{number}.tmp"));
         let file = File::options().create_new(true).read(true).write(true).open(&path)?;
         Ok(Box::new(FileSink { blob: SnapshotFile { file, size: 0, temporary: Some(path) } }))
@@ -427,6 +429,17 @@ mod tests {
         let names: Vec<_> =
             fs::read_dir(directory.path()).expect("list").map(|e| e.expect("entry").file_name()).collect();
         assert_eq!(names, [CURRENT]);
+    }
+
+    #[test]
+    fn a_blob_of_a_closed_store_removes_no_file_of_the_reopened_one() {
+        let directory = tempfile::tempdir().expect("directory");
+        let earlier = write(&SnapshotFiles::open(directory.path()).expect("open"), b"one");
+        let store = SnapshotFiles::open(directory.path()).expect("reopen");
+        let later = write(&store, b"two");
+        drop(earlier);
+        store.promote(&later).expect("promote");
+        assert_eq!(body(&store), Some(b"two".to_vec()));
     }
 
     #[test]
