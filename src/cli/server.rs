@@ -122,7 +122,7 @@ impl ServerArguments {
         Ok(settings)
     }
 
-    /// What a node would run with.
+    /// The validated config that a node would run with.
     pub fn config(&self) -> anyhow::Result<ServerConfig> {
         let mut settings = Settings::default();
         read_settings(self, &mut settings, "")?;
@@ -167,7 +167,7 @@ pub fn run(command: ServerCommand, node: &dyn NodeRunner) -> anyhow::Result<()> 
     let mut settings = Settings::default();
     // In a test's environment, the KAFKA_* variables belong to the application.
     let prefix = if ephemeral.is_some() { "ROOKERY_" } else { "" };
-    let strange = read_settings(&arguments, &mut settings, prefix)?;
+    let unknown_variables = read_settings(&arguments, &mut settings, prefix)?;
     let config = match &mut ephemeral {
         Some(ephemeral) => ephemeral.configure(settings, default_file().as_deref())?,
         None => ServerConfig::new(settings)?,
@@ -212,7 +212,7 @@ pub fn run(command: ServerCommand, node: &dyn NodeRunner) -> anyhow::Result<()> 
         tracing::warn!("{finding}");
     }
     runtime.spawn(security.clone().keep_reloading(reload));
-    for variable in strange {
+    for variable in unknown_variables {
         tracing::warn!(variable, "ignoring an environment variable that matches no setting");
     }
     let control = rookery_raft::control_runtime::build()?;
@@ -296,7 +296,8 @@ fn stop_signal(may_abort: bool) -> impl Future<Output = ()> {
     }
 }
 
-/// Reads only the environment variables that begin with `prefix`.
+/// Reads the config file, the environment variables that begin with `prefix`, and the flags.
+/// Returns the names of the variables that match no setting.
 fn read_settings(arguments: &ServerArguments, settings: &mut Settings, prefix: &str) -> anyhow::Result<Vec<String>> {
     let default_file = default_file();
     if let Some(path) = arguments.config.as_ref().or(default_file.as_ref()) {
@@ -305,8 +306,8 @@ fn read_settings(arguments: &ServerArguments, settings: &mut Settings, prefix: &
     // Invalid UTF-8 becomes U+FFFD, which is refused only in a setting that the node uses.
     let lossy = |text: OsString| text.to_string_lossy().into_owned();
     let variables = std::env::vars_os().map(|(name, value)| (lossy(name), lossy(value)));
-    let mut strange = settings.read_environment(variables.filter(|(name, _)| name.starts_with(prefix)));
-    strange.retain(|variable| {
+    let mut unknown_variables = settings.read_environment(variables.filter(|(name, _)| name.starts_with(prefix)));
+    unknown_variables.retain(|variable| {
         ![super::BOOTSTRAP_VARIABLE, super::HTTP_VARIABLE, super::CONFIG_VARIABLE, super::DEFAULT_CONFIG_VARIABLE]
             .contains(&variable.as_str())
             && ![super::schema::PASSWORD_VARIABLE, super::schema::TOKEN_VARIABLE].contains(&variable.as_str())
@@ -337,7 +338,7 @@ fn read_settings(arguments: &ServerArguments, settings: &mut Settings, prefix: &
     if let Some(path) = &default_file {
         settings.apply_default_file(path, arguments.config.is_none())?;
     }
-    Ok(strange)
+    Ok(unknown_variables)
 }
 
 fn default_file() -> Option<PathBuf> {

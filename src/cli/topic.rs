@@ -134,7 +134,7 @@ pub async fn run(arguments: TopicArguments) -> Result<()> {
     }
 }
 
-/// `NAME=VALUE`.
+/// Parses the `NAME=VALUE` of a `--config` flag.
 pub fn config(text: &str) -> Result<CreatableTopicConfig> {
     let Some((name, value)) = text.split_once('=') else {
         let why = format!("--config {text}: expected NAME=VALUE, such as --config retention.ms=3600000");
@@ -143,8 +143,8 @@ pub fn config(text: &str) -> Result<CreatableTopicConfig> {
     Ok(CreatableTopicConfig { name: SmolStr::new(name), value: Some(SmolStr::new(value)) })
 }
 
-/// Creates a topic, and returns whether it is new. Retries while there are too few brokers for the
-/// replicas, as in a cluster that has just started. Does not retry after a broken connection,
+/// Creates a topic, and returns its id if it is new. Retries while there are too few brokers for
+/// the replicas, as in a cluster that has just started. Does not retry after a broken connection,
 /// because the topic may have been created. The id of a new topic is [`TopicId::NONE`] if the
 /// attempt that probably created it timed out.
 pub async fn create(client: &mut KafkaClient, topic: CreatableTopic, if_not_exists: bool) -> Result<Option<TopicId>> {
@@ -160,7 +160,7 @@ pub async fn create(client: &mut KafkaClient, topic: CreatableTopic, if_not_exis
         if (if_not_exists || may_be_created) && result.error_code == ErrorCode::TopicAlreadyExists.code() {
             return Ok(Ok(may_be_created.then_some(TopicId::NONE)));
         }
-        // What was not decided in time may be decided later.
+        // A creation that timed out may still be committed later.
         may_be_created |= result.error_code == ErrorCode::RequestTimedOut.code();
         check(result.error_code, result.error_message.as_ref())?;
         Ok(Ok(Some(TopicId(result.topic_id))))

@@ -50,7 +50,7 @@ pub struct SearchArguments {
     address: HttpAddress,
 }
 
-/// Without its records, which deserializing would copy.
+/// A page of search results without its records, which deserializing would copy.
 #[derive(Deserialize)]
 struct SearchPage {
     cursor: Option<String>,

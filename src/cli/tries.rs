@@ -7,7 +7,7 @@ use rookery_client::retry::Retries;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// What is over sooner, such as an election, is not worth a word.
+/// Retries are reported only after this long, so a short wait such as an election prints nothing.
 const QUIET: Duration = Duration::from_millis(500);
 /// The minimum time between two messages about retries.
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);

@@ -1,4 +1,4 @@
-//! `rookery why`: what is wrong with a partition, a broker or a group, and how it came to that.
+//! `rookery why`: explains the state of a partition, broker or group, and the events behind it.
 
 use super::http::{HttpAddress, segment};
 use super::output::OutputArgument;
@@ -7,7 +7,7 @@ use clap::{Args, Subcommand};
 use rookery_api::Why;
 use rookery_base::text::escape;
 
-/// As wide as a time, for what has none.
+/// Shown for a reason without a timestamp; padded to the width of one.
 const NOW: &str = "now                     ";
 
 /// Explain the state of a partition, broker or group: what is wrong, why, and what to do

@@ -150,7 +150,7 @@ pub fn parse_filter(filter: Filter<'_>) -> Result<AclFilter, ClientError> {
     })
 }
 
-/// Sorted.
+/// The ACLs in a response to [`describe`], sorted.
 pub fn described(response: &DescribeAclsResponse) -> Result<Vec<AclBinding>, ClientError> {
     check(response.error_code, response.error_message.as_ref())?;
     let mut acls = Vec::new();

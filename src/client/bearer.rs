@@ -74,7 +74,7 @@ impl TokenSource {
         }))
     }
 
-    /// Blocks.
+    /// Returns the token. Blocks while it reads the file or calls the endpoint.
     pub(super) fn token(&self) -> Result<Secret, ClientError> {
         match self {
             Self::File(path) => read_text(path)

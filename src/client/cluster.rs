@@ -1,4 +1,4 @@
-//! A cluster, reached through any of its nodes.
+//! Sends requests to a cluster: parses bootstrap addresses, and tracks the brokers in its metadata.
 
 use super::{ClientError, Connections, address};
 use rookery_protocol::codec::SmolStr;
@@ -7,7 +7,7 @@ use rookery_protocol::messages::{MetadataRequest, MetadataResponse, Request};
 use std::collections::BTreeMap;
 use std::str::FromStr;
 
-/// `HOST:PORT,...`: at least one.
+/// One or more bootstrap addresses, parsed from `HOST:PORT,...`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Bootstrap(Vec<String>);
 
@@ -31,18 +31,17 @@ impl FromStr for Bootstrap {
 }
 
 impl Bootstrap {
-    /// The addresses.
     pub fn addresses(&self) -> &[String] {
         &self.0
     }
 
-    /// Of one node.
+    /// A list with a single address.
     pub fn one(address: String) -> Self {
         Self(vec![address])
     }
 }
 
-/// A cluster as its own metadata describe it to a client.
+/// The bootstrap addresses of a cluster, its brokers in the latest metadata, and a connection pool.
 pub struct Cluster {
     bootstrap: Bootstrap,
     brokers: BTreeMap<i32, String>,
@@ -54,12 +53,12 @@ impl Cluster {
         Self { bootstrap, brokers: BTreeMap::new(), connections }
     }
 
-    /// Addresses of the brokers, as the metadata had them last.
+    /// The address of each broker in the latest metadata, by node id.
     pub fn brokers(&self) -> &BTreeMap<i32, String> {
         &self.brokers
     }
 
-    /// For requests to an address.
+    /// The connection pool, for requests to a specific address.
     pub fn connections(&self) -> &Connections {
         &self.connections
     }
@@ -92,7 +91,7 @@ impl Cluster {
         self.connections.send(self.address_of(node)?, request, version_max).await
     }
 
-    /// Brokers and, if named, topics; all topics for `None`.
+    /// Requests the metadata of `topics` (all for `None`), and updates the known brokers.
     pub async fn metadata(&mut self, topics: Option<&[&str]>) -> Result<MetadataResponse, ClientError> {
         let topic = |name: &&str| MetadataRequestTopic { name: Some(SmolStr::new(name)), ..Default::default() };
         let request = MetadataRequest {

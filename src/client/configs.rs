@@ -12,16 +12,16 @@ use rookery_raft::ids::NodeId;
 use rookery_raft::record::{ConfigResource, ConfigResourceType};
 use std::collections::BTreeMap;
 
-/// What becomes of a config.
+/// An operation of IncrementalAlterConfigs on one config.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Change {
-    /// This is its value.
+    /// Sets the value.
     Set(SmolStr),
-    /// It has the default again.
+    /// Restores the default.
     Delete,
-    /// Its list gets these items, separated by commas, beside whatever it has by then.
+    /// Adds these comma-separated items to the current value of a list config.
     Append(SmolStr),
-    /// Its list loses them.
+    /// Removes these comma-separated items from a list config.
     Subtract(SmolStr),
 }
 

@@ -18,7 +18,7 @@ use tokio::net::TcpStream;
 use tokio::task::coop::unconstrained;
 use tokio::time::timeout;
 
-const HELLO_VERSION: i16 = 3;
+const API_VERSIONS_VERSION: i16 = 3;
 
 /// No response to this client's requests is larger, so a larger frame is not from a broker.
 pub const FRAME_BYTES_MAX: usize = 256 << 20;
@@ -139,12 +139,12 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
             client_software_version: env!("CARGO_PKG_VERSION").into(),
             ..Default::default()
         };
-        let frame = connection.frame(&hello, HELLO_VERSION)?;
+        let frame = connection.frame(&hello, API_VERSIONS_VERSION)?;
         // A node that hangs still accepts connections, and the caller may have another to try.
         let response = timeout(CONNECT_MAX, connection.framed.round_trip(frame))
             .await
             .map_err(|_| ClientError::Unreachable(format!("{address}: {}", stream::timed_out())))?
-            .and_then(|frame| frames::decode::<ApiVersionsRequest>(frame, HELLO_VERSION, connection.correlation_id))
+            .and_then(|frame| frames::decode::<ApiVersionsRequest>(frame, API_VERSIONS_VERSION, connection.correlation_id))
             .map_err(|why| stream::handshake_failed("Kafka", address, &why))?;
         connection.offered = Offered::of(&response);
         Ok(connection)

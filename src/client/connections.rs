@@ -19,7 +19,7 @@ use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, timeout};
 
-/// A user who waits longer should learn which broker is slow.
+/// How long a request waits before [`ClientConfig::silence`] reports its broker as slow.
 const SILENCE_MAX: Duration = Duration::from_millis(700);
 
 /// Called with the address of a broker that is slow to respond.
@@ -58,17 +58,17 @@ pub struct Connections {
     connector: Arc<dyn Connector>,
     /// If set, it carries every request, and addresses only name the broker in errors.
     relay: Option<Box<dyn Relay>>,
-    places: Mutex<BTreeMap<String, Arc<Places>>>,
+    broker_pools: Mutex<BTreeMap<String, Arc<BrokerPool>>>,
 }
 
 /// Connections to one broker.
-struct Places {
+struct BrokerPool {
     free: Arc<Semaphore>,
     idle: Mutex<Vec<Connection<Stream>>>,
 }
 
 impl Connections {
-    /// None yet.
+    /// An empty pool of plaintext connections.
     pub fn new(config: ClientConfig) -> Self {
         Self::secured(config, ClientSecurity::default())
     }
@@ -78,7 +78,7 @@ impl Connections {
     }
 
     pub fn with_connector(config: ClientConfig, connector: Arc<dyn Connector>) -> Self {
-        Self { config, connector, relay: None, places: Mutex::default() }
+        Self { config, connector, relay: None, broker_pools: Mutex::default() }
     }
 
     pub fn relayed(config: ClientConfig, relay: Box<dyn Relay>) -> Self {
@@ -133,13 +133,13 @@ impl Connections {
         if let Some(relay) = self.relay.as_deref() {
             return Ok(Link::Relayed { relay, offered: relay::offered(relay, self.config.client_id).await? });
         }
-        let places = self.places(address);
-        let permit = places.free.clone().acquire_owned().await.expect("it is never closed");
-        let connection = match places.take() {
+        let broker_pool = self.broker_pool(address);
+        let permit = broker_pool.free.clone().acquire_owned().await.expect("it is never closed");
+        let connection = match broker_pool.take() {
             Some(kept) => kept,
             None => self.connector.connect(address, self.config.client_id).await?,
         };
-        Ok(Link::Pooled { connection: Box::new(connection), places, _permit: permit })
+        Ok(Link::Pooled { connection: Box::new(connection), broker_pool, _permit: permit })
     }
 
     /// Tries the brokers in turn until one responds. A change that may already have been applied is
@@ -149,15 +149,15 @@ impl Connections {
         send_in_turn(&brokers, request).await
     }
 
-    fn places(&self, address: &str) -> Arc<Places> {
-        let mut all = self.places.lock();
-        if let Some(places) = all.get(address) {
-            return places.clone();
+    fn broker_pool(&self, address: &str) -> Arc<BrokerPool> {
+        let mut all = self.broker_pools.lock();
+        if let Some(broker_pool) = all.get(address) {
+            return broker_pool.clone();
         }
-        // Brokers come and go: what leads to none any more is forgotten.
-        all.retain(|_, places| Arc::strong_count(places) > 1 || places.has_open());
-        let places = Places { free: Arc::new(Semaphore::new(self.config.connections_max)), idle: Mutex::default() };
-        all.entry(address.to_owned()).or_insert(Arc::new(places)).clone()
+        // Drops the unused pools without an open connection, such as those of removed brokers.
+        all.retain(|_, broker_pool| Arc::strong_count(broker_pool) > 1 || broker_pool.has_open());
+        let broker_pool = BrokerPool { free: Arc::new(Semaphore::new(self.config.connections_max)), idle: Mutex::default() };
+        all.entry(address.to_owned()).or_insert(Arc::new(broker_pool)).clone()
     }
 }
 
@@ -208,7 +208,7 @@ impl Call<'_> {
 /// The transport of one request. Dropping it closes its connection.
 enum Link<'a> {
     Relayed { relay: &'a dyn Relay, offered: &'a Offered },
-    Pooled { connection: Box<Connection<Stream>>, places: Arc<Places>, _permit: OwnedSemaphorePermit },
+    Pooled { connection: Box<Connection<Stream>>, broker_pool: Arc<BrokerPool>, _permit: OwnedSemaphorePermit },
 }
 
 impl Link<'_> {
@@ -222,8 +222,8 @@ impl Link<'_> {
 
     /// Returns the connection to the pool, after a request that succeeded.
     fn release(self) {
-        if let Self::Pooled { connection, places, _permit } = self {
-            places.idle.lock().push(*connection);
+        if let Self::Pooled { connection, broker_pool, _permit } = self {
+            broker_pool.idle.lock().push(*connection);
         }
     }
 }
@@ -255,8 +255,8 @@ impl Timer<'_> {
     }
 }
 
-impl Places {
-    /// One that the broker has not closed meanwhile.
+impl BrokerPool {
+    /// Takes an idle connection that the broker has not closed.
     fn take(&self) -> Option<Connection<Stream>> {
         let mut idle = self.idle.lock();
         std::iter::from_fn(|| idle.pop()).find_map(|mut connection| connection.is_reusable().then_some(connection))

@@ -3,16 +3,16 @@
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::error::ErrorCode;
 
-/// A cluster without any node would fill the screen.
+/// Keeps the message short when every broker of a large cluster fails.
 const FAILURES_LISTED_MAX: usize = 5;
 
-/// Why there is no response that could be used.
+/// Why a request failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ClientError {
     /// A host name does not resolve, which is unlikely to change soon.
     #[error("cannot resolve {address}: {why}")]
     NoAddress {
-        /// What was to be resolved.
+        /// The `HOST:PORT` that did not resolve.
         address: String,
         /// The resolver's error.
         why: String,
@@ -29,7 +29,7 @@ pub enum ClientError {
     /// The broker returned a Kafka error.
     #[error("{}", refusal(*.code, .message.as_deref()))]
     Refused {
-        /// Kafka's number.
+        /// The Kafka error code.
         code: i16,
         /// The broker's error message.
         message: Option<SmolStr>,

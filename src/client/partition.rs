@@ -18,7 +18,7 @@ pub const EARLIEST: i64 = -2;
 pub const LATEST: i64 = -1;
 /// The last version of Produce and Fetch that names topics; later ones go by id.
 pub const NAMED_TOPICS_VERSION_MAX: i16 = 12;
-/// Until every in-sync replica has a batch.
+/// The `timeout_ms` of a Produce request: how long the leader waits for the in-sync replicas.
 const ACKS_MAX_MS: i32 = 10_000;
 
 impl Connections {
@@ -103,7 +103,7 @@ pub fn produce_request(
     ProduceRequest { transactional_id: None, acks, timeout_ms, topic_data: vec![topic] }
 }
 
-/// Records out of fetched batches.
+/// The records decoded from one partition of a fetch response.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct FetchedRecords {
     /// In the order of their offsets.
@@ -129,7 +129,7 @@ pub fn decode_fetched(
     let mut filter = BatchFilter::new(fetched.aborted_transactions);
     let (mut decoded, mut bytes_left) = (FetchedRecords { records: Vec::new(), next_offset: offset }, bytes_max);
     for batch in RecordBatches::new(batches) {
-        // The last batch may be cut: it comes whole with the next fetch.
+        // The last batch may be truncated; the next fetch returns all of it.
         let Ok(batch) = batch else { break };
         if filter.is_visible(batch.header()) {
             let window = match batch.whole_window(bytes_left) {
@@ -142,7 +142,7 @@ pub fn decode_fetched(
                     Err(_) if !decoded.records.is_empty() => return Ok(decoded),
                     record => record?,
                 };
-                // A batch comes whole, also if it began before.
+                // The broker returns whole batches, so the first may begin before `offset`.
                 if record.offset < offset {
                     continue;
                 }

@@ -6,7 +6,7 @@
 //! |---|---|---|
 //! | loading | [`EventLoop::replay`] is given the log, batch by batch; no request is handled | [`EventLoop::loaded`] → active |
 //! | active | requests, timers, appends, high watermarks | [`EventLoop::end`] consumes it |
-//! | stopped | active, but the shard's timers do not fire ([`EventLoop::set_standing`]); deferred responses still time out | [`EventLoop::set_standing`] → active |
+//! | stopped | active, but the shard's timers do not fire ([`EventLoop::set_confirmed`]); deferred responses still time out | [`EventLoop::set_confirmed`] → active |
 //! | read-only | below min ISR: no timer fires, writes are refused | `set_read_only` → active |
 //!
 //! A read-only shard keeps its groups as they are, because no rebalance could finish. Its refusal
@@ -278,8 +278,8 @@ impl<S: CoordinatorShard> EventLoop<S> {
 
     /// Sets whether the coordinator's leadership is confirmed. While it is not, heartbeats are
     /// refused, so the shard's timers are stopped.
-    pub fn set_standing(&mut self, now: Now, standing: bool) {
-        match (self.stopped_at, standing) {
+    pub fn set_confirmed(&mut self, now: Now, confirmed: bool) {
+        match (self.stopped_at, confirmed) {
             (None, false) => self.stopped_at = Some(now.monotonic),
             (Some(since), true) => {
                 self.stopped_at = None;
@@ -289,8 +289,8 @@ impl<S: CoordinatorShard> EventLoop<S> {
         }
     }
 
-    /// The last value of [`set_standing`](Self::set_standing).
-    pub fn is_standing(&self) -> bool {
+    /// The last value of [`set_confirmed`](Self::set_confirmed).
+    pub fn is_confirmed(&self) -> bool {
         self.stopped_at.is_none()
     }
 
@@ -309,7 +309,7 @@ impl<S: CoordinatorShard> EventLoop<S> {
     }
 
     pub(crate) fn are_timers_paused(&self) -> bool {
-        !self.is_standing() || self.is_read_only()
+        !self.is_confirmed() || self.is_read_only()
     }
 
     /// Fires the shard's timers that are due, and fails the deferred responses that have timed out.

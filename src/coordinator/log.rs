@@ -60,7 +60,7 @@ pub trait CoordinatorLog: Send + Sync + 'static {
     /// Whether this broker's leadership is confirmed: it leads in that epoch, and the controller or
     /// the followers have confirmed this within the lease. So a coordinator that does not know that
     /// it was deposed serves reads only until its lease ends.
-    fn stands(&self, partition: i32, leader_epoch: LeaderEpoch) -> bool;
+    fn is_leadership_confirmed(&self, partition: i32, leader_epoch: LeaderEpoch) -> bool;
 
     /// Whether the partition has too few in-sync replicas to accept an append.
     fn is_below_min_isr(&self, _partition: i32) -> bool {

@@ -108,7 +108,7 @@ impl MemoryLog {
 }
 
 impl CoordinatorLog for MemoryLog {
-    fn stands(&self, partition: i32, epoch: LeaderEpoch) -> bool {
+    fn is_leadership_confirmed(&self, partition: i32, epoch: LeaderEpoch) -> bool {
         self.partitions.lock().get(&partition).is_some_and(|p| p.epoch == epoch && !p.unconfirmed)
     }
 

@@ -72,7 +72,7 @@ fn read_error(error: ReplicaError) -> ReadError {
 }
 
 impl CoordinatorLog for ReplicaLog {
-    fn stands(&self, partition: i32, leader_epoch: LeaderEpoch) -> bool {
+    fn is_leadership_confirmed(&self, partition: i32, leader_epoch: LeaderEpoch) -> bool {
         self.partition(partition).is_some_and(|partition| partition.stands_in(leader_epoch))
     }
 

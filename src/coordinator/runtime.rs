@@ -6,7 +6,7 @@
 //! |---|---|---|
 //! | not led (no task) | NOT_COORDINATOR | [`CoordinatorRuntime::elected`] → loading |
 //! | loading | COORDINATOR_LOAD_IN_PROGRESS | end of log reached → active; unreadable record → failed; resigned, or the log returns "not leader" → not led |
-//! | active | the shard's | the lease expires ([`CoordinatorLog::stands`]) → unconfirmed; an append has an unknown outcome, or a panic → loading, and waiting requests get NOT_COORDINATOR; resigned → not led |
+//! | active | the shard's | the lease expires ([`CoordinatorLog::is_leadership_confirmed`]) → unconfirmed; an append has an unknown outcome, or a panic → loading, and waiting requests get NOT_COORDINATOR; resigned → not led |
 //! | unconfirmed | reads, including heartbeats, get NOT_COORDINATOR, and the shard's timers do not fire; writes get the shard's response once they are committed | confirmed → active: sessions restart and other timers continue ([`CoordinatorShard::resumed`]); otherwise as in active |
 //! | read-only | writes get COORDINATOR_LOAD_IN_PROGRESS | the ISR reaches min ISR → active |
 //! | failed | COORDINATOR_NOT_AVAILABLE | a new election: another version of this broker may be able to read the record |
@@ -141,7 +141,7 @@ impl<S: CoordinatorShard> Command<S> {
     }
 }
 
-struct Led<S: CoordinatorShard, L> {
+struct LedPartition<S: CoordinatorShard, L> {
     log: Arc<L>,
     epoch: LeaderEpoch,
     requests: mpsc::Sender<Command<S>>,
@@ -153,7 +153,7 @@ pub struct CoordinatorRuntime<S: CoordinatorShard, L> {
     factory: Arc<dyn ShardFactory<S>>,
     loads: Arc<Loads>,
     config: RuntimeConfig,
-    partitions: Mutex<BTreeMap<i32, Led<S, L>>>,
+    partitions: Mutex<BTreeMap<i32, LedPartition<S, L>>>,
     /// How many partitions the topic has; 0 while it does not exist.
     partition_count: AtomicI32,
     image: watch::Sender<Option<Arc<MetadataImage>>>,
@@ -225,7 +225,7 @@ impl<S: CoordinatorShard, L: CoordinatorLog> CoordinatorRuntime<S, L> {
         }
         let (requests, queue) = mpsc::channel(self.config.queue_max);
         let stop = self.stop.child_token();
-        if let Some(old) = partitions.insert(partition, Led { log: log.clone(), epoch, requests, stop: stop.clone() }) {
+        if let Some(old) = partitions.insert(partition, LedPartition { log: log.clone(), epoch, requests, stop: stop.clone() }) {
             old.stop.cancel();
         }
         let task = PartitionTask::new(self, log.clone(), partition, epoch);

@@ -1,4 +1,4 @@
-//! How this crate reaches a cluster.
+//! The [`Admin`] trait, through which this crate reaches a cluster, and retry and batching helpers.
 
 use rookery_api::{ChangePreviews, PreviewRequest};
 use rookery_client::ClientError;

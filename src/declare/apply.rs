@@ -25,11 +25,11 @@ use uuid::Uuid;
 /// The weight of a batch, which is about its number of entries and partitions. The controller
 /// takes 10,000 of either, and handles no heartbeat during a request.
 const BATCH_WEIGHT: usize = 4000;
-/// The marks of this many changes that take requests of their own are stored at once.
+/// The most changes in a round of several batches. A round's marks are stored before it is sent.
 const ROUND_MAX: usize = 200;
 /// The weight of a topic whose number of partitions the plan does not know.
 const DEFAULT_PARTITIONS: usize = 4;
-/// Kafka's words for a request with too many partitions.
+/// Part of Kafka's error message for a request with too many partitions.
 const OVER_BUDGET: &str = "Excessively large number of partitions";
 /// Below the client's request timeout.
 const TIMEOUT_MS: i32 = 25_000;
@@ -65,7 +65,7 @@ fn all_batches(changes: &[Change]) -> Vec<&[Change]> {
     changes.chunk_by(|a, b| a.phase() == b.phase()).flat_map(|phase| batches(phase, BATCH_WEIGHT, weight)).collect()
 }
 
-/// Whether the topics will meet other rules than the present ones, which a dry run applies.
+/// Whether the plan changes the topic rules before its topics. A dry run uses the old rules.
 pub fn changes_rules(changes: &[Change]) -> bool {
     changes.iter().filter(|change| change.phase() != Phase::NewRules).any(|change| {
         matches!(&change.step, Step::Configure(_, values) if values.keys().any(|name| name.starts_with(topic_rules::PREFIX)))

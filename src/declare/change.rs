@@ -93,7 +93,7 @@ pub(crate) enum Step {
 pub(crate) enum Phase {
     /// First, because it may change the defaults and rules for the rest.
     Cluster,
-    /// No state on the way allows more than the first or the last one.
+    /// Deny ACLs come early, so that no intermediate state allows more than the old or the new one.
     AddDeny,
     /// Before a user can log in, and before an Allow that the Deny of its group limits.
     Members,

@@ -1,4 +1,4 @@
-//! The entries of a start's files, and the cluster's record of those that it has applied.
+//! Splits the files that a broker applies at startup into entries, and records the applied ones.
 //!
 //! An entry is a topic, queue or group with its configs, a user, or one membership, password,
 //! cluster config, ACL, quota or schema. Its mark is a hash of its name and content. A topic of
@@ -140,7 +140,7 @@ impl Record {
         self.0.has(mark)
     }
 
-    /// Whether a start of a release after 0.4.0 has read files.
+    /// Whether a broker newer than 0.4.0 has recorded a version of its files.
     pub fn has_versions(&self) -> bool {
         self.0.has_any(Kind::Version)
     }
@@ -158,7 +158,8 @@ impl Record {
         entries.iter().filter(|(mark, _)| !self.has(**mark)).map(|(mark, key)| (*mark, key.clone())).collect()
     }
 
-    /// Call it before any change, which each retry would repeat. A full record forgets the past.
+    /// Checks that `count` more marks fit; a full record first drops all but its current entries.
+    /// Call it before making any change, because each retry would repeat an unrecorded change.
     pub fn reserve(&mut self, count: usize) -> Result<(), Error> {
         let is_full = |record: &Ownership| record.marks().len() + count >= MARKS_MAX;
         if is_full(&self.0) {
@@ -168,7 +169,8 @@ impl Record {
         if is_full(&self.0) { Err(Error::Conflict(vec![Problem(cause)])) } else { Ok(()) }
     }
 
-    /// Files that no start has seen are an edit, which may also restore past entries.
+    /// Records a version of the files that no broker has started with. That is an edit, so it may
+    /// also restore past entries.
     pub fn add_version(&mut self, version: Mark, entries: &Entries) {
         entries.keys().for_each(|mark| self.0.remove(mark.with_kind(Kind::Past)));
         self.0.insert(version);

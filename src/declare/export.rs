@@ -1,4 +1,4 @@
-//! A cluster as a document whose application changes nothing.
+//! Exports a cluster's resources as a document. Applying it to the same cluster changes nothing.
 //!
 //! It has the configs that are set, not the inherited ones, and no owner and no passwords.
 

@@ -1,11 +1,11 @@
-//! Decides the fate of each resource that exists.
+//! Decides for each existing resource whether its owner keeps it, prunes it or reports it as drift.
 //!
 //! # Invariants
 //!
 //! 1. An owner holds what it declares, also if it has not created it.
 //! 2. What it holds and no longer declares is drift, until it is pruned or disowned. So is an
 //!    undeclared config of one of its topics.
-//! 3. A prune spares what another owner holds, and needs the cluster's word that none does.
+//! 3. A prune spares what another owner holds, and needs the cluster to confirm that none does.
 //! 4. A topic, queue or subject is deleted only by the owner that has created it.
 
 use crate::admin::{Admin, preview};
@@ -47,11 +47,11 @@ pub struct Others {
     holders: HashMap<Mark, String>,
     /// The groups that have configs.
     pub groups: BTreeSet<String>,
-    /// Why it has not reported them.
+    /// Why the cluster did not report the other owners, if it did not.
     unknown: Option<String>,
 }
 
-/// A broker's response. The records of `startup` are no owners, and their names start with a dot.
+/// Serves an [`OwnerQuery`] on a broker. Skips `startup` records, whose names start with a dot.
 /// Without `sees_cluster`, the caller must not learn which users and rights exist.
 pub fn other_owners(
     image: &MetadataImage,
@@ -81,7 +81,7 @@ pub fn other_owners(
 }
 
 impl Planner<'_> {
-    /// Finds the other owners of all that this one holds.
+    /// Finds the other owners of every resource that this owner holds.
     pub async fn find_sharers(&mut self, admin: &mut impl Admin) -> Result<(), Error> {
         let is_created = |mark: &Mark| [Kind::Topic, Kind::Queue, Kind::Subject].iter().any(|kind| mark.is(*kind));
         let adopted = self.ownership.marks().filter(is_created).map(Mark::adopted);

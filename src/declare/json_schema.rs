@@ -18,7 +18,7 @@ fn one_or_many(item: Value) -> Value {
     json!({ "anyOf": [{ "type": "array", "items": item }, item] })
 }
 
-/// Also in lower case.
+/// An enum of `words`, each also in lower case.
 fn words(words: &[&str]) -> Value {
     json!({ "enum": Vec::from_iter(words.iter().flat_map(|word| [word.to_lowercase(), (*word).to_owned()])) })
 }

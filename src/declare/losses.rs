@@ -21,9 +21,9 @@ pub async fn preview(
     counts: bool,
 ) -> Result<Vec<Refusal>, Error> {
     let has_topics = metadata.topics.keys().any(|name| !is_internal(name));
-    let doubtful = changes.iter_mut().filter_map(|change| Some((proposed(change, has_topics)?, change)));
+    let may_lose_data = changes.iter_mut().filter_map(|change| Some((proposed(change, has_topics)?, change)));
     let (mut queues, mut others): (Vec<_>, Vec<_>) =
-        doubtful.partition(|(proposed, _)| proposed.action == ProposedAction::DeleteGroup);
+        may_lose_data.partition(|(proposed, _)| proposed.action == ProposedAction::DeleteGroup);
     let mut refusals = Vec::new();
     for batch in
         others.chunks_mut(PreviewRequest::BRIEF_CHANGES_MAX).chain(queues.chunks_mut(PreviewRequest::CHANGES_MAX))
@@ -51,13 +51,14 @@ pub async fn preview(
     Ok(refusals)
 }
 
-/// The controller would refuse a protected topic only after its queues and subjects are deleted.
+/// Stands in for a preview that the cluster did not give. It reports deletion protection itself,
+/// because the controller would refuse the topic only after its queues and subjects are deleted.
 fn missing(change: &Change, cause: &str) -> ChangePreview {
     let obstacle = change.is_protected.then(|| format!("set {DELETION_PROTECTION} to false before pruning it"));
     ChangePreview { obstacles: Vec::from_iter(obstacle), ..ChangePreview::missing(cause) }
 }
 
-/// Makes one attempt, because the losses are known without it.
+/// Adds the amounts to the losses. Makes one attempt, because the losses are known without them.
 async fn count(admin: &mut impl Admin, lossy: &mut [(ProposedChange, &mut Change)]) {
     let request = request(lossy, false);
     let Ok(response) = admin.preview(&request).await else { return };

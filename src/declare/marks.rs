@@ -98,7 +98,7 @@ impl Mark {
         Self((kind as u64) << KIND_SHIFT | self.0 & ((1 << KIND_SHIFT) - 1))
     }
 
-    /// For the mark of a created topic, queue or subject, that of having only declared it.
+    /// Converts the mark of a created topic, queue or subject to the mark of an adopted one.
     pub fn adopted(self) -> Self {
         Self(self.0 ^ self.0 >> KIND_SHIFT).with_kind(Kind::Adopted)
     }
@@ -119,7 +119,7 @@ impl ConfigKey {
     }
 }
 
-/// 60 bits.
+/// The first 60 bits of the SHA-256 of the length-prefixed parts.
 fn hash(parts: &[&[u8]]) -> u64 {
     let mut context = Context::new(&SHA256);
     for part in parts {

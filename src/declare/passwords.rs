@@ -18,7 +18,7 @@ fn key_digest(stored_key: &[u8]) -> String {
     BASE64_STANDARD.encode(digest(&SHA256, stored_key))
 }
 
-/// A broker's response.
+/// Serves a [`PasswordQuery`] on a broker: returns the user's salts, and whether the digests match.
 pub fn compare_password(image: &MetadataImage, query: &PasswordQuery) -> PasswordComparison {
     let stored = [ScramMechanism::Sha256, ScramMechanism::Sha512].map(|it| image.scram.credential(&query.user, it));
     let mut stored = Vec::from_iter(stored.into_iter().flatten());

@@ -1,4 +1,4 @@
-//! Compares declarations with a cluster. Users, ACLs and quotas are here.
+//! Compares declarations with a cluster to make a plan. This file plans users, ACLs and quotas.
 //!
 //! A kind of resource is read only if the files declare it or the owner holds it, so the caller
 //! needs no permission for the others.
@@ -22,7 +22,7 @@ pub enum Undeclared {
     #[default]
     Keep,
     Prune,
-    /// It stays, and has no owner from now on.
+    /// The resource stays, and has no owner from now on.
     Disown,
 }
 
@@ -36,9 +36,9 @@ pub struct Options {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Purpose {
     Command,
-    /// A start applies some of its entries.
+    /// A starting broker applies some entries of its files.
     Additions,
-    /// A start removes what its files declared before.
+    /// A starting broker removes what its files no longer declare.
     Removals,
 }
 

@@ -76,7 +76,7 @@ enum Resource {
     /// A topic that is paused or unmanaged.
     LeftAlone,
     Queue,
-    /// It will have other defaults than its group has now.
+    /// A queue that does not exist yet. It will have other defaults than its group has now.
     NewQueue,
 }
 
@@ -99,9 +99,9 @@ impl<'a> Planner<'a> {
     }
 
     /// `base` is the mark from which those of the resource's configs derive.
-    fn configure(&mut self, resource: &ConfigResource, base: Mark, live: &[Described], it: Resource) -> Option<Change> {
+    fn configure(&mut self, resource: &ConfigResource, base: Mark, live: &[Described], treatment: Resource) -> Option<Change> {
         let declared = self.configs_of(resource);
-        let is_queue = matches!(it, Resource::Queue | Resource::NewQueue);
+        let is_queue = matches!(treatment, Resource::Queue | Resource::NewQueue);
         let find = |name: &str| live.iter().find(|config| config.name == name);
         let text = |name: &str| Some(find(name)?.value.as_deref().unwrap_or_default());
         let mut values: BTreeMap<SmolStr, Option<SmolStr>> = BTreeMap::new();
@@ -112,10 +112,10 @@ impl<'a> Planner<'a> {
         for config in live.iter().filter(|config| is_own(resource, config)) {
             let name = config.name.as_str();
             let mark = base.config(ConfigKey::of(name));
-            let stays = it == Resource::LeftAlone || (is_queue && QUEUE_DEFAULTS.contains(&name));
+            let stays = treatment == Resource::LeftAlone || (is_queue && QUEUE_DEFAULTS.contains(&name));
             let desired = Desired::new(declared.contains_key(name), stays);
             let what = || format!("{}: {name} {}", resource_name(resource), text(name).unwrap_or_default());
-            let is_stray = it == Resource::OwnTopic && desired == Desired::No && !self.ownership.has(mark);
+            let is_stray = treatment == Resource::OwnTopic && desired == Desired::No && !self.ownership.has(mark);
             if self.prunes(mark, desired, what)
                 || (is_stray && is_override(name, live) && self.prunes_override(mark, what))
             {
@@ -130,7 +130,7 @@ impl<'a> Planner<'a> {
             let as_set = own.and_then(|config| config.synonyms.first()?.value.as_deref());
             let is_equal = text(name).into_iter().chain(as_set).any(|present| is_same(def, present, &desired.value));
             // An export spells these out for a plain share group, and their defaults cannot change.
-            if is_equal && (own.is_some() || (it == Resource::Queue && QUEUE_DEFAULTS.contains(&name))) {
+            if is_equal && (own.is_some() || (treatment == Resource::Queue && QUEUE_DEFAULTS.contains(&name))) {
                 continue;
             }
             values.insert(SmolStr::new(name), Some(SmolStr::new(&desired.value)));
@@ -261,7 +261,7 @@ impl<'a> Planner<'a> {
             && (!self.declared.implied_topics.contains(name) || is_created())
     }
 
-    /// The difference of a topic that exists.
+    /// The changes and refusals for a topic that exists.
     fn topic(&mut self, name: &str, live: &LiveTopic, configs: &[Described]) -> (Vec<Change>, Vec<Refusal>) {
         let resource = ConfigResource::topic(name);
         let (created, base) = (Mark::with_id(Kind::Topic, live.id), Mark::with_id(Kind::TopicConfig, live.id));

@@ -27,12 +27,12 @@ pub struct Reader {
     pub(crate) secrets: Option<PathBuf>,
     /// Where the current file's relative paths start.
     pub(crate) directory: PathBuf,
-    /// For a caller that never prunes.
+    /// Accepts files without a document, for a caller that then prunes nothing.
     pub(crate) may_be_empty: bool,
     pub(crate) has_document: bool,
-    /// They are multiplied out only once all files are known to be within the limit.
+    /// Expanded into single ACLs only once all files are known to be within the size limit.
     grants: Vec<Grant>,
-    /// Of all files, with their aliases, ACLs and schema files expanded.
+    /// The size of all files, with their aliases, ACLs and schema files expanded.
     bytes: usize,
     problems: Vec<Problem>,
 }

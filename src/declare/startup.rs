@@ -63,7 +63,7 @@ struct Attempt<'a, A, F> {
     record: Record,
     passwords: Option<Record>,
     problems: Vec<Problem>,
-    /// The first failure that may not last.
+    /// The first retriable failure.
     interruption: Option<ClientError>,
     warnings: &'a mut Vec<String>,
 }
@@ -353,7 +353,7 @@ impl<A: Admin, F: FnMut(&Change)> Attempt<'_, A, F> {
                         || configs.get(DEAD_LETTER_TOPIC).is_some_and(|it| is_refused("topic", it))
                 }
                 _ if change.action == Action::Delete => false,
-                // No state on the way allows more than the first or the last one.
+                // No intermediate state may allow more than the old or the new one.
                 Step::Credentials(_) if change.action == Action::Create => {
                     lacks_deny || is_refused("member", &change.name)
                 }

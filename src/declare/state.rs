@@ -36,7 +36,7 @@ pub struct Metadata {
 pub struct LiveTopic {
     pub id: Uuid,
     pub partitions: i32,
-    /// The most of any partition, once its reassignment ends.
+    /// The highest replica count of any partition, once its reassignment ends.
     pub replicas: i32,
 }
 
@@ -153,7 +153,7 @@ pub async fn name_refusal(admin: &mut impl Admin, name: &str) -> Result<Option<S
     Ok(messages.find(|message| message.contains("topic.rules.name.pattern")))
 }
 
-/// From the coordinator. `None` if the queue does not exist.
+/// The topics of a queue, from its coordinator. `None` if the queue does not exist.
 pub async fn queue_topics<A: Admin>(admin: &mut A, queue: &str) -> Result<Option<Vec<String>>, Error> {
     let group = admin.queues().group(queue).await.map_err(A::queue_error);
     Ok(group.map_err(Error::cannot(format!("describe queue {queue}")))?.map(|group| group.topics))

@@ -32,19 +32,19 @@ struct Snapshot {
 
 #[derive(PartialEq)]
 enum Record {
-    /// Without keys, a removal.
+    /// Sets a SCRAM credential, or removes it if `keys` is `None`.
     Credential {
         user: String,
         mechanism: ScramMechanism,
         keys: Option<SaltedKeys>,
     },
-    /// Of a metadata transaction (KIP-868).
+    /// `Begin`, `End` and `Abort` delimit a metadata transaction (KIP-868).
     Begin,
     End,
     Abort,
 }
 
-/// The file of Kafka that the current line belongs to.
+/// The kind of dumped file that the current line belongs to.
 #[derive(Clone, Copy, Default, PartialEq)]
 enum Section {
     #[default]
@@ -61,7 +61,7 @@ struct Position {
 }
 
 impl KafkaDump {
-    /// Adds one run of the tool, or several.
+    /// Adds the output of one or more runs of `kafka-dump-log`.
     pub fn add(&mut self, text: &str) -> Result<()> {
         let mut position = Position::default();
         for (index, line) in text.lines().enumerate() {

@@ -62,7 +62,7 @@ pub async fn run(
         });
         confirm.ask_on_terminal(abridged(losses), "Delete these ACLs?")?;
     }
-    // First, so that the old password never has the new rights.
+    // The password is set before the ACLs, so that the old password never has the new rights.
     match users::altered(&broker.send(&peer, &request, i16::MAX).await?) {
         Err(error) if users::refuses_pair(&error) => {
             for request in users::one_by_one(&request) {
@@ -114,7 +114,7 @@ async fn blocking_denies(broker: &Connections, peer: &str, principal: &Principal
         denies => denies?,
     };
     denies.retain(|acl| ["ALL", "ALTER", "DESCRIBE"].contains(&&*acl.operation));
-    // Its deletion would free all other members too.
+    // A group's Deny ACL stays, because deleting it would also unblock the other members.
     for acl in denies.iter().filter(|acl| acl.principal.starts_with("Group:")) {
         say(format!(
             "warning: {} stays denied {} on the cluster; if this user is a member, recover a new name instead",

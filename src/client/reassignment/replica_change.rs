@@ -4,10 +4,10 @@ use rookery_raft::controller::PartitionReassignment;
 use rookery_raft::ids::{NodeId, TopicPartition};
 use rookery_raft::image::{MetadataImage, PartitionRegistration};
 
-/// A topic's name, a partition's number, and where its replicas are while they move.
+/// A partition that is being reassigned: its topic name, number and registration.
 pub type Moving<'i> = (&'i str, i32, &'i PartitionRegistration);
 
-/// Every partition whose replicas move, in the order of names and numbers.
+/// Every partition that is being reassigned, ordered by topic name and partition number.
 pub fn moving(image: &MetadataImage) -> impl Iterator<Item = Moving<'_>> {
     image.topics.iter_by_name().flat_map(|topic| {
         topic.iter().filter(|(_, p)| p.is_reassigning()).map(move |(number, p)| (&*topic.name, number, &**p))

@@ -18,15 +18,15 @@ use rookery_raft::image::config_def::{FOLLOWER_THROTTLED_RATE, FOLLOWER_THROTTLE
 use rookery_raft::record::{ConfigResource, ConfigResourceType};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The longest list that is kept as one; the metadata log takes no value above 64 KiB.
+/// A longer list of replicas is replaced by [`ALL`]; the metadata log takes no value above 64 KiB.
 const LIST_BYTES_MAX: usize = 60_000;
 /// Stands for all replicas of a topic; those in sync are never throttled.
 const ALL: &str = "*";
 
-/// What becomes of the configs of brokers and topics.
+/// The change to the throttle config of each broker and topic.
 pub(super) type Throttle = BTreeMap<ConfigResource, Change>;
 
-/// Lets each broker that gets replicas by these moves copy them at no more than this rate.
+/// Limits each broker that gains replicas in these reassignments to `bytes_per_second`.
 pub(super) fn limit(image: &MetadataImage, moves: &[ReplicaChange], bytes_per_second: u64) -> Throttle {
     let mut throttle = Throttle::new();
     let mut replicas: BTreeMap<&str, BTreeSet<String>> = BTreeMap::new();
@@ -82,7 +82,7 @@ fn can_change(image: &MetadataImage, resource: &ConfigResource) -> bool {
     }
 }
 
-/// What takes a throttle back that was set over this image.
+/// The changes that revert `throttle`. `image` is the metadata from before it was applied.
 pub(super) fn undo(image: &MetadataImage, throttle: &Throttle) -> Throttle {
     let undo = |(resource, change): (&ConfigResource, &Change)| {
         let change = match change {
@@ -101,7 +101,7 @@ pub fn rate(image: &MetadataImage) -> Option<u64> {
     image.cluster.brokers().filter(|broker| !broker.fenced).filter_map(|broker| of(broker.id())).min()
 }
 
-/// The config that a throttle changes there.
+/// The name of the throttle config of a topic or a broker.
 pub(super) fn name(resource: &ConfigResource) -> &'static str {
     match resource.kind {
         ConfigResourceType::Topic => FOLLOWER_THROTTLED_REPLICAS,

@@ -52,7 +52,7 @@ impl<S: CoordinatorShard> EventLoop<S> {
         };
         // A call that writes waits for the followers, which refuse a deposed leader.
         let wrote = self.next_sequence > before;
-        if !wrote && !self.is_standing() {
+        if !wrote && !self.is_confirmed() {
             let _ = reply.send(Err(CoordinatorError::NotCoordinator));
         } else if !wrote && is_immediate {
             let _ = reply.send(Ok(result));

@@ -58,7 +58,7 @@ impl<S: CoordinatorShard> EventLoop<S> {
 
     fn append_and_replay<T>(&mut self, now: Now, write: DirectWrite<S, T>) -> Result<T, DirectAppendError> {
         use DirectAppendError::{Failed, Refused};
-        if !self.is_standing() {
+        if !self.is_confirmed() {
             return Err(Refused(ErrorCode::NotCoordinator));
         }
         if self.appending.is_some() || !self.unwritten.is_empty() {

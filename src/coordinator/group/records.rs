@@ -48,7 +48,6 @@ pub struct OffsetAndMetadata {
 /// A member in a group's record.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StoredMember {
-    /// The member id.
     pub member_id: MemberId,
     /// The `group.instance.id` of a static member.
     pub group_instance_id: Option<Arc<str>>,
@@ -56,9 +55,7 @@ pub struct StoredMember {
     pub client_id: Arc<str>,
     /// The client host of its last JoinGroup.
     pub client_host: Arc<str>,
-    /// Milliseconds.
     pub rebalance_timeout_ms: i32,
-    /// Milliseconds.
     pub session_timeout_ms: i32,
     /// Its metadata for the chosen protocol.
     pub subscription: Bytes,
@@ -88,18 +85,14 @@ pub struct GroupMetadata {
 pub enum GroupChange {
     /// A group's offset for one partition.
     Offset {
-        /// The group.
         group_id: GroupId,
-        /// The topic.
         topic: TopicName,
-        /// The partition.
         partition: i32,
         /// `None`: deleted or expired.
         value: Option<OffsetAndMetadata>,
     },
     /// A classic group.
     Group {
-        /// The group.
         group_id: GroupId,
         /// `None`: deleted.
         value: Option<GroupMetadata>,

@@ -702,10 +702,10 @@ fn rewriting_drops_the_dead_keeps_the_live_and_what_it_does_not_understand() {
 
 /// The coordinator is unconfirmed for `outage`, as when all nodes are frozen.
 fn suspend(bench: &mut Bench, outage: Duration, meanwhile: impl FnOnce(&mut Bench)) {
-    bench.event_loop.set_standing(bench.now, false);
+    bench.event_loop.set_confirmed(bench.now, false);
     bench.pass(outage);
     meanwhile(bench);
-    bench.event_loop.set_standing(bench.now, true);
+    bench.event_loop.set_confirmed(bench.now, true);
 }
 
 /// librdkafka abandons its member id when its own session timer fires, and joins as a new member.

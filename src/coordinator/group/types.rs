@@ -26,9 +26,7 @@ pub struct JoinProtocol {
 /// JoinGroup, versions 0–9.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct JoinGroupRequest {
-    /// The group.
     pub group_id: GroupId,
-    /// Milliseconds.
     pub session_timeout_ms: i32,
     /// Milliseconds; version 0 has none and uses the session timeout.
     pub rebalance_timeout_ms: i32,
@@ -54,7 +52,6 @@ pub struct JoinGroupRequest {
 /// A member in the leader's JoinGroup response.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct JoinedMember {
-    /// The member id.
     pub member_id: MemberId,
     /// The `group.instance.id` of a static member.
     pub group_instance_id: Option<Arc<str>>,
@@ -102,7 +99,6 @@ impl JoinGroupResponse {
 /// SyncGroup, versions 0–5.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SyncGroupRequest {
-    /// The group.
     pub group_id: GroupId,
     /// From the JoinGroup response.
     pub generation: i32,
@@ -132,11 +128,9 @@ pub struct SyncGroupResponse {
 /// Heartbeat, versions 0–4. The response has no fields but the error.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct HeartbeatRequest {
-    /// The group.
     pub group_id: GroupId,
     /// The member's generation.
     pub generation: i32,
-    /// The member id.
     pub member_id: MemberId,
     /// From version 3.
     pub group_instance_id: Option<Arc<str>>,
@@ -154,7 +148,6 @@ pub struct MemberIdentity {
 /// LeaveGroup, versions 0–5; one member before version 3.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LeaveGroupRequest {
-    /// The group.
     pub group_id: GroupId,
     /// The members that leave.
     pub members: Vec<MemberIdentity>,
@@ -172,7 +165,6 @@ pub struct LeftMember {
 /// The offset to commit for one partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CommittedPartition {
-    /// The partition.
     pub partition: i32,
     /// The next offset to read.
     pub offset: i64,
@@ -186,18 +178,14 @@ pub struct CommittedPartition {
 /// [`TopicId::NONE`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CommittedTopic {
-    /// The topic.
     pub name: TopicName,
-    /// Its id.
     pub topic_id: TopicId,
-    /// Its partitions.
     pub partitions: Vec<CommittedPartition>,
 }
 
 /// OffsetCommit, versions 2–10 (and older ones, as version 2).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OffsetCommitRequest {
-    /// The group.
     pub group_id: GroupId,
     /// -1 if the client is not a member: an administrator, or a consumer that assigns its own
     /// partitions.
@@ -222,19 +210,16 @@ pub type PartitionErrors = Vec<(TopicName, Vec<(i32, Option<CoordinatorError>)>)
 /// One topic of an OffsetFetch.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FetchTopic {
-    /// The topic.
     pub name: TopicName,
     /// Its id, or [`TopicId::NONE`]. With an id, offsets that were committed to an older topic of
     /// that name are not returned.
     pub topic_id: TopicId,
-    /// Its partitions.
     pub partitions: Vec<i32>,
 }
 
 /// OffsetFetch for one group, versions 1–10.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OffsetFetchRequest {
-    /// The group.
     pub group_id: GroupId,
     /// `None`: every offset the group has.
     pub topics: Option<Vec<FetchTopic>>,
@@ -246,7 +231,6 @@ pub struct OffsetFetchRequest {
 /// The offset of one partition; -1 if there is none.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FetchedOffset {
-    /// The partition.
     pub partition: i32,
     /// The next offset to read, -1 for none.
     pub offset: i64,
@@ -259,18 +243,15 @@ pub struct FetchedOffset {
 /// The offsets of one topic.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FetchedTopic {
-    /// The topic.
     pub name: TopicName,
     /// As in the request; if that was for all topics, as stored with the offsets.
     pub topic_id: TopicId,
-    /// Its offsets.
     pub partitions: Vec<FetchedOffset>,
 }
 
 /// OffsetDelete, version 0.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OffsetDeleteRequest {
-    /// The group.
     pub group_id: GroupId,
     /// The partitions whose offsets to delete, by topic.
     pub topics: Vec<(TopicName, Vec<i32>)>,
@@ -279,7 +260,6 @@ pub struct OffsetDeleteRequest {
 /// A member as DescribeGroups shows it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DescribedMember {
-    /// The member id.
     pub member_id: MemberId,
     /// The `group.instance.id` of a static member.
     pub group_instance_id: Option<Arc<str>>,
@@ -289,14 +269,12 @@ pub struct DescribedMember {
     pub client_host: Arc<str>,
     /// Empty unless the group is stable.
     pub metadata: Bytes,
-    /// Its assignment.
     pub assignment: Bytes,
 }
 
 /// DescribeGroups, versions 0–6, for one group.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DescribedGroup {
-    /// The group.
     pub group_id: GroupId,
     /// GROUP_ID_NOT_FOUND is sent only from version 6. Older versions show a missing group as
     /// `Dead`, without an error.
@@ -307,7 +285,6 @@ pub struct DescribedGroup {
     pub protocol_type: Arc<str>,
     /// The chosen protocol, empty unless the group is stable.
     pub protocol: Arc<str>,
-    /// Its members.
     pub members: Vec<DescribedMember>,
 }
 
@@ -343,11 +320,9 @@ impl ListGroupsFilter {
 /// One group of a ListGroups.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ListedGroup {
-    /// The group.
     pub group_id: GroupId,
     /// Empty if no member has ever joined.
     pub protocol_type: Arc<str>,
-    /// Its state.
     pub state: &'static str,
     /// `classic`, `consumer`, `share` or `streams`.
     pub group_type: &'static str,

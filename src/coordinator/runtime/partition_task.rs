@@ -350,7 +350,7 @@ impl<S: CoordinatorShard, L: CoordinatorLog> PartitionTask<S, L> {
     /// timer.
     fn check_log(&self, event_loop: &mut EventLoop<S>) {
         event_loop.set_read_only(self.now(), self.log.is_below_min_isr(self.partition));
-        event_loop.set_standing(self.now(), self.log.stands(self.partition, self.epoch));
+        event_loop.set_confirmed(self.now(), self.log.is_leadership_confirmed(self.partition, self.epoch));
     }
 
     fn publish_image(&mut self, event_loop: &mut EventLoop<S>) {
@@ -368,7 +368,7 @@ impl<S: CoordinatorShard, L: CoordinatorLog> PartitionTask<S, L> {
         self.check_log(event_loop);
         match command {
             Command::Request { request, reply } => {
-                if S::only_reads(&request) && !event_loop.is_standing() {
+                if S::only_reads(&request) && !event_loop.is_confirmed() {
                     let _ = reply.send(Err(CoordinatorError::NotCoordinator));
                     return Ok(());
                 }

@@ -1,7 +1,8 @@
 //! The ids of one shard that have no open or prepared transaction, in compact form.
 //!
 //! Flink's sink leaves an id behind for each task and checkpoint, so there can be millions. Each
-//! holder has a [`PackedMap`], which also finds its oldest ids: no id has a timer of its own.
+//! [`Holder`] (the application that an id is attributed to) has a [`PackedMap`], which also finds
+//! its oldest ids: no id has a timer of its own.
 //!
 //! # Invariant
 //! Exactly the holders with idle ids have a map and an entry in `oldest`. That entry is not later
@@ -31,14 +32,14 @@ const HOLDER_BYTES: usize =
 
 /// The idle ids of one holder. A clone is a cheap snapshot.
 #[derive(Clone, Default)]
-pub(super) struct HeldIds {
+pub(super) struct HolderIds {
     map: Arc<PackedMap<COLUMNS>>,
     /// The latest start of a committed transaction. Unlike its last update, that does not change
     /// when a restored application repeats the commit.
     last_commit_ms: Option<i64>,
 }
 
-impl HeldIds {
+impl HolderIds {
     /// Visits the ids from `first` on, in order, until `visit` breaks.
     pub fn scan(&self, first: &str, mut visit: impl FnMut(&str, &TransactionMetadata) -> ControlFlow<()>) {
         let none = Partitions::default();
@@ -48,8 +49,8 @@ impl HeldIds {
 
 #[derive(Default)]
 pub(super) struct IdleIds {
-    holders: BTreeMap<Holder, HeldIds>,
-    /// Times since 1970.
+    holders: BTreeMap<Holder, HolderIds>,
+    /// For each holder, a lower bound for the last update of its ids, as a time since 1970.
     oldest: Timers<Holder>,
     count: usize,
     no_partitions: Partitions,
@@ -129,7 +130,7 @@ impl IdleIds {
         due.map(|(id, _)| text(&id).into()).collect()
     }
 
-    pub fn snapshot(&self) -> Vec<HeldIds> {
+    pub fn snapshot(&self) -> Vec<HolderIds> {
         self.holders.values().cloned().collect()
     }
 }

@@ -1,6 +1,6 @@
 //! Lists transactional ids from snapshots, so that a scan of millions delays no transaction.
 
-use super::idle_ids::HeldIds;
+use super::idle_ids::HolderIds;
 use super::types::{TransactionMetadata, TransactionState, TransactionalId};
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::error::ErrorCode;
@@ -44,7 +44,7 @@ impl ListQuery {
 /// The ids of one shard at one instant.
 pub(super) struct Snapshot {
     pub running: Vec<(TransactionalId, TransactionMetadata)>,
-    pub idle: Vec<HeldIds>,
+    pub idle: Vec<HolderIds>,
 }
 
 /// Collects the first ids that match a query and a filter.

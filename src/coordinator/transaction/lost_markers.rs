@@ -98,7 +98,7 @@ impl TransactionCoordinator {
         response.map_err(|_| ErrorCode::LeaderNotAvailable)?.map_err(error_code)
     }
 
-    /// The partition leader's side.
+    /// Serves an [`OpenTransactionsRequest`] on the partition's leader.
     pub(super) fn open_transactions_locally(&self, request: &OpenTransactionsRequest) -> Result<Vec<i64>, ErrorCode> {
         let partition = self.markers.replicas.partition(request.partition).ok_or(ErrorCode::NotLeaderOrFollower)?;
         let producer_ids = partition.open_transactions_before(request.unclean_epoch, request.leader_epoch);

@@ -31,7 +31,7 @@ pub(super) fn coordinator_epoch(image: &MetadataImage, shard: i32) -> Option<i32
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(super) struct Generation {
-    /// The sender's, so that generations also rise across its restarts.
+    /// The sender's broker epoch, so that generations also rise across its restarts.
     broker_epoch: BrokerEpoch,
     abandoned_calls: u64,
 }

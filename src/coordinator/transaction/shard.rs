@@ -151,7 +151,8 @@ impl TransactionShard {
         Ok(Some(Accepted { producer, coordinator_epoch: out.coordinator_epoch(), missing }))
     }
 
-    /// Invariant 6, and the defence against a delayed EndTxn.
+    /// Refuses an `Add` from another coordinator epoch, and an EndTxn that may be delayed. See
+    /// invariant 6 and "Delayed EndTxn" in the docs of the parent module.
     fn check_origin(&self, current: Option<&Entry>, request: &TransactionRequest, out: &Out) -> Result<(), Refusal> {
         let is_replaced = |connection| current.is_some_and(|e| e.connection > Some(connection));
         let precedes_load =
@@ -232,7 +233,7 @@ impl TransactionShard {
         }
     }
 
-    /// All markers are replicated.
+    /// Completes a transaction whose markers are all replicated, and runs its parked requests.
     fn complete(&mut self, now: Now, id: &TransactionalId, out: &mut Out) {
         let prepared = self.get(id).expect("an id in Prepare does not expire");
         let result = if prepared.state == PrepareCommit { "commit" } else { "abort" };
@@ -328,7 +329,7 @@ impl CoordinatorShard for TransactionShard {
             if metadata.state == Ongoing {
                 self.loaded_open.insert(id.clone());
             }
-            // Invariant 2.
+            // Invariant 2: markers follow a Prepare that was committed in this coordinator epoch.
             if metadata.state.is_prepared() && !planted!(TrustLoadedPrepare) {
                 out.write(TransactionChange { id, value: Some(metadata) });
                 out.allow_split();

@@ -149,7 +149,7 @@ pub enum Operation {
     Init {
         timeout_ms: i32,
         expected: Option<Producer>,
-        /// Is charged for a new id.
+        /// The principal that is charged for a new id.
         principal: Principal,
     },
     Add {

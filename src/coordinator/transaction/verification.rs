@@ -80,7 +80,7 @@ impl TransactionCoordinator {
         response.map_err(|_| ErrorCode::CoordinatorNotAvailable)?.map_err(error_code)
     }
 
-    /// The coordinator's side.
+    /// Serves a verification on the broker that coordinates the transactional id.
     pub(super) async fn verify_locally(&self, verification: &Verification) -> Result<Verified, ErrorCode> {
         let Verification { transactional_id: id, producer, version, partitions } = verification;
         let image = self.broker.image();

@@ -370,7 +370,7 @@ impl ClassicGroup {
                 if let Some(superseded) = parked.expect("validated as a member") {
                     cx.out.refuse(superseded, CoordinatorError::RebalanceInProgress);
                 }
-                self.has_synced(cx, &id);
+                self.record_sync(cx, &id);
                 // A leader that repeats its SyncGroup gets its first assignment, because that one
                 // is being written to the log.
                 if self.is_leader(&id) && !self.storing {
@@ -378,7 +378,7 @@ impl ClassicGroup {
                 }
             }
             GroupState::Stable => {
-                self.has_synced(cx, &id);
+                self.record_sync(cx, &id);
                 let assignment = self.member(&id).map(|member| member.assignment.clone()).unwrap_or_default();
                 let response = self.synced_response(assignment);
                 cx.out.respond(request, response);
@@ -400,7 +400,7 @@ impl ClassicGroup {
         }
     }
 
-    fn has_synced(&mut self, cx: &mut Context<'_>, id: &str) {
+    fn record_sync(&mut self, cx: &mut Context<'_>, id: &str) {
         self.end_silence(id);
         if self.pending_sync.remove(id) && self.pending_sync.is_empty() {
             cx.timers.cancel(&TimerKey::Sync(self.group_id.clone()));

@@ -10,7 +10,7 @@ use rookery_base::planted::planted;
 /// After this many responses with one assignment, assume that the member has received it.
 const RESPONSES_UNTIL_ASSUMED: u8 = 4;
 
-/// Not stored: after a load, nothing counts as received.
+/// What one member is known to have received. Not stored: after a load, nothing counts as received.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Delivery {
     pub knows_epoch: bool,
@@ -33,7 +33,8 @@ impl Delivery {
         !self.is_reported && !planted!(SendPartitionsOnlyOnce)
     }
 
-    /// A member does not confirm the revocation of a partition that it never received.
+    /// Whether the member has reported its assignment, or is assumed to have it. This matters
+    /// because a member does not confirm the revocation of a partition that it never received.
     pub fn has_assignment(self) -> bool {
         self.is_reported || self.responses >= RESPONSES_UNTIL_ASSUMED
     }

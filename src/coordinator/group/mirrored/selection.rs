@@ -51,7 +51,7 @@ impl Selection {
     }
 
     pub fn group(&self, name: &str) -> bool {
-        // What `rookery apply` has created on the source, it has not created here.
+        // The ownership records of `rookery apply` describe the source, so they are not copied.
         let is_local = name.starts_with(OWN_GROUP_PREFIX) || name.starts_with(APPLY_GROUP_PREFIX);
         !is_local && matches(&self.groups, name) && !matches(&self.exclude_groups, name)
     }

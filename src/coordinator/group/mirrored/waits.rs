@@ -23,7 +23,8 @@ use std::time::Duration;
 
 /// Far longer than a client's pause between two attempts.
 const RETAINED: Duration = Duration::from_secs(30);
-/// For each shard. Beyond it, a fetch waits without a record until other waits have ended.
+/// The memory for one shard's waits. Beyond it, a fetch still waits, but the wait is not tracked
+/// until others have ended.
 const BYTES_MAX: usize = 4 << 20;
 const WAIT_BYTES: usize = 96;
 
@@ -33,7 +34,7 @@ pub(super) struct OffsetWaits(BTreeMap<GroupId, BTreeMap<TopicIdPartition, Offse
 #[derive(Debug, Clone, Copy)]
 struct OffsetWait {
     stage: WaitStage,
-    /// The last fetch before it was over, or its end.
+    /// The time of the last fetch during the wait, or of the wait's end.
     at: Duration,
 }
 
@@ -45,7 +46,8 @@ enum WaitStage {
 }
 
 impl OffsetWaits {
-    /// If so, no member has been given an offset of this partition, or its absence.
+    /// Whether the group waits for this partition's offset. If so, no member has been given an
+    /// offset for it, or a response that it has none.
     pub fn is_waiting(&self, id: &str, key: TopicIdPartition) -> bool {
         self.0.get(id).and_then(|waits| waits.get(&key)).is_some_and(|wait| wait.stage != WaitStage::Over)
     }

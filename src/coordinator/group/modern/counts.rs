@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, btree_map};
 
-/// No count is 0.
+/// The number of occurrences of each key. A key whose count reaches 0 is removed.
 #[derive(Debug, PartialEq)]
 pub(in crate::group) struct Counts<K>(pub BTreeMap<K, u32>);
 

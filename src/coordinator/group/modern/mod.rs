@@ -197,7 +197,8 @@ pub(super) trait ModernGroup: Any + Debug + Send + Sync {
     fn check_counts(&self);
 }
 
-/// Even a heartbeat that writes nothing may repeat an assignment that is not committed yet.
+/// The [`Access`] of a heartbeat. Its response waits for earlier records, because even a heartbeat
+/// that writes nothing may repeat an assignment that is not committed yet.
 pub(super) fn heartbeat_access() -> Access {
     if planted!(AssignBeforeCommit) { Access::Read } else { Access::Heartbeat }
 }

@@ -47,7 +47,7 @@ pub(super) struct StreamsGroup {
     /// Changes whenever the partitions of an endpoint do; `None` until a response needs it.
     pub endpoint_epoch: Option<i32>,
     pub shutdown_requested_by: Option<MemberId>,
-    /// Monotonic times.
+    /// When the group epoch or an assignment last changed. This and the next time are monotonic.
     pub changed_at: Option<Duration>,
     pub create_topics_after: Duration,
 }

@@ -8,7 +8,7 @@ use rookery_protocol::codec::{Encoder, SmolStr};
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::{Message, StreamsGroupHeartbeatRequest};
 
-/// Kafka Streams allows 5.
+/// The most client tags of one member. Kafka Streams itself allows 5.
 pub(super) const CLIENT_TAGS_MAX: usize = 32;
 
 /// A valid StreamsGroupHeartbeat. The decoder has limited its strings to what a record can hold.
