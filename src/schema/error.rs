@@ -2,12 +2,12 @@
 
 use thiserror::Error;
 
-/// A longer path in a [`PayloadError`] loses its start, which keeps each error cheap.
+/// A longer path in a [`PayloadError`] is cut off at the front, which keeps each error cheap.
 const PATH_BYTES: usize = 500;
 
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum SchemaError {
-    /// Also a schema beyond the limits.
+    /// The schema is malformed, or exceeds a limit.
     #[error("{0}")]
     Invalid(String),
     /// Possibly valid, such as a future Protobuf edition. It can be imported and served as text.

@@ -31,7 +31,7 @@ pub fn interruptible<T>(should_stop: impl FnMut() -> bool + 'static, work: impl 
     CURRENT.take().is_some_and(|interrupt| !interrupt.has_stopped).then_some(result)
 }
 
-/// Always false outside [`interruptible`].
+/// Whether the current work must stop. Always false outside [`interruptible`].
 pub(crate) fn is_due() -> bool {
     CURRENT.with_borrow_mut(|current| {
         let Some(interrupt) = current else { return false };

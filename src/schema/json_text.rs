@@ -1,4 +1,5 @@
-//! JSON as text. Unlike `serde_json::Value`, this keeps key order and the spelling of numbers.
+//! Tokenizes, checks and reformats JSON text without building a tree. Unlike `serde_json::Value`,
+//! this keeps key order and the spelling of numbers.
 //!
 //! No function recurses or needs valid syntax: each accepts any text.
 
@@ -122,7 +123,8 @@ pub fn tokens(mut text: &str) -> impl Iterator<Item = &str> {
     })
 }
 
-/// With both quotes. A string that is not closed ends with the text.
+/// The length of the string that starts `bytes`, with both quotes. A string that is not closed ends
+/// with the text.
 fn string_length(bytes: &[u8]) -> usize {
     let mut at = 1;
     while let Some(plain) = bytes.get(at..).and_then(|rest| memchr::memchr2(b'"', b'\\', rest)) {

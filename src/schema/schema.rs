@@ -49,8 +49,8 @@ pub enum Strictness {
     New,
     /// Tolerates what other registries have accepted, such as an invalid Avro name.
     Stored,
-    /// Like `Stored`, but a JSON Schema is only read as JSON, in linear time. It has the right
-    /// texts, and otherwise acts as the schema `false`.
+    /// Like `Stored`, but a JSON Schema is only read as JSON, in linear time. Its canonical and
+    /// normalized texts are correct; otherwise it acts as the schema `false`.
     TextOnly,
 }
 

@@ -59,7 +59,7 @@ pub struct Security {
     pub sasl: Arc<sasl::Sasl>,
     /// This node's own settings, for reports.
     pub authorizer: Option<Arc<acl::Authorizer>>,
-    /// Decides about all requests.
+    /// Authorizes all requests, with the strictest settings in the cluster.
     pub cluster_authorizer: Arc<acl::ClusterAuthorizer>,
     pub quotas: Arc<Quotas>,
     pub audit: audit::Audit,
@@ -81,7 +81,7 @@ impl Security {
         };
         let secret = path.map(Path::new).map(open).transpose();
         let secret = secret.map_err(|why| settings.invalid(SECRET_FILE, format!("a cluster secret, but {why}")))?;
-        // Only a secret that the operator keeps can vouch for the files beside a generated one.
+        // A generated secret is stored beside the audit files, so it cannot authenticate them.
         let audit = audit::Audit::new(config, secret.clone().filter(|_| !config.generates_secret))?;
         let authorizer = acl::Authorizer::new(settings, audit.clone())?;
         oauth::check_groups_claims(config)?;

@@ -138,7 +138,7 @@ impl PendingLogin {
         if self.evicted.is_cancelled() { Err(LoginCut::Evicted) } else { Ok(()) }
     }
 
-    /// Runs one step of the login.
+    /// Runs one step of the login, unless the login times out or is evicted first.
     pub async fn bound<T>(&self, step: impl Future<Output = T>) -> Result<T, LoginCut> {
         tokio::select! {
             biased;

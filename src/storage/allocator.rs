@@ -15,7 +15,8 @@ const TRIM_INTERVAL_MIN: Duration = Duration::from_secs(30);
 const TRIM_INTERVAL_MAX: Duration = Duration::from_secs(600);
 /// A trim locks each arena in turn, so the next waits for this multiple of its duration.
 const TRIM_PAUSE_FACTOR: u32 = 1000;
-/// The pool limits its free memory itself, and each burst after a trim must fault it in again.
+/// The buffer pool is trimmed rarely: it limits its free memory itself, and each burst after a trim
+/// must fault it in again.
 const POOL_TRIM_INTERVAL: Duration = Duration::from_secs(600);
 /// glibc's own limit for a buffer that it keeps.
 const KEPT_BYTES_MAX: u64 = 32 << 20;

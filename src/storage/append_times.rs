@@ -1,4 +1,5 @@
-//! When the records of a partition were appended, which their timestamps do not tell.
+//! [`AppendTimes`]: when the records of a partition were appended. Their timestamps do not show
+//! that, because producers set them.
 //!
 //! Lag in seconds counts from these wall-clock times. They are stored in the partition's metadata,
 //! and a replica that copies old records takes them from its leader. They can delay compaction, but
@@ -48,7 +49,7 @@ pub(crate) fn resolution_ms(age_ms: i64) -> i64 {
 }
 
 impl Span {
-    fn is_like(&self, other: &Self, resolution_ms: i64) -> bool {
+    fn has_same_times(&self, other: &Self, resolution_ms: i64) -> bool {
         self.earliest_ms / resolution_ms == other.earliest_ms / resolution_ms
             && self.latest_ms / resolution_ms == other.latest_ms / resolution_ms
     }
@@ -105,11 +106,11 @@ impl AppendTimes {
         if span.end_offset <= self.end_offset() {
             return;
         }
-        if let Some(last) = self.spans.last_mut().filter(|last| last.is_like(&span, FINEST_RESOLUTION_MS)) {
+        if let Some(last) = self.spans.last_mut().filter(|last| last.has_same_times(&span, FINEST_RESOLUTION_MS)) {
             return last.absorb(&span);
         }
         self.spans.dedup_by(|later, earlier| {
-            let is_merged = earlier.is_like(later, resolution_ms(span.latest_ms.saturating_sub(later.latest_ms)));
+            let is_merged = earlier.has_same_times(later, resolution_ms(span.latest_ms.saturating_sub(later.latest_ms)));
             if is_merged {
                 earlier.absorb(later);
             }

@@ -44,7 +44,7 @@ pub struct ExpectedOrigin {
     pub cluster_id: Option<ClusterId>,
 }
 
-/// The part that a copy takes in a new cluster.
+/// The role of a copied data directory in a new cluster.
 #[derive(Clone, Debug)]
 pub enum NewCluster {
     /// Supplies the metadata, as the first voter at this peer address.

@@ -60,7 +60,8 @@ impl CleanerMeta {
         self.cleaned.last().map_or(0, |range| range.end_offset)
     }
 
-    /// Starts `delete.retention.ms` for the offsets from there to `end_offset`.
+    /// Starts `delete.retention.ms` for the offsets from [`Self::retention_started_end`] to
+    /// `end_offset`.
     pub fn start_retention(&mut self, end_offset: i64, retention_ms: i64, now_ms: i64) {
         // Dropping a range merges it into the next one, which only delays its expiry.
         let resolution = (retention_ms / RANGES_PER_RETENTION).max(1);
@@ -93,7 +94,7 @@ impl CleanerMeta {
         self.shifts.iter().filter(|shift| shift.offset <= last_offset).map(|shift| shift.bytes).sum()
     }
 
-    /// `position` without those bytes.
+    /// `position` without the removed bytes that [`Self::shift_at`] returns.
     pub fn net_position(&self, position: u64, last_offset: i64) -> u64 {
         position.saturating_add_signed(-self.shift_at(last_offset))
     }

@@ -53,12 +53,12 @@ fn quota_of(path: &Path) -> io::Result<Option<Arc<DiskQuota>>> {
 /// The quota of one data directory. All methods block.
 pub struct DiskQuota {
     directory: PathBuf,
-    known: Mutex<Option<Known>>,
+    known: Mutex<Option<KnownLimit>>,
     /// The directory's size, and until when [`space_of`] uses it.
     scanned: Mutex<Option<(u64, Instant)>>,
 }
 
-struct Known {
+struct KnownLimit {
     bytes: u64,
     probed_at: Instant,
 }
@@ -78,7 +78,7 @@ impl DiskQuota {
     pub fn leaving(directory: &Path, free: u64) -> Arc<Self> {
         let quota = Self::new(directory.to_owned());
         let bytes = allocated_bytes(directory) + free;
-        *quota.known.lock() = Some(Known { bytes, probed_at: Instant::now() });
+        *quota.known.lock() = Some(KnownLimit { bytes, probed_at: Instant::now() });
         quota
     }
 
@@ -92,8 +92,8 @@ impl DiskQuota {
         self.known.lock().is_some()
     }
 
-    /// Called after a write has failed for lack of space, if the file system claims to have
-    /// `ample` bytes. Returns the limit, unless it does have them.
+    /// Finds the quota by test allocations. Call it after a write has failed for lack of space
+    /// although the file system reports `ample` free bytes. `None` if that many can be allocated.
     pub fn learn(&self, ample: u64) -> Option<u64> {
         let halves = std::iter::successors(Some(ample), |bytes| Some(bytes / 2));
         let free = halves.take_while(|bytes| *bytes >= PIECE).find(|bytes| self.can_allocate(*bytes)).unwrap_or(0);
@@ -101,7 +101,7 @@ impl DiskQuota {
             return None;
         }
         let bytes = allocated_bytes(&self.directory) + free;
-        *self.known.lock() = Some(Known { bytes, probed_at: Instant::now() });
+        *self.known.lock() = Some(KnownLimit { bytes, probed_at: Instant::now() });
         tracing::warn!(
             mib = bytes >> 20,
             "the data directory has reached a disk quota; treating that as the disk's size"
@@ -128,7 +128,7 @@ impl DiskQuota {
         self.limit(space, || allocated_bytes(&self.directory))
     }
 
-    /// Scans the directory for at most a tenth of the time.
+    /// The directory's size from a cached scan. A scan is reused for ten times its own duration.
     fn recent_size(&self) -> u64 {
         let mut scanned = self.scanned.lock();
         let now = Instant::now();

@@ -37,8 +37,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 const FILE: &str = "reserve";
 /// Bytes per write on file systems without a working `fallocate`.
 const PIECE: usize = 1 << 20;
-/// Besides the replayed bytes, opening the stores may write `1 / OPENING_PART` of the reserve.
-const OPENING_PART: u64 = 4;
+/// Besides the replayed bytes, opening the stores may write `1 / OPENING_DIVISOR` of the reserve.
+const OPENING_DIVISOR: u64 = 4;
 
 /// The reserve of one data directory.
 pub struct DiskReserve {
@@ -46,9 +46,11 @@ pub struct DiskReserve {
     /// The size without a quota.
     size_max: u64,
     size: AtomicU64,
+    /// The bytes of the file that are allocated.
     held: AtomicU64,
     /// Whether the reserve was released and has not been recreated.
     released: AtomicBool,
+    /// Set by a release, to interrupt a creation in progress.
     must_release: AtomicBool,
     working: Mutex<()>,
 }
@@ -110,7 +112,7 @@ impl DiskReserve {
 
     /// Whether `available` free bytes are enough to open stores that replay `replay` bytes.
     pub fn is_enough_to_open(&self, available: u64, replay: u64) -> bool {
-        available >= replay.saturating_add(self.size() / OPENING_PART)
+        available >= replay.saturating_add(self.size() / OPENING_DIVISOR)
     }
 
     /// Deletes the file, so that a store can use its space. Idempotent. Blocks.

@@ -89,11 +89,12 @@ impl SpaceGauge {
         Self { watermarks, level: DiskSpace::Ample }
     }
 
-    /// Applies a measurement and returns the new level. Both watermarks count as at least `least`.
-    pub fn measure(&mut self, space: FileSystemSpace, owed: u64, least: u64) -> DiskSpace {
+    /// Applies a measurement and returns the new level. Both watermarks count as at least
+    /// `watermark_min`.
+    pub fn measure(&mut self, space: FileSystemSpace, owed: u64, watermark_min: u64) -> DiskSpace {
         let headroom = space.available.saturating_sub(owed);
         let Watermarks { soft, hard } = self.watermarks.within(space.total);
-        let (soft, hard) = (soft.max(least), hard.max(least));
+        let (soft, hard) = (soft.max(watermark_min), hard.max(watermark_min));
         // Hysteresis: a level ends only a quarter above its watermark.
         let is_below = |watermark: u64, was_below: bool| {
             headroom < if was_below { watermark.saturating_add(watermark / 4) } else { watermark }
@@ -109,7 +110,7 @@ impl SpaceGauge {
     }
 }
 
-/// The last measurement.
+/// The last measurement of a disk's free space.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct SpaceReading {
     /// The resulting level.

@@ -29,6 +29,7 @@ impl FollowedBounds {
         Self { configs: config.broker_configs.clone(), admission, shares, configured: AtomicUsize::new(0) }
     }
 
+    /// Caps `max.connections` at the Kafka listeners' share of the open file limit.
     fn connections_max(&self, configured: usize) -> usize {
         let ListenerShares { limit, kafka, .. } = self.shares;
         if self.configured.swap(configured, Ordering::Relaxed) != configured && configured > kafka {

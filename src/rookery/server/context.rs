@@ -1,4 +1,4 @@
-//! [`NodeContext`]: what the roles of a node share.
+//! [`NodeContext`]: the handles that the broker role and the metadata role of a node share.
 
 use super::addresses::Addresses;
 use super::clock::GuardedClock;

@@ -2,8 +2,8 @@
 //!
 //! Local state is not enough: a voter still names the last leader after the majority is gone, and a
 //! broker-only node only guesses who the controller is. A response to DescribeQuorum proves that a
-//! controller holds its lease. The result is used for status output, and to tell when the
-//! metadata of a node that has just started is no older than that start.
+//! controller holds its lease. The result is used for status output, and to detect when a starting
+//! node has applied all metadata that was committed before it started.
 
 use super::metadata_stalls::MetadataStalls;
 use parking_lot::Mutex;

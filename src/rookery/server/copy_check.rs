@@ -51,9 +51,10 @@ impl CopyCheck {
         )))
     }
 
-    /// Fails if this controller has left `former`, but its voter list still names it there. A move
-    /// edits that list, so this is a copy that would replace a stopped original. The peer listener
-    /// must be running, because `former` may be another name for the same port.
+    /// Fails if this controller last ran at the address `former`, and `controller.quorum.voters`
+    /// still lists it there. An operator who moves a node updates that list, so this node is a copy
+    /// that would replace a stopped original. The peer listener must be running, because `former`
+    /// may be another name for the same port.
     pub async fn check_voter_list(&self, former: &str) -> Result<(), StartError> {
         let ServerConfig { node_id, voters, peer_advertised, data_dir, .. } = &*self.config;
         let is_listed_there =
@@ -86,7 +87,8 @@ impl CopyCheck {
         )
     }
 
-    /// Waits until this process responds at its advertised address. An original may start there.
+    /// Waits until this process responds at its advertised address. Fails if the original responds
+    /// there instead.
     pub async fn watch(self) -> Result<(), StartError> {
         let address = self.config.peer_advertised.to_string();
         while !self.check(&address).await? {

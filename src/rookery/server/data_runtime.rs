@@ -1,4 +1,5 @@
-//! Builds the data runtime within the limit on processes, which counts threads.
+//! Builds the tokio runtime for clients and replication. Its threads stay within the process limit
+//! (`ulimit -u`, `pids.max`), which counts threads.
 //!
 //! RocksDB aborts the process if it cannot start a thread. So a node that cannot start enough of
 //! them refuses to run, and the runtime leaves enough for the others.
@@ -30,10 +31,10 @@ pub fn build() -> io::Result<Runtime> {
     let mut builder = Builder::new_multi_thread();
     let cores = thread::available_parallelism().map_or(1, NonZero::get);
     let surplus = thread_limit().map(|limit| limit.saturating_sub(THREADS_MIN));
-    let own = surplus.map(|surplus| THREADS_MIN - OTHER_THREADS + surplus - OTHER_BURST_THREADS.min(surplus / 2));
-    if let Some(own) = own.filter(|own| *own < cores + BLOCKING_THREADS_MAX) {
-        let workers = cores.min(own / 2);
-        builder.worker_threads(workers).max_blocking_threads(own - workers);
+    let runtime_threads = surplus.map(|surplus| THREADS_MIN - OTHER_THREADS + surplus - OTHER_BURST_THREADS.min(surplus / 2));
+    if let Some(runtime_threads) = runtime_threads.filter(|count| *count < cores + BLOCKING_THREADS_MAX) {
+        let workers = cores.min(runtime_threads / 2);
+        builder.worker_threads(workers).max_blocking_threads(runtime_threads - workers);
     }
     with_shrinking_pool(&mut builder)
 }

@@ -1,8 +1,9 @@
 //! Applies `apply.files` and `KAFKA_CREATE_TOPICS` once a broker serves. [`Startup`] decides what
 //! is left to do; this module decides when, and reports the outcome.
 //!
-//! Brokers take turns by id. Each waits for [`TURN`] of unchanged metadata per broker before it, so
-//! it starts only if those have failed or have other files. An overlap repeats idempotent requests.
+//! Brokers take turns by id. For each unfenced broker with a lower id, a broker waits until the
+//! metadata has been unchanged for one more [`TURN`]. So it applies its files only if those brokers
+//! have failed or have different files. An overlap repeats idempotent requests.
 //!
 //! The broker is not ready until its first attempt has ended, so that a client which waits for
 //! readiness finds its topics. A failure is a finding: it must not take a broker out of service.
@@ -34,7 +35,7 @@ const UNREADY_MAX: Duration = Duration::from_secs(60);
 const POLL: Duration = Duration::from_millis(200);
 const RETRY_MAX: Duration = Duration::from_secs(30);
 
-/// What the node's health shows.
+/// The progress and errors of applying the files, for the node's readiness and findings.
 #[derive(Default)]
 pub struct ApplyStatus {
     unready_until: Mutex<Option<Instant>>,
@@ -55,7 +56,7 @@ impl ApplyStatus {
     }
 }
 
-/// What a node has to apply.
+/// The resources in `apply.files` and `KAFKA_CREATE_TOPICS`, as read at startup.
 pub struct Declared {
     startup: Startup,
     invalid_files: Option<String>,
@@ -107,7 +108,7 @@ impl Declared {
         let vital = node.tasks.vital.clone();
         let task = async move || {
             let mut admin = LocalAdmin::new(config, view.clone(), view.clone(), services);
-            wait_until_possible(&view).await;
+            wait_until_able_to_apply(&view).await;
             loop {
                 let records_passwords = view.image().features.is_finalized(FeatureLevel::METADATA_9);
                 let mut pause = POLL;
@@ -153,7 +154,7 @@ async fn wait_for_level(view: &View, level: FeatureLevel) {
 }
 
 /// Waits until this broker serves, and the cluster can record what is applied.
-async fn wait_until_possible(view: &View) {
+async fn wait_until_able_to_apply(view: &View) {
     if !view.image().features.is_finalized(FeatureLevel::METADATA_8) {
         tracing::warn!("{FILES} and KAFKA_CREATE_TOPICS take effect after `rookery cluster finalize-upgrade`");
         view.applying.unready_until.lock().take();
@@ -163,6 +164,7 @@ async fn wait_until_possible(view: &View) {
     let _ = images.wait_for(|image| image.cluster.broker(view.node).is_some_and(|me| !me.fenced)).await.map(drop);
 }
 
+/// Waits for this broker's turn, then applies what is left to do.
 async fn attempt(view: &View, admin: &mut LocalAdmin, startup: &mut Startup) -> Result<(), Error> {
     let began = Instant::now();
     let mut changed = began;

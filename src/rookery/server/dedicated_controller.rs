@@ -1,4 +1,5 @@
-//! A voter without the broker role reports that, so that new topics do not wait for its broker.
+//! The tasks of a controller-only node. It reports to the active controller that it has no broker
+//! role, so that topic creation does not wait for a broker with its id.
 
 use super::context::NodeContext;
 use rookery_broker::{ControllerChannel, Metadata};
@@ -33,7 +34,8 @@ pub(super) fn spawn_report(node: &NodeContext) {
     });
 }
 
-/// Waits until the local metadata is current, which a broker learns from its registration.
+/// Waits until the local metadata is current. A broker does not need this, because it waits for its
+/// own registration.
 pub(super) async fn catch_up(channel: ControllerChannel) {
     while !channel.catch_up(TIMEOUT).await {
         tokio::time::sleep(RETRY).await;

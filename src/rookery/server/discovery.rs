@@ -62,7 +62,8 @@ impl Discovery {
         }
     }
 
-    /// `responses` has one entry per server. `None` means to poll again.
+    /// Returns the voters, by the table in the module doc. `responses` has one entry per server.
+    /// `None` means to poll again.
     fn decide(&self, responses: &[Option<PeerIdentity>]) -> Result<Option<Vec<Voter>>, String> {
         let mut processes = BTreeMap::from([(self.me.node_id, self.me.incarnation)]);
         let is_complete = responses.iter().all(Option::is_some);

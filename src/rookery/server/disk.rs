@@ -41,7 +41,7 @@ use tokio::time::{sleep, timeout};
 /// How often the metadata log's sync mark is updated to its latest commit.
 pub const MARK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// A further log directory that takes longer for one sync during the start stays offline.
+/// An additional log directory stays offline if one sync takes longer than this at startup.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(30);
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 

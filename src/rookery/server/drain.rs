@@ -1,4 +1,5 @@
-//! The first half of a shutdown, shared with the cluster simulation.
+//! The first half of a shutdown: hands over leaderships and stops the node's tasks. The cluster
+//! simulation runs it too.
 
 use super::broker_role::BrokerRole;
 use super::context::NodeContext;

@@ -1,8 +1,9 @@
-//! Decides whether a node may format an empty log directory, which may stand where a disk is not
-//! mounted. A single node would then start as a new, empty cluster.
+//! Decides whether a node may format an empty log directory, which may be the mount point of a
+//! missing disk. A single node would then start as a new, empty cluster.
 //!
 //! `log.dirs.allow.empty` decides if it is set. Otherwise the node refuses a directory below an
-//! unmounted entry of `/etc/fstab`, and any once `log.dirs.marker.file` exists. Both steps block.
+//! unmounted entry of `/etc/fstab`, and every empty directory once `log.dirs.marker.file` exists.
+//! [`check`] and [`record_start`] block.
 
 use super::error::StartError;
 use rookery_base::config::ServerConfig;

@@ -16,7 +16,7 @@ use tokio_util::task::TaskTracker;
 
 /// The longest wait for the request budget. A frame is not counted against it while it waits.
 const BUDGET_TIMEOUT: Duration = Duration::from_secs(5);
-/// The sender has timed out by then.
+/// The longest wait for a handler. The sender has timed out by then.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long a waiting request may still take once the node stops.
 const STOP_GRACE: Duration = Duration::from_secs(1);
@@ -65,6 +65,7 @@ impl EnvelopeDispatcher {
         Ok(Dispatched { response: frame, held, throttle: session.read_pause.remaining() })
     }
 
+    /// Resolves [`STOP_GRACE`] after the response timeout or the start of a shutdown.
     async fn abandoned(&self) {
         let _ = timeout(RESPONSE_TIMEOUT, self.stop.cancelled()).await;
         tokio::time::sleep(STOP_GRACE).await;

@@ -1,4 +1,5 @@
-//! Collects the [findings](rookery_base::findings) of a node's components that are states.
+//! Collects the [findings](rookery_base::findings) that a node's components report about their
+//! current state.
 
 use super::view::View;
 use rookery_admin::{compaction_findings, queue_finding};
@@ -34,7 +35,7 @@ impl Source for View {
 }
 
 impl View {
-    /// These are the only notices.
+    /// Reports the log directories whose background sorting is behind or has stopped.
     pub(super) fn sorting_findings(&self) -> Vec<Finding> {
         let findings = self.directories().filter_map(|(path, logs)| {
             Some(sorting_finding(path, &logs.store().sorting_problem()?, logs.store().damaged_tables() > 0))

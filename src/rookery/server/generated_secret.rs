@@ -31,7 +31,8 @@ fn check_alone(me: NodeId, image: &MetadataImage, addresses: &Addresses) -> Resu
     })
 }
 
-/// Resolves if a new secret keeps this node from the others, for which its start would wait.
+/// Resolves with an error if the secret is not stored yet and the cluster has other nodes. They do
+/// not share the secret, so the start would otherwise wait for them forever.
 pub fn refusal(node: &NodeContext) -> impl Future<Output = StartError> + use<> {
     let (secret, me) = (unstored(node), node.config.node_id);
     let (metadata, addresses) = (node.metadata.clone(), node.addresses.clone());
@@ -54,7 +55,7 @@ pub async fn store(node: &NodeContext) -> Result<(), StartError> {
     match rookery_storage::blocking(move || secret.store()).await {
         None => {}
         Some(Ok(())) => tracing::info!(path, "generated the cluster secret"),
-        // The peer port is closed all the same, and the next start tries again.
+        // The secret in memory still protects the peer port, and the next start tries again.
         Some(Err(error)) => tracing::warn!(path, %error, "cannot store the generated cluster secret"),
     }
     Ok(())

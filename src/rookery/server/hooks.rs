@@ -117,7 +117,7 @@ impl DirectoryReports {
 pub struct BrokerDirectories {
     /// A directory that did not open has only its id.
     reports: Vec<Result<Arc<DirectoryReports>, DirectoryId>>,
-    void: Notify,
+    new_epoch_requested: Notify,
 }
 
 impl BrokerDirectories {
@@ -126,7 +126,7 @@ impl BrokerDirectories {
             Ok(store) => Ok(Arc::new(DirectoryReports::new(store.clone()))),
             Err(unavailable) => Err(unavailable.id),
         });
-        Self { reports: reports.collect(), void: Notify::new() }
+        Self { reports: reports.collect(), new_epoch_requested: Notify::new() }
     }
 
     pub fn opened(&self) -> impl Iterator<Item = &Arc<DirectoryReports>> {
@@ -144,7 +144,7 @@ impl BrokerDirectories {
 
     /// Makes the broker register again, which invalidates all reports under its current epoch.
     pub fn request_new_epoch(&self) {
-        self.void.notify_one();
+        self.new_epoch_requested.notify_one();
     }
 }
 
@@ -171,8 +171,8 @@ impl BrokerHooks for Hooks {
 
     fn disk_space(&self) -> DiskSpace {
         // `Reserve` would also remove the replicas of the other directories from their ISRs.
-        let least = if self.replicas.has_full_directory() { DiskSpace::Low } else { DiskSpace::Ample };
-        self.space.borrow().level.max(least)
+        let minimum_level = if self.replicas.has_full_directory() { DiskSpace::Low } else { DiskSpace::Ample };
+        self.space.borrow().level.max(minimum_level)
     }
 
     fn directories(&self) -> Vec<Directory> {
@@ -198,7 +198,7 @@ impl BrokerHooks for Hooks {
     }
 
     fn is_void(&self) -> BoxFuture<'_, ()> {
-        Box::pin(self.directories.void.notified())
+        Box::pin(self.directories.new_epoch_requested.notified())
     }
 
     fn confirmed(&self, sent: Instant) {

@@ -18,14 +18,14 @@ use rookery_raft::ids::{ClusterId, IncarnationId, NodeId};
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-/// Only an unhealthy node takes longer to respond. It is probed again.
+/// The timeout of one probe. A voter that misses it is probed again.
 const RESPONSE_MAX: Duration = Duration::from_secs(1);
 const PAUSE: Duration = Duration::from_secs(1);
 /// How long another process may respond with this node's id. The previous process may still be
 /// shutting down, on the host that this node's name resolved to earlier.
-const ENDING_MAX: Duration = Duration::from_secs(10);
+const PREVIOUS_PROCESS_WAIT: Duration = Duration::from_secs(10);
 /// How long to wait for the voters in the metadata, which may be starting too.
-const STARTING_MAX: Duration = Duration::from_secs(5);
+const OTHER_VOTERS_WAIT: Duration = Duration::from_secs(5);
 
 pub struct IdentityCheck {
     pub me: NodeId,
@@ -57,9 +57,9 @@ impl IdentityCheck {
                     }
                     ProbeResult::Foreign(cluster) => foreign.push((voter, cluster)),
                     ProbeResult::MyId(incarnation) => {
-                        let row = other.filter(|(seen, _)| *seen == incarnation);
-                        let (_, since) = *other.insert(row.unwrap_or((incarnation, Instant::now())));
-                        if since.elapsed() < ENDING_MAX {
+                        let same_process = other.filter(|(seen, _)| *seen == incarnation);
+                        let (_, since) = *other.insert(same_process.unwrap_or((incarnation, Instant::now())));
+                        if since.elapsed() < PREVIOUS_PROCESS_WAIT {
                             continue;
                         }
                         return Some(format!(
@@ -81,7 +81,7 @@ impl IdentityCheck {
                         tracing::warn!(%mine, %theirs, voters = at, "controller.quorum.voters lists voters of another cluster; update it");
                         return None;
                     }
-                    OtherVoters::Silent if foreign_since.get_or_insert_with(Instant::now).elapsed() < STARTING_MAX => {}
+                    OtherVoters::Silent if foreign_since.get_or_insert_with(Instant::now).elapsed() < OTHER_VOTERS_WAIT => {}
                     OtherVoters::Silent | OtherVoters::None => {
                         return Some(format!(
                             "{} belongs to cluster {mine}, but the voters {at} belong to cluster {theirs}: check \

@@ -22,7 +22,7 @@ const INTERVAL: Duration = Duration::from_millis(200);
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(5), INTERVAL);
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Sends the replicas' directory assignments to the controller until the metadata decides them.
+/// Sends the replicas' directory assignments to the controller until none is pending.
 pub async fn send_assignments(broker: NodeId, replicas: Arc<ReplicaManager>, channel: ControllerChannel) {
     let mut stall = channel.stalls().guard(Work::new(Kind::Metadata, "assign replicas to log directories"));
     let mut backoff = BACKOFF;
@@ -48,8 +48,9 @@ pub async fn send_assignments(broker: NodeId, replicas: Arc<ReplicaManager>, cha
     }
 }
 
-/// Resumes the log directory moves in `file`, and returns the task that keeps the file current. It
-/// is only a hint, so that replicas can leave a first directory that is full. Blocks.
+/// Resumes the log directory moves in `file`, and returns the task that keeps the file current. The
+/// file is only a hint: a failed write stops no move, so that replicas can leave a first directory
+/// that is full. Blocks.
 pub fn resume_moves(file: PathBuf, replicas: Arc<ReplicaManager>) -> impl Future<Output = ()> {
     let content = std::fs::read(&file).unwrap_or_default();
     let mut saved: Vec<(TopicIdPartition, DirectoryId)> = serde_json::from_slice(&content).unwrap_or_default();

@@ -111,7 +111,7 @@ impl Lines {
 /// offset, which the group's coordinator knows. Each broker reports its own part. The result is
 /// complete however few brokers hold a replica, and a scrape sends no request to another node.
 /// `docs/alerts.yml` has the rule that subtracts the two.
-pub async fn of_partitions(view: &View, text: &mut String) {
+pub async fn render_partition_metrics(view: &View, text: &mut String) {
     let mut lines = Lines::default();
     add_partitions(view, &mut lines);
     add_share_partitions(view, &mut lines);
@@ -120,10 +120,10 @@ pub async fn of_partitions(view: &View, text: &mut String) {
 }
 
 /// The gauges of each queue. They bypass the recorder, which would keep those of deleted queues.
-pub fn of_queues(view: &View, text: &mut String) {
+pub fn render_queue_metrics(view: &View, text: &mut String) {
     let mut lines = Lines::default();
     for queue in view.shares.get().map(|shares| shares.backlogs()).unwrap_or_default() {
-        let labels = of_group(&queue.group);
+        let labels = group_labels(&queue.group);
         lines.add("rookery_queue_depth", &labels, queue.depth);
         lines.add("rookery_queue_oldest_record_age_seconds", &labels, queue.oldest_age_ms as f64 / 1000.0);
         lines.add("rookery_queue_retention_used_ratio", &labels, queue.retention_used);
@@ -132,11 +132,11 @@ pub fn of_queues(view: &View, text: &mut String) {
 }
 
 /// The lag in seconds of the groups that this broker coordinates, as last measured.
-pub fn of_groups(view: &View, text: &mut String) {
+pub fn render_group_metrics(view: &View, text: &mut String) {
     let Some(lags) = view.shares.get().map(|shares| shares.group_lags()) else { return };
     let mut lines = Lines::default();
     for lag in &lags.known {
-        let labels = format!("{},topic=\"{}\"", of_group(&lag.group), lag.topic);
+        let labels = format!("{},topic=\"{}\"", group_labels(&lag.group), lag.topic);
         lines.add("rookery_group_lag_seconds", &labels, lag.age_ms as f64 / 1000.0);
     }
     let name = "rookery_group_lag_omitted";
@@ -145,7 +145,7 @@ pub fn of_groups(view: &View, text: &mut String) {
 }
 
 /// The gauges of the mirrors that this node coordinates.
-pub fn of_mirrors(view: &View, text: &mut String) {
+pub fn render_mirror_metrics(view: &View, text: &mut String) {
     let mut lines = Lines::default();
     for sample in view.mirrors.samples() {
         let state = sample.state.map(|state| format!(",state=\"{state}\"")).unwrap_or_default();
@@ -155,7 +155,7 @@ pub fn of_mirrors(view: &View, text: &mut String) {
 }
 
 /// The gauges of the schema registry, while it is loaded.
-pub fn of_schemas(view: &View, text: &mut String) {
+pub fn render_schema_metrics(view: &View, text: &mut String) {
     let mut lines = Lines::default();
     for (name, value) in view.schemas.gauges() {
         lines.0.insert(name, format!("{name} {value}\n"));
@@ -164,7 +164,7 @@ pub fn of_schemas(view: &View, text: &mut String) {
 }
 
 /// The metrics of tiered storage, on a node with a bucket.
-pub fn of_tiering(view: &View, text: &mut String) {
+pub fn render_tiering_metrics(view: &View, text: &mut String) {
     let samples = view.tiering.iter().flat_map(|tiering| tiering.samples());
     Lines(samples.map(|(name, value)| (name, format!("{name} {value}\n"))).collect()).render(METRICS, text);
 }
@@ -178,8 +178,8 @@ fn add_partitions(view: &View, lines: &mut Lines) {
             continue;
         }
         let log = partition.log();
-        let (offsets, which) = (log.offsets(), of_partition(&topic.name, partition.id().partition));
-        let labels = format!("{which},durability=\"{}\"", image.durability(&topic.name));
+        let (offsets, partition_id_labels) = (log.offsets(), partition_labels(&topic.name, partition.id().partition));
+        let labels = format!("{partition_id_labels},durability=\"{}\"", image.durability(&topic.name));
         lines.add("rookery_partition_log_start_offset", &labels, offsets.log_start);
         lines.add("rookery_partition_log_end_offset", &labels, offsets.log_end);
         lines.add("rookery_partition_high_watermark", &labels, partition.high_watermark());
@@ -200,7 +200,7 @@ fn add_share_partitions(view: &View, lines: &mut Lines) {
     let image = view.metadata.image();
     for (key, counts) in shares.record_counts() {
         let Some(topic) = image.topics.by_id(key.partition.topic_id) else { continue };
-        let labels = format!("{},{}", of_partition(&topic.name, key.partition.partition), of_group(&key.group_id));
+        let labels = format!("{},{}", partition_labels(&topic.name, key.partition.partition), group_labels(&key.group_id));
         for (state, count) in counts {
             lines.add("rookery_share_partition_records", &format!("{labels},state=\"{state}\""), count);
         }
@@ -218,21 +218,21 @@ async fn add_committed_offsets(view: &View, lines: &mut Lines) {
                 continue;
             }
             for committed in topic.partitions.iter().filter(|committed| committed.offset >= 0) {
-                let partition = of_partition(&topic.name, committed.partition);
-                let labels = format!("{partition},{}", of_group(&group.group_id));
+                let partition = partition_labels(&topic.name, committed.partition);
+                let labels = format!("{partition},{}", group_labels(&group.group_id));
                 lines.add("rookery_group_committed_offset", &labels, committed.offset);
             }
         }
     }
 }
 
-fn of_partition(topic: &str, partition: i32) -> String {
+fn partition_labels(topic: &str, partition: i32) -> String {
     format!("topic=\"{topic}\",partition=\"{partition}\"")
 }
 
 /// Prometheus's text format can quote a newline but no other control character. An id with one is
 /// escaped, and gets a second label so that it cannot collide with an id that spells the escape.
-fn of_group(id: &str) -> String {
+fn group_labels(id: &str) -> String {
     let printable = id.split('\n').map(escape).collect::<Vec<_>>().join("\n");
     let label = format!("group=\"{}\"", escaped(&printable));
     if printable == id { label } else { format!("{label},group_encoded=\"{}\"", segment(id)) }
@@ -249,9 +249,9 @@ mod tests {
 
     #[test]
     fn group_labels_are_printable_and_distinct() {
-        assert_eq!(of_group("a\nb"), r#"group="a\nb""#);
-        assert_eq!(of_group(r"a\rb"), r#"group="a\\rb""#);
-        assert_eq!(of_group("a\rb"), r#"group="a\\rb",group_encoded="a%0Db""#);
+        assert_eq!(group_labels("a\nb"), r#"group="a\nb""#);
+        assert_eq!(group_labels(r"a\rb"), r#"group="a\\rb""#);
+        assert_eq!(group_labels("a\rb"), r#"group="a\\rb",group_encoded="a%0Db""#);
     }
 
     #[test]

@@ -1,4 +1,5 @@
-//! Ends the damage to the index of a log directory without an operator, where other replicas allow.
+//! Repairs a log directory's damaged index without an operator, where other replicas make that
+//! safe. A *salvage* rebuilds the index, and keeps the damaged store as an *old store*.
 //!
 //! | the directory has | the node | when |
 //! |---|---|---|
@@ -46,9 +47,9 @@ impl OldStores {
         let mut has_salvaged = None;
         let mut intact_at = Instant::now();
         let mut rebuild_after = REBUILD_AFTER;
-        // A store generation without an old store. Only an open creates one.
-        let mut checked = None;
-        let mut noted = None;
+        // Only opening the store can create an old store.
+        let mut generation_without_old_store = None;
+        let mut last_recorded = None;
         let mut names = TopicNames::new();
         loop {
             sleep(INTERVAL).await;
@@ -58,14 +59,14 @@ impl OldStores {
             }
             let logs = self.store.logs();
             let image = self.images.borrow().clone();
-            if noted != Some((image.offset, logs.log_count())) {
+            if last_recorded != Some((image.offset, logs.log_count())) {
                 let is_noted =
                     self.note_replication(&logs, &image).await && self.note_names(&logs, &image, &mut names).await;
-                noted = is_noted.then(|| (image.offset, logs.log_count()));
+                last_recorded = is_noted.then(|| (image.offset, logs.log_count()));
             }
             if logs.store().damaged_tables() == 0 {
                 intact_at = Instant::now();
-            } else if intact_at.elapsed() >= rebuild_after && self.can_spare(&logs, &image) {
+            } else if intact_at.elapsed() >= rebuild_after && self.has_other_in_sync_replicas(&logs, &image) {
                 intact_at = Instant::now();
                 // Each attempt takes the directory offline, and may fail.
                 rebuild_after = rebuild_after.saturating_mul(4);
@@ -79,15 +80,15 @@ impl OldStores {
                 None => offline.succeeded(),
             }
             if has_salvaged != Some((logs.generation(), false)) {
-                self.replicas.reconsider_salvaged(&logs, checked != Some(logs.generation()));
+                self.replicas.reconsider_salvaged(&logs, generation_without_old_store != Some(logs.generation()));
                 has_salvaged = Some((logs.generation(), logs.logs().iter().any(|log| log.salvage_loss().is_some())));
             }
-            if checked == Some(logs.generation()) {
+            if generation_without_old_store == Some(logs.generation()) {
                 continue;
             }
             match self.delete_old_stores(&logs, &image).await {
                 Ok(()) => {
-                    checked = Some(logs.generation());
+                    generation_without_old_store = Some(logs.generation());
                     stall.succeeded();
                 }
                 Err(cause) => stall.failed(cause),
@@ -114,12 +115,13 @@ impl OldStores {
 
     /// Records whether all logs have another replica in sync. Returns whether that was done.
     async fn note_replication(&self, logs: &LogDirectory, image: &MetadataImage) -> bool {
-        let is_replicated = logs.log_count() > 0 && self.can_spare(logs, image);
+        let is_replicated = logs.log_count() > 0 && self.has_other_in_sync_replicas(logs, image);
         let path = self.path.clone();
         blocking(move || salvage::note_replicated(&path, is_replicated).is_ok()).await == Some(true)
     }
 
-    /// Keeps the file and `stored` at the names of the logs' topics. Returns false after a failure.
+    /// Writes the names of the logs' topics to the directory if they differ from `stored`, and
+    /// updates `stored`. Returns false after a failure.
     async fn note_names(&self, logs: &LogDirectory, image: &MetadataImage, stored: &mut TopicNames) -> bool {
         let ids: BTreeSet<_> = logs.logs().iter().map(|log| log.topic_id_partition().topic_id).collect();
         let names: TopicNames = ids.into_iter().filter_map(|id| Some((id, NamedTopic::of(id, image)?))).collect();
@@ -132,7 +134,7 @@ impl OldStores {
     }
 
     /// Whether other brokers can lead all partitions of the directory.
-    fn can_spare(&self, logs: &LogDirectory, image: &MetadataImage) -> bool {
+    fn has_other_in_sync_replicas(&self, logs: &LogDirectory, image: &MetadataImage) -> bool {
         let has_peer = |id| image.partition(id).is_some_and(|state| state.isr.iter().any(|node| *node != self.me));
         logs.logs().iter().all(|log| has_peer(log.topic_id_partition()))
     }

@@ -14,16 +14,16 @@ use tokio::runtime::Handle;
 /// run, and they never block.
 #[derive(Default)]
 pub struct LatePublishers {
-    state: Mutex<Late>,
+    state: Mutex<PublisherState>,
 }
 
-struct Late {
+struct PublisherState {
     image: Arc<MetadataImage>,
     publishers: Vec<Arc<dyn MetadataPublisher>>,
     runtime: Option<Handle>,
 }
 
-impl Default for Late {
+impl Default for PublisherState {
     fn default() -> Self {
         Self { image: MetadataImage::empty(), publishers: Vec::new(), runtime: None }
     }

@@ -29,7 +29,7 @@ use std::time::Duration;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
-/// Between two checks of whether the log has caught up with the observer.
+/// The interval between checks of whether the log has caught up with the observer.
 const CATCH_UP_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Reopens the metadata log after a disk failure.

@@ -20,7 +20,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
-/// Between two attempts to change a file in the data directory.
+/// The delay between attempts to change a file in the data directory.
 const WRITE_RETRY: Duration = Duration::from_secs(10);
 const REJOIN_RETRY: Duration = Duration::from_secs(1);
 /// The first attempts to rejoin normally fail, because the node is still starting.
@@ -135,13 +135,15 @@ impl Rejoin {
             self.rejoin().await;
         }
         let mut images = self.metadata.images();
-        while images.wait_for(|image| self.is_missed(image)).await.is_ok() {
+        while images.wait_for(|image| self.needs_rejoin(image)).await.is_ok() {
             self.rejoin().await;
             sleep(REJOIN_RETRY).await;
         }
     }
 
-    fn is_missed(&self, image: &MetadataImage) -> bool {
+    /// Whether the voters list this node's id with another directory id, and the cluster can
+    /// replace that voter.
+    fn needs_rejoin(&self, image: &MetadataImage) -> bool {
         image.cluster.voters().iter().any(|voter| voter.id.node_id == self.me.node_id && voter.id != self.me)
             && image.features.is_finalized(FeatureLevel::METADATA_7)
     }

@@ -9,7 +9,7 @@ use futures_util::future::join_all;
 use rookery_peer::UPGRADE_PATHS;
 use std::time::Duration;
 
-/// The most that a silent voter adds to the start.
+/// The longest that an unresponsive voter delays the start.
 const RESPONSE_MAX: Duration = Duration::from_millis(500);
 
 /// Fails if the listed voters have no majority without those of an older release.

@@ -85,6 +85,8 @@ async fn publish_policy(channel: SecurityChannel, node: NodeId, settings: Option
     }
 }
 
+/// Stores the position and hash of the audit log's last entry (its *anchor*) in the metadata log,
+/// so that a removal of the newest entries can be detected.
 pub(super) async fn anchor_audit(channel: SecurityChannel, node: NodeId, log: Arc<AuditLog>) {
     let mut heads = log.heads();
     // The stored anchor, once this process has written it or compared it with the files.

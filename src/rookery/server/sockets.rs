@@ -59,8 +59,8 @@ pub async fn bind(config: &mut ServerConfig) -> Result<(EarlyPorts, Sockets), St
     let (reserved, udp) = if config.peer_bind.port == 0 { Some(choose_peer_port(config).await?) } else { None }.unzip();
     let (peer, gossip) = bind_peer(config, udp).await?;
     let further_http = FurtherListeners {
-        schema_registry: bind_further(config.schema_registry_listener(), "schema.registry.listener", config).await?,
-        metrics: bind_further(config.metrics_listener(), "metrics.listener", config).await?,
+        schema_registry: bind_optional_listener(config.schema_registry_listener(), "schema.registry.listener", config).await?,
+        metrics: bind_optional_listener(config.metrics_listener(), "metrics.listener", config).await?,
     };
     let http = bind_http(config).await?;
     Ok((EarlyPorts { peer, _reserved: reserved, http, further_http }, Sockets { listeners, gossip }))
@@ -96,16 +96,16 @@ async fn bind_peer(
     if !config.is_controller && config.may_choose("peer.listener") && config.may_choose("advertised.peer.listener") {
         // A controller on this host may start later.
         let voters = config.voters.iter().map(|voter| voter.address.clone());
-        let mut of_controllers = Vec::new();
+        let mut controller_ports = Vec::new();
         for controller in voters.chain(config.bootstrap_servers()).filter(|at| at.port >= address.port()) {
             let mut found = lookup_host(controller.bind_address()).await.into_iter().flatten();
             if found.any(|found| UdpSocket::bind((found.ip(), 0)).is_ok()) {
-                of_controllers.push(controller.port);
+                controller_ports.push(controller.port);
             }
         }
         // The UDP socket reserves the port against another node that starts at the same time.
         let free = (address.port()..=address.port().saturating_add(SPARE_PORTS))
-            .filter(|port| !of_controllers.contains(port))
+            .filter(|port| !controller_ports.contains(port))
             .find_map(|port| {
                 let candidate = SocketAddr::new(address.ip(), port);
                 let socket = bind_udp(candidate).ok()?;
@@ -167,7 +167,7 @@ fn record_port(settings: &mut Settings, name: &str, address: &mut HostPort, list
     }
 }
 
-async fn bind_further(
+async fn bind_optional_listener(
     address: Option<HostPort>,
     setting: &'static str,
     config: &mut ServerConfig,

@@ -37,7 +37,8 @@ const INTERVAL: Duration = Duration::from_millis(200);
 const AMPLE_INTERVAL: Duration = Duration::from_secs(1);
 /// More than a broker writes in [`AMPLE_INTERVAL`].
 const AMPLE_BYTES: u64 = 4 << 30;
-/// More than a store allocates at once, and than it frees by closing.
+/// The smallest test allocation for a quota. It is more than a store allocates at once, and than it
+/// frees by closing.
 const PROBE_BYTES_MIN: u64 = 128 << 20;
 /// The delay after a failed attempt to create the reserve.
 const RESERVE_RETRY: Duration = Duration::from_secs(10);
@@ -116,7 +117,7 @@ impl SpaceWatch {
     pub async fn run(self: Arc<Self>, stalls: Stalls, stop: CancellationToken) {
         let mut next = Instant::now();
         // A separate task creates the reserve, because writing it must not delay the measurements.
-        let mut making: Option<tokio::task::JoinHandle<()>> = None;
+        let mut reserve_task: Option<tokio::task::JoinHandle<()>> = None;
         let _releasing = AbortOnDropHandle::new(tokio::spawn(self.clone().release_backup_pins(stalls.clone())));
         loop {
             tokio::select! {
@@ -131,8 +132,8 @@ impl SpaceWatch {
             };
             next = Instant::now() + until_tick(self.interval());
             match measured {
-                Ok(true) if making.as_ref().is_none_or(tokio::task::JoinHandle::is_finished) => {
-                    making = Some(tokio::spawn(self.clone().make_reserve(stalls.clone())));
+                Ok(true) if reserve_task.as_ref().is_none_or(tokio::task::JoinHandle::is_finished) => {
+                    reserve_task = Some(tokio::spawn(self.clone().make_reserve(stalls.clone())));
                 }
                 Ok(_) => {}
                 // The runtime is shutting down.
@@ -148,8 +149,8 @@ impl SpaceWatch {
         if reading.level == DiskSpace::Ample && headroom > AMPLE_BYTES { AMPLE_INTERVAL } else { INTERVAL }
     }
 
-    /// Frees the files that a killed backup holds. Those of a running one are freed before the node
-    /// would have to refuse records.
+    /// Frees the files that a killed backup has pinned. Those of a running backup are freed before
+    /// the node would have to refuse records.
     async fn release_backup_pins(self: Arc<Self>, stalls: Stalls) {
         let mut stall = stalls.guard(Work::new(Kind::Storage, "release the files of a backup"));
         loop {
@@ -209,10 +210,10 @@ impl SpaceWatch {
             self.reserve.fit_into(space.total);
         }
         let space = self.quota.apply(space);
-        let least = if self.reserve.is_released() { self.reserve.size() } else { 0 };
-        let level = gauge.measure(space, owed, least);
+        let watermark_min = if self.reserve.is_released() { self.reserve.size() } else { 0 };
+        let level = gauge.measure(space, owed, watermark_min);
         let soft = self.watermarks.within(space.total).soft;
-        let kept_free = owed.saturating_add(soft.max(least) / 4 * 5);
+        let kept_free = owed.saturating_add(soft.max(watermark_min) / 4 * 5);
         self.spare_bytes.store(space.available.saturating_sub(kept_free), Ordering::Relaxed);
         self.publish(level, space, unflushed);
         if let Some(store) = self.store.get() {

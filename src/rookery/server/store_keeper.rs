@@ -119,8 +119,8 @@ impl StoreKeeper {
                 let broker = registration.and_then(|me| image.cluster.broker(me.id).filter(|b| b.epoch() == me.epoch));
                 broker.map(|broker| broker.record.directories.clone())
             };
-            let is_wrong = recorded.is_some_and(|recorded| !recorded.contains(&self.reports.now()));
-            if is_wrong {
+            let is_outdated = recorded.is_some_and(|recorded| !recorded.contains(&self.reports.now()));
+            if is_outdated {
                 self.send_report(false, UnreportedLogs::default()).await;
                 sleep(REPORT_RETRY).await;
                 continue;
@@ -135,13 +135,13 @@ impl StoreKeeper {
 
     /// Reports failed and replaced logs. The keeper of the first online directory does so for all.
     async fn report_logs(&self) {
-        let mut given_up = self.replicas.log_failures();
-        while given_up.changed().await.is_ok() {
+        let mut failed_logs = self.replicas.log_failures();
+        while failed_logs.changed().await.is_ok() {
             let first = self.directories.opened().find(|reports| reports.local.is_online());
             if first.is_some_and(|first| Arc::ptr_eq(first, &self.reports)) {
-                let news = self.replicas.unreported_logs();
-                if !news.is_empty() {
-                    self.send_report(false, news).await;
+                let unreported = self.replicas.unreported_logs();
+                if !unreported.is_empty() {
+                    self.send_report(false, unreported).await;
                 }
             }
         }

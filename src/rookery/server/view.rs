@@ -293,13 +293,13 @@ impl NodeView for View {
             process_metrics::measure();
             let mut text = rookery_base::telemetry::render_metrics(&self.prometheus);
             text += &process_metrics::render_cpu_time();
-            node_metrics::of_queues(self, &mut text);
-            node_metrics::of_groups(self, &mut text);
-            node_metrics::of_mirrors(self, &mut text);
-            node_metrics::of_schemas(self, &mut text);
-            node_metrics::of_tiering(self, &mut text);
+            node_metrics::render_queue_metrics(self, &mut text);
+            node_metrics::render_group_metrics(self, &mut text);
+            node_metrics::render_mirror_metrics(self, &mut text);
+            node_metrics::render_schema_metrics(self, &mut text);
+            node_metrics::render_tiering_metrics(self, &mut text);
             if of_partitions {
-                node_metrics::of_partitions(self, &mut text).await;
+                node_metrics::render_partition_metrics(self, &mut text).await;
             }
             text
         }

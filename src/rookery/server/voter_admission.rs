@@ -1,4 +1,5 @@
-//! [`VoterAdmission`]: serves only the process that this node reaches at a voter's address.
+//! [`VoterAdmission`]: accepts a voter's requests only from the process that responds at that
+//! voter's address.
 //!
 //! A clone with unchanged settings has the voter's identity and can connect to every node. It could
 //! win an election in the same term as the original. But nodes that dial the voter never reach it.
@@ -31,7 +32,7 @@ use std::time::Duration;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
-/// As long as an ordinary connect and handshake may take.
+/// The timeout of a probe: as long as an ordinary connect and handshake may take.
 const RESPONSE_MAX: Duration = Duration::from_secs(3);
 /// How long the result of a failed probe applies, so that a clone causes few probes.
 const REFUSAL_LASTS: Duration = Duration::from_millis(200);
@@ -79,7 +80,7 @@ impl VoterAdmission {
     /// Records where the sender claims to listen.
     pub fn note_move(&self, from: &PeerIdentity, address: &str) {
         if self.needs_probe(from) {
-            self.with(from, |voter| voter.announced = Some((from.incarnation, address.to_owned())));
+            self.with_voter(from, |voter| voter.announced = Some((from.incarnation, address.to_owned())));
         }
     }
 
@@ -94,24 +95,24 @@ impl VoterAdmission {
         let is_voter = image.cluster.voters().iter().any(|voter| voter.id == id);
         if is_voter && !image.features.is_finalized(FeatureLevel::METADATA_7) {
             // Otherwise finalizing the upgrade would hold every heartbeat behind a probe.
-            self.with(from, |voter| voter.admitted = Some(from.incarnation));
+            self.with_voter(from, |voter| voter.admitted = Some(from.incarnation));
             return false;
         }
         is_voter
     }
 
-    fn with<T>(&self, from: &PeerIdentity, access: impl FnOnce(&mut VoterProcesses) -> T) -> T {
+    fn with_voter<T>(&self, from: &PeerIdentity, access: impl FnOnce(&mut VoterProcesses) -> T) -> T {
         let new =
             || VoterProcesses { admitted: None, refused: None, announced: None, probing: Arc::new(Semaphore::new(1)) };
         access(self.voters.write().entry(from.node_id).or_insert_with(new))
     }
 
     async fn admit(&self, from: &PeerIdentity) -> Result<(), RefusedProcess> {
-        let _turn = self.with(from, |voter| voter.probing.clone()).acquire_owned().await;
+        let _turn = self.with_voter(from, |voter| voter.probing.clone()).acquire_owned().await;
         if !self.needs_probe(from) {
             return Ok(());
         }
-        let earlier = self.with(from, |voter| voter.refused.clone());
+        let earlier = self.with_voter(from, |voter| voter.refused.clone());
         let is_repeated = match earlier.filter(|earlier| earlier.incarnation == from.incarnation) {
             Some(earlier) if earlier.at.elapsed() < REFUSAL_LASTS => return Err(earlier),
             earlier => earlier.is_some(),
@@ -121,7 +122,7 @@ impl VoterAdmission {
         let result = self.probe(from).await;
         match &result {
             Ok(()) => {
-                self.with(from, |voter| voter.admitted = Some(from.incarnation));
+                self.with_voter(from, |voter| voter.admitted = Some(from.incarnation));
                 self.pool.stalls().clear(work);
             }
             Err(refused) => {
@@ -129,7 +130,7 @@ impl VoterAdmission {
                     tracing::warn!("{}", refused.reason);
                 }
                 self.pool.stalls().failed(work, &refused.reason);
-                self.with(from, |voter| voter.refused = Some(refused.clone()));
+                self.with_voter(from, |voter| voter.refused = Some(refused.clone()));
             }
         }
         result
@@ -148,7 +149,7 @@ impl VoterAdmission {
         if found == Some(from.incarnation) {
             return Ok(());
         }
-        let may_register = match self.with(from, |voter| voter.announced.clone()) {
+        let may_register = match self.with_voter(from, |voter| voter.announced.clone()) {
             Some((sender, address)) if found.is_none() && sender == from.incarnation => {
                 responder(&self.pool, node, &address).await == Some(sender)
             }

@@ -1,4 +1,5 @@
-//! Serves a voter that has lost its metadata log, from `metadata.version` 7.
+//! The controller's side of restoring a voter that has lost its metadata log. Needs
+//! `metadata.version` 7.
 //!
 //! | request | sent by | served by |
 //! |---|---|---|

@@ -22,7 +22,8 @@ pub fn in_field(mut error: Box<PayloadError>, name: &str) -> Box<PayloadError> {
     error
 }
 
-/// Also for a map's entry, whose key is data and must not be logged.
+/// Adds an array index to the error's path. A map's entry is also named by its index, because its
+/// key is data and must not be logged.
 #[cold]
 pub fn in_item(error: Box<PayloadError>, index: usize) -> Box<PayloadError> {
     in_field(error, &format!("[{index}]"))

@@ -1,4 +1,4 @@
-//! Which branch of a union a JSON value belongs to.
+//! Chooses the branch of an Avro union for a JSON value.
 //!
 //! An object whose only key names a branch is wrapped, as in Avro's JSON encoding. Any other value
 //! takes the first branch that fits best. The choice depends only on the value's [`Shape`], so the
@@ -9,7 +9,8 @@ use super::document::{Json, is_integer};
 use super::types::{Kind, Node, Union};
 use crate::limits::DECODED_BYTES;
 
-/// The work in one conversion between JSON and a payload, about one step for each byte compared.
+/// The limit on the work in one conversion between JSON and a payload, about one step for each byte
+/// compared.
 const CONVERSION_STEPS: usize = 4 * DECODED_BYTES;
 
 /// A JSON value without the values inside it.
@@ -19,7 +20,8 @@ pub enum Shape<'a> {
     Object(Vec<&'a str>),
 }
 
-/// A default has no wrapped unions, and gives a decimal as bytes.
+/// Whether the JSON is a payload or a field's default. A default has no wrapped unions, and gives a
+/// decimal as bytes.
 #[derive(Clone, Copy, PartialEq)]
 pub enum Notation {
     Payload,
@@ -94,8 +96,8 @@ impl<'a> Shape<'a> {
         }
     }
 
-    /// `None` for another kind of value. `Some(false)` if `node` would convert the value, or could
-    /// explain why it is wrong.
+    /// `Some(true)` if the value matches `node` exactly, and `None` if it is of another kind.
+    /// `Some(false)` marks a fallback: `node` would convert the value, or give a precise error.
     fn fits(&self, node: &Node, notation: Notation) -> Option<bool> {
         let value = match (&node.kind, self) {
             (Kind::Array(_), Self::Array) | (Kind::Map(_), Self::Object(_)) => return Some(true),

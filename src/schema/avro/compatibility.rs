@@ -22,7 +22,7 @@ use crate::{Incompatibility, interrupt};
 
 /// The steps that a new pair counts as, which bounds the memory.
 const PAIR_STEPS: usize = 8;
-/// A longer path loses its start.
+/// A reported path keeps only this many of its last segments.
 const PATH_SEGMENTS: usize = 30;
 /// The logical types that give an int or a long its unit and origin.
 const TIME_TYPES: [&str; 9] = [
@@ -353,7 +353,7 @@ fn time_type(node: &Node) -> Option<&'static str> {
     TIME_TYPES.into_iter().find(|known| *known == name).filter(|_| matches!(node.kind, Kind::Int | Kind::Long))
 }
 
-/// Namespaces count only in aliases.
+/// Whether the simple names are equal, or the writer's full name is one of the reader's aliases.
 fn names_match(reader: &Node, writer: &Node) -> bool {
     simple_name(reader) == simple_name(writer) || writer.name.as_ref().is_some_and(|name| reader.aliases.contains(name))
 }

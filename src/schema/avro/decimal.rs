@@ -13,7 +13,7 @@ const MAX_BYTES: usize = AVRO_DIGITS / 2;
 pub struct Decimal {
     pub precision: u16,
     pub scale: u16,
-    /// That of a fixed type.
+    /// The size in bytes of the underlying `fixed` type; `None` for `bytes`.
     size: Option<u16>,
 }
 

@@ -1,4 +1,4 @@
-//! From a payload to JSON.
+//! Decodes an Avro binary payload to JSON.
 //!
 //! It differs from Avro's JSON encoding in two ways: a union is wrapped only if the encoder would
 //! otherwise choose another branch, and a decimal is a string such as `"12.50"`.

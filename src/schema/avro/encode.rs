@@ -1,4 +1,5 @@
-//! From JSON to a payload. A missing field takes its default, and an unknown field is an error.
+//! Encodes JSON as an Avro binary payload. A missing field takes its default, and an unknown field
+//! is an error.
 
 use super::AvroSchema;
 use super::binary::{PayloadResult, deeper, in_field, in_item, invalid};

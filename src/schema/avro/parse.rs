@@ -1,4 +1,4 @@
-//! From JSON to the arena.
+//! Parses an Avro schema's JSON text, and those of its references, into an arena of [`Node`]s.
 //!
 //! A name can be used before its definition in the same text, and can be defined again with the
 //! same structure. `{"type":"SomeName"}` is that name, and loses its other attributes.

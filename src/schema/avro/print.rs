@@ -1,4 +1,5 @@
-//! From the arena to JSON, with Java's order of attributes. A type is defined at its first use.
+//! Prints a parsed Avro schema as JSON, with Java's order of attributes. A type is defined at its
+//! first use.
 
 use std::collections::BTreeSet;
 
@@ -29,7 +30,7 @@ pub fn print(schema: &AvroSchema, first_defined: NodeId, order: KeyOrder) -> Str
     printer.out
 }
 
-/// Output that is still due. A string is the enclosing namespace.
+/// Output that is still to be written. A string is the enclosing namespace.
 enum Piece<'a> {
     Type(NodeId, &'a str),
     TypeEnd(&'a Node),

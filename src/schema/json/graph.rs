@@ -11,9 +11,9 @@ use super::number::{Bound, Number};
 use super::optional::Optional;
 use super::pattern::Pattern;
 
-/// The subschemas on one path of in-place edges.
+/// The most subschemas on one path of in-place edges.
 const CHAIN: usize = 64;
-/// The subschemas that one subschema applies in place, counting repeats.
+/// The most subschemas that one subschema applies in place, counting repeats.
 const FAN_OUT: usize = 10_000;
 
 pub type NodeId = usize;
@@ -57,7 +57,7 @@ impl Default for Count {
 /// The keywords that have no subschema.
 #[derive(Default, PartialEq)]
 pub struct Assertions {
-    /// All of them for the schema `false`.
+    /// The bits of the [`types`] that are not allowed; all of them for the schema `false`.
     pub refused_types: u8,
     /// `enum` and `const`, as canonical JSON.
     pub values: Option<BTreeSet<String>>,
@@ -125,7 +125,7 @@ impl Node {
         self.combines = !self.in_place().is_empty();
     }
 
-    /// Without its names and values. A B-tree allocates 11 entries at once.
+    /// The node's memory, without its names and values. A B-tree allocates 11 entries at once.
     fn fixed_bytes(&self) -> usize {
         let trees = [self.asserts.values.is_some(), !self.asserts.required.is_empty(), !self.properties.is_empty()];
         size_of::<Self>() + 32 + 288 * trees.into_iter().filter(|is_used| *is_used).count()

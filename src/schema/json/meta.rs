@@ -3,7 +3,7 @@
 use referencing::{Draft, meta};
 use serde_json::Value;
 
-/// Each draft defines one scheme, but schemas use both.
+/// The meta-schema at `uri`. Each draft defines either `http` or `https`, but schemas use both.
 pub fn find(uri: &str) -> Option<&'static Value> {
     let address = uri.strip_prefix("https://").or_else(|| uri.strip_prefix("http://"))?;
     let document = match address.strip_prefix("json-schema.org/")? {

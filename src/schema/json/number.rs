@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-/// `whole` orders the integers that round to the same `float`.
+/// A JSON number. `whole` orders the integers that round to the same `float`.
 #[derive(Clone, Copy, PartialEq, PartialOrd)]
 pub struct Number {
     float: f64,

@@ -23,7 +23,7 @@ const TOTAL_SIZE: usize = 16 << 20;
 pub struct Pattern {
     pub source: String,
     matcher: Option<Regex>,
-    /// Without one, the matcher reads UTF-8.
+    /// Maps the text to the bytes that the matcher reads. Without an alphabet, it reads UTF-8.
     alphabet: Option<Alphabet>,
     size: usize,
 }

@@ -39,7 +39,8 @@ pub struct Resolver<'a> {
     by_name: HashMap<&'a str, usize>,
     by_uri: HashMap<String, usize>,
     anchors: HashMap<(usize, &'a str), Place<'a>>,
-    /// How often the schema and its references define each. `$recursiveAnchor` has the empty name.
+    /// How often the schema and its references define each dynamic anchor. `$recursiveAnchor` has
+    /// the empty name.
     dynamic_anchors: HashMap<&'a str, usize>,
     /// The resources that are built-in meta-schemas. Each is added at its first use.
     built_in: Vec<usize>,

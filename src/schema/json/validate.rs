@@ -22,7 +22,8 @@ pub const DEPTH: usize = 320;
 const STEPS_PER_BYTE: usize = 200;
 /// A large schema gets further steps up to this, since a batch can have many tiny payloads.
 const STEPS_PER_BYTE_MAX: usize = 1000;
-/// For a payload of any size. Callers can check their deadlines only between payloads.
+/// The step limit for a payload of any size. Callers can check their deadlines only between
+/// payloads.
 const STEPS_MAX: usize = 100_000_000;
 /// A result that took fewer steps is not cached.
 const CACHED_STEPS: usize = 256;
@@ -91,11 +92,12 @@ fn within<'a>(count: usize, bounds: Count, at: usize, keywords: [&'static str; 2
 pub struct Validation<'a> {
     graph: &'a Graph,
     payload: &'a Payload<'a>,
-    /// What is left. At 0, results are meaningless.
+    /// The remaining steps. At 0, results are meaningless.
     pub steps: usize,
     depth: usize,
     /// `None` in a compatibility check, which ignores all optional keywords.
     formats: Option<StringFormats>,
+    /// Whether the success so far depends on something unchecked; see the module doc.
     guessed: bool,
     /// Whether a caller distinguishes a guess from a certain success. It is part of a cache key.
     needs_certainty: bool,
@@ -181,7 +183,7 @@ impl<'a> Validation<'a> {
         self.apply(id, child, &mut [])
     }
 
-    /// Returns the number of children.
+    /// Checks the keywords that have no subschema. Returns the number of the value's children.
     fn assertions(&mut self, node: &'a Node, at: usize) -> Checked<'a, usize> {
         self.spend(1)?;
         let asserts = &node.asserts;

@@ -1,4 +1,4 @@
-//! The files that serializers import without registering them.
+//! The `.proto` files that serializers import without registering them.
 //!
 //! They are never served, since clients have their own. So they declare only names and numbers.
 

@@ -45,7 +45,8 @@ impl Syntax {
     }
 }
 
-/// The libraries' descriptors have no fields for these, so the schema would lose them.
+/// The error for the new keywords of edition 2024. The libraries' descriptors have no fields for
+/// them, so the schema would lose them.
 pub fn unsupported_keywords() -> SchemaError {
     let problem = "'export', 'local' and 'import option' are not supported; remove them, and use plain imports";
     SchemaError::Unsupported(problem.to_owned())
@@ -103,7 +104,7 @@ impl Dialect {
         self
     }
 
-    /// If not, the absence of a linked field means its default value.
+    /// Whether a linked field tracks presence. If not, its absence means its default value.
     pub fn has_presence(self, field: &FieldDescriptorProto) -> bool {
         let is_explicit = !self.implicit_presence || matches!(field.r#type(), Type::Message | Type::Group);
         field.extendee.is_some()

@@ -82,7 +82,7 @@ impl Encoder<'_> {
         Ok(bytes)
     }
 
-    /// For other fields, `null` means absence.
+    /// Whether JSON's `null` is a value of this field. For other fields, it means absence.
     fn holds_null(&self, field: &Field) -> bool {
         match field.kind {
             Type::Enum if !field.repeated => self.model.enums[field.target].is_null(),

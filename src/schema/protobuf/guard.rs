@@ -1,4 +1,4 @@
-//! Checks each file before it is linked.
+//! Validates the names and limits the size of each Protobuf file before it is linked.
 //!
 //! The linker accepts any string as a name, copies each scope into the names within it, and
 //! searches some lists linearly. The counts here cover a schema together with its imports.
@@ -35,7 +35,7 @@ pub struct Guard {
     most_enum_values: usize,
 }
 
-/// The types of options share no trait.
+/// A declaration's uninterpreted options. A macro, because the types of options share no trait.
 macro_rules! options {
     ($declaration:expr) => {
         $declaration.options.as_ref().map_or(&[][..], |options| &options.uninterpreted_option)
@@ -71,7 +71,7 @@ impl Guard {
         self.declarations += count;
     }
 
-    /// Returns the full name.
+    /// Checks and counts one declaration, and returns its full name.
     fn declare(&mut self, scope: &str, name: &str, options: &[UninterpretedOption]) -> Result<String, SchemaError> {
         if !is_name(name) {
             return Err(invalid(format!("'{}' is not a valid name", excerpt(name))));

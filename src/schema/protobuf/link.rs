@@ -70,7 +70,8 @@ struct Linker {
 }
 
 impl Linker {
-    /// Kafka Connect's converter uses Confluent's options without importing them.
+    /// Whether to add an import of [`META`]. Kafka Connect's converter uses Confluent's options
+    /// without importing them.
     fn needs_meta(&self, source: &Source) -> bool {
         let declared_elsewhere = source.file.package() == "confluent"
             || !self.exports.contains_key(META) && self.pool.get_message_by_name("confluent.Meta").is_some();

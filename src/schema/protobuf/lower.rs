@@ -1,4 +1,5 @@
-//! Disguises a file that `protoc` may accept and the linker would not.
+//! Rewrites a file that `protoc` may accept and the linker (`prost-reflect`) would not, so that it
+//! can be linked.
 //!
 //! The linker knows no editions. It refuses equal JSON names, which proto2 allows, and proto3
 //! fields that differ only in case and underscores. Such a file is *lowered*: it is linked as

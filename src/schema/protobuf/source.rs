@@ -78,7 +78,8 @@ pub fn plain(text: &str) -> String {
     text.trim_start_matches('\u{feff}').replace("\r\n", "\n").replace('\r', "\n")
 }
 
-/// Every statement has a character that base64 lacks.
+/// Decodes a descriptor in base64. `None` for `.proto` text, because every statement has a
+/// character that base64 lacks.
 pub fn from_base64(text: &str) -> Option<Vec<u8>> {
     BASE64_STANDARD_NO_PAD.decode(text.replace('\n', "").trim().trim_end_matches('=')).ok()
 }

@@ -12,7 +12,8 @@ use prost::encoding::WireType;
 use prost_types::field_descriptor_proto::Type;
 use std::collections::BTreeSet;
 
-/// Smaller than a [`PayloadError`], which keeps the readers' results in registers.
+/// An error in the wire format. It is smaller than a [`PayloadError`], which keeps the readers'
+/// results in registers.
 pub enum Malformed {
     Truncated,
     Varint,

@@ -96,8 +96,9 @@ impl Access {
         !self.authorizer.is_enforcing || self.authorizer.policy.is_super_user(&self.principal)
     }
 
-    /// Checks the first of two alternatives. It ignores the mode, so that the log-only mode goes on
-    /// to the second and records its denial.
+    /// Whether the ACLs allow the action, whatever `authorizer.mode` is. Use it for the first of
+    /// two alternative permissions, so that the log-only mode goes on to the second and records its
+    /// denial.
     pub fn is_granted(&self, acls: &AclsImage, action: Action<'_>) -> bool {
         self.decide(acls, action).is_allowed()
     }

@@ -111,7 +111,7 @@ impl ClusterAuthorizer {
         if running.is_empty() && own.is_none() { fenced } else { running }
     }
 
-    /// The settings of this node that do not have their effect.
+    /// Reports this node's authorizer settings that are overridden or ineffective.
     pub fn findings(&self, image: &MetadataImage) -> Vec<Finding> {
         let mut findings = Vec::new();
         if let Some((node, _)) = self.stricter_nodes(image).first() {

@@ -1,7 +1,8 @@
 //! Kafka's rules for ACLs: a super user passes, then any Deny wins, then any Allow.
 //!
 //! An ACL for `Group:NAME` counts like one for the user, if its token claims that group or the
-//! metadata stores the membership. If the token's groups are unknown, so does every such Deny.
+//! metadata stores the membership. If the token's groups are unknown, every Deny for a group
+//! applies to the user.
 
 use super::schemas::{self, SchemasNeed};
 use ipnet::{IpNet, Ipv4Net};
@@ -283,8 +284,9 @@ pub(super) fn grants(acl: &AccessControlEntry, operation: AclOperation) -> bool 
     acl.permission == AclPermission::Allow && (acl.operation == operation || is_implied)
 }
 
-/// Clients among which one may read the first topic but not the second, if any client may. `User:*`
-/// stands for the users that the ACLs of these topics do not name. A token can claim any groups.
+/// Representative clients (principal and address) for the ACLs of two topics. If any client may
+/// read the first topic but not the second, one of these may too. `User:*` stands for the users
+/// that the ACLs of these topics do not name. A token can claim any groups.
 pub fn distinct_clients(image: &AclsImage, topics: [&str; 2]) -> Vec<(Principal, IpAddr)> {
     // A decision can change only at the first address of a range, or after its last.
     let mut shared = BTreeSet::from([IpAddr::from([0u8; 4]), IpAddr::from([0u8; 16])]);

@@ -1,14 +1,16 @@
-//! An administrative change that is running, and whose entries have space in the queue.
+//! [`Change`]: reserves queue space for the audit entries of an administrative change before it
+//! runs, and queues them when it ends.
 
 use super::entry::{CHANGE_TEXT_BYTES_MAX, TEXT_BYTES_MAX, shorten};
 use super::{Actor, Audit, AuditEvent, AuditKind, AuditLog, AuditOutcome, SeriesId};
 use std::sync::Arc;
 use std::time::Instant;
 
-/// The queue keeps the limited events of a whole window in memory.
+/// Limits the detail of a client's change, because the queue keeps the rate-limited events of a
+/// whole window in memory.
 const CLIENT_DETAIL_BYTES_MAX: usize = 1000;
 
-/// The change must not run.
+/// The audit queue has no space for the change's entries, so the change must not run.
 #[derive(Debug, thiserror::Error)]
 #[error("the change was refused because the audit log's queue is full")]
 pub struct AuditUnavailable;
@@ -60,7 +62,7 @@ impl Audit {
         Change { log: Some(log.clone()), events: vec![event], reserved_bytes: 0, is_limited: true, series }
     }
 
-    /// Whether the series has used up its entries.
+    /// Whether the series has reached its limit of recorded changes.
     pub fn is_routine(&self, series: SeriesId) -> bool {
         self.0.as_ref().is_some_and(|log| log.series.lock().is_routine(series, Instant::now()))
     }

@@ -10,11 +10,12 @@ use std::hash::{BuildHasher, RandomState};
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
 
-/// The cost of each started kilobyte of an entry.
+/// The time that an entry is charged for each kilobyte, rounded up.
 const INTERVAL: Duration = Duration::from_millis(10);
 /// The cost that a principal may cause at once.
 const BURST: Duration = Duration::from_secs(1);
-/// Principals share these by a secret hash, so the memory does not depend on the clients.
+/// Principals share this many queues by a secret hash, so the memory does not depend on the
+/// clients.
 const QUEUES: usize = 1024;
 
 pub(super) struct Pacing {

@@ -1,4 +1,5 @@
-//! Distinguishes a tool's request from the same request in a client's routine, by counting it.
+//! Counts repeated changes, to distinguish an operator's occasional request from the same request
+//! that a client sends routinely. A *series* is the changes of one resource by one client.
 //!
 //! Only the first changes of a series are recorded. A series that pauses is forgotten, and so are
 //! the oldest ones if there are too many. Forgetting causes more entries, never fewer.

@@ -69,7 +69,8 @@ impl AuditLog {
         }
     }
 
-    /// Looks for the anchored entry, and durably records its absence. Then it may be replaced.
+    /// Checks that the files have the anchored entry, and durably records it if they do not. After
+    /// that, the caller may replace the anchor.
     pub async fn reconcile(self: &Arc<Self>, anchor: &AuditAnchor) -> io::Result<()> {
         let AuditAnchor { file, sequence, hash } = anchor.clone();
         let is_intact = self.read(move |log| {

@@ -23,11 +23,11 @@ pub(super) struct GroupsClaim {
     path: Vec<String>,
     delimiter: Option<String>,
     is_optional: bool,
-    last_doubt: Mutex<Option<(Instant, Doubt)>>,
+    last_problem: Mutex<Option<(Instant, ClaimProblem)>>,
 }
 
 #[derive(Clone, Copy)]
-enum Doubt {
+enum ClaimProblem {
     Absent,
     Ambiguous,
 }
@@ -49,7 +49,7 @@ impl GroupsClaim {
                 other => Some(other.to_owned()),
             },
             is_optional: scope.boolean(OPTIONAL)?,
-            last_doubt: Mutex::default(),
+            last_problem: Mutex::default(),
         }))
     }
 
@@ -80,7 +80,7 @@ impl GroupsClaim {
             Some(delimiter) => text.split(delimiter.as_str()).map(|name| name.trim().to_owned()).collect(),
             // It may be one name, such as a distinguished name. Splitting that could grant a right.
             None if text.contains([',', ';', '|', ' ']) => {
-                self.note(Doubt::Ambiguous);
+                self.note(ClaimProblem::Ambiguous);
                 vec![text.to_owned(), UserGroups::UNKNOWN.to_owned()]
             }
             None => vec![text.to_owned()],
@@ -89,23 +89,23 @@ impl GroupsClaim {
 
     /// The groups of a login without the claim.
     pub fn absent(&self) -> UserGroups {
-        self.note(Doubt::Absent);
+        self.note(ClaimProblem::Absent);
         if self.is_optional { UserGroups::NONE } else { UserGroups::stored([UserGroups::UNKNOWN]) }
     }
 
-    fn note(&self, doubt: Doubt) {
-        *self.last_doubt.lock() = Some((Instant::now(), doubt));
+    fn note(&self, problem: ClaimProblem) {
+        *self.last_problem.lock() = Some((Instant::now(), problem));
     }
 
     pub fn finding(&self) -> Option<Finding> {
-        let (_, doubt) = (*self.last_doubt.lock()).filter(|(at, _)| at.elapsed() < REPORTED_FOR)?;
+        let (_, problem) = (*self.last_problem.lock()).filter(|(at, _)| at.elapsed() < REPORTED_FOR)?;
         let name = &self.name;
-        let cause = match doubt {
-            Doubt::Absent if self.is_optional => {
+        let cause = match problem {
+            ClaimProblem::Absent if self.is_optional => {
                 format!("a login lacked the claim `{name}`, and {OPTIONAL} lets it avoid the Deny of any group")
             }
-            Doubt::Absent => format!("a login lacked the claim `{name}`, so the Deny of every group applies to it"),
-            Doubt::Ambiguous => {
+            ClaimProblem::Absent => format!("a login lacked the claim `{name}`, so the Deny of every group applies to it"),
+            ClaimProblem::Ambiguous => {
                 format!("a login's claim `{name}` was one string, so the Deny of every group applies to it")
             }
         };

@@ -68,7 +68,7 @@ impl Endpoint {
 struct Loaded {
     keys: Vec<Arc<SigningKey>>,
     provider: Option<Arc<ProviderMetadata>>,
-    /// Of the last load.
+    /// Why the last load failed, if it did.
     error: Option<String>,
 }
 

@@ -236,7 +236,7 @@ impl JwtVerifier {
             .filter(|subject| subject.trim_matches(|c: char| c <= ' ') == *subject)
             .ok_or("the bearer token has no valid subject (sasl.oauthbearer.sub.claim.name)")?;
         let mut expiry_ms = to_ms(claims.exp);
-        // A token that only the tolerance has admitted needs it for its session too.
+        // A token that is valid only thanks to the allowed clock skew gets it for its session too.
         if expiry_ms <= unix_ms() {
             expiry_ms += self.skew_ms;
         }
@@ -272,7 +272,7 @@ fn decode<T: DeserializeOwned>(part: &str) -> Option<T> {
     serde_json::from_slice(&json).ok()
 }
 
-/// Saturates.
+/// Converts seconds to milliseconds, saturating at the limits of `i64`.
 fn to_ms(seconds: f64) -> i64 {
     (seconds * 1000.0) as i64
 }

@@ -39,7 +39,7 @@ impl ClientCredentials {
 
 /// The message that the client expects next.
 pub enum ClientExchange {
-    /// An empty one. Anything else is the error challenge of RFC 7628.
+    /// An empty message. Anything else is the error challenge of RFC 7628.
     Success,
     ServerFirst {
         mechanism: ScramMechanism,

@@ -19,7 +19,7 @@ use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// About 1 MiB.
+/// The most cached PBKDF2 results, which take about 1 MiB.
 const CACHED_KEYS_MAX: usize = 4096;
 const UNKNOWN_USER: &str = "unknown user, or no credential for this mechanism";
 pub(super) const WRONG_PASSWORD: &str = "wrong password";

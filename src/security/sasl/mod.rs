@@ -159,7 +159,7 @@ impl Sasl {
         &self.http
     }
 
-    /// Whether this node's settings give the user a password, which no request can end.
+    /// Whether this node's settings give the user a password, which no request can revoke.
     pub fn is_fixed_user(&self, name: &str) -> bool {
         self.listeners.values().map(Arc::as_ref).chain([&self.http.own]).any(|it| it.fixed_users.contains_key(name))
     }
@@ -207,7 +207,8 @@ impl Sasl {
     }
 }
 
-/// A credential for a mechanism that no listener enables may hold a forgotten password.
+/// The SCRAM credential that checks a clear-text password. One for a mechanism that no listener
+/// enables may hold a forgotten password.
 fn preferred_mechanism(config: &ServerConfig) -> ScramMechanism {
     let scopes = config.listeners.iter().map(|listener| config.settings.listener(&listener.name));
     let scopes = scopes.chain(config.listeners.is_empty().then(|| config.settings.node()));

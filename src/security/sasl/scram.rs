@@ -56,7 +56,7 @@ pub fn salted_password(mechanism: ScramMechanism, password: &[u8], salt: &[u8], 
     salted
 }
 
-/// What a server stores for a password, with a random salt.
+/// What a server stores for a password.
 pub fn new_credential(
     user: &str,
     mechanism: ScramMechanism,

@@ -194,7 +194,7 @@ impl Acceptor {
         }))
     }
 
-    /// The caller limits the time.
+    /// Runs the server side of a handshake. The caller must apply a timeout.
     pub async fn accept(&self, tcp: TcpStream) -> Result<Accepted, HandshakeError> {
         let accepted = self.handshake(tcp).await;
         if let Some(error) = accepted.as_ref().err().filter(|error| error.names_certificate()) {
@@ -319,6 +319,7 @@ impl Acceptor {
     }
 }
 
+/// The settings and store files as last read. A reload compares them to detect a change.
 #[derive(PartialEq)]
 struct Contents {
     settings: BTreeMap<&'static str, Secret>,
@@ -351,6 +352,7 @@ impl Contents {
     }
 }
 
+/// The rustls configuration that was built from one version of the stores.
 struct Loaded {
     trust: Arc<Trust>,
     contents: Contents,

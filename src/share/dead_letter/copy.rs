@@ -15,7 +15,7 @@ use std::sync::Arc;
 
 /// One pass reads no further batch once it has decoded this many bytes.
 const SCAN_BYTES: usize = 16 << 20;
-/// A header of two bytes takes 32 while it is copied.
+/// A record with more headers is not copied: a header of two bytes takes 32 in memory.
 const HEADERS_MAX: usize = 1 << 16;
 
 const DELETED: &str = "retention or compaction has deleted the record";
@@ -36,7 +36,8 @@ pub(super) struct Copier {
 pub(super) struct Pass {
     pub batches: Vec<Blob>,
     bytes: usize,
-    /// Some are references only because of the decompression limit.
+    /// Whether some dead letters are references (headers only) just because of the decompression
+    /// limit.
     pub needs_memory: bool,
 }
 
@@ -48,14 +49,14 @@ impl Pass {
 }
 
 impl Copier {
-    /// One batch for each of the first records.
+    /// Builds the dead letters for a prefix of the records, one batch for each.
     pub async fn run(self, source: Arc<Partition>, decompressors: &Decompressors) -> Result<Vec<Blob>, RpcError> {
         let copier = Arc::new(self);
         let work = move |limit| match copier.pass(|offset| read_batch(&source, offset), limit) {
             Ok(pass) if pass.needs_memory => Err(pass),
             result => Ok(result),
         };
-        // If the largest limit is too small as well, the references stand.
+        // If the largest limit is too small as well, the references are written instead of copies.
         let result = decompressors.run(work, |_| true).await.ok_or(ErrorCode::NotLeaderOrFollower)?;
         Ok(result.unwrap_or_else(Ok)?.batches)
     }

@@ -80,7 +80,7 @@ impl ShareManager {
         by: Claimant<'_>,
         acks: &[Ack],
     ) -> Result<Confirmation, RpcError> {
-        self.table.led(partition)?;
+        self.table.leader_replica(partition)?;
         let slot = self.table.get(group, partition).ok_or_else(not_locked)?;
         let applied = slot.update(|active, now| {
             slot.refresh(active, now)?;

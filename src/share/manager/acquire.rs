@@ -19,7 +19,8 @@ use tokio::time::Instant;
 
 /// How much a fetch reads without sending it, before it responds or yields to other fetches.
 const SKIPPED_BYTES_MAX: usize = 4 << 20;
-/// The same in time: on a busy broker, decoding many small batches can outlast the request.
+/// The same limit as a duration: on a busy broker, decoding many small batches can outlast the
+/// request.
 const READ_TIME_MAX: Duration = Duration::from_secs(1);
 
 /// The capacity of one response.
@@ -185,7 +186,7 @@ impl<'a> Acquisition<'a> {
         if count > 0 {
             let trims = !fits_whole || is_worth_trimming(&whole, count);
             if trims && decoded.is_none() {
-                // After an error, all of it is sent.
+                // If decoding fails, the whole batch is sent.
                 fresh = slot.decode(batch).await.ok();
             }
             let trimmed =

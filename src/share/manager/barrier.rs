@@ -20,11 +20,13 @@ use tokio::time::Instant;
 
 /// How often a quiet share-partition is checked, so that a deleted group frees its memory.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
-/// The same while receivers use it: at about every tick.
+/// The interval while only HTTP receivers use it: about every tick.
 const RECEIVER_CHECK_INTERVAL: Duration = Duration::from_millis(900);
 /// The memory of a member's entry and its parked fetch.
 const MEMBER_BYTES: usize = 128;
 
+/// Records when the share-partition's writes and checks began, for comparison with the arrival of a
+/// request.
 pub(super) struct Barrier {
     /// The start of the latest write or load, and of the latest committed one.
     write_began: Arrival,
@@ -34,6 +36,7 @@ pub(super) struct Barrier {
     checked_at: Instant,
     /// The latest arrival that needs a check.
     check_for: Arrival,
+    /// The members that have passed a check, and need no further one.
     members: BTreeSet<Arc<str>>,
 }
 

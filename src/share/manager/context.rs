@@ -1,4 +1,5 @@
-//! What all share-partitions of a broker share.
+//! The state that all share-partitions of a broker use: its services, its clocks and the order of
+//! requests. Also caches each group's policy.
 
 use super::backend::StateBackend;
 use super::monitor::Monitor;

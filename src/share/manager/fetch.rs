@@ -65,7 +65,7 @@ impl ShareManager {
         let budget = self.context.parts.replicas.response_budget();
         let requester = Requester::Fetch(&request.holder);
         let mut poll = LongPoll::begin(&self.table, group, requester, partitions, arrived, max_wait);
-        let mut least = response_budget::SMALL;
+        let mut bytes_needed = response_budget::SMALL;
         loop {
             let slots = poll.next(max_records).await;
             if slots.is_empty() {
@@ -74,9 +74,9 @@ impl ShareManager {
             if request.min_bytes > 1 && !has_min_bytes(&slots, &request).await && poll.linger(&slots).await {
                 continue;
             }
-            let mut memory = budget.reserve(least, max_bytes).await;
-            // A pool that is smaller than `least` grants all it has.
-            let mut space = Space::new(max_records, max_bytes, memory.bytes().max(least));
+            let mut memory = budget.reserve(bytes_needed, max_bytes).await;
+            // A pool that is smaller than `bytes_needed` grants all it has.
+            let mut space = Space::new(max_records, max_bytes, memory.bytes().max(bytes_needed));
             let mut acquisitions = Vec::new();
             for slot in &slots {
                 match Acquisition::run(slot, &request, &mut space).await {
@@ -101,7 +101,7 @@ impl ShareManager {
             }
             drop(memory);
             match space.refused {
-                Some(first_batch) if first_batch > least => least = first_batch,
+                Some(first_batch) if first_batch > bytes_needed => bytes_needed = first_batch,
                 _ if poll.is_overdue() => break,
                 _ => tokio::task::yield_now().await,
             }

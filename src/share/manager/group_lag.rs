@@ -1,4 +1,5 @@
-//! The monitor's rounds for consumer groups: the age of the oldest unread record in each topic.
+//! Periodically measures the lag in seconds of consumer groups: the age of the oldest unread record
+//! in each topic.
 //!
 //! Groups with the same committed offset share one sample. A leader reads a batch only for an
 //! offset that has moved and is not at the end, or is in a compacted topic.
@@ -121,7 +122,7 @@ fn reading(group: &Arc<str>, subscription: Subscription, first: &FirstAssignment
 }
 
 impl Plan {
-    /// `earlier` is from the previous round.
+    /// Adds a group's topics to the round. `earlier` is from the previous round.
     fn add(&mut self, group: GroupSummary, image: &MetadataImage, earlier: &FirstAssignments, now_ms: i64) {
         if group.group_type == "share" {
             return;

@@ -28,7 +28,7 @@ impl Slot {
         let free = budget.headroom_for(&self.holder, Growth::New);
         let growth = match coordinator {
             StateMemory::Exhausted => 0,
-            // Each byte that it takes is also one less that is free.
+            // Growing by a third of the difference leaves the group with half of what is then free.
             _ if records.reads_ahead_for_keys() => free.saturating_sub(2 * budget.held_by(&self.holder)) / 3,
             _ => free,
         };

@@ -1,10 +1,11 @@
-//! The depth and age of queues, and what retention does to them, with or without consumers.
+//! Periodically measures the depth and age of queues (share groups), and whether retention is about
+//! to delete their unfinished records. It works with or without consumers.
 //!
 //! Each coordinator compares the stored start offsets of its groups with the leaders' logs. That
 //! loads no share-partition, and its cost does not depend on the number of records. Scrapes and
 //! health checks only read the last result. `group_lag` does the same for committed offsets.
 //!
-//! A deletion of unfinished records has two witnesses, one after the other:
+//! A deletion of unfinished records is reported first by the coordinator, then by the leader:
 //!
 //! | while the share-partition | reported by | for how long |
 //! |---|---|---|

@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 /// How long a request waits for a load or the barrier, even if it does not wait for records.
 const COORDINATOR_WAIT: Duration = Duration::from_secs(2);
-/// For how much of a download a receiver waits, even if it does not wait for records.
+/// How long a receiver waits for a download from the bucket, even if it does not wait for records.
 const DOWNLOAD_WAIT: Duration = Duration::from_secs(2);
 /// Delays an error after which clients fetch again at once.
 const ERROR_WAIT: Duration = Duration::from_millis(100);
@@ -29,7 +29,7 @@ const BLOCKING_HOLDER_WAIT: Duration = Duration::from_millis(10);
 const HANDOVER_WAIT: Duration = Duration::from_millis(20);
 /// How often a fetch that has fewer than its `min_bytes` checks again.
 const LINGER: Duration = Duration::from_millis(20);
-/// How often one request loads a partition again.
+/// The most times that one request reloads a partition.
 const RELOADS_MAX: u8 = 2;
 
 #[derive(Clone, Copy)]
@@ -72,7 +72,7 @@ struct Target {
     reloads: u8,
 }
 
-/// What one partition offers to a request.
+/// One partition's available records, and what the request must wait for there.
 #[derive(Default)]
 struct Offer {
     backlog: usize,
@@ -82,7 +82,7 @@ struct Offer {
     download_deadline: Option<Instant>,
 }
 
-/// What all of them offer.
+/// The combined [`Offer`]s of a request's partitions.
 #[derive(Default)]
 struct Survey {
     ready: Vec<Arc<Slot>>,
@@ -168,7 +168,7 @@ impl<'a> LongPoll<'a> {
         }
     }
 
-    /// For a poll of one partition.
+    /// The slot of a poll that has only one partition.
     pub fn only_slot(&self) -> Result<Arc<Slot>, RpcError> {
         self.targets[0].slot.clone()
     }
@@ -249,7 +249,7 @@ impl Target {
             };
             let is_outdated = error.code == ErrorCode::FencedStateEpoch
                 || slot.purpose < purpose
-                || !table.led(self.id).is_ok_and(|(_, epoch)| epoch == slot.leader_epoch);
+                || !table.leader_replica(self.id).is_ok_and(|(_, epoch)| epoch == slot.leader_epoch);
             // A wait for readiness can outlive its receiver. It must not re-create a deleted group.
             let reloads = is_outdated && !matches!(requester, Requester::Readiness) && self.reloads < RELOADS_MAX;
             self.slot = if reloads { table.open(group, self.id, purpose) } else { Err(error) };

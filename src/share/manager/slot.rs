@@ -1,4 +1,5 @@
-//! One share-partition under one leader: its state, and what follows each change of it.
+//! [`Slot`]: one loaded share-partition on its leader. It holds the state, and starts the writes,
+//! timers and wakeups that each change needs.
 
 use super::admin::count_records;
 use super::barrier::Barrier;
@@ -32,10 +33,10 @@ pub(super) struct Slot {
     /// The group, as the memory budget knows it.
     pub holder: Holder,
     pub replica: Arc<Partition>,
-    /// Of the load. See [`Slot::current_epoch`].
+    /// The leader epoch in which the slot was loaded. See [`Slot::current_epoch`].
     pub leader_epoch: LeaderEpoch,
     leadership: Leadership,
-    /// Of the request that started the load.
+    /// The purpose of the request that started the load.
     pub purpose: Purpose,
     pub state: Mutex<State>,
     pub reader: Reader,

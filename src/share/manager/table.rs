@@ -98,7 +98,7 @@ impl Table {
     }
 
     /// The local replica and its leader epoch, if this broker leads the partition.
-    pub fn led(&self, id: TopicIdPartition) -> Result<(Arc<Partition>, LeaderEpoch), ReplicaError> {
+    pub fn leader_replica(&self, id: TopicIdPartition) -> Result<(Arc<Partition>, LeaderEpoch), ReplicaError> {
         let replicas = &self.context.parts.replicas;
         if let Some(replica) = replicas.partition(id)
             && let (Role::Leader, epoch) = replica.role()
@@ -116,7 +116,7 @@ impl Table {
         partition: TopicIdPartition,
         purpose: Purpose,
     ) -> Result<Arc<Slot>, RpcError> {
-        let (replica, leader_epoch) = self.led(partition)?;
+        let (replica, leader_epoch) = self.leader_replica(partition)?;
         let mut groups = self.groups.lock();
         let known = groups.get(group).and_then(|group| group.slots.get(&partition));
         if let Some(slot) = known.filter(|slot| slot.current_epoch().is_ok() && !slot.is_closed()) {

@@ -1,4 +1,5 @@
-//! The task of one slot: a load, and then five loops, of which the first error closes the slot.
+//! The task of one slot. It loads the state, then runs the loops for state writes, timers, dead
+//! letters, downloads and the high watermark. The first error of any loop closes the slot.
 
 use super::admin::count_records;
 use super::backend::Reply;
@@ -105,7 +106,7 @@ async fn write_state(slot: &Slot, token: FencingToken) -> Ended {
         };
         sequence += 1;
         let request = WriteState { key: slot.key.clone(), token, sequence, end, changes };
-        let written = until_known(|| slot.context.parts.backend.write(request.clone())).await;
+        let written = retry_until_outcome_known(|| slot.context.parts.backend.write(request.clone())).await;
         let memory = written.inspect_err(|error| report_refused_write(slot, error))?;
         latency.record(started.elapsed());
         let began = slot.update(|active, now| {
@@ -136,7 +137,7 @@ fn report_refused_write(slot: &Slot, error: &RpcError) {
 
 /// Repeats a request for as long as the group has no coordinator. Locks and acknowledgements
 /// therefore survive its failover.
-async fn until_known<'a>(send: impl Fn() -> Reply<'a, StateMemory>) -> Result<StateMemory, RpcError> {
+async fn retry_until_outcome_known<'a>(send: impl Fn() -> Reply<'a, StateMemory>) -> Result<StateMemory, RpcError> {
     loop {
         match send().await {
             Err(error) if error.code == ErrorCode::CoordinatorNotAvailable => sleep(RETRY_BACKOFF).await,

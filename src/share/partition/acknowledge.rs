@@ -39,7 +39,7 @@ impl SharePartition {
         // Records that fail together share their jitter, so they stay one range and one fetch.
         let random = self.jitter.random();
         for ack in acks {
-            for offset in self.held(claim, ack).collect::<Vec<_>>() {
+            for offset in self.locked_offsets(claim, ack).collect::<Vec<_>>() {
                 self.apply(offset, &ack.kind, random, now);
             }
         }
@@ -78,7 +78,7 @@ impl SharePartition {
     }
 
     /// The offsets of `ack` that the sender has locked.
-    fn held(&self, claim: Claim<'_>, ack: &Ack) -> impl Iterator<Item = i64> {
+    fn locked_offsets(&self, claim: Claim<'_>, ack: &Ack) -> impl Iterator<Item = i64> {
         let locks = self.locks.range(ack.first_offset..=ack.last_offset);
         locks.filter(move |(_, lock)| lock.matches(claim) || planted!(IgnoreLockOwner)).map(|(offset, _)| offset)
     }
@@ -93,7 +93,7 @@ impl SharePartition {
         if matches!(claim, Claim::Receipt(_)) {
             return 0;
         }
-        let first_held = acks.iter().find_map(|ack| self.held(claim, ack).next());
+        let first_held = acks.iter().find_map(|ack| self.locked_offsets(claim, ack).next());
         first_held.filter(|offset| *offset >= self.log_start).unwrap_or_else(|| {
             let mut records = self.records.starting_at(self.log_start);
             records.find(|(_, record)| !is_finishing(record)).map_or(self.end.offset, |(offset, _)| offset)

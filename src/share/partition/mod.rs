@@ -243,7 +243,7 @@ impl SharePartition {
         mem::take(&mut self.counters)
     }
 
-    /// The limit that forbids a further entry, if any.
+    /// The limit that keeps another record from being added, if any.
     fn reached_limit(&self) -> Option<Stall> {
         if self.records.len() - self.locks.len() >= self.policy.max_waiting {
             Some(Stall::WaitingLimit)

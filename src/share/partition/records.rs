@@ -310,7 +310,8 @@ impl Records {
         self.keys.range((key, i64::MIN)..).next().filter(|(found, _)| *found == key).map(|(_, offset)| *offset)
     }
 
-    /// At most the milliseconds until the next delay or backoff ends, and the bound of its block.
+    /// A lower limit on the milliseconds until the next delay or backoff ends, and the bound of the
+    /// block that has that record.
     pub fn next_due(&self, now: Now) -> Option<(i64, i64)> {
         let timers = self.index.timers.iter().zip(clocks(now));
         timers

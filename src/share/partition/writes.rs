@@ -11,7 +11,8 @@ use std::ops::Range;
 
 /// The end offset waits for the next write once this many gaps are unwritten.
 const GAPS_MAX: usize = 16_384;
-/// So do new and deleted records once this many changes are unwritten, which bounds a write.
+/// New and deleted records wait for the next write once this many changes are unwritten, which
+/// bounds a write.
 const CHANGED_MAX: usize = 16_384;
 
 #[derive(Debug, Default)]

@@ -1,4 +1,5 @@
-//! What both ends of a call agree on. Kinds and serde names are a format between nodes.
+//! The [`Call`] trait for share group requests between nodes, and their traffic classes. Kinds and
+//! serde names are a format between nodes.
 
 use super::RpcError;
 use super::access::ReaderChecks;

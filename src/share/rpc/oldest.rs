@@ -64,7 +64,8 @@ pub(crate) struct OldestRecord {
 }
 
 impl Oldest {
-    /// What still holds once records may have been appended.
+    /// Converts a result for reuse in a later search: `None` becomes `Unknown`, because records may
+    /// have been appended.
     pub fn aged(self) -> Self {
         match self {
             Self::None { next } => Self::Unknown { next },
@@ -110,8 +111,8 @@ impl Search {
         let log = replica.log();
         let log_start = log.offsets().log_start;
         let last_stable_offset = log.last_stable_offset(high_watermark);
-        let is_held = reader == ReaderKind::Group && offset <= last_stable_offset;
-        let end = if is_held { last_stable_offset } else { high_watermark };
+        let waits_for_transactions = reader == ReaderKind::Group && offset <= last_stable_offset;
+        let end = if waits_for_transactions { last_stable_offset } else { high_watermark };
         // An unclean election can shorten the log.
         let previous = previous.filter(|previous| previous.offset() <= high_watermark);
         let next = previous.map_or(offset, Oldest::offset).max(offset).max(log_start);

@@ -30,7 +30,8 @@ impl QueueProgress for ShareRouter {
                 return Some(StartOffsets::new());
             }
             let node = self.locate(&image, Target::Coordinator(queue)).ok()?;
-            // No ACL hides a topic from this principal, which would look like one without a hold.
+            // No ACL hides a topic from this principal. A hidden topic would look as if the queue
+            // did not hold back its retention.
             let origin =
                 Origin { principal: Principal::node(), address: Ipv4Addr::LOCALHOST.into(), listener: LISTENER.into() };
             let relay = self.local().ok()?.envelopes.relay(origin, node, image.cluster.broker(node)?.epoch());

@@ -17,7 +17,8 @@ const VERSION: u8 = 1;
 const BODY_BYTES: usize = 45;
 const RECEIPT_BYTES: usize = BODY_BYTES + 4;
 
-/// Any node can route it. It is valid until the lock ends or the share-partition is loaded again.
+/// Identifies a locked record. Any node can route it to the leader. It is valid until the lock ends
+/// or the share-partition is loaded again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Receipt {
     pub partition: TopicIdPartition,

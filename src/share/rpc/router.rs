@@ -80,7 +80,8 @@ pub struct ShareRouter {
     pub(super) metadata: Arc<dyn Metadata>,
     pub(super) channels: [Channel; Traffic::NAMES.len()],
     pub(super) watches: Watches,
-    /// What operators have requested lately. The console repeats its request every few seconds.
+    /// The backlog samples that operators have requested recently. The console repeats its request
+    /// every few seconds.
     pub(super) recent_samples: Mutex<BTreeMap<ReaderKind, Samples>>,
     /// Counts receives, to vary the leader that each tries first.
     pub(super) receives: AtomicU64,

@@ -17,7 +17,7 @@ use std::time::Duration;
 
 const WAIT: Duration = Duration::from_secs(2);
 const PAUSE_AFTER_ERROR: Duration = Duration::from_millis(100);
-/// The memory of a watch, and more for each of its partitions.
+/// The memory of a watch, and the additional memory for each of its partitions.
 const WATCH_BYTES: usize = 2 << 10;
 const PARTITION_BYTES: usize = 128;
 

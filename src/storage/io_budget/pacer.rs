@@ -33,7 +33,7 @@ use std::time::{Duration, Instant};
 pub(super) const MIB: f64 = (1 << 20) as f64;
 /// About what an operation is worth on a volume with 3,000 IOPS and 125 MB/s.
 const OPERATION_BYTES: u64 = 32 << 10;
-/// By [`IoClass`].
+/// Each [`IoClass`]'s weight in sharing the rate, in the order of the variants.
 const WEIGHTS: [f64; 4] = [4.0, 4.0, 2.0, 1.0];
 const WINDOW: Duration = Duration::from_millis(100);
 /// Each cycle of this many windows ends with a probe of [`PROBE_WINDOWS`].
@@ -69,7 +69,7 @@ impl IoCost {
 /// The latency of commits or of reads, in seconds.
 #[derive(Default)]
 struct Latency {
-    /// Of the current window.
+    /// The total latency of the current window.
     sum: f64,
     count: u32,
     recorded: Option<Instant>,
@@ -142,7 +142,7 @@ pub(super) struct Pacer {
     rate_gauge: SharedGauge,
     window_start: Instant,
     window_in_cycle: u32,
-    /// In the current window.
+    /// The bytes committed in the current window, without copies.
     committed_bytes: usize,
     /// Bytes of copies that the next commits contain, and when the last were announced.
     queued_copy_bytes: usize,

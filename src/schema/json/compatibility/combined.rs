@@ -1,4 +1,4 @@
-//! `allOf`, `anyOf`, `oneOf`, `not` and `if`.
+//! The compatibility rules for `allOf`, `anyOf`, `oneOf`, `not` and `if`.
 
 use super::finding::{Findings, Rule};
 use super::{Check, Union, Written};

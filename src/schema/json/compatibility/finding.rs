@@ -27,7 +27,7 @@ pub enum Rule {
     TooComplex,
 }
 
-/// Each has a path such as `.items[].price`, relative to the compared subschemas.
+/// The broken rules. Each has a path such as `.items[].price`, relative to the compared subschemas.
 #[derive(Clone, Default)]
 pub struct Findings(Vec<(String, Rule)>);
 
@@ -42,7 +42,7 @@ impl Findings {
         self.0.is_empty()
     }
 
-    /// The steps that a copy takes.
+    /// The cost in steps of cloning these findings.
     pub fn weight(&self) -> usize {
         self.0.iter().map(|(path, _)| 2 + path.len() / 32).sum()
     }

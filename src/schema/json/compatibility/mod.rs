@@ -68,14 +68,16 @@ struct Check<'a> {
     reader: &'a Graph,
     writer: &'a Graph,
     lenient: bool,
-    /// Whether the first exception applies.
+    /// Whether a value is assumed to match only one branch of the reader's `oneOf` (the first
+    /// exception in the module doc).
     tolerant: bool,
-    /// What is left. At 0, results are meaningless.
+    /// The remaining steps. At 0, results are meaningless.
     steps: usize,
     depth: usize,
     results: HashMap<(NodeId, Written), Findings>,
     /// The keys of the proven and assumed successes in `results`, oldest first.
     successes: Vec<(NodeId, Written)>,
+    /// The cached results of [`Self::same`].
     unchanged: HashMap<(NodeId, NodeId), bool>,
 }
 
@@ -94,13 +96,14 @@ impl<'a> Check<'a> {
         }
     }
 
-    /// Returns whether the check may continue.
+    /// Uses up `steps`, and returns whether the check may continue.
     fn spend(&mut self, steps: usize) -> bool {
         self.steps = if self.depth < DEPTH && !interrupt::is_due() { self.steps.saturating_sub(steps) } else { 0 };
         self.steps > 0
     }
 
-    /// Empty once the steps are spent, which ends every loop over them.
+    /// The nodes of `written.parts`. Empty once the steps are spent, which ends every loop over
+    /// them.
     fn parts(&mut self, written: &Written) -> Vec<&'a Node> {
         let count = if self.spend(written.parts.len()) { usize::MAX } else { 0 };
         written.parts.iter().take(count).map(|id| &self.writer[*id]).collect()
@@ -127,6 +130,8 @@ impl<'a> Check<'a> {
         self.reads(id, &written)
     }
 
+    /// The reasons why the reader's subschema `id` may refuse a value of `written`. Results are
+    /// cached.
     fn reads(&mut self, id: NodeId, written: &Written) -> Findings {
         let id = self.reader.target(id);
         if !self.spend(1 + written.parts.len()) || written.types == 0 || self.reader[id].allows_all() {

@@ -1,5 +1,5 @@
-//! Objects. A content model is *open* if undeclared properties may have any value, *closed* if
-//! there may be none, and otherwise *partially open*.
+//! The compatibility rules for objects. A content model is *open* if undeclared properties may have
+//! any value, *closed* if there may be none, and otherwise *partially open*.
 
 use std::collections::BTreeSet;
 

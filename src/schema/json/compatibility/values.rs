@@ -1,4 +1,4 @@
-//! Types, enums, bounds and arrays.
+//! The compatibility rules for types, enums, bounds and arrays.
 
 use super::finding::{Findings, Rule};
 use super::{Check, DEPTH, Written};
@@ -10,7 +10,8 @@ use crate::json::payload::Payload;
 use crate::json::validate::{self, Validation};
 
 impl<'a> Check<'a> {
-    /// Returns whether the success is certain, or the violated keyword.
+    /// Validates `json` against the subschema `id`. Returns whether the success is certain, or the
+    /// violated keyword.
     pub(super) fn accepts(&mut self, graph: &Graph, id: NodeId, json: &str) -> Result<bool, &'static str> {
         let Some(Ok(payload)) = self.spend(1 + json.len() / 16).then(|| Payload::parse(json)) else { return Ok(false) };
         // The validation shares the stack with the check.
