@@ -8,7 +8,7 @@
 //! 3. A route sees nothing of a gzip body until its checksum is verified.
 
 use crate::blocking::off_runtime;
-use crate::memory::{BODY_COST, Held};
+use crate::memory::{BODY_COST, Reservation};
 use crate::registry::dialect::is_registry_path;
 use crate::{Api, Caller, Problem};
 use axum::RequestExt;
@@ -76,7 +76,7 @@ fn has_schema(caller: &Caller) -> bool {
 pub struct WholeBody {
     pub bytes: Vec<u8>,
     /// Covers [`BODY_COST`] times the body.
-    pub memory: Held,
+    pub memory: Reservation,
 }
 
 impl FromRequest<Api> for WholeBody {

@@ -19,7 +19,7 @@ use axum::response::{IntoResponse, Response};
 use rookery_storage::open_files::ListenerShares;
 use std::time::Duration;
 
-/// The bounds.
+/// The connection limits and timeouts of one HTTP listener.
 #[derive(Debug, Clone, Copy)]
 pub struct Bounds {
     /// Connections that serve every route.

@@ -1,4 +1,4 @@
-//! Connections of the HTTP API, held to their [`Bounds`].
+//! Accepts and serves the HTTP API's connections, within their [`Bounds`].
 //!
 //! A connection is a pending login during its TLS handshake and, if the node requires a login,
 //! until its first authenticated request. Pending logins get at most half of the connections, and
@@ -36,11 +36,11 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
-/// A probe that waits longer has decided already.
+/// The grace period at shutdown. A probe would not wait longer for its response anyway.
 const DRAIN_MAX: Duration = Duration::from_secs(2);
 /// A probe sends its request as soon as it connects. A silent client would block the next probe.
 const PROBE_HEAD_TIME: Duration = Duration::from_secs(1);
-/// What a connection reads at once, and so the longest head of a request.
+/// The size of a connection's read buffer, which limits the head of a request.
 pub(super) const BUFFER_BYTES: usize = 32 << 10;
 pub(super) const LOGIN_TIME: Duration = Duration::from_secs(10);
 
@@ -52,21 +52,21 @@ pub async fn serve(
     security: Option<Arc<Security>>,
     stop: CancellationToken,
 ) {
-    let places = Arc::new(Semaphore::new(bounds.connections + bounds.connections_for_probes));
+    let permits = Arc::new(Semaphore::new(bounds.connections + bounds.connections_for_probes));
     let slots = Slots::new(bounds.connections, bounds.connections_per_address());
     let registry = RegistryShare::new(bounds.registry_keep_alives());
     let probes = app.clone().layer(from_fn(only_probes)).layer(from_fn(dialect::translate));
     let mut http = http1::Builder::new();
     http.timer(TokioTimer::new()).header_read_timeout(bounds.head_time).max_buf_size(BUFFER_BYTES);
-    let mut once = http.clone();
-    once.header_read_timeout(PROBE_HEAD_TIME).keep_alive(false);
+    let mut probe_http = http.clone();
+    probe_http.header_read_timeout(PROBE_HEAD_TIME).keep_alive(false);
     let connections = GracefulShutdown::new();
     let logins = PendingLogins::new(bounds.connections.div_ceil(2), LOGIN_TIME);
     let has_logins =
         security.as_deref().is_some_and(|security| security.tls.http().is_some() || requires_login(security));
-    while let Some((place, stream, address)) = stop.run_until_cancelled(accept(&places, &mut listener)).await {
+    while let Some((permit, stream, address)) = stop.run_until_cancelled(accept(&permits, &mut listener)).await {
         let slot = slots.try_take(address);
-        let (http, app) = if slot.is_none() { (&once, &probes) } else { (&http, &app) };
+        let (http, app) = if slot.is_none() { (&probe_http, &probes) } else { (&http, &app) };
         // The kernel times out an unread response: only it knows what the client has received.
         #[cfg(target_os = "linux")]
         if let Err(error) = socket2::SockRef::from(&stream).set_tcp_user_timeout(Some(bounds.unread_time)) {
@@ -81,10 +81,10 @@ pub async fn serve(
             registry: registry.clone(),
         };
         let pending = has_logins.then(|| logins.admit(address));
-        let open = Open::begin(place);
+        let open = OpenConnection::begin(permit);
         tokio::spawn(async move {
             let _open = open;
-            // Released first, so that the connection that gets the place also finds the slot.
+            // Released first, so that the connection that gets the permit also finds the slot.
             let _slot = slot;
             let client = ClientConnection::plaintext(address);
             let admitted = client.admitted.clone();
@@ -93,7 +93,7 @@ pub async fn serve(
                 Some(reason) = login_cut(pending, admitted) => tracing::debug!(%address, %reason, "HTTP connection closed"),
             }
         });
-        // Lets an evicted connection release its place.
+        // Lets an evicted connection release its permit.
         tokio::task::yield_now().await;
     }
     drop(listener);
@@ -105,7 +105,7 @@ pub(super) fn requires_login(security: &Security) -> bool {
     security.http.authentication == HttpAuthentication::Required
 }
 
-/// `None` once the connection is admitted.
+/// Waits until a pending login is cut off. Returns `None` once the connection is admitted.
 async fn login_cut(pending: Option<PendingLogin>, admitted: CancellationToken) -> Option<LoginCut> {
     admitted.run_until_cancelled(pending?.cut()).await
 }
@@ -174,26 +174,26 @@ impl Server {
     }
 }
 
-async fn accept(places: &Arc<Semaphore>, listener: &mut TcpListener) -> (OwnedSemaphorePermit, TcpStream, IpAddr) {
+async fn accept(permits: &Arc<Semaphore>, listener: &mut TcpListener) -> (OwnedSemaphorePermit, TcpStream, IpAddr) {
     // Take the permit before accepting, so that excess clients wait in the backlog at no cost.
-    let place = places.clone().acquire_owned().await.expect("the semaphore is never closed");
+    let permit = permits.clone().acquire_owned().await.expect("the semaphore is never closed");
     let (stream, peer) = Listener::accept(listener).await;
-    (place, stream, peer.ip().to_canonical())
+    (permit, stream, peer.ip().to_canonical())
 }
 
-/// A connection that counts, until its task ends in whatever way.
-struct Open {
-    _place: OwnedSemaphorePermit,
+/// Holds a connection's permit and counts it in the gauge, until its task ends.
+struct OpenConnection {
+    _permit: OwnedSemaphorePermit,
 }
 
-impl Open {
-    fn begin(place: OwnedSemaphorePermit) -> Self {
+impl OpenConnection {
+    fn begin(permit: OwnedSemaphorePermit) -> Self {
         metrics::gauge!("rookery_admin_connections").increment(1);
-        Self { _place: place }
+        Self { _permit: permit }
     }
 }
 
-impl Drop for Open {
+impl Drop for OpenConnection {
     fn drop(&mut self) {
         metrics::gauge!("rookery_admin_connections").decrement(1);
     }

@@ -1,4 +1,4 @@
-//! Leaders elected by hand: `POST /admin/v1/leaders/elect`, which is Kafka's ElectLeaders.
+//! Manual leader elections: `POST /admin/v1/leaders/elect`, which sends Kafka's ElectLeaders.
 //!
 //! An unclean election can lose acknowledged records, so the request must name a topic. It replaces
 //! a present leader only if it also names the partition and the broker, which ElectLeaders cannot.
@@ -27,7 +27,7 @@ use utoipa_axum::router::OpenApiRouter;
 
 const TIMEOUT_MS: i32 = 10_000;
 /// Another broker may have handled the request, so this node's metadata can lag behind it.
-const KNOWN_WITHIN: Duration = Duration::from_secs(5);
+const METADATA_TIMEOUT: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 pub fn routes() -> OpenApiRouter<Api> {
@@ -169,7 +169,7 @@ async fn elect_leaders(
     }
     let before = caller.image();
     let response = caller.kafka().send_to_any(&election.request(&before)?).await?;
-    // Why the whole request was refused stands with each partition that was named.
+    // The message of a top-level error is in the result of each named partition.
     let why =
         response.replica_election_results.first().and_then(|t| t.partition_result.first()?.error_message.as_ref());
     check(response.error_code, why)?;
@@ -202,13 +202,13 @@ async fn elect_broker(caller: &Caller, request: LeadersToElect, leader: NodeId) 
     }
 }
 
-/// Fills in each new leader once this node's metadata has it, waiting at most [`KNOWN_WITHIN`].
+/// Fills in each new leader once this node's metadata has it, waiting at most [`METADATA_TIMEOUT`].
 async fn await_new_leaders(kafka: &Kafka, before: &MetadataImage, elected: &mut [ElectedPartition]) {
     let began = Instant::now();
     loop {
         let now = kafka.image();
         elected.iter_mut().for_each(|partition| partition.leader = new_leader(before, &now, partition));
-        if elected.iter().all(|partition| partition.leader.is_some()) || began.elapsed() > KNOWN_WITHIN {
+        if elected.iter().all(|partition| partition.leader.is_some()) || began.elapsed() > METADATA_TIMEOUT {
             return;
         }
         sleep(POLL_INTERVAL).await;

@@ -1,4 +1,4 @@
-//! The keys of a caller's shares in the limits of [`rookery_base::fairness`].
+//! The keys that identify a caller in the per-client limits of [`rookery_base::fairness`].
 
 use crate::Caller;
 use rookery_base::fairness::Tenant;

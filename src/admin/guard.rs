@@ -27,7 +27,7 @@ pub struct HostNames(Arc<BTreeSet<String>>);
 
 impl<T: AsRef<str>> FromIterator<T> for HostNames {
     fn from_iter<I: IntoIterator<Item = T>>(names: I) -> Self {
-        let names = names.into_iter().map(|name| plain(name.as_ref()));
+        let names = names.into_iter().map(|name| normalize(name.as_ref()));
         Self(Arc::new(names.filter(|name| !name.is_empty()).collect()))
     }
 }
@@ -36,23 +36,23 @@ impl HostNames {
     /// Stands for any name.
     const ANY: &str = "*";
 
-    /// Whether `Host` names this node; with or without a port.
+    /// Whether `host`, which may include a port, is an allowed name for this node.
     fn contain(&self, host: &str) -> bool {
         let host = match host.rsplit_once(':') {
             Some((host, port)) if port.bytes().all(|b| b.is_ascii_digit()) && !host.is_empty() => host,
             _ => host,
         };
-        let name = plain(host.trim_start_matches('[').trim_end_matches(']'));
+        let name = normalize(host.trim_start_matches('[').trim_end_matches(']'));
         let is_local = name == "localhost" || name.ends_with(".localhost");
         is_local || name.parse::<IpAddr>().is_ok() || self.0.contains(&name) || self.0.contains(Self::ANY)
     }
 }
 
-fn plain(name: &str) -> String {
+fn normalize(name: &str) -> String {
     name.trim().trim_end_matches('.').to_ascii_lowercase()
 }
 
-/// Every request passes here.
+/// The middleware. Refuses foreign hosts and origins, and applies a valid `X-Forwarded-Host`.
 pub async fn check(
     State((names, callers)): State<(HostNames, Arc<Callers>)>,
     mut request: Request,

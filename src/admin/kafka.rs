@@ -45,8 +45,8 @@ const BROKERS_TRIED_MAX: usize = 3;
 const RETRY_TIMEOUT: Duration = Duration::from_secs(8);
 /// Covers a failover. A leader that is missing or unreachable for longer will not be back soon.
 const OUTAGE_TIMEOUT: Duration = Duration::from_secs(3);
-const PAUSE: Duration = Duration::from_millis(50);
-const DISKS_MAX: Duration = Duration::from_secs(5);
+const CATCH_UP_POLL_INTERVAL: Duration = Duration::from_millis(50);
+const LOG_DIRS_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The client id for quotas.
 pub const CLIENT_ID: &str = "rookery-http";
@@ -245,7 +245,7 @@ impl Kafka {
         self.retry(Repeat::Idempotent, topic, attempt).await
     }
 
-    /// The metadata log as its leader has it.
+    /// The state of the metadata log according to its leader (DescribeQuorum).
     pub async fn metadata_log(&self) -> Result<ResponsePartitionData, ClientError> {
         let partitions = vec![RequestPartitionData { partition_index: 0 }];
         let topics = vec![RequestTopicData { topic_name: CLUSTER_METADATA_TOPIC.into(), partitions }];
@@ -261,21 +261,21 @@ impl Kafka {
     /// Waits until this node has applied all metadata committed so far, including changes that were
     /// requested through other nodes.
     pub async fn catch_up(&self) -> Result<(), ClientError> {
-        let decided = self.metadata_log().await?.high_watermark;
-        while self.image().offset.0 + 1 < decided {
-            tokio::time::sleep(PAUSE).await;
+        let committed_end = self.metadata_log().await?.high_watermark;
+        while self.image().offset.0 + 1 < committed_end {
+            tokio::time::sleep(CATCH_UP_POLL_INTERVAL).await;
         }
         Ok(())
     }
 
-    /// What a broker has on its disks; one whose disk hangs must not hide the others.
+    /// Sends DescribeLogDirs to a broker. The timeout keeps a hung disk from blocking the caller.
     pub async fn log_dirs(
         &self,
         broker: NodeId,
         request: &DescribeLogDirsRequest,
     ) -> Result<Vec<DescribeLogDirsResult>, ClientError> {
-        let silent = |_| Err(ClientError::Interrupted(format!("no response within {} s", DISKS_MAX.as_secs())));
-        let response = timeout(DISKS_MAX, self.send_once(broker, request, i16::MAX)).await.unwrap_or_else(silent)?;
+        let silent = |_| Err(ClientError::Interrupted(format!("no response within {} s", LOG_DIRS_TIMEOUT.as_secs())));
+        let response = timeout(LOG_DIRS_TIMEOUT, self.send_once(broker, request, i16::MAX)).await.unwrap_or_else(silent)?;
         check(response.error_code, None).map(|()| response.results)
     }
 
@@ -413,7 +413,7 @@ fn plaintext_listener(broker: &BrokerRegistration) -> Option<&Listener> {
     broker.record.listeners.iter().find(|l| l.security_protocol == SecurityProtocol::Plaintext)
 }
 
-/// Who coordinates a group. `None`: there has not been any group yet.
+/// The coordinator of a group, or `None` if `__consumer_offsets` does not exist yet.
 pub fn coordinator(image: &MetadataImage, group: &str) -> Result<Option<NodeId>, ClientError> {
     coordinator_in(image, GROUP_METADATA_TOPIC, group)
 }

@@ -141,15 +141,15 @@ use why::Scene;
 
 /// What the admin API shows of a node.
 pub trait NodeView: Send + Sync + 'static {
-    /// Every reason why clients cannot be served yet, in words; none when ready.
+    /// The reasons why the node cannot serve clients yet; empty when it is ready.
     fn not_ready(&self) -> Vec<String>;
-    /// What an operator should look at, in words, though clients are served.
+    /// Problems that need an operator's attention, although the node serves clients.
     fn warnings(&self) -> Vec<String>;
     /// Further warnings in the node's own health. They do not put the cluster at risk.
     fn performance_warnings(&self) -> Vec<String> {
         Vec::new()
     }
-    /// How far the scrub of the data directory is, as JSON; nothing where there is none.
+    /// The progress of the scrub, as JSON; `None` if the node has no partition logs.
     fn scrub(&self) -> Option<serde_json::Value>;
     /// The cluster as this node sees it. Probes the voters.
     fn cluster(&self) -> BoxFuture<'_, ClusterView>;
@@ -203,7 +203,8 @@ pub trait NodeActions: Send + Sync + 'static {
     /// Makes another voter the active controller; any node forwards the request to the current one.
     /// Returns the new controller's node id.
     fn transfer_controller(&self) -> BoxFuture<'static, Result<i32, Problem>>;
-    /// Read all that is stored here and look for damage; whether that was not under way.
+    /// Starts a scrub, which checks this node's logs for corruption. Returns false if one is
+    /// already in progress.
     fn scrub_now(&self) -> Result<bool, Problem>;
 }
 
@@ -212,9 +213,9 @@ pub trait NodeActions: Send + Sync + 'static {
 pub struct AdminConfig {
     /// `node.id`.
     pub node_id: NodeId,
-    /// By which names it may be called.
+    /// The host names that are allowed in requests.
     pub names: HostNames,
-    /// Its part of `memory.budget`.
+    /// The HTTP API's share of `memory.budget`.
     pub memory_bytes: usize,
     /// Decompresses the records that the API reads.
     pub decompressors: Decompressors,
@@ -248,7 +249,7 @@ pub struct FurtherListeners {
 /// The router's state: the resource limits that all callers share.
 #[derive(Clone)]
 struct Api {
-    /// Places for streams of records that are written.
+    /// Permits for produce streams.
     streams: Arc<Slots<ClientKey>>,
     /// Permits for receives that wait.
     long_polls: Arc<Semaphore>,
@@ -304,7 +305,7 @@ pub fn serve(
     })
 }
 
-/// The routes.
+/// Builds the router with all routes and middleware.
 fn router(
     config: AdminConfig,
     bounds: Bounds,
@@ -344,7 +345,7 @@ fn router_with(config: AdminConfig, bounds: Bounds, callers: Arc<Callers>, topic
     console::add_routes(routes)
         .layer(middleware::from_fn_with_state((config.names, callers), guard::check))
         .layer(middleware::from_fn(registry::dialect::translate))
-        .layer(middleware::from_fn(problem::as_accepted))
+        .layer(middleware::from_fn(problem::negotiate_content_type))
         .with_state(api)
 }
 

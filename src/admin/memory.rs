@@ -24,7 +24,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::timeout;
 
-/// No more than this is not counted.
+/// Bodies up to this size are not counted.
 const SMALL: usize = 32 << 10;
 /// Bytes of memory per byte of a body: the body, its parsed form, and the Kafka request built from
 /// it.
@@ -33,7 +33,7 @@ pub const BODY_COST: usize = 3;
 const PRODUCE_BYTES_MIN: usize = 4 << 20;
 const FETCH_WAIT_MAX: Duration = Duration::from_secs(5);
 
-/// Of one node; cloning shares it.
+/// The memory pools of one node's HTTP API. Clones share them.
 #[derive(Clone, Debug)]
 pub struct Memory {
     bodies: Pool,
@@ -53,20 +53,20 @@ pub(super) struct FetchSource {
     pub principal: Principal,
 }
 
-/// Bytes taken; given back when dropped.
-pub struct Held {
+/// Memory that is reserved for one request, and released on drop.
+pub struct Reservation {
     bytes: memory::Held,
     /// The same bytes in the share of their client.
     share: Option<(memory::Held, Arc<Pool>)>,
 }
 
 /// A response, which holds its memory until it is sent.
-struct Counted {
+struct ReservedBody {
     bytes: Bytes,
-    _held: Held,
+    _held: Reservation,
 }
 
-impl AsRef<[u8]> for Counted {
+impl AsRef<[u8]> for ReservedBody {
     fn as_ref(&self) -> &[u8] {
         &self.bytes
     }
@@ -82,15 +82,15 @@ impl Memory {
         }
     }
 
-    /// Nothing yet.
-    pub fn hold(&self) -> Held {
-        Held { bytes: self.bodies.nothing(), share: None }
+    /// An empty reservation, which [`Reservation::grow_to`] enlarges.
+    pub fn hold(&self) -> Reservation {
+        Reservation { bytes: self.bodies.nothing(), share: None }
     }
 
     /// Like [`Self::hold`], within the share of `client`. A request must use only one at a time.
-    pub fn hold_for(&self, client: ClientKey) -> Held {
+    pub fn hold_for(&self, client: ClientKey) -> Reservation {
         let pool = self.clients.get_or(client, || Pool::above(SMALL, "http", self.bodies.total() / 4 * 3));
-        Held { bytes: self.bodies.nothing(), share: Some((pool.nothing(), pool)) }
+        Reservation { bytes: self.bodies.nothing(), share: Some((pool.nothing(), pool)) }
     }
 
     /// The largest produce request, or record of a stream, in bytes of JSON.
@@ -103,15 +103,15 @@ impl Memory {
         self.bodies.total().max(PRODUCE_BYTES_MIN)
     }
 
-    /// More than there is counts as all of it.
-    pub fn take(&self, bytes: usize) -> Result<Held, Problem> {
+    /// Reserves `bytes`, or fails with 503. An amount above the total reserves the whole pool.
+    pub fn take(&self, bytes: usize) -> Result<Reservation, Problem> {
         let mut held = self.hold();
         held.grow_to(bytes).map(|()| held)
     }
 
     /// Waits until `bytes` are free.
-    pub async fn wait_for(&self, bytes: usize) -> Held {
-        Held { bytes: self.bodies.take(bytes).await, share: None }
+    pub async fn wait_for(&self, bytes: usize) -> Reservation {
+        Reservation { bytes: self.bodies.take(bytes).await, share: None }
     }
 
     /// Waits for the memory of a fetch. The caller must not hold that of another.
@@ -127,7 +127,7 @@ impl Memory {
     }
 }
 
-impl Held {
+impl Reservation {
     /// Keeps the memory for `bytes` until the client has read them.
     pub fn into_body(self, mut bytes: Vec<u8>) -> Body {
         bytes.shrink_to_fit();
@@ -136,20 +136,20 @@ impl Held {
 
     fn attach(mut self, bytes: Bytes) -> Body {
         self.keep(bytes.len());
-        Body::from(Bytes::from_owner(Counted { bytes, _held: self }))
+        Body::from(Bytes::from_owner(ReservedBody { bytes, _held: self }))
     }
 
-    /// Gives everything back.
+    /// Releases all reserved memory.
     pub fn release(&mut self) {
         self.keep(0);
     }
 
-    /// Zero for a body that is too small to count.
+    /// The reserved bytes; zero for a body that is too small to count.
     pub fn bytes(&self) -> usize {
         self.bytes.bytes()
     }
 
-    /// Gives back all but `bytes`.
+    /// Releases all but `bytes`.
     pub fn keep(&mut self, bytes: usize) {
         self.bytes.keep(bytes);
         if let Some((share, _)) = &mut self.share {
@@ -157,7 +157,7 @@ impl Held {
         }
     }
 
-    /// Covers `bytes` afterwards, or fails with 503 and holds what it did before.
+    /// Grows the reservation to `bytes`, or fails with 503 and leaves it unchanged.
     pub fn grow_to(&mut self, bytes: usize) -> Result<(), Problem> {
         let fits = match &mut self.share {
             Some((share, _)) => share.try_grow_to(bytes) && self.bytes.try_grow_to(share.bytes()),
@@ -187,7 +187,7 @@ pub async fn charge_response(
     request: Request,
     next: Next,
 ) -> Result<Response, Problem> {
-    // With a query, metrics are of every partition.
+    // Plain `/metrics` is exempt. With a query it can cover every partition, so it counts.
     let is_read_only =
         request.method() == Method::GET && request.uri().path_and_query().is_none_or(|all| all != "/metrics");
     let (head, mut body) = next.run(request).await.into_parts();

@@ -13,7 +13,7 @@ use std::sync::Arc;
 pub const LIMIT: usize = 1_000;
 const LIMIT_MAX: usize = 10_000;
 
-/// A number that stands in a path.
+/// Parses a numeric path parameter. `what` names it in the error.
 pub fn number(what: &str, text: &str) -> Result<i32, Problem> {
     text.parse().map_err(|_| Problem::bad_request(format!("{what} must be a number, not `{text}`")))
 }
@@ -58,7 +58,7 @@ pub fn topic_id(image: &MetadataImage, name: &str, id: &str) -> Result<TopicId, 
     Err(Problem::unknown_partition(detail).kafka(ErrorCode::UnknownTopicId))
 }
 
-/// The partition of it with that number.
+/// The partition of `topic` with that number.
 pub fn partition(topic: &TopicImage, number: i32) -> Result<&Arc<PartitionRegistration>, Problem> {
     topic.partition(number).ok_or_else(|| {
         let count = topic.partitions.len();

@@ -19,7 +19,7 @@ use utoipa::openapi::{
 };
 use utoipa_axum::router::OpenApiRouter;
 
-/// Every route of the API, with what it says of itself.
+/// Every route of the API, with its OpenAPI description.
 pub fn routes() -> OpenApiRouter<Api> {
     let info = InfoBuilder::new()
         .title("Rookery")
@@ -129,7 +129,7 @@ pub fn operations(item: &mut PathItem) -> impl Iterator<Item = (&'static str, &m
     all.into_iter().filter_map(|(method, operation)| Some((method, operation.as_mut()?)))
 }
 
-/// `topics` for all that is below topics, and so on.
+/// The OpenAPI tag of a path, such as `topics` for every route below `topics`.
 fn tag(path: &str) -> &str {
     if is_registry_path(path) {
         return "schemas";

@@ -44,7 +44,7 @@ pub struct PageQuery {
 }
 
 impl PageQuery {
-    /// That page of what comes in the order of its keys, and `next`.
+    /// Returns the requested page of `items`, which must be sorted by key, and the `next` value.
     pub fn cut<T, K: FromStr + Ord + fmt::Display>(
         &self,
         items: impl IntoIterator<Item = T>,
@@ -56,7 +56,7 @@ impl PageQuery {
     }
 }
 
-/// The key that stands in `after`.
+/// Parses the `after` parameter as a key.
 pub fn after<K: FromStr>(token: Option<&str>) -> Result<Option<K>, Problem> {
     let key = token.map(str::parse).transpose();
     key.map_err(|_| Problem::bad_request("after: expected the `next` value of the previous page"))

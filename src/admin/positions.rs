@@ -18,12 +18,12 @@ use std::time::Duration;
 
 const LEADER_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How far a group is in one partition.
+/// A group's committed offset in one partition, and the partition's end offset.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Position {
     /// The committed offset: that of the next record to read.
     pub committed: i64,
-    /// The offset behind the last record that can be read.
+    /// The offset after the last readable record.
     pub end: i64,
 }
 
@@ -34,10 +34,10 @@ impl Position {
     }
 }
 
-/// For every partition for which the group has committed an offset, and which is still there.
+/// The position in each existing partition for which the group has committed an offset.
 pub type Positions = BTreeMap<TopicPartition, Position>;
 
-/// Where a group is; fails with the first partition whose leader does not tell its end.
+/// Fetches a group's positions. Fails if the end offset of any partition is unavailable.
 pub async fn positions(kafka: &Kafka, group: &str) -> Result<Positions, ClientError> {
     let request = groups::fetch_offsets(group);
     let committed =

@@ -63,7 +63,7 @@ impl Problem {
         Self { status, title, detail, kafka_error: None, kafka_error_code: None, error_code, message }
     }
 
-    /// Kafka has a name for it.
+    /// Adds the Kafka error's name and code.
     #[must_use]
     pub fn kafka(mut self, error: ErrorCode) -> Self {
         (self.kafka_error, self.kafka_error_code) = (Some(error.name()), Some(error.code()));
@@ -75,7 +75,7 @@ impl Problem {
         self.kafka_error_code == Some(error.code())
     }
 
-    /// 400: what was sent cannot be meant; the detail names the field.
+    /// 400: the request is invalid; the detail names the field.
     pub(crate) fn bad_request(detail: impl Into<String>) -> Self {
         Self::new(StatusCode::BAD_REQUEST, detail)
     }
@@ -85,23 +85,23 @@ impl Problem {
         Self { error_code: KAFKA_AUTHENTICATION, ..Self::new(StatusCode::UNAUTHORIZED, detail) }
     }
 
-    /// 404: what was named does not exist.
+    /// 404: the resource does not exist.
     pub fn not_found(detail: impl Into<String>) -> Self {
         Self::new(StatusCode::NOT_FOUND, detail)
     }
 
-    /// 404, as Kafka says it of a topic or a partition.
+    /// 404 with UNKNOWN_TOPIC_OR_PARTITION.
     pub(crate) fn unknown_partition(detail: impl Into<String>) -> Self {
         let problem = Self::not_found(detail).kafka(ErrorCode::UnknownTopicOrPartition);
         Self { error_code: UNKNOWN_TOPIC_OR_PARTITION, ..problem }
     }
 
-    /// 503: it cannot be done now; try again.
+    /// 503: a temporary failure, which the client may retry.
     pub fn unavailable(detail: impl Into<String>) -> Self {
         Self::new(StatusCode::SERVICE_UNAVAILABLE, detail)
     }
 
-    /// 409: the cluster is not in a state in which it can be done.
+    /// 409: the cluster's current state does not allow the request.
     pub fn conflict(detail: impl Into<String>) -> Self {
         Self::new(StatusCode::CONFLICT, detail)
     }
@@ -127,8 +127,8 @@ impl Problem {
     }
 }
 
-/// What Kafka's error is in HTTP.
-fn meaning(error: ErrorCode) -> (StatusCode, u32) {
+/// Maps a Kafka error to an HTTP status and Confluent's error code.
+fn status_and_code(error: ErrorCode) -> (StatusCode, u32) {
     use ErrorCode as E;
     match error {
         E::UnknownTopicOrPartition | E::UnknownTopicId => (StatusCode::NOT_FOUND, UNKNOWN_TOPIC_OR_PARTITION),
@@ -150,7 +150,7 @@ fn meaning(error: ErrorCode) -> (StatusCode, u32) {
 impl From<ClientError> for Problem {
     fn from(error: ClientError) -> Self {
         let (status, error_code) = match (&error, error.kafka()) {
-            (_, Some(kafka)) => meaning(kafka),
+            (_, Some(kafka)) => status_and_code(kafka),
             (ClientError::Invalid(_), _) => (StatusCode::BAD_REQUEST, KAFKA_BAD_REQUEST),
             _ if error.is_unsent() => (StatusCode::SERVICE_UNAVAILABLE, BROKER_NOT_AVAILABLE),
             (ClientError::Refused { .. }, None) => (StatusCode::INTERNAL_SERVER_ERROR, KAFKA_ERROR),
@@ -186,8 +186,9 @@ impl IntoResponse for Problem {
     }
 }
 
-/// Calls a problem plain JSON where nothing else is accepted: Confluent's clients decode no other.
-pub(super) async fn as_accepted(request: Request, next: Next) -> Response {
+/// Middleware that labels a problem `application/json` if the request accepts only that type.
+/// Confluent's clients decode no other.
+pub(super) async fn negotiate_content_type(request: Request, next: Next) -> Response {
     let only_json = request.headers().get(header::ACCEPT).is_some_and(|accepted| accepted == JSON);
     let mut response = next.run(request).await;
     if let Some(kind) =

@@ -15,11 +15,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// Well within the time for which brokers remember what a producer wrote last.
+/// An idle producer is discarded after this time, well before brokers expire its state.
 const IDLE_MAX: Duration = Duration::from_secs(300);
-/// More are not kept.
+/// The maximum number of idle producers of one principal.
 const KEPT_MAX: usize = 64;
-/// A producer that has written to more is not kept.
+/// A producer that has written to more partitions is not reused.
 const PARTITIONS_MAX: usize = 10_000;
 
 /// A record to write.
@@ -31,7 +31,7 @@ pub struct NewRecord {
     pub headers: Vec<(String, Option<Vec<u8>>)>,
 }
 
-/// Where a record is.
+/// The offset and timestamp of a written record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Written {
     pub offset: i64,
@@ -52,13 +52,13 @@ pub struct ProducerLease {
     producer: Option<Producer>,
 }
 
-/// One producer.
+/// A producer id and its sequence numbers.
 struct Producer {
     id: i64,
     /// The next sequence number in each partition, by topic id, because a topic can be recreated.
     next: BTreeMap<(rookery_raft::ids::TopicId, i32), i32>,
     is_valid: bool,
-    used: Instant,
+    last_used: Instant,
 }
 
 impl Producers {
@@ -68,7 +68,7 @@ impl Producers {
 
     /// Takes an idle producer, or requests a new producer id.
     async fn take(&self, kafka: &Kafka) -> Result<Producer, ClientError> {
-        let kept = self.idle.lock().pop().filter(|producer| producer.used.elapsed() < IDLE_MAX);
+        let kept = self.idle.lock().pop().filter(|producer| producer.last_used.elapsed() < IDLE_MAX);
         if let Some(kept) = kept {
             return Ok(kept);
         }
@@ -77,13 +77,13 @@ impl Producers {
         let id = kafka
             .send_idempotent(&request, |response| check(response.error_code, None).map(|()| response.producer_id))
             .await?;
-        Ok(Producer { id, next: BTreeMap::new(), is_valid: true, used: Instant::now() })
+        Ok(Producer { id, next: BTreeMap::new(), is_valid: true, last_used: Instant::now() })
     }
 
     fn give_back(&self, producer: Producer) {
         let mut kept = self.idle.lock();
         if producer.is_valid && producer.next.len() <= PARTITIONS_MAX && kept.len() < KEPT_MAX {
-            kept.push(Producer { used: Instant::now(), ..producer });
+            kept.push(Producer { last_used: Instant::now(), ..producer });
         }
     }
 }
@@ -128,26 +128,26 @@ impl Producer {
         topic: &TopicImage,
         records: &[(i32, NewRecord)],
     ) -> Vec<Result<Written, ClientError>> {
-        let mut of: BTreeMap<i32, Vec<usize>> = BTreeMap::new();
+        let mut by_partition: BTreeMap<i32, Vec<usize>> = BTreeMap::new();
         for (at, (partition, _)) in records.iter().enumerate() {
-            of.entry(*partition).or_default().push(at);
+            by_partition.entry(*partition).or_default().push(at);
         }
-        let writing = of.into_iter().map(|(partition, places)| {
+        let writing = by_partition.into_iter().map(|(partition, indexes)| {
             let sequence = self.next.get(&(topic.id, partition)).copied().unwrap_or(0);
             let id = self.id;
             async move {
-                let records: Vec<&NewRecord> = places.iter().map(|at| &records[*at].1).collect();
+                let records: Vec<&NewRecord> = indexes.iter().map(|at| &records[*at].1).collect();
                 let (results, next) = write(kafka, (id, sequence), &topic.name, partition, &records).await;
-                (partition, places, results, next)
+                (partition, indexes, results, next)
             }
         });
         let mut outcome = Vec::new();
-        for (partition, places, results, next) in futures_util::future::join_all(writing).await {
+        for (partition, indexes, results, next) in futures_util::future::join_all(writing).await {
             match next {
                 Some(next) => drop(self.next.insert((topic.id, partition), next)),
                 None => self.is_valid = false,
             }
-            outcome.extend(places.into_iter().zip(results));
+            outcome.extend(indexes.into_iter().zip(results));
         }
         outcome.sort_unstable_by_key(|(at, _)| *at);
         outcome.into_iter().map(|(_, result)| result).collect()
@@ -164,8 +164,8 @@ async fn write(
     partition: i32,
     records: &[&NewRecord],
 ) -> (Vec<Result<Written, ClientError>>, Option<i32>) {
-    let (mut results, mut left) = (Vec::with_capacity(records.len()), vec![records]);
-    while let Some(part) = left.pop() {
+    let (mut results, mut pending) = (Vec::with_capacity(records.len()), vec![records]);
+    while let Some(part) = pending.pop() {
         match append(kafka, (id, sequence), topic, partition, part).await {
             Ok(written) => {
                 // Kafka's sequence numbers wrap to 0 after `i32::MAX`.
@@ -179,14 +179,14 @@ async fn write(
             Err(error) if part.len() == 1 => results.push(Err(error)),
             Err(_) => {
                 let (first, second) = part.split_at(part.len() / 2);
-                left.extend([second, first]);
+                pending.extend([second, first]);
             }
         }
     }
     (results, Some(sequence))
 }
 
-/// One batch.
+/// Produces `records` as one batch, with retries.
 async fn append(
     kafka: &Kafka,
     (id, sequence): (i64, i32),

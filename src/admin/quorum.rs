@@ -17,7 +17,7 @@ use tokio::time::{sleep, timeout};
 use utoipa_axum::router::OpenApiRouter;
 
 /// Shorter than the time for which a broker waits for a controller.
-const CONTROLLER_MAX: Duration = Duration::from_secs(5);
+const CONTROLLER_TIMEOUT: Duration = Duration::from_secs(5);
 /// The voters are probed only if the controller has not responded within this time.
 const PROBE_AFTER: Duration = Duration::from_millis(500);
 
@@ -50,14 +50,14 @@ fn quorum_info(log: &ResponsePartitionData) -> QuorumInfo {
 /// Get the metadata quorum's leader, voters and observers, with their lag
 #[utoipa::path(get, path = "/admin/v1/quorum", responses((status = 200, body = QuorumInfo)))]
 async fn describe_quorum(caller: Caller) -> Result<Json<QuorumInfo>, Problem> {
-    let silent = |_| {
-        let waited = CONTROLLER_MAX.as_secs();
+    let timed_out = |_| {
+        let waited = CONTROLLER_TIMEOUT.as_secs();
         Problem::unavailable(format!(
             "no controller responded within {waited} s: /admin/v1/cluster shows which voters are reachable"
         ))
     };
     let log = tokio::select! {
-        log = timeout(CONTROLLER_MAX, caller.kafka().metadata_log()) => log.map_err(silent)??,
+        log = timeout(CONTROLLER_TIMEOUT, caller.kafka().metadata_log()) => log.map_err(timed_out)??,
         Some(problem) = lost_majority(&caller) => return Err(problem),
     };
     Ok(Json(quorum_info(&log)))

@@ -10,7 +10,7 @@
 
 use super::kafka::{Kafka, Leader};
 use super::leaders::within;
-use super::memory::{Held, used_up};
+use super::memory::{Reservation, used_up};
 use super::{Api, Problem};
 use axum::http::StatusCode;
 use rookery_base::memory;
@@ -146,9 +146,9 @@ pub(super) fn record_escape_bytes(records: &[Record]) -> usize {
     escape_bytes(records.iter().flat_map(|record| record.key.iter().chain(&record.value)))
 }
 
-/// Divides the memory of an unpacker into the bytes of the records that are kept, and the limits of
-/// a stream. The codec gets three quarters, which is what it may take when a batch is produced. The
-/// records take [`SHOWN_COST`] times their size only after the codec has released its part.
+/// Divides the memory of a decompressor into the bytes of the records that are kept, and the limits
+/// of a stream. The codec gets three quarters, which is what it may take when a batch is produced.
+/// The records take [`SHOWN_COST`] times their size only after the codec has released its part.
 fn divide(limits: DecompressionLimits) -> (usize, DecompressionLimits) {
     let record_bytes = RECORD_BYTES_MAX.min(limits.memory_bytes / 2 / SHOWN_COST);
     (record_bytes, DecompressionLimits { memory_bytes: limits.memory_bytes - limits.memory_bytes / 4, ..limits })
@@ -275,7 +275,7 @@ pub struct RecordReader<'a> {
     api: &'a Api,
     kafka: &'a Kafka,
     cached: Option<(TopicPartition, RecordPage)>,
-    memory: Held,
+    memory: Reservation,
     /// The part of `memory` that is not for `cached`.
     kept_bytes: usize,
 }
@@ -308,7 +308,7 @@ impl<'a> RecordReader<'a> {
         let decompress = move |limits| {
             let batches = RecordBatches::new(fetched.records.clone().unwrap_or_default().into_bytes());
             let last_epoch =
-                batches.map_while(Result::ok).last().map(|it| LeaderEpoch(it.header().partition_leader_epoch));
+                batches.map_while(Result::ok).last().map(|batch| LeaderEpoch(batch.header().partition_leader_epoch));
             decode_page(fetched, offset, usize::MAX, limits).map(|records| (records, last_epoch))
         };
         let decompressed = self.api.decompressors.read(decompress, BatchError::is_beyond_limit).await;

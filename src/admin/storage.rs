@@ -48,7 +48,7 @@ struct StorageQuery {
 }
 
 impl StorageQuery {
-    /// Fenced ones too: a failed disk is a reason to be fenced, and to be looked at.
+    /// Includes fenced brokers, because a failed disk may be why they are fenced.
     fn brokers(&self, image: &MetadataImage) -> Result<Vec<NodeId>, Problem> {
         match self.broker.map(NodeId) {
             None => Ok(image.cluster.brokers().map(|broker| broker.id()).collect()),
@@ -116,38 +116,38 @@ fn add(view: &mut StorageView, other: StorageView) {
 
 /// Sorts the replicas by size, largest first, and keeps `limit` of those that follow `after`.
 /// Further ones are only counted.
-fn cut(mut view: StorageView, after: Option<&Place>, limit: usize) -> StorageView {
-    view.replicas.retain(|replica| after.is_none_or(|after| Place::of(replica) > *after));
-    view.replicas.sort_by_cached_key(Place::of);
+fn cut(mut view: StorageView, after: Option<&ReplicaKey>, limit: usize) -> StorageView {
+    view.replicas.retain(|replica| after.is_none_or(|after| ReplicaKey::of(replica) > *after));
+    view.replicas.sort_by_cached_key(ReplicaKey::of);
     view.more += view.replicas.len().saturating_sub(limit);
     view.replicas.truncate(limit);
-    view.next = view.replicas.last().filter(|_| view.more > 0).map(|last| Place::of(last).to_string());
+    view.next = view.replicas.last().filter(|_| view.more > 0).map(|last| ReplicaKey::of(last).to_string());
     view
 }
 
 /// A replica's position in the list, which begins with the largest. `1024:orders:3:1` is 1024 bytes
 /// of `orders-3` on broker 1.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
-struct Place {
+struct ReplicaKey {
     size_bytes: Reverse<i64>,
     partition: PartitionKey,
     broker_id: i32,
 }
 
-impl Place {
+impl ReplicaKey {
     fn of(replica: &StoredReplica) -> Self {
         let partition = PartitionKey::new(&replica.topic, replica.partition);
         Self { size_bytes: Reverse(replica.size_bytes), partition, broker_id: replica.broker_id }
     }
 }
 
-impl fmt::Display for Place {
+impl fmt::Display for ReplicaKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}:{}:{}", self.size_bytes.0, self.partition, self.broker_id)
     }
 }
 
-impl FromStr for Place {
+impl FromStr for ReplicaKey {
     type Err = ();
 
     fn from_str(text: &str) -> Result<Self, ()> {
@@ -184,7 +184,7 @@ async fn describe_broker(
     kafka: &Kafka,
     broker: NodeId,
     request: &DescribeLogDirsRequest,
-    after: Option<&Place>,
+    after: Option<&ReplicaKey>,
     limit: usize,
 ) -> StorageView {
     match kafka.log_dirs(broker, request).await {

@@ -30,7 +30,7 @@ async fn add_voter(
     caller: Caller,
     JsonBody(VoterToAdd { node_id, peer_address }): JsonBody<VoterToAdd>,
 ) -> Result<Json<Health>, Problem> {
-    change_voters(&caller, VoterChange::Add(whichever_directory(node_id), peer_address), "added").await
+    change_voters(&caller, VoterChange::Add(with_any_directory(node_id), peer_address), "added").await
 }
 
 /// Remove a voter from the metadata quorum
@@ -46,10 +46,10 @@ async fn remove_voter(
     caller: Caller,
     JsonBody(VoterToRemove { node_id }): JsonBody<VoterToRemove>,
 ) -> Result<Json<Health>, Problem> {
-    change_voters(&caller, VoterChange::Remove(whichever_directory(node_id)), "removed").await
+    change_voters(&caller, VoterChange::Remove(with_any_directory(node_id)), "removed").await
 }
 
-fn whichever_directory(node_id: i32) -> QuorumNodeId {
+fn with_any_directory(node_id: i32) -> QuorumNodeId {
     QuorumNodeId { node_id: NodeId(node_id), directory_id: DirectoryId::NONE }
 }
 

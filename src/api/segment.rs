@@ -1,4 +1,4 @@
-//! Names in URLs.
+//! Percent-encodes names for URLs.
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 

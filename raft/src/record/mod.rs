@@ -143,10 +143,10 @@ pub enum MetadataRecord {
         resource: ConfigResource,
         /// Kafka's property name.
         name: String,
-        /// The value, or `None`: back to the default.
+        /// The value, or `None` to restore the default.
         value: Option<String>,
     },
-    /// Producer ids below this one are given out.
+    /// A block of producer ids was allocated: all ids below `next` are taken.
     ProducerIds {
         /// The first id of the next block.
         next: i64,
@@ -157,7 +157,7 @@ pub enum MetadataRecord {
         entity: Vec<QuotaEntity>,
         /// Which quota, for instance `producer_byte_rate`.
         key: String,
-        /// The limit, or `None`: none any more.
+        /// The limit, or `None` to remove the quota.
         value: Option<f64>,
     },
     /// An ACL exists.
@@ -200,9 +200,9 @@ pub enum MetadataRecord {
     StampSynced { broker: NodeId, directory: DirectoryId, offset: MetadataOffset },
     /// A voter has no broker role.
     DedicatedController(NodeId),
-    /// What a node demands of its clients, if anything.
+    /// The login and ACL settings that a node enforces, if any.
     Policy { node: NodeId, settings: Option<NodePolicy> },
-    /// The dead letters of a share group have this owner, or none.
+    /// Sets or clears the owner of a share group's dead letters.
     DeadLetterOwner { group: String, owner: Option<DeadLetterOwner> },
     /// The HTTP sessions that a user was issued up to this time have ended. See `Logouts`.
     SessionsEnded { user: u64, until_ms: i64 },
@@ -212,13 +212,13 @@ pub enum MetadataRecord {
     Mirror(Box<MirrorRecord>),
     /// The schema registry claims this topic, or none. `skips_ids` replaces its id epoch.
     SchemaRegistry { topic: Option<TopicId>, skips_ids: bool },
-    /// A change of the bucket claim, or of a pointer.
+    /// A change of the bucket claim, or of a partition's remote pointer.
     Tiering(TieringRecord),
-    /// These are all stored groups of a user.
+    /// Replaces the stored groups of a user.
     Memberships { user: String, groups: UserGroups },
 }
 
-/// How the cluster began.
+/// The cluster's id and initial voters.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Formation {
     /// Chosen once, before the first vote.

@@ -14,11 +14,11 @@ pub struct Observation {
     pub epoch: BrokerEpoch,
     /// The kind of observation.
     pub finding: Finding,
-    /// How often; at least once.
+    /// The number of occurrences; at least 1.
     pub count: u32,
 }
 
-/// What was seen.
+/// What the controller observed about a node. In the variants, "it" is that node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[repr(u8)]
 pub enum Finding {
@@ -78,7 +78,7 @@ impl Finding {
         Self::ALL.into_iter().find(|finding| *finding as u8 == id)
     }
 
-    /// For metrics and filters.
+    /// The name in metrics and filters.
     pub fn name(self) -> &'static str {
         match self {
             Self::SuspectedByGossip => "suspected_by_gossip",

@@ -15,7 +15,7 @@ use std::fmt;
 pub struct Provenance {
     /// The active controller.
     pub controller: NodeId,
-    /// Raft's term it decided in (the controller epoch).
+    /// The Raft term of the decision (the controller epoch).
     pub term: u64,
     /// Its wall clock, in milliseconds since 1970.
     pub unix_ms: i64,
@@ -87,7 +87,7 @@ pub enum Cause {
     LeaderBalance,
     /// An operator asked for an election.
     ElectionRequested {
-        /// Also outside ISR and ELR.
+        /// Whether a replica outside the ISR and the ELR may be elected.
         unclean: bool,
     },
     /// A client asked to create topics.
@@ -126,7 +126,7 @@ pub enum Cause {
     MirrorLeader,
     /// An operator changed the schema registry's claim or id epoch.
     RegistryChanged,
-    /// Remote pointers changed, which alone makes no event, or records were restored.
+    /// Remote pointers changed, or records were restored. A pointer change alone creates no event.
     TieringChanged,
     /// The bucket was claimed or released.
     BucketClaimChanged,

@@ -51,7 +51,7 @@ wire_enum! {
     }
 }
 wire_enum! {
-    /// What a rule is about.
+    /// The operation that an ACL allows or denies.
     AclOperation {
         /// Every operation.
         All = 2,
@@ -93,7 +93,7 @@ wire_enum! {
     }
 }
 wire_enum! {
-    /// SCRAM's hash.
+    /// The hash function of a SCRAM credential.
     ScramMechanism {
         /// SCRAM-SHA-256.
         Sha256 = 1,

@@ -16,7 +16,7 @@ use std::sync::Arc;
 
 const GROUPS_MAX: usize = 1000;
 const NAME_BYTES_MAX: usize = 512;
-/// All names of one user.
+/// The total length of one user's group names.
 const TOTAL_BYTES_MAX: usize = 16 << 10;
 
 /// A set of groups, which is cheap to clone. It serializes as a list of names.
@@ -95,7 +95,8 @@ impl UserGroups {
         self.contains(Self::UNKNOWN)
     }
 
-    /// The groups to store beyond one request. A later ACL may name an unlisted one.
+    /// The groups to store beyond one request. [`Self::UNLISTED`] becomes [`Self::UNKNOWN`],
+    /// because a later ACL may name an unlisted group.
     pub fn lasting(&self) -> Self {
         Self::stored(self.names().map(|name| if name == Self::UNLISTED { Self::UNKNOWN } else { name }))
     }

@@ -26,7 +26,7 @@ use std::sync::Arc;
 
 const NAME: &str = "rookery-session";
 const PART_BYTES: usize = 3800;
-/// More do not fit into the head of a request.
+/// More parts would not fit into the head of a request.
 const PARTS_MAX: usize = 9;
 
 pub type SetCookies = AppendHeaders<Vec<(HeaderName, String)>>;
@@ -43,7 +43,8 @@ pub struct Claims {
     has_password: bool,
     #[serde(default, skip_serializing_if = "UserGroups::is_empty")]
     pub groups: UserGroups,
-    /// Of further groups. They follow the JSON, which saves a second round of base64.
+    /// The digests of the groups that are not in `groups`. They follow the JSON in the cookie,
+    /// which saves a second round of base64.
     #[serde(skip)]
     pub digests: Vec<u8>,
 }
@@ -148,7 +149,8 @@ fn signed_message(claims: &[u8], digests: &[u8], password: Option<Fingerprint>) 
     [&password.unwrap_or_default(), claims, separator, digests].concat()
 }
 
-/// Leaves out a missing part, so that the value fails its verification.
+/// Joins the parts of a request's session cookie. A missing part is left out, so that the value
+/// fails its verification.
 pub fn find(headers: &HeaderMap) -> Option<String> {
     let first = find_part(headers, 0)?;
     let Some((count, start)) = first.split_once('~') else { return Some(first.to_owned()) };
@@ -168,7 +170,7 @@ fn part_name(index: usize) -> String {
     if index == 0 { NAME.to_owned() } else { format!("{NAME}-{index}") }
 }
 
-/// `value` is ASCII.
+/// The `Set-Cookie` headers for `value`, which must be ASCII.
 pub fn set(value: &str, lifetime_ms: i64, is_https: bool) -> SetCookies {
     let secure = if is_https { "; Secure" } else { "" };
     let attributes = format!("Max-Age={}; Path=/; HttpOnly; SameSite=Strict{secure}", lifetime_ms / 1000);

@@ -57,7 +57,7 @@ pub struct Identity {
     pub(super) expires_ms: Option<i64>,
     pub(super) password: Option<Fingerprint>,
     pub(super) cookie_issued_ms: Option<i64>,
-    /// From its cookie, if the names of its groups do not fit there.
+    /// The group digests from the session cookie, if the group names did not fit into it.
     group_digests: Option<Arc<[u8]>>,
 }
 

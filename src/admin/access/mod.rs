@@ -9,6 +9,7 @@
 //! | `client` | the client's connection and address, also behind a proxy |
 //! | `login` | checks passwords, bearer tokens, certificates and cookies |
 //! | `cookie` | signs and revokes session cookies |
+//! | `group_digests` | fits many groups into a cookie |
 //! | `operations` | what the caller may do with a resource |
 //! | `oidc` | the routes of the login through an identity provider |
 //! | `session` | the routes `login`, `logout` and `whoami`, and revocation |

@@ -153,10 +153,10 @@ async fn end_sessions(caller: &Caller, user: &str, ending: Ending) -> Result<Sta
     stored.await
 }
 
-type Stored = Shared<BoxFuture<'static, Result<StatusCode, Problem>>>;
+type StoreResult = Shared<BoxFuture<'static, Result<StatusCode, Problem>>>;
 
 /// Runs `work` in a task, because a browser that closes must not cancel it.
-fn detached(work: impl Future<Output = Result<StatusCode, Problem>> + Send + 'static) -> Stored {
+fn detached(work: impl Future<Output = Result<StatusCode, Problem>> + Send + 'static) -> StoreResult {
     let task = tokio::spawn(work);
     async move { task.await.unwrap_or_else(|_| Err(Problem::unavailable("the node is stopping"))) }.boxed().shared()
 }
@@ -166,11 +166,11 @@ fn detached(work: impl Future<Output = Result<StatusCode, Problem>> + Send + 'st
 pub(super) struct LogoutQueue {
     last_turn: Mutex<Option<Instant>>,
     /// By user: the time up to which its sessions end, and the result.
-    waiting: Mutex<BTreeMap<String, (i64, Stored)>>,
+    waiting: Mutex<BTreeMap<String, (i64, StoreResult)>>,
 }
 
 impl LogoutQueue {
-    fn join(self: &Arc<Self>, caller: &Caller, user: &str, until_ms: i64) -> Stored {
+    fn join(self: &Arc<Self>, caller: &Caller, user: &str, until_ms: i64) -> StoreResult {
         let mut waiting = self.waiting.lock();
         let start = || (until_ms, detached(self.clone().store_in_turn(caller.clone(), user.to_owned())));
         let (latest_ms, stored) = waiting.entry(user.to_owned()).or_insert_with(start);

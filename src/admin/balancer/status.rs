@@ -83,7 +83,7 @@ async fn why_balancer(caller: Caller) -> Result<Json<Why>, Problem> {
         }
         Err(error) => {
             why.summary = error.to_string();
-            why.because.extend(scene.undecidable().map(str::to_owned).map(condition));
+            why.because.extend(scene.controller_outage().map(str::to_owned).map(condition));
         }
     }
     Ok(Json(why))

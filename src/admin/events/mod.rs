@@ -68,7 +68,7 @@ impl EventQuery {
     }
 }
 
-/// A page of the log.
+/// Returns the page of the event log that `query` selects.
 pub fn page(log: &EventsImage, query: &EventQuery) -> Result<EventPage, Problem> {
     query.check()?;
     let limit = query.limit.unwrap_or(EventQuery::LIMIT).clamp(1, EventQuery::LIMIT_MAX);
@@ -93,7 +93,7 @@ pub fn page(log: &EventsImage, query: &EventQuery) -> Result<EventPage, Problem>
     Ok(EventPage { events, next, oldest: log.iter().next().map(|(number, _)| number) })
 }
 
-/// An event for people and programs.
+/// Converts an event to its API form, with descriptions and structured fields.
 pub fn view(number: u64, event: &Event) -> EventView {
     let Event { offset, provenance, what: happening } = event;
     let mut view = EventView {
@@ -112,11 +112,11 @@ pub fn view(number: u64, event: &Event) -> EventView {
         directories: Vec::new(),
         more: 0,
     };
-    take_parts(&mut view, happening);
+    add_details(&mut view, happening);
     view
 }
 
-fn take_parts(view: &mut EventView, happening: &Happening) {
+fn add_details(view: &mut EventView, happening: &Happening) {
     let broker = |id: &NodeId, epoch: i64| {
         Some(BrokerPart { id: id.0, epoch: (epoch >= 0).then_some(epoch), incarnation: None })
     };
@@ -193,7 +193,7 @@ fn directory(directory: &DirectoryTransition) -> DirectoryPart {
     DirectoryPart { id: directory.id.to_string(), before: state(directory.before), after: state(directory.after) }
 }
 
-/// Whether an event is about a broker, or moved leadership or ISR places from or to it.
+/// Whether an event is about a broker, or changed its leadership or ISR membership.
 pub fn concerns_broker(what: &Happening, id: NodeId) -> bool {
     let moved = |p: &rookery_raft::image::events::PartitionTransition| {
         (p.leader_before == id) != (p.leader == id) || p.isr_before.contains(&id) != p.isr.contains(&id)

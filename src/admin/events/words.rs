@@ -1,4 +1,4 @@
-//! Events in plain words.
+//! Formats events and their causes as text.
 
 use rookery_base::text::escape;
 use rookery_raft::ids::NodeId;
@@ -12,7 +12,7 @@ use std::fmt::Write;
 /// Maximum number of list items that an event's text names.
 const LISTED_MAX: usize = 4;
 
-/// What happened.
+/// Describes the event.
 pub fn what(happening: &Happening) -> String {
     match happening {
         Happening::ClusterFormed { cluster_id, voters } => {
@@ -67,7 +67,7 @@ pub fn what(happening: &Happening) -> String {
     }
 }
 
-/// Why it was decided; empty where nothing was.
+/// Describes the event's cause; empty for an observation.
 pub fn because(event: &Event) -> String {
     let cause = event.provenance.cause;
     let about_partitions = matches!(event.what, Happening::PartitionsChanged { .. });
@@ -75,8 +75,8 @@ pub fn because(event: &Event) -> String {
     // partition.
     let text = match cause {
         Cause::Observed => "",
-        Cause::DeclaredDead(conviction) if about_partitions => {
-            return format!("a broker was declared dead: {conviction}");
+        Cause::DeclaredDead(reason) if about_partitions => {
+            return format!("a broker was declared dead: {reason}");
         }
         Cause::SessionExpired if about_partitions => "a broker's session expired without a heartbeat",
         Cause::Registration if about_partitions => "a broker re-registered",
@@ -119,7 +119,7 @@ fn partitions_changed(change: PartitionChangeKind, partitions: &Bounded<Partitio
     head.to_owned() + &list(partitions, |p| transition(change, p))
 }
 
-/// What changed of one partition.
+/// Describes the change of one partition.
 pub fn transition(change: PartitionChangeKind, p: &PartitionTransition) -> String {
     use PartitionChangeKind as Kind;
     let name = format!("{}-{}", p.topic, p.partition);

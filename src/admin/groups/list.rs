@@ -7,7 +7,7 @@
 use super::rpc::{self, FirstGroups, ShardRequest};
 use super::{Group, GroupProtocol, PARTITION_BYTES};
 use crate::blocking::off_runtime;
-use crate::memory::Held;
+use crate::memory::Reservation;
 use crate::pages::{Listing, SortKey, SummaryQuery};
 use crate::positions::{PartialOffsets, partial_offsets};
 use crate::v3::screaming;
@@ -183,7 +183,7 @@ async fn read_consumers(api: &Api, caller: &Caller, topic: &str) -> Result<Vec<S
 pub(crate) async fn visible_groups(
     caller: &Caller,
     topic: Option<TopicName>,
-    memory: &mut Held,
+    memory: &mut Reservation,
 ) -> Result<(Vec<GroupSummary>, BTreeSet<String>), Problem> {
     let shards = read_shards(caller, topic, None, memory).await?.responses;
     let caller = caller.clone();
@@ -204,7 +204,7 @@ pub(super) async fn progress_of(
     let response = caller.group_summaries()?.read(caller.peers()?, group.coordinator, request).await;
     let response = response.map_err(Problem::unavailable)?;
     let _memory = api.memory.take(response.len() * DECODED_COST)?;
-    let found = rpc::decode(&response).map_err(Problem::unavailable)?.into_iter().find(|it| *it.id == *group.id);
+    let found = rpc::decode(&response).map_err(Problem::unavailable)?.into_iter().find(|summary| *summary.id == *group.id);
     let mut progress = BTreeMap::new();
     for (topic, partitions) in found.into_iter().flat_map(|found| found.topics) {
         let id = |partition| TopicPartition { topic: topic.clone(), partition };
@@ -227,7 +227,7 @@ async fn read_shards(
     caller: &Caller,
     topic: Option<TopicName>,
     count: Option<usize>,
-    memory: &mut Held,
+    memory: &mut Reservation,
 ) -> Result<Shards, Problem> {
     let service = caller.group_summaries()?;
     let peers = caller.peers()?;

@@ -14,9 +14,9 @@ use rookery_raft::record::{ConfigResource, ConfigResourceType};
 use rookery_security::acl::Action;
 use std::collections::BTreeMap;
 
-const OFFSETS_IN_WORDS: usize = 20;
+const OFFSETS_LISTED_MAX: usize = 20;
 
-/// The group, and a preview with its obstacles.
+/// Finds the group and starts its preview. Active members are an obstacle.
 async fn begin(caller: &Caller, id: &str) -> Result<(Group, ChangePreview), Problem> {
     caller.authorize(Action::group(Describe, id))?;
     let group = Group::find(caller, Ok(Path(id.to_owned()))).await?;
@@ -38,10 +38,10 @@ pub(crate) async fn preview_deletion(caller: &Caller, id: &str) -> Result<Change
             "stop its HTTP receivers first: a receive creates the group again, and gets finished records again";
         preview.details.push(advice.to_owned());
     }
-    let shown = offsets.iter().take(OFFSETS_IN_WORDS);
+    let shown = offsets.iter().take(OFFSETS_LISTED_MAX);
     preview.details.extend(shown.map(|(partition, offset)| format!("{partition}: offset {offset}")));
-    if offsets.len() > OFFSETS_IN_WORDS {
-        preview.details.push(format!("and {} more", offsets.len() - OFFSETS_IN_WORDS));
+    if offsets.len() > OFFSETS_LISTED_MAX {
+        preview.details.push(format!("and {} more", offsets.len() - OFFSETS_LISTED_MAX));
     }
     Ok(preview)
 }

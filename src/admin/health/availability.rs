@@ -1,4 +1,4 @@
-//! Checks for what has failed already.
+//! Health checks for current failures of the node, the voters, brokers and partitions.
 
 use super::HealthStatus::{AtRisk, Degraded, Healthy, Unavailable};
 use super::{HealthCheck, list};
@@ -145,7 +145,7 @@ pub fn partitions(scene: &Scene) -> HealthCheck {
         }
     }
     let Some((topic, number)) = faults.values().flatten().next() else {
-        return match scene.undecidable() {
+        return match scene.controller_outage() {
             None => HealthCheck::new("partitions", Healthy, format!("all {total} are in sync")),
             Some(_) => HealthCheck::new("partitions", Degraded, "state unknown without an active controller"),
         };
@@ -158,7 +158,7 @@ pub fn partitions(scene: &Scene) -> HealthCheck {
     let why = shell::command("rookery why partition {} {}", &[&topic, &number]);
     let mut repair = format!("`{why}` shows the cause");
     if faults.contains_key(&Fault::NoCompleteReplica)
-        && scene.undecidable().is_none()
+        && scene.controller_outage().is_none()
         && let Some(p) = image.topics.by_name(topic).and_then(|topic| topic.partition(*number))
     {
         let (running, absent): (Vec<NodeId>, Vec<NodeId>) = p.replicas.iter().partition(|id| serving.contains(*id));

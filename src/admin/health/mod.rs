@@ -40,7 +40,7 @@ pub(super) fn routes() -> OpenApiRouter<Api> {
 
 /// Withholds a repair that changes metadata, while it would fail.
 fn needing_controller(check: HealthCheck, scene: &Scene) -> HealthCheck {
-    match check.repair.is_some() && scene.undecidable().is_some() {
+    match check.repair.is_some() && scene.controller_outage().is_some() {
         true => check.with_repair("repair the voters first"),
         false => check,
     }

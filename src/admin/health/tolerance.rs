@@ -8,7 +8,8 @@ use rookery_protocol::topics::is_internal;
 use rookery_raft::image::MetadataImage;
 use rookery_raft::shell;
 
-/// The fewest voters, and with the default `min.insync.replicas` replicas, that survive a failure.
+/// The smallest number of voters that survives one failure. With the default `min.insync.replicas`,
+/// it is also the smallest such replication factor.
 const SAFE_COUNT: usize = 3;
 
 pub fn checks(scene: &Scene) -> [HealthCheck; 4] {

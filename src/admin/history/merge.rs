@@ -24,7 +24,8 @@ impl<const N: usize> Sum<N> {
         Self { row, is_partial }
     }
 
-    /// For a topic, all of whose traffic the missing broker may have had.
+    /// Turns a partial sum of zero into a gap: the missing broker may have had all of a topic's
+    /// traffic.
     pub fn without_partial_zero(self) -> Self {
         Self { row: self.row.filter(|row| !self.is_partial || row.iter().any(|value| *value > 0.0)), ..self }
     }

@@ -2,7 +2,7 @@
 
 use super::History;
 use super::series::Span;
-use crate::memory::{BODY_COST, Held, Memory};
+use crate::memory::{BODY_COST, Reservation, Memory};
 use crate::{Caller, Problem};
 use bytes::Bytes;
 use futures_util::StreamExt;
@@ -25,7 +25,7 @@ pub const NAMES_MAX: usize = 100;
 /// The partitions in one response.
 pub const PARTITIONS_MAX: usize = 500;
 
-/// Each variant names the value of its [`Response`].
+/// Each variant's comment describes the value of its [`Response`].
 #[derive(Clone, Serialize, Deserialize)]
 pub enum Request {
     /// One for each partition; `None` where the broker is not the leader.
@@ -129,7 +129,7 @@ pub struct Gathering {
     /// The brokers that are fenced or did not respond. They get no further request.
     pub missing: BTreeSet<NodeId>,
     pub is_truncated: bool,
-    held: Held,
+    held: Reservation,
     bytes: usize,
 }
 

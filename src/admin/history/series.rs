@@ -60,7 +60,7 @@ pub struct Series<const N: usize> {
 }
 
 impl<const N: usize> Series<N> {
-    /// At most.
+    /// The size of a full series.
     pub const BYTES: usize = POINTS * size_of::<[f32; N]>();
 
     pub fn newest(&self) -> Slot {

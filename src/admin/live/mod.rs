@@ -59,7 +59,7 @@ impl LiveState {
 
     fn observe(&self, image: &MetadataImage, controller: Option<NodeId>, peers: &PeerPool) -> Observation {
         let membership = (self.gossip)();
-        // A node that hears no other node accuses none, so its gossip says nothing.
+        // An isolated node suspects no other node, so its gossip carries no information.
         let members = membership.members.iter().filter(|_| !membership.lonely);
         let mut gossip: BTreeMap<_, _> = members.map(|(id, member)| (*id, member.liveness)).collect();
         if !gossip.is_empty() {

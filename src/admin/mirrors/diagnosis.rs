@@ -113,7 +113,7 @@ async fn why_mirror(caller: Caller, Path(name): Path<String>) -> Result<Json<Why
         node_id: caller.node_id().0,
         applied_index: image.offset.0,
     };
-    Ok(crate::why::routes::dated(&caller, why))
+    Ok(crate::why::routes::mark_if_outdated(&caller, why))
 }
 
 /// A topic that belongs to a mirror, for `why partition`.

@@ -1,7 +1,7 @@
 //! Reads the status of mirrors, without the configs and quotas that the caller may not describe.
 //!
-//! Describe on the cluster opens the rest. The node that responds decides. No finding is dropped:
-//! health is the same for everyone.
+//! The rest of a status needs only Describe on the cluster. The responding node applies the ACLs.
+//! Findings are redacted but never dropped, so every caller sees the same health.
 
 use crate::{Caller, Problem};
 use rookery_api::{MirrorFinding, MirrorStatus};

@@ -19,7 +19,7 @@ use std::num::{NonZeroU64, NonZeroUsize};
 use std::path::Path;
 use utoipa::ToSchema;
 
-/// Partitions in a plan of one's own.
+/// The maximum number of partitions in a plan that the caller supplies.
 const PLAN_MAX: usize = 10_000;
 /// In `log_dirs`: the broker chooses the directory.
 const ANY_LOG_DIR: &str = "any";
@@ -154,7 +154,7 @@ impl MovesToBegin {
     }
 }
 
-/// By the rules of the controller, so that it refuses only what has changed meanwhile.
+/// Applies the controller's rules, so that the controller refuses only what has changed since.
 fn validate(requested: &PartitionToMove, image: &MetadataImage) -> Result<PartitionReassignment, Problem> {
     let PartitionToMove { topic: name, partition: number, replicas, log_dirs } = requested;
     let found = topic(image, name)?;

@@ -6,13 +6,13 @@ use rookery_client::reassignment::{ExecutionError, Moving, ReplicaChange};
 use rookery_protocol::error::ErrorCode;
 use rookery_raft::ids::NodeId;
 
-pub(super) fn under_way(moving: Moving<'_>) -> Move {
+pub(super) fn in_progress(moving: Moving<'_>) -> Move {
     let (_, _, state) = moving;
     let in_sync = state.adding.iter().filter(|r| state.isr.contains(r)).map(|r| r.0).collect();
-    Move { in_sync, ..shown(ReplicaChange::running(moving)) }
+    Move { in_sync, ..to_move(ReplicaChange::running(moving)) }
 }
 
-pub(super) fn shown(change: ReplicaChange) -> Move {
+pub(super) fn to_move(change: ReplicaChange) -> Move {
     let ids = |brokers: &[NodeId]| brokers.iter().map(|broker| broker.0).collect();
     Move {
         topic: change.partition.topic.to_string(),

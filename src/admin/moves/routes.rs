@@ -38,7 +38,7 @@ struct Rate {
     bytes_per_second: u64,
 }
 
-/// The partitions of that page, and where the next one begins.
+/// The reassigning partitions on the requested page, and the `after` value of the next page.
 pub(super) fn page<'i>(
     image: &'i MetadataImage,
     query: &PageQuery,
@@ -74,7 +74,7 @@ async fn list_moves(caller: Caller, Query(query): Query<PageQuery>) -> Result<Js
         let (topic, partition, _) = moving;
         let id = image.topics.by_name(topic).map(|topic| TopicIdPartition { topic_id: topic.id, partition });
         let stalled = id.and_then(|id| stalls.reassignment_cause(&image, id));
-        Move { copied_bytes, total_bytes, stalled, ..responses::under_way(moving) }
+        Move { copied_bytes, total_bytes, stalled, ..responses::in_progress(moving) }
     };
     let moves = page.into_iter().map(shown).collect();
     Ok(Json(MovePage { moves, total: moving(&image).count(), next, bytes_per_second: throttle_rate(&image) }))
@@ -157,7 +157,7 @@ async fn start(
             .map_err(|refusal| Problem::refused(ErrorCode::PolicyViolation, refusal.to_string()))?;
     }
     let moves: Vec<Move> =
-        plan.iter().map(|planned| responses::shown(ReplicaChange::planned(&image, planned))).collect();
+        plan.iter().map(|planned| responses::to_move(ReplicaChange::planned(&image, planned))).collect();
     if !options.dry_run {
         Executor::new(caller.kafka()).start(image, plan, rate, options.on_failure).await?;
     }
@@ -197,7 +197,7 @@ async fn remove_throttle(caller: Caller) -> Result<StatusCode, Problem> {
 #[utoipa::path(delete, path = "/admin/v1/reassignments", responses((status = 200, body = Moves)))]
 async fn cancel_moves(caller: Caller, _: NoQuery) -> Result<Json<Moves>, Problem> {
     let image = caller.image();
-    let moves = moving(&image).map(responses::under_way).collect();
+    let moves = moving(&image).map(responses::in_progress).collect();
     cancel(&caller, moves).await
 }
 
@@ -214,7 +214,7 @@ async fn cancel_move(
     if !partition.is_reassigning() {
         return Err(ExecutionError::NoneInProgress.into());
     }
-    cancel(&caller, vec![responses::under_way((topic.as_str(), number, partition.as_ref()))]).await
+    cancel(&caller, vec![responses::in_progress((topic.as_str(), number, partition.as_ref()))]).await
 }
 
 async fn cancel(caller: &Caller, moves: Vec<Move>) -> Result<Json<Moves>, Problem> {

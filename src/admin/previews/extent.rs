@@ -16,7 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 const GROUPS_MAX: usize = 100;
-const GROUPS_IN_WORDS: usize = 10;
+const GROUPS_IN_DETAILS_MAX: usize = 10;
 
 /// Up to where a change deletes a partition's records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -54,11 +54,11 @@ pub async fn measure(
     let (groups, errors) = visible_groups(caller, only, &mut memory).await?;
     let mut behind: Vec<_> = groups.iter().filter_map(|group| unread_by(group, &ranges)).collect();
     behind.sort_by_key(|unread| Reverse(unread.records));
-    for UnreadRecords { group, records } in behind.iter().take(GROUPS_IN_WORDS) {
+    for UnreadRecords { group, records } in behind.iter().take(GROUPS_IN_DETAILS_MAX) {
         preview.details.push(format!("group {group} has not read up to {records} of the affected records"));
     }
-    if behind.len() > GROUPS_IN_WORDS {
-        preview.details.push(format!("the same holds for {}", counted(behind.len() - GROUPS_IN_WORDS, "more group")));
+    if behind.len() > GROUPS_IN_DETAILS_MAX {
+        preview.details.push(format!("the same holds for {}", counted(behind.len() - GROUPS_IN_DETAILS_MAX, "more group")));
     }
     behind.truncate(GROUPS_MAX);
     preview.unread = behind;

@@ -90,7 +90,7 @@ async fn preview_changes(
     }
     let image = caller.image();
     let may_describe = |group: &str| caller.may(Action::group(DescribeConfigs, group));
-    let sees_cluster = [Describe, DescribeConfigs].into_iter().any(|it| caller.may(Action::cluster(it)));
+    let sees_cluster = [Describe, DescribeConfigs].into_iter().any(|operation| caller.may(Action::cluster(operation)));
     let owner = owner.map(|query| rookery_declare::other_owners(&image, &query, sees_cluster, may_describe));
     let passwords = passwords.iter().map(|query| rookery_declare::compare_password(&image, query)).collect();
     Ok(Json(ChangePreviews { previews, owner, passwords }))

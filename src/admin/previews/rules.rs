@@ -9,7 +9,7 @@ use rookery_raft::image::config_def::{DURABILITY, DURABILITY_OS, MIN_INSYNC_REPL
 use rookery_raft::image::retention_defaults::limit;
 
 pub struct Loss {
-    /// Follows "deletes".
+    /// What is lost, worded to follow "deletes" in a sentence.
     pub what: String,
     pub cutoff: Cutoff,
 }

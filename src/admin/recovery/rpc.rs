@@ -51,11 +51,11 @@ pub(crate) async fn list_logs(caller: &Caller, broker: NodeId) -> Option<LogList
     };
     // A directory that the metadata lists as unusable counts too.
     let image = caller.image();
-    listing.is_partial |= image.cluster.broker(broker)?.record.directories.iter().any(|it| !it.state.is_usable());
+    listing.is_partial |= image.cluster.broker(broker)?.record.directories.iter().any(|directory| !directory.state.is_usable());
     Some(listing)
 }
 
-/// Serves these requests.
+/// Serves this node's state, metadata and log listing to its peers.
 #[derive(Clone)]
 pub struct RecoveryService {
     pub metadata: MetadataCell,
@@ -102,7 +102,7 @@ impl RecoveryService {
             // After the logs, because a log is saved before it is deleted.
             for files in directories.iter().filter_map(|directory| directory.store().saved_tails()) {
                 match files.list() {
-                    Ok(tails) => listing.saved_tails.extend(tails.map(|(_, header)| header.ok().map(|it| it.id))),
+                    Ok(tails) => listing.saved_tails.extend(tails.map(|(_, header)| header.ok().map(|header| header.id))),
                     Err(_) => listing.saved_tails.extend([None]),
                 }
             }

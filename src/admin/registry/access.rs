@@ -77,7 +77,7 @@ pub(super) fn may_list(caller: &Caller, subject: &Subject) -> bool {
     caller.may(action(Describe, subject))
 }
 
-/// Records nothing.
+/// Whether the caller may read the version. A denial is neither logged nor audited.
 pub fn may_read(caller: &Caller, state: &State, version: &StoredVersion) -> bool {
     reaches(state, [version], |action| caller.may(action))
 }

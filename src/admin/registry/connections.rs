@@ -21,7 +21,8 @@ pub struct RegistryShare {
 }
 
 impl RegistryShare {
-    /// Twice as many connections again may each send one request. A tenant leaves an eighth.
+    /// Allows `kept_alive` persistent connections, and twice as many that close after one request.
+    /// One tenant can take at most seven eighths of the latter.
     pub fn new(kept_alive: usize) -> Self {
         let total = 2 * kept_alive;
         let single_use = Arc::new(Slots::new(total, total - total / 8));

@@ -1,4 +1,5 @@
-//! Puts held replicas and saved tails into words.
+//! Describes replicas that hold records which their leader lacks ("held" replicas), and the log
+//! tails that nodes saved before a truncation.
 
 use super::ClusterStalls;
 use rookery_api::rfc3339;

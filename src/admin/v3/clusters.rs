@@ -80,8 +80,8 @@ async fn get_cluster(scope: Scope) -> Json<ClusterData> {
 )]
 async fn list_brokers(scope: Scope, page: Page) -> Result<Json<List<BrokerData>>, Problem> {
     let shown = |found: &_| broker(&scope, found);
-    let of = ("KafkaBroker", "brokers");
-    page.list(&scope, of, scope.brokers().map(|b| &**b), |b| b.id().0, shown).map(Json)
+    let kind_and_path = ("KafkaBroker", "brokers");
+    page.list(&scope, kind_and_path, scope.brokers().map(|b| &**b), |b| b.id().0, shown).map(Json)
 }
 
 /// Get a broker
@@ -105,8 +105,8 @@ async fn list_replicas_of_broker(scope: Scope, page: Page) -> Result<Json<List<R
     let id = scope.broker()?.id();
     let from = page.after::<PartitionKey>()?.map(|key| key.topic).unwrap_or_default();
     let partitions = scope.topics_from(&from, AclOperation::Describe).flat_map(|topic| {
-        let held = topic.iter().filter(|(_, partition)| partition.replicas.contains(&id));
-        held.map(|(number, partition)| (PartitionKey::new(&topic.name, number), &**partition))
+        let hosted = topic.iter().filter(|(_, partition)| partition.replicas.contains(&id));
+        hosted.map(|(number, partition)| (PartitionKey::new(&topic.name, number), &**partition))
     });
     let path = format!("brokers/{id}/partition-replicas");
     let shown = |(key, partition): (PartitionKey, &_)| replica(&scope, &key.topic, key.partition, partition, id);

@@ -91,15 +91,16 @@ enum ConfigOperation {
     Delete,
 }
 
-/// Whose configs a request is about.
+/// The topic, group, broker or cluster whose configs a request addresses.
 struct Owner {
-    /// In kinds of resources: `Topic`, `Group`, `Broker` or `Cluster`.
+    /// The middle of the resource kind, as in `KafkaTopicConfig`: `Topic`, `Group`, `Broker` or
+    /// `Cluster`.
     family: &'static str,
     resource: ConfigResource,
-    /// Of the list.
+    /// The path of the config list, relative to the cluster.
     path: String,
-    /// What stands before the config's own name in that of the resource.
-    place: String,
+    /// The part of a config's resource name (CRN) that precedes `=NAME`.
+    crn_prefix: String,
 }
 
 impl Owner {
@@ -115,7 +116,7 @@ impl Owner {
                 family: "Cluster",
                 resource: ConfigResource::cluster(),
                 path: "broker-configs".to_owned(),
-                place: "broker-config".to_owned(),
+                crn_prefix: "broker-config".to_owned(),
             }
         })
     }
@@ -125,7 +126,7 @@ impl Owner {
             family: "Topic",
             resource: ConfigResource::topic(name),
             path: format!("topics/{name}/configs"),
-            place: format!("topic={name}/config"),
+            crn_prefix: format!("topic={name}/config"),
         }
     }
 
@@ -134,7 +135,7 @@ impl Owner {
             family: "Group",
             resource: configs::of_group(id),
             path: format!("groups/{}/configs", segment(id)),
-            place: format!("group={id}/config"),
+            crn_prefix: format!("group={id}/config"),
         }
     }
 
@@ -143,11 +144,11 @@ impl Owner {
             family: "Broker",
             resource: ConfigResource::broker(id),
             path: format!("brokers/{id}/configs"),
-            place: format!("broker={id}/config"),
+            crn_prefix: format!("broker={id}/config"),
         }
     }
 
-    /// All configs, or the one that is named, as the broker tells them.
+    /// Fetches all configs, or the named one, with DescribeConfigs.
     async fn describe(&self, scope: &Scope, name: Option<&str>) -> Result<Vec<Config>, ClientError> {
         scope.caller.kafka().describe_configs(&self.resource, name).await
     }
@@ -164,7 +165,7 @@ impl Owner {
     }
 
     fn shown(&self, scope: &Scope, config: Config) -> ConfigData {
-        let (path, place, name) = (&self.path, &self.place, &config.name);
+        let (path, crn_prefix, name) = (&self.path, &self.crn_prefix, &config.name);
         let source = source(config.config_source);
         let synonym = |s: rookery_protocol::messages::describe_configs::DescribeConfigsSynonym| ConfigSynonymData {
             name: s.name.into(),
@@ -173,7 +174,7 @@ impl Owner {
         };
         ConfigData {
             kind: format!("Kafka{}Config", self.family),
-            metadata: scope.metadata(format_args!("{path}/{name}"), format_args!("{place}={name}")),
+            metadata: scope.metadata(format_args!("{path}/{name}"), format_args!("{crn_prefix}={name}")),
             cluster_id: scope.cluster.clone(),
             topic_name: (self.family == "Topic").then(|| self.resource.name.clone()),
             group_id: (self.family == "Group").then(|| self.resource.name.clone()),
@@ -233,7 +234,7 @@ async fn update(
 }
 
 async fn reset(scope: &Scope) -> Result<StatusCode, Problem> {
-    // What is not there cannot be reset, which Kafka does not mind.
+    // Returns 404 for an unknown config. Kafka itself would accept the reset.
     let Json(_) = get(scope).await?;
     let name = SmolStr::new(scope.text("name"));
     Owner::of(scope)?.alter(scope, [(name, None)], false).await

@@ -1,4 +1,4 @@
-//! Consumer groups, their consumers, and what each of these reads.
+//! The `/v3` routes for consumer groups, their members and their assignments.
 
 use super::super::kafka::coordinator;
 use super::super::pages::PartitionKey;
@@ -45,7 +45,7 @@ pub struct Group {
 }
 
 impl Group {
-    /// The one that the path names.
+    /// Describes the group that the path names.
     pub async fn of(scope: &Scope) -> Result<Group, Problem> {
         let id = scope.text("consumer_group_id");
         let found = describe(scope, vec![id.to_owned()]).await?.pop();
@@ -58,7 +58,7 @@ impl Group {
         &self.described.common.group_id
     }
 
-    /// Who reads which partition.
+    /// The member that each partition is assigned to.
     pub fn assigned(&self) -> BTreeMap<PartitionKey, &Member> {
         let members = self.described.common.members.iter();
         members.flat_map(|member| self.assigned_to(member).into_iter().map(move |key| (key, member))).collect()
@@ -117,25 +117,25 @@ impl Group {
     fn shown_assignment(&self, scope: &Scope, member: &Member, key: PartitionKey) -> ConsumerAssignmentData {
         let (group, id) = (self.id(), &member.member_id);
         let PartitionKey { topic, partition } = key;
-        let within = format!("{topic}/partitions/{partition}");
+        let partition_path = format!("{topic}/partitions/{partition}");
         let path = format!("consumer-groups/{}", segment(group));
-        let place = format_args!("{path}/consumers/{}/assignments/{within}", segment(id));
+        let assignment_path = format_args!("{path}/consumers/{}/assignments/{partition_path}", segment(id));
         let name = format_args!("consumer-group={group}/consumer={id}/assignment={topic}/partition={partition}");
         ConsumerAssignmentData {
             kind: "KafkaConsumerAssignment".to_owned(),
-            metadata: scope.metadata(place, name),
+            metadata: scope.metadata(assignment_path, name),
             cluster_id: scope.cluster.clone(),
             consumer_group_id: group.to_string(),
             consumer_id: id.to_string(),
-            partition: scope.link(format_args!("topics/{within}")),
-            lag: scope.link(format_args!("{path}/lags/{within}")),
+            partition: scope.link(format_args!("topics/{partition_path}")),
+            lag: scope.link(format_args!("{path}/lags/{partition_path}")),
             topic_name: topic,
             partition_id: partition,
         }
     }
 }
 
-/// Which groups a list has.
+/// Selects the groups of a list.
 #[derive(Clone, Copy)]
 pub struct GroupKinds {
     /// As in ListGroups.
@@ -201,21 +201,21 @@ pub async fn describe_listed(scope: &Scope, ids: Vec<String>) -> Result<Vec<Grou
     describe(&scope, ids).await
 }
 
-/// Those of these groups that exist, in this order.
+/// Describes the groups in the order of `ids`, and omits those that do not exist.
 pub async fn describe(scope: &Scope, ids: Vec<String>) -> Result<Vec<Group>, ClientError> {
     scope.caller.kafka().retry(Repeat::Idempotent, None, &|| Box::pin(describe_once(scope, &ids))).await
 }
 
 async fn describe_once(scope: &Scope, ids: &[String]) -> Result<Vec<Group>, ClientError> {
     let image = scope.caller.image();
-    let mut of: BTreeMap<NodeId, Vec<SmolStr>> = BTreeMap::new();
+    let mut by_coordinator: BTreeMap<NodeId, Vec<SmolStr>> = BTreeMap::new();
     for id in ids {
         // Without `__consumer_offsets` there are no groups. A partition without a leader is an
         // error.
         let Some(coordinator) = coordinator(&image, id)? else { return Ok(Vec::new()) };
-        of.entry(coordinator).or_default().push(SmolStr::new(id));
+        by_coordinator.entry(coordinator).or_default().push(SmolStr::new(id));
     }
-    let requests = of.into_iter().map(|(coordinator, groups)| async move {
+    let requests = by_coordinator.into_iter().map(|(coordinator, groups)| async move {
         let described = scope.caller.kafka().describe_groups(coordinator, groups).await?;
         Ok::<_, ClientError>(described.into_iter().map(move |described| Group { coordinator, described }))
     });

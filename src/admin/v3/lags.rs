@@ -47,7 +47,7 @@ struct ConsumerGroupLagSummaryData {
     max_lag_partition: Link,
 }
 
-/// Every partition for which the group has committed an offset, and which is still there.
+/// The lag in each existing partition for which the group has committed an offset.
 async fn lags(scope: &Scope, group: &Group) -> Result<BTreeMap<PartitionKey, ConsumerLagData>, Problem> {
     let assigned = group.assigned();
     let id = group.id();

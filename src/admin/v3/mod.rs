@@ -70,10 +70,10 @@ pub fn routes() -> OpenApiRouter<Api> {
         .merge(records::routes())
         .merge(acls::routes())
         .merge(v2::routes())
-        .layer(from_fn(in_time))
+        .layer(from_fn(limit_response_time))
 }
 
-async fn in_time(request: Request, next: Next) -> Response {
+async fn limit_response_time(request: Request, next: Next) -> Response {
     let detail = || {
         format!(
             "the cluster did not respond within {} s; a requested change may still have been applied",

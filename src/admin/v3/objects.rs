@@ -7,21 +7,21 @@ use super::super::Problem;
 use bytes::{Buf, Bytes, BytesMut};
 use rookery_base::encoding::{bom_length, is_partial_bom};
 
-/// Takes pieces as they come, gives whole objects.
+/// Buffers the chunks of a body, and returns complete objects.
 pub struct Objects {
     buffer: BytesMut,
     bytes_max: usize,
-    /// Of the buffer, how far it has been looked at.
-    seen: usize,
+    /// The number of buffered bytes that have been scanned.
+    scanned: usize,
     depth: usize,
-    in_text: bool,
+    in_string: bool,
     escaped: bool,
 }
 
 impl Objects {
     /// Accepts objects of at most `bytes_max` bytes.
     pub fn new(bytes_max: usize) -> Self {
-        Self { buffer: BytesMut::new(), bytes_max, seen: 0, depth: 0, in_text: false, escaped: false }
+        Self { buffer: BytesMut::new(), bytes_max, scanned: 0, depth: 0, in_string: false, escaped: false }
     }
 
     /// Frees the buffer, which is as large as the largest object so far.
@@ -29,19 +29,19 @@ impl Objects {
         *self = Self::new(self.bytes_max);
     }
 
-    /// What has come.
+    /// Appends a chunk of the body.
     pub fn push(&mut self, piece: &[u8]) {
         self.buffer.extend_from_slice(piece);
     }
 
-    /// Of what has come and was not taken.
+    /// The number of buffered bytes.
     pub fn bytes(&self) -> usize {
         self.buffer.len()
     }
 
     /// The length of the next object, once all of it is there.
     pub fn ready(&mut self) -> Result<Option<usize>, Problem> {
-        if self.seen == 0 {
+        if self.scanned == 0 {
             // Concatenated files have a byte-order mark before any of their objects.
             loop {
                 let space = self.buffer.iter().take_while(|byte| byte.is_ascii_whitespace()).count();
@@ -60,20 +60,20 @@ impl Objects {
                 ));
             }
         }
-        while self.seen < self.buffer.len() && !(self.seen > 0 && self.depth == 0) {
-            self.scan_byte(self.buffer[self.seen]);
-            self.seen += 1;
+        while self.scanned < self.buffer.len() && !(self.scanned > 0 && self.depth == 0) {
+            self.scan_byte(self.buffer[self.scanned]);
+            self.scanned += 1;
         }
-        let is_whole = self.seen > 0 && self.depth == 0;
-        if self.seen > self.bytes_max {
+        let is_whole = self.scanned > 0 && self.depth == 0;
+        if self.scanned > self.bytes_max {
             return Err(crate::body::too_large("a record", self.bytes_max));
         }
-        Ok(is_whole.then_some(self.seen))
+        Ok(is_whole.then_some(self.scanned))
     }
 
-    /// The object that is ready.
+    /// Removes and returns the object that [`Self::ready`] has found.
     pub fn take(&mut self) -> Bytes {
-        self.buffer.split_to(std::mem::take(&mut self.seen)).freeze()
+        self.buffer.split_to(std::mem::take(&mut self.scanned)).freeze()
     }
 
     /// Whether the stream ends between two objects, if it ends here.
@@ -84,10 +84,10 @@ impl Objects {
     fn scan_byte(&mut self, byte: u8) {
         match byte {
             _ if self.escaped => self.escaped = false,
-            b'\\' if self.in_text => self.escaped = true,
-            b'"' => self.in_text = !self.in_text,
-            b'{' if !self.in_text => self.depth += 1,
-            b'}' if !self.in_text => self.depth = self.depth.saturating_sub(1),
+            b'\\' if self.in_string => self.escaped = true,
+            b'"' => self.in_string = !self.in_string,
+            b'{' if !self.in_string => self.depth += 1,
+            b'}' if !self.in_string => self.depth = self.depth.saturating_sub(1),
             _ => {}
         }
     }

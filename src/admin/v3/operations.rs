@@ -8,7 +8,7 @@ use rookery_protocol::codec::SmolStr;
 use rookery_protocol::messages::MetadataRequest;
 use rookery_protocol::messages::metadata::MetadataRequestTopic;
 
-/// Kafka's `AclOperation`s that there are for a topic, each by its number, which is its bit.
+/// The `AclOperation`s that apply to a topic. Each code is also its bit in the Metadata response.
 const ON_TOPIC: [(u8, &str); 8] = [
     (3, "READ"),
     (4, "WRITE"),

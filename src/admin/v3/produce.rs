@@ -7,7 +7,7 @@
 //! The status of a stream precedes its results, so it is 200. That of a body with a known length
 //! waits for the first written record, and is an error if there is none.
 
-use super::super::memory::{BODY_COST, Held};
+use super::super::memory::{BODY_COST, Reservation};
 use super::super::{Api, Problem};
 use super::objects::Objects;
 use super::scope::Scope;
@@ -171,7 +171,7 @@ fn json_lines(results: Results) -> Bytes {
 struct ProduceStream {
     _slot: Slot,
     /// Covers the bytes that are received and not yet written.
-    memory: Held,
+    memory: Reservation,
     incoming: BodyDataStream,
     objects: Objects,
     writer: Writer,

@@ -20,7 +20,7 @@ pub fn routes() -> OpenApiRouter<Api> {
     OpenApiRouter::default().routes(routes!(produce_records_batch))
 }
 
-/// As in Confluent's API: who has more to write opens a stream.
+/// The limit of Confluent's API. A client with more records uses a produce stream.
 const ENTRIES_MAX: usize = 10;
 const ID_LENGTH_MAX: usize = 80;
 

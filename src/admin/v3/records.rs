@@ -131,7 +131,7 @@ async fn list_records(
         };
         return decoded(api.decompressors.read(show, BatchError::is_beyond_limit).await, offset)?;
     };
-    // Decoding may wait for the registry, so it holds no unpacker and no memory for fetches.
+    // Decoding may wait for the registry, so it holds no decompressor and no memory for fetches.
     let (mut page, fetch_memory) =
         decoded(api.decompressors.read(decompress, BatchError::is_beyond_limit).await, offset)?;
     let record_bytes: usize = page.records.iter().map(size_in_memory).sum();

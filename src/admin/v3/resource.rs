@@ -21,16 +21,16 @@ pub struct Page {
 }
 
 impl Page {
-    /// Small enough for milliseconds, large enough for clients that do not know of pages.
+    /// The default size: served in milliseconds, yet large enough for clients that do not page.
     const SIZE: usize = 2000;
     const SIZE_MAX: usize = 10_000;
 
-    /// How many resources it has at most.
+    /// The maximum number of resources on the page.
     pub fn size(&self) -> usize {
         self.page_size.unwrap_or(Self::SIZE)
     }
 
-    /// The key behind which this page begins.
+    /// The last key of the previous page, parsed from `page_token`.
     pub fn after<K: FromStr>(&self) -> Result<Option<K>, Problem> {
         let parsed = self.page_token.as_deref().map(str::parse).transpose();
         parsed.map_err(|_| {
@@ -38,7 +38,7 @@ impl Page {
         })
     }
 
-    /// One page of what comes in the order of its keys.
+    /// Builds the requested page of `items`, which must be sorted by key.
     pub fn list<T, K: FromStr + Ord + fmt::Display, R>(
         &self,
         scope: &Scope,

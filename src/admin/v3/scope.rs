@@ -13,12 +13,13 @@ use rookery_security::acl::Action;
 use std::fmt::Display;
 use std::sync::Arc;
 
-/// One request's surroundings. The metadata do not change under it.
+/// The context of one `/v3` request: its caller, its path parameters, and a metadata image that
+/// changes only with [`Self::refresh`].
 #[derive(Clone)]
 pub struct Scope {
     pub image: Arc<MetadataImage>,
     pub caller: Caller,
-    /// The node that clients may take for the controller.
+    /// The active controller, if this node knows one.
     pub controller: Option<NodeId>,
     /// The cluster's id.
     pub cluster: String,
@@ -52,7 +53,7 @@ impl FromRequestParts<Api> for Scope {
 }
 
 impl Scope {
-    /// Go by what the metadata are now.
+    /// Replaces the image with the node's current metadata.
     pub fn refresh(&mut self) {
         self.image = self.caller.image();
     }
@@ -67,7 +68,7 @@ impl Scope {
         self.parameters.iter().any(|(known, _)| known == name)
     }
 
-    /// The same as a number.
+    /// A parameter of the path, parsed as a number.
     pub fn number(&self, name: &str) -> Result<i32, Problem> {
         named::number(name, self.text(name))
     }
@@ -95,7 +96,7 @@ impl Scope {
         Ok((topic, number, named::partition(topic, number)?))
     }
 
-    /// Brokers that serve, as clients hear of them.
+    /// The unfenced brokers that have a listener.
     pub fn brokers(&self) -> impl Iterator<Item = &Arc<BrokerRegistration>> {
         self.image.cluster.brokers().filter(|broker| !broker.fenced && listener(broker).is_some())
     }
@@ -117,12 +118,12 @@ impl Scope {
         Link { related: self.url(path) }
     }
 
-    /// Where a resource is, and its name in Confluent's notation, `topic=orders/partition=3`.
+    /// A resource's URL, and its name in Confluent's notation, such as `topic=orders/partition=3`.
     pub fn metadata(&self, path: impl Display, name: impl Display) -> Metadata {
         Metadata { this: self.url(path), resource_name: format!("crn:///kafka={}/{name}", self.cluster) }
     }
 
-    /// The same of the cluster itself.
+    /// The URL and resource name of the cluster itself.
     pub fn cluster_metadata(&self) -> Metadata {
         Metadata { this: self.base.clone(), resource_name: format!("crn:///kafka={}", self.cluster) }
     }

@@ -1,4 +1,4 @@
-//! Topics.
+//! The `/v3` routes that list, create, grow and delete topics.
 
 use super::super::kafka::refused;
 use super::super::{Api, Problem, named};
@@ -82,7 +82,7 @@ enum ReplicasAssignments {
     List(Vec<ReplicasAssignment>),
 }
 
-// The derived one would not name the field within that is wrong.
+// The derived implementation would not name the invalid nested field.
 impl<'de> Deserialize<'de> for ReplicasAssignments {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         struct Either;
@@ -146,7 +146,7 @@ fn topic(scope: &Scope, name: &str, partitions_count: usize, replication_factor:
     }
 }
 
-fn known(scope: &Scope, found: &rookery_raft::image::TopicImage) -> TopicData {
+fn existing_topic(scope: &Scope, found: &rookery_raft::image::TopicImage) -> TopicData {
     let replicas = found.partitions.first().map_or(0, |partition| partition.replication_factor());
     topic(scope, &found.name, found.partitions.len(), replicas)
 }
@@ -161,7 +161,7 @@ fn known(scope: &Scope, found: &rookery_raft::image::TopicImage) -> TopicData {
 async fn list_topics(scope: Scope, page: Page) -> Result<Json<List<TopicData>>, Problem> {
     let from = page.after::<String>()?.unwrap_or_default();
     let topics = scope.topics_from(&from, AclOperation::Describe);
-    page.list(&scope, ("KafkaTopic", "topics"), topics, |t| t.name.to_string(), |t| known(&scope, t)).map(Json)
+    page.list(&scope, ("KafkaTopic", "topics"), topics, |t| t.name.to_string(), |t| existing_topic(&scope, t)).map(Json)
 }
 
 /// Get a topic
@@ -172,7 +172,7 @@ async fn list_topics(scope: Scope, page: Page) -> Result<Json<List<TopicData>>, 
     responses((status = 200, body = TopicData))
 )]
 async fn get_topic(scope: Scope, Query(query): Query<TopicQuery>) -> Result<Json<TopicData>, Problem> {
-    let mut found = known(&scope, scope.topic()?);
+    let mut found = existing_topic(&scope, scope.topic()?);
     if query.include_authorized_operations {
         found.authorized_operations = Some(operations::on_topic(scope.caller.kafka(), &found.topic_name).await?);
     }
@@ -199,14 +199,14 @@ async fn create_topic(scope: Scope, JsonBody(body): JsonBody<CreateTopicRequestD
     let CreatableTopicResult { name, error_code, error_message, num_partitions, replication_factor, .. } = result;
     check(error_code, error_message.as_ref())?;
     let count = |count: i32| usize::try_from(count).unwrap_or(0);
-    // The image here is of before.
+    // The scope's image predates the topic, so the request's durability takes precedence.
     let by_default = topic(&scope, &name, count(num_partitions), count(replication_factor.into()));
     let created = TopicData { durability: durability.unwrap_or(by_default.durability), ..by_default };
     if validate_only {
         return Ok(Json(created).into_response());
     }
-    let place = [(header::LOCATION, created.metadata.this.clone())];
-    Ok((StatusCode::CREATED, place, Json(created)).into_response())
+    let location = [(header::LOCATION, created.metadata.this.clone())];
+    Ok((StatusCode::CREATED, location, Json(created)).into_response())
 }
 
 fn creatable(body: CreateTopicRequestData) -> Result<CreatableTopic, Problem> {
@@ -253,7 +253,7 @@ async fn grow_topic(
     let result = result.ok_or_else(|| ClientError::omitted("the topic"))?;
     check(result.error_code, result.error_message.as_ref())?;
     scope.refresh();
-    Ok(Json(known(&scope, scope.topic()?)))
+    Ok(Json(existing_topic(&scope, scope.topic()?)))
 }
 
 /// Delete a topic and all its records

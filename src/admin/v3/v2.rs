@@ -9,7 +9,7 @@ use super::writer::{self, EmbeddedFormat, ProduceRequest, ProduceRequestData, Wr
 use crate::blocking::off_runtime;
 use crate::body::WholeBody;
 use crate::guard::media_type;
-use crate::memory::{BODY_COST, Held};
+use crate::memory::{BODY_COST, Reservation};
 use crate::routing::routes;
 use crate::{Api, Problem, named};
 use axum::Json;
@@ -158,7 +158,7 @@ fn response_type(headers: &HeaderMap) -> &'static str {
 }
 
 /// Returns the validated records, and the memory for them and their results.
-fn parse(scope: &Scope, format: EmbeddedFormat, body: WholeBody) -> Result<(Vec<V2Record>, Held), Problem> {
+fn parse(scope: &Scope, format: EmbeddedFormat, body: WholeBody) -> Result<(Vec<V2Record>, Reservation), Problem> {
     let WholeBody { bytes, mut memory } = body;
     // API v2 has separate codes for an unknown topic and an unknown partition.
     let topic = scope.topic().map_err(|problem| Problem { error_code: 40401, ..problem })?;
@@ -220,7 +220,7 @@ async fn write(
     mut writer: Writer,
     format: EmbeddedFormat,
     records: Vec<V2Record>,
-    memory: &mut Held,
+    memory: &mut Reservation,
 ) -> Result<Vec<V2Offset>, Problem> {
     let total = records.len();
     let mut offsets = Vec::with_capacity(total);

@@ -1,11 +1,12 @@
-//! A record from JSON into a topic: what of it can be meant, where it goes, and where it is then.
+//! Validates the JSON records of a produce request, chooses their partitions, writes them, and
+//! returns their offsets.
 
 use super::super::Problem;
 use super::super::producers::{NewRecord, ProducerLease, Written};
 use super::schemas::{self, SubjectNameStrategy};
 use super::scope::Scope;
 use crate::extract::Prefix;
-use crate::memory::{BODY_COST, Held};
+use crate::memory::{BODY_COST, Reservation};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use rookery_api::{parse_rfc3339, rfc3339, variant_name};
@@ -17,7 +18,7 @@ use serde_json::value::RawValue;
 use std::fmt;
 use utoipa::ToSchema;
 
-/// Of a round with more than one record: below what topics take as one batch by default.
+/// The size limit of a round with several records. It is below the default `max.message.bytes`.
 const ROUND_BYTES: usize = 512 << 10;
 /// The smallest records are much larger in memory, and in the response.
 const ROUND_RECORDS: usize = 1000;
@@ -167,7 +168,7 @@ pub struct Writer {
 }
 
 impl Writer {
-    /// To the topic that the path names.
+    /// A writer for the topic that the path names.
     pub fn new(scope: Scope) -> Self {
         Self { producer: scope.caller.producer(), scope }
     }
@@ -178,13 +179,13 @@ impl Writer {
     pub async fn write(
         &mut self,
         records: Vec<Result<ProduceRequest, Problem>>,
-        memory: &mut Held,
+        memory: &mut Reservation,
     ) -> Vec<Result<WrittenRecord, Problem>> {
-        // A stream may outlive its credentials, and the topic as it was.
+        // During a stream, the credentials may expire and the topic may change.
         self.scope.refresh();
         let topic = match self.scope.caller.check_login().and_then(|()| self.scope.topic()) {
             Ok(topic) => topic.clone(),
-            Err(gone) => return records.iter().map(|_| Err(gone.clone())).collect(),
+            Err(problem) => return records.iter().map(|_| Err(problem.clone())).collect(),
         };
         let held_before = memory.bytes();
         let count = records.len();
@@ -196,19 +197,19 @@ impl Writer {
             Err(problem) => return (0..count).map(|_| Err(problem.clone())).collect(),
         };
         // Records without partition and key stay together: one batch instead of many.
-        let any = any_partition(&topic);
-        let (mut sizes, mut new, mut problems) = (Vec::new(), Vec::new(), Vec::new());
+        let keyless_partition = any_partition(&topic);
+        let (mut summaries, mut new, mut problems) = (Vec::new(), Vec::new(), Vec::new());
         for record in records {
-            match record.and_then(|record| read(record, &topic, any)) {
-                Ok(Read { partition, record, key, value }) => {
-                    sizes.push((key, value));
+            match record.and_then(|record| validate(record, &topic, keyless_partition)) {
+                Ok(ValidRecord { partition, record, key, value }) => {
+                    summaries.push((key, value));
                     new.push((partition, record));
                     problems.push(None);
                 }
                 Err(problem) => problems.push(Some(problem)),
             }
         }
-        let mut written = self.producer.write(&topic, &new).await.into_iter().zip(new.iter().zip(sizes));
+        let mut written = self.producer.write(&topic, &new).await.into_iter().zip(new.iter().zip(summaries));
         memory.keep(held_before);
         let result_of = |problem: Option<Problem>| {
             let (result, ((partition, _), (key, value))) = match problem {
@@ -231,14 +232,14 @@ impl Writer {
 }
 
 /// A validated record, and the summaries of its key and value for the response.
-struct Read {
+struct ValidRecord {
     partition: i32,
     record: NewRecord,
     key: Option<ProduceResponseData>,
     value: Option<ProduceResponseData>,
 }
 
-fn read(mut request: ProduceRequest, topic: &TopicImage, any: i32) -> Result<Read, Problem> {
+fn validate(mut request: ProduceRequest, topic: &TopicImage, keyless_partition: i32) -> Result<ValidRecord, Problem> {
     // Readers would prefer an id in a header to the prefix that encoding has added.
     for (part, data) in [(Part::Key, &request.key), (Part::Value, &request.value)] {
         if let (Some(headers), Some(ProduceRequestData { encoded: Some(_), .. })) = (&mut request.headers, data) {
@@ -256,7 +257,7 @@ fn read(mut request: ProduceRequest, topic: &TopicImage, any: i32) -> Result<Rea
         }
         (Some(number), _) => number,
         (None, Some(key)) => partition_of_key(key, count).cast_signed(),
-        (None, None) => any,
+        (None, None) => keyless_partition,
     };
     let timestamp = match &request.timestamp {
         None => now_ms(),
@@ -275,7 +276,7 @@ fn read(mut request: ProduceRequest, topic: &TopicImage, any: i32) -> Result<Rea
     }
     let headers =
         request.headers.into_iter().flat_map(|headers| headers.items).map(header).collect::<Result<_, _>>()?;
-    Ok(Read { partition, record: NewRecord { timestamp, key, value, headers }, key: key_summary, value: value_summary })
+    Ok(ValidRecord { partition, record: NewRecord { timestamp, key, value, headers }, key: key_summary, value: value_summary })
 }
 
 /// A key or value as it is stored, and as the response describes it.
@@ -320,8 +321,8 @@ impl EmbeddedFormat {
     }
 }
 
-/// By chance, one that has a leader if there is any.
+/// A random partition that has a leader, or 0 if none has.
 fn any_partition(topic: &TopicImage) -> i32 {
-    let led: Vec<i32> = topic.iter().filter(|(_, p)| p.has_leader()).map(|(number, _)| number).collect();
-    led.get(rand::random_range(0..led.len().max(1))).copied().unwrap_or(0)
+    let with_leader: Vec<i32> = topic.iter().filter(|(_, p)| p.has_leader()).map(|(number, _)| number).collect();
+    with_leader.get(rand::random_range(0..with_leader.len().max(1))).copied().unwrap_or(0)
 }

@@ -1,4 +1,4 @@
-//! Why a broker does not serve, and what hangs on it.
+//! Explains a broker's state: why it does not serve, and which partitions that affects.
 
 use super::chain::{Chain, Found, clause};
 use super::{Scene, Why};
@@ -12,23 +12,23 @@ use rookery_raft::image::BrokerRegistration;
 use rookery_raft::image::events::{Event, Happening};
 use rookery_raft::record::{DirectoryState, PartitionRegistration};
 
-/// What hangs on one broker.
+/// Counts of one broker's partitions.
 #[derive(Default)]
-struct Share {
+struct PartitionCounts {
     replicas: usize,
     leads: usize,
-    /// Partitions without leader that wait for it.
+    /// Leaderless partitions that have the broker in their ISR or ELR.
     waiting: usize,
     out_of_sync: usize,
-    /// Partitions that it leads without being allowed to speak for them.
-    silenced: usize,
+    /// Partitions that it leads but cannot serve, because its leadership is unconfirmed.
+    unconfirmed_leads: usize,
 }
 
-/// Why a broker is as it is.
+/// Explains a broker's state. Fails with 404 if it is not registered.
 pub fn broker(scene: &Scene, id: NodeId) -> Result<Why, Problem> {
     let Some(broker) = scene.image.cluster.broker(id) else { return Err(unknown(scene, id)) };
     let mut chain = Chain::default();
-    let share = share(scene, id);
+    let counts = count_partitions(scene, id);
     let mut troubles = troubles(scene, broker, &mut chain);
     if broker.is_active() && scene.image.cluster.has_slow_disk(id) {
         troubles.push(format!("broker {id} has a slow disk, so it leads and joins ISRs only if needed"));
@@ -37,25 +37,25 @@ pub fn broker(scene: &Scene, id: NodeId) -> Result<Why, Problem> {
     if !troubles.is_empty() {
         chain.undecided(scene, [id]);
     }
-    let hangs = [
-        (share.waiting, "partitions have no leader until it is back"),
-        (share.out_of_sync, "partitions are out of sync on this broker"),
+    let effects = [
+        (counts.waiting, "partitions have no leader until it is back"),
+        (counts.out_of_sync, "partitions are out of sync on this broker"),
     ];
-    for (count, how) in hangs.into_iter().filter(|(count, _)| *count > 0) {
-        chain.now(format!("{count} of its {} {how}", share.replicas));
+    for (count, effect) in effects.into_iter().filter(|(count, _)| *count > 0) {
+        chain.now(format!("{count} of its {} {effect}", counts.replicas));
     }
     if let Some(until) = maintenance_deadline(&scene.image, id).map(rfc3339) {
         chain.now(format!("it is in maintenance until {until}: it keeps its replicas, and leads only if it must"));
     }
-    let place = broker.record.peer_address.clone();
-    let is_undecidable = scene.undecidable().filter(|_| troubles.is_empty());
-    let healthy = troubles.is_empty() && is_undecidable.is_none();
-    let Share { leads, replicas, out_of_sync, silenced, .. } = share;
-    let summary = if let Some(why) = is_undecidable {
-        match silenced {
+    let address = broker.record.peer_address.clone();
+    let quorum_problem = scene.controller_outage().filter(|_| troubles.is_empty());
+    let healthy = troubles.is_empty() && quorum_problem.is_none();
+    let PartitionCounts { leads, replicas, out_of_sync, unconfirmed_leads, .. } = counts;
+    let summary = if let Some(why) = quorum_problem {
+        match unconfirmed_leads {
             0 => format!("broker {id} still serves the {leads} partitions that it leads; {why}"),
             _ => format!(
-                "as node {} sees it, broker {id} cannot serve {silenced} of the {leads} partitions that it \
+                "as node {} sees it, broker {id} cannot serve {unconfirmed_leads} of the {leads} partitions that it \
                  leads: not all in-sync replicas confirm its leadership, and {why}",
                 scene.node
             ),
@@ -68,20 +68,20 @@ pub fn broker(scene: &Scene, id: NodeId) -> Result<Why, Problem> {
     };
     let (waiting_for, what_to_do) = match () {
         () if healthy => (None, None),
-        () if is_undecidable.is_some() => (Some("the metadata quorum".to_owned()), scene.quorum_remedy()),
+        () if quorum_problem.is_some() => (Some("the metadata quorum".to_owned()), scene.quorum_remedy()),
         () if broker.fenced && scene.image.is_drained(id) && !scene.voters.contains_key(&id) => {
             (None, Some(format!("broker {id} is drained: `rookery broker remove {id}` unregisters it")))
         }
         () if broker.fenced && !has_just_registered(scene, id) => (
             Some(format!("broker {id} to register again, or to send heartbeats")),
             Some(format!(
-                "start broker {id}, or check why the controller cannot reach {place}; if it is running, `rookery \
+                "start broker {id}, or check why the controller cannot reach {address}; if it is running, `rookery \
                  health` on that node shows why it does not join"
             )),
         ),
         () if broker.fenced => (Some(format!("broker {id} to apply the metadata log up to its registration")), None),
         () if broker.shutting_down => (Some("partition leadership to move to other brokers".to_owned()), None),
-        () if scene.accused(id).is_some() => {
+        () if scene.down_evidence(id).is_some() => {
             (Some("the active controller to check whether the broker is down".to_owned()), scene.quorum_remedy())
         }
         () => (None, Some(format!("check the disk and the server log of broker {id}"))),
@@ -95,19 +95,19 @@ pub fn broker(scene: &Scene, id: NodeId) -> Result<Why, Problem> {
     Ok(Why { healthy, waiting_for, what_to_do, ..explanation })
 }
 
-/// What is wrong with a broker, each in a clause; nothing if it serves, or is not registered.
+/// One clause for each of a broker's problems; empty if it is healthy or not registered.
 pub fn broker_troubles(scene: &Scene, id: NodeId) -> Vec<String> {
     let broker = scene.image.cluster.broker(id);
     broker.map_or_else(Vec::new, |broker| troubles(scene, broker, &mut Chain::default()))
 }
 
 fn unknown(scene: &Scene, id: NodeId) -> Problem {
-    let gone = |event: &Event| matches!(event.what, Happening::BrokerUnregistered { id: of, .. } if of == id);
-    let was = scene.newest(gone).map(|(_, event)| {
+    let is_unregistration = |event: &Event| matches!(event.what, Happening::BrokerUnregistered { id: of, .. } if of == id);
+    let removal = scene.newest(is_unregistration).map(|(_, event)| {
         let time = rfc3339(event.provenance.unix_ms);
         format!(": {time} {}, because {}", what(&event.what), because(event))
     });
-    Problem::not_found(format!("broker {id} is not registered{}", was.unwrap_or_default()))
+    Problem::not_found(format!("broker {id} is not registered{}", removal.unwrap_or_default()))
 }
 
 fn is_about(event: &Event, id: NodeId) -> bool {
@@ -119,7 +119,7 @@ fn has_just_registered(scene: &Scene, id: NodeId) -> bool {
     by.is_some_and(|(_, event)| matches!(event.what, Happening::BrokerRegistered { .. }))
 }
 
-/// Everything that is wrong with a broker, each in a clause; the chain gets how it came to that.
+/// Returns one clause for each of a broker's problems, and adds their causes to `chain`.
 pub(super) fn troubles(scene: &Scene, broker: &BrokerRegistration, chain: &mut Chain) -> Vec<String> {
     let id = broker.id();
     let mut troubles = Vec::new();
@@ -130,14 +130,14 @@ pub(super) fn troubles(scene: &Scene, broker: &BrokerRegistration, chain: &mut C
         return troubles;
     }
     if broker.shutting_down {
-        let begun = |event: &Event| matches!(event.what, Happening::BrokerShuttingDown { id: of, epoch } if (of, epoch) == (id, broker.epoch()));
-        if let Some(found) = scene.newest(begun) {
+        let is_shutdown = |event: &Event| matches!(event.what, Happening::BrokerShuttingDown { id: of, epoch } if (of, epoch) == (id, broker.epoch()));
+        if let Some(found) = scene.newest(is_shutdown) {
             chain.event(found);
         }
         troubles.push(format!("broker {id} is shutting down"));
     }
-    if let Some(accused) = scene.accused(id) {
-        troubles.push(format!("{accused}; it is not fenced"));
+    if let Some(evidence) = scene.down_evidence(id) {
+        troubles.push(format!("{evidence}; it is not fenced"));
     }
     for directory in broker.record.directories.iter().filter(|d| d.state != DirectoryState::Online) {
         let is_relevant = |event: &Event| match &event.what {
@@ -162,18 +162,18 @@ pub(super) fn troubles(scene: &Scene, broker: &BrokerRegistration, chain: &mut C
     troubles
 }
 
-fn share(scene: &Scene, id: NodeId) -> Share {
-    let mut share = Share::default();
+fn count_partitions(scene: &Scene, id: NodeId) -> PartitionCounts {
+    let mut counts = PartitionCounts::default();
     for (_, partition) in scene.image.topics.partitions() {
         let p: &PartitionRegistration = partition;
         if !p.replicas.contains(&id) {
             continue;
         }
-        share.replicas += 1;
-        share.leads += usize::from(p.leader == id);
-        share.waiting += usize::from(!p.has_leader() && (p.isr.contains(&id) || p.elr.contains(&id)));
-        share.out_of_sync += usize::from(!p.isr.contains(&id));
-        share.silenced += usize::from(p.leader == id && scene.unconfirmed(p).is_some());
+        counts.replicas += 1;
+        counts.leads += usize::from(p.leader == id);
+        counts.waiting += usize::from(!p.has_leader() && (p.isr.contains(&id) || p.elr.contains(&id)));
+        counts.out_of_sync += usize::from(!p.isr.contains(&id));
+        counts.unconfirmed_leads += usize::from(p.leader == id && scene.unconfirmed(p).is_some());
     }
-    share
+    counts
 }

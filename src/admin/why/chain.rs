@@ -12,7 +12,7 @@ use std::sync::Arc;
 /// Maximum number of suspicions that are listed before a fencing.
 const SUSPICIONS_MAX: usize = 4;
 
-/// Collects links.
+/// Collects the events and current conditions of an explanation.
 #[derive(Default)]
 pub(super) struct Chain {
     events: BTreeMap<u64, String>,
@@ -20,6 +20,7 @@ pub(super) struct Chain {
     now: Vec<String>,
 }
 
+/// An event and its number.
 pub(super) type Found<'s> = (u64, &'s Arc<Event>);
 
 impl Scene {
@@ -28,7 +29,7 @@ impl Scene {
         self.image.events.iter().rev().find(|(_, event)| test(event))
     }
 
-    /// What put a fenced broker where it is: its fence, or its registration, which begins fenced.
+    /// The event that left a broker fenced: its fencing, or its registration, which starts fenced.
     pub(super) fn fenced_by(&self, id: NodeId) -> Option<Found<'_>> {
         let current = self.image.cluster.broker(id)?.epoch();
         self.newest(|event| match &event.what {
@@ -73,20 +74,20 @@ pub(super) fn clause(event: &Event) -> String {
 }
 
 impl Chain {
-    /// An event, in its own words.
+    /// Adds an event with its standard description and cause.
     pub(super) fn event(&mut self, (number, event): Found<'_>) {
         let why = because(event);
         let text = if why.is_empty() { what(&event.what) } else { format!("{}, because {why}", what(&event.what)) };
         self.event_as((number, event), text);
     }
 
-    /// An event, in other words.
+    /// Adds an event with a custom description.
     pub(super) fn event_as(&mut self, (number, event): Found<'_>, text: String) {
         self.events.entry(number).or_insert(text);
         self.times.insert(number, rfc3339(event.provenance.unix_ms));
     }
 
-    /// Something that is the case now.
+    /// Adds a current condition, unless it is already listed.
     pub(super) fn now(&mut self, text: impl Into<String>) {
         let text = text.into();
         if !self.now.contains(&text) {
@@ -94,7 +95,7 @@ impl Chain {
         }
     }
 
-    /// How a broker came to be fenced, with the suspicions that came before.
+    /// Adds the event that fenced a broker, and the suspicions that preceded it.
     pub(super) fn fence(&mut self, scene: &Scene, id: NodeId) {
         let Some(fence) = scene.fenced_by(id) else {
             self.now(format!("broker {id} is fenced; the event log no longer has the time or cause"));
@@ -110,11 +111,11 @@ impl Chain {
     /// anything that keeps the controller from deciding.
     pub(super) fn undecided(&mut self, scene: &Scene, brokers: impl IntoIterator<Item = NodeId>) {
         for id in brokers {
-            if let Some(accused) = scene.accused(id) {
-                self.now(accused);
+            if let Some(evidence) = scene.down_evidence(id) {
+                self.now(evidence);
             }
         }
-        if let Some(why) = scene.undecidable() {
+        if let Some(why) = scene.controller_outage() {
             self.now(why);
         }
     }

@@ -1,4 +1,4 @@
-//! Why a consumer group does not go on.
+//! Explains why a consumer group makes no progress.
 
 use super::chain::Chain;
 use super::partition::{partition, serves};
@@ -19,7 +19,7 @@ use rookery_raft::shell;
 
 /// What is known of a group whose coordinator responds.
 pub struct GroupState {
-    /// Its members, and what they do.
+    /// The group's state and members.
     pub described: DescribedGroup,
     /// Its committed offsets, and the ends of those partitions.
     pub positions: Result<Positions, ClientError>,
@@ -32,7 +32,7 @@ fn coordinator(scene: &Scene, partition: i32) -> Option<NodeId> {
     topic.partition(partition).map(|p| p.leader).filter(|leader| *leader != NodeId::NONE)
 }
 
-/// How many records a group has still to read, in words; fewer than one is nothing.
+/// Describes a group's lag; `None` if it has none.
 fn behind(positions: &Positions) -> Option<String> {
     let lags = positions.iter().map(|(partition, position)| (position.lag(), partition)).filter(|(lag, _)| *lag > 0);
     let all: i64 = positions.values().copied().map(Position::lag).fold(0, i64::saturating_add);
@@ -87,12 +87,12 @@ pub fn group(scene: &Scene, id: &str, state: Result<GroupState, ClientError>) ->
         return Err(Problem::not_found(why));
     };
     let number = partition_of(id, i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX));
-    let place = format!("its state is in {GROUP_METADATA_TOPIC}-{number}");
-    let below = partition(scene, GROUP_METADATA_TOPIC, number, &ClusterStalls::default())?;
+    let location = format!("its state is in {GROUP_METADATA_TOPIC}-{number}");
+    let offsets_partition = partition(scene, GROUP_METADATA_TOPIC, number, &ClusterStalls::default())?;
     let subject = format!("group {}", escape(id));
     let Some(coordinator) = coordinator(scene, number) else {
-        let summary = format!("no coordinator: {place}, which has no leader; {}", below.summary);
-        return Ok(Why { subject, summary, ..below });
+        let summary = format!("no coordinator: {location}, which has no leader; {}", offsets_partition.summary);
+        return Ok(Why { subject, summary, ..offsets_partition });
     };
     let unknown = || {
         Err(Problem::not_found(format!(
@@ -100,7 +100,7 @@ pub fn group(scene: &Scene, id: &str, state: Result<GroupState, ClientError>) ->
         )))
     };
     let mut label = "healthy";
-    let (healthy, how, waiting_for) = match &state {
+    let (healthy, condition, waiting_for) = match &state {
         Err(error) => match error.kafka() {
             Some(ErrorCode::GroupIdNotFound) => return unknown(),
             Some(ErrorCode::CoordinatorLoadInProgress) => (
@@ -131,27 +131,27 @@ pub fn group(scene: &Scene, id: &str, state: Result<GroupState, ClientError>) ->
             ),
             state => {
                 let is_empty = state == "Empty";
-                let how = if is_empty { "it has no members".to_owned() } else { format!("it is {state}") };
+                let condition = if is_empty { "it has no members".to_owned() } else { format!("it is {state}") };
                 let concerns = positions.as_ref().map(|positions| concerns(positions, backlog)).unwrap_or_default();
                 match positions.as_ref().map(behind) {
                     Ok(behind) if !concerns.is_empty() => {
                         let lag = behind.map(|behind| format!(", and is {behind}")).unwrap_or_default();
-                        let summary = format!("lagging: {how}{lag}; {}", concerns.join("; "));
+                        let summary = format!("lagging: {condition}{lag}; {}", concerns.join("; "));
                         let awaited = if is_empty { "a consumer to join" } else { "its members to read and commit" };
                         (false, summary, Some(awaited))
                     }
                     Ok(None) if positions.as_ref().is_ok_and(Positions::is_empty) => {
-                        (true, format!("{how}, and has no committed offsets, so its lag is unknown"), None)
+                        (true, format!("{condition}, and has no committed offsets, so its lag is unknown"), None)
                     }
-                    Ok(None) => (true, format!("{how}, and has no unread records"), None),
+                    Ok(None) => (true, format!("{condition}, and has no unread records"), None),
                     Ok(Some(behind)) if is_empty => {
-                        (false, format!("not consuming: {how}, and is {behind}"), Some("a consumer to join"))
+                        (false, format!("not consuming: {condition}, and is {behind}"), Some("a consumer to join"))
                     }
                     Ok(Some(behind)) => {
                         label = "behind";
-                        (true, format!("{how}, and {behind}"), None)
+                        (true, format!("{condition}, and {behind}"), None)
                     }
-                    Err(error) => (false, format!("{how}, and its lag is unknown: {error}"), None),
+                    Err(error) => (false, format!("{condition}, and its lag is unknown: {error}"), None),
                 }
             }
         },
@@ -159,14 +159,14 @@ pub fn group(scene: &Scene, id: &str, state: Result<GroupState, ClientError>) ->
     let what_to_do = state.as_ref().ok().and_then(|state| rewind(id, state.positions.as_ref().ok()?));
     let members = state.map(|state| state.described.members).unwrap_or_default();
     let description = match members.len() {
-        0 => format!("{how}; coordinated by broker {coordinator}: {place}"),
-        count => format!("{how}; {count} members; coordinated by broker {coordinator}: {place}"),
+        0 => format!("{condition}; coordinated by broker {coordinator}: {location}"),
+        count => format!("{condition}; {count} members; coordinated by broker {coordinator}: {location}"),
     };
-    // What is wrong there without keeping offsets from being written is no trouble of the group's.
+    // A problem of the offsets partition concerns the group only if it blocks offset commits.
     let p = topic.partition(number).expect("it was found");
-    let below = (!serves(scene, GROUP_METADATA_TOPIC, p)).then_some(below);
-    let (healthy, summary) = match &below {
-        Some(below) => (false, format!("{description}; {}", below.summary)),
+    let offsets_partition = (!serves(scene, GROUP_METADATA_TOPIC, p)).then_some(offsets_partition);
+    let (healthy, summary) = match &offsets_partition {
+        Some(offsets_partition) => (false, format!("{description}; {}", offsets_partition.summary)),
         None if healthy => (true, format!("{label}: {description}")),
         None => (false, description),
     };
@@ -181,8 +181,8 @@ pub fn group(scene: &Scene, id: &str, state: Result<GroupState, ClientError>) ->
         ),
     });
     let waiting_for = waiting_for.map(str::to_owned);
-    let explanation = match below {
-        Some(below) => Why { subject, waiting_for: waiting_for.or(below.waiting_for.clone()), ..below },
+    let explanation = match offsets_partition {
+        Some(offsets_partition) => Why { subject, waiting_for: waiting_for.or(offsets_partition.waiting_for.clone()), ..offsets_partition },
         None => Why { waiting_for, what_to_do, ..Chain::default().into_why(scene, subject, String::new(), None) },
     };
     let because = explanation.because.into_iter().chain(members).collect();

@@ -48,15 +48,15 @@ pub struct Scene {
 impl Scene {
     /// Whether gossip or a probe indicates that a node is down.
     pub fn is_unreachable(&self, id: NodeId) -> bool {
-        self.accused(id).is_some()
+        self.down_evidence(id).is_some()
     }
 
     pub fn has_lost_majority(&self) -> bool {
         VoterState::has_majority(&self.voters) == Some(false)
     }
 
-    /// What stands in the way of any decision at all.
-    pub(super) fn undecidable(&self) -> Option<&'static str> {
+    /// Why no controller can change the metadata now, if none can.
+    pub(super) fn controller_outage(&self) -> Option<&'static str> {
         match (self.controller, self.has_lost_majority()) {
             (_, true) => Some(
                 "the metadata quorum has no majority: no broker can be fenced and no leader elected until \
@@ -75,7 +75,7 @@ impl Scene {
             return None;
         }
         let others: Vec<NodeId> = partition.isr.iter().copied().filter(|id| *id != leader).collect();
-        let silent: Vec<NodeId> = others.iter().copied().filter(|id| self.accused(*id).is_some()).collect();
+        let silent: Vec<NodeId> = others.iter().copied().filter(|id| self.down_evidence(*id).is_some()).collect();
         let why = match (others.is_empty(), silent.is_empty()) {
             (true, _) => "it is the only in-sync replica".to_owned(),
             (_, false) => format!("replicas {} do not respond", set(&silent)),
@@ -88,7 +88,7 @@ impl Scene {
         ))
     }
 
-    /// What to do where nothing can be decided.
+    /// Advice for the operator while there is no majority or no active controller.
     fn quorum_remedy(&self) -> Option<String> {
         if self.has_lost_majority() {
             return Some(format!("{REGAIN_MAJORITY}; `rookery quorum status` shows which voters are missing"));
@@ -101,7 +101,7 @@ impl Scene {
 
     /// Describes the evidence that a node is down. Gossip on an isolated node suspects no other
     /// node, so the state of the voters is checked too.
-    fn accused(&self, id: NodeId) -> Option<String> {
+    fn down_evidence(&self, id: NodeId) -> Option<String> {
         match (self.liveness.get(&id), self.voters.get(&id)) {
             (Some(Liveness::Down), _) => Some(format!("gossip on node {} reports broker {id} down", self.node)),
             (_, Some(VoterState::Unreachable)) => Some(format!("broker {id} does not respond to node {}", self.node)),

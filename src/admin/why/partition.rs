@@ -28,12 +28,12 @@ pub(crate) fn partition(scene: &Scene, topic: &str, number: i32, stalls: &Cluste
     Ok(if p.has_leader() { diagnosis.with_leader() } else { diagnosis.without_leader() })
 }
 
-/// Whether it takes records with `acks=all`, as far as is known here.
+/// Whether the partition accepts `acks=all` writes, as far as this node knows.
 pub(super) fn serves(scene: &Scene, topic: &str, p: &PartitionRegistration) -> bool {
     let in_sync = p.isr.len() >= scene.image.min_isr(topic, p.replication_factor());
     // A full disk still accepts offset commits, from its reserve.
     let can_write = scene.bad_disk(p.leader).is_none_or(|(_, finding)| finding != Finding::DiskStalled);
-    p.has_leader() && in_sync && can_write && scene.accused(p.leader).is_none() && scene.unconfirmed(p).is_none()
+    p.has_leader() && in_sync && can_write && scene.down_evidence(p.leader).is_none() && scene.unconfirmed(p).is_none()
 }
 
 /// The partition that is being explained, and what is known about it.
@@ -51,28 +51,28 @@ impl Diagnosis<'_> {
         format!("partition {}-{}", self.topic, self.number)
     }
 
-    /// The newest event that lists this partition in one of these ways.
+    /// The newest event that lists this partition and passes `test`.
     fn newest(&self, test: impl Fn(PartitionChangeKind, &Event) -> bool) -> Option<Found<'_>> {
         let (topic, number) = (self.topic, self.number);
         let lists = |event: &Event| event.what.partition(topic, number).is_some_and(|(kind, _)| test(kind, event));
-        // What came before was about another topic of this name.
+        // Events before the creation concern an earlier topic of the same name.
         let creates =
             |event: &Event| matches!(event.what, Happening::TopicsCreated(_)) && event.what.concerns_topic(topic);
         self.scene.newest(|event| lists(event) || creates(event)).filter(|(_, event)| lists(event))
     }
 
-    /// An event as far as it is about this partition.
-    fn link(&self, chain: &mut Chain, found: Found<'_>) {
-        if let Some((kind, of)) = found.1.what.partition(self.topic, self.number) {
+    /// Adds the part of an event that concerns this partition to `chain`.
+    fn add_event(&self, chain: &mut Chain, found: Found<'_>) {
+        if let Some((kind, change)) = found.1.what.partition(self.topic, self.number) {
             let head = match kind {
                 PartitionChangeKind::UncleanLeader => "UNCLEAN election, committed records may be LOST: ",
                 _ => "",
             };
-            chain.event_as(found, format!("{head}{}, because {}", transition(kind, of), because(found.1)));
+            chain.event_as(found, format!("{head}{}, because {}", transition(kind, change), because(found.1)));
         }
     }
 
-    /// The last thing that happened to it: a change, or what its topic went through.
+    /// The newest event about this partition or its topic.
     fn last(&self) -> Option<Found<'_>> {
         let (topic, number) = (self.topic, self.number);
         self.scene.newest(|event| match &event.what {
@@ -81,7 +81,7 @@ impl Diagnosis<'_> {
         })
     }
 
-    /// What is wrong with one replica, in a clause; `None` if nothing is known to be.
+    /// Describes a replica's problem in one clause; `None` if none is known.
     fn trouble(&self, chain: &mut Chain, replica: NodeId) -> Option<String> {
         let Some(broker) = self.scene.image.cluster.broker(replica) else {
             return Some(format!("broker {replica} is not registered"));
@@ -108,23 +108,23 @@ impl Diagnosis<'_> {
         let (scene, p) = (self.scene, self.p);
         let mut chain = Chain::default();
         let lost = self.newest(|kind, _| kind == PartitionChangeKind::LeaderLost);
-        let mut was = p.isr.iter().chain(&p.elr).copied().collect::<Vec<_>>();
+        let mut former_isr = p.isr.iter().chain(&p.elr).copied().collect::<Vec<_>>();
         if let Some(found) = lost {
-            self.link(&mut chain, found);
-            if let Some((_, of)) = found.1.what.partition(self.topic, self.number) {
-                was = of.isr_before.to_vec();
+            self.add_event(&mut chain, found);
+            if let Some((_, change)) = found.1.what.partition(self.topic, self.number) {
+                former_isr = change.isr_before.to_vec();
             }
         }
-        let holders: Vec<NodeId> = p.isr.iter().chain(&p.elr).copied().collect();
-        let troubles: Vec<String> = holders.iter().filter_map(|id| self.trouble(&mut chain, *id)).collect();
-        chain.undecided(scene, holders.iter().copied());
-        let mut clauses = vec![format!("leader none: ISR was {}", set(&was))];
-        let others = p.replicas.iter().any(|id| !holders.contains(id));
+        let eligible: Vec<NodeId> = p.isr.iter().chain(&p.elr).copied().collect();
+        let troubles: Vec<String> = eligible.iter().filter_map(|id| self.trouble(&mut chain, *id)).collect();
+        chain.undecided(scene, eligible.iter().copied());
+        let mut clauses = vec![format!("leader none: ISR was {}", set(&former_isr))];
+        let others = p.replicas.iter().any(|id| !eligible.contains(id));
         let unclean =
             format!("`{}`", shell::command("rookery topic elect {} {} --unclean", &[&self.topic, &self.number]));
         let is_lost = |id: &&NodeId| self.p.directory_of(**id) == Some(DirectoryId::LOST);
-        let (given_up, rest): (Vec<NodeId>, Vec<NodeId>) = p.replicas.iter().partition(is_lost);
-        for replica in &given_up {
+        let (failed, rest): (Vec<NodeId>, Vec<NodeId>) = p.replicas.iter().partition(is_lost);
+        for replica in &failed {
             clauses.extend(self.trouble(&mut chain, *replica));
         }
         let can_lead = |id: &NodeId| {
@@ -136,14 +136,14 @@ impl Diagnosis<'_> {
             let replicas = set(&p.last_known_elr);
             chain.now(format!("replicas {replicas} are not eligible: they lagged, lost data or have an older disk"));
         }
-        let (waiting_for, what_to_do) = if holders.is_empty() {
+        let (waiting_for, what_to_do) = if eligible.is_empty() {
             chain.now(match scene.image.cluster.history().is_recovering() {
                 true => "after a quorum recovery, no replica is known to have all committed records",
                 false => "no remaining replica has all committed records: the replicas lost data or their disks",
             });
             clauses.push("no remaining replica has all committed records".to_owned());
             let lost = format!("{unclean} elects a remaining replica, which loses committed records");
-            let lost = match given_up.is_empty() {
+            let lost = match failed.is_empty() {
                 true if absent.is_empty() => lost,
                 true if absent == rest => format!(
                     "start brokers {}, with an empty data directory where the disk is lost; if no leader is elected \
@@ -158,7 +158,7 @@ impl Diagnosis<'_> {
                 false => format!(
                     "{lost}; first start one of brokers {}, or start one of brokers {} with an empty data directory",
                     set(&rest),
-                    set(&given_up)
+                    set(&failed)
                 ),
             };
             let waiting_for = match () {
@@ -167,7 +167,7 @@ impl Diagnosis<'_> {
                 () => format!("brokers {}, or an unclean election", set(&absent)),
             };
             (waiting_for, lost)
-        } else if self.compares_logs() && holders.iter().any(can_lead) {
+        } else if self.compares_logs() && eligible.iter().any(can_lead) {
             clauses.push("the controller compares the replicas' logs, in case a disk was rolled back".to_owned());
             let brokers = set(if absent.is_empty() { &rest } else { &absent });
             let advice = format!(
@@ -177,8 +177,8 @@ impl Diagnosis<'_> {
             );
             (format!("brokers {brokers} to report their logs"), advice)
         } else {
-            chain.now(format!("only replicas {} have all committed records", set(&holders)));
-            let names = holders.iter().map(|id| format!("broker {id}")).collect::<Vec<_>>().join(" or ");
+            chain.now(format!("only replicas {} have all committed records", set(&eligible)));
+            let names = eligible.iter().map(|id| format!("broker {id}")).collect::<Vec<_>>().join(" or ");
             let or_unclean = if others { ", or an unclean election" } else { "" };
             let alternative = if others {
                 let first = if absent == rest { "start another replica's broker; then " } else { "" };
@@ -194,8 +194,8 @@ impl Diagnosis<'_> {
             };
             (format!("{names}{or_unclean}"), format!("bring {names} back{alternative}"))
         };
-        if troubles.is_empty() && !holders.is_empty() {
-            clauses.push(scene.undecidable().unwrap_or("an election is pending").to_owned());
+        if troubles.is_empty() && !eligible.is_empty() {
+            clauses.push(scene.controller_outage().unwrap_or("an election is pending").to_owned());
         }
         clauses.extend(troubles);
         clauses.push(format!("waiting for {waiting_for}"));
@@ -203,7 +203,7 @@ impl Diagnosis<'_> {
         Why { waiting_for: Some(waiting_for), what_to_do: scene.quorum_remedy().or(Some(what_to_do)), ..explanation }
     }
 
-    /// Where its replicas move, what holds that up, and what it waits for.
+    /// Adds what the reassignment waits for, and what blocks it. Returns a clause with its target.
     fn moving(&self, chain: &mut Chain, clauses: &mut Vec<String>, waiting: &mut Vec<String>) -> String {
         let p = self.p;
         for replica in p.adding.iter().copied().filter(|id| !p.isr.contains(id)) {
@@ -226,19 +226,19 @@ impl Diagnosis<'_> {
         if unrecovered {
             clauses.push("its leader was elected UNCLEANLY: committed records may be lost".to_owned());
         }
-        // Also once all is well again: it is why records are missing.
+        // Listed even after the recovery, because it explains missing records.
         if let Some(found) = self.newest(|kind, _| kind == PartitionChangeKind::UncleanLeader) {
-            self.link(&mut chain, found);
+            self.add_event(&mut chain, found);
         }
         let mut waiting = Vec::new();
         let is_expected = |r: &NodeId| !p.isr.contains(r) && !p.adding.contains(r) && !p.removing.contains(r);
         for replica in p.replicas.iter().copied().filter(is_expected) {
             let left = |_, event: &Event| {
-                let of = event.what.partition(self.topic, self.number);
-                of.is_some_and(|(_, of)| of.isr_before.contains(&replica) && !of.isr.contains(&replica))
+                let change = event.what.partition(self.topic, self.number);
+                change.is_some_and(|(_, change)| change.isr_before.contains(&replica) && !change.isr.contains(&replica))
             };
             if let Some(found) = self.newest(left) {
-                self.link(&mut chain, found);
+                self.add_event(&mut chain, found);
             }
             match self.trouble(&mut chain, replica) {
                 Some(trouble) => {
@@ -266,8 +266,8 @@ impl Diagnosis<'_> {
             clauses.push("below min.insync.replicas: writes with acks=all are refused".to_owned());
         }
         // A fenced or unregistered broker loses its leadership, but a suspected one keeps it.
-        if let Some(accused) = scene.accused(p.leader) {
-            clauses.push(format!("{accused}, and it is still the leader"));
+        if let Some(evidence) = scene.down_evidence(p.leader) {
+            clauses.push(format!("{evidence}, and it is still the leader"));
             waiting.push("the active controller to check whether the broker is down".to_owned());
         }
         if let Some((found, finding)) = scene.bad_disk(p.leader) {
@@ -275,17 +275,17 @@ impl Diagnosis<'_> {
             clauses.push(format!("its leader {finding}"));
         }
         for follower in p.isr.iter().filter(|id| **id != p.leader) {
-            clauses.extend(scene.accused(*follower).map(|evidence| format!("{evidence}, and it is still in the ISR")));
+            clauses.extend(scene.down_evidence(*follower).map(|evidence| format!("{evidence}, and it is still in the ISR")));
         }
         clauses.extend(scene.unconfirmed(p));
         let moving =
             if p.is_reassigning() { self.moving(&mut chain, &mut clauses, &mut waiting) } else { String::new() };
-        let healthy = clauses.is_empty() && scene.undecidable().is_none();
+        let healthy = clauses.is_empty() && scene.controller_outage().is_none();
         if !healthy {
             chain.undecided(scene, p.isr.iter().copied());
         }
         if clauses.is_empty() {
-            clauses.extend(scene.undecidable().map(str::to_owned));
+            clauses.extend(scene.controller_outage().map(str::to_owned));
         }
         let state = format!(
             "leader {} (epoch {}), in sync {} of {}{moving}",
@@ -305,11 +305,11 @@ impl Diagnosis<'_> {
                 format!("healthy: {state}; preferred replica {preferred} cannot lead now")
             }
             () if p.leader != preferred => {
-                let by_hand =
+                let elect_command =
                     format!("`{}`", shell::command("rookery topic elect {} {}", &[&self.topic, &self.number]));
                 format!(
                     "healthy: {state}; leadership returns to preferred replica {preferred} at the next leader \
-                     rebalance, or with {by_hand}"
+                     rebalance, or with {elect_command}"
                 )
             }
             () => format!("healthy: {state}"),

@@ -79,7 +79,7 @@ async fn why_partition(caller: Caller, Path((topic, partition)): Path<(String, S
     if let Some(status) = tiered {
         why::tiering::explain_partition(&scene, status, &mut why);
     }
-    Ok(dated(&caller, explanation::explain(&blocking, stalls.explain(why))))
+    Ok(mark_if_outdated(&caller, explanation::explain(&blocking, stalls.explain(why))))
 }
 
 /// Explain the state of a broker
@@ -87,7 +87,7 @@ async fn why_partition(caller: Caller, Path((topic, partition)): Path<(String, S
 async fn why_broker(caller: Caller, Path(id): Path<String>) -> Result<Json<Why>, Problem> {
     let id = NodeId(number("broker", &id)?);
     let (scene, stalls) = tokio::join!(visible_scene(&caller), ClusterStalls::of_node(&caller, id));
-    Ok(dated(&caller, stalls.explain_states(stalls.explain(why::broker(&scene, id)?))))
+    Ok(mark_if_outdated(&caller, stalls.explain_states(stalls.explain(why::broker(&scene, id)?))))
 }
 
 /// Explain the state of tiered storage
@@ -98,11 +98,11 @@ async fn why_tiering(caller: Caller) -> Result<Json<Why>, Problem> {
         Err(_) => None,
     };
     let scene = visible_scene(&caller).await;
-    Ok(dated(&caller, why::tiering::cluster(&scene, status.as_ref())))
+    Ok(mark_if_outdated(&caller, why::tiering::cluster(&scene, status.as_ref())))
 }
 
 /// Marks an explanation that rests on metadata from before this node's start.
-pub fn dated(caller: &Caller, mut why: Why) -> Json<Why> {
+pub fn mark_if_outdated(caller: &Caller, mut why: Why) -> Json<Why> {
     if !caller.view().has_caught_up() {
         let summary = why.summary.trim_start_matches("healthy: ");
         why.summary = format!("node {} has not caught up since its start; last known: {summary}", why.node_id);
@@ -122,10 +122,10 @@ async fn why_group(State(api): State<Api>, caller: Caller, Path(id): Path<String
     );
     let (_, group) = match described {
         Ok(described) => described,
-        Err(error) => return Ok(dated(&caller, stalls.explain(why::group(&scene, &id, Err(error))?))),
+        Err(error) => return Ok(mark_if_outdated(&caller, stalls.explain(why::group(&scene, &id, Err(error))?))),
     };
     if group.group_type == GroupType::Share {
-        return Ok(dated(&caller, stalls.explain(why::share_group(&api, &caller, &scene, &group).await?)));
+        return Ok(mark_if_outdated(&caller, stalls.explain(why::share_group(&api, &caller, &scene, &group).await?)));
     }
     let state = group_state(&caller, &kafka, &group).await;
     let mut partitions: BTreeSet<_> = group.assignments.values().flatten().cloned().collect();
@@ -133,7 +133,7 @@ async fn why_group(State(api): State<Api>, caller: Caller, Path(id): Path<String
     let blocking = blocking::in_partitions(caller.kafka(), Vec::from_iter(partitions)).await;
     let mut why = why::group(&scene, &id, Ok(state))?;
     why.because.extend(why::group_protocol(&group));
-    Ok(dated(&caller, explanation::explain(&blocking, stalls.explain(why))))
+    Ok(mark_if_outdated(&caller, explanation::explain(&blocking, stalls.explain(why))))
 }
 
 async fn group_state(caller: &Caller, kafka: &Kafka, group: &GroupDescription) -> GroupState {
@@ -159,6 +159,6 @@ async fn group_state(caller: &Caller, kafka: &Kafka, group: &GroupDescription) -
 }
 
 async fn with_timeout<T>(request: impl Future<Output = Result<T, ClientError>>) -> Result<T, ClientError> {
-    let silent = |_| Err(ClientError::Interrupted(format!("no response within {} s", RESPONSE_TIMEOUT.as_secs())));
-    timeout(RESPONSE_TIMEOUT, request).await.unwrap_or_else(silent)
+    let timed_out = |_| Err(ClientError::Interrupted(format!("no response within {} s", RESPONSE_TIMEOUT.as_secs())));
+    timeout(RESPONSE_TIMEOUT, request).await.unwrap_or_else(timed_out)
 }

@@ -3,7 +3,7 @@
 use super::MirrorSpec;
 
 pub(crate) const MIRRORS_MAX: usize = 64;
-/// Also applies to the source's cluster id.
+/// The length of a mirror's name, and of its source's cluster id.
 pub(crate) const NAME_BYTES_MAX: usize = 128;
 /// For a mirror's addresses and patterns together, and for the configs of one topic.
 pub(crate) const SETTINGS_BYTES_MAX: usize = 256 << 10;
@@ -11,7 +11,7 @@ pub(crate) const SETTINGS_BYTES_MAX: usize = 256 << 10;
 pub(crate) const MESSAGE_BYTES_MAX: usize = 1024;
 /// The changes or reports in one command.
 pub(crate) const ITEMS_MAX: usize = 100_000;
-/// For each mirror.
+/// The entries (ACLs, quotas, users and the like) that one mirror marks as copied.
 pub(crate) const COPIED_ENTRIES_MAX: usize = 100_000;
 /// The users of a source. They are copied entries, and must leave capacity for the ACLs.
 pub const USERS_MAX: usize = COPIED_ENTRIES_MAX / 2;
@@ -21,14 +21,15 @@ pub(crate) const COPIED_KEY_BYTES_MAX: usize = 4096;
 pub const PARTITIONS_MAX: usize = 10_000;
 /// How often a partition can become mirrored.
 pub(crate) const EPOCH_RANGES_MAX: usize = 32;
-/// None is dropped, because a replica that has been offline must still apply it.
+/// The truncations of one partition. None is ever dropped, because a replica that has been offline
+/// must still apply it.
 pub(crate) const TRUNCATIONS_MAX: usize = 40;
 pub(crate) const RESERVED_RANGES_MAX: usize = 4;
 pub(crate) const SOURCE_EPOCHS_KEPT: usize = 16;
 /// The source epochs in one report. They lie ahead of the log end, and must not displace its epoch.
 pub const REPORTED_EPOCHS_MAX: usize = SOURCE_EPOCHS_KEPT / 2;
 
-/// The switch of these topics fits into one command, and into one log entry.
+/// The topics of one promotion. Their switch must fit into one command, and into one log entry.
 pub(crate) const PROMOTED_TOPICS_MAX: usize = 25_000;
 
 pub fn check_promotion_size(topics: usize) -> Result<(), String> {

@@ -1,4 +1,4 @@
-//! Keeps credentials out of the entries of requests that name a server.
+//! Keeps credentials out of the audit entries of requests that contain a server address.
 //!
 //! An operator may put them into an address, or into a field that the route does not have. The
 //! route refuses both, but a refused request is recorded too.

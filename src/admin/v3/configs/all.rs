@@ -75,10 +75,10 @@ impl<'a, O: Clone + Ord + fmt::Display + FromStr> Found<'a, O> {
         }
     }
 
-    fn list(self, of: (&str, &str), owner: impl Fn(&O) -> Owner) -> Result<Json<List<ConfigData>>, Problem> {
+    fn list(self, kind_and_path: (&str, &str), owner: impl Fn(&O) -> Owner) -> Result<Json<List<ConfigData>>, Problem> {
         let Self { scope, page, configs, .. } = self;
         let shown = |(key, config): (ConfigKey<O>, Config)| owner(&key.owner).shown(scope, config);
-        page.list(scope, of, configs, |(key, _)| key.clone(), shown).map(Json)
+        page.list(scope, kind_and_path, configs, |(key, _)| key.clone(), shown).map(Json)
     }
 }
 

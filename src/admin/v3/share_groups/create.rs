@@ -168,7 +168,8 @@ pub async fn before_receive(api: &Api, scope: &Scope, group: &str, topics: &[Str
     }
 }
 
-/// The user has not requested them, so this changes no existing topic or config.
+/// Gives a new group its default configs and dead-letter topic. The user has not requested them, so
+/// this changes no existing topic or config.
 async fn add_defaults(caller: &Caller, group: &str, topics: &[String]) -> Result<(), Problem> {
     let mut steps = Steps::new(caller);
     let prefix = steps.dead_letter_prefix().await?;
@@ -202,7 +203,7 @@ async fn describe(caller: &Caller, id: &str) -> Result<Option<(GroupType, usize)
     }
 }
 
-/// Sends the requests of a caller.
+/// Runs the steps of a queue setup as Kafka requests of the caller.
 pub struct Steps(Caller);
 
 impl Steps {

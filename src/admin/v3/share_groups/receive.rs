@@ -8,7 +8,7 @@ use super::{
 };
 use crate::blocking::off_runtime;
 use crate::extract::JsonBody;
-use crate::memory::Held;
+use crate::memory::Reservation;
 use crate::record_reader::{SHOWN_COST, batch_bytes_max, escape_bytes};
 use crate::v3::schemas::{Decoder, Encoded, decoded_bytes, temporary_failure};
 use crate::{Api, Problem, named, queues};
@@ -203,7 +203,7 @@ async fn respond(api: &Api, scope: &Scope, received: Vec<Received>, decode: Opti
 async fn decode_all(
     decoder: &Arc<Decoder>,
     records: Arc<[Encoded]>,
-    memory: &mut Held,
+    memory: &mut Reservation,
 ) -> Vec<Option<Box<DecodedRecord>>> {
     let page = decoder.page(records.clone(), usize::MAX).await.and_then(|page| {
         let bytes: usize = page.iter().map(decoded_bytes).sum();

@@ -22,7 +22,7 @@ use super::cursor::Unread;
 use super::found::FoundRecord;
 use super::threads::FilterThreads;
 use crate::Problem;
-use crate::memory::Held;
+use crate::memory::Reservation;
 use crate::record_reader::{PlainBatches, decoded};
 use crate::v3::schemas::{Decoder, DecodingPass};
 use futures_util::future::{BoxFuture, join_all};
@@ -90,7 +90,7 @@ impl<'a> PartitionScan<'a> {
 
 /// The memory of one round: what earlier rounds have kept, and what this one reads.
 struct RoundMemory<'a> {
-    held: Mutex<&'a mut Held>,
+    held: Mutex<&'a mut Reservation>,
     bytes: AtomicUsize,
 }
 
@@ -115,7 +115,7 @@ impl Merger<'_> {
         &self,
         partitions: &mut BTreeMap<i32, Unread>,
         errors: BTreeMap<i32, Problem>,
-        held: &mut Held,
+        held: &mut Reservation,
     ) -> MergedPage {
         let query = &*self.query;
         let mut page = MergedPage { errors, ..MergedPage::default() };

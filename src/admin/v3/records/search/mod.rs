@@ -20,7 +20,7 @@ use super::super::scope::Scope;
 use super::partitions::{self, RecordsError};
 use crate::blocking::off_runtime;
 use crate::extract::JsonBody;
-use crate::memory::Held;
+use crate::memory::Reservation;
 use crate::named::in_range;
 use crate::record_reader::{FETCH_BYTES, SHOWN_COST};
 use crate::routing::routes;
@@ -209,7 +209,7 @@ async fn read_page(
     scope: &Scope,
     request: &RecordSearch,
     query: Arc<PageQuery>,
-    memory: &mut Held,
+    memory: &mut Reservation,
 ) -> Result<RecordSearchPage, Problem> {
     let topic = scope.topic()?;
     let order = request.order.unwrap_or(RecordOrder::Newest);
