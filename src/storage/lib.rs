@@ -34,7 +34,7 @@
 //! | `background` | makes background work yield the CPU |
 //! | `shared_gauge` | combines the gauges of several stores |
 //! | `saved_tails` | files with the records that a follower has truncated |
-//! | [`privacy`] | keeps directories with records from other accounts |
+//! | [`privacy`] | denies other OS accounts access to directories with records |
 //! | `backup` | backup and restore of a data directory |
 //! | `salvage` | rebuilds a damaged index, and reports what is lost |
 //! | [`disk_space`], [`disk_reserve`] | disk watermarks; space set aside for a full disk |

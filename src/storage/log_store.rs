@@ -307,9 +307,10 @@ pub trait LogStore: Send + Sync + 'static {
         Ok(Vec::new())
     }
 
-    /// Whether the store keeps consecutive batches under one key, as one with a stamp may. It then
-    /// prefers to replace whole ranges. A write that replaces a batch must delete it first, and
-    /// reads below a log's start may return deleted batches. May block.
+    /// Whether the store may keep consecutive batches under one key (an extent). That begins with
+    /// its first metadata stamp. It then prefers to replace whole ranges. A write that replaces a
+    /// batch must delete it first, and reads below a log's start may return deleted batches. May
+    /// block.
     fn has_extents(&self) -> bool {
         false
     }
@@ -325,7 +326,8 @@ pub trait LogStore: Send + Sync + 'static {
         Ok(None)
     }
 
-    /// Saves most queries when all logs are opened. Without it, each log makes its own. Blocks.
+    /// The last offsets of all logs, read in one scan to speed up startup. If `None`, each log
+    /// queries its own. Blocks.
     fn index_summary(&self) -> Option<IndexSummary> {
         None
     }
@@ -374,7 +376,7 @@ pub trait LogStore: Send + Sync + 'static {
         None
     }
 
-    /// What a salvage could not restore of a log, while that needs attention.
+    /// What a salvage could not restore of a log, until that loss is repaired or forgotten.
     fn salvage_loss(&self, _partition: LocalPartitionId) -> Option<LogLoss> {
         None
     }
@@ -421,7 +423,7 @@ pub trait LogStore: Send + Sync + 'static {
         None
     }
 
-    /// A clause that says why small batches stay unsorted, if that needs attention. Never blocks.
+    /// Why small batches stay unsorted, if an operator should know. Never blocks.
     fn sorting_problem(&self) -> Option<String> {
         None
     }

@@ -29,7 +29,7 @@ impl MirrorMeta {
         self.epochs.last().is_some_and(|range| range.end.is_none())
     }
 
-    /// The first writable epoch after the last switch.
+    /// The first leader epoch after mirroring last ended and the partition became writable.
     pub fn switched_in(&self) -> Option<LeaderEpoch> {
         self.epochs.last()?.end
     }

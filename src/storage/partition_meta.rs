@@ -23,7 +23,7 @@ const TIERED_FORMAT: u8 = 6;
 /// Adds `append_times`. It is written only if there are any, and so from `metadata.version` 9.
 const TIMES_FORMAT: u8 = 7;
 
-/// The partition of a log that is still being copied from another directory.
+/// The placeholder partition id of a log that is still being copied from another directory.
 pub const UNFINISHED_COPY: TopicIdPartition = TopicIdPartition { topic_id: TopicId(Uuid::nil()), partition: -1 };
 
 /// From this offset on the batches are in this class's column family.

@@ -1,4 +1,4 @@
-//! Keeps a directory with records from the accounts that its owner has not chosen.
+//! Removes the permissions of other OS accounts from directories that hold records.
 //!
 //! One closed directory protects everything below it, whatever the modes of the files. If a log
 //! directory cannot be closed, as for a Kubernetes volume, the folders in it are closed instead.

@@ -20,8 +20,8 @@ pub fn thread_cpu_time() -> Duration {
     clock_gettime(ClockId::ThreadCPUTime).try_into().unwrap_or_default()
 }
 
-/// A limit on this thread's CPU time, which a stalled machine does not use up. Nor does a
-/// simulation, whose clock stands still while it computes.
+/// A deadline in this thread's CPU time, so a stalled machine does not make it expire. Nor does it
+/// expire in a simulation, whose clock stands still while it computes.
 #[derive(Clone)]
 pub struct CpuDeadline {
     /// Spares the system call until the limit can have been reached.

@@ -1,4 +1,5 @@
-//! Salvage of a store with a damaged index: its results. `rocksdb/salvage` does the work.
+//! The reports that result from salvaging a store with a damaged index. `rocksdb/salvage` does the
+//! work.
 
 pub use super::rocksdb::salvage::{
     OldStoreReader, discard, has_unaccepted_loss, note_replicated, old_stores, salvage, topic_names,
@@ -47,6 +48,7 @@ pub struct LogLoss {
     pub is_accepted: bool,
 }
 
+/// What a salvage could not determine about a log. [`meaning`](Self::meaning) explains each.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Uncertainty {
@@ -93,7 +95,8 @@ impl LogLoss {
         self.keeps_offline() || !(self.is_accepted || self.lost.is_empty())
     }
 
-    /// Only a running replica ends lost offsets, because the bucket may still have them.
+    /// Whether the loss still counts after the old stores are deleted. Lost offsets do: only a
+    /// running replica clears them, because the bucket may still have their records.
     pub(crate) fn outlasts_old_stores(&self) -> bool {
         self.needs_acceptance() || !self.lost.is_empty()
     }

@@ -1,5 +1,5 @@
-//! Checked batches of every log, under one byte budget: the newest, and some that were read from
-//! disk (`reads`).
+//! Caches validated batches of all logs under one byte budget: the newest ones, and some that were
+//! read from disk (`reads`).
 //!
 //! Each log has a [`Tail`]: all its batches from some offset up to the log end offset. An unsynced
 //! batch always stays in the tail, because the store may not return it yet. When a synced batch is
@@ -29,12 +29,12 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 /// The memory of an append besides its bytes: its entries here and in the tail, and the heap's.
 pub(crate) const APPEND_BYTES: usize = 150;
-/// A queue with more free places than this gives them back once it is three quarters empty.
+/// A queue with a larger capacity than this is shrunk once it is three quarters empty.
 const SPARE_PLACES_MAX: usize = 1024;
 /// A read compares this many of the newest batches before it searches.
 const NEAR_END: usize = 4;
 
-/// No budget counts the places that a queue has needed in the past.
+/// Releases a queue's unused capacity, which no memory budget counts.
 fn shrink<T>(queue: &mut VecDeque<T>) {
     if queue.capacity() > SPARE_PLACES_MAX.max(4 * queue.len()) {
         queue.shrink_to(2 * queue.len());

@@ -144,7 +144,8 @@ impl OpenChunk {
         }
     }
 
-    /// Counts bytes that were removed, as the positions after them do.
+    /// Adjusts the position by `bytes` that compaction has removed, which later entries still
+    /// count.
     pub(super) fn shift(&mut self, bytes: i64) {
         self.position = self.position.saturating_add_signed(bytes);
     }

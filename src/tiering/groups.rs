@@ -101,7 +101,8 @@ async fn capture_partition(
     Ok(saved)
 }
 
-/// Only an ancestor qualifies: in another history, the same offsets have other records.
+/// The newest readable point. Only an ancestor of the current metadata qualifies: in another
+/// history, the same offsets have other records.
 async fn previous_point(tiering: &Tiering, keys: &PointKeys) -> Result<Option<RestorePoint>, TieringError> {
     let mut names = point::kept(&tiering.bucket).await?;
     let image = tiering.image();
@@ -116,7 +117,8 @@ async fn previous_point(tiering: &Tiering, keys: &PointKeys) -> Result<Option<Re
     Ok(None)
 }
 
-/// Clamps to the earlier point, because this cluster may have been restored from it.
+/// A coordinator's state from an earlier point. It is clamped to that point's offsets, because this
+/// cluster may have been restored from it.
 fn reuse(previous: Option<&RestorePoint>, partition: i32) -> Result<SavedGroups, TieringError> {
     let mut saved = SavedGroups { is_stale: true, ..SavedGroups::default() };
     if let Some(point) = previous {

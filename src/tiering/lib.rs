@@ -12,7 +12,8 @@
 //! | `sweep` | deletes the objects that no kept point needs | the active controller |
 //!
 //! `rookery-remote` has the formats. Reads, local retention and restarts from the bucket are in
-//! `rookery-replica`. No producer or consumer waits for this crate.
+//! `rookery-replica`. No producer or consumer waits for this crate. A partition's *pointer* is its
+//! entry in the cluster metadata that names its manifest in the bucket.
 
 mod error;
 mod groups;

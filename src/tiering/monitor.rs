@@ -1,4 +1,4 @@
-//! Turns a node's status into metrics, and into the stalls that health and `why` show.
+//! Turns a node's status into metrics, and into the stalls that health and `rookery why` show.
 
 use crate::ownership;
 use crate::service::Tiering;

@@ -170,7 +170,8 @@ fn abandoned(kept: &[PointName], image: &MetadataImage) -> Option<RestorePointIn
     kept.iter().rfind(|name| is_own(name) && !name.is_ancestor_of(image)).map(|name| describe(name, None))
 }
 
-/// A point from the future has an unknown age, so it delays nothing.
+/// The time until the next round. A point that is dated in the future has an unknown age, so it
+/// delays nothing.
 fn remaining(interval: Duration, age_ms: Option<i64>) -> Duration {
     let age_ms = age_ms.and_then(|age_ms| u64::try_from(age_ms).ok());
     interval.saturating_sub(age_ms.map_or(interval, Duration::from_millis))

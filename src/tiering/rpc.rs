@@ -91,7 +91,7 @@ impl Call for Flush {
     }
 }
 
-/// To the active controller's node, like the calls below.
+/// Publishes a restore point. It is sent to the active controller's node, like the calls below.
 #[derive(Serialize, Deserialize)]
 pub struct Publish;
 

@@ -15,7 +15,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The response has the number of missing records for each partition of which the broker has a log.
+/// Counts the uploaded records that a broker lacks on disk. The response has the number of missing
+/// records for each partition of which the broker has a log.
 #[derive(Clone, Copy, Serialize, Deserialize)]
 pub struct CountMissing {
     topic: TopicId,
@@ -47,8 +48,8 @@ impl Call for CountMissing {
     }
 }
 
-/// Describes the uploaded records that a replica lacks although local retention names them, or with
-/// `counts_all` any that it lacks. `None` if there are none. `tiering` is this node's.
+/// Describes the uploaded records that a replica lacks although local retention would keep them, or
+/// with `counts_all` any that it lacks. `None` if there are none. `tiering` is this node's.
 pub fn switch_off_loss<'a>(
     tiering: Option<&'a Arc<Tiering>>,
     image: &'a MetadataImage,

@@ -220,6 +220,7 @@ fn probe(directory: &Path, except: Option<&Path>) -> io::Result<()> {
     Err(failures.pop().unwrap_or_else(|| io::Error::other("a read failed, and there is no other file to try")))
 }
 
+/// Records an unreadable sector, and logs the first one of each region.
 fn note(path: &Path, position: u64) {
     let now = Instant::now();
     let mut all = UNREADABLE.lock();

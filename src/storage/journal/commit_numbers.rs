@@ -3,7 +3,7 @@
 /// Bytes of the value under `COMMIT`.
 pub const COMMIT_VALUE: usize = 16;
 
-/// What every commit carries.
+/// The two commit numbers that are stored with every commit.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct CommitNumbers {
     /// Its own number; the first is 1.

@@ -7,7 +7,7 @@ use std::ops::Range;
 /// A batch of this size is worth a read of its own, so it is never sorted.
 pub const LARGE_BATCH: u64 = 64 << 10;
 
-/// The position of a batch, encoded as four big-endian `u32`.
+/// The position of a batch in a segment, encoded as four big-endian `u32`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Location {
     pub segment: SegmentId,
@@ -36,7 +36,7 @@ impl Location {
 
     /// Whether `batch` has the expected CRC field. One flipped bit in that field is tolerated: the
     /// batch then fails validation, but its header is still useful.
-    pub fn means(&self, batch: &[u8]) -> bool {
+    pub fn has_crc_of(&self, batch: &[u8]) -> bool {
         (self.crc ^ crc_of(batch)).count_ones() <= 1
     }
 
@@ -46,7 +46,7 @@ impl Location {
     pub fn find_in(&self, read: &[u8], position: u64) -> Range<usize> {
         let Some(start) = u64::from(self.offset).checked_sub(position) else { return 0..0 };
         let place = start as usize..start as usize + self.length as usize;
-        if read.get(place.clone()).is_some_and(|batch| self.means(batch)) { place } else { 0..0 }
+        if read.get(place.clone()).is_some_and(|batch| self.has_crc_of(batch)) { place } else { 0..0 }
     }
 
     /// The batch's byte range in the segment.
@@ -60,7 +60,7 @@ impl Location {
         fields.into_iter().fold(0, |all, field| all << 32 | u128::from(field)).to_be_bytes()
     }
 
-    /// `None`: the value is a batch.
+    /// `None` if the index value is not a location, but a batch or an extent.
     pub fn decode(value: &[u8]) -> Option<Self> {
         let all = u128::from_be_bytes(value.try_into().ok()?);
         let [segment, offset, length, crc] = [96, 64, 32, 0].map(|shift| (all >> shift) as u32);

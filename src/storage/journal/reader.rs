@@ -28,7 +28,7 @@ const GAP_MAX: u64 = 16 << 10;
 const RUN_MAX: u64 = 1 << 20;
 /// A buffer takes no further run once it has this many bytes between its batches.
 const GAPS_MAX: usize = 1 << 20;
-/// Batches that share their memory end with the one that reaches this size.
+/// Consecutive batches share one allocation until together they reach this size.
 const PART_BYTES: usize = 64 << 10;
 /// A read is small if its average contiguous piece has fewer bytes than this.
 const SMALL: usize = 16 << 10;
@@ -105,7 +105,7 @@ pub(super) struct OpenSegment {
     pub path: PathBuf,
     pub file: File,
     pub bytes: u64,
-    /// Reads begin and end at multiples of it.
+    /// The alignment of reads in bytes: a block with direct I/O, and 1 otherwise.
     pub block: u64,
 }
 

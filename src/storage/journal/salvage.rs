@@ -1,4 +1,5 @@
-//! What can be proven about the body of a record that does not match its CRC.
+//! Checks whether the index changes of a journal record can be trusted although its body does not
+//! match its CRC.
 //!
 //! The body is record batches, each with a CRC of its own, followed by the index changes.
 

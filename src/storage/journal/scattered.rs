@@ -30,7 +30,7 @@ pub struct Piece {
 /// Reads every piece completely. **Blocks.**
 pub fn read(file: &File, buffer: &mut [u8], pieces: &[Piece]) -> io::Result<()> {
     for pieces in pieces.chunks(DEPTH) {
-        let is_read = if pieces.len() > 1 { side_by_side(file, buffer, pieces) } else { [false; DEPTH] };
+        let is_read = if pieces.len() > 1 { read_in_parallel(file, buffer, pieces) } else { [false; DEPTH] };
         for (piece, _) in pieces.iter().zip(is_read).filter(|(_, is_read)| !is_read) {
             file.read_exact_at(&mut buffer[piece.place.clone()], piece.offset)?;
         }
@@ -39,7 +39,7 @@ pub fn read(file: &File, buffer: &mut [u8], pieces: &[Piece]) -> io::Result<()> 
 }
 
 /// Reads the pieces in parallel, and returns which of them were read completely.
-fn side_by_side(file: &File, buffer: &mut [u8], pieces: &[Piece]) -> [bool; DEPTH] {
+fn read_in_parallel(file: &File, buffer: &mut [u8], pieces: &[Piece]) -> [bool; DEPTH] {
     let mut is_read = [false; DEPTH];
     let unused = UNUSED.lock().pop();
     let Some(context) = unused.or_else(Context::new) else { return is_read };
@@ -58,18 +58,18 @@ fn side_by_side(file: &File, buffer: &mut [u8], pieces: &[Piece]) -> [bool; DEPT
     // SAFETY: the count matches `pointers`, and each request targets a range of `buffer`, which is
     // borrowed exclusively. This function neither touches it nor returns until all submitted
     // requests have finished: their events arrive, or dropping the context waits for them.
-    let mut under_way = unsafe { syscall(SYS_io_submit, context.0, pointers.len() as c_long, pointers.as_ptr()) };
+    let mut in_flight = unsafe { syscall(SYS_io_submit, context.0, pointers.len() as c_long, pointers.as_ptr()) };
     let mut events = [Event::default(); DEPTH];
-    while under_way > 0 {
-        let for_ever = std::ptr::null::<libc::timespec>();
+    while in_flight > 0 {
+        let no_timeout = std::ptr::null::<libc::timespec>();
         // SAFETY: `events` holds `DEPTH` entries, and at most `DEPTH` requests are in flight.
-        let come = unsafe { syscall(SYS_io_getevents, context.0, under_way, under_way, events.as_mut_ptr(), for_ever) };
-        if come < 0 && io::Error::last_os_error().kind() != io::ErrorKind::Interrupted {
+        let reaped = unsafe { syscall(SYS_io_getevents, context.0, in_flight, in_flight, events.as_mut_ptr(), no_timeout) };
+        if reaped < 0 && io::Error::last_os_error().kind() != io::ErrorKind::Interrupted {
             return is_read;
         }
-        for event in &events[..come.max(0) as usize] {
+        for event in &events[..reaped.max(0) as usize] {
             is_read[event.data as usize] = usize::try_from(event.result) == Ok(pieces[event.data as usize].place.len());
-            under_way -= 1;
+            in_flight -= 1;
         }
     }
     UNUSED.lock().push(context);
@@ -137,7 +137,7 @@ mod tests {
         pieces[1].offset = 99_995;
         assert_eq!(read(&file, &mut buffer, &pieces).unwrap_err().kind(), io::ErrorKind::UnexpectedEof);
         if Context::new().is_some() {
-            assert_eq!(side_by_side(&file, &mut buffer, &pieces[..3])[..3], [true, false, true]);
+            assert_eq!(read_in_parallel(&file, &mut buffer, &pieces[..3])[..3], [true, false, true]);
         }
     }
 }

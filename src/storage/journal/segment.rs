@@ -69,7 +69,7 @@ impl Segments {
         Self::list_in(&self.directory)
     }
 
-    /// The same without opening the directory for use, which empties its trash.
+    /// Like [`list`](Self::list), without calling [`new`](Self::new), which empties the trash.
     pub fn list_in(directory: &Path) -> io::Result<Vec<Segment>> {
         let mut found = Vec::new();
         for entry in fs::read_dir(directory)? {

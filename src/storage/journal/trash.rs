@@ -10,9 +10,10 @@
 //! frees and allocates no blocks, the disk discards nothing, and no sync has to record a new file
 //! size. PostgreSQL recycles its WAL in the same way.
 //!
-//! The sorter frees a few segments at once, and a slow writer takes minutes to use them. It gains
-//! most, because it would fill a new file with zeros first (`appender`). So the newest [`RESERVED`]
-//! spares stay for as long as the writer needs to fill that many.
+//! The sorter frees a few segments at once, and a slow writer takes minutes to use them. Such a
+//! writer gains most from recycling, because it would fill a new file with zeros first
+//! (`appender`). So the newest [`RESERVED`] spares stay for as long as the writer needs to fill
+//! that many.
 //!
 //! Deleting the other files at full speed would occupy the disk for seconds and delay commits. So
 //! each file has a deadline of [`WITHIN`], and the thread uses the lowest rate that meets all
@@ -88,8 +89,9 @@ struct Bin {
 /// Both lists are ordered oldest first.
 #[derive(Default)]
 struct Files {
+    /// Files that may be reused as new segments.
     spare: VecDeque<Dead>,
-    /// The first is being deleted.
+    /// Files to delete. The first is being deleted.
     doomed: VecDeque<Dead>,
     /// When a spare was last wanted.
     last_request: Option<Instant>,
@@ -121,6 +123,7 @@ impl Files {
     }
 }
 
+/// A removed segment file that awaits reuse or deletion.
 #[derive(Clone)]
 struct Dead {
     path: PathBuf,
@@ -219,6 +222,7 @@ impl Drop for Trash {
 }
 
 impl Bin {
+    /// Whether disk space is low, with a margin of `waiting` bytes.
     fn is_short(&self, waiting: u64) -> bool {
         space_of(&self.directory).is_ok_and(|space| space.available.saturating_sub(waiting) < self.free_min)
     }

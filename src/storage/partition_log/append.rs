@@ -275,7 +275,7 @@ impl PartitionLog {
         ops.extend(is_transactional.then_some(StoreOp::RaiseFormat));
         ops.extend(changed.aborted.iter().copied().map(StoreOp::PutAborted));
         let has_marker = batches.iter().any(|(header, _)| header.is_control()) && !planted!(MarkerWithoutFsync);
-        let durability = if has_marker { Durability::Fsync } else { state.counts_from };
+        let durability = if has_marker { Durability::Fsync } else { state.write_durability };
         let write = StoreWrite { partition: self.id, durability, ops, has_checked_batches: true };
         self.submit_write(state, write, Some(log_end), None)?;
 

@@ -1,4 +1,5 @@
-//! Keeps a log's [`AppendTimes`]: in its stored metadata, and equal to its leader's.
+//! Maintains a log's [`AppendTimes`], the coarse wall-clock times of its appends: stores them in
+//! the log's metadata, and copies them from the leader to a follower that catches up.
 //!
 //! # Invariants
 //!

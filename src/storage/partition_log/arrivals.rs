@@ -1,4 +1,5 @@
-//! When this replica stored its records, which their timestamps do not tell.
+//! Tracks when this replica stored its records. Retention and compaction need that, because
+//! producers choose the record timestamps.
 //!
 //! The times are wall-clock times and are kept in memory only. Records that an open finds on disk
 //! count as stored at that open.

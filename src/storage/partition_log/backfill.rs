@@ -1,4 +1,5 @@
-//! [`LogBackfill`]: puts batches from remote storage back in front of a log, newest first.
+//! [`LogBackfill`]: copies batches from remote storage back to the disk, below the log's local
+//! start and newest first. A *piece* is the batches of one write.
 //!
 //! | a piece is | the stored metadata | readers | becomes |
 //! |---|---|---|---|
@@ -59,7 +60,8 @@ pub(super) struct QueuedPiece {
     pub position: u64,
 }
 
-/// Await [`PartitionLog::when_written`] before each step, the first one included.
+/// The backfill of one downloaded range. Await [`PartitionLog::when_written`] before each step, the
+/// first one included.
 pub struct LogBackfill {
     log: Arc<PartitionLog>,
     version: LogVersion,

@@ -1,4 +1,5 @@
-//! Consumers' reads below the tail, and which of them stay in the cache.
+//! Serves consumers that read below the in-memory tail, and decides which of those disk reads are
+//! cached.
 //!
 //! | a read is cached | until |
 //! |---|---|
@@ -27,7 +28,7 @@ use tokio::time::Instant;
 
 /// One read of this size costs a fifth less than four of 1 MiB.
 const AHEAD_BYTES: usize = 4 << 20;
-/// A consumer with smaller fetches would take too long for that much.
+/// Smaller fetches get no enlarged read-ahead: they would take too long to consume it.
 const BULK_FETCH_BYTES: usize = 256 << 10;
 
 /// What a log knows about the consumers below its tail.
@@ -116,7 +117,8 @@ impl PartitionLog {
         drop(state);
         let cache = &self.config.tail_cache;
         let is_bulk = is_ahead && (BULK_FETCH_BYTES..AHEAD_BYTES).contains(&limit.max_bytes);
-        // Without one, a consumer of many partitions would evict its own reads before it uses them.
+        // Without a reservation, a consumer of many partitions would evict its own reads before it
+        // uses them.
         let reservation = is_bulk.then(|| cache.reserve_read(AHEAD_BYTES)).flatten();
         let is_enlarged = reservation.is_some();
         let max_bytes = if is_enlarged { AHEAD_BYTES } else { limit.max_bytes };

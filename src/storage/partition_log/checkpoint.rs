@@ -107,7 +107,8 @@ impl PartitionLog {
         state.check_online()?;
         let replicated_end = high_watermark.min(state.synced_end);
         state.producers.forget_replicated(replicated_end);
-        // A lower one would let go of the producer snapshot that compaction relies on.
+        // A lower high watermark would allow the deletion of the producer snapshot that compaction
+        // relies on.
         let high_watermark = high_watermark.max(state.cleaner.stored.committed_end);
         let moved = high_watermark != state.high_watermark;
         let is_snapshot_due = state.has_outgrown_snapshot(SMALL_SNAPSHOT_BYTES) || state.is_snapshot_outdated();
@@ -178,12 +179,12 @@ impl PartitionLog {
             return Ok(());
         }
         // Syncing this write also syncs all earlier appends.
-        state.counts_from = Durability::Fsync;
+        state.write_durability = Durability::Fsync;
         let meta = super::PartitionMeta { acks_from_cache: durability == Durability::Os, ..self.meta(&state) };
         self.submit(&mut state, SmallVec::from([StoreOp::PutMeta(meta.encode())]), None, None)?;
         state.durability = durability;
-        state.in_flight.iter_mut().for_each(|write| write.allows_cache = false);
-        state.in_flight.back_mut().expect("just submitted").allows_cache = durability == Durability::Os;
+        state.in_flight.iter_mut().for_each(|write| write.enables_os_durability = false);
+        state.in_flight.back_mut().expect("just submitted").enables_os_durability = durability == Durability::Os;
         Ok(())
     }
 

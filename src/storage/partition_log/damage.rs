@@ -223,7 +223,7 @@ impl PartitionLog {
         state.unreadable = Some(Unreadable { what, only_copy: false });
     }
 
-    /// What a salvage could not restore, for as long as that counts.
+    /// What a salvage could not restore, until that loss is repaired or forgotten.
     pub fn salvage_loss(&self) -> Option<LogLoss> {
         self.store.salvage_loss(self.id)
     }
@@ -234,7 +234,7 @@ impl PartitionLog {
         self.reduce_salvage_loss(self.local_start(), forgets_accepted)
     }
 
-    /// The log was replaced up to `offset`.
+    /// Forgets a salvage's lost offsets below `offset`, up to which the log was replaced.
     pub fn forget_lost_below(&self, offset: i64) {
         self.reduce_salvage_loss(offset, false);
     }
@@ -251,7 +251,7 @@ impl PartitionLog {
         has_ended
     }
 
-    /// The files of this log's store.
+    /// The saved tails of this log's store.
     pub fn saved_tails(&self) -> Option<SavedTails> {
         self.store.saved_tails()
     }

@@ -1,5 +1,6 @@
-//! What a log provides when replicas disagree: an outline to compare, a durable hold, and a copy of
-//! its tail. `replica/partition/hold.rs` has the rules.
+//! Support for a replica whose log has diverged from its leader's: an outline of the log for
+//! comparison, a durable *hold* that marks committed records which the leader lacks, and a copy of
+//! the tail to a file before it is truncated. `replica/partition/hold.rs` has the rules.
 
 use super::super::error::StorageError;
 use super::super::leader_epoch_cache::{EpochEntry, OffsetAndEpoch};

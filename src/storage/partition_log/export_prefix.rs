@@ -1,4 +1,5 @@
-//! Shortens a range from remote storage whose later batches belong to an abandoned history.
+//! Shortens a range from remote storage whose later batches belong to a history that a rollback has
+//! abandoned.
 //!
 //! Invariant: the new end was uploaded before the histories parted. So a transaction that is open
 //! there was already decided, and has the same outcome in both.

@@ -13,8 +13,9 @@
 //!    behind. Its marker also ends a local transaction that was open when the log was adopted.
 //! 4. A leader epoch starts at the same offset on all replicas. Followers take that offset from the
 //!    first batch, so a leader that would start with a gap writes an empty batch there.
-//! 5. No transaction outlasts a switch. If an unclean election or a quorum recovery has lost the
-//!    abort markers, the next leader writes them before any client's batch.
+//! 5. No transaction outlasts a switch, which ends mirroring and makes the log writable. If an
+//!    unclean election or a quorum recovery has lost the abort markers, the next leader writes them
+//!    before any client's batch.
 
 use super::append::{LogBatches, corrupt};
 use super::{LogState, PartitionLog, StorageError};

@@ -208,7 +208,7 @@ struct InFlight {
     /// Its batches came from the leader, and leave the tail once they are on disk.
     is_fetched: bool,
     /// Once this write completes, appends use [`Durability::Os`].
-    allows_cache: bool,
+    enables_os_durability: bool,
     /// Callers of `when_written` that wait for this write.
     waiters: Vec<Waiter>,
 }
@@ -231,17 +231,20 @@ struct LogState {
     unwritten_start: Option<log_start::UnwrittenStart>,
     log_end: i64,
     synced_end: i64,
+    /// The byte position of the local start, as the time index counts positions.
     start_position: u64,
     /// The store has been notified of the deletions below this position.
     noted_position: u64,
+    /// A lower bound on the log end offset, for when the last batch has been removed.
     end_floor: i64,
     high_watermark: i64,
+    /// A leader lacked the committed records from this offset on (`divergence.rs`).
     held_from: Option<i64>,
     mirror: MirrorMeta,
     /// The topic's `durability` config.
     durability: Durability,
     /// The durability of new writes. It becomes `Os` only once the config is synced (invariant 6).
-    counts_from: Durability,
+    write_durability: Durability,
     class_ranges: Vec<ClassRange>,
     epochs: LeaderEpochCache,
     producers: ProducerState,
@@ -310,7 +313,7 @@ impl LogState {
             held_from: meta.held_from,
             mirror: meta.mirror,
             durability,
-            counts_from: durability,
+            write_durability: durability,
             class_ranges: meta.class_ranges,
             epochs,
             producers: ProducerState::default(),
@@ -606,7 +609,7 @@ impl PartitionLog {
         synced_end: Option<i64>,
         truncates_to: Option<i64>,
     ) -> Result<(), StorageError> {
-        let write = StoreWrite::new(self.id, state.counts_from, ops);
+        let write = StoreWrite::new(self.id, state.write_durability, ops);
         self.submit_write(state, write, synced_end, truncates_to)
     }
 
@@ -627,7 +630,7 @@ impl PartitionLog {
             truncates_to,
             repairs: Box::default(),
             is_fetched: false,
-            allows_cache: false,
+            enables_os_durability: false,
             waiters: Vec::new(),
         });
         Ok(())
@@ -649,8 +652,8 @@ impl PartitionLog {
             self.store.note_deleted(state.start_position.saturating_sub(state.noted_position));
             state.noted_position = state.start_position;
         }
-        if write.allows_cache {
-            state.counts_from = Durability::Os;
+        if write.enables_os_durability {
+            state.write_durability = Durability::Os;
         }
         self.settle_repairs(&mut state, &write.repairs);
         let Some(synced_end) = write.synced_end.filter(|end| *end > state.synced_end) else {
@@ -667,6 +670,7 @@ impl PartitionLog {
     }
 }
 
+/// The notifications for a completed write. `moved` has the offsets if the synced end has advanced.
 struct Settled {
     waiters: Vec<Notification>,
     moved: Option<LogOffsets>,

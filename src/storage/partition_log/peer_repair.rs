@@ -63,6 +63,7 @@ impl CompactionState {
 }
 
 impl LogState {
+    /// Whether this log has the records on which the compaction in `state` has relied.
     fn holds_basis_of(&self, state: CompactionState) -> bool {
         let has_epoch =
             || self.epochs.epoch_of(state.basis_offset - 1).is_none_or(|epoch| epoch.0 == state.basis_epoch);
@@ -80,8 +81,8 @@ impl LogState {
 }
 
 impl PartitionLog {
-    /// Whether the log holds all the records because of which others were removed from it. A copy
-    /// in progress does not, nor does a log that an unclean election has cut short.
+    /// Whether the log has all the records on which its compaction has relied to remove others. A
+    /// copy in progress does not, nor does a log that an unclean election has cut short.
     pub fn holds_basis(&self) -> bool {
         let state = self.state.lock();
         state.holds_basis_of(state.compaction_state())

@@ -97,9 +97,9 @@ impl PartitionLog {
     /// The log start that retention asks for, if it is above the present one. −1 for a setting
     /// means no bound; a compacted log is never shortened. **Blocks.**
     ///
-    /// Records go when their timestamps are older than `retention_ms` and they have been stored for
-    /// five minutes or `retention_ms`, whichever is shorter. A chunk also goes when
-    /// `retention_bytes` would remain without it. A call that removes whole chunks leaves the
+    /// Records are deleted when their timestamps are older than `retention_ms` and they have been
+    /// stored for five minutes or `retention_ms`, whichever is shorter. A chunk is also deleted
+    /// when `retention_bytes` would remain without it. A call that removes whole chunks leaves the
     /// expired batches of the next chunk to the next call.
     ///
     /// It looks only at local batches. While remote storage has older ones, the result is a local

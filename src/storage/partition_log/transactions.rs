@@ -92,14 +92,15 @@ impl PartitionLog {
         }
     }
 
-    /// Take it before reading the batches for [`aborted_in`](Self::aborted_in).
+    /// The version of the aborted-transaction index. Call this before reading the batches for
+    /// [`aborted_in`](Self::aborted_in).
     pub fn aborted_index_version(&self) -> u64 {
         self.state.lock().aborted.version()
     }
 
     /// The aborted transactions that a consumer needs for `read`, which began at `from` under the
-    /// index's `version`; at most one for each batch. `None`: read the batches again, with
-    /// `may_block`. With `may_block`: **blocks.**
+    /// index's `version`; at most one for each batch. After `None`, the caller must read the
+    /// batches again and pass `may_block`. **Blocks** only with `may_block`.
     pub fn aborted_in(
         &self,
         from: i64,

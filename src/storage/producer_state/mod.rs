@@ -39,7 +39,7 @@ pub enum AppendOrigin {
     Coordinator,
 }
 
-/// A client has at most this many in flight on one connection.
+/// The most batches that a client has in flight for a partition on one connection.
 pub const BATCHES_IN_FLIGHT: usize = 5;
 /// Batches remembered per producer.
 pub const BATCHES_PER_PRODUCER: usize = 3 * BATCHES_IN_FLIGHT;

@@ -1,9 +1,9 @@
 //! The catalog: a second copy of the keys that no batch can restore, for `salvage`.
 //!
-//! One block of the index holds the metadata of dozens of logs, and only that says whose batches
-//! they are. The file has those keys as of one commit: encoded [`Changes`], and their CRC-32C (u32,
-//! big-endian). It is written when the store opens and after reclaim passes, so the journal usually
-//! has all later commits. Nothing else reads it, and a store works without it.
+//! One block of the index holds the metadata of dozens of logs, and only that metadata maps their
+//! batches to partitions. The file has those keys as of one commit: encoded [`Changes`], and their
+//! CRC-32C (u32, big-endian). It is written when the store opens and after reclaim passes, so the
+//! journal usually has all later commits. Nothing else reads it, and a store works without it.
 
 use super::changes::{Changes, FamilyId};
 use super::database::Database;
@@ -53,7 +53,8 @@ impl Catalog {
             if let Err(error) = write_durably(&path, &content) {
                 tracing::debug!(%error, "failed to write the catalog");
                 let _ = std::fs::remove_file(path.with_extension("tmp"));
-                // That of an earlier generation may have commits that a power loss has undone.
+                // The catalog of an earlier generation may have commits that a power loss has
+                // undone.
                 if self.commit.is_none() {
                     let _ = remove_durably(&path);
                 }
@@ -65,7 +66,8 @@ impl Catalog {
     }
 }
 
-/// The keys from `c` to `p`, and whether the store has extents. **Blocks.**
+/// The keys from [`COMMIT`] through the partition metadata (see `keys`), and whether the store has
+/// extents. **Blocks.**
 pub fn read_keys(db: &Database) -> Result<Changes, StorageError> {
     let mut options = ReadOptions::default();
     options.set_iterate_upper_bound([META_PREFIX + 1]);

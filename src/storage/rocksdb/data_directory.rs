@@ -121,7 +121,7 @@ struct Properties {
     /// In the first of `log.dirs`: the other ones, as of the last start.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     other_directories: BTreeMap<String, DirectoryId>,
-    /// Whether it is one of those.
+    /// Whether this directory is in `log.dirs`, but not the first.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     is_secondary: bool,
 }
@@ -157,7 +157,7 @@ impl DataDirectory {
         let mut empty = Vec::new();
         let recorded = paths.first().map(|first| Self::other_paths(first)).unwrap_or_default();
         for path in paths.iter().filter(|path| !recorded.contains(path)) {
-            let found = if_present(holds_something(path));
+            let found = if_present(has_content(path));
             if found.map_err(|source| DirectoryError::Io { path: path.clone(), source })? != Some(true) {
                 empty.push(path.as_path());
             }
@@ -188,7 +188,7 @@ impl DataDirectory {
         let file = path.join(PROPERTIES);
         let text =
             if_present(second_copy::read(path)).map_err(|source| DirectoryError::Io { path: file.clone(), source })?;
-        if text.is_none() && holds_something(path).map_err(io_error)? {
+        if text.is_none() && has_content(path).map_err(io_error)? {
             return Err(DirectoryError::Foreign(path.to_owned()));
         }
         let lock = File::options().write(true).create(true).truncate(false).open(path.join(LOCK)).map_err(io_error)?;
@@ -380,7 +380,7 @@ pub(super) fn is_stray(name: &std::ffi::OsStr) -> bool {
     name.as_encoded_bytes().starts_with(b".") || strays.iter().any(|stray| name == *stray)
 }
 
-fn holds_something(path: &Path) -> io::Result<bool> {
+fn has_content(path: &Path) -> io::Result<bool> {
     for entry in fs::read_dir(path)? {
         if !is_stray(&entry?.file_name()) {
             return Ok(true);

@@ -54,7 +54,7 @@ pub fn database(path: &Path, write_buffers: &WriteBufferManager) -> Options {
 /// Options of the partition logs' index, which must flush only on request (`writer`, invariant 2).
 pub fn index(path: &Path, pace: &FlushPace) -> Options {
     let mut options = database(path, pace.buffers());
-    pace.hold(&mut options);
+    pace.install(&mut options);
     // A compaction waits for the rate limiter only when this buffer is full. With the default of 1
     // MiB it computes for 20 ms at a time, while appends wait for a CPU.
     options.set_writable_file_max_buffer_size(128 << 10);

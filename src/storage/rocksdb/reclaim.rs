@@ -1,4 +1,5 @@
-//! Sorts batches into extents, and returns the space of deleted ones to the file system. A pass
+//! The store's garbage collector: returns the space of deleted batches to the file system, and
+//! sorts the small batches of each log into extents. A pass
 //!
 //! 1. **counts** the bytes that the index points to in each segment (`census`, or else `walk`), and
 //!    **removes** the sealed segments that have none.
@@ -136,7 +137,7 @@ pub struct Reclaimer {
     sorting_problem: Mutex<Option<String>>,
 }
 
-/// What one pass leaves for the next.
+/// The state that is kept from one pass to the next.
 #[derive(Default)]
 struct History {
     /// Segments that could not be relocated, and when to try again.
@@ -151,7 +152,7 @@ struct History {
     /// When the runs were last discarded for that reason.
     relisted_at: Option<Instant>,
     is_converted: bool,
-    /// What the running flush has finished.
+    /// The groups that the running flush (see `schedule`) has finished sorting.
     flushed: BTreeSet<sorter::Group>,
     merge: sorter::Merge,
     /// Whether the last pass relocated, so that the sorter is next.
@@ -216,7 +217,7 @@ impl Reclaimer {
         work(self.sort_schedule.lock().advance(write_load(&self.engine)))
     }
 
-    /// Has the next pass leave draining segments alone. **Blocks** during a pass.
+    /// Makes the next pass leave draining segments alone. **Blocks** during a pass.
     pub fn expect_deletions(&self) {
         self.history.lock().expects_deletions = true;
     }
@@ -269,13 +270,13 @@ impl Reclaimer {
         }
         if self.engine.has_extents() {
             let converts = pass.can_have_runs() && !pass.history.is_converted;
-            let goes_on = converts
+            let keeps_converting = converts
                 && pass.convert().unwrap_or_else(|error| {
                     tracing::warn!(%error, "failed to list the contents of segments");
                     pass.note_failed_census(&error);
                     pass.can_have_runs() && !matches!(error, StorageError::DiskFull(_))
                 });
-            self.is_converting.store(goes_on, Ordering::Relaxed);
+            self.is_converting.store(keeps_converting, Ordering::Relaxed);
         }
         let walks = pass.uses_runs() || self.is_due(space) || pass.is_worth_a_walk(space);
         let was_short = std::mem::replace(&mut self.schedule.lock().was_short, pressure.is_short);
@@ -356,8 +357,9 @@ struct Pass<'a> {
     damaged_classes: Vec<LogClass>,
     /// Bytes of changes to runs that it has committed.
     counted_bytes: u64,
-    /// See `schedule`.
+    /// Whether this pass begins a flush of the sorter (see `schedule`).
     begins_flush: bool,
+    /// Whether a flush of the sorter is in progress.
     flushes: bool,
 }
 
@@ -391,7 +393,8 @@ impl<'a> Pass<'a> {
         }
     }
 
-    /// Has the writer note the changes from now on (`edits`). Returns the last commit's number.
+    /// Makes the writer track the index changes from now on (`edits`). Returns the last commit's
+    /// number.
     fn watch(&self) -> Result<u64, StorageError> {
         self.reclaimer.queue.run(|writer| Ok(writer.watch()))
     }
@@ -418,6 +421,7 @@ impl<'a> Pass<'a> {
         self.engine.index.family(name)
     }
 
+    /// An integer property of a RocksDB column family.
     fn number(&self, family: &str, property: &str) -> u64 {
         self.engine.index.property(family, property)
     }

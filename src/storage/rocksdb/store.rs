@@ -205,7 +205,7 @@ impl RocksDbStore {
         current.map(|(_, queue)| queue.clone()).ok_or(StorageError::Closed)
     }
 
-    /// Has the commit thread raise the directory's format before it commits any later write.
+    /// Makes the commit thread raise the directory's format before it commits any later write.
     fn raise_format_first(&self, queue: &CommitQueue, format: u32) -> Result<(), StorageError> {
         if self.raised_format.load(Ordering::Acquire) >= format {
             return Ok(());

@@ -111,6 +111,7 @@ fn parse_slot(slot: &[u8; SLOT_BYTES]) -> Option<(u64, u64)> {
     Some((counter, u64::from_be_bytes(*content[16..].first_chunk()?)))
 }
 
+/// The state shared with the thread that writes the file.
 #[derive(Default)]
 struct Noted {
     synced: u64,
@@ -124,13 +125,13 @@ pub struct SyncMarkWriter {
 }
 
 impl SyncMarkWriter {
-    /// Starts the thread. It calls `each` once per interval, before it writes the file.
-    pub fn start(mark: SyncMark, interval: Duration, each: impl Fn() + Send + 'static) -> io::Result<Self> {
+    /// Starts the thread. It calls `on_tick` once per interval, before it writes the file.
+    pub fn start(mark: SyncMark, interval: Duration, on_tick: impl Fn() + Send + 'static) -> io::Result<Self> {
         let first = Noted { synced: mark.commit(), closing: false };
         let noted = Arc::new((Mutex::new(first), Condvar::new()));
         let shared = noted.clone();
         let thread =
-            std::thread::Builder::new().name("sync-mark".into()).spawn(move || run(mark, &shared, interval, each))?;
+            std::thread::Builder::new().name("sync-mark".into()).spawn(move || run(mark, &shared, interval, on_tick))?;
         Ok(Self { noted, thread: Some(thread) })
     }
 
@@ -163,7 +164,7 @@ impl SyncMarkHandle {
     }
 }
 
-fn run(mut mark: SyncMark, shared: &(Mutex<Noted>, Condvar), interval: Duration, each: impl Fn()) {
+fn run(mut mark: SyncMark, shared: &(Mutex<Noted>, Condvar), interval: Duration, on_tick: impl Fn()) {
     loop {
         let (synced, closing) = {
             let mut noted = shared.0.lock();
@@ -172,7 +173,7 @@ fn run(mut mark: SyncMark, shared: &(Mutex<Noted>, Condvar), interval: Duration,
             }
             (noted.synced, noted.closing)
         };
-        each();
+        on_tick();
         if synced > mark.commit()
             && let Err(error) = mark.write(synced)
         {

@@ -65,7 +65,7 @@ pub struct Position {
 
 impl Position {
     /// Whether commits are missing since `earlier`. A gap in only one number does not prove that.
-    fn is_apart_from(self, earlier: Self) -> bool {
+    fn has_gap_since(self, earlier: Self) -> bool {
         self.commit > earlier.commit && self.sequence > earlier.sequence
     }
 }
@@ -111,20 +111,20 @@ impl Wal {
     }
 
     /// The files that follow a hole, and so must not be replayed. Damage counts as a file's end.
-    pub fn behind_a_hole(&self, flushed: Flushed) -> impl Iterator<Item = &Path> {
+    pub fn files_after_hole(&self, flushed: Flushed) -> impl Iterator<Item = &Path> {
         let mut end = flushed.end;
-        let goes_on = move |(_, scan): &&(PathBuf, Scan)| {
+        let is_contiguous = move |(_, scan): &&(PathBuf, Scan)| {
             let before = end;
             // If no position is known before the damage, any commit may be missing.
             end = scan.end.or(before).or(Some(Position { commit: 0, sequence: 0 }));
-            !scan.start.zip(before).is_some_and(|(start, before)| start.is_apart_from(before))
+            !scan.start.zip(before).is_some_and(|(start, before)| start.has_gap_since(before))
         };
-        self.0.range(flushed.first_file..).map(|(_, file)| file).skip_while(goes_on).map(|(path, _)| path.as_path())
+        self.0.range(flushed.first_file..).map(|(_, file)| file).skip_while(is_contiguous).map(|(path, _)| path.as_path())
     }
 
     /// The last commit that an open can recover; `None` if the tables do not say where they end.
     pub fn reach(&self, flushed: Flushed) -> Option<u64> {
-        let hole = self.behind_a_hole(flushed).next();
+        let hole = self.files_after_hole(flushed).next();
         let files = self.0.range(flushed.first_file..).map(|(_, file)| file);
         let replayed = files.take_while(|(path, _)| Some(path.as_path()) != hole);
         Some(replayed.map(|(_, scan)| scan.last_whole).fold(flushed.end?.commit, u64::max))
@@ -325,7 +325,7 @@ mod tests {
         let damaged = Scan { damage: Some(0), ..Scan::default() };
         let whole = Scan { start: Some(Position { commit: 3, sequence: 6 }), ..Scan::default() };
         let wal = Wal([(4, ("4".into(), damaged)), (9, ("9".into(), whole))].into());
-        let behind = |first_file| wal.behind_a_hole(Flushed { first_file, end: None }).count();
+        let behind = |first_file| wal.files_after_hole(Flushed { first_file, end: None }).count();
         assert_eq!((behind(4), behind(9)), (1, 0));
     }
 

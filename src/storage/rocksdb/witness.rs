@@ -36,7 +36,7 @@ impl Witnessed {
 
     /// Adds the journal's last synced commit. Saves it in `sync.mark`, because later replays do not
     /// see that part of the journal.
-    pub fn hear(&mut self, synced: u64) -> Result<(), StorageError> {
+    pub fn add_journal_witness(&mut self, synced: u64) -> Result<(), StorageError> {
         if synced > self.mark.commit() {
             self.mark.write(synced).map_err(io_error)?;
         }
@@ -123,7 +123,7 @@ impl<'a> Evidence<'a> {
             mark.write(self.synced).map_err(io_error)?;
         }
         if let Some(flushed) = self.flushed {
-            leave_what_can_be_replayed(&self.wal, flushed)?;
+            trim_wal_for_replay(&self.wal, flushed)?;
         }
         let db = open()?;
         // RocksDB syncs the directory that it creates, but not that directory's own entry.
@@ -149,9 +149,9 @@ fn report_loss(database: &Path, recovered: u64, must_hold: u64, witness_gone: bo
 /// Removes and truncates WAL files so that they hold a history without holes. After a crash partway
 /// through, the next open finds the same end. `sync.mark` already covers any synced commits beyond
 /// it.
-fn leave_what_can_be_replayed(wal: &Wal, flushed: Flushed) -> Result<(), StorageError> {
+fn trim_wal_for_replay(wal: &Wal, flushed: Flushed) -> Result<(), StorageError> {
     // Remove first: truncating a file can erase the only evidence of the hole after it.
-    let removed: Vec<&Path> = wal.behind_a_hole(flushed).collect();
+    let removed: Vec<&Path> = wal.files_after_hole(flushed).collect();
     for path in &removed {
         tracing::warn!(path = %path.display(), "removing this write-ahead log, because the data before it is missing");
         fs::remove_file(path).and_then(|()| sync_parent(path)).map_err(io_error)?;

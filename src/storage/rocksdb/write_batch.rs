@@ -30,7 +30,7 @@ pub fn journal_batches<'a>(engine: &Engine, write: &'a StoreWrite) -> impl Itera
 }
 
 /// Adds the operations of a write.
-pub fn add<'a>(engine: &Engine, batch: &mut Changes, record: &mut Record<'a>, write: &'a StoreWrite) {
+pub fn add<'a>(engine: &Engine, changes: &mut Changes, record: &mut Record<'a>, write: &'a StoreWrite) {
     let index = &engine.index;
     let id = write.partition;
     let mut before_staged = None;
@@ -40,38 +40,38 @@ pub fn add<'a>(engine: &Engine, batch: &mut Changes, record: &mut Record<'a>, wr
             StoreOp::PutBatch { class, last_offset, batch: bytes } => {
                 let family = index.class_id(*class);
                 match is_for_journal(engine, *class, bytes) {
-                    true => batch.put(
+                    true => changes.put(
                         family,
                         &offset_key(id, *last_offset),
                         &record.add(bytes, write.has_checked_batches).encode(),
                     ),
-                    false => batch.put(family, &offset_key(id, *last_offset), bytes),
+                    false => changes.put(family, &offset_key(id, *last_offset), bytes),
                 }
             }
             StoreOp::DeleteBatches { class, last_offsets }
                 if last_offsets.start.checked_add(1) == Some(last_offsets.end) =>
             {
-                batch.delete(index.class_id(*class), &offset_key(id, last_offsets.start));
+                changes.delete(index.class_id(*class), &offset_key(id, last_offsets.start));
             }
             StoreOp::DeleteBatches { class, last_offsets } => {
                 let [from, to] = [last_offsets.start, last_offsets.end].map(|offset| offset_key(id, offset));
-                batch.delete_range(index.class_id(*class), &from, &to);
+                changes.delete_range(index.class_id(*class), &from, &to);
             }
             StoreOp::PutTimeEntry(entry) => {
-                batch.put(index.time_id(), &offset_key(id, entry.last_offset), &entry.encode());
+                changes.put(index.time_id(), &offset_key(id, entry.last_offset), &entry.encode());
             }
             StoreOp::DeleteTimeEntries(range) => {
-                batch.delete_range(index.time_id(), &offset_key(id, range.start), &offset_key(id, range.end));
+                changes.delete_range(index.time_id(), &offset_key(id, range.start), &offset_key(id, range.end));
             }
             StoreOp::PutProducerSnapshot { offset, snapshot } => {
-                batch.put(FamilyId::DEFAULT, &snapshot_key(id, *offset), snapshot)
+                changes.put(FamilyId::DEFAULT, &snapshot_key(id, *offset), snapshot)
             }
-            StoreOp::DeleteProducerSnapshot { offset } => batch.delete(FamilyId::DEFAULT, &snapshot_key(id, *offset)),
-            StoreOp::PutMeta(meta) => batch.put(FamilyId::DEFAULT, &meta_key(id), meta),
-            StoreOp::DeletePartition { classes } => delete_partition(index, batch, id, classes),
+            StoreOp::DeleteProducerSnapshot { offset } => changes.delete(FamilyId::DEFAULT, &snapshot_key(id, *offset)),
+            StoreOp::PutMeta(meta) => changes.put(FamilyId::DEFAULT, &meta_key(id), meta),
+            StoreOp::DeletePartition { classes } => delete_partition(index, changes, id, classes),
             // The store has handled these when it queued the write.
             StoreOp::RaiseFormat | StoreOp::IgnoreQueueLimit => {}
-            StoreOp::PutStamp(stamp) => batch.put(FamilyId::DEFAULT, STAMP, &encode_stamp(*stamp)),
+            StoreOp::PutStamp(stamp) => changes.put(FamilyId::DEFAULT, STAMP, &encode_stamp(*stamp)),
             StoreOp::PutStaged { class, last_offset, batch: staged } => {
                 let family = index.class_id(*class);
                 // Searching the staged operations too would take quadratic time.
@@ -87,26 +87,26 @@ pub fn add<'a>(engine: &Engine, batch: &mut Changes, record: &mut Record<'a>, wr
                             rest = &rest[1..];
                         }
                         let key = offset_key(id, batches[batches.len() - 1].last_offset);
-                        batch.put(family, &key, &extent::encode(&batches));
+                        changes.put(family, &key, &extent::encode(&batches));
                     }
-                    None => batch.put(family, &offset_key(id, *last_offset), &staged.location),
+                    None => changes.put(family, &offset_key(id, *last_offset), &staged.location),
                 }
             }
             StoreOp::DeleteBatch { class, last_offset } => {
-                batch.delete(index.class_id(*class), &offset_key(id, *last_offset));
+                changes.delete(index.class_id(*class), &offset_key(id, *last_offset));
             }
             StoreOp::DeleteProducerSnapshots(range) => {
-                batch.delete_range(FamilyId::DEFAULT, &snapshot_key(id, range.start), &snapshot_key(id, range.end))
+                changes.delete_range(FamilyId::DEFAULT, &snapshot_key(id, range.start), &snapshot_key(id, range.end))
             }
             StoreOp::PutAborted(entry) => {
-                batch.put(FamilyId::DEFAULT, &aborted_key(id, entry.marker_offset), &entry.encode())
+                changes.put(FamilyId::DEFAULT, &aborted_key(id, entry.marker_offset), &entry.encode())
             }
             // Compaction deletes entries one by one, and range tombstones slow down every read.
             StoreOp::DeleteAborted(range) if range.end - range.start == 1 => {
-                batch.delete(FamilyId::DEFAULT, &aborted_key(id, range.start))
+                changes.delete(FamilyId::DEFAULT, &aborted_key(id, range.start))
             }
             StoreOp::DeleteAborted(range) => {
-                batch.delete_range(FamilyId::DEFAULT, &aborted_key(id, range.start), &aborted_key(id, range.end))
+                changes.delete_range(FamilyId::DEFAULT, &aborted_key(id, range.start), &aborted_key(id, range.end))
             }
         }
     }
@@ -130,13 +130,13 @@ fn staged_batch(op: &StoreOp, of_class: LogClass) -> Option<LocatedBatch> {
     Some(LocatedBatch { last_offset: *last_offset, location })
 }
 
-fn delete_partition(index: &Index, batch: &mut Changes, id: LocalPartitionId, classes: &[LogClass]) {
+fn delete_partition(index: &Index, changes: &mut Changes, id: LocalPartitionId, classes: &[LogClass]) {
     let (from, to) = (offset_key(id, 0), offset_key(id, i64::MAX));
     for family in classes.iter().map(|class| index.class_id(*class)) {
-        batch.delete_range(family, &from, &to);
+        changes.delete_range(family, &from, &to);
     }
-    batch.delete_range(index.time_id(), &from, &to);
-    batch.delete_range(FamilyId::DEFAULT, &snapshot_key(id, 0), &snapshot_key(id, i64::MAX));
-    batch.delete_range(FamilyId::DEFAULT, &aborted_key(id, 0), &aborted_key(id, i64::MAX));
-    batch.delete(FamilyId::DEFAULT, &meta_key(id));
+    changes.delete_range(index.time_id(), &from, &to);
+    changes.delete_range(FamilyId::DEFAULT, &snapshot_key(id, 0), &snapshot_key(id, i64::MAX));
+    changes.delete_range(FamilyId::DEFAULT, &aborted_key(id, 0), &aborted_key(id, i64::MAX));
+    changes.delete(FamilyId::DEFAULT, &meta_key(id));
 }

@@ -358,7 +358,7 @@ impl Writer {
             Durability::Fsync => self.note_synced(),
             Durability::Os => drop(self.unsynced_since.get_or_insert(begin)),
         }
-        self.engine.pace.follow();
+        self.engine.pace.adjust_rate();
         Ok(took)
     }
 
@@ -431,9 +431,9 @@ impl Writer {
         if self.apply_due.take().is_some() {
             // The next commit returns the error, and its logs report the failure at once. A store
             // that fails between commits is noticed only when its health is polled.
-            let goes_on = self.engine.index.apply_piece();
+            let has_more = self.engine.index.apply_piece();
             self.applied = now;
-            self.apply_due = goes_on.then(Instant::now);
+            self.apply_due = has_more.then(Instant::now);
         }
         let is_checkpoint_due = self.checkpoint_due.is_some_and(|due| due <= now);
         if is_checkpoint_due && !self.is_memtable_full() && self.has_flush_backlog() {

@@ -1,4 +1,4 @@
-//! The content of a saved tail.
+//! The file format of a saved tail: the records that a follower has truncated from its log.
 //!
 //! A file is `MAGIC`, a frame with the [`TailHeader`] as JSON, one frame per batch in Kafka's
 //! wire format, and a frame with [`END`]. A frame is the length of its payload, the payload's

@@ -1,5 +1,5 @@
-//! Checked batches from disk that a consumer will fetch soon. `partition_log/cached_reads.rs`
-//! decides which those are.
+//! Caches validated batches from disk that a consumer will fetch soon.
+//! `partition_log/cached_reads.rs` decides which those are.
 //!
 //! They take up to a quarter of the cache. Consumers that are further apart than that each read the
 //! disk.

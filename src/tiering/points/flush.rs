@@ -97,7 +97,7 @@ fn partitions_of(topic: &TopicImage) -> impl Iterator<Item = TopicIdPartition> {
     topic.iter().map(move |(partition, _)| TopicIdPartition { topic_id: topic.id, partition })
 }
 
-/// A copy lag does not apply to a compacted topic.
+/// Whether a round waits for the topic's uploads. A copy lag does not apply to a compacted topic.
 fn is_awaited(tiering: &Tiering, image: &MetadataImage, id: TopicId, is_requested: bool) -> bool {
     let config = tiering.config.topic_configs.tiering(image, id);
     config.is_some_and(|config| !config.copy_disabled && (is_requested || config.compacted || !config.has_copy_lag()))
@@ -119,7 +119,8 @@ fn drop_covered(image: &MetadataImage, pending: &mut Pending) {
     });
 }
 
-/// A new leader's target replaces the old one, which an unclean election may put out of reach.
+/// Sends a [`Flush`] for the partitions without a target from their current leader. A new leader's
+/// target replaces the old one, which an unclean election may put out of reach.
 async fn request_targets(tiering: &Arc<Tiering>, image: &MetadataImage, pending: &mut Pending, is_requested: bool) {
     let mut by_leader = BTreeMap::<NodeId, Vec<TopicIdPartition>>::new();
     for (&id, requested) in pending.iter() {

@@ -14,7 +14,7 @@ use std::sync::Arc;
 /// The most keys that are held at once.
 const BATCH: usize = if cfg!(test) { 4 } else { 4000 };
 
-/// What a list looks for. The first one usually finds every unused object.
+/// Which keys a listing of the folder selects. The first listing usually finds every unused object.
 #[derive(Clone, Copy, PartialEq)]
 enum Phase {
     First,
@@ -72,7 +72,7 @@ impl FolderSweep {
         Ok(true)
     }
 
-    /// Includes the manifest itself.
+    /// The objects that a manifest names, and the manifest itself.
     async fn named_by(&self, bucket: &Bucket, manifest: Option<ObjectId>) -> Result<BTreeSet<ObjectId>, RemoteError> {
         let Some(id) = manifest else { return Ok(BTreeSet::new()) };
         let mut objects = Manifest::read(bucket, self.partition, id).await?.objects(bucket).await?;

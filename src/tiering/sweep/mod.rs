@@ -1,5 +1,5 @@
-//! Deletes what no restore point needs. It runs on the active controller's node, and nothing else
-//! deletes records or points from the bucket.
+//! Deletes the objects in the bucket that no restore point needs. It runs on the active
+//! controller's node, and nothing else deletes records or points from the bucket.
 //!
 //! The *floor* is the oldest point that stays restorable. A pass raises it, deletes the points
 //! below it, and then deletes the objects that were already unused in the floor's image. Leaders

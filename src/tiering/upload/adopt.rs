@@ -29,12 +29,13 @@ use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+/// A search of a partition's folder for a manifest that has this log's records.
 pub struct Adoption<'a> {
     transfer: &'a Transfer,
     log: &'a Arc<PartitionLog>,
     survey: Survey,
     manifests: BTreeSet<ObjectId>,
-    /// Segments and pages.
+    /// The segments and manifest pages in the partition's folder.
     objects: BTreeSet<ObjectId>,
 }
 
@@ -64,7 +65,7 @@ impl<'a> Adoption<'a> {
         Ok(this)
     }
 
-    /// For the new manifest and its objects.
+    /// The generation of the new manifest and its objects.
     pub fn generation(&self) -> u64 {
         self.survey.generation
     }

@@ -17,7 +17,7 @@ type Reply = oneshot::Sender<Result<(), TieringError>>;
 
 #[derive(Default)]
 pub struct Committer {
-    /// At most one for each running attempt.
+    /// The commits for the next command: at most one for each running attempt.
     waiting: Mutex<Vec<(PointerCommit, Reply)>>,
     added: Notify,
 }

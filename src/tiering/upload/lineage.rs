@@ -1,7 +1,8 @@
 //! Decides whether a manifest's records below an offset are those of a replica's history.
 //!
-//! A rollback uses offsets and leader epochs again, and that of a disk snapshot leaves no trace.
-//! So the segment before the offset is downloaded, and compared with each witness that remains:
+//! After a rollback, offsets and leader epochs are used again, and a rollback to a disk snapshot
+//! leaves no trace. So the segment before the offset is downloaded, and compared with each
+//! *witness*, which is anything that the replica still knows of those records:
 //!
 //! | witness | confirms if | refutes if |
 //! |---|---|---|
@@ -52,11 +53,12 @@ struct Comparison {
     entry: SegmentEntry,
     /// `None` unless a batch ends at the offset.
     last_batch: Option<RecordBatchHeader>,
-    /// Without them, a manifest has the time of the upload.
+    /// Whether all batches have timestamps. Without them, a manifest has the time of the upload.
     has_timestamps: bool,
     compaction_basis: i64,
+    /// The evidence from the batches below the offset.
     below: Evidence,
-    /// From the batch at the offset.
+    /// The evidence from the batch at the offset.
     at: Evidence,
 }
 

@@ -78,7 +78,8 @@ pub struct Uploader {
     limits: Limits,
     transfer: Transfer,
     committer: Committer,
-    /// Never held during I/O. It is taken before a log's lock or a queue's.
+    /// The partitions that this broker leads. The lock is never held during I/O. It is taken before
+    /// a log's lock or a queue's.
     led: Mutex<BTreeMap<TopicIdPartition, LedPartition>>,
     small: Queue,
     large: Queue,

@@ -1,5 +1,6 @@
-//! Adopts for a replica that is elected, but cannot rebuild its log because the pointer's manifest
-//! is gone. That follows the restore of old backups in which the metadata is newer than the log.
+//! Finds another manifest (see `adopt`) for a replica that is elected leader, but cannot rebuild
+//! its log because the pointer's manifest is gone. That follows the restore of old backups in which
+//! the metadata is newer than the log.
 //!
 //! The new pointer has the end of the old one. Until then, health reports the failing rebuild.
 

@@ -48,7 +48,7 @@ pub struct Schedule {
     pub target: Option<FlushTarget>,
     /// An operator has flushed the records below it, so no copy lag delays them.
     pub requested_end: i64,
-    /// A reader has found it missing or damaged.
+    /// A manifest that a reader has found missing or damaged.
     pub damaged_manifest: Option<ObjectId>,
     arrivals: Vec<Arrival>,
     succeeded_at: Instant,

@@ -44,18 +44,19 @@ pub struct Survey {
     pub lag_applied: Option<Instant>,
     pub cleaner_basis: i64,
     pub local_bytes: u64,
-    /// From [`Self::next_offset`] to `log_end`. Never too low, unless it is an estimate.
+    /// Bytes from [`Self::next_offset`] to `log_end`. Never too low, unless it is an estimate.
     pub bytes_above: u64,
     /// The time index is damaged, so `bytes_above` is no evidence for a deletion.
     pub is_estimate: bool,
-    /// From [`Self::next_offset`] to `ready_end`.
+    /// Bytes from [`Self::next_offset`] to `ready_end`.
     pub ready_bytes: u64,
     pub compacted: bool,
     /// A salvage has lost records that the bucket has, so this log must not replace the bucket's.
     pub lacks_uploaded: bool,
     pub copy_disabled: bool,
     pub local_retention: RetentionLimits,
-    /// Without limits while retention is suspended, or the whole log is on the disk.
+    /// Total retention. It has no limits while retention is suspended, or the whole log is on the
+    /// disk.
     pub retention: RetentionLimits,
     pub merge_span_ms: i64,
 }

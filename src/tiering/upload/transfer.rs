@@ -64,7 +64,7 @@ impl Transfer {
         }
     }
 
-    /// Also applies to the uploads that already wait.
+    /// Sets the upload rate limit, also for the uploads that already wait.
     pub fn set_rate(&self, bytes_per_second: i64) {
         self.throttle.set_rate(bytes_per_second.max(1).unsigned_abs());
     }

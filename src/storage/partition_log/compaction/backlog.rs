@@ -39,7 +39,7 @@ impl CleanerPolicy {
     }
 }
 
-/// What this replica knows to be decided.
+/// The offsets below which records are committed and transactions are decided.
 #[derive(Clone, Copy, Debug)]
 pub struct CleanerBounds {
     pub high_watermark: i64,
@@ -101,7 +101,7 @@ impl LogState {
         end
     }
 
-    /// Tombstones and markers below the result may go.
+    /// Tombstones and markers below the result may be removed.
     pub(super) fn expiry_end(&self, policy: &CleanerPolicy, now_ms: i64) -> i64 {
         let stored = &self.cleaner.stored;
         let retention_ms = if planted!(IgnoreDeleteRetention) { 0 } else { policy.delete_retention_ms };

@@ -1,4 +1,4 @@
-//! Decides what stays of each batch. Does no I/O.
+//! Decides which records of each batch a compaction pass keeps. Does no I/O.
 
 use super::offset_map::OffsetMap;
 use crate::producer_state::ProducerState;
@@ -17,7 +17,7 @@ pub(super) struct Filter {
     pub end: i64,
     /// The last offset of the batch that holds the last record below `end`. See invariant 11.
     pub last_record_batch: Option<i64>,
-    /// Tombstones and markers below it go.
+    /// Tombstones and markers below this offset are removed.
     pub expiry_end: i64,
     /// From a committed snapshot at or above `end`. The state at the log end would not do: after a
     /// truncation, producers are judged by older batches.
@@ -35,7 +35,7 @@ pub(super) struct Seen {
 }
 
 impl Filter {
-    /// The batch as it stays, or `None` if it is deleted.
+    /// The filtered batch, or `None` if it is deleted.
     pub fn apply(
         &self,
         batch: &RecordBatch,
@@ -100,7 +100,7 @@ impl Filter {
         offset >= self.expiry_end
     }
 
-    /// See invariant 4.
+    /// Whether a replica that copies this log needs the batch, even if it is empty (invariant 4).
     fn is_needed_by_copies(&self, header: &RecordBatchHeader, seen: &mut Seen) -> bool {
         let epoch = header.partition_leader_epoch;
         let begins_epoch = seen.leader_epoch.replace(epoch) != Some(epoch);

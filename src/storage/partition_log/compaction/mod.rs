@@ -1,7 +1,8 @@
 //! Log compaction: removes superseded and aborted records, and expired tombstones and markers.
 //!
-//! Each replica cleans its own log. This module does not schedule or throttle, and it takes the
-//! horizon as given: the replica layer decides those.
+//! Each replica cleans its own log. The replica layer schedules and throttles the passes, and sets
+//! the *horizon*: the offset below which tombstones and markers may be removed. A log's *basis* is
+//! the offset below which records may have caused the removal of others.
 //!
 //! ```text
 //! log start ──── clean ──── clean offset ──── dirty ──── cleanable end ──── head ──── log end

@@ -1,4 +1,4 @@
-//! One pass over a log, as a sequence of bounded steps.
+//! One compaction pass over a log, as a sequence of bounded steps.
 
 mod clean_prefix;
 

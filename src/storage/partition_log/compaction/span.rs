@@ -1,4 +1,4 @@
-//! The batches that one step works on.
+//! Reads the batches for one step of a compaction pass, with the aborted transactions among them.
 
 use super::super::PartitionLog;
 use crate::AbortedTransaction;

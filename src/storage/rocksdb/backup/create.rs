@@ -38,7 +38,8 @@ pub fn create(data_dir: &Path, to: &Path, allows_damage: bool, report: OnProgres
         let advice = "check both disks; --allow-damage keeps such a backup";
         return Err(refusal(data_dir, format!("or its copy is damaged: {damage}; {advice}")));
     }
-    // Only now, so that the check tells an earlier loss from one in the copy.
+    // Written after the check, so that the check does not mistake an earlier loss for one in the
+    // copy.
     if had_lost_data {
         fs::write(data.join(LOG_LOST), "synced data was missing before the backup\n").map_err(at(&data))?;
     }

@@ -104,7 +104,7 @@ pub fn at(path: &Path) -> impl FnOnce(io::Error) -> io::Error {
     move |error| io::Error::new(error.kind(), format!("{}: {error}", path.display()))
 }
 
-/// An error that continues a sentence about `path`.
+/// An error whose message is `path` followed by `cause`.
 pub fn refusal(path: &Path, cause: impl std::fmt::Display) -> io::Error {
     io::Error::other(format!("{} {cause}", path.display()))
 }

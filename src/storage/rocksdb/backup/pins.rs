@@ -79,7 +79,7 @@ fn try_lock(path: &Path) -> io::Result<Option<File>> {
     }
 }
 
-/// The node's part: removes the links of a backup that was killed, or of any backup if
+/// Called by the node: removes the links of a backup that was killed, or of any backup if
 /// `is_disk_short`. Blocks.
 pub fn release_pins(data_dir: &Path, is_disk_short: bool) -> io::Result<()> {
     let path = data_dir.join(PINS);

@@ -28,7 +28,8 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// Above this size, the caller had better receive more data while the commit thread writes.
+/// Larger commits are left to the commit thread, so that the caller can receive more data
+/// meanwhile.
 const SMALL_BYTES: usize = 128 << 10;
 /// The same applies when small commits take longer than this on average.
 const FAST: Duration = Duration::from_millis(2);

@@ -7,8 +7,8 @@
 //! | listed | holds nothing but [`REPLACED`] | formatted; the old id is gone |
 //! | listed | is not listed, but may still hold replicas | refused, as a likely mistake |
 //!
-//! The controller takes the replicas of an id that is gone for wiped. Those of an offline directory
-//! stay eligible, so that a partition's last copy can return.
+//! The controller treats the replicas of a directory id that is gone as wiped. Those of an offline
+//! directory stay eligible, so that a partition's last copy can return.
 
 use super::{DataDirectory, DirectoryError, PROPERTIES, Part, Properties, STAMP_FORMAT};
 use crate::error::UnavailableDirectory;

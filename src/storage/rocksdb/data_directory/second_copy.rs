@@ -1,7 +1,7 @@
 //! A second copy of `directory.json`, followed by its CRC-32C (u32, big-endian).
 //!
-//! Older versions and operators change the first file alone, so that one counts unless it is
-//! provably damaged. A missing one is never restored: it means that the disk is not mounted.
+//! Older versions and operators change the first file alone, so it takes precedence unless it is
+//! provably damaged. If it is missing, it is never restored: it means that the disk is not mounted.
 
 use super::PROPERTIES;
 use crate::fs::{remove_durably, write_durably};

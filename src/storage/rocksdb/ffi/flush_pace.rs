@@ -36,7 +36,7 @@ pub struct FlushPace {
 }
 
 impl FlushPace {
-    /// `limit` is the memtable budget in bytes. Throttling starts with [`follow`](Self::follow).
+    /// `limit` is the memtable budget in bytes. Throttling starts with [`Self::adjust_rate`].
     pub fn new(limit: usize) -> Self {
         let buffers = WriteBufferManager::new_write_buffer_manager(1 << 48, false);
         Self { limiter: RateLimiter::new(UNLIMITED), buffers, limit, least: AtomicI64::new(RATE_MIN) }
@@ -53,12 +53,12 @@ impl FlushPace {
     }
 
     /// Installs the rate limiter in `options`.
-    pub fn hold(&self, options: &mut Options) {
+    pub fn install(&self, options: &mut Options) {
         self.limiter.install(options);
     }
 
     /// Adjusts the rate to the memtable usage. Called after each commit.
-    pub fn follow(&self) {
+    pub fn adjust_rate(&self) {
         let rate = rate(self.buffers.get_usage(), self.limit);
         self.limiter.set_rate(rate.max(self.least.load(Ordering::Relaxed)));
     }
@@ -96,11 +96,11 @@ mod tests {
     #[test]
     fn a_pace_that_is_set_is_kept_and_given_up() {
         let pace = FlushPace::new(1 << 20);
-        pace.hold(&mut Options::default());
-        pace.follow();
+        pace.install(&mut Options::default());
+        pace.adjust_rate();
         assert_eq!(pace.limiter.rate(), RATE_MIN);
         pace.compactions_pending(3 << 30);
-        pace.follow();
+        pace.adjust_rate();
         assert_eq!(pace.limiter.rate(), (3 << 30) / COMPACTION_S);
         pace.hurry();
         assert_eq!(pace.limiter.rate(), UNLIMITED);

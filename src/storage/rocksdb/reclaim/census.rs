@@ -1,5 +1,5 @@
-//! Brings the `runs` up to date. It reads only the ranges in the edit log (`edits`), so its cost
-//! follows what has changed, not what is stored.
+//! The census updates the `runs`, which list what each segment holds. It reads only the ranges in
+//! the edit log (`edits`), so its cost follows what has changed, not what is stored.
 //!
 //! | a store | becomes | when |
 //! |---|---|---|

@@ -1,4 +1,4 @@
-//! Decides what a table block pins that fails its checksum, and so is illegible.
+//! Decides which segments must be kept (*pinned*) because a table block fails its checksum.
 //!
 //! The block may point into any segment that is older than its table, but only live keys matter.
 //! The partitions' metadata says which keys may be live: those from the log start on, in the

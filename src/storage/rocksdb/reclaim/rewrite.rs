@@ -369,5 +369,5 @@ fn is_intact(indexed: &LocatedBatch, copy: &[u8]) -> bool {
         header.size() == copy.len()
             && header.base_offset.checked_add(header.last_offset_delta.into()) == Some(indexed.last_offset)
     };
-    indexed.location.means(copy) && matches_its_crc(copy) && RecordBatchHeader::parse(copy).is_ok_and(fits)
+    indexed.location.has_crc_of(copy) && matches_its_crc(copy) && RecordBatchHeader::parse(copy).is_ok_and(fits)
 }

@@ -112,7 +112,7 @@ impl Run {
             .concat()
     }
 
-    /// Takes either key.
+    /// Accepts the run's key under its log, or that under its segment.
     fn decode(key: &[u8], value: &[u8]) -> Option<Self> {
         let mut key = &key.last_chunk::<{ LogKey::BYTES + 8 }>()?[..];
         let [start, segment, keys, bytes, small_bytes, inline_bytes, table_bytes] = fields(value)?;

@@ -13,7 +13,7 @@
 //! they walk a large one only if enough was deleted, or space is scarce. Otherwise they set a time.
 //! The counts are estimates, and never decide what is removed.
 
-use super::selection::{AGE_MIN, GARBAGE_MIN, crowds};
+use super::selection::{AGE_MIN, GARBAGE_MIN, is_too_much_garbage};
 use super::sorter::{SORTED_MIN, WAIT_MAX};
 use super::{MIB, SpacePressure};
 use crate::journal::SEGMENT_BYTES;
@@ -29,7 +29,7 @@ const STORED_PER_DELETED: u64 = 16;
 const DELAY_MIN: Duration = Duration::from_secs(300);
 const DELAY_PER_WALK: u32 = 100;
 
-/// What a store has been notified of, across its generations.
+/// The disk space and deletions that were reported to a store, across its generations.
 #[derive(Clone, Copy)]
 pub struct SpaceState {
     pub pressure: SpacePressure,
@@ -87,7 +87,7 @@ impl Schedule {
         let has_fallen = space.usable() < self.usable / 4 * 3;
         self.at.is_some_and(|at| at <= now)
             || changes > self.changes
-            || (has_fallen && crowds(self.garbage + self.unseen(space) + changes, space.usable()))
+            || (has_fallen && is_too_much_garbage(self.garbage + self.unseen(space) + changes, space.usable()))
             || (space.pressure.is_short && !self.was_short)
     }
 
@@ -100,7 +100,7 @@ impl Schedule {
         space.pressure.is_short
             || index <= SMALL_INDEX
             || self.unseen(space) >= (index * DELETED_PER_INDEX).min(stored / STORED_PER_DELETED)
-            || crowds(self.unseen(space), space.usable())
+            || is_too_much_garbage(self.unseen(space), space.usable())
     }
 
     pub fn postpone_walk(&mut self, now: Instant) {

@@ -56,11 +56,11 @@ const USABLE_PER_GARBAGE: u64 = 8;
 const BUDGET_MIN: u64 = 8 * MIB;
 
 /// Whether `garbage` bytes are too many for a disk with `usable` bytes left.
-pub(super) fn crowds(garbage: u64, usable: u64) -> bool {
+pub(super) fn is_too_much_garbage(garbage: u64, usable: u64) -> bool {
     garbage >= GARBAGE_MIN && garbage > usable / USABLE_PER_GARBAGE
 }
 
-/// Whether they have to be freed at once.
+/// Whether `garbage` bytes have to be freed at once on such a disk.
 pub(super) fn is_urgent(garbage: u64, usable: u64) -> bool {
     garbage >= GARBAGE_MIN && garbage > usable / 2
 }
@@ -159,7 +159,7 @@ impl Files {
             let is_wasteful = |file: &File| file.age >= AGE_MIN && file.garbage() * LIVE_PER_GARBAGE > file.live;
             return self.emptiest(is_wasteful, budget);
         }
-        if crowds(self.garbage(AGE_MIN), usable)
+        if is_too_much_garbage(self.garbage(AGE_MIN), usable)
             && let Some(portion) = self.emptiest(|file| file.age >= AGE_MIN && is_worthwhile(file), budget)
         {
             return Some(portion);
@@ -168,7 +168,7 @@ impl Files {
         self.emptiest(|file| backlog.contains(&file.id), budget).or_else(|| self.smallest(budget))
     }
 
-    /// The last rule.
+    /// Chooses old journal segments that are nearly empty: the last rule in the module's table.
     pub fn remnants(&self, usable: u64) -> Option<Portion> {
         let budget = Some(usable / FREE_PER_BUDGET).filter(|budget| *budget >= BUDGET_MIN)?;
         self.emptiest(|file| file.age >= AGE_MIN && file.is_remnant(), budget)

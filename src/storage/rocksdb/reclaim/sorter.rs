@@ -56,7 +56,7 @@ pub(super) struct Merge {
     pub sources: BTreeSet<SegmentId>,
     /// In the order of logs and offsets.
     remaining: VecDeque<Run>,
-    /// Whether that was during a flush, which accepts less.
+    /// Whether the last merge was planned during a flush, which accepts shorter runs.
     declined_in_flush: bool,
     /// Merging and sorting take turns.
     goes_first: bool,
@@ -76,7 +76,7 @@ struct Candidate {
 pub(super) enum SortingTurn {
     /// The pass's usages are now outdated.
     Worked,
-    /// With how soon there may be work.
+    /// Nothing was sorted. The value is how soon there may be work.
     Idle(Option<Duration>),
 }
 
@@ -163,7 +163,7 @@ impl Pass<'_> {
         Ok(())
     }
 
-    /// In the order of their numbers.
+    /// The batches that may be sorted or merged, ascending by segment id.
     fn candidates(&self, files: &[File]) -> Vec<Candidate> {
         let mut ages: BTreeMap<SegmentId, Duration> = files.iter().map(|file| (file.id, file.age)).collect();
         ages.insert(SegmentId::INDEX, Duration::ZERO);

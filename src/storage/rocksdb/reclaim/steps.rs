@@ -1,8 +1,9 @@
-//! The order of a pass's steps, and what each leaves to the next.
+//! Runs the steps of a reclaim pass in order: seals segments, counts their live bytes, removes the
+//! unused ones, compacts the index, and then sorts or relocates batches.
 
 use super::schedule::SpaceState;
 use super::selection::{
-    AGE_MIN, FILE_GARBAGE_MIN, File, Files, GARBAGE_MIN, LIVE_PER_GARBAGE, Portion, crowds, is_urgent,
+    AGE_MIN, FILE_GARBAGE_MIN, File, Files, GARBAGE_MIN, LIVE_PER_GARBAGE, Portion, is_too_much_garbage, is_urgent,
 };
 use super::sorter::SortingTurn;
 use super::{FamilyKeys, Pass, TABLE_BYTES, census, runs};
@@ -160,7 +161,7 @@ impl Pass<'_> {
         let awaits_age = (self.usages.is_some()
             && files.sealed.iter().any(|file| file.is_remnant() && file.age < AGE_MIN))
             || files.has_too_much(Duration::ZERO)
-            || (crowds(garbage, usable) && garbage - files.garbage(AGE_MIN) >= GARBAGE_MIN);
+            || (is_too_much_garbage(garbage, usable) && garbage - files.garbage(AGE_MIN) >= GARBAGE_MIN);
         let was_cut = pinned > 0 && self.walked_classes().is_empty();
         Ok(RewritePlan { portion, sortable, is_waiting: was_cut || awaits_draining || awaits_age || is_blocked })
     }

@@ -27,7 +27,7 @@
 //! if a table's live records exceed three quarters of the free space.
 
 use super::super::super::error::StorageError;
-use super::selection::{AGE_MIN, FILE_GARBAGE_MIN, GARBAGE_MIN, LIVE_PER_GARBAGE, RECOVERED_LIVE_PER_GARBAGE, crowds};
+use super::selection::{AGE_MIN, FILE_GARBAGE_MIN, GARBAGE_MIN, LIVE_PER_GARBAGE, RECOVERED_LIVE_PER_GARBAGE, is_too_much_garbage};
 use super::walk::LiveKeys;
 use super::{MIB, PORTION, Pass, TABLE_BYTES};
 use crate::rocksdb::database::family_names;
@@ -135,7 +135,7 @@ impl Pass<'_> {
         let garbage = (deleted as f64 / stored.max(1) as f64 * bytes as f64) as u64;
         self.garbage += garbage;
         let usable = self.pressure.usable(self.free()?);
-        let cost_max = if crowds(garbage, usable) { RECOVERED_LIVE_PER_GARBAGE } else { LIVE_PER_GARBAGE };
+        let cost_max = if is_too_much_garbage(garbage, usable) { RECOVERED_LIVE_PER_GARBAGE } else { LIVE_PER_GARBAGE };
         let is_worthwhile = deleted * cost_max > kept;
         let output_bytes = live.bytes.min(bytes);
         let may_begin = output_bytes <= usable / 2 && !self.history.recovery.is_postponed(family);

@@ -33,9 +33,10 @@ use std::ops::Range;
 pub struct OldLog<'a> {
     pub id: LocalPartitionId,
     pub meta: PartitionMeta,
-    /// Otherwise the start, the leader epochs and the classes are taken from the batches.
+    /// Whether `meta` is known to be current. Otherwise the start, the leader epochs and the
+    /// classes are taken from the batches.
     pub has_exact_meta: bool,
-    /// Those that may cover its batches.
+    /// The damaged key ranges that may cover its batches.
     pub doubts: Vec<&'a Doubt>,
     /// Keys with a higher sequence number were written after a lost commit.
     pub lost_commit_at: u64,

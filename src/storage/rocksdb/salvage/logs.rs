@@ -1,5 +1,6 @@
-//! Writes all logs of a survey to the new index. A log that no doubt touches is copied key by key,
-//! unless the caller wants all batches checked.
+//! Writes all logs of a survey to the new index. A log that no damaged key range
+//! ([`Doubt`](super::merge::Doubt)) touches is copied key by key, unless the caller wants all
+//! batches checked.
 
 use super::candidates::Candidates;
 use super::log::{LogBuilder, OldLog};

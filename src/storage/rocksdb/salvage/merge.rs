@@ -2,7 +2,7 @@
 //! version with the highest sequence number, unless a newer range tombstone covers it.
 //!
 //! Damage leaves a [`Doubt`]. Invariant: **a version that is not marked as suspect is the key's
-//! last one**, and a key that no doubt covers is returned if it is live.
+//! last one**, and a key outside every doubt is returned if it is live.
 //!
 //! A doubt is a range of keys and of sequence numbers in which anything may have been written or
 //! deleted. An older key in that range is suspect.
@@ -44,7 +44,7 @@ pub struct Piece {
     /// Their blocks in the source's file, and the CRC of those.
     pub bytes: Range<usize>,
     pub crc: u32,
-    /// Instead of the blocks.
+    /// The versions, if they are held in memory instead of being read from the file.
     versions: Vec<Version>,
 }
 
@@ -103,12 +103,12 @@ impl Source {
 /// A range of keys in which a damaged table may have held anything.
 pub struct Doubt {
     pub table: PathBuf,
-    /// `None` if it may be any.
+    /// `None` if the column family is unknown.
     pub family: Option<Family>,
     pub keys: Range<Key>,
-    /// Those of the table, inclusive.
+    /// The table's lowest and highest sequence number.
     pub sequences: (u64, u64),
-    /// Otherwise only range tombstones are lost.
+    /// Whether entries may be lost. If false, only range tombstones may be.
     pub hides_entries: bool,
 }
 

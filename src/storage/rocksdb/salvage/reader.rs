@@ -16,7 +16,7 @@ use std::path::PathBuf;
 pub struct OldStoreReader {
     pub(super) database: PathBuf,
     pub(super) survey: Survey,
-    /// Each with its local start.
+    /// Each partition's log id and local start.
     pub(super) logs: BTreeMap<TopicIdPartition, (LocalPartitionId, i64)>,
 }
 

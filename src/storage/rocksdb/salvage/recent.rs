@@ -60,7 +60,7 @@ struct Run {
     lacks_commits: bool,
 }
 
-/// **Blocks.**
+/// Applies the journal's commits and the catalog on top of the survey's tables. **Blocks.**
 pub fn add(survey: &mut Survey, database: &Path, replay: Replay) -> Result<Recent, StorageError> {
     let catalog = catalog::read_file(database).and_then(|keys| decode_catalog(&keys));
     let of_catalog = catalog.as_ref().map(|keys| Checkpoint::decode(keys.get(COMMIT), keys.get(JOURNAL_END)));

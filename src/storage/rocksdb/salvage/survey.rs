@@ -1,5 +1,5 @@
-//! Finds what is readable of the old index: its live tables, their intact blocks, and the doubts
-//! that the others leave. Only reads.
+//! Finds what is readable of the old index: its live tables, their intact blocks, and the key
+//! ranges that damaged blocks leave in [`Doubt`]. Only reads.
 
 use super::merge::{Doubt, Entry, Family, Key, Merge, Source};
 use super::recent::JOURNAL_SEQUENCE;

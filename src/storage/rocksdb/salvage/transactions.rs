@@ -30,7 +30,7 @@ use std::ops::Range;
 /// The stored entries of one kind.
 pub struct Stored {
     pub entries: Vec<Entry>,
-    /// Whether no doubt covers them.
+    /// Whether they lie outside every damaged key range.
     pub is_complete: bool,
 }
 

@@ -36,7 +36,7 @@ impl RocksDbStore {
         if let Err(error) = set_compaction(db, family, false) {
             tracing::warn!(family, %error, "failed to disable compaction");
         }
-        self.write_down_damage();
+        self.persist_damaged_families();
     }
 
     /// Like [`read`](Self::read) for a query of `family`. Records damage that it cannot correct.
@@ -66,7 +66,7 @@ impl RocksDbStore {
     }
 
     /// Persists the damaged column families. If that fails, a compaction finds the damage again.
-    fn write_down_damage(&self) {
+    fn persist_damaged_families(&self) {
         let names: Vec<String> = self.damaged.lock().iter().cloned().collect();
         let written = match names.is_empty() {
             true => remove_durably(&self.damaged_file()),
@@ -93,7 +93,7 @@ impl RocksDbStore {
             None => self.damaged.lock().extend(family_names().map(str::to_owned)),
         }
         tracing::error!(%what, families = ?*self.damaged.lock(), "a RocksDB table is damaged; compaction of its column family is disabled");
-        self.write_down_damage();
+        self.persist_damaged_families();
     }
 }
 
@@ -110,7 +110,7 @@ impl DamagedTables for (&RocksDbStore, &Database) {
         // In this order, a concurrent note cannot leave a marked column family with compaction.
         set_compaction(self.1, family, true)?;
         self.0.damaged.lock().remove(family);
-        self.0.write_down_damage();
+        self.0.persist_damaged_families();
         tracing::info!(family, "the column family has no damaged table any more; compaction is enabled");
         Ok(())
     }

@@ -52,7 +52,7 @@ impl RocksDbStore {
             synced = writer::recover(&db, &segments, synced)?;
             Ok(db)
         })?;
-        witnessed.hear(synced)?;
+        witnessed.add_journal_witness(synced)?;
         // A replay ends at a lost commit, and the next checkpoint would discard the later ones.
         if synced > witnessed.recovered
             && self.may_salvage.load(Ordering::Acquire)

@@ -31,7 +31,8 @@ impl RocksDbStore {
         self.may_salvage.store(true, Ordering::Release);
     }
 
-    /// [`check_complete`](Self::check_complete), without the errors that a salvage ends. Blocks.
+    /// [`check_complete`](Self::check_complete), without the errors that a salvage can repair.
+    /// Blocks.
     pub fn check_startable(directory: &DataDirectory) -> Result<(), StorageError> {
         match Self::check_complete(directory) {
             Err(StorageError::Corrupt(what)) if inspection::is_damage(&directory.path().join("log"), &what) => Ok(()),
