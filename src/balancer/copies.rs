@@ -185,7 +185,7 @@ impl Copies {
         cancelled
     }
 
-    /// The brokers that get no new copy for now.
+    /// The brokers that get no new copy for now, because one got stuck there.
     pub fn avoided(&self) -> impl Iterator<Item = NodeId> {
         self.stuck_at.keys().copied()
     }

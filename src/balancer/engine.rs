@@ -35,7 +35,7 @@ pub(super) struct Polls {
     pub is_full: bool,
 }
 
-/// The marks of the image whose moves are not running.
+/// The image's [`MoveMark`]s for the moves that are not running. `Copies` has the others.
 #[derive(Default)]
 struct Marks {
     /// Most urgent first.
@@ -45,7 +45,7 @@ struct Marks {
     overridden: BTreeMap<TopicIdPartition, (MoveMark, Duration)>,
 }
 
-/// What is left of the last plan.
+/// The last plan's moves that have not started, and its obstacles.
 #[derive(Default)]
 struct Agenda {
     moves: Vec<Move>,

@@ -66,7 +66,7 @@ impl From<ChannelError> for BalancerError {
     }
 }
 
-/// A cheap handle.
+/// A cheap handle for the balancer's status, dry runs, plans and maintenance, on any node.
 #[derive(Clone)]
 pub struct Balancer(Arc<Shared>);
 

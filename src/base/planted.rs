@@ -355,7 +355,9 @@ mod switch {
         ForgetLoadedTransactions,
         /// A new coordinator sends markers before it has committed Prepare in its own epoch.
         TrustLoadedPrepare,
+        /// A version 1 commit is finished although later records of its transactional id are lost.
         CommitBeforeHole,
+        /// An idle transactional id keeps its producer although later records of it are lost.
         TrustIdleBeforeHole,
         /// The transaction coordinator responds from state that is not committed.
         ConfirmUncommittedTransactionState,

@@ -88,7 +88,8 @@ impl ControllerChannel {
         self.send_stamped(lane, request, Vec::new(), timeout).await
     }
 
-    /// Sends a request. One about this broker carries the stamp of the local image, and `stored`.
+    /// Sends a request. If it is about this broker, it carries the [`Stamp`] of the local image and
+    /// those that the log directories have `stored`.
     pub(super) async fn send_stamped(
         &self,
         lane: Lane,
@@ -147,28 +148,28 @@ impl ControllerChannel {
         let mut backoff = BACKOFF;
         let mut last = "no controller is known".to_owned();
         loop {
-            let tried = match self.metadata.controller() {
-                None => Tried::Again(last),
+            let attempt = match self.metadata.controller() {
+                None => Attempt::Retry(last),
                 Some(node) => {
                     let until = if repeatable { deadline.min(Instant::now() + TRY_MAX) } else { deadline };
-                    let tried = tokio::select! {
+                    let attempt = tokio::select! {
                         biased;
-                        tried = self.try_once(lane, node, &request, (until, deadline)) => tried,
+                        attempt = self.try_once(lane, node, &request, (until, deadline)) => attempt,
                         // Stop waiting for a hung controller once its successor is known.
                         () = self.metadata.another_controller(node), if repeatable => {
-                            Tried::Again(format!("node {node} is no longer the controller"))
+                            Attempt::Retry(format!("node {node} is no longer the controller"))
                         }
                     };
-                    if !matches!(tried, Tried::Responded(..)) {
+                    if !matches!(attempt, Attempt::Responded(..)) {
                         self.metadata.controller_was_wrong(node);
                     }
-                    tried
+                    attempt
                 }
             };
-            last = match tried {
-                Tried::Responded(applied, response) => return Ok((applied, response?)),
-                Tried::Unknown(why) if !repeatable => return Err(ChannelError::TimedOut(why)),
-                Tried::Again(why) | Tried::Unknown(why) => why,
+            last = match attempt {
+                Attempt::Responded(applied, response) => return Ok((applied, response?)),
+                Attempt::Unknown(why) if !repeatable => return Err(ChannelError::TimedOut(why)),
+                Attempt::Retry(why) | Attempt::Unknown(why) => why,
             };
             let pause = backoff.next_delay();
             if Instant::now() + pause >= deadline {
@@ -184,14 +185,14 @@ impl ControllerChannel {
         node: NodeId,
         request: &C,
         (until, deadline): (Instant, Instant),
-    ) -> Tried<C::Response> {
+    ) -> Attempt<C::Response> {
         if node == self.me {
             return match timeout_at(until, request.submit_locally(&*self.metadata)).await {
                 Ok(Err(ControllerError::NotController)) => {
-                    Tried::Again("this node is no longer the controller".to_owned())
+                    Attempt::Retry("this node is no longer the controller".to_owned())
                 }
-                Ok(response) => Tried::Responded(self.metadata.image().offset, response),
-                Err(_) => Tried::Unknown("the local controller did not respond".to_owned()),
+                Ok(response) => Attempt::Responded(self.metadata.image().offset, response),
+                Err(_) => Attempt::Unknown("the local controller did not respond".to_owned()),
             };
         }
         let left = until.saturating_duration_since(Instant::now());
@@ -200,28 +201,28 @@ impl ControllerChannel {
         match self.pool.call(node, lane, C::KIND, vec![body], left).await {
             Ok(body) => match rmp_serde::from_slice::<(MetadataOffset, ControllerResult<C::Response>)>(&body) {
                 Ok((_, Err(ControllerError::NotController))) => {
-                    Tried::Again(format!("node {node} is not the controller"))
+                    Attempt::Retry(format!("node {node} is not the controller"))
                 }
                 Ok((applied, response)) => {
                     if request.awaits_local_apply() {
                         // The change is committed, so report success even if this node lags.
                         let _ = timeout_at(deadline, self.metadata.applied(applied)).await;
                     }
-                    Tried::Responded(applied, response)
+                    Attempt::Responded(applied, response)
                 }
-                Err(error) => Tried::Unknown(format!("cannot decode the response of node {node}: {error}")),
+                Err(error) => Attempt::Unknown(format!("cannot decode the response of node {node}: {error}")),
             },
-            Err(error @ (PeerError::Closed(_) | PeerError::TimedOut { .. })) => Tried::Unknown(error.to_string()),
+            Err(error @ (PeerError::Closed(_) | PeerError::TimedOut { .. })) => Attempt::Unknown(error.to_string()),
             // The request fitted, so the controller has carried it out.
-            Err(PeerError::TooLarge { size, limit }) if request_bytes <= limit => Tried::Unknown(format!(
+            Err(PeerError::TooLarge { size, limit }) if request_bytes <= limit => Attempt::Unknown(format!(
                 "node {node} handled the request, but its response of {size} bytes exceeds the limit of {limit}"
             )),
             // Another try would be as large.
             Err(error @ PeerError::TooLarge { .. }) => {
                 let refusal = ControllerError::InvalidRequest(format!("the request is too large: {error}"));
-                Tried::Responded(self.metadata.image().offset, Err(refusal))
+                Attempt::Responded(self.metadata.image().offset, Err(refusal))
             }
-            Err(error) => Tried::Again(error.to_string()),
+            Err(error) => Attempt::Retry(error.to_string()),
         }
     }
 }
@@ -268,7 +269,7 @@ impl Call for ControllerRequest {
         is_repeatable(self)
     }
     fn awaits_local_apply(&self) -> bool {
-        is_change_of_clients(self)
+        is_client_change(self)
     }
 }
 
@@ -282,21 +283,22 @@ impl Call for ControllerCommand {
         self.request().is_some_and(is_repeatable)
     }
     fn awaits_local_apply(&self) -> bool {
-        self.request().is_none_or(is_change_of_clients)
+        self.request().is_none_or(is_client_change)
     }
 }
 
-enum Tried<T> {
+/// The outcome of one attempt.
+enum Attempt<T> {
     /// With the controller's applied offset.
     Responded(MetadataOffset, ControllerResult<T>),
     /// The request had no effect, and can be retried.
-    Again(String),
+    Retry(String),
     /// The request may have taken effect.
     Unknown(String),
 }
 
 /// Whether this is a client's change, which the client expects to see afterwards.
-fn is_change_of_clients(request: &ControllerRequest) -> bool {
+fn is_client_change(request: &ControllerRequest) -> bool {
     use ControllerRequest::*;
     match request {
         CreateTopics(_) | DeleteTopics { .. } | CreatePartitions(_) | ElectLeaders(_) | UnregisterBroker { .. } => true,

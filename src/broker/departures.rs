@@ -63,9 +63,9 @@ struct Tables {
 struct Loss {
     incarnation: IncarnationId,
     at: Instant,
-    /// It was the last one.
+    /// Whether no connection with the incarnation was left.
     complete: bool,
-    /// A connection with it has been opened since.
+    /// Whether a connection with the incarnation has opened since.
     back: bool,
 }
 
@@ -155,7 +155,7 @@ impl Tables {
         self.lost.clear();
     }
 
-    /// Whether a doubt ends with it.
+    /// Counts a new connection. Returns whether a doubt ends.
     fn opened(&mut self, id: NodeId, incarnation: IncarnationId) -> bool {
         *self.open.entry((id, incarnation)).or_default() += 1;
         match self.lost.get_mut(&id) {
@@ -164,14 +164,14 @@ impl Tables {
         }
     }
 
-    /// Whether a doubt arises.
-    fn closed(&mut self, id: NodeId, incarnation: IncarnationId, without_goodbye: bool, now: Instant) -> bool {
+    /// Counts a closed connection. Returns whether a doubt arises.
+    fn closed(&mut self, id: NodeId, incarnation: IncarnationId, is_abrupt: bool, now: Instant) -> bool {
         let open = self.open.remove(&(id, incarnation)).map_or(0, |open| open - 1);
         if open > 0 {
             self.open.insert((id, incarnation), open);
         }
         self.lost.retain(|_, loss| now.saturating_duration_since(loss.at) < REMEMBERED_FOR);
-        if !without_goodbye {
+        if !is_abrupt {
             return false;
         }
         let full = self.lost.len() >= LOST_MAX;

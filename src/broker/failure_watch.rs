@@ -58,7 +58,7 @@ struct Watching {
     brokers: Option<FailureWatcher>,
     term: u64,
     /// When the lease lapsed. The controller then refuses heartbeats, so the watcher is not ticked.
-    stands_by: Option<Duration>,
+    paused_since: Option<Duration>,
 }
 
 impl FailureWatch {
@@ -66,12 +66,12 @@ impl FailureWatch {
     pub fn new(me: NodeId, heartbeat_interval: Duration, pool: PeerPool, departures: Arc<Departures>) -> Arc<Self> {
         let config = FailureWatcherConfig { heartbeat_interval, ..Default::default() };
         let leader = LeaderWatch::new(config.clone(), Duration::ZERO);
-        let watching = Mutex::new(Watching { leader, brokers: None, term: 0, stands_by: None });
+        let watching = Mutex::new(Watching { leader, brokers: None, term: 0, paused_since: None });
         Arc::new(Self { me, config, pool, departures, began: Instant::now(), watching })
     }
 
-    /// A broker's heartbeat was accepted.
-    pub fn heard(&self, id: NodeId, epoch: BrokerEpoch) {
+    /// Records that the controller has accepted a broker's heartbeat.
+    pub fn on_heartbeat(&self, id: NodeId, epoch: BrokerEpoch) {
         if let Some(watcher) = &mut self.watching.lock().brokers {
             watcher.on_heartbeat(id, epoch, self.began.elapsed());
         }
@@ -95,7 +95,7 @@ impl FailureWatch {
             let mut leadership = quorum.leadership();
             let mut departures = self.departures.changes();
             let mut gossip_open = true;
-            let mut before = Before::default();
+            let mut before = PriorEvidence::default();
             let mut counted = images.borrow().events.next_number();
             loop {
                 let actions = tokio::select! {
@@ -178,9 +178,9 @@ impl FailureWatch {
         let (heard, image) = (quorum.leader_heard(), quorum.image());
         let now = self.began.elapsed();
         let mut watching = self.watching.lock();
-        let stands_by = watching.stands_by.is_some();
+        let is_paused = watching.paused_since.is_some();
         if let Some(watcher) = &mut watching.brokers {
-            return if stands_by { (Vec::new(), false) } else { (watcher.tick(now), watcher.is_idle(now)) };
+            return if is_paused { (Vec::new(), false) } else { (watcher.tick(now), watcher.is_idle(now)) };
         }
         let followed = heard.and_then(|(id, at)| {
             let broker = image.cluster.broker(id)?;
@@ -232,19 +232,19 @@ impl FailureWatch {
         }
     }
 
-    fn follow_leadership(&self, leadership: &Leadership, before: &Before, quorum: &MetadataQuorum) -> Vec<WatchAction> {
+    fn follow_leadership(&self, leadership: &Leadership, before: &PriorEvidence, quorum: &MetadataQuorum) -> Vec<WatchAction> {
         let mut watching = self.watching.lock();
         let now = self.began.elapsed();
         if !leadership.is_controller || leadership.term != watching.term {
-            (watching.brokers, watching.stands_by, watching.term) = (None, None, leadership.term);
+            (watching.brokers, watching.paused_since, watching.term) = (None, None, leadership.term);
         }
         if !leadership.active {
             if watching.brokers.is_some() {
-                watching.stands_by.get_or_insert(now);
+                watching.paused_since.get_or_insert(now);
             }
             return Vec::new();
         }
-        let stood_by = watching.stands_by.take();
+        let stood_by = watching.paused_since.take();
         if let Some(watcher) = &mut watching.brokers {
             if let Some(since) = stood_by {
                 watcher.stood_by(since, now);
@@ -344,14 +344,14 @@ fn accusation(id: NodeId, incarnation: IncarnationId, liveness: Liveness) -> Evi
 
 /// The evidence gathered before this node becomes the active controller.
 #[derive(Default)]
-struct Before {
-    /// Which other node led the quorum last.
+struct PriorEvidence {
+    /// The last quorum leader other than this node.
     leader: Option<NodeId>,
     /// The nodes that gossip reports as suspect or down.
     suspects: BTreeMap<NodeId, (IncarnationId, Liveness)>,
 }
 
-impl Before {
+impl PriorEvidence {
     fn take_in(&mut self, event: &GossipEvent) {
         if event.liveness.is_accusation() {
             self.suspects.insert(event.node_id, (event.incarnation, event.liveness));

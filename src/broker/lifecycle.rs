@@ -46,7 +46,7 @@ use tokio_util::sync::CancellationToken;
 pub enum BrokerState {
     /// Its cluster is not known yet.
     Starting,
-    /// It asks the controller for an epoch.
+    /// It is requesting a broker epoch from the controller.
     Registering,
     /// Registered, but fenced or still catching up.
     Fenced,
@@ -79,12 +79,10 @@ impl BrokerState {
     }
 }
 
-/// Under which epoch this broker is registered.
+/// This broker's node id and the broker epoch under which it is registered.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Registration {
-    /// Its node.
     pub id: NodeId,
-    /// Its epoch.
     pub epoch: BrokerEpoch,
 }
 
@@ -170,8 +168,9 @@ impl Confirmations {
     }
 }
 
-/// An image that stands still behind the controller's for this long is not only late. If an
-/// observer's voter is cut off from the controller, the observer's partitions stall meanwhile.
+/// An image that stays at one offset behind the controller's for this long is stuck, not just late.
+/// If an observer's voter is cut off from the controller, the observer's partitions stall
+/// meanwhile.
 const STANDSTILL: Duration = Duration::from_millis(500);
 
 /// The offset at which the local image has been stuck behind the controller's, and since when.

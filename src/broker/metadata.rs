@@ -46,16 +46,14 @@ pub fn reopen_quorum(
 pub enum LocalMetadata {
     /// It votes, and may be the active controller.
     Voter {
-        /// Its handle.
         quorum: MetadataQuorum,
-        /// Hears the heartbeats that the controller accepts.
+        /// Notified of each heartbeat that the controller accepts.
         watch: Arc<FailureWatch>,
         /// Finds the controller while Raft does not name it.
         candidates: ControllerCandidates,
     },
-    /// It follows.
+    /// It replicates the log without a vote.
     Observer {
-        /// Its handle.
         observer: MetadataObserver,
         /// Finds the controller.
         candidates: ControllerCandidates,
@@ -63,7 +61,7 @@ pub enum LocalMetadata {
 }
 
 /// A voter whose disk is stalled for this long may not learn of a new controller.
-const HANGS: Duration = Duration::from_millis(500);
+const DISK_STALL_MAX: Duration = Duration::from_millis(500);
 
 impl LocalMetadata {
     /// The nodes to try as the controller, if this node has no vote or its Raft state may be stale.
@@ -71,7 +69,7 @@ impl LocalMetadata {
         match self {
             LocalMetadata::Observer { candidates, .. } => Some(candidates),
             LocalMetadata::Voter { quorum, candidates, .. } => {
-                let is_cut_off = quorum.disk_stall() > HANGS && !quorum.is_active();
+                let is_cut_off = quorum.disk_stall() > DISK_STALL_MAX && !quorum.is_active();
                 let is_unreached =
                     candidates.has_moved.load(Ordering::Relaxed) && quorum.controller_in_sight().is_none();
                 (quorum.failure().is_some() || is_cut_off || is_unreached || quorum.no_vote().is_some())
@@ -154,7 +152,7 @@ impl MetadataCell {
         assert!(self.0.set(metadata).is_ok(), "the metadata log is opened once in a node's life");
     }
 
-    /// How this node takes part, once the log is open.
+    /// This node's role in the quorum; `None` until the log is open.
     pub fn get(&self) -> Option<&LocalMetadata> {
         self.0.get()
     }
@@ -256,7 +254,7 @@ impl Metadata for MetadataCell {
         async move {
             let response = quorum.submit(request).await.map_err(controller_error)?;
             if let Some((id, epoch)) = beat {
-                watch.heard(id, epoch);
+                watch.on_heartbeat(id, epoch);
             }
             Ok(response)
         }
@@ -275,7 +273,7 @@ impl Metadata for MetadataCell {
         async move {
             let response = quorum.submit_command(command).await.map_err(controller_error)?;
             if let Some((id, epoch)) = beat {
-                watch.heard(id, epoch);
+                watch.on_heartbeat(id, epoch);
             }
             Ok(response)
         }

@@ -38,7 +38,7 @@ impl ProducerIds {
         Arc::new(Self { channel, registration, stock: Mutex::default(), taken: Notify::new() })
     }
 
-    /// The next id.
+    /// The next producer id. Requests a block from the controller if none is left.
     pub async fn next(&self) -> Result<i64, ChannelError> {
         let mut stock = self.stock.lock().await;
         if stock.block.is_empty() {

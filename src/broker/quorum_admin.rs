@@ -15,9 +15,9 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
-/// The kinds of such requests on the lane `Controller`: a change of the voters.
+/// The kind of a request to change the voters, on the lane `Controller`.
 pub const KIND_CHANGE_VOTERS: u16 = kind::CHANGE_VOTERS;
-/// Another active controller.
+/// The kind of a request to hand controller leadership to another voter, on the same lane.
 pub const KIND_TRANSFER_CONTROLLER: u16 = kind::TRANSFER_CONTROLLER;
 const TIMEOUT: Duration = Duration::from_secs(75);
 /// How long to wait for a controller. An election takes less, unless the majority is lost.
@@ -27,8 +27,8 @@ const RETRY: Duration = Duration::from_millis(200);
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a voter that is added again may take to report its identity.
 const IDENTIFY_MAX: Duration = Duration::from_secs(20);
-/// What the controller answers when nothing had to be done.
-const KEPT: &[u8] = &[1];
+/// The response body for [`Changed::NotNeeded`].
+const NOT_NEEDED: &[u8] = &[1];
 
 /// A voter's state, from its response to a status request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -42,7 +42,7 @@ pub enum VoterState {
 }
 
 impl VoterState {
-    /// Whether most voters vote; `None` where they are not known.
+    /// Whether a majority of the voters can vote; `None` if the voters are unknown.
     pub fn has_majority(voters: &BTreeMap<NodeId, VoterState>) -> Option<bool> {
         let votes = voters.values().filter(|state| **state == VoterState::Votes).count();
         (!voters.is_empty()).then_some(votes * 2 > voters.len())
@@ -67,7 +67,7 @@ impl VoterChange {
         }
     }
 
-    /// Whether it means this identity of the node.
+    /// Whether the change refers to this voter's node id and directory id.
     fn names(&self, voter: QuorumNodeId) -> bool {
         let (VoterChange::Add(id, _) | VoterChange::Remove(id)) = self;
         id.node_id == voter.node_id && (id.directory_id == DirectoryId::NONE || *id == voter)
@@ -98,7 +98,7 @@ pub enum QuorumChangeError {
          current voters"
     )]
     Interrupted(String),
-    /// It was tried and failed.
+    /// The controller attempted the change, and it failed.
     #[error("{0}")]
     Failed(String),
 }
@@ -126,7 +126,7 @@ impl QuorumChangeError {
     }
 }
 
-/// Asks for changes of the voters, and carries them out on the active controller.
+/// Forwards voter changes to the active controller, and applies them if that is this node.
 #[derive(Clone)]
 pub struct QuorumAdmin {
     me: NodeId,
@@ -225,7 +225,7 @@ impl QuorumAdmin {
         let body = vec![Bytes::from(serde_json::to_vec(change).expect("a change is JSON"))];
         let response = self.pool.call(controller, Lane::Controller, KIND_CHANGE_VOTERS, body, TIMEOUT).await;
         match response {
-            Ok(response) if response == KEPT => Ok(Changed::NotNeeded),
+            Ok(response) if response == NOT_NEEDED => Ok(Changed::NotNeeded),
             Ok(_) => Ok(Changed::Done),
             Err(error) => Err(self.refused_by(controller, &error, change.node())),
         }
@@ -343,7 +343,7 @@ impl QuorumAdmin {
         // Probe before changing the address book: a wrong address could cut off a healthy voter.
         let there = self.pool.probe_at(node, &address, RESPONSE_TIMEOUT).await;
         if !matches!(there, ProbeOutcome::Responded { identity, .. } if identity.node_id == node) {
-            return Err(no_answer(node, &address));
+            return Err(no_response(node, &address));
         }
         book.set(node, address.as_str(), None);
         let outcome = self.add_at(quorum, requested, QuorumNode { address }).await;
@@ -371,7 +371,7 @@ impl QuorumAdmin {
             match quorum.identify(node, &place).await {
                 Some(report) => break report,
                 None if is_listed && began.elapsed() < IDENTIFY_MAX => sleep(RETRY).await,
-                None => return Err(no_answer(node, &place.address)),
+                None => return Err(no_response(node, &place.address)),
             }
         };
         if requested.directory_id != DirectoryId::NONE && report.id != requested {
@@ -399,7 +399,7 @@ impl QuorumAdmin {
     }
 }
 
-fn no_answer(node: NodeId, address: &str) -> QuorumChangeError {
+fn no_response(node: NodeId, address: &str) -> QuorumChangeError {
     QuorumChangeError::Failed(format!(
         "node {node} does not respond as a controller at {address}: start it first, with `controller` in process.roles"
     ))
@@ -443,7 +443,7 @@ impl PeerService for QuorumAdmin {
             };
             match self.change_here(&change).await {
                 Ok(Changed::Done) => Ok(Vec::new()),
-                Ok(Changed::NotNeeded) => Ok(vec![Bytes::from_static(KEPT)]),
+                Ok(Changed::NotNeeded) => Ok(vec![Bytes::from_static(NOT_NEEDED)]),
                 Err(error) => Err(error.to_service(change.node())),
             }
         })

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 /// The kind of a quorum message on the lane `Control`.
 pub const KIND_QUORUM: u16 = kind::QUORUM;
-/// Only a bound: the quorum drops a call when its own deadline is over.
+/// Only an upper bound: the quorum cancels a call at its own deadline.
 const CALL_MAX: Duration = Duration::from_secs(120);
 
 /// Carries the quorum's messages to other nodes.
@@ -20,7 +20,6 @@ pub struct QuorumLane {
 }
 
 impl QuorumLane {
-    /// Over this node's connections.
     pub fn new(pool: PeerPool) -> Self {
         Self { pool }
     }
@@ -46,13 +45,12 @@ impl QuorumTransport for QuorumLane {
     }
 }
 
-/// Answers other nodes' quorum messages, once the log is open.
+/// Serves other nodes' quorum messages, once the metadata log is open.
 pub struct QuorumService {
     metadata: MetadataCell,
 }
 
 impl QuorumService {
-    /// Over this node's metadata.
     pub fn new(metadata: MetadataCell) -> Self {
         Self { metadata }
     }
@@ -69,7 +67,7 @@ impl PeerService for QuorumService {
         })
     }
 
-    /// Only observers get large answers: entries, and parts of a snapshot.
+    /// Only observers get large responses: entries, and parts of a snapshot.
     fn may_repeat(&self) -> bool {
         true
     }

@@ -22,13 +22,12 @@ pub const KIND_COMMAND: u16 = kind::COMMAND;
 /// Decoding a larger request, or encoding its response, could delay heartbeats.
 const LARGE_REQUEST_BYTES: usize = 64 << 10;
 
-/// Answers requests of other nodes with this node's controller.
+/// Passes the requests of other nodes to this node's controller.
 pub struct ControllerService {
     metadata: Arc<dyn Metadata>,
 }
 
 impl ControllerService {
-    /// Over this node's metadata.
     pub fn new(metadata: Arc<dyn Metadata>) -> Self {
         Self { metadata }
     }
@@ -58,7 +57,7 @@ impl PeerService for ControllerService {
             let response = match decode_request::<ControllerRequest>(&body) {
                 Ok(request) if request.speaker().is_some_and(is_another) => Err(wrong_sender(&from)),
                 Ok(request) if registers_older_release(&request) => Err(older_release(&from)),
-                Ok(request) if is_from_outside(&request) => self.metadata.submit(request).await,
+                Ok(request) if is_allowed_from_peers(&request) => self.metadata.submit(request).await,
                 Ok(_) => Err(ControllerError::InvalidRequest("this request is internal to the controller".to_owned())),
                 Err(error) => {
                     tracing::warn!(node = from.node_id.0, %error, "cannot decode a controller request");
@@ -90,7 +89,7 @@ fn older_release(from: &PeerIdentity) -> ControllerError {
 }
 
 /// Whether other nodes may send this request.
-fn is_from_outside(request: &ControllerRequest) -> bool {
+fn is_allowed_from_peers(request: &ControllerRequest) -> bool {
     use ControllerRequest::*;
     !matches!(request, Form(_) | FenceBroker { .. } | ExpireSessions | RebalanceLeaders)
 }

@@ -122,7 +122,7 @@ impl TopicCreator {
         ErrorCode::InvalidTopicException
     }
 
-    /// Begin to create `__consumer_offsets` in the background.
+    /// Starts creating `__consumer_offsets` in the background.
     pub fn create_group_metadata_topic(&self, groups: &GroupSettings) {
         self.ensure_internal(&InternalTopic::group_metadata(groups));
     }

@@ -1,4 +1,4 @@
-//! `rookery broker`: brokers that come and go.
+//! `rookery broker`: lists, drains and unregisters brokers, and shows their disk usage.
 
 use super::confirm::Confirm;
 use super::http::{HttpAddress, Typed};
@@ -197,7 +197,7 @@ fn storage(found: &StorageView) -> String {
     format!("{directories}\n\n{replicas}{more}")
 }
 
-/// What a broker does, in a word or two.
+/// A broker's state as tables show it.
 pub fn state(broker: &BrokerSummary, is_unreachable: bool, in_maintenance: bool) -> &'static str {
     match () {
         () if broker.fenced => "fenced",
@@ -210,7 +210,8 @@ pub fn state(broker: &BrokerSummary, is_unreachable: bool, in_maintenance: bool)
     }
 }
 
-/// A voter that is gone for good is one less that may fail.
+/// Suggests removing the broker from the quorum: a voter that never returns lowers the number of
+/// failures that the quorum tolerates.
 fn report_vote(http: &HttpAddress, id: i32) {
     // The command has succeeded, so a failure here only omits a hint.
     let Ok(quorum) = http.get::<QuorumInfo>("/admin/v1/quorum") else { return };
@@ -221,7 +222,8 @@ fn report_vote(http: &HttpAddress, id: i32) {
     }
 }
 
-/// Returns the last response.
+/// Starts a drain and, with `wait`, repeats the request until no replica is left. Returns the last
+/// response.
 fn drain(http: &HttpAddress, id: i32, throttle: Option<u64>, wait: bool) -> Result<Drain> {
     let body = json!({ "bytes_per_second": throttle });
     let path = format!("/admin/v1/brokers/{id}/drain");
@@ -247,7 +249,7 @@ fn drain(http: &HttpAddress, id: i32, throttle: Option<u64>, wait: bool) -> Resu
         } else if unwarned_at.elapsed() > USUAL_DELETION_TIME {
             notices.show(&bar, || vec![drain.warnings.join("; ")]);
         }
-        // What was created a moment before it was cordoned moves, too.
+        // Repeating the request also moves replicas that were created just before the cordon.
         drain = across_restarts(request)?.body;
         bar.set_position(all.saturating_sub(drain.replicas as u64));
     }

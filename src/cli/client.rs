@@ -22,14 +22,14 @@ use tokio::time::Instant;
 
 pub use rookery_client::{Bootstrap, check};
 
-/// What this client calls itself.
+/// The default `client.id`.
 pub const CLIENT_ID: &str = "rookery-cli";
-/// Anything may take.
-const PATIENCE: Duration = Duration::from_secs(30);
-/// How long after one broker another one may still lack a new topic.
+/// The default of `request.timeout.ms` and of `default.api.timeout.ms`.
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long a broker may lack a new topic that another broker has already reported.
 const METADATA_LAG_MAX: Duration = Duration::from_secs(5);
 
-/// A cluster, and the patience with it.
+/// The connections to a cluster, with a timeout for retries.
 pub struct KafkaClient {
     cluster: Cluster,
     retry_timeout: Duration,
@@ -38,12 +38,12 @@ pub struct KafkaClient {
 }
 
 impl KafkaClient {
-    /// A client of the nodes at these addresses.
+    /// A client that reports on standard error when a broker is slow to respond.
     pub fn new(bootstrap: Bootstrap, properties: &ClientProperties) -> KafkaClient {
         Self::with(bootstrap, properties, Some(report_slow_brokers()))
     }
 
-    /// One of many: it does not say for whom it waits.
+    /// Like [`Self::new`], without those reports, for a command that has many clients.
     pub fn quiet(bootstrap: Bootstrap, properties: &ClientProperties) -> KafkaClient {
         Self::with(bootstrap, properties, None)
     }
@@ -51,23 +51,23 @@ impl KafkaClient {
     fn with(bootstrap: Bootstrap, properties: &ClientProperties, silence: Option<Silence>) -> KafkaClient {
         let config = ClientConfig {
             client_id: properties.client_id.unwrap_or(CLIENT_ID),
-            request_timeout: properties.request_timeout.unwrap_or(PATIENCE),
+            request_timeout: properties.request_timeout.unwrap_or(DEFAULT_TIMEOUT),
             connections_max: 1,
             silence,
         };
         KafkaClient {
             cluster: Cluster::new(bootstrap, Connections::secured(config, properties.security.clone())),
-            retry_timeout: properties.api_timeout.unwrap_or(PATIENCE),
+            retry_timeout: properties.api_timeout.unwrap_or(DEFAULT_TIMEOUT),
             first_seen: BTreeMap::new(),
         }
     }
 
-    /// Addresses of the brokers, as the metadata had them last.
+    /// The broker addresses in the latest metadata.
     pub fn brokers(&self) -> &BTreeMap<i32, String> {
         self.cluster.brokers()
     }
 
-    /// Without patience.
+    /// The underlying client, for requests without retries.
     pub fn cluster(&self) -> &Cluster {
         &self.cluster
     }
@@ -128,12 +128,12 @@ impl KafkaClient {
         self.cluster.send_to_any(request).await
     }
 
-    /// Brokers and, if named, topics; all topics for `None`.
+    /// Requests the metadata of the brokers and of `topics`; `None` means all topics.
     pub async fn metadata(&mut self, topics: Option<&[&str]>) -> Result<MetadataResponse, ClientError> {
         self.cluster.metadata(topics).await
     }
 
-    /// A topic, if every partition of it has a leader now.
+    /// A topic's metadata. Fails unless every partition has a leader.
     pub async fn topic_with_leaders(&mut self, name: &str) -> Result<MetadataResponseTopic> {
         self.partitions_with_leaders(name, &[]).await
     }
@@ -151,15 +151,15 @@ impl KafkaClient {
             partition_index(name, *partition, topic.partitions.len())?;
         }
         topic.partitions.retain(|p| requested.is_empty() || requested.contains(&p.partition_index));
-        led(topic)
+        require_leaders(topic)
     }
 
     /// The metadata of a new topic, which the responding node may not have yet.
     pub async fn created_topic(&mut self, name: &str) -> Result<MetadataResponseTopic> {
-        led(self.topic(name).await?)
+        require_leaders(self.topic(name).await?)
     }
 
-    /// Who leads which partition of a topic, as far as it has leaders now.
+    /// `(partition, leader)` for each partition of the topic that has a leader.
     pub async fn leaders(&mut self, topic: &str) -> Result<Vec<(i32, i32)>> {
         let partitions = self.topic(topic).await?.partitions.into_iter();
         Ok(partitions.filter(|p| p.leader_id >= 0).map(|p| (p.partition_index, p.leader_id)).collect())
@@ -206,7 +206,7 @@ impl KafkaClient {
         .await
     }
 
-    /// What the cluster says of one topic.
+    /// The metadata of one topic. The caller checks its error code.
     pub async fn topic(&mut self, name: &str) -> Result<MetadataResponseTopic, ClientError> {
         let topic = self.cluster.topic(name).await?;
         if topic.error_code == ErrorCode::None.code() {
@@ -224,7 +224,7 @@ pub fn partition_index(topic: &str, partition: i32, count: usize) -> Result<usiz
     })
 }
 
-/// Once for each address, as long as no other one keeps silent.
+/// Reports a broker that is slow to respond, but not the same one twice in a row.
 fn report_slow_brokers() -> Silence {
     let reported = Mutex::new(None::<String>);
     Arc::new(move |address| {
@@ -236,8 +236,8 @@ fn report_slow_brokers() -> Silence {
     })
 }
 
-/// The topic, if every partition of it has a leader.
-fn led(topic: MetadataResponseTopic) -> Result<MetadataResponseTopic> {
+/// Fails if the topic has an error or a partition without a leader.
+fn require_leaders(topic: MetadataResponseTopic) -> Result<MetadataResponseTopic> {
     let name = topic.name.as_deref().unwrap_or_default();
     check(topic.error_code, None).with_context(|| format!("topic {name}"))?;
     match topic.partitions.iter().filter(|p| p.leader_id < 0).count() {
@@ -277,12 +277,12 @@ mod tests {
             name: Some("t".into()),
             ..Default::default()
         };
-        assert!(!is_permanent(&led(unknown).unwrap_err()), "another try helps");
+        assert!(!is_permanent(&require_leaders(unknown).unwrap_err()), "another try helps");
         let illegal = MetadataResponseTopic {
             error_code: ErrorCode::InvalidTopicException.code(),
             name: Some("t/".into()),
             ..Default::default()
         };
-        assert!(is_permanent(&led(illegal).unwrap_err()), "the broker's lasting errors are known behind their context");
+        assert!(is_permanent(&require_leaders(illegal).unwrap_err()), "the broker's lasting errors are known behind their context");
     }
 }

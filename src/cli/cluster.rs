@@ -16,11 +16,11 @@ use rookery_api::{
 use serde_json::json;
 use std::time::Duration;
 
-/// A voter that is taken in has to catch up first.
+/// The timeout of a voter change. A new voter first has to catch up with the metadata log.
 const CATCH_UP_MAX: Duration = Duration::from_secs(90);
-/// Where there is no controller, an election is waited for; then the successor has to take over.
+/// The timeout of a transfer. It covers an election, if there is no controller, and the handover.
 const TRANSFER_MAX: Duration = Duration::from_secs(20);
-/// Of trouble on one screen.
+/// The most unhealthy partitions or topics that are listed.
 const LINES_MAX: usize = 10;
 
 /// Show cluster status (nodes, controller and unhealthy partitions), or finalize an upgrade
@@ -169,7 +169,7 @@ fn quorum_summary(view: &ClusterView) -> String {
     .join("\n")
 }
 
-/// Who votes, whether that is enough, and what to do where it is not.
+/// Describes the voters and whether they have a majority, with the remedy for each problem.
 fn voters(view: &ClusterView) -> String {
     let quorum = &view.quorum;
     let of = |state: &str| -> Vec<String> {
@@ -214,7 +214,7 @@ fn brokers(ClusterStatus { view, unreachable, .. }: &ClusterStatus) -> Table {
     table
 }
 
-/// Each partition in trouble where they are few, else the worst topics.
+/// Lists the unhealthy partitions if there are few, and otherwise the worst topics.
 fn trouble(partitions: &PartitionSummary) -> String {
     let few = &partitions.in_trouble;
     let mut lines: Vec<String> = if few.len() <= LINES_MAX {

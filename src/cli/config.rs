@@ -1,4 +1,4 @@
-//! `rookery config`: configs of topics, brokers and groups, as they are now and as they should be.
+//! `rookery config`: shows and changes the configs of topics, brokers and groups.
 
 use super::client::KafkaClient;
 use super::confirm::Confirm;

@@ -29,18 +29,18 @@ use std::path::Path;
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// Writes that are synced, to see how long that takes.
+/// The number of synced writes with which fsync latency is measured.
 const SYNCS: usize = 50;
 const SYNC_BYTES: usize = 4096;
-/// A record waits for such a sync on every replica.
+/// A median fsync latency from this value on is a warning: a record waits for it on every replica.
 const SYNC_SLOW: Duration = Duration::from_millis(20);
 /// A sync that takes this long can make a broker lose its partition leaderships.
 const SYNC_HANGS: Duration = Duration::from_secs(1);
 /// Enough for connections and the store's files, with a margin.
 const OPEN_FILES_MIN: u64 = 16_384;
-/// Below it records are refused, unless the settings say otherwise.
+/// Less free space is a warning, because a broker rejects produce requests on a nearly full disk.
 const FREE_BYTES_MIN: u64 = 2 << 30;
-/// Machines that let NTP set their clocks are milliseconds apart.
+/// The largest clock difference without a warning. NTP keeps clocks within milliseconds.
 const CLOCK_AHEAD_MS_MAX: u64 = 1_000;
 /// The number of clocks to compare. If this machine's clock is wrong, any of them shows it.
 const CLOCKS_MAX: usize = 10;

@@ -1,4 +1,4 @@
-//! `rookery topic elect`: a leader by hand (ElectLeaders).
+//! `rookery topic elect`: runs a preferred or unclean leader election (ElectLeaders).
 //!
 //! An unclean election prints what may be lost. It then needs `--accept-data-loss` or a
 //! confirmation on a terminal. ElectLeaders cannot name a broker, so `--broker` uses the HTTP API.
@@ -54,7 +54,7 @@ pub struct ElectArguments {
     cluster: super::ClusterAddress,
 }
 
-/// Elect, and say who leads then.
+/// Runs the election and prints the new leaders.
 pub async fn run(arguments: ElectArguments) -> Result<()> {
     let ElectArguments { topic, partition, unclean, broker, http, accept_data_loss, output, cluster } = arguments;
     if let Some((number, broker)) = partition.zip(broker) {
@@ -133,7 +133,7 @@ async fn elect(
     let (mut elected, mut lines, mut failed) = (Vec::new(), Vec::new(), 0);
     for result in results {
         let number = result.partition_id;
-        // Another one elected meanwhile is as good.
+        // ELECTION_NOT_NEEDED means that a leader was elected meanwhile, which is also success.
         if result.error_code == ErrorCode::None.code() || result.error_code == ErrorCode::ElectionNotNeeded.code() {
             let leader =
                 leaders.iter().find(|p| p.partition_index == number).map(|p| p.leader_id).filter(|id| *id >= 0);

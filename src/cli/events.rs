@@ -1,4 +1,4 @@
-//! `rookery events`: the event log of the cluster, as any node has it.
+//! `rookery events`: prints the cluster's event log, which every node has.
 
 use super::http::HttpAddress;
 use super::output::OutputArgument;

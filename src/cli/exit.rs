@@ -10,7 +10,7 @@ use rookery_protocol::error::ErrorCode;
 use rookery_remote::RemoteError;
 use ureq::http::StatusCode;
 
-/// What the codes say, for people.
+/// The exit codes as `rookery --help` lists them.
 pub const CODES: &str = "\
 Exit codes:
   0  success (also when standard output is closed)
@@ -20,7 +20,7 @@ Exit codes:
   4  the cluster is unreachable or timed out; a change may still have been applied
   5  `apply --dry-run` found a difference";
 
-/// Arguments that can only be found wrong where they are used.
+/// Invalid arguments that the argument parser cannot detect.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub struct WrongUsage(pub String);
@@ -30,23 +30,23 @@ pub struct WrongUsage(pub String);
 #[error("{0}")]
 pub struct Drift(pub String);
 
-/// Everything but success, by its exit code: see [`CODES`].
+/// The kinds of failure. Each value is its exit code: see [`CODES`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Failure {
-    /// Another try comes to the same.
+    /// The operation failed or was rejected, and a retry would fail too.
     Refused = 1,
-    /// Other arguments are needed.
+    /// The arguments or settings are invalid.
     Usage = 2,
-    /// Another name is needed.
+    /// The named resource does not exist.
     Unknown = 3,
-    /// Another try may succeed.
+    /// The cluster is unreachable or timed out. A retry may succeed.
     Unreached = 4,
     /// The same command without `--dry-run` would make changes.
     Drift = 5,
 }
 
 impl Failure {
-    /// What an error comes to.
+    /// Classifies the error of a command.
     pub fn of(error: &anyhow::Error) -> Self {
         if let Some(error) = error.downcast_ref::<ClientError>() {
             return Self::of_client(error);
@@ -67,7 +67,8 @@ impl Failure {
     fn of_client(error: &ClientError) -> Self {
         use ErrorCode as E;
         match (error, error.kafka()) {
-            // Kafka's clients try these again, because a broker may not have heard of it yet.
+            // These are retriable in Kafka, because a broker's metadata may lag, so they match
+            // first.
             (_, Some(E::UnknownTopicOrPartition | E::UnknownTopicId)) => Self::Unknown,
             (_, Some(E::GroupIdNotFound | E::ResourceNotFound | E::BrokerIdNotRegistered)) => Self::Unknown,
             (ClientError::All(failures), _) => failures.iter().map(Self::of_client).max().unwrap_or(Self::Unreached),

@@ -1,4 +1,4 @@
-//! `rookery group`: consumer groups, what they have read, and what they should read.
+//! `rookery group`: lists and describes groups. `group_offsets` has `delete` and `reset`.
 
 use super::group_offsets;
 use super::http::{HttpAddress, Typed, segment};
@@ -78,9 +78,9 @@ fn describe(address: &HttpAddress, id: &str, output: OutputArgument) -> Result<(
         }
     }
     unread.retain(|a| !lags.iter().any(|lag| lag.topic_name == a.topic_name && lag.partition_id == a.partition_id));
-    let waited = if unread.is_empty() { Waited::new() } else { waited(address, id) };
+    let lag_by_partition = if unread.is_empty() { LagSeconds::new() } else { fetch_lag_seconds(address, id) };
     let without_offsets = unread.iter().map(|a| {
-        let lag_seconds = waited.get(&(a.topic_name.clone(), a.partition_id));
+        let lag_seconds = lag_by_partition.get(&(a.topic_name.clone(), a.partition_id));
         json!({
             "topic_name": a.topic_name,
             "partition_id": a.partition_id,
@@ -90,15 +90,15 @@ fn describe(address: &HttpAddress, id: &str, output: OutputArgument) -> Result<(
     });
     json["consumers"] = json!(members);
     json["lags"] = lags.iter().map(|lag| lag.json.clone()).chain(without_offsets).collect();
-    output.show(&json, || described(&group, members.len(), &lags, &unread, &waited))
+    output.show(&json, || described(&group, members.len(), &lags, &unread, &lag_by_partition))
 }
 
 /// The lag in seconds by topic and partition, where it is known.
-type Waited = BTreeMap<(String, i32), f64>;
+type LagSeconds = BTreeMap<(String, i32), f64>;
 
 /// `/v3` lists only the partitions that have a committed offset.
-fn waited(address: &HttpAddress, id: &str) -> Waited {
-    let Ok(details) = address.get::<Value>(&format!("/admin/v1/groups/{}", segment(id))) else { return Waited::new() };
+fn fetch_lag_seconds(address: &HttpAddress, id: &str) -> LagSeconds {
+    let Ok(details) = address.get::<Value>(&format!("/admin/v1/groups/{}", segment(id))) else { return LagSeconds::new() };
     let entry = |row: &Value| {
         let partition = i32::try_from(row["partition"].as_i64()?).ok()?;
         Some(((row["topic"].as_str()?.to_owned(), partition), row["lag_seconds"].as_f64()?))
@@ -112,7 +112,7 @@ fn described(
     members: usize,
     lags: &[Typed<ConsumerLagData>],
     unread: &[Typed<ConsumerAssignmentData>],
-    waited: &Waited,
+    lag_by_partition: &LagSeconds,
 ) -> String {
     let mut offsets = table(["partition", "offset", "end", "lag", "consumer", "oldest unread"]);
     for lag in lags {
@@ -122,7 +122,7 @@ fn described(
     }
     for assigned in unread {
         let name = format!("{}-{}", assigned.topic_name, assigned.partition_id);
-        let seconds = waited.get(&(assigned.topic_name.clone(), assigned.partition_id)).copied();
+        let seconds = lag_by_partition.get(&(assigned.topic_name.clone(), assigned.partition_id)).copied();
         let age = seconds.map_or_else(|| "unknown".to_owned(), rounded_duration);
         offsets.add_row(row(&[&name, &"-", &"-", &"-", &assigned.consumer_id, &age]));
     }
@@ -142,11 +142,11 @@ mod tests {
         let lag = ConsumerLagData { topic_name: "t".into(), lag: 40, ..Default::default() };
         let [consumer_group_id, state, r#type] = ["g", "EMPTY", "CLASSIC"].map(String::from);
         let group = ConsumerGroupData { consumer_group_id, state, r#type, ..Default::default() };
-        let said = described(&group, 0, &[Typed::parse(json!(lag)).unwrap()], &[], &Waited::new());
+        let said = described(&group, 0, &[Typed::parse(json!(lag)).unwrap()], &[], &LagSeconds::new());
         assert!(said.starts_with("group g, EMPTY, 0 members\n") && said.contains("t-0"), "{said}");
         assert!(said.trim_end().ends_with("unknown"), "{said}");
         let lag = ConsumerLagData { lag_seconds: Some(600.0), ..lag };
-        let said = described(&group, 0, &[Typed::parse(json!(lag)).unwrap()], &[], &Waited::new());
+        let said = described(&group, 0, &[Typed::parse(json!(lag)).unwrap()], &[], &LagSeconds::new());
         assert!(said.trim_end().ends_with("10 min"), "{said}");
     }
 }

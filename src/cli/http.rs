@@ -25,12 +25,12 @@ pub use agent::{agent, is_loopback};
 pub use rookery_api::segment;
 pub use typed::Typed;
 
-/// A node that hangs still accepts connections.
+/// The default timeout of a request. A hung node still accepts connections.
 pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// A response may hold a record of 100 MiB as JSON.
 const RESPONSE_BYTES_MAX: u64 = 1 << 30;
 
-/// Several steps in the cluster, one after the other.
+/// The timeout of a change, which may take several consecutive steps in the cluster.
 pub const CHANGE_MAX: Duration = Duration::from_secs(60);
 
 /// Sends one request. A trait object, so that the code around it is compiled once.
@@ -42,7 +42,7 @@ type Call<'a> = &'a dyn Fn(&ureq::Agent) -> Result<ureq::http::Response<ureq::Bo
 pub struct Refusal {
     /// The HTTP status of the response.
     pub status: StatusCode,
-    /// What the node says beside it.
+    /// The message in the response body.
     pub detail: String,
 }
 
@@ -161,7 +161,7 @@ impl HttpAddress {
         Ok(())
     }
 
-    /// Of a node with this `http.listener`.
+    /// The address of a node with this `http.listener`. A wildcard host means this machine.
     pub fn of(listener: &HostPort, is_https: bool, security: &ClientSecurity) -> Self {
         let is_any = ["", "0.0.0.0", "::"].contains(&listener.host.as_str());
         let host = if is_any { "127.0.0.1" } else { &listener.host };
@@ -242,7 +242,7 @@ impl HttpAddress {
             }
             succeeded(status, &page)?;
             let page: List<Value> = Typed::parse(page)?.body;
-            // The node names itself as it was called.
+            // The link is an absolute URL with the host of the request. Only its path is needed.
             next = page.metadata.next.and_then(|url| url.find("/v3/").map(|at| url[at..].to_owned()));
             all.extend(page.data);
         }

@@ -161,7 +161,7 @@ Writes one page per command, such as rookery-topic-create.1.
     Why(why::WhyArguments),
 }
 
-/// What client commands take from the environment, where settings of a server lie too.
+/// The variables of client commands share the prefix `ROOKERY_` with a server's settings.
 const BOOTSTRAP_VARIABLE: &str = "ROOKERY_BOOTSTRAP";
 const HTTP_VARIABLE: &str = "ROOKERY_HTTP";
 /// The container image names its config file here, so that other arguments do not displace it.
@@ -244,12 +244,12 @@ fn man_pages(directory: &Path) -> anyhow::Result<()> {
         .with_context(|| format!("cannot write man pages to {}", directory.display()))
 }
 
-/// A client's work needs no more than this thread.
+/// Runs a client command on a single-threaded runtime.
 fn block_on<T>(work: impl Future<Output = anyhow::Result<T>>) -> anyhow::Result<T> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     // A trait object, so that the scheduler is not compiled again for each command.
     let done = runtime.block_on::<LocalBoxFuture<_>>(Box::pin(work));
-    // A name service that hangs, or input that never comes, must not hold the process.
+    // A blocked DNS lookup or read of standard input must not delay the exit.
     runtime.shutdown_background();
     done
 }

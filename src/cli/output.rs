@@ -21,18 +21,18 @@ use tokio::io::Interest;
 use tokio::net::unix::pipe;
 
 const STDOUT: &str = "/dev/stdout";
-/// What opening a pipe without reader fails with.
+/// The error of opening a pipe that has no reader.
 const ENXIO: i32 = 6;
 
 #[derive(Debug, thiserror::Error)]
 #[error("standard output is closed")]
 struct ReaderGone;
 
-/// Standard output.
+/// Standard output, whose broken-pipe errors are marked for [`is_reader_gone`].
 pub struct Results(StdoutLock<'static>);
 
 impl Results {
-    /// Of this process.
+    /// Locks standard output.
     pub fn new() -> Self {
         Self(io::stdout().lock())
     }
@@ -120,7 +120,7 @@ fn print_lines(text: &str) -> anyhow::Result<()> {
     Ok(text.trim_end().lines().try_for_each(|line| writeln!(out, "{}", escape(line.trim_end())))?)
 }
 
-/// A table without lines.
+/// A table without borders.
 pub fn table<const N: usize>(columns: [&str; N]) -> Table {
     let mut table = Table::new();
     table.load_style(comfy_table::presets::NOTHING).set_header(columns);

@@ -8,7 +8,7 @@ use rookery_client::{EARLIEST, LATEST, now_ms};
 use rookery_raft::image::config_def::units;
 use std::time::Duration;
 
-/// A position that depends on no other.
+/// An absolute position, as opposed to a shift of the current offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Place {
     Offset(i64),

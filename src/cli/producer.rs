@@ -83,7 +83,7 @@ struct LineRecord {
     content: NewRecord,
 }
 
-/// A new one, with epoch 0.
+/// Requests a new producer id. Its epoch is 0.
 pub async fn producer_id(client: &mut KafkaClient) -> Result<i64> {
     let request =
         InitProducerIdRequest { transactional_id: None, transaction_timeout_ms: 60_000, ..Default::default() };

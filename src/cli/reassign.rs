@@ -128,7 +128,7 @@ struct Course {
     output: OutputArgument,
 }
 
-/// Another throttle, or none.
+/// A new throttle in bytes per second; `None` removes the throttle.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct NewRate(pub Option<u64>);
 
@@ -294,10 +294,10 @@ fn plan(http: &HttpAddress, subject: &Subject, to: &[i32]) -> Result<Vec<Value>>
         return Ok(vec![json!({ "topic": topic, "partition": partition, "replicas": to })]);
     }
     let found = http.resource::<TopicData>(&format!("topics/{}", segment(topic)))?;
-    Ok(turns(topic, found.partitions_count, to))
+    Ok(rotated_assignments(topic, found.partitions_count, to))
 }
 
-fn turns(topic: &str, partitions: usize, to: &[i32]) -> Vec<Value> {
+fn rotated_assignments(topic: &str, partitions: usize, to: &[i32]) -> Vec<Value> {
     let mut replicas = to.to_vec();
     let turn = |partition: usize| {
         let planned = json!({ "topic": topic, "partition": partition, "replicas": replicas });
@@ -307,7 +307,7 @@ fn turns(topic: &str, partitions: usize, to: &[i32]) -> Vec<Value> {
     (0..partitions).map(turn).collect()
 }
 
-/// Everything that moves now, over all pages of the list, and the throttle.
+/// All reassignments in progress, from all pages of the list, and the throttle.
 pub(super) fn moving(http: &HttpAddress) -> Result<Typed<MovePage>> {
     let (moves, last) = http.pages::<Move>(PATH, "moves")?;
     Typed::parse(json!({ "moves": moves, "bytes_per_second": last["bytes_per_second"] }))
@@ -378,7 +378,7 @@ fn to_copy(moves: &[Move]) -> u64 {
     moves.iter().map(|m| m.total_bytes.unwrap_or(0).saturating_sub(m.copied_bytes.unwrap_or(0))).sum()
 }
 
-/// Replicas are copied as fast as can be again.
+/// Removes the replication throttle of reassignments.
 pub fn remove_throttle(http: &HttpAddress) -> Result<()> {
     http.delete(&format!("{PATH}/throttle")).map(drop)
 }
@@ -392,7 +392,7 @@ fn subject(text: &str) -> Result<Subject, String> {
     Ok(Subject { topic: topic.to_owned(), partition: Some(partition) })
 }
 
-/// Bytes a second.
+/// Parses a positive rate in bytes per second.
 pub fn rate(text: &str) -> Result<u64, String> {
     let rate = size::bytes(text).filter(|rate| *rate > 0);
     rate.ok_or_else(|| "expected bytes per second, such as 50MB or 800KiB".to_owned())
@@ -420,7 +420,7 @@ mod tests {
 
     #[test]
     fn the_brokers_of_a_whole_topic_take_turns_at_leading() {
-        let replicas: Vec<Value> = turns("t", 4, &[1, 2, 3]).into_iter().map(|mut p| p["replicas"].take()).collect();
+        let replicas: Vec<Value> = rotated_assignments("t", 4, &[1, 2, 3]).into_iter().map(|mut p| p["replicas"].take()).collect();
         assert_eq!(replicas, [json!([1, 2, 3]), json!([2, 3, 1]), json!([3, 1, 2]), json!([1, 2, 3])]);
     }
 

@@ -36,9 +36,9 @@ use pool::Pool;
 use std::alloc::{Layout, handle_alloc_error};
 use std::ops::{Deref, DerefMut, Range};
 
-/// Direct reads and writes begin and end at multiples of it, in the file and in memory.
+/// The alignment of direct reads and writes, both in the file and in memory.
 pub const BLOCK: usize = 4096;
-/// The heap serves smaller frames faster.
+/// The smallest frame that uses the pool. The heap serves smaller ones faster.
 pub const POOLED_BYTES_MIN: usize = 16 << 10;
 const HUGE_PAGE: usize = 2 << 20;
 /// The largest base page of Linux.

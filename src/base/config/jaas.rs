@@ -22,7 +22,7 @@ pub(super) fn class_of(mechanism: &str) -> Option<&'static str> {
     }
 }
 
-/// It has no `Debug`, because the options hold passwords.
+/// A login module's class and options. It has no `Debug`, because the options hold passwords.
 #[derive(Default)]
 pub struct LoginModule {
     pub class: String,

@@ -174,7 +174,7 @@ pub struct Limits {
 impl ServerConfig {
     /// Checks and converts all settings. Fails on the first invalid one.
     pub fn new(mut settings: Settings) -> Result<ServerConfig, ConfigError> {
-        settings.take_other_names();
+        settings.apply_aliases();
         resolve_references(&mut settings)?;
         check_decoded(&settings)?;
         adjustments::apply(&mut settings)?;

@@ -61,7 +61,7 @@ pub struct Settings {
 }
 
 /// Settings and their aliases in Kafka. An alias applies only if the setting is not set.
-const OTHER_NAMES: &[(&str, &str)] = &[("node.id", "broker.id"), ("log.dirs", "log.dir")];
+const ALIASES: &[(&str, &str)] = &[("node.id", "broker.id"), ("log.dirs", "log.dir")];
 
 /// Other options of a config provider may be secrets, and are not kept.
 const PROVIDER_OPTIONS: &[&str] = &[".class", ".param.allowed.paths", ".param.allowlist.pattern"];
@@ -183,8 +183,8 @@ impl Settings {
     }
 
     /// Applies Kafka's aliases, `broker.id` and `log.dir`, unless `node.id` or `log.dirs` is set.
-    pub fn take_other_names(&mut self) {
-        for (name, other) in OTHER_NAMES {
+    pub fn apply_aliases(&mut self) {
+        for (name, other) in ALIASES {
             if *self.source(name) == Source::Default && *self.source(other) != Source::Default {
                 self.derive(name, self.text(other).to_owned(), other);
             }
@@ -256,7 +256,7 @@ impl Settings {
         } else if !is_read && path.exists() {
             let mut defaults = Self::default();
             defaults.read_file(path)?;
-            defaults.take_other_names();
+            defaults.apply_aliases();
             self.set("log.dirs", defaults.text("log.dirs"), defaults.source("log.dirs").clone())?;
         }
         Ok(())
@@ -267,7 +267,7 @@ impl Settings {
     /// (`ROOKERY_SERVICE_HOST`). `KAFKA_*` variables are read as Kafka's container images read
     /// them, with lower precedence.
     pub fn read_environment(&mut self, variables: impl Iterator<Item = (String, String)>) -> Vec<String> {
-        let mut strange = Vec::new();
+        let mut unrecognized = Vec::new();
         let mut variables: Vec<(String, String)> = variables.collect();
         variables.sort_by_key(|(variable, _)| (variable.starts_with("ROOKERY_"), variable.starts_with("KAFKA_CFG_")));
         for (variable, value) in variables {
@@ -292,12 +292,12 @@ impl Settings {
                     let source = Source::Environment(variable.clone());
                     if scope::overridden(&name).is_none() || self.set(&name, &*value, source.clone()).is_err() {
                         self.ignore(&name, &value, source);
-                        strange.push(variable);
+                        unrecognized.push(variable);
                     }
                 }
             }
         }
-        strange
+        unrecognized
     }
 
     /// The text of a setting; empty if it has no value.
@@ -426,12 +426,12 @@ mod tests {
     fn later_sources_win_and_are_named() {
         let mut settings = Settings::default();
         assert_eq!(settings.source("node.id"), &Source::Default);
-        let strange = settings.read_environment(
+        let unrecognized = settings.read_environment(
             [("ROOKERY_NODE_ID", "x"), ("ROOKERY_SERVICE_HOST", "10.0.0.1"), ("HOME", "/")]
                 .map(|(k, v)| (k.to_owned(), v.to_owned()))
                 .into_iter(),
         );
-        assert_eq!(strange, ["ROOKERY_SERVICE_HOST"]);
+        assert_eq!(unrecognized, ["ROOKERY_SERVICE_HOST"]);
         let error = settings.number::<i32>("node.id").unwrap_err();
         assert_eq!(
             error.to_string(),

@@ -90,7 +90,7 @@ impl DamagedPartition {
 
 pub struct DamageCheck<'a> {
     pub bucket: &'a Bucket,
-    /// Of the restore point.
+    /// The metadata of the restore point.
     pub image: &'a MetadataImage,
     pub allows_damage: bool,
 }

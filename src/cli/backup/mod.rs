@@ -25,7 +25,7 @@ use serde_json::json;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-/// Between two lines of progress, where standard error is not a terminal.
+/// The interval between progress lines if standard error is not a terminal.
 const LINE_INTERVAL: Duration = Duration::from_secs(10);
 /// The time of a copy counts towards its pause, up to this limit.
 const THROTTLE_CREDIT: Duration = Duration::from_secs(1);

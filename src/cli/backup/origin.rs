@@ -46,7 +46,7 @@ fn node_settings(arguments: &RestoreArguments) -> Result<Option<Settings>> {
     }
     let lossy = |text: OsString| text.to_string_lossy().into_owned();
     settings.read_environment(std::env::vars_os().map(|(name, value)| (lossy(name), lossy(value))));
-    settings.take_other_names();
+    settings.apply_aliases();
     let mut configured = settings.text("log.dirs").split(',').map(|path| absolute(path.trim()).ok());
     let is_target =
         arguments.data_dir.as_ref().is_some_and(|target| configured.any(|path| path == absolute(target).ok()));

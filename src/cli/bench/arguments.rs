@@ -10,7 +10,7 @@ use rookery_protocol::compression::Compression;
 use rookery_raft::image::config_def::units;
 use std::time::Duration;
 
-/// A run without an end of its own.
+/// The duration of a run with neither `--records` nor `--duration`.
 const DURATION_DEFAULT: Duration = Duration::from_secs(10);
 
 /// Options that all benchmarks share.
@@ -111,18 +111,19 @@ pub struct LoadArguments {
     pub producers: u16,
 }
 
-/// A bound on what is under way.
+/// The limit on unacknowledged data (`--in-flight`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum InFlight {
     Records(u64),
     Bytes(u64),
 }
 
-/// Idempotent producers: as many batches are remembered by a broker (KIP-98).
+/// A broker detects duplicates only among an idempotent producer's last five batches (KIP-98).
 const IDEMPOTENT_IN_FLIGHT_MAX: u16 = 5;
 
 impl LoadArguments {
-    /// Records after the warm-up, and the time after it.
+    /// The record count and the duration that end the run, both counted from the end of the
+    /// warm-up.
     pub fn measured(&self) -> (Option<u64>, Option<Duration>) {
         match (self.records, self.duration) {
             (None, None) => (None, Some(DURATION_DEFAULT)),
@@ -130,7 +131,7 @@ impl LoadArguments {
         }
     }
 
-    /// Whether producers are idempotent.
+    /// Whether producers are idempotent. Fails if other flags rule that out.
     pub fn is_idempotent(&self) -> Result<bool> {
         let idempotent = self.idempotent.unwrap_or(self.acks == -1);
         if idempotent && self.acks != -1 {
@@ -146,7 +147,7 @@ impl LoadArguments {
         Ok(idempotent)
     }
 
-    /// What the records look like.
+    /// The sizes and the compression of the records.
     pub fn shape(&self) -> Result<Shape> {
         Ok(Shape {
             value_bytes: usize::try_from(self.record_bytes)?,
@@ -157,7 +158,7 @@ impl LoadArguments {
         })
     }
 
-    /// Records that one producer may have under way.
+    /// The limit on one producer's unacknowledged records.
     pub fn in_flight_records(&self) -> u64 {
         let all = match self.in_flight {
             InFlight::Records(records) => records,

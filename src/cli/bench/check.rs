@@ -8,32 +8,33 @@ use rookery_protocol::batch::{BatchError, RecordBatch};
 /// How much of a batch is checked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Depth {
-    /// Headers: offsets and counts.
+    /// Only the offsets and record counts in batch headers.
     Headers,
-    /// Checksums and every record too.
+    /// Also checksums and every record.
     Records,
-    /// And the stamps of this run's records.
+    /// Also the [`Stamp`]s of the records that the run with this id has produced.
     Stamps(u64),
 }
 
 /// Maximum decompressed size of a batch.
 const PLAIN_BYTES_MAX: usize = 256 << 20;
 
+/// Counts of what a consumer has read, and of the problems in it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Tally {
     pub records: u64,
     pub batches: u64,
-    /// Their bytes as they came, headers included.
+    /// The size of the batches as received, including headers.
     pub batch_bytes: u64,
     /// Bytes of keys and values, in the batches that were decoded.
     pub user_bytes: u64,
-    /// Offsets that are missing in between.
+    /// Offsets that are missing between batches.
     pub gaps: u64,
     /// Batches with a wrong checksum, or records that cannot be read.
     pub damaged: u64,
-    /// Records of this run that came again, or before an earlier one of their producer.
+    /// Records of this run that are duplicated or out of order.
     pub repeated: u64,
-    /// Records of this run.
+    /// Records that this run has produced, including `repeated`.
     pub own: u64,
 }
 
@@ -50,10 +51,10 @@ impl Tally {
     }
 }
 
-/// One partition, from an offset on.
+/// Checks the consecutive batches of one partition.
 pub struct PartitionCheck {
     next_offset: i64,
-    /// The number of the next record that each producer of this run can have written.
+    /// For each producer of this run, the lowest stamp number that is not a repeat.
     next_numbers: Vec<u64>,
 }
 
@@ -112,13 +113,13 @@ impl PartitionCheck {
             if let Depth::Stamps(run) = depth
                 && let Some(stamp) = record.value.and_then(Stamp::read).filter(|stamp| stamp.run == run)
             {
-                self.own(stamp, tally, runs);
+                self.check_stamp(stamp, tally, runs);
             }
         }
         Ok(())
     }
 
-    fn own(&mut self, stamp: Stamp, tally: &mut Tally, runs: &mut Vec<Run>) {
+    fn check_stamp(&mut self, stamp: Stamp, tally: &mut Tally, runs: &mut Vec<Run>) {
         tally.own += 1;
         if self.next_numbers.len() <= stamp.producer() {
             self.next_numbers.resize(stamp.producer() + 1, 0);
@@ -139,7 +140,7 @@ impl PartitionCheck {
 
 #[cfg(test)]
 mod tests {
-    use super::super::payload::{Mold, ProducerIdentity, Shape};
+    use super::super::payload::{BatchFactory, ProducerIdentity, Shape};
     use super::*;
     use bytes::{Bytes, BytesMut};
     use rookery_protocol::compression::Compression;
@@ -149,10 +150,10 @@ mod tests {
     fn batch(producer: u16, numbers: std::ops::Range<u64>, base_offset: i64) -> RecordBatch {
         let shape =
             Shape { value_bytes: 30, key_bytes: 2, batch_bytes: 4000, codec: Compression::Lz4, compressibility: 0.5 };
-        let mut mold = Mold::new(shape, ProducerIdentity { id: None, number: producer, run: RUN }).unwrap();
-        let mut open = mold.open().unwrap();
-        numbers.for_each(|n| mold.push(&mut open, 10 * n, n));
-        RecordBatch::parse(mold.seal(open, 0, 0).unwrap().bytes).unwrap().assign_offsets(base_offset, 0)
+        let mut factory = BatchFactory::new(shape, ProducerIdentity { id: None, number: producer, run: RUN }).unwrap();
+        let mut open = factory.open().unwrap();
+        numbers.for_each(|n| factory.push(&mut open, 10 * n, n));
+        RecordBatch::parse(factory.seal(open, 0, 0).unwrap().bytes).unwrap().assign_offsets(base_offset, 0)
     }
 
     fn read(check: &mut PartitionCheck, batches: &[RecordBatch], depth: Depth) -> (Tally, Vec<Run>) {

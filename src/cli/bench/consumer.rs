@@ -35,13 +35,13 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-/// The first that has fetch sessions.
+/// The first Fetch version with fetch sessions.
 const SESSIONS_FROM: i16 = 7;
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 /// A connection that lasted this long counts as working, even if no records arrived.
 const STEADY_MIN: Duration = Duration::from_secs(1);
 
-/// Offset behind the last record of each partition, once it is known.
+/// The offset at which to stop in each partition (exclusive); `None` until it is known.
 pub type Ends = Option<Arc<BTreeMap<i32, i64>>>;
 
 #[derive(Clone, Debug)]
@@ -49,7 +49,7 @@ pub struct ConsumerSettings {
     /// For the client id, TLS and SASL.
     pub client: Arc<ClientProperties>,
     pub topic: SmolStr,
-    /// To each broker.
+    /// Connections per broker.
     pub connections: usize,
     /// Maximum bytes per fetch response (`fetch.max.bytes`).
     pub fetch_bytes: i32,
@@ -60,9 +60,9 @@ pub struct ConsumerSettings {
     /// Maximum time that the broker waits for `min_bytes` (`fetch.max.wait.ms`).
     pub max_wait: Duration,
     pub depth: Depth,
-    /// Bytes of a record that are the user's, where that is known without looking.
+    /// The key and value size of each record, if it is known without decoding.
     pub record_bytes: Option<u64>,
-    /// Enough, for all readers of the recorder together.
+    /// Stops the consumer once the recorder, which consumers may share, has this many records.
     pub records_max: Option<u64>,
     /// A fetch fails if it takes this much longer than `max_wait`.
     pub request_timeout: Duration,
@@ -70,12 +70,13 @@ pub struct ConsumerSettings {
     pub patience: Duration,
 }
 
+/// The result of one or more consumers.
 #[derive(Default)]
 pub struct Consumed {
     pub tally: Tally,
-    /// What went wrong, how often.
+    /// The count of each error message.
     pub errors: BTreeMap<String, u64>,
-    /// Why it ended before its time.
+    /// The error that ended the run early.
     pub failure: Option<String>,
 }
 
@@ -92,7 +93,7 @@ impl Consumed {
 struct Position {
     partition: i32,
     check: PartitionCheck,
-    /// Where the connection's session reads on.
+    /// The fetch offset that the connection's fetch session has for this partition.
     requested_offset: Option<i64>,
 }
 
@@ -123,14 +124,14 @@ impl Position {
 pub struct Consumer {
     pub settings: ConsumerSettings,
     pub clock: Clock,
-    /// Who takes down what arrives.
+    /// Records the throughput and the latencies.
     pub recorder: Arc<Mutex<Recorder>>,
     pub ends: watch::Receiver<Ends>,
     pub stop: CancellationToken,
 }
 
-/// What a task leaves behind.
-struct Left {
+/// What a connection's task returns when it ends.
+struct TaskResult {
     positions: Vec<Position>,
     tally: Tally,
     lasted: Duration,
@@ -138,7 +139,7 @@ struct Left {
 }
 
 impl Consumer {
-    /// Read from these offsets to the ends, or until it is stopped.
+    /// Reads from `starts` until every partition is at its end, or until `stop` is cancelled.
     pub async fn run(self, mut lookup: Lookup, starts: &BTreeMap<i32, i64>) -> Consumed {
         let begin = |(partition, offset): (&i32, &i64)| Position {
             partition: *partition,
@@ -147,7 +148,7 @@ impl Consumer {
         };
         let mut idle: Vec<Position> = starts.iter().map(begin).collect();
         let mut consumed = Consumed::default();
-        let mut tasks: JoinSet<Left> = JoinSet::new();
+        let mut tasks: JoinSet<TaskResult> = JoinSet::new();
         let mut failing_since: Option<Instant> = None;
         loop {
             let mut trouble = None;
@@ -159,16 +160,16 @@ impl Consumer {
             }
             if trouble.is_none() {
                 let Some(ended) = tasks.join_next().await else { break };
-                let Ok(left) = ended else {
+                let Ok(finished) = ended else {
                     consumed.failure = Some("a connection's task panicked".to_owned());
                     break;
                 };
-                if left.tally.records > 0 || left.lasted > STEADY_MIN {
+                if finished.tally.records > 0 || finished.lasted > STEADY_MIN {
                     failing_since = None;
                 }
-                consumed.tally.merge(&left.tally);
-                if let Err(error) = left.result {
-                    idle.extend(left.positions);
+                consumed.tally.merge(&finished.tally);
+                if let Err(error) = finished.result {
+                    idle.extend(finished.positions);
                     trouble = Some(error);
                 }
             }
@@ -189,7 +190,7 @@ impl Consumer {
     }
 
     /// Spreads the partitions that no task is reading over new connections.
-    async fn begin(&self, lookup: &mut Lookup, idle: &mut Vec<Position>, tasks: &mut JoinSet<Left>) -> Result<()> {
+    async fn begin(&self, lookup: &mut Lookup, idle: &mut Vec<Position>, tasks: &mut JoinSet<TaskResult>) -> Result<()> {
         let leaders = lookup.leaders().await?;
         let leader_of: BTreeMap<i32, i32> = leaders.of.into_iter().collect();
         let mut groups: BTreeMap<(i32, usize), Vec<Position>> = BTreeMap::new();
@@ -211,7 +212,7 @@ impl Consumer {
             tasks.spawn(async move {
                 let (mut tally, began) = (Tally::default(), Instant::now());
                 let result = this.fetch(&address, &mut positions, &mut tally).await;
-                Left { positions, tally, lasted: began.elapsed(), result }
+                TaskResult { positions, tally, lasted: began.elapsed(), result }
             });
         }
         match idle.len() {
@@ -220,7 +221,7 @@ impl Consumer {
         }
     }
 
-    /// Over one connection, until every partition is at its end.
+    /// Fetches over one connection until every partition is at its end.
     async fn fetch(&mut self, address: &str, positions: &mut [Position], tally: &mut Tally) -> Result<()> {
         let client = &self.settings.client;
         let mut connection = Connection::connect(address, client_id(client), &client.security, None, None).await?;
@@ -374,7 +375,7 @@ fn take_batches(
     for batch in RecordBatches::new(records) {
         let batch = match batch {
             Ok(batch) => batch,
-            // The last one may be cut: it comes whole with the next fetch.
+            // The last batch may be truncated. The next fetch returns all of it.
             Err(BatchError::Truncated { .. }) => break,
             Err(error) => {
                 let (partition, offset) = (position.partition, position.check.next_offset());

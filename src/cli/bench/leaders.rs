@@ -9,13 +9,13 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::timeout;
 
-/// A node that hangs still accepts connections: another one may know.
+/// Short, so that a hung node that still accepts connections is skipped for the next one.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The leaders in the latest metadata.
 #[derive(Clone, Debug, Default)]
 pub struct Leaders {
-    /// Partition and leader, of those that have one.
+    /// `(partition, leader)` for each partition that has a leader.
     pub of: Vec<(i32, i32)>,
     pub addresses: BTreeMap<i32, String>,
 }

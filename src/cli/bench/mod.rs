@@ -118,7 +118,7 @@ pub fn run(arguments: BenchArguments) -> anyhow::Result<()> {
     | BenchCommand::EndToEnd { common, .. }
     | BenchCommand::FanOut { common, .. }) = &arguments.command;
     let (threads, output) = (common.threads, common.output);
-    // One thread is the cheapest, and enough for more than a broker on the same machine takes.
+    // One thread costs the least, and can saturate a broker on the same machine.
     let mut builder = match threads {
         1 => tokio::runtime::Builder::new_current_thread(),
         _ => tokio::runtime::Builder::new_multi_thread(),

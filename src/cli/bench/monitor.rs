@@ -14,12 +14,13 @@ use tokio::task::JoinHandle;
 use tokio::time::{MissedTickBehavior, interval_at, sleep_until};
 use tokio_util::sync::CancellationToken;
 
-/// The bar moves so often; a whole number of times a second.
+/// The interval between updates of the progress bar. It must divide one second.
 const STEP: Duration = Duration::from_millis(250);
 const STEPS_PER_SECOND: u64 = 4;
-/// Of the bar.
+/// The number of positions of the progress bar.
 const WIDTH: u64 = 1000;
 
+/// What the progress bar counts towards.
 #[derive(Clone, Copy, Debug)]
 pub enum Goal {
     Records(u64),
@@ -32,19 +33,21 @@ pub struct Monitor {
     pub clock: Clock,
     /// The end of the warm-up.
     pub measured_from: Nanos,
+    /// The recorder whose figures the progress bar shows.
     pub shown: Arc<Mutex<Recorder>>,
-    /// What else is taken down.
+    /// A second recorder, whose per-second series is also updated.
     pub other: Option<Arc<Mutex<Recorder>>>,
     pub goal: Goal,
     pub broker_pids: Vec<u32>,
     pub quiet: bool,
 }
 
+/// The resources that the run has used.
 #[derive(Default)]
 pub struct Cost {
-    /// This process, since the end of the warm-up.
+    /// The CPU time of this process since the end of the warm-up.
     pub client_cpu_s: f64,
-    /// This process now.
+    /// The usage of this process at the end of the run.
     pub client: Usage,
     pub brokers: Option<BrokersUsage>,
 }
@@ -68,7 +71,7 @@ impl Monitor {
             () = sleep_until(began) => {}
             () = done.cancelled() => {}
         }
-        // It never got beyond the warm-up.
+        // The run ended during the warm-up.
         if self.clock.now() < self.measured_from {
             return Ok(Cost::default());
         }
@@ -110,7 +113,7 @@ impl Monitor {
         }
     }
 
-    /// On standard error, if that is a terminal.
+    /// Creates the progress bar, which is drawn if standard error is a terminal.
     fn bar(&self) -> Result<ProgressBar> {
         let target = if self.quiet { ProgressDrawTarget::hidden() } else { ProgressDrawTarget::stderr() };
         let (length, template) = match self.goal {

@@ -14,7 +14,7 @@ use tokio::sync::Notify;
 /// Nanoseconds since a run began.
 pub type Nanos = u64;
 
-/// Nanoseconds of a duration; five centuries fit.
+/// Converts to nanoseconds. Saturates after about five centuries.
 pub fn nanos(duration: Duration) -> Nanos {
     u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)
 }
@@ -31,12 +31,12 @@ impl Clock {
         Self { began: Instant::now(), began_unix: nanos(clock::unix_time()) }
     }
 
-    /// Since the start.
+    /// The time since the start of the run.
     pub fn now(&self) -> Nanos {
         nanos(self.began.elapsed())
     }
 
-    /// For timers.
+    /// Converts a time of the run for tokio's timers.
     pub fn instant(&self, at: Nanos) -> tokio::time::Instant {
         (self.began + Duration::from_nanos(at)).into()
     }
@@ -47,15 +47,15 @@ impl Clock {
     }
 }
 
-/// Records at even distances: `n` is due at `start + n / rate`.
+/// Evenly spaced due times: record `n` is due at `start + n / rate`.
 #[derive(Clone, Copy, Debug)]
 pub struct Schedule {
     start: Nanos,
-    /// Records in a thousand seconds: rates below one a second are rates, too.
+    /// Records per 1,000 seconds, so that a rate below one per second is an integer too.
     per_1000_s: u64,
 }
 
-/// A thousand seconds.
+/// 1,000 seconds in nanoseconds.
 const SCALE: u128 = 1_000_000_000_000;
 
 impl Schedule {
@@ -85,10 +85,10 @@ pub struct Pacer {
     thread: Option<JoinHandle<()>>,
 }
 
-/// Between a producer and its pacer.
+/// The state that a producer shares with its [`Pacer`].
 #[derive(Debug, Default)]
-pub struct Beat {
-    /// A record is due.
+pub struct PacerSignal {
+    /// Notified when a record is due.
     pub due: Notify,
     /// Records that the producer has created.
     pub created: AtomicU64,
@@ -97,14 +97,14 @@ pub struct Beat {
 /// A producer that is behind is woken at intervals of its delay divided by this. Otherwise a
 /// hundred producers that a broker holds back would keep the machine busy with wake-ups.
 const DELAY_PER_STEP: u64 = 100;
-/// Above ten thousand records a second, several go with one wake-up.
+/// The shortest time between wake-ups. Above 10,000 records per second, each covers several.
 const STEP_MIN: Nanos = 100_000;
-/// So that a stop is noticed.
+/// The longest sleep, so that the thread notices a stop.
 const SLEEP_MAX: Nanos = 50_000_000;
 
 impl Pacer {
-    /// Beats for every record of the schedule.
-    pub fn start(clock: Clock, schedule: Schedule, beat: Arc<Beat>) -> std::io::Result<Self> {
+    /// Starts the thread, which notifies `beat` whenever records of `schedule` are due.
+    pub fn start(clock: Clock, schedule: Schedule, beat: Arc<PacerSignal>) -> std::io::Result<Self> {
         let stop = Arc::new(AtomicBool::new(false));
         let stopped = stop.clone();
         let thread = std::thread::Builder::new().name("pacer".into()).spawn(move || {
@@ -130,7 +130,7 @@ impl Drop for Pacer {
     fn drop(&mut self) {
         self.stop.store(true, Ordering::Relaxed);
         if let Some(thread) = self.thread.take() {
-            // A pacer that panicked has nothing left to say.
+            // A panic of the thread needs no handling here.
             let _ = thread.join();
         }
     }
@@ -173,7 +173,7 @@ mod tests {
     #[tokio::test]
     async fn the_pacer_wakes_when_a_record_is_due() {
         let clock = Clock::start();
-        let (schedule, beat) = (Schedule::new(0, 2000.0), Arc::new(Beat::default()));
+        let (schedule, beat) = (Schedule::new(0, 2000.0), Arc::new(PacerSignal::default()));
         let pacer = Pacer::start(clock, schedule, beat.clone()).unwrap();
         for n in 1..=20 {
             while schedule.count(clock.now()) < n {

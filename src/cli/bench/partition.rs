@@ -31,31 +31,32 @@ use std::collections::VecDeque;
 
 pub const RETRY_PAUSE: Nanos = 50_000_000;
 
+/// What a produce response means for one batch.
 pub enum Outcome {
     Acknowledged(SealedBatch),
-    /// It waits to be sent again.
-    Again,
-    /// It never will be there; why.
+    /// The batch is queued for a retry.
+    Retry,
+    /// The batch has failed permanently, with this message.
     Refused(SealedBatch, String),
 }
 
-/// A batch with its age.
-pub struct Numbered {
-    /// Batches of a partition count from 0.
+/// A batch with its position in the partition's send order.
+pub struct NumberedBatch {
+    /// Counts the partition's batches from 0.
     pub ordinal: u64,
     pub batch: SealedBatch,
-    /// It came back.
-    again: bool,
+    /// Whether an earlier attempt to send it has failed.
+    is_retry: bool,
 }
 
 pub struct Partition {
     pub index: i32,
-    /// Offset behind the last acknowledged batch, as the broker reports it.
+    /// The offset after the last acknowledged batch, as the broker reports it.
     pub end_offset: i64,
     in_flight_max: usize,
-    queue: VecDeque<Numbered>,
+    queue: VecDeque<NumberedBatch>,
     in_flight: usize,
-    /// One was acknowledged: the leader knows this producer.
+    /// Whether a batch was acknowledged, so that the leader has state for this producer.
     is_known: bool,
     /// Nothing is sent until no batch is in flight: a batch is being retried, or those in flight
     /// went to another leader.
@@ -91,37 +92,37 @@ impl Partition {
         self.queue.is_empty() && self.may_send(now)
     }
 
-    /// A new batch, whose sequence is [`next_sequence`](Self::next_sequence).
+    /// Queues a new batch, whose base sequence must be [`next_sequence`](Self::next_sequence).
     pub fn push(&mut self, batch: SealedBatch) {
-        // From the largest back to 0; a batch without sequence leaves it at 0.
+        // Wraps from `i32::MAX` to 0. A batch without a sequence leaves it at 0.
         self.next_sequence = batch.last_sequence.wrapping_add(1) & i32::MAX;
-        self.queue.push_back(Numbered { ordinal: self.next_ordinal, batch, again: false });
+        self.queue.push_back(NumberedBatch { ordinal: self.next_ordinal, batch, is_retry: false });
         self.next_ordinal += 1;
     }
 
     /// The batch to send now, if any.
-    pub fn take(&mut self, now: Nanos) -> Option<Numbered> {
+    pub fn take(&mut self, now: Nanos) -> Option<NumberedBatch> {
         if !self.may_send(now) {
             return None;
         }
         let next = self.queue.pop_front()?;
-        self.draining = next.again;
+        self.draining = next.is_retry;
         self.in_flight += 1;
         Some(next)
     }
 
-    /// Whether [`take`](Self::take) would give something.
+    /// Whether [`take`](Self::take) would return a batch.
     pub fn is_ready(&self, now: Nanos) -> bool {
         !self.queue.is_empty() && self.may_send(now)
     }
 
-    /// Whether batches came back and wait.
+    /// Whether failed batches wait for a retry.
     pub fn is_resending(&self) -> bool {
-        self.queue.front().is_some_and(|oldest| oldest.again)
+        self.queue.front().is_some_and(|oldest| oldest.is_retry)
     }
 
-    /// Batches that wait, the oldest first.
-    pub fn waiting(&self) -> impl Iterator<Item = &Numbered> {
+    /// The queued batches, oldest first.
+    pub fn waiting(&self) -> impl Iterator<Item = &NumberedBatch> {
         self.queue.iter()
     }
 
@@ -133,46 +134,46 @@ impl Partition {
         }
     }
 
-    fn landed(&mut self) {
+    fn end_in_flight(&mut self) {
         self.in_flight -= 1;
         self.draining &= self.in_flight > 0;
     }
 
-    /// From now on batches go to another broker.
+    /// Holds back further batches until those in flight to the old leader have ended.
     pub fn leader_changed(&mut self) {
         self.draining = self.in_flight > 0;
     }
 
     /// Queues a batch again because it could not be sent, or its outcome is unknown.
-    pub fn give_back(&mut self, mut sent: Numbered, now: Nanos) {
-        self.landed();
-        sent.again = true;
+    pub fn requeue(&mut self, mut sent: NumberedBatch, now: Nanos) {
+        self.end_in_flight();
+        sent.is_retry = true;
         self.not_before = now + RETRY_PAUSE;
         let at = self.queue.partition_point(|waiting| waiting.ordinal < sent.ordinal);
         self.queue.insert(at, sent);
     }
 
     /// Handles the broker's response for a batch.
-    pub fn on_response(&mut self, sent: Numbered, code: i16, base_offset: i64, now: Nanos) -> Outcome {
+    pub fn on_response(&mut self, sent: NumberedBatch, code: i16, base_offset: i64, now: Nanos) -> Outcome {
         let error = ErrorCode::from_code(code);
-        // It is next to be appended only if no older one waits.
+        // A sequence error is expected while an older batch waits for its retry.
         let is_behind = self.queue.front().is_some_and(|oldest| oldest.ordinal < sent.ordinal);
         match error {
             Some(ErrorCode::None | ErrorCode::DuplicateSequenceNumber) => {
-                self.landed();
+                self.end_in_flight();
                 self.is_known = true;
-                // A broker that only knows that it has the batch does not say where.
+                // The response to a duplicate may have no offset.
                 if base_offset >= 0 {
                     self.end_offset = self.end_offset.max(base_offset + i64::from(sent.batch.count));
                 }
                 Outcome::Acknowledged(sent.batch)
             }
             Some(error) if error.is_retriable() || (error == ErrorCode::OutOfOrderSequenceNumber && is_behind) => {
-                self.give_back(sent, now);
-                Outcome::Again
+                self.requeue(sent, now);
+                Outcome::Retry
             }
             other => {
-                self.landed();
+                self.end_in_flight();
                 let why = other.map_or(format!("error {code}"), |e| format!("{}: {}", e.name(), e.message()));
                 Outcome::Refused(sent.batch, format!("partition {}: {why}", self.index))
             }
@@ -182,7 +183,7 @@ impl Partition {
 
 #[cfg(test)]
 mod tests {
-    use super::super::payload::{Mold, ProducerIdentity, Shape};
+    use super::super::payload::{BatchFactory, ProducerIdentity, Shape};
     use super::*;
     use rand::rngs::StdRng;
     use rand::{RngExt, SeedableRng};
@@ -191,19 +192,19 @@ mod tests {
 
     const NONE: i16 = 0;
 
-    fn mold() -> Mold {
+    fn factory() -> BatchFactory {
         let shape =
             Shape { value_bytes: 24, key_bytes: 0, batch_bytes: 400, codec: Compression::None, compressibility: 0.0 };
-        Mold::new(shape, ProducerIdentity { id: Some((1, 0)), number: 0, run: 0 }).unwrap()
+        BatchFactory::new(shape, ProducerIdentity { id: Some((1, 0)), number: 0, run: 0 }).unwrap()
     }
 
-    fn add(mold: &mut Mold, partition: &mut Partition, counter: &mut u64, count: usize) {
-        let mut batch = mold.open().unwrap();
+    fn add(factory: &mut BatchFactory, partition: &mut Partition, counter: &mut u64, count: usize) {
+        let mut batch = factory.open().unwrap();
         for _ in 0..count {
-            mold.push(&mut batch, 0, *counter);
+            factory.push(&mut batch, 0, *counter);
             *counter += 1;
         }
-        let sealed = mold.seal(batch, 0, partition.next_sequence()).unwrap();
+        let sealed = factory.seal(batch, 0, partition.next_sequence()).unwrap();
         partition.push(sealed);
     }
 
@@ -233,7 +234,7 @@ mod tests {
         }
     }
 
-    type Wire = VecDeque<(Numbered, Option<(i16, i64)>)>;
+    type Wire = VecDeque<(NumberedBatch, Option<(i16, i64)>)>;
 
     /// Requests and responses are lost, refused or late, connections break, leaders change with
     /// batches in flight, and sequence numbers wrap. This fails unless retries go alone.
@@ -242,7 +243,7 @@ mod tests {
         let mut retried = 0;
         for seed in 0..300 {
             let mut random = StdRng::seed_from_u64(seed);
-            let (mut mold, mut counter) = (mold(), 0);
+            let (mut factory, mut counter) = (factory(), 0);
             let mut partition = Partition::new(0, 5);
             partition.next_sequence = i32::MAX - 20;
             let mut leader = Leader { next: None, log: Vec::new(), end: 0 };
@@ -257,7 +258,7 @@ mod tests {
                 let wire = &mut wires[one];
                 match random.random_range(0..10) {
                     0..3 if made < 40 => {
-                        add(&mut mold, &mut partition, &mut counter, random.random_range(1..4));
+                        add(&mut factory, &mut partition, &mut counter, random.random_range(1..4));
                         made += 1;
                     }
                     0..5 => {
@@ -284,9 +285,9 @@ mod tests {
                             match partition.on_response(sent, code, offset, now) {
                                 Outcome::Acknowledged(batch) => {
                                     acknowledged += 1;
-                                    mold.reclaim(batch);
+                                    factory.reclaim(batch);
                                 }
-                                Outcome::Again => retried += 1,
+                                Outcome::Retry => retried += 1,
                                 Outcome::Refused(_, why) => panic!("seed {seed}: {why}"),
                             }
                         }
@@ -300,7 +301,7 @@ mod tests {
                             if arrives && answer.is_none() {
                                 leader.append(&sent.batch);
                             }
-                            partition.give_back(sent, now);
+                            partition.requeue(sent, now);
                         }
                     }
                     _ if random.random_ratio(1, 5) => {
@@ -320,9 +321,9 @@ mod tests {
 
     #[test]
     fn acknowledged_records_that_a_leader_has_lost_are_not_passed_over() {
-        let (mut mold, mut counter) = (mold(), 0);
+        let (mut factory, mut counter) = (factory(), 0);
         let mut partition = Partition::new(4, 5);
-        add(&mut mold, &mut partition, &mut counter, 1);
+        add(&mut factory, &mut partition, &mut counter, 1);
         let sent = partition.take(0).unwrap();
         // Nothing older waits: the leader should have expected this one.
         let code = ErrorCode::OutOfOrderSequenceNumber.code();
@@ -332,19 +333,19 @@ mod tests {
 
     #[test]
     fn nothing_is_sent_while_a_failed_batch_has_others_behind_it() {
-        let (mut mold, mut counter) = (mold(), 0);
+        let (mut factory, mut counter) = (factory(), 0);
         let mut partition = Partition::new(0, 5);
-        (0..4).for_each(|_| add(&mut mold, &mut partition, &mut counter, 1));
-        add(&mut mold, &mut partition, &mut counter, 1);
+        (0..4).for_each(|_| add(&mut factory, &mut partition, &mut counter, 1));
+        add(&mut factory, &mut partition, &mut counter, 1);
         let first = partition.take(0).unwrap();
         assert!(partition.take(0).is_none(), "the leader does not know this producer yet");
         assert!(matches!(partition.on_response(first, NONE, 0, 0), Outcome::Acknowledged(_)));
         let [a, b, c] = [0, 0, 0].map(|_| partition.take(0).unwrap());
         let not_leader = ErrorCode::NotLeaderOrFollower.code();
-        assert!(matches!(partition.on_response(a, not_leader, -1, 0), Outcome::Again));
+        assert!(matches!(partition.on_response(a, not_leader, -1, 0), Outcome::Retry));
         assert!(partition.take(RETRY_PAUSE).is_none() && !partition.is_ready(RETRY_PAUSE));
-        assert!(matches!(partition.on_response(b, not_leader, -1, 0), Outcome::Again));
-        partition.give_back(c, 0);
+        assert!(matches!(partition.on_response(b, not_leader, -1, 0), Outcome::Retry));
+        partition.requeue(c, 0);
         assert!(partition.take(RETRY_PAUSE - 1).is_none(), "after a pause");
         for expected in 1..4 {
             let next = partition.take(RETRY_PAUSE).unwrap();

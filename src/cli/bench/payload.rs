@@ -20,23 +20,23 @@ use rookery_protocol::batch::{
 use rookery_protocol::compression::Compression;
 use std::ops::Range;
 
-/// What stands at the start of every value.
+/// The first bytes of every value, which identify the record and give its due time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Stamp {
     /// When the record was due, by the clock of its run.
     pub due: Nanos,
-    /// Which record of its producer it is; the producer's number is in the upper 16 bits.
+    /// The producer's number in the upper 16 bits, and its record counter in the others.
     pub number: u64,
     pub run: u64,
 }
 
-/// Bytes of a stamp: no value is smaller.
+/// The size of a [`Stamp`], and so the smallest size of a value.
 pub const STAMP_BYTES: usize = 24;
-/// Lower bits of a stamp's number.
+/// The low bits of a stamp's number, which hold the record counter.
 const COUNTER_BITS: u32 = 48;
 
 impl Stamp {
-    /// Record `counter` of a producer.
+    /// The stamp number of a producer's record `counter`.
     pub fn number(producer: u16, counter: u64) -> u64 {
         u64::from(producer) << COUNTER_BITS | counter
     }
@@ -51,14 +51,14 @@ impl Stamp {
         value[16..24].copy_from_slice(&self.run.to_be_bytes());
     }
 
-    /// Of a value; none if it is too small for one.
+    /// Reads the stamp of a value; `None` if the value is too short.
     pub fn read(value: &[u8]) -> Option<Self> {
         let number = |at: usize| Some(u64::from_be_bytes(value.get(at..at + 8)?.try_into().ok()?));
         Some(Self { due: number(0)?, number: number(8)?, run: number(16)? })
     }
 }
 
-/// What the records of a run look like.
+/// The sizes and the compression of a run's records.
 #[derive(Clone, Debug)]
 pub struct Shape {
     /// Bytes of a value, at least [`STAMP_BYTES`].
@@ -69,25 +69,25 @@ pub struct Shape {
     /// its own.
     pub batch_bytes: usize,
     pub codec: Compression,
-    /// Which part of a value is the same in every record, from 0 to 1: what a codec can save.
+    /// The fraction of a value that is constant, and so compressible, from 0 to 1.
     pub compressibility: f64,
 }
 
 impl Shape {
-    /// Which bytes of a value a codec cannot save.
+    /// The range of a value that is random, and so incompressible.
     fn random_part(&self) -> Range<usize> {
         let free = self.value_bytes - STAMP_BYTES;
         let same = (free as f64 * self.compressibility).round() as usize;
         STAMP_BYTES..self.value_bytes - same.min(free)
     }
 
-    /// Bytes of a record that are the user's own.
+    /// The size of a record's key and value together.
     pub fn user_bytes(&self) -> u64 {
         (self.value_bytes + self.key_bytes) as u64
     }
 }
 
-/// Where things lie in the bytes of a full batch.
+/// The byte positions of the records in a full batch.
 struct Layout {
     /// Where each record ends.
     ends: Vec<usize>,
@@ -103,14 +103,14 @@ impl Layout {
             let value = record?.value.context("a record has no value")?;
             let at = HEADER_BYTES + (value.as_ptr().addr() - plain.as_ptr().addr());
             stamps.push(at);
-            // Behind the value comes one byte more: there are no headers.
+            // One byte follows the value: the header count, which is 0.
             ends.push(at + value.len() + 1);
         }
         Ok(Self { ends, stamps })
     }
 }
 
-/// The producer that batches are of.
+/// Identifies a producer in batch headers and in stamps.
 #[derive(Clone, Copy, Debug)]
 pub struct ProducerIdentity {
     /// Its id and epoch, if it is an idempotent one.
@@ -120,16 +120,16 @@ pub struct ProducerIdentity {
     pub run: u64,
 }
 
-/// Makes batches, and takes their buffers back.
-pub struct Mold {
+/// Builds one producer's batches, and reuses their buffers.
+pub struct BatchFactory {
     shape: Shape,
     producer: ProducerIdentity,
     layout: Layout,
     random: StdRng,
-    blanks: Vec<BytesMut>,
+    spare_buffers: Vec<BytesMut>,
 }
 
-/// Records that share the time at which they were due.
+/// Consecutive records with the same due time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Run {
     pub due: Nanos,
@@ -168,30 +168,30 @@ pub struct SealedBatch {
     pub count: u32,
     /// Sequence of its last record, [`NO_SEQUENCE`] if it has none.
     pub last_sequence: i32,
-    /// All of the buffer; `bytes` is its front part, or compressed from it.
+    /// The whole buffer, kept for reuse. `bytes` is its prefix, or is compressed from it.
     buffer: Bytes,
 }
 
-impl Mold {
+impl BatchFactory {
     pub fn new(shape: Shape, producer: ProducerIdentity) -> Result<Self> {
         if shape.value_bytes < STAMP_BYTES {
             bail!("--record-bytes {}: must be at least {STAMP_BYTES} bytes", shape.value_bytes);
         }
         let seed = producer.run ^ u64::from(producer.number);
-        let mut mold = Self {
+        let mut factory = Self {
             shape,
             producer,
             layout: Layout { ends: Vec::new(), stamps: Vec::new() },
             random: StdRng::seed_from_u64(seed),
-            blanks: Vec::new(),
+            spare_buffers: Vec::new(),
         };
-        let (batch, layout) = mold.fill()?;
-        mold.layout = layout;
-        mold.blanks.push(batch);
-        Ok(mold)
+        let (batch, layout) = factory.fill()?;
+        factory.layout = layout;
+        factory.spare_buffers.push(batch);
+        Ok(factory)
     }
 
-    /// Records of a full batch.
+    /// The number of records in a full batch.
     pub fn batch_records(&self) -> usize {
         self.layout.ends.len()
     }
@@ -208,7 +208,7 @@ impl Mold {
             self.random.fill_bytes(&mut key);
             self.random.fill_bytes(&mut value[random.clone()]);
             builder.push(0, (key_bytes > 0).then_some(&key[..]), Some(&value), &[]);
-            // A few varints grow with the place in the batch; never by more than this.
+            // The varints of a later record are longer, by at most 4 bytes.
             largest = builder.plain_size() - before + 4;
         }
         let batch = builder.build()?;
@@ -216,9 +216,9 @@ impl Mold {
         Ok((BytesMut::from(batch.into_bytes()), layout))
     }
 
-    /// A batch without records.
+    /// Opens an empty batch, in a reused buffer if there is one.
     pub fn open(&mut self) -> Result<OpenBatch> {
-        let buffer = match self.blanks.pop() {
+        let buffer = match self.spare_buffers.pop() {
             Some(blank) => blank,
             None => self.fill()?.0,
         };
@@ -285,7 +285,7 @@ impl Mold {
         let SealedBatch { bytes, buffer, .. } = batch;
         drop(bytes);
         if let Ok(blank) = buffer.try_into_mut() {
-            self.blanks.push(blank);
+            self.spare_buffers.push(blank);
         }
     }
 }
@@ -317,14 +317,14 @@ mod tests {
     #[test]
     fn batches_of_any_length_are_what_a_broker_takes() {
         for codec in Compression::ALL {
-            let mut mold = Mold::new(shape(codec), producer(3)).unwrap();
-            let full = mold.batch_records();
+            let mut factory = BatchFactory::new(shape(codec), producer(3)).unwrap();
+            let full = factory.batch_records();
             assert!((140..=160).contains(&full), "{full}");
             for count in [1, 2, 63, 64, 65, full] {
-                let mut batch = mold.open().unwrap();
-                (0..count as u64).for_each(|n| mold.push(&mut batch, 1000 + n / 2, n));
-                assert_eq!(mold.free_records(&batch), full - count);
-                let sealed = mold.seal(batch, 1_700_000_000_000, i32::MAX - 5).unwrap();
+                let mut batch = factory.open().unwrap();
+                (0..count as u64).for_each(|n| factory.push(&mut batch, 1000 + n / 2, n));
+                assert_eq!(factory.free_records(&batch), full - count);
+                let sealed = factory.seal(batch, 1_700_000_000_000, i32::MAX - 5).unwrap();
                 let expected = |n: u64| Stamp { due: 1000 + n / 2, number: Stamp::number(3, n), run: 99 };
                 assert_eq!(stamps(&sealed), (0..count as u64).map(expected).collect::<Vec<_>>(), "{codec}");
                 let header = *RecordBatch::parse(sealed.bytes.clone()).unwrap().header();
@@ -332,34 +332,34 @@ mod tests {
                 assert_eq!(said, (7, 1, i32::MAX - 5, 1_700_000_000_000));
                 assert_eq!(sealed.last_sequence, header.last_sequence());
                 assert_eq!(sealed.runs.iter().map(|run| run.count).sum::<u32>(), sealed.count);
-                mold.reclaim(sealed);
+                factory.reclaim(sealed);
             }
         }
     }
 
     #[test]
     fn a_buffer_that_was_used_before_leaves_no_trace() {
-        let mut mold = Mold::new(shape(Compression::None), producer(0)).unwrap();
+        let mut factory = BatchFactory::new(shape(Compression::None), producer(0)).unwrap();
         for turn in 0..10 {
-            let mut batch = mold.open().unwrap();
-            (0..10 + turn % 3).for_each(|n| mold.push(&mut batch, turn, 100 * turn + n));
-            let sealed = mold.seal(batch, 0, 0).unwrap();
+            let mut batch = factory.open().unwrap();
+            (0..10 + turn % 3).for_each(|n| factory.push(&mut batch, turn, 100 * turn + n));
+            let sealed = factory.seal(batch, 0, 0).unwrap();
             assert!(stamps(&sealed).iter().all(|stamp| stamp.due == turn && stamp.number / 100 == turn));
-            mold.reclaim(sealed);
-            assert_eq!(mold.blanks.len(), 1, "one buffer is enough");
+            factory.reclaim(sealed);
+            assert_eq!(factory.spare_buffers.len(), 1, "one buffer is enough");
         }
     }
 
     #[test]
     fn a_buffer_that_is_still_looked_at_is_not_used_again() {
-        let mut mold = Mold::new(shape(Compression::None), producer(0)).unwrap();
-        let mut batch = mold.open().unwrap();
-        mold.push(&mut batch, 1, 1);
-        let sealed = mold.seal(batch, 0, 0).unwrap();
+        let mut factory = BatchFactory::new(shape(Compression::None), producer(0)).unwrap();
+        let mut batch = factory.open().unwrap();
+        factory.push(&mut batch, 1, 1);
+        let sealed = factory.seal(batch, 0, 0).unwrap();
         let held = sealed.bytes.clone();
-        mold.reclaim(sealed);
-        let mut batch = mold.open().unwrap();
-        mold.push(&mut batch, 2, 2);
+        factory.reclaim(sealed);
+        let mut batch = factory.open().unwrap();
+        factory.push(&mut batch, 2, 2);
         let stamp = held[held.len() - 101..].to_vec();
         assert_eq!(Stamp::read(&stamp).unwrap().due, 1);
     }
@@ -374,11 +374,11 @@ mod tests {
             compressibility: 0.0,
         };
         let user_bytes = shape.user_bytes();
-        let mut mold = Mold::new(shape, ProducerIdentity { id: None, number: 0, run: 1 }).unwrap();
-        assert_eq!((mold.batch_records(), user_bytes), (1, 5020), "a large record makes a batch of its own");
-        let mut batch = mold.open().unwrap();
-        mold.push(&mut batch, 0, 0);
-        let sealed = mold.seal(batch, 0, 17).unwrap();
+        let mut factory = BatchFactory::new(shape, ProducerIdentity { id: None, number: 0, run: 1 }).unwrap();
+        assert_eq!((factory.batch_records(), user_bytes), (1, 5020), "a large record makes a batch of its own");
+        let mut batch = factory.open().unwrap();
+        factory.push(&mut batch, 0, 0);
+        let sealed = factory.seal(batch, 0, 17).unwrap();
         let parsed = RecordBatch::parse(sealed.bytes.clone()).unwrap();
         assert!(!parsed.header().has_producer_id() && sealed.last_sequence == NO_SEQUENCE);
         assert_eq!(parsed.records(1 << 20).unwrap().next().unwrap().unwrap().key.unwrap().len(), 20);
@@ -391,17 +391,17 @@ mod tests {
             codec: Compression::Lz4,
             compressibility: 0.5,
         };
-        let mut mold = Mold::new(half, producer(0)).unwrap();
-        let mut batch = mold.open().unwrap();
-        let count = mold.batch_records();
-        (0..count as u64).for_each(|n| mold.push(&mut batch, n, n));
-        let compressed = mold.seal(batch, 0, 0).unwrap().bytes.len();
+        let mut factory = BatchFactory::new(half, producer(0)).unwrap();
+        let mut batch = factory.open().unwrap();
+        let count = factory.batch_records();
+        (0..count as u64).for_each(|n| factory.push(&mut batch, n, n));
+        let compressed = factory.seal(batch, 0, 0).unwrap().bytes.len();
         assert!((count * 480..count * 600).contains(&compressed), "{compressed} bytes for {count} records");
     }
 
     #[test]
     fn a_value_without_room_for_its_stamp_is_refused() {
         let small = Shape { value_bytes: STAMP_BYTES - 1, ..shape(Compression::None) };
-        assert!(Mold::new(small, producer(0)).is_err());
+        assert!(BatchFactory::new(small, producer(0)).is_err());
     }
 }

@@ -10,9 +10,9 @@ use std::time::Duration;
 /// What a process has used since it began.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Usage {
-    /// Of user and system, in seconds.
+    /// User and system CPU time, in seconds.
     pub cpu_s: f64,
-    /// That reached the block layer; none where that may not be read.
+    /// Bytes written to the block layer; `None` if `/proc/PID/io` is not readable.
     pub written_bytes: Option<u64>,
     /// Memory that is not backed by files, resident now.
     pub anonymous_bytes: u64,
@@ -46,7 +46,7 @@ fn field(text: &str, name: &str) -> Option<u64> {
     line.split_ascii_whitespace().next()?.parse().ok()
 }
 
-/// The brokers, from the end of the warm-up on.
+/// Measures the broker processes from the end of the warm-up on.
 pub struct Brokers {
     pids: Vec<u32>,
     before: Vec<Usage>,
@@ -55,22 +55,22 @@ pub struct Brokers {
 
 #[derive(Clone, Debug, Serialize)]
 pub struct BrokersUsage {
-    /// Processes.
+    /// The number of broker processes.
     pub count: usize,
-    /// All of them together, in seconds.
+    /// Their total CPU time, in seconds.
     pub cpu_s: f64,
-    /// For 10^9 bytes of the user.
+    /// CPU seconds per 10^9 bytes of keys and values.
     pub cpu_s_per_gb: f64,
     /// The total of all brokers, according to `/proc`.
     pub written_bytes: Option<u64>,
-    /// For each byte of the user; with N replicas at least N.
+    /// Bytes written per byte of keys and values; at least N with N replicas.
     pub written_per_user_byte: Option<f64>,
-    /// Of the one with the most, seen once a second.
+    /// The peak anonymous memory of the largest broker, sampled once a second.
     pub anonymous_mb_max: f64,
 }
 
 impl Brokers {
-    /// Takes down where they are; none without ids.
+    /// Records the initial usage of the processes. `None` if `pids` is empty.
     pub fn begin(pids: &[u32]) -> Result<Option<Self>> {
         if pids.is_empty() {
             return Ok(None);
@@ -79,14 +79,14 @@ impl Brokers {
         Ok(Some(Self { pids: pids.to_vec(), before, anonymous_bytes_max: 0 }))
     }
 
-    /// Once a second.
+    /// Updates the peak memory. Call it once a second.
     pub fn sample(&mut self) {
-        // One that has died is missed at the end.
+        // A process that has died is reported by `end`.
         let most = self.pids.iter().filter_map(|pid| usage(*pid).ok()).map(|u| u.anonymous_bytes).max();
         self.anonymous_bytes_max = self.anonymous_bytes_max.max(most.unwrap_or(0));
     }
 
-    /// What they used since.
+    /// The usage since [`Self::begin`]. Fails if a process has died.
     pub fn end(&mut self, user_bytes: u64) -> Result<BrokersUsage> {
         self.sample();
         let after = all(&self.pids)?;
@@ -109,7 +109,7 @@ fn all(pids: &[u32]) -> Result<Vec<Usage>> {
     pids.iter().map(|pid| usage(*pid).with_context(|| format!("--broker-pids: process {pid}"))).collect()
 }
 
-/// For 10^9 bytes.
+/// `amount` per 10^9 of `bytes`.
 pub fn per_gb(amount: f64, bytes: u64) -> f64 {
     if bytes == 0 { 0.0 } else { round(amount * 1e9 / bytes as f64) }
 }

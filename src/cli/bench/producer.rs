@@ -23,9 +23,9 @@
 
 use super::client_id;
 use super::leaders::{Leaders, Lookup};
-use super::pace::{Beat, Clock, Nanos, Schedule, nanos};
-use super::partition::{Numbered, Outcome, Partition, RETRY_PAUSE};
-use super::payload::{Mold, OpenBatch, Run, SealedBatch};
+use super::pace::{PacerSignal, Clock, Nanos, Schedule, nanos};
+use super::partition::{NumberedBatch, Outcome, Partition, RETRY_PAUSE};
+use super::payload::{BatchFactory, OpenBatch, Run, SealedBatch};
 use super::recorder::{Latencies, Recorder};
 use crate::client_properties::ClientProperties;
 use crate::tries::Tries;
@@ -47,7 +47,7 @@ use tokio_util::sync::CancellationToken;
 /// How often timeouts, retry backoffs and the end of the run are checked.
 const HOUSEKEEPING: Duration = Duration::from_millis(10);
 const LOOKUP_PAUSE: Duration = Duration::from_millis(50);
-/// Events that wait; those who bring them wait then.
+/// The capacity of the event channel. Its senders wait while it is full.
 const EVENTS_MAX: usize = 1024;
 
 #[derive(Clone, Debug)]
@@ -55,21 +55,21 @@ pub struct ProducerSettings {
     /// For the client id, TLS and SASL.
     pub client: Arc<ClientProperties>,
     pub topic: SmolStr,
-    /// How many it has: all of them are written to.
+    /// The topic's partition count. The producer writes to all of them.
     pub partitions: usize,
     /// As in Kafka: -1 for all in-sync replicas, 1, 0.
     pub acks: i16,
-    /// To each broker.
+    /// Connections per broker.
     pub connections: usize,
-    /// Under way on a connection; also batches of a partition.
+    /// The limit on in-flight requests per connection, and on in-flight batches per partition.
     pub requests_in_flight: usize,
     /// A request of this many bytes takes no further batch.
     pub request_bytes: usize,
     /// How long a batch that is not full may wait.
     pub linger: Nanos,
-    /// Records that were created and not yet acknowledged.
+    /// The limit on records that are created and not yet acknowledged.
     pub in_flight_records: u64,
-    /// Bytes of a record that are the user's.
+    /// The size of a record's key and value together.
     pub record_bytes: u64,
     /// The timeout in a Produce request. The producer itself waits half as long again.
     pub request_timeout: Duration,
@@ -77,16 +77,16 @@ pub struct ProducerSettings {
     pub patience: Duration,
 }
 
-/// When to make how many records.
+/// When a producer creates records, and when it stops.
 #[derive(Clone, Copy, Debug)]
 pub struct Plan {
-    /// The open loop's; a closed loop has none.
+    /// `None` in a closed loop.
     pub schedule: Option<Schedule>,
     /// The end of the warm-up.
     pub measured_from: Nanos,
-    /// How many after that.
+    /// The number of records to create after the warm-up.
     pub records: Option<u64>,
-    /// Nothing is due from then on.
+    /// No record is due at or after this time.
     pub until: Option<Nanos>,
 }
 
@@ -113,6 +113,7 @@ impl Plan {
     }
 }
 
+/// The result of one or more producers.
 #[derive(Default)]
 pub struct Produced {
     /// Records that were acknowledged, warm-up included.
@@ -123,13 +124,13 @@ pub struct Produced {
     pub unsent: u64,
     /// Batches that had to be sent again.
     pub retried_batches: u64,
-    /// What went wrong, how often.
+    /// The count of each error message.
     pub errors: BTreeMap<String, u64>,
-    /// Offset behind the last acknowledged record of each partition.
+    /// The offset after the last acknowledged record of each partition.
     pub ends: BTreeMap<i32, i64>,
     /// How much later than planned records were created.
     pub lateness: Option<Latencies>,
-    /// Why it ended before its time.
+    /// The error that ended the run early.
     pub failure: Option<String>,
 }
 
@@ -160,7 +161,7 @@ enum Event {
 }
 
 enum LinkEvent {
-    /// Connected, and the version to speak.
+    /// The connection is open, and uses this Produce version.
     Open(i16),
     Response(Bytes),
     /// A request with `acks=0` was written.
@@ -168,15 +169,15 @@ enum LinkEvent {
     Closed(String),
 }
 
-/// Batches that travel together.
+/// A Produce request in flight. Each batch has its position in `Producer::partitions`.
 struct Request {
     correlation_id: i32,
     sent: Nanos,
-    batches: Vec<(usize, Numbered)>,
+    batches: Vec<(usize, NumberedBatch)>,
 }
 
 enum LinkState {
-    /// Not connected, and not to be before that time.
+    /// Not connected. The next attempt is at this time or later.
     Closed(Nanos),
     Connecting(mpsc::Sender<Segments>),
     Open(mpsc::Sender<Segments>, i16),
@@ -186,13 +187,13 @@ enum LinkState {
 struct Link {
     node: i32,
     state: LinkState,
-    /// Connections so far: events of earlier ones are of no interest.
+    /// Increases when the connection closes, so that its late events are ignored.
     generation: u64,
     correlation_id: i32,
     in_flight: VecDeque<Request>,
     /// Partitions that have something to send, each at most once.
     ready: VecDeque<usize>,
-    /// Partitions that are sent over it.
+    /// The number of partitions that use this link.
     partitions: usize,
 }
 
@@ -200,14 +201,15 @@ struct Link {
 #[derive(Clone, Copy, Default)]
 struct Route {
     link: Option<usize>,
-    /// In whose `ready` it is; entries elsewhere are from before its leader moved.
+    /// The link whose `ready` queue holds the partition. Entries in other links' queues predate a
+    /// leader change, and are skipped.
     listed: Option<usize>,
 }
 
 pub struct Producer {
     settings: ProducerSettings,
     clock: Clock,
-    mold: Mold,
+    factory: BatchFactory,
     recorder: Arc<Mutex<Recorder>>,
     partitions: Vec<Partition>,
     routes: Vec<Route>,
@@ -225,17 +227,17 @@ pub struct Producer {
     created_before: Option<u64>,
     in_flight_records: u64,
     last_progress: Nanos,
-    /// Some partition waits for a pause to pass.
+    /// Whether a partition waits for its retry backoff to end.
     paused: bool,
     result: Produced,
 }
 
 impl Producer {
-    /// A producer that is connected to every leader.
+    /// Creates a producer, and waits until it is connected to every leader.
     pub async fn connect(
         settings: ProducerSettings,
         clock: Clock,
-        mold: Mold,
+        factory: BatchFactory,
         recorder: Arc<Mutex<Recorder>>,
         mut lookup: Lookup,
         first_partition: usize,
@@ -253,7 +255,7 @@ impl Producer {
             turn: first_partition % indices.len(),
             settings,
             clock,
-            mold,
+            factory,
             recorder,
             links: Vec::new(),
             by_node: HashMap::new(),
@@ -269,7 +271,7 @@ impl Producer {
             paused: false,
             result: Produced::default(),
         };
-        producer.follow(leaders);
+        producer.route_to_leaders(leaders);
         producer.wait_connected().await?;
         Ok(producer)
     }
@@ -283,7 +285,7 @@ impl Producer {
             }
             self.reconnect(now);
             tokio::select! {
-                Some(event) = self.events.recv() => self.react(event)?,
+                Some(event) = self.events.recv() => self.on_event(event)?,
                 () = sleep(HOUSEKEEPING) => {}
             }
         }
@@ -295,7 +297,7 @@ impl Producer {
     pub async fn run(
         mut self,
         plan: Plan,
-        beat: Arc<Beat>,
+        beat: Arc<PacerSignal>,
         stop: CancellationToken,
         abandon: CancellationToken,
     ) -> Result<Produced> {
@@ -310,9 +312,9 @@ impl Producer {
                 self.created_before = Some(self.created);
             }
             let allowed = if stopped { self.created } else { plan.allowed(now, self.created, self.created_before) };
-            self.make(allowed, &plan, now)?;
+            self.create_records(allowed, &plan, now)?;
             beat.created.store(self.created, Ordering::Relaxed);
-            // Nothing more is due, ever: the last batch need not wait.
+            // Once no further record can become due, the last batch need not linger.
             let complete = stopped
                 || plan.is_past(now)
                 || plan.allowed(Nanos::MAX - 1, self.created, self.created_before) <= self.created;
@@ -331,9 +333,9 @@ impl Producer {
             let lingers = self.open.as_ref().and_then(OpenBatch::first_due).map(|due| due + self.settings.linger);
             tokio::select! {
                 Some(event) = self.events.recv() => {
-                    self.react(event)?;
+                    self.on_event(event)?;
                     while let Ok(event) = self.events.try_recv() {
-                        self.react(event)?;
+                        self.on_event(event)?;
                     }
                 }
                 () = beat.due.notified(), if plan.schedule.is_some() => {}
@@ -342,19 +344,19 @@ impl Producer {
                 _ = housekeeping.tick() => self.run_periodic_checks()?,
                 () = stop.cancelled(), if !stopped => {
                     stopped = true;
-                    self.leave_unsent(&plan);
+                    self.count_unsent(&plan);
                 }
                 () = abandon.cancelled() => break,
             }
         }
         if !stopped {
-            self.leave_unsent(&plan);
+            self.count_unsent(&plan);
         }
         Ok(self.end())
     }
 
     /// A record that was due and will never be created counts with its delay so far.
-    fn leave_unsent(&mut self, plan: &Plan) {
+    fn count_unsent(&mut self, plan: &Plan) {
         let Some(schedule) = plan.schedule else { return };
         let now = self.clock.now();
         let due = plan.allowed(now, self.created, self.created_before);
@@ -380,8 +382,8 @@ impl Producer {
         self.result
     }
 
-    /// Records up to number `allowed`, as far as the bound on those in flight lets us.
-    fn make(&mut self, allowed: u64, plan: &Plan, now: Nanos) -> Result<()> {
+    /// Creates records until there are `allowed` in total, or the in-flight limit is reached.
+    fn create_records(&mut self, allowed: u64, plan: &Plan, now: Nanos) -> Result<()> {
         loop {
             let left = allowed.saturating_sub(self.created);
             let left = left.min(self.settings.in_flight_records.saturating_sub(self.in_flight_records));
@@ -390,9 +392,9 @@ impl Producer {
             }
             let mut batch = match self.open.take() {
                 Some(batch) => batch,
-                None => self.mold.open()?,
+                None => self.factory.open()?,
             };
-            let count = left.min(self.mold.free_records(&batch) as u64);
+            let count = left.min(self.factory.free_records(&batch) as u64);
             for n in self.created..self.created + count {
                 let due = plan.schedule.map_or(now, |schedule| schedule.due(n));
                 if let Some(lateness) = &mut self.result.lateness
@@ -400,14 +402,14 @@ impl Producer {
                 {
                     lateness.add(now.saturating_sub(due), 1);
                 }
-                self.mold.push(&mut batch, due, n);
+                self.factory.push(&mut batch, due, n);
             }
             if self.in_flight_records == 0 {
                 self.last_progress = now;
             }
             self.created += count;
             self.in_flight_records += count;
-            if self.mold.free_records(&batch) == 0 {
+            if self.factory.free_records(&batch) == 0 {
                 self.close(batch, now)?;
             } else {
                 self.open = Some(batch);
@@ -437,13 +439,13 @@ impl Producer {
         }
     }
 
-    /// The batch is done; the next partition has its turn.
+    /// Seals and queues the batch, and selects the next partition.
     fn close(&mut self, batch: OpenBatch, now: Nanos) -> Result<()> {
         let at = self.turn;
         let sequence = self.partitions[at].next_sequence();
-        let sealed = self.mold.seal(batch, self.clock.unix_ms(now), sequence)?;
+        let sealed = self.factory.seal(batch, self.clock.unix_ms(now), sequence)?;
         self.partitions[at].push(sealed);
-        self.list(at, now);
+        self.mark_ready(at, now);
         self.turn = (at + 1) % self.partitions.len();
         Ok(())
     }
@@ -453,8 +455,8 @@ impl Producer {
         matches!(link.state, LinkState::Open(..)) && link.in_flight.len() < self.settings.requests_in_flight
     }
 
-    /// Its link learns that the partition has something to send.
-    fn list(&mut self, at: usize, now: Nanos) {
+    /// Adds the partition to its link's `ready` queue if it has a batch to send.
+    fn mark_ready(&mut self, at: usize, now: Nanos) {
         let Route { link: Some(link), listed: None } = self.routes[at] else { return };
         if self.partitions[at].is_ready(now) {
             self.routes[at].listed = Some(link);
@@ -474,8 +476,8 @@ impl Producer {
         Ok(())
     }
 
-    /// At most one batch of each partition that is ready, up to the bytes of a request.
-    fn gather(&mut self, link: usize, now: Nanos) -> Vec<(usize, Numbered)> {
+    /// Takes the batches for one request: at most one per ready partition, up to `request_bytes`.
+    fn gather(&mut self, link: usize, now: Nanos) -> Vec<(usize, NumberedBatch)> {
         let (mut batches, mut bytes) = (Vec::new(), 0);
         while bytes < self.settings.request_bytes
             && let Some(at) = self.links[link].ready.pop_front()
@@ -490,12 +492,12 @@ impl Producer {
             }
         }
         for (at, _) in &batches {
-            self.list(*at, now);
+            self.mark_ready(*at, now);
         }
         batches
     }
 
-    fn send_request(&mut self, at: usize, batches: Vec<(usize, Numbered)>, now: Nanos) -> Result<()> {
+    fn send_request(&mut self, at: usize, batches: Vec<(usize, NumberedBatch)>, now: Nanos) -> Result<()> {
         let data = batches.iter().map(|(at, next)| (self.partitions[*at].index, next.batch.bytes.clone()));
         let timeout_ms = i32::try_from(self.settings.request_timeout.as_millis()).unwrap_or(i32::MAX);
         let request = produce_request(self.settings.topic.clone(), self.settings.acks, timeout_ms, data);
@@ -512,10 +514,10 @@ impl Producer {
         Ok(())
     }
 
-    fn react(&mut self, event: Event) -> Result<()> {
+    fn on_event(&mut self, event: Event) -> Result<()> {
         let now = self.clock.now();
         match event {
-            Event::Leaders(leaders) => self.follow(leaders),
+            Event::Leaders(leaders) => self.route_to_leaders(leaders),
             Event::Link { link, generation, .. } if self.links[link].generation != generation => {}
             Event::Link { link, what, .. } => match what {
                 LinkEvent::Open(version) => {
@@ -548,31 +550,31 @@ impl Producer {
         let mut acknowledged = Vec::with_capacity(request.batches.len());
         for (place, (at, sent)) in request.batches.into_iter().enumerate() {
             let index = self.partitions[at].index;
-            // They come in the order of the request.
+            // Results are normally in the order of the request.
             let result = results.get(place).filter(|a| a.index == index);
             let result = result.or_else(|| results.iter().find(|a| a.index == index));
             let Some(result) = result else {
-                self.came_back(at, sent, "the response omits a partition", now);
+                self.retry_batch(at, sent, "the response omits a partition", now);
                 continue;
             };
             match self.partitions[at].on_response(sent, result.error_code, result.base_offset, now) {
                 Outcome::Acknowledged(batch) => acknowledged.push(batch),
-                Outcome::Again => self.note_retry(error_name(result.error_code)),
+                Outcome::Retry => self.note_retry(error_name(result.error_code)),
                 Outcome::Refused(batch, why) => {
                     let message = result.error_message.as_deref().filter(|message| !message.is_empty());
                     let why = message.map_or(why.clone(), |message| format!("{why} ({message})"));
                     *self.result.errors.entry(error_name(result.error_code).to_owned()).or_default() += 1;
                     self.result.failure = Some(why);
-                    self.mold.reclaim(batch);
+                    self.factory.reclaim(batch);
                 }
             }
-            self.list(at, now);
+            self.mark_ready(at, now);
         }
         self.acknowledge(acknowledged, now);
         Ok(())
     }
 
-    /// acks=0: what has left counts as there.
+    /// With `acks=0`, a request counts as acknowledged once it is written to the socket.
     fn assume_acknowledged(&mut self, link: usize, now: Nanos) {
         let Some(request) = self.links[link].in_flight.pop_front() else { return };
         let mut batches = Vec::with_capacity(request.batches.len());
@@ -581,7 +583,7 @@ impl Producer {
             {
                 batches.push(batch);
             }
-            self.list(at, now);
+            self.mark_ready(at, now);
         }
         self.acknowledge(batches, now);
     }
@@ -599,12 +601,12 @@ impl Producer {
         for batch in batches {
             self.result.acknowledged += u64::from(batch.count);
             self.in_flight_records -= u64::from(batch.count);
-            self.mold.reclaim(batch);
+            self.factory.reclaim(batch);
         }
     }
 
-    fn came_back(&mut self, at: usize, sent: Numbered, why: &str, now: Nanos) {
-        self.partitions[at].give_back(sent, now);
+    fn retry_batch(&mut self, at: usize, sent: NumberedBatch, why: &str, now: Nanos) {
+        self.partitions[at].requeue(sent, now);
         self.note_retry(why);
     }
 
@@ -622,7 +624,7 @@ impl Producer {
         *self.result.errors.entry(why.to_owned()).or_default() += 1;
         for request in std::mem::take(&mut self.links[at].in_flight) {
             for (at, sent) in request.batches {
-                self.partitions[at].give_back(sent, now);
+                self.partitions[at].requeue(sent, now);
                 self.result.retried_batches += 1;
             }
         }
@@ -641,7 +643,7 @@ impl Producer {
         }
         self.reconnect(now);
         if self.paused {
-            (0..self.partitions.len()).for_each(|at| self.list(at, now));
+            (0..self.partitions.len()).for_each(|at| self.mark_ready(at, now));
             self.paused = self.partitions.iter().any(Partition::is_resending);
         }
         Ok(())
@@ -665,8 +667,8 @@ impl Producer {
         tokio::spawn(serve(address, self.settings.client.clone(), self.settings.acks != 0, outgoing, events));
     }
 
-    /// Send each partition to its leader from now on.
-    fn follow(&mut self, leaders: Leaders) {
+    /// Routes each partition to its leader, and opens the connections that this needs.
+    fn route_to_leaders(&mut self, leaders: Leaders) {
         let now = self.clock.now();
         self.addresses.extend(leaders.addresses);
         for (index, node) in leaders.of {
@@ -693,7 +695,7 @@ impl Producer {
                 self.partitions[at].leader_changed();
             }
             self.links[link].partitions += 1;
-            self.list(at, now);
+            self.mark_ready(at, now);
         }
         self.reconnect(now);
     }
@@ -725,14 +727,14 @@ struct LinkEvents {
 }
 
 impl LinkEvents {
-    /// Whether the producer is still there.
-    async fn say(&self, what: LinkEvent) -> bool {
+    /// Returns false if the producer has ended.
+    async fn report(&self, what: LinkEvent) -> bool {
         let event = Event::Link { link: self.link, generation: self.generation, what };
         self.events.send(event).await.is_ok()
     }
 }
 
-/// A connection, until it breaks or the producer lets go of it.
+/// Runs a connection until it fails or the producer drops the sender of `outgoing`.
 async fn serve(
     address: String,
     client: Arc<ClientProperties>,
@@ -741,7 +743,7 @@ async fn serve(
     events: LinkEvents,
 ) {
     if let Err(error) = exchange(&address, &client, expects_responses, outgoing, &events).await {
-        events.say(LinkEvent::Closed(format!("{error:#}"))).await;
+        events.report(LinkEvent::Closed(format!("{error:#}"))).await;
     }
 }
 
@@ -755,11 +757,11 @@ async fn exchange(
     let connection = Connection::connect(address, client_id(client), &client.security, None, None).await?;
     let version = connection.version::<ProduceRequest>(NAMED_TOPICS_VERSION_MAX)?;
     let (mut requests, mut responses) = connection.pipeline();
-    events.say(LinkEvent::Open(version)).await;
+    events.report(LinkEvent::Open(version)).await;
     let sending = async {
         while let Some(frame) = outgoing.recv().await {
             requests.send(frame).await?;
-            if !expects_responses && !events.say(LinkEvent::Sent).await {
+            if !expects_responses && !events.report(LinkEvent::Sent).await {
                 break;
             }
         }
@@ -768,7 +770,7 @@ async fn exchange(
     let receiving = async {
         loop {
             let frame = responses.receive().await?;
-            if !events.say(LinkEvent::Response(frame)).await {
+            if !events.report(LinkEvent::Response(frame)).await {
                 return Ok(());
             }
         }

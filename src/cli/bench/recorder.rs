@@ -8,11 +8,11 @@ use super::payload::Run;
 use hdrhistogram::Histogram;
 use serde::Serialize;
 
-/// Microseconds; what takes longer than an hour counts as an hour.
+/// One hour in microseconds. Longer latencies are recorded as this value.
 const LATENCY_US_MAX: u64 = 3_600_000_000;
-/// Within a thousandth of the value.
+/// The significant digits of the histograms.
 const DIGITS: u8 = 3;
-/// Points of a latency curve for each halving of what lies above.
+/// The points of a latency curve for each halving of the distance to the 100th percentile.
 const CURVE_STEPS: u32 = 4;
 
 pub struct Latencies(Histogram<u64>);
@@ -23,7 +23,7 @@ impl Latencies {
         Self(bounds.expect("the bounds are constant and right"))
     }
 
-    /// Add one for each of `count` records.
+    /// Records `latency` for `count` records.
     pub fn add(&mut self, latency: Nanos, count: u64) {
         let micros = (latency / 1000).clamp(1, LATENCY_US_MAX);
         self.0.saturating_record_n(micros, count);
@@ -59,17 +59,16 @@ impl Latencies {
 /// Latencies in milliseconds.
 #[derive(Clone, Debug, Serialize)]
 pub struct LatencySummary {
-    /// Of how many records.
+    /// The number of records measured.
     pub count: u64,
     pub mean: f64,
-    /// Half of them were not above this, and so on.
     pub p50: f64,
     pub p90: f64,
     pub p99: f64,
     #[serde(rename = "p99.9")]
     pub p99_9: f64,
     pub max: f64,
-    /// Per cent of the records, and what their latency was not above; denser towards the worst.
+    /// `[percentile, latency]` points, denser towards the tail.
     pub curve: Vec<[f64; 2]>,
 }
 
@@ -88,26 +87,26 @@ pub struct Second {
     pub max_ms: f64,
 }
 
-/// Takes down what happens, from several tasks.
+/// Collects throughput and latencies. Several tasks share one behind a lock.
 pub struct Recorder {
-    /// What was due earlier is warm-up.
+    /// The end of the warm-up. Records that were due earlier do not count.
     measured_from: Nanos,
     total: Latencies,
     current: Latencies,
     current_records: u64,
     current_bytes: u64,
     current_began: Nanos,
-    /// All that was measured.
+    /// The number of records counted since the warm-up.
     pub records: u64,
-    /// Bytes of that.
+    /// The size of those records.
     pub bytes: u64,
-    /// When the last of it came.
+    /// When the last of them arrived.
     pub last: Nanos,
     pub seconds: Vec<Second>,
 }
 
 impl Recorder {
-    /// Nothing counts yet.
+    /// A recorder that counts nothing until [`Self::begin`].
     pub fn new() -> Self {
         Self {
             measured_from: Nanos::MAX,
@@ -138,7 +137,7 @@ impl Recorder {
         }
     }
 
-    /// Records without a time of their own are there at `now`.
+    /// Counts records that arrived at `now`, without recording a latency.
     pub fn count(&mut self, records: u64, bytes: u64, now: Nanos) {
         if now < self.measured_from {
             return;
@@ -158,7 +157,8 @@ impl Recorder {
         }
     }
 
-    /// A second is over, or the run is.
+    /// Appends the current interval to `seconds` and starts the next. Call it once a second, and at
+    /// the end of the run.
     pub fn roll(&mut self, now: Nanos) {
         if now <= self.current_began {
             return;
@@ -193,7 +193,7 @@ fn milliseconds(micros: u64) -> f64 {
     micros as f64 / 1000.0
 }
 
-/// To three decimals.
+/// Rounds to three decimals.
 pub fn round(value: f64) -> f64 {
     (value * 1000.0).round() / 1000.0
 }

@@ -13,13 +13,14 @@ use serde::Serialize;
 use std::collections::BTreeMap;
 use std::io::Write;
 
-/// How much in how long. MB and GB are 10^6 and 10^9 bytes.
+/// Totals and rates. MB and GB are 10^6 and 10^9 bytes.
 #[derive(Serialize)]
 pub struct Throughput {
     /// From the end of the warm-up to the last record, in seconds.
     pub elapsed_s: f64,
     pub records: u64,
-    /// Keys and values; of `consume` whole batches, unless it knows better.
+    /// Keys and values. `consume` counts whole batches, unless it has `--verify` or
+    /// `--record-bytes`.
     pub bytes: u64,
     pub records_per_s: f64,
     pub mb_per_s: f64,
@@ -45,23 +46,23 @@ impl Throughput {
 pub struct ProducedReport {
     #[serde(flatten)]
     pub throughput: Throughput,
-    /// Records, those of the warm-up included.
+    /// Acknowledged records, including those of the warm-up.
     pub acknowledged: u64,
     /// Records that were created, but whose outcome is unknown.
     pub unacknowledged: u64,
     /// Records that were due and never created.
     pub unsent: u64,
     pub retried_batches: u64,
-    /// What went wrong, how often.
+    /// The count of each error message.
     pub errors: BTreeMap<String, u64>,
     /// From when a record was due to its acknowledgement.
     pub ack_ms: LatencySummary,
-    /// Open loop: from when a record was due until it was created; part of the above.
+    /// In an open loop, the time from when a record was due until it was created. `ack_ms` includes
+    /// it.
     pub late_ms: Option<LatencySummary>,
 }
 
 impl ProducedReport {
-    /// Of producers and what was taken down of them.
     pub fn of(produced: &Produced, recorder: &Recorder) -> Self {
         Self {
             throughput: Throughput::of(recorder),
@@ -80,20 +81,20 @@ impl ProducedReport {
 pub struct ConsumedReport {
     #[serde(flatten)]
     pub throughput: Throughput,
-    /// Readers of everything.
+    /// The number of consumers, each of which reads the whole topic.
     pub consumers: u64,
-    /// Records that were read in all, warm-up and those of others included.
+    /// All records read, including those of the warm-up and of other producers.
     pub read: u64,
     pub batches: u64,
     pub batch_bytes: u64,
     /// Records of this run that all readers together should have read.
     pub expected: Option<u64>,
     pub missing: u64,
-    /// Offsets that were left out.
+    /// Offsets that are missing between batches.
     pub gaps: u64,
     /// Batches with a wrong checksum or unreadable records.
     pub damaged: u64,
-    /// Records that came again, or out of order.
+    /// Records that are duplicated or out of order.
     pub repeated: u64,
     pub errors: BTreeMap<String, u64>,
     /// From when a record was due to its receipt.
@@ -101,7 +102,6 @@ pub struct ConsumedReport {
 }
 
 impl ConsumedReport {
-    /// Of readers and what was taken down of them.
     pub fn of(
         tally: &Tally,
         errors: BTreeMap<String, u64>,
@@ -130,12 +130,12 @@ impl ConsumedReport {
 #[derive(Serialize)]
 pub struct ClientReport {
     pub cpu_s: f64,
-    /// For 10^9 bytes, written and read.
+    /// CPU seconds per 10^9 bytes produced and consumed.
     pub cpu_s_per_gb: f64,
     pub anonymous_mb: f64,
 }
 
-/// What the records were like.
+/// The producer settings of the run.
 #[derive(Serialize)]
 pub struct LoadReport {
     pub record_bytes: u64,
@@ -177,7 +177,7 @@ pub struct Report {
     pub command: &'static str,
     pub topic: String,
     pub partitions: usize,
-    /// To each broker.
+    /// Connections per broker.
     pub connections: u16,
     /// Milliseconds since 1970.
     pub began: i64,
@@ -188,7 +188,7 @@ pub struct Report {
     pub brokers: Option<BrokersUsage>,
     /// Whether the run was interrupted before its end.
     pub interrupted: bool,
-    /// Why it ended before its time.
+    /// The error that ended the run early.
     pub failure: Option<String>,
 }
 
@@ -203,7 +203,7 @@ impl ClientReport {
 }
 
 impl Report {
-    /// To standard output.
+    /// Prints the report to standard output.
     pub fn print(&self, json: bool) -> Result<()> {
         let mut out = Results::new();
         if json {
@@ -214,7 +214,7 @@ impl Report {
         Ok(())
     }
 
-    /// Whether everything is there that should be.
+    /// Fails if the run has failed, or if records are missing, corrupt, repeated or unacknowledged.
     pub fn ensure_complete(&self) -> Result<()> {
         if let Some(failure) = &self.failure {
             bail!("{failure}");
@@ -229,7 +229,7 @@ impl Report {
             ];
             wrong.extend(of.iter().filter(|(count, _)| *count > 0).map(|(count, what)| format!("{count} {what}")));
         }
-        // Who interrupts a run does not wait for what is under way.
+        // An interrupted run may end with records in flight, which is not a failure.
         let unacknowledged = self.produced.as_ref().map_or(0, |p| p.unacknowledged);
         if unacknowledged > 0 && !self.interrupted {
             wrong.push(format!("{unacknowledged} records were not acknowledged"));

@@ -5,8 +5,8 @@ use super::check::Depth;
 use super::consumer::{Consumed, Consumer, ConsumerSettings, Ends};
 use super::leaders::Lookup;
 use super::monitor::{Goal, Monitor};
-use super::pace::{Beat, Clock, Nanos, Pacer, Schedule, nanos};
-use super::payload::{Mold, ProducerIdentity};
+use super::pace::{PacerSignal, Clock, Nanos, Pacer, Schedule, nanos};
+use super::payload::{BatchFactory, ProducerIdentity};
 use super::processes::Brokers;
 use super::producer::{Plan, Produced, Producer, ProducerSettings};
 use super::recorder::Recorder;
@@ -32,7 +32,7 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-/// Partitions of a topic that is created.
+/// The partition count of a new topic, without `--partitions`.
 const PARTITIONS_DEFAULT: i32 = 12;
 
 /// Options of `bench consume`.
@@ -56,11 +56,11 @@ pub struct Reading {
     pub record_bytes: Option<u64>,
 }
 
-/// A person, or the system, that has seen enough.
+/// Turns SIGINT and SIGTERM into cancellations.
 struct Signals {
-    /// No more records; what is under way is waited for.
+    /// Cancelled by the first signal: create no more records, and wait for those in flight.
     stop: CancellationToken,
-    /// The end, now.
+    /// Cancelled by the second signal: stop without waiting.
     abandon: CancellationToken,
 }
 
@@ -96,7 +96,7 @@ pub async fn write(
             "{command} needs --acks all or 1 to know which records the consumers should receive"
         )));
     }
-    Brokers::begin(&common.broker_pids)?; // the wrong ones are noticed before anything is done
+    Brokers::begin(&common.broker_pids)?; // Fails on a wrong pid before the topic is created.
     let (clock, run) = (Clock::start(), random());
     let mut client = common.cluster.clone().client();
     let partitions = prepare(&mut client, common, load).await?;
@@ -150,7 +150,7 @@ pub async fn write(
 
     let until = duration.map(|duration| measured_from + nanos(duration));
     let mut produced = produce(producers, load, clock, start, measured_from, records, until, &signals).await?;
-    // Whatever was acknowledged is there to be read, up to here.
+    // The consumers stop after the last acknowledged record of each partition.
     let ends = starts
         .iter()
         .map(|(partition, start)| (*partition, produced.ends.get(partition).copied().unwrap_or_default().max(*start)));
@@ -164,7 +164,7 @@ pub async fn write(
     let interrupted = signals.stop.is_cancelled();
     let consumed_report = reading.map(|(_, consumers)| {
         let consumers = u64::from(consumers);
-        // What readers were kept from reading is not missing.
+        // After a second signal, unread records do not count as missing.
         let expected = (!signals.abandon.is_cancelled()).then_some(produced.acknowledged * consumers);
         ConsumedReport::of(&consumed.tally, consumed.errors, consumers, expected, &received)
     });
@@ -185,7 +185,7 @@ pub async fn write(
     })
 }
 
-/// Read a topic.
+/// Runs `bench consume`.
 pub async fn read(common: &CommonArguments, fetch: &FetchArguments, reading: &Reading) -> Result<Report> {
     if reading.tail && reading.records.is_none() && reading.duration.is_none() {
         bail!(WrongUsage("--tail needs --records or --duration to know when to stop".to_owned()));
@@ -201,7 +201,7 @@ pub async fn read(common: &CommonArguments, fetch: &FetchArguments, reading: &Re
     let signals = Signals::listen()?;
     let recorder = Arc::new(Mutex::new(Recorder::new()));
     let depth = if reading.verify { Depth::Records } else { Depth::Headers };
-    let there = latest.values().sum::<i64>() - starts.values().sum::<i64>();
+    let available = latest.values().sum::<i64>() - starts.values().sum::<i64>();
     let (_keep, ends): (_, watch::Receiver<Ends>) = watch::channel((!reading.tail).then(|| Arc::new(latest)));
     let measured_from = clock.now();
     recorder.lock().begin(measured_from);
@@ -221,7 +221,7 @@ pub async fn read(common: &CommonArguments, fetch: &FetchArguments, reading: &Re
     let goal = match (reading.records, reading.duration) {
         (Some(records), _) => Goal::Records(records),
         (None, Some(duration)) => Goal::Time(duration),
-        (None, None) => Goal::Records(u64::try_from(there).unwrap_or(0)),
+        (None, None) => Goal::Records(u64::try_from(available).unwrap_or(0)),
     };
     let monitor = Monitor {
         clock,
@@ -301,7 +301,7 @@ async fn prepare(client: &mut KafkaClient, common: &CommonArguments, load: &Load
     Ok(partitions)
 }
 
-/// Producers, connected and ready to begin.
+/// Creates the producers and connects them to the leaders.
 async fn connect(
     client: &mut KafkaClient,
     common: &CommonArguments,
@@ -330,15 +330,15 @@ async fn connect(
     let mut producers = Vec::new();
     for number in 0..load.producers {
         let id = if idempotent { Some((client.patiently(producer_id).await?, 0)) } else { None };
-        let mold = Mold::new(shape.clone(), ProducerIdentity { id, number, run })?;
+        let factory = BatchFactory::new(shape.clone(), ProducerIdentity { id, number, run })?;
         let lookup = Lookup::new(&common.topic, &common.cluster);
-        let producer = Producer::connect(settings.clone(), clock, mold, acks.clone(), lookup, usize::from(number));
+        let producer = Producer::connect(settings.clone(), clock, factory, acks.clone(), lookup, usize::from(number));
         producers.push(producer.await?);
     }
     Ok(producers)
 }
 
-/// All producers together, to their end.
+/// Runs all producers until they end, and merges their results.
 #[expect(clippy::too_many_arguments, reason = "one place, and all of it the plan of a run")]
 async fn produce(
     producers: Vec<Producer>,
@@ -354,12 +354,12 @@ async fn produce(
     let (mut writing, mut pacers) = (JoinSet::new(), Vec::new());
     for (number, producer) in (0..).zip(producers) {
         let schedule = load.rate.map(|rate| {
-            // One after the other, so that all together are even.
+            // The schedules are staggered, so that the combined load is evenly spaced.
             let first = start + (1e9 * number as f64 / rate) as Nanos;
             Schedule::new(first, rate / count as f64)
         });
         let records = records.map(|records| records / count + u64::from(number < records % count));
-        let beat = Arc::new(Beat::default());
+        let beat = Arc::new(PacerSignal::default());
         if let Some(schedule) = schedule {
             pacers.push(Pacer::start(clock, schedule, beat.clone())?);
         }

@@ -23,7 +23,8 @@ const PARENT_POLL: Duration = Duration::from_millis(50);
 /// An ordinary node waits without a limit, which would hang a test.
 const READY_MAX: Duration = Duration::from_secs(60);
 
-/// Each applies unless it is set, or one of the settings beside it, which would contradict it.
+/// `(setting, default, conflicting settings)`. The default applies unless the setting or a
+/// conflicting one is set.
 const DEFAULTS: &[(&str, &str, &[&str])] = &[
     ("listeners", "PLAINTEXT://127.0.0.1:0", &["advertised.listeners"]),
     ("peer.listener", "127.0.0.1:0", &["advertised.peer.listener", "controller.quorum.voters"]),

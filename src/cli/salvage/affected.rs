@@ -19,7 +19,7 @@ use std::ops::Range;
 /// Bounds the memory for one log.
 const KEY_BYTES_MAX: usize = 64 << 20;
 const BATCH_BYTES_MAX: usize = 256 << 20;
-/// On one line of text.
+/// The most names that one line of text lists.
 const NAMED_MAX: usize = 10;
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
