@@ -28,7 +28,7 @@ impl<M: Serialize + DeserializeOwned> Body for M {
     }
 }
 
-/// A body that is sent as it is.
+/// A body that is sent without encoding.
 pub struct Raw(pub Bytes);
 
 /// The request of a call without arguments. MessagePack would encode `()` as one byte.

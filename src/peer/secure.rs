@@ -82,7 +82,7 @@ impl PeerSecurity {
     }
 
     /// Reads and checks the HMAC that follows the payload `hello`.
-    pub(super) async fn is_announced(&self, tcp: &mut TcpStream, hello: &[u8]) -> io::Result<bool> {
+    pub(super) async fn verify_hello(&self, tcp: &mut TcpStream, hello: &[u8]) -> io::Result<bool> {
         Ok(self.secret.verify(Purpose::Peer, &[HELLO, hello], &read_tag(tcp).await?))
     }
 

@@ -260,7 +260,7 @@ impl Handshake {
         let is_allowed = match (hello.auth_kind, &self.shared.security) {
             (0, None) => true,
             (0, Some(security)) => security.mode != PeerMode::Require,
-            (AUTH_SECRET, Some(security)) => security.is_announced(tcp, &payload).await?,
+            (AUTH_SECRET, Some(security)) => security.verify_hello(tcp, &payload).await?,
             _ => false,
         };
         if !is_allowed {

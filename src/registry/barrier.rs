@@ -28,7 +28,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 
-/// Longer than a failover or a load.
+/// Longer than a failover, or than loading `_schemas`.
 const TIMEOUT: Duration = Duration::from_secs(5);
 const CONTROLLER_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -131,7 +131,7 @@ impl Call for ReadEnd {
     const TIMEOUT: Duration = Duration::from_secs(2);
 
     fn serve(self, on: &Registry) -> BoxFuture<'_, Result<i64, PeerError>> {
-        Box::pin(ready(on.parts.replica(self.route).and_then(|it| committed_end(&it, self.route.leader_epoch))))
+        Box::pin(ready(on.parts.replica(self.route).and_then(|replica| committed_end(&replica, self.route.leader_epoch))))
     }
 }
 

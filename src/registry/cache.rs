@@ -1,4 +1,4 @@
-//! Parsed schemas, and the errors of those that do not parse. The least recently used go first.
+//! An LRU cache of parsed schemas, and of the errors of those that do not parse.
 
 use crate::error::Result;
 use crate::state::Digest;

@@ -21,14 +21,15 @@ use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The references that resolving one schema visits, counting repeated ones.
+/// The most references that resolving one schema may visit, counting repeated ones.
 const REFERENCE_STEPS: usize = 50 * REFERENCES;
 const TIME_SLICE: Duration = Duration::from_millis(200);
 /// For one parse or one comparison. A debug build is several times slower.
 const CPU_TIME_MAX: Duration = Duration::from_secs(if cfg!(debug_assertions) { 10 } else { 2 });
-/// One parse may take this many times the cache, which makes a quarter of the shared budget.
-const PARSE_CACHES: usize = 4;
-/// What one parse may take at any budget.
+/// One parse may use this multiple of the cache's size. The product is a quarter of the shared
+/// budget.
+const PARSE_CACHE_MULTIPLE: usize = 4;
+/// The memory that one parse may use, however small the budget is.
 const PARSE_BYTES_MIN: usize = 16 << 20;
 /// Parses above this fraction of their memory limit run one at a time, whatever their tenants.
 const LARGE_DIVISOR: usize = 32;
@@ -213,7 +214,7 @@ impl Dependencies {
             text_bytes <= RESOLVED_BYTES
         });
         let parse_bytes = referenced.chain([&*root.text]).map(|text| root.format.parse_bytes(text)).sum();
-        let bytes_max = catalog.cache_bytes_max.saturating_mul(PARSE_CACHES).max(PARSE_BYTES_MIN);
+        let bytes_max = catalog.cache_bytes_max.saturating_mul(PARSE_CACHE_MULTIPLE).max(PARSE_BYTES_MIN);
         Self { ordered, parse_bytes, bytes_max }
     }
 

@@ -60,7 +60,7 @@ pub struct Conditions {
     pub metadata_offset: i64,
     /// The metadata offset at which the writer's process registered.
     pub registered_at: i64,
-    /// Whether that was under the cluster's first controller.
+    /// Whether it registered under the cluster's first controller.
     pub has_run_since_formation: bool,
     pub now_ms: i64,
     pub bytes_max: usize,

@@ -28,11 +28,11 @@ pub struct RegistryParts {
     pub replicas: ReplicaLane,
     pub clock: Arc<dyn Clock>,
     pub decompressors: Decompressors,
-    /// For a new `_schemas`.
+    /// The replication factor with which `_schemas` is created.
     pub replication_factor: i16,
     /// `schema.registry.max.bytes`.
     pub bytes_max: usize,
-    /// For parsed schemas.
+    /// The size of the cache of parsed schemas.
     pub cache_bytes: usize,
     pub stop: CancellationToken,
 }
@@ -62,7 +62,7 @@ impl RegistryParts {
     }
 }
 
-/// The leader and the claim of `_schemas`, from one image.
+/// The leader of `_schemas`, and whether this registry has claimed the topic, from one image.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Route {
     pub partition: TopicIdPartition,

@@ -86,7 +86,7 @@ pub(crate) fn committed_end(partition: &Partition, epoch: LeaderEpoch) -> Result
     Ok(partition.visible_offsets(epoch, IsolationLevel::ReadCommitted).map_err(refusal)?.upper_bound)
 }
 
-/// **Blocks.**
+/// Reads committed batches at `from`, or returns [`Progress::Reload`]. **Blocks.**
 fn read(partition: &Partition, epoch: LeaderEpoch, from: Option<Cursor>) -> Result<Fetched, PeerError> {
     let reload = |cause: &str| Fetched { progress: Progress::Reload { cause: cause.to_owned() }, batches: Vec::new() };
     let log = partition.log_as_leader(epoch).map_err(refusal)?;
@@ -121,7 +121,7 @@ fn read(partition: &Partition, epoch: LeaderEpoch, from: Option<Cursor>) -> Resu
         return Err(refusal(MOVED));
     }
     let aborted = result.aborted.iter();
-    let aborted = aborted.map(|it| AbortedTransaction { producer_id: it.producer_id, first_offset: it.first_offset });
+    let aborted = aborted.map(|txn| AbortedTransaction { producer_id: txn.producer_id, first_offset: txn.first_offset });
     let mut filter = BatchFilter::new(Some(aborted.collect()));
     batches.retain(|batch| filter.is_visible(batch.header()));
     Ok(Fetched { progress: Progress::Continue { next, end }, batches })

@@ -27,7 +27,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Notify, watch};
 
-/// Compaction may have shrunk the topic by then.
+/// The pause after a failed load. Compaction may have shrunk the topic by then.
 const RELOAD_AFTER: Duration = Duration::from_secs(300);
 /// An unclaimed topic may take this multiple of the limit. A log that is not compacted yet needs
 /// more than its final content.

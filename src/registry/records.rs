@@ -43,9 +43,10 @@ pub(crate) struct Marker {
     pub time_ms: i64,
     /// The highest id that may have been assigned before, by context.
     pub highest: BTreeMap<String, i32>,
-    /// The same for all other contexts.
+    /// The same limit for the contexts that `highest` does not list.
     pub floor: i32,
-    /// The writer's, when it last skipped ids. Version 0.3.0 ignores this field and the next.
+    /// The writer's metadata offset when it last skipped ids. Version 0.3.0 ignores this field and
+    /// the next.
     #[serde(default)]
     pub metadata_offset: i64,
     /// This marker without the skips after restarts, which cover no ids of another registry.

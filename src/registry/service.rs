@@ -119,7 +119,8 @@ impl Registry {
         self.change_claim(SchemasCommand::Release).await
     }
 
-    /// Id epochs without a marker between them skip only once, so this one has one on each side.
+    /// Starts a new id epoch, which skips schema ids. Consecutive id epochs without a marker
+    /// between them skip only once, so this writes a marker before and after.
     pub async fn skip_ids(&self) -> Result<()> {
         self.change(Tenant::default(), Change::WriteMarker).await?;
         self.change_claim(SchemasCommand::SkipIds).await?;

@@ -112,7 +112,8 @@ impl Subject {
     }
 }
 
-/// The capital letter distinguishes it from the end of `shared-types` or `shared-types.proto`.
+/// Whether `text` looks like a record name. The capital letter distinguishes one from the end of
+/// `shared-types` or `shared-types.proto`.
 fn is_record_name(text: &str) -> bool {
     text.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'.'))
         && text.rsplit('.').next().is_some_and(|name| name.starts_with(|first: char| first.is_ascii_uppercase()))

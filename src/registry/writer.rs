@@ -38,7 +38,7 @@ use tokio::time::timeout;
 
 pub(crate) const QUEUE: usize = 128;
 const WAITING_PER_TENANT: usize = QUEUE / 8;
-/// For the catalog, and again for each commit.
+/// The longest wait for the catalog to reach the log end, and again for each commit.
 const WAIT_MAX: Duration = Duration::from_secs(4);
 /// Below Kafka's default `max.message.bytes`. Only a single record exceeds it.
 const BATCH_BYTES: usize = 1_000_000;
@@ -166,13 +166,13 @@ async fn write(registry: &Registry, request: WriteChange) -> Result<Result<Writt
 
 /// Returns the offset after the batch, once it is committed.
 async fn append(parts: &RegistryParts, route: Route, batch: Bytes) -> Result<i64, PeerError> {
-    let how = AppendRequest {
+    let append_request = AppendRequest {
         acks: RequiredAcks::All,
         timestamp_type: TimestampType::CreateTime,
         origin: AppendOrigin::Coordinator,
         leader_epoch: route.leader_epoch,
     };
-    let appended = parts.replica(route)?.append_as_leader(batch, how).map_err(refusal)?;
+    let appended = parts.replica(route)?.append_as_leader(batch, append_request).map_err(refusal)?;
     if planted!(RegisterBeforeCommit) {
         return Ok(appended.info.first_offset);
     }
@@ -188,7 +188,7 @@ fn batches(records: Vec<Record>, now_ms: i64) -> Vec<Bytes> {
     let mut batches = Vec::new();
     while records.peek().is_some() {
         let mut batch = RecordBatchBuilder::new();
-        while let Some(record) = records.next_if(|it| batch.is_empty() || batch.plain_size() + size(it) <= BATCH_BYTES)
+        while let Some(record) = records.next_if(|next| batch.is_empty() || batch.plain_size() + size(next) <= BATCH_BYTES)
         {
             batch.push(now_ms, Some(&record.key), record.value.as_deref(), &[]);
         }

@@ -99,7 +99,8 @@ pub struct ReplicaContext {
     pub(super) stalls: Stalls,
     /// Never older than the role of any partition.
     pub(super) image: AppliedImage,
-    /// The partitions that have begun to hold, have a tail to save, or must be compared.
+    /// The partitions whose log is held (`partition/hold.rs`), has a tail to save, or must be
+    /// compared with the leader's.
     pub(super) diverged: PartitionQueue,
     /// A saved tail was written or deleted.
     pub(super) saved_tails_changed: Notify,
@@ -307,7 +308,7 @@ impl ReplicaContext {
         heartbeat.is_some_and(|sent| now.saturating_sub(sent) <= self.config.lease)
     }
 
-    pub(super) fn stands(&self, leader_state: &LeaderState, now: Duration) -> bool {
+    pub(super) fn holds_lease(&self, leader_state: &LeaderState, now: Duration) -> bool {
         self.is_confirmed(leader_state, now.saturating_sub(self.config.lease), now)
     }
 
@@ -317,6 +318,6 @@ impl ReplicaContext {
         if confirmations.is_isolated {
             return leader_state.follower_ids().next().is_none();
         }
-        leader_state.has_standing(confirmations.heartbeat, &confirmations.fetches, now, now.saturating_sub(since))
+        leader_state.is_lease_valid(confirmations.heartbeat, &confirmations.fetches, now, now.saturating_sub(since))
     }
 }

@@ -23,7 +23,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// A generous time for one fetch and its write.
+/// An upper estimate of the time for one fetch and its write.
 const FETCH_TIME: Duration = Duration::from_millis(20);
 
 /// A replication stream's access to this broker's replicas and limits.

@@ -230,7 +230,7 @@ or, with `--entity-default`, for all.
 |---|---|---|---|---|
 ";
 
-const NOTHING: &str = "
+const BROKERS_WITHOUT_EFFECT: &str = "
 ### Broker configs without effect
 
 | reason | configs |
@@ -253,7 +253,7 @@ A group config overrides the broker config of the same name with the prefix `gro
 |---|---|---|
 ";
 
-const GROUPS_NOTHING: &str = "
+const GROUPS_WITHOUT_EFFECT: &str = "
 The others can be set, described and listed, but have no effect.
 
 | reason | configs |
@@ -298,7 +298,7 @@ fn settings_page() -> String {
         }
     }
     out += DEFAULTS;
-    out += NOTHING;
+    out += BROKERS_WITHOUT_EFFECT;
     without_effect(&mut out, broker_configs());
     out += OTHERS;
     for def in OWN {
@@ -310,7 +310,7 @@ fn settings_page() -> String {
             writeln!(out, "| `{}` | {} | {what} |", def.name, default(def)).expect("into a string");
         }
     }
-    out += GROUPS_NOTHING;
+    out += GROUPS_WITHOUT_EFFECT;
     without_effect(&mut out, GROUP_CONFIGS.iter().chain(CLIENT_METRICS_CONFIGS));
     out
 }

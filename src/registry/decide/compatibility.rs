@@ -36,8 +36,9 @@ impl Catalog {
         self.incompatibilities(subject, &candidate, &parsed, &versions, TEST_TIME_MAX)
     }
 
-    /// Covers all that a check depends on. The id of a stored schema stands for its references.
-    fn inputs(&self, new: &StoredSchema, peers: &[&StoredVersion], level: Level, policy: Policy) -> Digest {
+    /// A digest of all that a check depends on. The id of a stored schema stands for its
+    /// references.
+    fn inputs_digest(&self, new: &StoredSchema, peers: &[&StoredVersion], level: Level, policy: Policy) -> Digest {
         let state = self.read();
         let targets = new.references.iter().filter_map(|reference| state.resolve(&new.target(reference)));
         let mut bytes = format!("{} {} {policy:?}", new.digest, level.name()).into_bytes();
@@ -72,8 +73,15 @@ impl Catalog {
             .rev()
             .filter(|old| group.is_none_or(|(name, value)| old.schema.contract().property(name) == Some(value)));
         let peers: Vec<_> = peers.take(if level.is_transitive() { usize::MAX } else { 1 }).collect();
-        let inputs = self.inputs(&candidate.schema, &peers, level, policy);
-        let passed = self.interrupted.lock().iter().filter(|it| it.0 == inputs).map(|it| it.1).max().unwrap_or(0);
+        let inputs_digest = self.inputs_digest(&candidate.schema, &peers, level, policy);
+        let passed = self
+            .interrupted
+            .lock()
+            .iter()
+            .filter(|(inputs, _)| *inputs == inputs_digest)
+            .map(|(_, passed)| *passed)
+            .max()
+            .unwrap_or(0);
 
         let deadline = Instant::now() + time_max;
         let mut messages = Vec::new();
@@ -81,7 +89,7 @@ impl Catalog {
             if index > passed {
                 check_deadline(deadline).inspect_err(|_| {
                     let mut interrupted = self.interrupted.lock();
-                    interrupted.push_front((inputs, index));
+                    interrupted.push_front((inputs_digest, index));
                     interrupted.truncate(INTERRUPTED_MAX);
                 })?;
             }

@@ -45,7 +45,7 @@ impl Decision<'_> {
         Ok(versions.iter().map(|version| version.version).collect())
     }
 
-    /// The context's ids stay reserved.
+    /// Deletes an empty context. Its ids stay reserved.
     pub(super) fn delete_context(&mut self, context: &str) -> Result<()> {
         let scope = Subject::new(context, "");
         if scope.is_global() {

@@ -75,7 +75,7 @@ impl Decision<'_> {
         Ok(ImportedSchemas { imported, unchanged: bodies.len() + settings.len() - imported })
     }
 
-    /// `body` has an id. An existing version only takes over its `deleted` flag.
+    /// `body` has an id. If the version exists, only its `deleted` flag is updated.
     pub(super) fn import(
         &mut self,
         subject: &Subject,

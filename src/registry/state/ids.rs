@@ -81,7 +81,7 @@ struct Context {
 }
 
 struct Entry {
-    /// From a record, or else from the first schema.
+    /// From a pin record, or else from the id's first schema.
     pin: Pin,
     /// Each with the number of its versions. Empty after a hard deletion.
     schemas: Vec<(Arc<StoredSchema>, usize)>,

@@ -65,7 +65,7 @@ pub struct State {
     last_sequence: Option<(i64, i64)>,
     /// Changes whenever a stored reference may resolve differently.
     pub(crate) generation: u64,
-    /// Without `ids`.
+    /// The estimated heap in use, excluding `ids`.
     bytes: usize,
     skipped: Findings,
 }

@@ -128,7 +128,7 @@ impl StoredSchema {
         (Subject::parse_in(&self.context, &reference.subject), reference.version)
     }
 
-    /// With its entries in the indexes.
+    /// The estimated heap of the schema and its index entries.
     pub(super) fn bytes(&self) -> usize {
         let contract: usize = self.metadata.iter().chain(&self.rule_set).map(|text| text.len()).sum();
         let references: usize = self.references.iter().map(|to| 96 + to.name.len() + to.subject.len()).sum();
@@ -155,7 +155,7 @@ impl StoredVersion {
         (self.subject.clone(), self.version)
     }
 
-    /// Its entries in the indexes, without the schema.
+    /// The estimated heap of the version's index entries, without the schema.
     pub(super) fn bytes(&self) -> usize {
         let entry = 200 + self.subject.context().len();
         320 + self.schema.references.iter().map(|reference| entry + reference.subject.len()).sum::<usize>()

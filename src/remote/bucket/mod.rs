@@ -28,7 +28,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
-/// For a request without a large body. No retry starts later than this after the first attempt.
+/// The timeout of a request without a large body. No retry starts later than this after the first
+/// attempt.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(15);
 /// Extends the timeout: 32 MiB may take four and a half minutes.
 const SLOWEST_BYTES_PER_SECOND: u64 = 128 << 10;

@@ -105,7 +105,7 @@ impl CachedLog {
     }
 }
 
-/// The duty to download a range and then call [`Ranges::finish`].
+/// A range that the holder must download, and then pass to [`Ranges::finish`].
 pub(crate) struct Claim {
     pub key: LogKey,
     pub start: i64,

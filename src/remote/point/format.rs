@@ -25,7 +25,7 @@ use std::io::{Read, Write};
 use std::ops::Range;
 use std::sync::Arc;
 
-/// The limit of an object.
+/// The maximum size of a stored restore point.
 pub(super) const BYTES_MAX: u64 = 1 << 30;
 const CONTENT_BYTES_MAX: u64 = 16 << 30;
 const MAGIC: &[u8; 4] = b"RKRP";

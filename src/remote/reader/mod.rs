@@ -91,7 +91,7 @@ pub struct RemoteLogs(Arc<Shared>);
 struct Shared {
     bucket: Bucket,
     ranges: Mutex<Ranges>,
-    /// For ranges, cached or in flight.
+    /// The memory of the ranges that are cached or being downloaded.
     memory: Pool,
     /// The holder is the next download to get memory.
     memory_queue: tokio::sync::Mutex<()>,

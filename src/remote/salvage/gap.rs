@@ -28,8 +28,8 @@ pub(super) fn fill(
     checkpoint: LogCheckpoint,
     ends_log: bool,
 ) -> Option<ExportedRange> {
-    let aborted: Vec<_> = previous.aborted.iter().copied().filter(|it| it.marker_offset >= offsets.start).collect();
-    let mut markers: BTreeMap<i64, i64> = aborted.iter().map(|it| (it.marker_offset, it.producer_id)).collect();
+    let aborted: Vec<_> = previous.aborted.iter().copied().filter(|txn| txn.marker_offset >= offsets.start).collect();
+    let mut markers: BTreeMap<i64, i64> = aborted.iter().map(|txn| (txn.marker_offset, txn.producer_id)).collect();
     let later_aborts = markers.split_off(&offsets.end).into_values().filter(|_| ends_log);
     let mut free = offsets.clone();
     for producer_id in later_aborts.chain(previous.checkpoint.committing().iter().copied()) {

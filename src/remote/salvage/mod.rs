@@ -19,9 +19,9 @@ use std::ops::Range;
 /// How much of each segment [`inspect`] verifies. It always reads the last index and checkpoint.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Depth {
-    /// One list of the folder.
+    /// Compares sizes with one listing of the partition's folder.
     Sizes,
-    /// Downloads all of them.
+    /// Downloads and verifies every segment.
     Records,
 }
 
@@ -70,7 +70,7 @@ pub async fn inspect(
             let key = entry.key(partition);
             let checked = match sizes.get(&key) {
                 None => Err(RemoteError::Missing { key }),
-                Some(_) if entry.is_page() => read_page(bucket, partition, entry).await.map(|it| entries.extend(it)),
+                Some(_) if entry.is_page() => read_page(bucket, partition, entry).await.map(|children| entries.extend(children)),
                 Some(bytes) if *bytes < entry.object_bytes() => Err(RemoteError::damaged(key, "it is truncated")),
                 Some(_) if depth == Depth::Sizes && run.is_none() && last_checkpoint.is_some() => Ok(()),
                 Some(_) => read_end(bucket, partition, entry, depth).await.map(|end| previous = end),

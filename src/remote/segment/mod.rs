@@ -54,7 +54,7 @@ pub struct SegmentEntry {
     pub bytes: u64,
     /// 0 for a segment. A page lists entries of the level below its own.
     pub(crate) level: u8,
-    /// For a page, the whole object.
+    /// The fingerprint of a segment's index, or of a whole page.
     pub(crate) index: Fingerprint,
     pub(crate) checkpoint: Fingerprint,
 }

@@ -115,9 +115,9 @@ impl ConsumerFetches {
         fetch.set_isolation(isolation);
         let mut clock = FetchClock::start();
         let mut timed_out = bounds.max_wait.is_zero();
-        let mut least = response_budget::SMALL.min(bounds.max_bytes);
+        let mut bytes_needed = response_budget::SMALL.min(bounds.max_bytes);
         loop {
-            let mut memory = self.context.config.response_budget.reserve(least, bounds.max_bytes).await;
+            let mut memory = self.context.config.response_budget.reserve(bytes_needed, bounds.max_bytes).await;
             let capacity = memory.bytes().min(bounds.max_bytes);
             let all = !self.context.has_lease(self.context.clock.now());
             let requested = fetch.requested(all);
@@ -139,9 +139,9 @@ impl ConsumerFetches {
             is_over |= reads.len() < count;
             let found = || reads.iter().filter_map(|read| Some((read, read.read()?)));
             let size: usize = found().map(|(_, read)| read.size).sum();
-            // A pool that is smaller than `least` grants all it has.
-            if size > memory.bytes().max(least) {
-                least = size;
+            // A pool that is smaller than `bytes_needed` grants all it has.
+            if size > memory.bytes().max(bytes_needed) {
+                bytes_needed = size;
                 continue;
             }
             let ends_wait = |read: &PartitionResult| {
@@ -155,8 +155,8 @@ impl ConsumerFetches {
                 None => is_over || timed_out || size >= bounds.min_bytes,
             };
             // The log may have more than was read ahead.
-            let short_read_aheads = found().filter(|(of, read)| {
-                let max_bytes = of.requested.fetch.max_bytes.min(capacity);
+            let short_read_aheads = found().filter(|(entry, read)| {
+                let max_bytes = entry.requested.fetch.max_bytes.min(capacity);
                 read.from_disk.is_some_and(|read| self.context.read_ahead.forget_if_short(&read, max_bytes))
             });
             if !is_due && short_read_aheads.count() > 0 {
@@ -170,14 +170,14 @@ impl ConsumerFetches {
                 true => None,
                 false => self.context.config.fetch_purgatory.try_acquire(),
             };
-            if permit.is_some() || fetch.is_kept() {
+            if permit.is_some() || fetch.has_session() {
                 let watched = found().filter(|(_, read)| permit.is_some() || read.size == 0);
-                fetch.watch(watched.map(|(of, read)| (of.requested.slot, &read.seen)));
+                fetch.watch(watched.map(|(entry, read)| (entry.requested.slot, &read.seen)));
             }
             let Some(_permit) = permit else {
                 memory.keep(size);
-                for (of, read) in found().filter(|(_, read)| read.size > 0) {
-                    let Some(id) = of.id else { continue };
+                for (entry, read) in found().filter(|(_, read)| read.size > 0) {
+                    let Some(id) = entry.id else { continue };
                     self.traffic.sent(id.topic_id, &read.batches);
                     if let Some(partition) = self.table.load().get(&id) {
                         partition.meter.sent(read.size);
@@ -210,12 +210,12 @@ impl ConsumerFetches {
 
     /// Reads ahead in each partition that was served from disk. `capacity` is the response's limit.
     fn read_ahead(&self, reads: &[PartitionResult], capacity: usize) {
-        let served = reads.iter().filter_map(|of| {
-            let found = of.read().filter(|found| found.size > 0)?;
-            let (read, max_bytes) = (found.from_disk?, of.requested.fetch.max_bytes.min(capacity));
+        let served = reads.iter().filter_map(|entry| {
+            let found = entry.read().filter(|found| found.size > 0)?;
+            let (read, max_bytes) = (found.from_disk?, entry.requested.fetch.max_bytes.min(capacity));
             Some(Served { read, log: self.table.get(read.place.id)?.log(), size: found.size, max_bytes })
         });
-        self.context.read_ahead.go_on(served, &self.context.config.response_budget);
+        self.context.read_ahead.prefetch_after(served, &self.context.config.response_budget);
     }
 
     /// Repeats a pass that missed in memory. `job` is reading ahead what it missed.

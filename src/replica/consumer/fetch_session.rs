@@ -176,13 +176,13 @@ impl Partitions {
     }
 
     /// The queue in the order in which it is to be read.
-    fn in_turn(&mut self) -> Vec<RequestedPartition> {
+    fn in_read_order(&mut self) -> Vec<RequestedPartition> {
         let (mut requested, mut served) = (Vec::with_capacity(self.queue.len()), Vec::new());
         for slot in self.queue.drain(..) {
             let Some(cached) = self.cached.get_mut(&slot) else { continue };
-            let behind = std::mem::take(&mut cached.served);
-            let of = RequestedPartition { slot, name: cached.name.clone(), fetch: cached.fetch };
-            if behind { served.push(of) } else { requested.push(of) }
+            let was_served = std::mem::take(&mut cached.served);
+            let partition = RequestedPartition { slot, name: cached.name.clone(), fetch: cached.fetch };
+            if was_served { served.push(partition) } else { requested.push(partition) }
         }
         requested.append(&mut served);
         self.queue.extend(requested.iter().map(|requested| requested.slot));
@@ -199,7 +199,7 @@ struct Session {
 impl Session {
     /// Begins the session's next fetch, with its additions and removals. Also returns the number of
     /// partitions in the session.
-    fn turn(
+    fn begin_fetch(
         self: &Arc<Self>,
         (session_id, incremental): (i32, bool),
         fetches: Vec<(NamedPartition, ConsumerFetch)>,
@@ -291,7 +291,7 @@ impl FetchContext {
         } else {
             marked.into_iter().for_each(|slot| partitions.enqueue(slot));
         }
-        let mut requested = partitions.in_turn();
+        let mut requested = partitions.in_read_order();
         requested.retain(|requested| !self.withheld.contains(&requested.slot));
         Some(requested)
     }
@@ -304,7 +304,7 @@ impl FetchContext {
         }
         for (slot, seen) in read {
             let Some(cached) = partitions.cached.get_mut(&slot) else { continue };
-            if !cached.watch.as_ref().is_some_and(|watch| watch.stood_at(seen)) {
+            if !cached.watch.as_ref().is_some_and(|watch| watch.was_active_at(seen)) {
                 cached.watch = seen.watch(&self.session.wakeups, slot);
             }
         }
@@ -315,19 +315,19 @@ impl FetchContext {
         self.session.wakeups.woken().await;
     }
 
-    /// The same, but returns false once `deadline` has passed.
+    /// Like [`woken`](Self::woken), but returns false once `deadline` has passed.
     pub(super) fn woken_before(&self, deadline: Instant) -> impl Future<Output = bool> {
         self.session.wakeups.woken_before(deadline)
     }
 
     /// Whether the fetch has a session that outlives it.
-    pub fn is_kept(&self) -> bool {
+    pub fn has_session(&self) -> bool {
         self.session_id != 0
     }
 
     /// Returns whether the response must include a partition's read, and records it as sent.
     pub fn must_include(&self, slot: usize, summary: ReadSummary, last_stable_offset: i64) -> bool {
-        if !self.is_kept() {
+        if !self.has_session() {
             return true;
         }
         let mut partitions = self.session.partitions.lock();
@@ -398,7 +398,7 @@ impl FetchSessionCache {
             let holder = (epoch == INITIAL_EPOCH).then(|| Holder::of_id(&format!("{owner} {client_id}")));
             let id = holder.as_ref().and_then(|holder| self.sessions.allocate(holder, fetches.len(), now, fresh_id));
             let session = Arc::<Session>::default();
-            let (context, size) = session.turn((id.unwrap_or(0), false), fetches, &[]);
+            let (context, size) = session.begin_fetch((id.unwrap_or(0), false), fetches, &[]);
             if let Some((id, holder)) = id.zip(holder) {
                 let slot =
                     Slot { owner: owner.clone(), holder, uses_topic_ids, epoch: 1, last_used: now, size, session };
@@ -416,7 +416,7 @@ impl FetchSessionCache {
         }
         slot.epoch = if epoch == i32::MAX { 1 } else { epoch + 1 };
         slot.last_used = now;
-        let (mut context, size) = slot.session.turn((session_id, true), fetches, forgotten);
+        let (mut context, size) = slot.session.begin_fetch((session_id, true), fetches, forgotten);
         if size == 0 {
             // The session is empty. Session id 0 informs the client that it is closed.
             self.sessions.remove(session_id);
@@ -633,7 +633,7 @@ mod tests {
                 let client = SessionClient { principal: &principal, client_id, uses_topic_ids: false };
                 let fetches = (0..size).map(|partition| (NamedPartition { partition, ..named("a") }, fetch(0)));
                 let opened = cache.begin(client, (0, INITIAL_EPOCH), fetches.collect(), &[], Duration::ZERO, || id);
-                opened.unwrap().is_kept()
+                opened.unwrap().has_session()
             };
             assert!((1..=10).all(|id| opens(&format!("leak-{id}"), id, size)));
             assert!(opens("other", 77, 1));

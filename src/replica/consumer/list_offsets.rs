@@ -157,7 +157,7 @@ impl OffsetFinder {
     }
 }
 
-/// **Blocks.**
+/// `None` if the search needs the bucket or more memory. **Blocks.**
 fn search_local_log(
     partition: &Partition,
     search: TimeSearch,

@@ -84,14 +84,14 @@ pub struct ReadAhead {
 
 #[derive(Default)]
 struct Table {
-    reads: BTreeMap<Place, Arc<Ahead>>,
+    reads: BTreeMap<Place, Arc<Prefetch>>,
     has_expiry_task: bool,
 }
 
 impl Table {
     /// Removes expired read-aheads. Returns when to check again, or `None` to end the expiry task.
     fn expire(&mut self, now: Instant) -> Option<Instant> {
-        let deadline = |ahead: &Arc<Ahead>| ahead.job.ended.get().copied().unwrap_or(now) + KEPT;
+        let deadline = |ahead: &Arc<Prefetch>| ahead.job.ended.get().copied().unwrap_or(now) + KEPT;
         self.reads.retain(|_, ahead| deadline(ahead) > now);
         self.has_expiry_task = !self.reads.is_empty();
         self.reads.values().map(deadline).min()
@@ -128,7 +128,7 @@ impl Drop for JobGuard {
     }
 }
 
-struct Ahead {
+struct Prefetch {
     place: Place,
     high_watermark: i64,
     aborted_index_version: u64,
@@ -139,9 +139,9 @@ struct Ahead {
     read: OnceLock<LogRead>,
 }
 
-impl Ahead {
-    /// **Blocks.**
-    fn done(&self, log: &PartitionLog) -> &LogRead {
+impl Prefetch {
+    /// The records, which the first call reads from the log. **Blocks.**
+    fn read_once(&self, log: &PartitionLog) -> &LogRead {
         let limit = ReadLimit { max_bytes: self.memory.bytes(), at_least_one: false };
         let read = || log.read_for_consumer(self.place.offset, self.high_watermark, limit, true);
         self.read.get_or_init(|| read().unwrap_or_default())
@@ -194,14 +194,14 @@ impl ReadAhead {
         upper_bound: i64,
         limit: ReadLimit,
     ) -> Result<LogRead, StorageError> {
-        match self.find(place, log, upper_bound).as_ref().map(|ahead| ahead.done(log)) {
+        match self.find(place, log, upper_bound).as_ref().map(|ahead| ahead.read_once(log)) {
             Some(read) if !read.batches.is_empty() => read.part(place.offset, limit),
             _ => log.read_for_consumer(place.offset, upper_bound, limit, false),
         }
     }
 
     /// Skips a read-ahead that was planned with a higher bound or before the log was compacted.
-    fn find(&self, place: Place, log: &PartitionLog, upper_bound: i64) -> Option<Arc<Ahead>> {
+    fn find(&self, place: Place, log: &PartitionLog, upper_bound: i64) -> Option<Arc<Prefetch>> {
         let ahead = self.table.lock().reads.get(&place).filter(|ahead| ahead.high_watermark <= upper_bound).cloned()?;
         (ahead.aborted_index_version == log.aborted_index_version() && ahead.cleaner_rewrites == log.cleaner_rewrites())
             .then_some(ahead)
@@ -209,7 +209,7 @@ impl ReadAhead {
 
     /// Removes the read-aheads that a response has used, and starts reading the following records
     /// if they are not cached. Must be called inside a tokio runtime.
-    pub fn go_on(&self, served: impl Iterator<Item = Served>, budget: &ResponseBudget) {
+    pub fn prefetch_after(&self, served: impl Iterator<Item = Served>, budget: &ResponseBudget) {
         let mut served = served.peekable();
         if served.peek().is_none() {
             return;
@@ -222,7 +222,7 @@ impl ReadAhead {
         }
         storage::start_blocking(move || {
             for (ahead, log) in planned {
-                ahead.done(&log);
+                ahead.read_once(&log);
             }
             drop(guard);
         });
@@ -247,7 +247,7 @@ impl ReadAhead {
         is_short && self.forget(read.place)
     }
 
-    fn plan(&self, served: &Served, budget: &ResponseBudget, job: &ReadAheadJob) -> Option<Arc<Ahead>> {
+    fn plan(&self, served: &Served, budget: &ResponseBudget, job: &ReadAheadJob) -> Option<Arc<Prefetch>> {
         let Served { read, log, size, max_bytes } = served;
         let FromDisk { place, next_offset, high_watermark } = *read;
         self.forget(place);
@@ -259,7 +259,7 @@ impl ReadAhead {
         match self.table.lock().reads.entry(place) {
             Entry::Occupied(_) => None,
             Entry::Vacant(vacant) => {
-                let ahead = Ahead {
+                let ahead = Prefetch {
                     place,
                     high_watermark,
                     aborted_index_version,

@@ -93,7 +93,7 @@ pub struct Watch {
 impl Watch {
     /// Whether this watch was still active when `seen` was captured, and on the same partition: a
     /// recreated topic has new partitions with the same name.
-    pub fn stood_at(&self, seen: &Seen) -> bool {
+    pub fn was_active_at(&self, seen: &Seen) -> bool {
         Arc::ptr_eq(&self.readers, &seen.readers) && self.changes == seen.changes
     }
 }
@@ -208,7 +208,7 @@ mod tests {
         assert!(seen.watch(&wakeups, 3).is_none());
         assert_eq!(wakeups.take(), BTreeSet::from([3]));
         let watch = readers.capture().watch(&wakeups, 3).expect("nothing changed since");
-        assert!(watch.stood_at(&readers.capture()) && !watch.stood_at(&seen));
+        assert!(watch.was_active_at(&readers.capture()) && !watch.was_active_at(&seen));
     }
 
     /// One thread increments a number and notifies. The other waits for a mark until it reads the

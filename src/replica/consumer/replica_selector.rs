@@ -23,8 +23,8 @@ impl ClientLocation {
         if self.is_near(image, context.node) || !context.has_lease(context.clock.now()) {
             return ReadFrom::AnyReplica;
         }
-        let nearest = partition.with_leader(|led| {
-            led.read_replicas(offset).filter(|(id, _)| self.is_near(image, *id)).max_by_key(|(_, synced)| *synced)
+        let nearest = partition.with_leader(|leader_state| {
+            leader_state.read_replicas(offset).filter(|(id, _)| self.is_near(image, *id)).max_by_key(|(_, synced)| *synced)
         });
         nearest.flatten().map_or(ReadFrom::AnyReplica, |(follower, _)| ReadFrom::Preferred(follower))
     }

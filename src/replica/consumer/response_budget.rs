@@ -34,7 +34,7 @@ const MEDIUM_BATCH_MAX: usize = LEAST + (1 << 10);
 /// One response may take `1 / SHARE` of the free bytes.
 const SHARE: usize = 16;
 /// Read-ahead gets nothing if more than `1 / SPARED` of the budget would be in use.
-const SPARED: usize = 4;
+const SPARE_DIVISOR: usize = 4;
 
 /// Whether a response with `bytes` of its limit `capacity` should end at a batch that does not fit.
 /// Continuing would read a batch from disk for each further partition, mostly in vain. A response
@@ -101,12 +101,12 @@ impl ResponseBudget {
 
     /// Reserves `bytes` only if most of the budget stays free. Never waits or overtakes a waiter.
     pub fn spare(&self, bytes: usize) -> Option<Held> {
-        (self.in_use().saturating_add(bytes) <= self.total() / SPARED).then(|| self.general.try_take(bytes))?
+        (self.in_use().saturating_add(bytes) <= self.total() / SPARE_DIVISOR).then(|| self.general.try_take(bytes))?
     }
 
     /// The most that [`spare`](Self::spare) would grant now.
     pub fn spare_bytes(&self) -> usize {
-        (self.total() / SPARED).saturating_sub(self.in_use())
+        (self.total() / SPARE_DIVISOR).saturating_sub(self.in_use())
     }
 }
 

@@ -67,7 +67,8 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How long the next fetch waits for the previous response's records to be synced.
 const SYNC_WAIT: Duration = Duration::from_millis(1);
-/// It does not wait after a response of this size, whose write takes about as long.
+/// The next fetch does not wait for the sync after a response of this size, whose write takes about
+/// as long.
 const LARGE_RESPONSE_BYTES: usize = 512 << 10;
 /// The longest wait for the large response before the last. The stream may serve other disks too.
 const EARLIER_WRITE_WAIT: Duration = Duration::from_millis(250);
@@ -198,7 +199,7 @@ impl Drop for FetchTask {
     }
 }
 
-/// A fetch response and its prefixes.
+/// A fetch response, with the optional sections that precede it in the message.
 struct Fetched {
     response: ReplicaFetchResponse,
     states: CompactionStates,
@@ -465,7 +466,7 @@ impl Stream {
             return None;
         };
         if restarts_from_bucket(&partition, &event) {
-            // First, because the restart ends this pause.
+            // Pause before queueing the restart, because the restart ends this pause.
             self.fetcher.lock().hold(id, leader_epoch, self.surroundings.clock.now() + REMOTE_PAUSE);
             partition.queue_tiered_step();
             return None;

@@ -215,7 +215,8 @@ pub struct Fetcher {
     deferred: BTreeSet<TopicIdPartition>,
     resting: Pauses,
     forgotten: BTreeSet<TopicIdPartition>,
-    unsaid: BTreeSet<TopicIdPartition>,
+    /// Partitions whose synced offset has advanced since the fetch in flight was sent.
+    unreported_syncs: BTreeSet<TopicIdPartition>,
     /// Partitions that were started or stopped while a response was being applied to them.
     overtaken: BTreeSet<TopicIdPartition>,
     in_flight: Option<SessionTurn>,
@@ -242,7 +243,7 @@ impl Fetcher {
             deferred: BTreeSet::new(),
             resting: Pauses::default(),
             forgotten: BTreeSet::new(),
-            unsaid: BTreeSet::new(),
+            unreported_syncs: BTreeSet::new(),
             overtaken: BTreeSet::new(),
             in_flight: None,
             called_back: None,
@@ -289,7 +290,7 @@ impl Fetcher {
         self.changed.remove(&id);
         self.deferred.remove(&id);
         self.resting.remove(&id);
-        self.unsaid.remove(&id);
+        self.unreported_syncs.remove(&id);
         self.copies.cancel(id);
         self.log_starts.cancel(id);
     }
@@ -335,7 +336,7 @@ impl Fetcher {
     /// Continues from `position` after a response was applied. Returns whether the partition had
     /// been stuck.
     pub fn moved(&mut self, id: TopicIdPartition, leader_epoch: LeaderEpoch, position: FetchPosition) -> bool {
-        self.stands_at(id, leader_epoch, position);
+        self.set_position(id, leader_epoch, position);
         self.state(id, leader_epoch).is_some_and(|state| state.stuck.take().is_some())
     }
 
@@ -350,7 +351,7 @@ impl Fetcher {
         now: Duration,
     ) -> Option<Duration> {
         if let Some(position) = position {
-            self.stands_at(id, leader_epoch, position);
+            self.set_position(id, leader_epoch, position);
         }
         let backoff = self.config.new_backoff();
         let stuck = self.state(id, leader_epoch)?.stuck.get_or_insert(Stuck { since: now, backoff });
@@ -375,16 +376,16 @@ impl Fetcher {
         held.into_iter().for_each(|(id, leader_epoch)| self.rest_for(id, leader_epoch, now));
     }
 
-    fn stands_at(&mut self, id: TopicIdPartition, leader_epoch: LeaderEpoch, position: FetchPosition) {
+    fn set_position(&mut self, id: TopicIdPartition, leader_epoch: LeaderEpoch, position: FetchPosition) {
         if !self.overtaken.remove(&id)
             && let Some(state) = self.state(id, leader_epoch)
         {
             let synced = position.synced.max(state.synced_meanwhile.take().unwrap_or(-1));
             let position = FetchPosition { synced: synced.min(position.fetch_offset), ..position };
-            let to_say = state.busy || !state.in_session || position != state.position;
+            let must_be_listed = state.busy || !state.in_session || position != state.position;
             state.busy = false;
             state.position = position;
-            if to_say {
+            if must_be_listed {
                 self.changed.insert(id);
             }
         }
@@ -405,7 +406,7 @@ impl Fetcher {
             } else if sent_by_request {
                 self.changed.insert(id);
             } else {
-                self.unsaid.insert(id);
+                self.unreported_syncs.insert(id);
             }
         }
     }
@@ -442,7 +443,7 @@ impl Fetcher {
         let changed: Vec<_> = std::mem::take(&mut self.changed)
             .into_iter()
             .filter_map(|id| {
-                self.unsaid.remove(&id);
+                self.unreported_syncs.remove(&id);
                 let state = self.partitions.get_mut(&id)?;
                 let portion = if state.held { THROTTLED_BYTES } else { u32::MAX };
                 (state.in_session, state.held) = (true, false);
@@ -480,14 +481,14 @@ impl Fetcher {
     pub fn next_progress(&mut self, now: Duration) -> Option<ReplicaProgress> {
         // The first fetch of a session is never parked, and has no session id yet.
         let session = self.in_flight.filter(|turn| turn.id != 0)?;
-        if self.unsaid.is_empty() {
+        if self.unreported_syncs.is_empty() {
             let waits = !self.changed.is_empty() || self.resting.first_end().is_some_and(|until| until <= now);
             if !waits || self.called_back == Some(session) {
                 return None;
             }
             self.called_back = Some(session);
         }
-        let synced = std::mem::take(&mut self.unsaid)
+        let synced = std::mem::take(&mut self.unreported_syncs)
             .into_iter()
             .filter_map(|id| self.partitions.get(&id).map(|state| (id, state.leader_epoch, state.position.synced)))
             .collect();
@@ -504,7 +505,7 @@ impl Fetcher {
         let in_flight = self.in_flight.is_some();
         for (id, ..) in &progress.synced {
             match self.partitions.get(id) {
-                Some(state) if in_flight && state.in_session => self.unsaid.insert(*id),
+                Some(state) if in_flight && state.in_session => self.unreported_syncs.insert(*id),
                 Some(state) if !state.busy => self.changed.insert(*id),
                 // A busy partition is listed in the next request anyway.
                 _ => false,
@@ -530,8 +531,8 @@ impl Fetcher {
         self.backoff.reset();
         self.session = SessionTurn { id: response.session_id, epoch: turn.epoch.wrapping_add(1).max(1) };
         // The next request carries the synced offsets that no progress message has reported.
-        let unsaid = std::mem::take(&mut self.unsaid);
-        self.changed.extend(unsaid);
+        let unreported_syncs = std::mem::take(&mut self.unreported_syncs);
+        self.changed.extend(unreported_syncs);
         response.partitions.into_iter().filter_map(|partition| self.on_partition(partition, now)).collect()
     }
 
@@ -620,7 +621,7 @@ impl Fetcher {
         // A restarted leader may issue the same session id again.
         self.called_back = None;
         self.forgotten.clear();
-        self.unsaid.clear();
+        self.unreported_syncs.clear();
         for (id, state) in &mut self.partitions {
             state.sent_end = None;
             self.copies.cancel(*id);

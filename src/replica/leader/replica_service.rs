@@ -50,13 +50,13 @@ pub struct SessionSlot {
     /// Held while a fetch or a progress message is applied; taken before every other lock. A
     /// progress message counts only up to the offset that its fetch has matched, so it must not run
     /// after that fetch has advanced the session epoch but before its positions are recorded.
-    taking_in: Mutex<()>,
+    applying: Mutex<()>,
     session: Mutex<ReplicaSession>,
     opened: Duration,
     /// When the latest response was built. The follower sends its next fetch after this time,
     /// however late the leader reads that fetch.
     last_response: Mutex<Option<Duration>>,
-    /// Whether a fetch has arrived since then.
+    /// Whether a fetch has arrived since the latest response.
     is_serving: AtomicBool,
     /// The first partition that the last response left out or cut short for others.
     left_out: Mutex<Option<TopicIdPartition>>,
@@ -185,7 +185,7 @@ impl ReplicaService {
         let opens = request.session.epoch == 0;
         let slot =
             if opens { self.open(request, states, known) } else { known.ok_or(ReplicaError::FetchSessionNotFound)? };
-        let taking_in = slot.taking_in.lock();
+        let applying = slot.applying.lock();
         if !opens {
             slot.session.lock().resume(request, states)?;
         }
@@ -216,7 +216,7 @@ impl ReplicaService {
                 Err(error) => slot.session.lock().refuse(requested.id, error),
             }
         }
-        drop(taking_in);
+        drop(applying);
         // These positions may have replaced those of a newer session, which sends each only once.
         if !self.sessions.is_current(&slot) {
             self.sessions.close(request.broker);
@@ -234,7 +234,7 @@ impl ReplicaService {
         let slot = Arc::new(SessionSlot {
             broker: request.broker,
             broker_epoch: request.broker_epoch,
-            taking_in: Mutex::new(()),
+            applying: Mutex::new(()),
             session: Mutex::new(ReplicaSession::open(id, request, states)),
             opened: self.context.clock.now(),
             last_response: Mutex::new(None),
@@ -465,7 +465,7 @@ impl ReplicaService {
     /// offsets calls the fetch back. After an error, the follower must repeat the message.
     pub fn progress(&self, progress: &ReplicaProgress) -> Result<(), ReplicaError> {
         let slot = self.sessions.get(progress.broker).ok_or(ReplicaError::FetchSessionNotFound)?;
-        let _taking_in = slot.taking_in.lock();
+        let _applying = slot.applying.lock();
         if !slot.session.lock().is_current(progress.session, progress.broker_epoch) {
             return Err(ReplicaError::InvalidFetchSessionEpoch);
         }

@@ -24,7 +24,7 @@ use rookery_raft::ids::{BrokerEpoch, TopicIdPartition};
 use rookery_storage::CompactionState;
 
 #[derive(Debug, Clone)]
-struct Known {
+struct SessionPartition {
     requested: FetchPartition,
     /// The follower's compaction state at that position.
     reported: CompactionState,
@@ -49,8 +49,8 @@ struct Known {
     is_quiet: bool,
 }
 
-/// The partitions that have one kind of mark. The mark itself is a flag in [`Known`], so an entry
-/// whose flag has been cleared since counts for nothing.
+/// The partitions that have one kind of mark. The mark itself is a flag in [`SessionPartition`], so
+/// an entry whose flag has been cleared since counts for nothing.
 #[derive(Debug, Default)]
 struct Marked(Vec<TopicIdPartition>);
 
@@ -65,7 +65,7 @@ impl Marked {
     }
 
     /// Clears every mark. Returns the marked positions that can be served, in order.
-    fn take(&mut self, known: &mut PartitionMap<Known>, flag: fn(&mut Known) -> &mut bool) -> Vec<FetchPartition> {
+    fn take(&mut self, known: &mut PartitionMap<SessionPartition>, flag: fn(&mut SessionPartition) -> &mut bool) -> Vec<FetchPartition> {
         self.0.sort_unstable();
         let position = |id| {
             let known = known.get_mut(&id)?;
@@ -82,7 +82,7 @@ pub struct ReplicaSession {
     broker_epoch: BrokerEpoch,
     /// The session epoch of the latest fetch.
     epoch: u32,
-    known: PartitionMap<Known>,
+    known: PartitionMap<SessionPartition>,
     ready: Marked,
     quiet: Marked,
     /// Respond to the current fetch at once, even if the response is empty.
@@ -143,7 +143,7 @@ impl ReplicaSession {
             let last_sent =
                 last_sent.filter(|known| progress(requested) > progress(&known.requested) && !known.is_copying);
             let last_sent = last_sent.and_then(|known| known.last_sent);
-            let mut known = Known {
+            let mut known = SessionPartition {
                 requested: *requested,
                 reported: states.get(requested.id),
                 read_in: CompactionState::default(),

@@ -170,9 +170,9 @@ impl FollowerReplica {
         epoch == self.broker_epoch || planted!(CountEarlierLifeOfFollower)
     }
 
-    /// Updates `last_caught_up` from the follower's synced offset and the leader's log end.
-    /// If it `is_needed`, every round counts.
-    fn has(&mut self, synced: i64, log_end: i64, now: Duration, is_needed: bool) {
+    /// Updates `last_caught_up` from the follower's synced offset and the leader's log end. If the
+    /// follower `is_needed`, finishing any round counts as catching up.
+    fn update_caught_up(&mut self, synced: i64, log_end: i64, now: Duration, is_needed: bool) {
         if synced >= log_end {
             (self.last_caught_up, self.goal, self.last_round) = (Some(now), None, None);
             return;
@@ -397,7 +397,7 @@ impl LeaderState {
         let is_needed = self.needs(from);
         let Some(follower) = self.followers.get_mut(&from) else { return };
         let synced = if planted!(CountUnsynced) { fetch_offset } else { synced.min(fetch_offset) };
-        follower.has(synced, log_end, now, is_needed);
+        follower.update_caught_up(synced, log_end, now, is_needed);
         follower.fetched = Some(Fetched { matched: fetch_offset, synced, at: now });
     }
 
@@ -455,7 +455,7 @@ impl LeaderState {
         let Some(fetched) = &mut follower.fetched else { return };
         fetched.synced = fetched.synced.max(synced.min(fetched.matched));
         let synced = fetched.synced;
-        follower.has(synced, log_end, now, is_needed);
+        follower.update_caught_up(synced, log_end, now, is_needed);
     }
 
     /// Moves the high watermark as far as the rules allow; `true` when it moved.
@@ -644,7 +644,7 @@ impl LeaderState {
     /// `heartbeat` is when the last acknowledged heartbeat was *sent*. `fetches` bounds when each
     /// follower broker *sent* its last fetch, which need not list an idle partition. The lease only
     /// limits staleness; safety does not depend on it.
-    pub fn has_standing(
+    pub fn is_lease_valid(
         &self,
         heartbeat: Option<Duration>,
         fetches: &BTreeMap<NodeId, FollowerFetch>,
@@ -1031,28 +1031,28 @@ mod tests {
     fn standing_needs_the_controller_or_the_whole_isr() {
         let (lease, none) = (Duration::from_secs(3), BTreeMap::new());
         let mut leader = leader(&[1, 2, 3], 2);
-        assert!(leader.has_standing(Some(at(7)), &none, at(10), lease));
-        assert!(!leader.has_standing(Some(at(6)), &none, at(10), lease));
+        assert!(leader.is_lease_valid(Some(at(7)), &none, at(10), lease));
+        assert!(!leader.is_lease_valid(Some(at(6)), &none, at(10), lease));
         let fetch = |epoch, opened| FollowerFetch { broker_epoch: BrokerEpoch(epoch), opened: at(opened), sent: at(9) };
         let sent = [(NodeId(2), fetch(12, 5)), (NodeId(3), fetch(13, 5))].into();
         leader.follower_fetched(NodeId(2), 0, 0, 0, at(9));
-        assert!(!leader.has_standing(None, &sent, at(10), lease));
+        assert!(!leader.is_lease_valid(None, &sent, at(10), lease));
         leader.follower_fetched(NodeId(3), 0, 0, 0, at(9));
-        assert!(leader.has_standing(None, &sent, at(10), lease));
-        assert!(!leader.has_standing(None, &none, at(10), lease), "nobody knows when it was sent");
-        assert!(!leader.has_standing(None, &sent, at(20), lease));
+        assert!(leader.is_lease_valid(None, &sent, at(10), lease));
+        assert!(!leader.is_lease_valid(None, &none, at(10), lease), "nobody knows when it was sent");
+        assert!(!leader.is_lease_valid(None, &sent, at(20), lease));
         let anew = [(NodeId(2), fetch(12, 5)), (NodeId(3), fetch(13, 10))].into();
         assert!(
-            !leader.has_standing(None, &anew, at(10), lease),
+            !leader.is_lease_valid(None, &anew, at(10), lease),
             "3 has opened another session, which does not mention it"
         );
         leader.follower_left(NodeId(3));
-        assert!(!leader.has_standing(None, &sent, at(10), lease), "it follows another leader");
+        assert!(!leader.is_lease_valid(None, &sent, at(10), lease), "it follows another leader");
 
         let mut alone = super::tests::leader(&[1], 1);
         alone.follower_fetched(NodeId(2), 0, 0, 0, at(9));
-        assert!(!alone.has_standing(None, &sent, at(10), lease), "alone in its ISR: heartbeats only");
+        assert!(!alone.is_lease_valid(None, &sent, at(10), lease), "alone in its ISR: heartbeats only");
         let only = PartitionState { replicas: vec![NodeId(1)], replication_factor: 1, ..state(&[1], 1) };
-        assert!(LeaderState::new(ME, &only, &BTreeMap::new(), 0, at(0), LAG).has_standing(None, &none, at(99), lease));
+        assert!(LeaderState::new(ME, &only, &BTreeMap::new(), 0, at(0), LAG).is_lease_valid(None, &none, at(99), lease));
     }
 }

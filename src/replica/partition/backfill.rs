@@ -1,6 +1,6 @@
-//! Which records a replica lacks although `local.retention.*` names them.
+//! Finds the uploaded records that a replica lacks although `local.retention.*` would keep them.
 //!
-//! A replica's *target* is an offset below which its local retention names nothing. It lacks
+//! A replica's *target* is an offset below which its local retention keeps nothing. It lacks
 //! records while its local start is above that: after a restart at the remote end, a shortage of
 //! disk space, or a raised limit. `replica_manager/backfill.rs` downloads them.
 //!
@@ -32,7 +32,7 @@ struct Target {
     config: TieringConfig,
     offset: i64,
     found_at: Instant,
-    /// At that time.
+    /// The local start at `found_at`.
     local_start: i64,
     is_running: bool,
 }
@@ -57,7 +57,7 @@ impl BackfillTargets {
 
     /// `is_running` returns `None` for a replica that is gone, or no longer tiered.
     pub fn update(&self, is_running: impl Fn(TopicIdPartition) -> Option<bool>) {
-        self.0.lock().retain(|id, target| is_running(*id).inspect(|it| target.is_running = *it).is_some());
+        self.0.lock().retain(|id, target| is_running(*id).inspect(|running| target.is_running = *running).is_some());
     }
 
     /// Runs `candidate`, which returns the local start that `config` allows (invariants 2 and 3).
@@ -115,7 +115,7 @@ impl Partition {
         let mut offsets = self.remote_offsets();
         if !offsets.is_empty() {
             let target = self.context.backfills.get(self.id, config).map_or(0, |target| target.offset);
-            offsets.start = offsets.start.max(target).max(self.remote_pointer().map_or(0, |it| it.log_start));
+            offsets.start = offsets.start.max(target).max(self.remote_pointer().map_or(0, |pointer| pointer.log_start));
         }
         if offsets.is_empty() || self.bytes_below_limit(config) == 0 { 0..0 } else { offsets }
     }
@@ -124,7 +124,7 @@ impl Partition {
     pub(crate) async fn missing_offsets(&self, config: TieringConfig) -> Result<Range<i64>, ReplicaError> {
         let mut offsets = self.possibly_missing(config);
         let targets = &self.context.backfills;
-        let is_recent = |it: Target| it.found_at.elapsed() < TARGET_AGE_MAX && offsets.end <= it.local_start;
+        let is_recent = |target: Target| target.found_at.elapsed() < TARGET_AGE_MAX && offsets.end <= target.local_start;
         if offsets.is_empty() || targets.get(self.id, config).is_some_and(is_recent) {
             return Ok(offsets);
         }

@@ -20,7 +20,7 @@ pub(super) struct CleanPrefix {
     leader_epoch: LeaderEpoch,
     /// The lowest clean offset in the leader's responses.
     source_clean_offset: i64,
-    /// The log end after the last of them.
+    /// The log end after the last response.
     copied_end: i64,
 }
 

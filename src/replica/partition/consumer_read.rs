@@ -231,7 +231,7 @@ pub(super) fn limited(high_watermark: i64, read_limit: i64, log_start: i64) -> i
 }
 
 impl Partition {
-    /// Unlike a write mode, it applies in every leader epoch.
+    /// Applies the image's read limit. Unlike a write mode, that is valid in every leader epoch.
     pub(super) fn refresh_read_limit(&self, image: &MetadataImage) {
         let read_limit = image.read_limit(self.id);
         if self.role.read().read_limit != read_limit {
@@ -266,7 +266,7 @@ impl Partition {
         self.try_read_from(ReadFrom::Leader, fetch, limit, isolation)
     }
 
-    /// The same on the replicas that `from` allows.
+    /// Like [`Self::try_consumer_read`], on the replicas that `from` allows.
     pub(crate) fn try_read_from(
         &self,
         from: ReadFrom,

@@ -69,7 +69,7 @@ impl Partition {
         let matched_before = replication.matches_leader;
         // After a restore, even a member of the ISR can lack records, and must not serve consumers.
         replication.matches_leader =
-            matched_before || self.remote_pointer().is_none_or(|it| position.fetch_offset >= it.end);
+            matched_before || self.remote_pointer().is_none_or(|pointer| position.fetch_offset >= pointer.end);
         let before = replication.high_watermark;
         replication.high_watermark.follow(high_watermark, local_start, position.fetch_offset);
         let moved = replication.high_watermark != before;

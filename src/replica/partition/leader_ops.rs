@@ -137,15 +137,16 @@ pub struct FollowerRead {
 impl Partition {
     /// Appends whole batches and returns what their acknowledgement waits for. Never blocks on the
     /// disk.
-    pub fn append_as_leader(&self, records: Bytes, how: AppendRequest) -> Result<AppendOutcome, ReplicaError> {
-        self.append_checked(records, how, TransactionCheck::Trusted).map_err(CheckedAppendError::flatten)
+    pub fn append_as_leader(&self, records: Bytes, request: AppendRequest) -> Result<AppendOutcome, ReplicaError> {
+        self.append_checked(records, request, TransactionCheck::Trusted).map_err(CheckedAppendError::flatten)
     }
 
-    /// The same with the checks of `storage::verification`. A refused append changes nothing.
+    /// Like [`Self::append_as_leader`], with the checks of `storage::verification`. A refused
+    /// append changes nothing.
     pub fn append_checked(
         &self,
         records: impl Into<LeaderRecords>,
-        how: AppendRequest,
+        request: AppendRequest,
         check: TransactionCheck,
     ) -> Result<AppendOutcome, CheckedAppendError<ReplicaError>> {
         let records = records.into();
@@ -154,8 +155,8 @@ impl Partition {
         if let Some(refusal) = self.refused.refusal_before(first, || self.log()) {
             return Err(refusal.into());
         }
-        let appended = self.try_append(&header, records, how, check).inspect(|_| self.meter.received(header.size()));
-        appended.map_err(|error| error.map(|error| self.certain(first, error))).inspect_err(|error| match error {
+        let appended = self.try_append(&header, records, request, check).inspect(|_| self.meter.received(header.size()));
+        appended.map_err(|error| error.map(|error| self.mask_unconfirmed_gap(first, error))).inspect_err(|error| match error {
             CheckedAppendError::Other(error) => self.refused.note(first, error),
             CheckedAppendError::StaleVerification => self.refused.note(first, &ReplicaError::NotEnoughReplicas),
             CheckedAppendError::InvalidTxnState(_) => {}
@@ -164,7 +165,7 @@ impl Partition {
 
     /// Turns a sequence gap into NOT_LEADER_OR_FOLLOWER until the leadership has been confirmed,
     /// because a deposed leader may see a false gap (see `refused`).
-    fn certain(&self, batch: ProducerBatch, error: ReplicaError) -> ReplicaError {
+    fn mask_unconfirmed_gap(&self, batch: ProducerBatch, error: ReplicaError) -> ReplicaError {
         if !matches!(error, ReplicaError::Append(AppendError::OutOfOrderSequence { .. })) {
             return error;
         }
@@ -181,16 +182,16 @@ impl Partition {
         &self,
         header: &RecordBatchHeader,
         records: LeaderRecords,
-        how: AppendRequest,
+        request: AppendRequest,
         check: TransactionCheck,
     ) -> Result<AppendOutcome, CheckedAppendError<ReplicaError>> {
         let first = ProducerBatch::from(header);
         let now = self.context.clock.now();
         let role = self.role.read();
-        self.check_leads(&role, how.leader_epoch, now)?;
+        self.check_leads(&role, request.leader_epoch, now)?;
         match check {
             TransactionCheck::Marker(_) => check_marker(role.write_mode)?,
-            _ => check_append(role.write_mode, how.origin)?,
+            _ => check_append(role.write_mode, request.origin)?,
         }
         if header.is_transactional()
             && matches!(check, TransactionCheck::Data(_))
@@ -200,11 +201,11 @@ impl Partition {
                 "the partition may have lost records since this producer's last write; abort the transaction",
             ));
         }
-        if how.origin == AppendOrigin::Client && self.context.disk_space_of(&role.log) != DiskSpace::Ample {
+        if request.origin == AppendOrigin::Client && self.context.disk_space_of(&role.log) != DiskSpace::Ample {
             return Err(ReplicaError::ShortOfSpace.into());
         }
         let mut permit = None;
-        if how.acks == RequiredAcks::All {
+        if request.acks == RequiredAcks::All {
             if self.with_leader(LeaderState::is_under_min_isr).unwrap_or(true) {
                 return Err(ReplicaError::NotEnoughReplicas.into());
             }
@@ -217,14 +218,14 @@ impl Partition {
         }
         let append = LeaderAppend {
             leader_epoch: role.leader_epoch,
-            timestamp_type: how.timestamp_type,
-            origin: how.origin,
+            timestamp_type: request.timestamp_type,
+            origin: request.origin,
             now_ms: self.context.clock.wall_ms(),
         };
         drop(self.activate());
         let info = role.log.append_checked(records, append, check).map_err(|error| error.map(ReplicaError::from))?;
         let required = if planted!(AckDuplicateAtOnce) && info.duplicate { 0 } else { info.last_offset + 1 };
-        let wait = match (how.acks, permit) {
+        let wait = match (request.acks, permit) {
             (RequiredAcks::None, _) => AckWait::None,
             (RequiredAcks::Leader, _) => AckWait::Synced(role.log.when_synced(required)),
             (RequiredAcks::All, permit) => {
@@ -306,10 +307,10 @@ impl Partition {
         now: Duration,
     ) -> Result<(), ReplicaError> {
         check_epoch(role, current_leader_epoch)?;
-        let stands = role.role == Role::Leader
-            && self.with_leader(|leader_state| self.context.stands(leader_state, now)).unwrap_or(false);
-        let stands = stands || (planted!(IgnoreLease) && role.role == Role::Leader);
-        if stands { Ok(()) } else { Err(ReplicaError::NotLeaderOrFollower) }
+        let holds_lease = role.role == Role::Leader
+            && self.with_leader(|leader_state| self.context.holds_lease(leader_state, now)).unwrap_or(false);
+        let holds_lease = holds_lease || (planted!(IgnoreLease) && role.role == Role::Leader);
+        if holds_lease { Ok(()) } else { Err(ReplicaError::NotLeaderOrFollower) }
     }
 
     /// Records a follower's fetch position, provided that it passes the checks of leader epoch,

@@ -9,7 +9,7 @@ impl Partition {
     pub(crate) fn drop_followers(&self, unreachable: &[NodeId], slow: &[NodeId]) {
         let leads = self.replication.lock().leading.is_some();
         let dropped =
-            leads && self.activate().leading.as_mut().is_some_and(|led| led.drop_followers(unreachable, slow));
+            leads && self.activate().leading.as_mut().is_some_and(|leader_state| leader_state.drop_followers(unreachable, slow));
         if dropped {
             self.check_lag();
         }
@@ -19,7 +19,7 @@ impl Partition {
     pub(crate) fn fail_requests_without_lease(&self) {
         if !self.stands_in(LeaderEpoch::NONE) && !planted!(KeepWaitersWithoutLease) {
             let waiting = self.produces.lock().drain();
-            self.let_go(waiting);
+            self.fail_and_wake_requests(waiting);
         }
     }
 }

@@ -411,7 +411,7 @@ impl Partition {
             role.failed_in.get_or_insert(state.leader_epoch);
             let waiting = self.stop_leading(None);
             drop(role);
-            self.let_go(waiting);
+            self.fail_and_wake_requests(waiting);
             self.context.events.log_damaged(self.id);
             return Ok(Applied::Waits);
         }
@@ -423,7 +423,7 @@ impl Partition {
             role.role = Role::Offline;
             let waiting = self.stop_leading(None);
             drop(role);
-            self.let_go(waiting);
+            self.fail_and_wake_requests(waiting);
             self.context.diverged.add(self.id);
             return Ok(Applied::Waits);
         }
@@ -434,7 +434,7 @@ impl Partition {
                 role.is_rebuilding = true;
                 let waiting = self.stop_leading(None);
                 drop(role);
-                self.let_go(waiting);
+                self.fail_and_wake_requests(waiting);
                 return Ok(Applied::Waits);
             }
             let applied = if continues {
@@ -444,7 +444,7 @@ impl Partition {
                 let applied = self.become_leader(&mut role, state, brokers, now);
                 applied.inspect_err(|_| self.readers.notify())?
             };
-            let waiting = self.waiting_in_vain();
+            let waiting = self.take_produces_if_under_min_isr();
             drop(role);
             self.fail(waiting, &ReplicaError::NotEnoughReplicasAfterAppend);
             if applied != Applied::StillLeader {
@@ -467,7 +467,7 @@ impl Partition {
         let position = position(&role.log);
         let waiting = self.stop_leading(Some(state.leader_epoch));
         drop(role);
-        self.let_go(waiting);
+        self.fail_and_wake_requests(waiting);
         dropped?;
         Ok(Applied::Follows { leader: state.leader, leader_epoch: state.leader_epoch, position })
     }
@@ -536,7 +536,7 @@ impl Partition {
             leader_state.update_brokers(brokers);
             leader_state.set_min_insync_replicas(min_insync_replicas);
         }
-        let waiting = self.waiting_in_vain();
+        let waiting = self.take_produces_if_under_min_isr();
         drop(role);
         self.fail(waiting, &ReplicaError::NotEnoughReplicasAfterAppend);
         self.advance_now();
@@ -544,14 +544,14 @@ impl Partition {
 
     /// Takes all waiting produces if the committed ISR is below min ISR. A proposed shrink does not
     /// count, because it may be rejected. The caller holds `role` for writing.
-    fn waiting_in_vain(&self) -> Vec<ProduceWaiter> {
+    fn take_produces_if_under_min_isr(&self) -> Vec<ProduceWaiter> {
         let under_min = self.with_leader(LeaderState::is_committed_under_min_isr).unwrap_or(false);
         if under_min { self.produces.lock().drain() } else { Vec::new() }
     }
 
     /// Fails waiting produces with NOT_LEADER_OR_FOLLOWER and wakes fetches, after the leadership
     /// has ended or the log was replaced. The caller holds no lock.
-    fn let_go(&self, waiting: Vec<ProduceWaiter>) {
+    fn fail_and_wake_requests(&self, waiting: Vec<ProduceWaiter>) {
         self.fail(waiting, &ReplicaError::NotLeaderOrFollower);
         self.readers.notify();
     }
@@ -575,7 +575,7 @@ impl Partition {
         role.closed = true;
         let waiting = self.stop_leading(None);
         drop(role);
-        self.let_go(waiting);
+        self.fail_and_wake_requests(waiting);
     }
 
     /// Switches to a reopened store's log. The replica is offline until metadata is reapplied.
@@ -600,7 +600,7 @@ impl Partition {
             replication.high_watermark = HighWatermark::within(known, local_start, offsets.log_end);
         }
         drop(role);
-        self.let_go(waiting);
+        self.fail_and_wake_requests(waiting);
         self.listen(&log);
     }
 
@@ -616,7 +616,7 @@ impl Partition {
         role.failed_in = Some(role.leader_epoch);
         let waiting = self.stop_leading(None);
         drop(role);
-        self.let_go(waiting);
+        self.fail_and_wake_requests(waiting);
         tracing::error!(partition = %self.id, %what, "marked this replica's log as failed");
         self.context.events.log_damaged(self.id);
     }
@@ -660,7 +660,8 @@ impl Partition {
         role.is_rebuilding = false;
     }
 
-    /// Clears the leader state. The caller passes the returned produces to [`Self::let_go`].
+    /// Clears the leader state. The caller passes the returned produces to
+    /// [`Self::fail_and_wake_requests`].
     fn stop_leading(&self, following: Option<LeaderEpoch>) -> Vec<ProduceWaiter> {
         let mut replication = self.activate();
         #[cfg(test)]

@@ -20,7 +20,8 @@ struct Committed {
 }
 
 impl Committed {
-    /// Until then, an earlier leader may have reported a higher high watermark (KIP-207).
+    /// Whether the high watermark has reached the start of this leader epoch. Until then, an
+    /// earlier leader may have reported a higher high watermark (KIP-207).
     fn is_known(self) -> bool {
         self.high_watermark >= self.epoch_start
     }

@@ -13,7 +13,7 @@ pub enum OffsetSpec {
     MaxTimestamp,
     /// -5 and -6: offsets in tiered storage.
     Tiered,
-    /// The first record at or after it, in milliseconds since 1970.
+    /// The first record at or after this timestamp, in milliseconds since 1970.
     Timestamp(i64),
 }
 

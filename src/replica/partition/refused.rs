@@ -103,7 +103,7 @@ pub struct RefusedProducers {
     by_id: Mutex<BTreeMap<i64, Refused>>,
     next_number: AtomicU64,
     /// Gaps that await confirmation, by producer id: batch, leader epoch and first arrival.
-    doubts: Mutex<BTreeMap<i64, (ProducerBatch, LeaderEpoch, Duration)>>,
+    unconfirmed_gaps: Mutex<BTreeMap<i64, (ProducerBatch, LeaderEpoch, Duration)>>,
 }
 
 #[derive(Debug)]
@@ -157,23 +157,23 @@ impl RefusedProducers {
         if is_confirmed(now) || planted!(TrustOwnGap) {
             return true;
         }
-        let mut doubts = self.doubts.lock();
-        let known = doubts.get(&batch.producer_id).filter(|(of, epoch, _)| (*of, *epoch) == (batch, leader_epoch));
+        let mut unconfirmed_gaps = self.unconfirmed_gaps.lock();
+        let known = unconfirmed_gaps.get(&batch.producer_id).filter(|(gap_batch, epoch, _)| (*gap_batch, *epoch) == (batch, leader_epoch));
         let since = known.map_or(now, |(.., since)| *since);
         if is_confirmed(since) {
-            doubts.remove(&batch.producer_id);
+            unconfirmed_gaps.remove(&batch.producer_id);
             return true;
         }
-        doubts.insert(batch.producer_id, (batch, leader_epoch, since));
-        if doubts.len() > PRODUCERS_MAX {
-            doubts.pop_first();
+        unconfirmed_gaps.insert(batch.producer_id, (batch, leader_epoch, since));
+        if unconfirmed_gaps.len() > PRODUCERS_MAX {
+            unconfirmed_gaps.pop_first();
         }
         false
     }
 
     /// Records that a batch was rejected, or was appended but has an unknown outcome.
     pub fn note(&self, batch: ProducerBatch, error: &ReplicaError) {
-        if !batch.is_idempotent() || !passes(error) {
+        if !batch.is_idempotent() || !is_transient(error) {
             return;
         }
         let ProducerBatch { producer_id, epoch, first_sequence: sequence } = batch;
@@ -213,8 +213,8 @@ impl EarlyRefusals {
     /// sees the entry.
     pub fn note(&self, topic: NamedTopic, partition: i32, batch: ProducerBatch, error: ReplicaError) {
         // An illegal name never gets a replica, and nothing else bounds its length.
-        let may_come = !matches!(&topic, NamedTopic::Name(name) if !is_legal_topic_name(name));
-        if !batch.is_idempotent() || !may_come {
+        let may_get_replica = !matches!(&topic, NamedTopic::Name(name) if !is_legal_topic_name(name));
+        if !batch.is_idempotent() || !may_get_replica {
             return;
         }
         let mut batches = self.batches.lock();
@@ -241,18 +241,18 @@ impl EarlyRefusals {
                 NamedTopic::Name(named) => named.as_str() == name,
                 NamedTopic::Id(named) => *named == id,
             };
-            let goes = is_of_topic && *number == partition;
-            if goes {
+            let is_handed_over = is_of_topic && *number == partition;
+            if is_handed_over {
                 to.note(*batch, error);
             }
-            !goes
+            !is_handed_over
         });
         self.any.store(!batches.is_empty(), Ordering::Release);
     }
 }
 
 /// Whether the error is transient, so that a retry of the same batch can succeed.
-fn passes(error: &ReplicaError) -> bool {
+fn is_transient(error: &ReplicaError) -> bool {
     use ReplicaError as E;
     matches!(
         error,

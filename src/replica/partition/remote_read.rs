@@ -81,7 +81,7 @@ impl Partition {
         Ok(self.read_remote_with_aborted(offset, max_bytes).await?.map(|found| found.read.batches))
     }
 
-    /// The same, with the aborted transactions among the batches.
+    /// Like [`Self::read_remote`], with the aborted transactions among the batches.
     pub async fn read_remote_with_aborted(
         &self,
         offset: i64,

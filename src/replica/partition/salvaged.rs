@@ -1,4 +1,4 @@
-//! A last copy from which a salvage has lost records that the bucket has.
+//! Handles a partition's last copy after a salvage has lost records that the bucket still has.
 //!
 //! | the loss | the replica |
 //! |---|---|
@@ -30,7 +30,7 @@ use rookery_storage::{PartitionLog, StorageError, gap_batch};
 use std::fmt::Display;
 use std::sync::atomic::Ordering::Relaxed;
 
-/// What one write appends of a tail.
+/// The bytes of a tail that one write appends.
 const STEP_BYTES: usize = 1 << 20;
 
 fn tail_error(cause: impl Display) -> ReplicaError {
@@ -137,7 +137,8 @@ impl Partition {
             if header.base_offset >= end.offset {
                 batches.extend_from_slice(&batch);
             } else if header.next_offset() > end.offset {
-                // Uploads end between batches, so only one that stands in for lost offsets does so.
+                // Uploads end between batches, so only a batch that stands in for lost offsets can
+                // span the log end.
                 let epoch = LeaderEpoch(header.partition_leader_epoch);
                 batches.extend_from_slice(gap_batch(end.offset..header.next_offset(), epoch)?.bytes());
             }

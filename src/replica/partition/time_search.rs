@@ -33,7 +33,7 @@ pub(super) fn search(
     found.unwrap_or(Ok(FoundOffset::NONE))
 }
 
-/// The same within one batch, from `log_start` on. **Blocks.**
+/// Like `search`, within one batch, from `log_start` on. **Blocks.**
 pub(crate) fn record_in(
     log: &PartitionLog,
     batch: &Bytes,

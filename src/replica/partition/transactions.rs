@@ -96,14 +96,14 @@ impl Partition {
         rules: MarkerRules,
         leader_epoch: LeaderEpoch,
     ) -> Result<AppendOutcome, ReplicaError> {
-        let how = AppendRequest {
+        let request = AppendRequest {
             acks: RequiredAcks::All,
             timestamp_type: TimestampType::CreateTime,
             origin: AppendOrigin::Coordinator,
             leader_epoch,
         };
         let batch = self.marker_to_write(marker, rules).to_batch(self.context.clock.wall_ms()).into_bytes();
-        self.append_checked(batch, how, TransactionCheck::Marker(rules)).map_err(CheckedAppendError::flatten)
+        self.append_checked(batch, request, TransactionCheck::Marker(rules)).map_err(CheckedAppendError::flatten)
     }
 
     /// The guard to take before the coordinator verifies a transactional batch, or `None` if the

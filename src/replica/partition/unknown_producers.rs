@@ -16,10 +16,10 @@
 //!
 //! # Invariant
 //!
-//! During the first [`YOUNG_FOR`] of a leader epoch, the first batch that a log accepts from a
-//! producer has sequence 0, or was rejected earlier in that epoch. Losing an entry (by a restart,
-//! or beyond [`BATCHES_MAX`]) costs another retry but never reorders. The lock is held for a
-//! lookup, and no other is taken inside it.
+//! During the first [`NEW_LEADER_PERIOD`] of a leader epoch, the first batch that a log accepts
+//! from a producer has sequence 0, or was rejected earlier in that epoch. Losing an entry (by a
+//! restart, or beyond [`BATCHES_MAX`]) costs another retry but never reorders. The lock is held for
+//! a lookup, and no other is taken inside it.
 
 use super::refused::ProducerBatch;
 use parking_lot::Mutex;
@@ -28,11 +28,11 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 /// Longer than the Java client's default metadata age plus delivery timeout (5 and 2 minutes).
-const YOUNG_FOR: Duration = Duration::from_mins(10);
+const NEW_LEADER_PERIOD: Duration = Duration::from_mins(10);
 /// The limit on entries per partition. Further producers retry until an entry is free.
 const BATCHES_MAX: usize = 1000;
 /// The minimum age for evicting an entry; longer than clients' retry backoff.
-const KEPT_FOR: Duration = Duration::from_secs(10);
+const EVICTABLE_AFTER: Duration = Duration::from_secs(10);
 
 /// One partition's batches that were rejected once, and are accepted when retried.
 #[derive(Debug, Default)]
@@ -44,7 +44,7 @@ pub struct UnknownProducers {
 impl UnknownProducers {
     /// Whether to accept an unknown producer's batch. `began` is the start of the leader epoch.
     pub fn admit(&self, batch: ProducerBatch, began: Duration, now: Duration) -> bool {
-        if began + YOUNG_FOR < now {
+        if began + NEW_LEADER_PERIOD < now {
             return true;
         }
         let mut refused = self.refused.lock();
@@ -53,7 +53,7 @@ impl UnknownProducers {
             refused.remove(at);
             return true;
         }
-        if refused.len() < BATCHES_MAX || refused.pop_front_if(|(_, since)| *since + KEPT_FOR < now).is_some() {
+        if refused.len() < BATCHES_MAX || refused.pop_front_if(|(_, since)| *since + EVICTABLE_AFTER < now).is_some() {
             refused.push_back((batch, now));
         }
         planted!(BeginAtAnySequence)
@@ -86,7 +86,7 @@ mod tests {
         let unknown = UnknownProducers::default();
         (1..=BATCHES_MAX).for_each(|producer| assert!(!unknown.admit(of(producer), Duration::ZERO, Duration::ZERO)));
         assert_eq!(
-            [0, 0, 2, 2].map(|times| unknown.admit(of(0), Duration::ZERO, KEPT_FOR * times)),
+            [0, 0, 2, 2].map(|times| unknown.admit(of(0), Duration::ZERO, EVICTABLE_AFTER * times)),
             [false, false, false, true]
         );
     }

@@ -52,8 +52,8 @@ impl Partition {
         self.write_refusal_for(NO_PRODUCER_ID)
     }
 
-    /// The same for one producer. One that was started on a mirror's source has followed the
-    /// bootstrap name here, and waits for the promotion or failover.
+    /// Like [`Self::write_refusal`], for one producer. One that was started on a mirror's source
+    /// has followed the bootstrap name here, and waits for the promotion or failover.
     pub fn write_refusal_for(&self, producer_id: i64) -> Option<WriteRefusal> {
         let mode = self.role.read().write_mode;
         if mode == WriteMode::Writable || !self.stands_in(LeaderEpoch::NONE) {

@@ -39,9 +39,10 @@ const ROUND: Duration = Duration::from_secs(20);
 const RETRY: Duration = Duration::from_secs(5);
 const REPLICAS_AT_ONCE: usize = 4;
 const DOWNLOAD_BYTES: u64 = 4 << 20;
-/// A download takes one such part of the memory for fetch responses, also if the bucket hangs.
+/// A download takes at most `1 / MEMORY_PARTS` of the memory for fetch responses, also if the
+/// bucket hangs.
 const MEMORY_PARTS: u64 = 32;
-/// Producers may have to wait for one write.
+/// The size of one write, which producers may have to wait for.
 const WRITE_BYTES: usize = 1 << 20;
 
 pub(super) struct Backfill {

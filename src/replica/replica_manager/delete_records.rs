@@ -49,12 +49,12 @@ impl RecordDeleter {
         timeout: Duration,
     ) -> Vec<RecordsDeleted> {
         let deadline = Instant::now() + timeout;
-        let (this, places) = (self.clone(), requested.len());
+        let (this, partition_count) = (self.clone(), requested.len());
         let begin = move || this.begin_deletions(requested);
         let begun: Option<Vec<_>> = storage::blocking(begin).await;
         let Some(begun) = begun else {
             // The process is ending.
-            return vec![ReplicaError::NotLeaderOrFollower.into(); places];
+            return vec![ReplicaError::NotLeaderOrFollower.into(); partition_count];
         };
         join_all(begun.into_iter().map(async |deletion| match deletion {
             Ok(deletion) => finished(deletion, deadline).await,
@@ -63,7 +63,7 @@ impl RecordDeleter {
         .await
     }
 
-    /// **Blocks.**
+    /// Advances the leaders' log starts, and completes their followers' parked fetches. **Blocks.**
     fn begin_deletions(&self, requested: Vec<(TopicIdPartition, i64)>) -> Vec<Result<Deletion, ReplicaError>> {
         let mut followers = BTreeSet::new();
         let deletions = advance_in_groups(

@@ -43,7 +43,8 @@ const STEP_BYTES: usize = 512 << 10;
 /// A disk that is short of space still takes this much of a tail. A former leader often has a short
 /// one, and applies no deletions until it has truncated.
 const SHORT_TAIL_BYTES: usize = 4 << 20;
-/// Between checks of a held log, and the least between two attempts or two listings of the files.
+/// The pause between checks of a held log, and the shortest one between two attempts or two
+/// listings of the files.
 const PAUSE: Duration = Duration::from_secs(1);
 /// A failed copy waits for this multiple of its duration, so that it rarely fills the disk.
 const RETRY_FACTOR: u32 = 20;
@@ -140,13 +141,13 @@ impl DivergedLogs {
                     }
                     self.pause(id, retry_pause(started)).await;
                 }
-            } else if let Some(partition) = partition.as_ref().filter(|it| it.pending_truncation().is_some()) {
+            } else if let Some(partition) = partition.as_ref().filter(|replica| replica.pending_truncation().is_some()) {
                 if let Err(error) = self.truncate_for_resync(partition.clone()).await {
                     untruncated.failed(&error);
                     partition.fail_if_unreadable(&error.into(), unreadable_since.get_or_insert(started).elapsed());
                     sleep(retry_pause(started)).await;
                 }
-            } else if let Some(partition) = partition.filter(|it| it.uncompared_leader().is_some()) {
+            } else if let Some(partition) = partition.filter(|replica| replica.uncompared_leader().is_some()) {
                 self.compare(&partition).await;
             } else if !self.retire_logs(id, &mut retirement, &mut unsaved).await {
                 // A topic's deletion does not name the replicas that were unassigned before.
@@ -231,7 +232,7 @@ impl DivergedLogs {
         if Instant::now() < report.due {
             return;
         }
-        report.stall.failed(match self.other_side(log, from).await {
+        report.stall.failed(match self.leader_offsets_after_divergence(log, from).await {
             Ok(other) if other.is_empty() => {
                 held(other.start) + "; the leader has written nothing in their place so far"
             }
@@ -242,7 +243,7 @@ impl DivergedLogs {
     }
 
     /// The leader's offsets from the divergence on, which electing the held log would remove.
-    async fn other_side(&self, log: &PartitionLog, held_from: i64) -> Result<Range<i64>, ComparisonError> {
+    async fn leader_offsets_after_divergence(&self, log: &PartitionLog, held_from: i64) -> Result<Range<i64>, ComparisonError> {
         let _turn = self.requests.acquire().await;
         let leader = self.leader_of(log, &self.table.image.load());
         let from = leader.first_missing(log).await?.map_or(held_from, |from| from.min(held_from));

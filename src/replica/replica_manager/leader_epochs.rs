@@ -52,7 +52,7 @@ pub(crate) fn serve(manager: Option<&ReplicaManager>, body: &[u8]) -> Vec<Bytes>
         }
         // A former leader may have truncated meanwhile.
         partition.log_as_leader(request.leader_epoch).ok()?;
-        Some(found.map_or(Response::Matches, |it| Response::Diverges { epoch: it.epoch, end_offset: it.end_offset }))
+        Some(found.map_or(Response::Matches, |at| Response::Diverges { epoch: at.epoch, end_offset: at.end_offset }))
     };
     message::encode(&respond().unwrap_or(Response::Refused))
 }

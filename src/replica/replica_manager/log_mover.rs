@@ -123,7 +123,7 @@ impl LogMover {
                 self.context.stalls.failed(work(id), cause);
             }
             Some((source, target)) => {
-                // The copy would fail there again, so wait for the repair.
+                // The copy would fail at the damaged batch, so wait for the repair.
                 if let Some(damage) = source.damaged().first() {
                     return Err(StorageError::Corrupt(damage.what.to_string().into()).into());
                 }
@@ -138,7 +138,7 @@ impl LogMover {
     /// A request from before a restart arrives before its replica exists.
     fn is_replica_expected(&self, id: TopicIdPartition) -> bool {
         let image = self.table.image.load();
-        let is_assigned = image.partition(id).is_some_and(|it| it.replicas.contains(&self.context.node));
+        let is_assigned = image.partition(id).is_some_and(|state| state.replicas.contains(&self.context.node));
         self.table.get(id).is_none() && (is_assigned || !self.reconciler.has_own_registration(&image))
     }
 

@@ -14,7 +14,7 @@ use std::sync::Arc;
 pub(super) struct Logs {
     /// In the order of `log.dirs`.
     pub configured: Vec<Result<Arc<LocalStore>, UnavailableDirectory>>,
-    /// Those that have opened, which the first always has.
+    /// The directories that have opened. The first of `log.dirs` is always among them.
     pub stores: Vec<Arc<LocalStore>>,
     table: Arc<PartitionTable>,
     topic_configs: Arc<TopicConfigs>,

@@ -204,7 +204,7 @@ impl ReplicaManager {
         Self::with_directories(config, directory, Vec::new(), clock, pool, session_seed)
     }
 
-    /// The same for all of `log.dirs`. Any `others` need `metadata.version` 7.
+    /// Like [`Self::new`], for all of `log.dirs`. Any `others` need `metadata.version` 7.
     pub fn with_directories(
         config: ReplicaManagerConfig,
         first: LogDirectory,
@@ -368,7 +368,7 @@ impl ReplicaManager {
         self.table.counts()
     }
 
-    /// The node's stalls.
+    /// Where this node reports work that keeps failing.
     pub fn stalls(&self) -> &Stalls {
         &self.context.stalls
     }
@@ -418,7 +418,8 @@ impl ReplicaManager {
                 .any(|store| self.context.disk_space_in(store.id) != DiskSpace::Ample && store.logs().log_count() > 0)
     }
 
-    /// What the controller must be sent, again and again, until the list is empty. **Blocks.**
+    /// The directory assignments to send to the controller. Resend them until the list is empty.
+    /// **Blocks.**
     pub fn directory_assignments(&self) -> (BrokerEpoch, Vec<DirectoryAssignment>) {
         let epoch = self.context.broker_epoch();
         (epoch, self.reconciler.assignments(epoch))

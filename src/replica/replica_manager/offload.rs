@@ -170,7 +170,7 @@ impl Offload {
     fn apply(&self, checked: Vec<Checked>) -> bool {
         let items = checked.into_iter().map(|checked| {
             let partition = self.partition_of(&checked.proposal);
-            (partition.filter(|it| it.log().local_start() < checked.confirmed_end), checked)
+            (partition.filter(|replica| replica.log().local_start() < checked.confirmed_end), checked)
         });
         let advanced = advance_in_groups(
             items,
@@ -178,9 +178,9 @@ impl Offload {
             |(partition, checked), reads| {
                 // Evidence: the bucket has just returned the committed manifest, and the last byte
                 // of each segment with these records.
-                let result = partition.map(|it| {
-                    it.advance_local_start(checked.confirmed_end, reads)
-                        .map(|()| it.log().local_start() >= checked.confirmed_end)
+                let result = partition.map(|replica| {
+                    replica.advance_local_start(checked.confirmed_end, reads)
+                        .map(|()| replica.log().local_start() >= checked.confirmed_end)
                 });
                 self.finish(checked, result.unwrap_or(Ok(false)))
             },

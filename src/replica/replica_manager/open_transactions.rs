@@ -14,8 +14,8 @@ pub(super) struct OpenTransactions {
 }
 
 impl OpenTransactions {
-    /// The age of the oldest one, and the number of partitions with one that probably hangs.
-    /// `ages` has the age of each partition's oldest one.
+    /// The age of the oldest open transaction, and the number of partitions with one that probably
+    /// hangs. `ages` has the age of each partition's oldest one.
     pub fn measure(&self, ages: &[Duration]) -> (Duration, usize) {
         let timeout_ms = self.broker_configs.number(&self.table.image.load(), "transaction.max.timeout.ms");
         let late_after = Duration::from_millis(timeout_ms.unsigned_abs()) + LATE_MARGIN;

@@ -199,7 +199,8 @@ impl Placement {
         ends.max_by_key(|(_, end)| (end.epoch, end.offset)).map(|(store, _)| store.clone())
     }
 
-    /// Free space alone would put all partitions of a new topic on one disk.
+    /// The usable directory with the most free space per log. Free space alone would put all
+    /// partitions of a new topic on one disk.
     fn emptiest(&self, image: &MetadataImage) -> Option<Arc<LocalStore>> {
         let has_space = |id| self.is_usable(image, id) && self.context.disk_space_in(id) == DiskSpace::Ample;
         let stores = self.logs.stores.iter().rev().filter(|store| has_space(store.id) && !self.is_hung(store.id));

@@ -22,7 +22,7 @@ use std::time::Duration;
 use tokio::time::sleep;
 
 /// How long a silent coordinator delays the retention of all other topics.
-const PATIENCE: Duration = Duration::from_secs(3);
+const REPORTS_TIMEOUT: Duration = Duration::from_secs(3);
 const CONCURRENCY: usize = 32;
 
 /// A queue's first unfinished offset in each partition of its topics.
@@ -55,7 +55,7 @@ impl QueueHolds {
                 Some((queue, offsets))
             });
         }
-        let responses = stream::iter(requests).buffer_unordered(CONCURRENCY).take_until(sleep(PATIENCE));
+        let responses = stream::iter(requests).buffer_unordered(CONCURRENCY).take_until(sleep(REPORTS_TIMEOUT));
         QueueReports(responses.collect::<Vec<_>>().await.into_iter().flatten().collect())
     }
 }

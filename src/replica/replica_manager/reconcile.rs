@@ -108,7 +108,7 @@ impl Reconciler {
     pub fn publish(&self, delta: &MetadataDelta, image: &Arc<MetadataImage>) {
         let mut newest = self.publishing.lock();
         newest.clone_from(image);
-        self.act_on(image, Some(delta));
+        self.apply_image(image, Some(delta));
         // Also if the image is not applied: leaders keep serving while the broker re-registers.
         let table = self.table.load();
         for topic_id in delta.mirror_changes() {
@@ -122,7 +122,7 @@ impl Reconciler {
         self.streams.stop_all();
         // First, or each replica that the image starts would be started again while it fetches.
         self.streams.follow_all();
-        self.act_on(&newest, None);
+        self.apply_image(&newest, None);
     }
 
     pub fn set_disk_space(&self, directory: DirectoryId, space: DiskSpace) {
@@ -212,7 +212,7 @@ impl Reconciler {
         }
         let _publishing = self.publishing.lock();
         let image = self.table.image.load_full();
-        self.make_missing(&image);
+        self.create_missing_logs(&image);
         if std::mem::take(&mut self.unfinished.lock().configs) {
             self.refresh_logs(&image, self.table.load_full().values());
         }
@@ -236,7 +236,7 @@ impl Reconciler {
     }
 
     /// Applies the changes since the last applied image. The caller holds `publishing`.
-    fn act_on(&self, image: &Arc<MetadataImage>, delta: Option<&MetadataDelta>) {
+    fn apply_image(&self, image: &Arc<MetadataImage>, delta: Option<&MetadataDelta>) {
         if !self.has_own_registration(image) {
             return;
         }
@@ -365,7 +365,7 @@ impl Reconciler {
     }
 
     /// The caller holds `publishing`.
-    fn make_missing(&self, image: &MetadataImage) {
+    fn create_missing_logs(&self, image: &MetadataImage) {
         let missing = std::mem::take(&mut self.unfinished.lock().missing);
         if missing.is_empty() {
             return;

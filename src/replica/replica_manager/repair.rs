@@ -81,7 +81,7 @@ use tokio::sync::{Semaphore, watch};
 /// The kind of a request for one committed batch on the lane `Replication`.
 pub const KIND_BATCH: u16 = rookery_peer::kind::BATCH;
 /// The pause before a retry.
-const AGAIN: Duration = Duration::from_secs(1);
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
 /// Requests of other replicas that are served at once.
 const REQUESTS_MAX: usize = 2;
 
@@ -198,7 +198,7 @@ impl Repair {
         self.reconciler.resume_or_replace_failed_logs();
         if !self.unreported_logs().is_empty() {
             self.log_failures.send_replace(());
-            sooner(AGAIN);
+            sooner(RETRY_PAUSE);
         }
         let counts = self.damage();
         self.may_have_damage.store(counts != DamageCounts::default(), Ordering::Relaxed);
@@ -206,7 +206,7 @@ impl Repair {
         metrics::gauge!("rookery_storage_nowhere_sound_batches").set(counts.no_intact_copy as f64);
         metrics::gauge!("rookery_replica_given_up").set(counts.failed_logs as f64);
         if counts.failed_logs > 0 {
-            sooner(AGAIN);
+            sooner(RETRY_PAUSE);
         }
         pause
     }

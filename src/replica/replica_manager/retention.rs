@@ -38,7 +38,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 
 /// Deleted bytes that are reclaimed without waiting for the next retention pass. On a disk that is
-/// short of space, any amount is.
+/// short of space, any amount is reclaimed.
 const DELETED_BYTES_MAX: u64 = 64 << 20;
 /// The most checks for expired producers per `producer.id.expiration.ms`. Each visits every log.
 const EXPIRY_CHECKS: u64 = 1000;
@@ -261,7 +261,7 @@ impl Retention {
     }
 }
 
-/// The log start that retention asks for. By time, it deletes only below `finished`. **Blocks.**
+/// The log start after retention. By time, it deletes only below `finished`. **Blocks.**
 fn log_start_candidate(
     partition: &Partition,
     now_ms: i64,

@@ -126,8 +126,8 @@ impl ContentComparison {
 
 /// Compares the fields that compaction never changes.
 fn is_version_of(own: &RecordBatchHeader, batch: &[u8]) -> bool {
-    let fields = |it: &RecordBatchHeader| {
-        (it.base_offset, it.last_offset(), it.partition_leader_epoch, it.producer_id, it.base_sequence)
+    let fields = |header: &RecordBatchHeader| {
+        (header.base_offset, header.last_offset(), header.partition_leader_epoch, header.producer_id, header.base_sequence)
     };
     RecordBatchHeader::parse(batch).is_ok_and(|other| {
         let is_emptied = own.records_count == 0 || other.records_count == 0;

@@ -50,7 +50,7 @@ const PAUSE: Duration = Duration::from_millis(500);
 /// How often an idle scrub checks whether a pass is due.
 const IDLE: Duration = Duration::from_secs(60);
 /// The bytes read between two saves of the position.
-const WRITTEN_DOWN_BYTES: u64 = 256 << 20;
+const SAVE_INTERVAL_BYTES: u64 = 256 << 20;
 
 /// What a pass has read.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -116,7 +116,7 @@ impl Scrub {
         status.running || (interval > 0 && now_ms.saturating_sub(status.finished_ms) >= interval)
     }
 
-    async fn write_down(&self) {
+    async fn save_progress(&self) {
         let (Some(path), status) = (self.config.progress.clone(), self.status.lock().clone()) else { return };
         let written = storage::blocking(move || {
             let temp = path.with_extension("tmp");
@@ -152,9 +152,9 @@ impl Scrub {
         if is_new && !self.config.interval.is_zero() {
             // The first pass comes an interval after the first start.
             self.status.lock().finished_ms = self.context.clock.wall_ms();
-            self.write_down().await;
+            self.save_progress().await;
         }
-        self.show_scrub();
+        self.update_gauges();
         loop {
             if self.is_due(self.context.clock.wall_ms()) {
                 {
@@ -175,7 +175,7 @@ impl Scrub {
 
     /// Scrubs from the saved position to the end of the last log.
     pub(super) async fn pass(&self) {
-        self.show_scrub();
+        self.update_gauges();
         let from = self.status.lock().at;
         let from = from.map(|at| (TopicIdPartition { topic_id: at.topic_id, partition: at.partition }, at.offset));
         let mut unwritten = 0;
@@ -214,9 +214,9 @@ impl Scrub {
                 next = step.next;
                 self.count(id, &step);
                 unwritten += step.bytes;
-                if unwritten >= WRITTEN_DOWN_BYTES {
+                if unwritten >= SAVE_INTERVAL_BYTES {
                     unwritten = 0;
-                    self.write_down().await;
+                    self.save_progress().await;
                 }
                 if throttle.is_on() {
                     sleep(throttle.pause_after(step.bytes as usize, began.elapsed())).await;
@@ -230,9 +230,9 @@ impl Scrub {
             let ScrubFound { batches, bytes, damaged, logs_unread } = status.found;
             tracing::info!(batches, bytes, damaged, logs_unread, "finished scrubbing the data directory");
         }
-        self.show_scrub();
+        self.update_gauges();
         metrics::counter!("rookery_storage_scrub_passes_total").increment(1);
-        self.write_down().await;
+        self.save_progress().await;
     }
 
     fn count(&self, id: TopicIdPartition, step: &Scrubbed) {
@@ -259,8 +259,7 @@ impl Scrub {
         self.status.lock().held_up = None;
     }
 
-    /// Updates the gauges.
-    fn show_scrub(&self) {
+    fn update_gauges(&self) {
         let status = self.status.lock();
         metrics::gauge!("rookery_storage_scrub_running").set(f64::from(u8::from(status.running)));
         if let Some(last) = &status.last {

@@ -111,7 +111,7 @@ impl TieredLogs {
                 TieredStep::Lead => self.lead(&partition).await,
                 TieredStep::Restart(pointer) => self.restart(&partition, leader_epoch, pointer).await,
                 TieredStep::AdvanceLogStart(offset) => {
-                    self.blocking(&partition, move |it| it.expire_remote(leader_epoch, offset)).await
+                    self.blocking(&partition, move |replica| replica.expire_remote(leader_epoch, offset)).await
                 }
             };
             let is_repeated = partition.tiered_step() == Some((leader_epoch, step));
@@ -137,23 +137,23 @@ impl TieredLogs {
         pointer: RemotePointer,
         progress: &mut RebuildProgress,
     ) -> Result<(), StepError> {
-        let this = Some((leader_epoch, pointer));
-        if progress.begun != this {
-            if progress.checked != this && partition.rebuilds_salvaged() {
+        let attempt = Some((leader_epoch, pointer));
+        if progress.begun != attempt {
+            if progress.checked != attempt && partition.rebuilds_salvaged() {
                 if let Some(cause) = self.cause_to_keep(partition, &pointer).await? {
                     tracing::error!(partition = %partition.id(), "{cause}; keeping the salvaged log");
                     // An earlier attempt may have replaced the log.
-                    self.return_tail(partition, leader_epoch, pointer.end).await?;
+                    self.append_set_aside_tail(partition, leader_epoch, pointer.end).await?;
                     partition.keep_salvaged(leader_epoch);
                     return Ok(());
                 }
-                progress.checked = this;
+                progress.checked = attempt;
             }
             let _turn = self.leaders.acquire().await;
             let has_records = pointer.log_start < pointer.end;
             let checkpoint = if has_records { Some(self.checkpoint(partition, &pointer).await?) } else { None };
             if !self
-                .blocking(partition, move |it| it.begin_rebuild(leader_epoch, &pointer, checkpoint.as_ref()))
+                .blocking(partition, move |replica| replica.begin_rebuild(leader_epoch, &pointer, checkpoint.as_ref()))
                 .await?
             {
                 return Ok(());
@@ -166,34 +166,34 @@ impl TieredLogs {
         }
         // A reopened store must not bring the replaced log back.
         written(partition).await?;
-        progress.begun = this;
+        progress.begun = attempt;
         if !partition.may_offload() {
             self.download(partition, leader_epoch, &pointer).await?;
         }
         if is_salvaged {
-            self.return_tail(partition, leader_epoch, pointer.end).await?;
+            self.append_set_aside_tail(partition, leader_epoch, pointer.end).await?;
             partition.log().forget_lost_below(pointer.end);
         }
         Ok(())
     }
 
     /// Appends the records that the rebuild has set aside.
-    async fn return_tail(
+    async fn append_set_aside_tail(
         &self,
         partition: &Arc<Partition>,
         leader_epoch: LeaderEpoch,
         remote_end: i64,
     ) -> Result<(), StepError> {
-        let Some(mut tail) = self.blocking(partition, move |it| it.open_set_aside(remote_end)).await? else {
+        let Some(mut tail) = self.blocking(partition, move |replica| replica.open_set_aside(remote_end)).await? else {
             return Ok(());
         };
         let mut has_more = true;
         while has_more {
-            let append = move |it: &Partition| Ok((it.append_set_aside(leader_epoch, &mut tail)?, tail));
+            let append = move |replica: &Partition| Ok((replica.append_set_aside(leader_epoch, &mut tail)?, tail));
             (has_more, tail) = self.blocking(partition, append).await?;
             written(partition).await?;
         }
-        self.blocking(partition, move |it| it.remove_set_aside(&tail.header)).await
+        self.blocking(partition, move |replica| replica.remove_set_aside(&tail.header)).await
     }
 
     /// Why a salvaged log leads without a rebuild, if it does.
@@ -212,7 +212,7 @@ impl TieredLogs {
             return Ok(Some(cause));
         }
         // The config has no effect on the registry's topic.
-        let is_claimed = self.context.image.load().schema_registry().is_some_and(|it| it.partition() == partition.id());
+        let is_claimed = self.context.image.load().schema_registry().is_some_and(|claim| claim.partition() == partition.id());
         let first = if is_claimed { "run `rookery schema release`, and " } else { "" };
         Err(StepError::Unchecked { first, cause })
     }
@@ -224,7 +224,7 @@ impl TieredLogs {
         let (id, log, remote) = (partition.id(), partition.log(), self.remote()?);
         let remote_end = pointer.end;
         if intact(remote.checkpoint(id, pointer).await)?.flatten().is_none()
-            || !self.blocking(partition, move |it| it.is_intact_from(remote_end)).await?
+            || !self.blocking(partition, move |replica| replica.is_intact_from(remote_end)).await?
         {
             return Ok(false);
         }
@@ -269,7 +269,7 @@ impl TieredLogs {
             }
             let bytes: usize = batches.iter().map(bytes::Bytes::len).sum();
             let _memory = self.context.config.response_budget.reserve(bytes, bytes).await;
-            self.blocking(partition, move |it| it.append_downloaded(leader_epoch, &batches)).await?;
+            self.blocking(partition, move |replica| replica.append_downloaded(leader_epoch, &batches)).await?;
             written(partition).await?;
         }
         Ok(())
@@ -283,14 +283,14 @@ impl TieredLogs {
     ) -> Result<(), StepError> {
         let _turn = self.leaders.acquire().await;
         let checkpoint = self.checkpoint(partition, &pointer).await?;
-        self.blocking(partition, move |it| it.append_recorded_markers(leader_epoch, &checkpoint)).await
+        self.blocking(partition, move |replica| replica.append_recorded_markers(leader_epoch, &checkpoint)).await
     }
 
     async fn lead(&self, partition: &Arc<Partition>) -> Result<(), StepError> {
         written(partition).await?;
         let reconciler = self.reconciler.clone();
-        self.blocking(partition, move |it| {
-            reconciler.take_role(it);
+        self.blocking(partition, move |replica| {
+            reconciler.take_role(replica);
             Ok(())
         })
         .await
@@ -306,8 +306,8 @@ impl TieredLogs {
         let checkpoint = self.checkpoint(partition, &pointer).await?;
         confirm_uploaded(&self.context, &partition.log()).await?;
         let reconciler = self.reconciler.clone();
-        self.blocking(partition, move |it| {
-            it.restart_at_remote_end(leader_epoch, &pointer, &checkpoint).map(|()| reconciler.resume_fetching(it))
+        self.blocking(partition, move |replica| {
+            replica.restart_at_remote_end(leader_epoch, &pointer, &checkpoint).map(|()| reconciler.resume_fetching(replica))
         })
         .await
     }
@@ -381,6 +381,6 @@ impl ReplicaManager {
     /// The partitions that this broker will lead once it has rebuilt them, with their last errors.
     pub fn rebuilding(&self) -> Vec<(TopicIdPartition, Option<String>)> {
         let running = self.maintenance.tiered.running.lock().clone();
-        running.into_iter().filter(|(id, _)| self.table.get(*id).is_some_and(|it| it.is_rebuilding())).collect()
+        running.into_iter().filter(|(id, _)| self.table.get(*id).is_some_and(|replica| replica.is_rebuilding())).collect()
     }
 }

@@ -30,7 +30,8 @@ pub(super) fn uploaded_offsets(context: &ReplicaContext, log: &PartitionLog) -> 
     (applies && !offsets.is_empty()).then_some((pointer, offsets))
 }
 
-/// Evidence: the partition's folder lists each segment with these offsets at its full size.
+/// Fails unless the bucket still has the [`uploaded_offsets`] of `log`. Evidence: the partition's
+/// folder lists each segment with these offsets at its full size.
 pub(super) async fn confirm_uploaded(context: &ReplicaContext, log: &PartitionLog) -> Result<(), UnconfirmedUpload> {
     let Some((remote, (pointer, offsets))) = context.remote().zip(uploaded_offsets(context, log)) else {
         return Ok(());

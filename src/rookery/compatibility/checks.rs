@@ -15,7 +15,7 @@ use std::collections::BTreeSet;
 use std::fs::{read, read_dir};
 use std::path::Path;
 
-/// The checks that show a request; none for one that is not answered.
+/// The checks that test a request; none if the request is not supported.
 pub fn of_request(key: ApiKey) -> &'static [&'static str] {
     match key {
         ApiKey::Produce => &["java kill-leader", "tools console"],
@@ -25,7 +25,7 @@ pub fn of_request(key: ApiKey) -> &'static [&'static str] {
         ApiKey::OffsetCommit | ApiKey::OffsetFetch | ApiKey::FindCoordinator => {
             &["java commit-resume", "confluent commit-resume"]
         }
-        // Members learn from their heartbeats that one more has come.
+        // Members learn from their heartbeats that another member has joined.
         ApiKey::JoinGroup | ApiKey::SyncGroup | ApiKey::Heartbeat => &["java describe-group", "kafkajs group-admin"],
         // A topic's offsets can be deleted only once no member of the group subscribes to it.
         ApiKey::LeaveGroup => &["java grow"],
@@ -36,10 +36,10 @@ pub fn of_request(key: ApiKey) -> &'static [&'static str] {
         ApiKey::DeleteTopics => &["java delete", "tools delete"],
         ApiKey::DeleteRecords => &["java delete-records", "tools delete-records"],
         ApiKey::InitProducerId => &["confluent kill-leader", "java txn-fencing"],
-        // Before a consumer goes on at a committed offset, it asks whether the log still has it.
+        // A consumer validates its committed offset before it resumes there.
         ApiKey::OffsetForLeaderEpoch => &["java commit-resume"],
         ApiKey::DescribeConfigs => &["configs topic-configs"],
-        // The newest clients do without it.
+        // The newest clients do not send it.
         ApiKey::AlterConfigs => &["java-2.1 alter-configs"],
         ApiKey::AlterReplicaLogDirs => &["tools reassign-log-dirs"],
         ApiKey::DescribeLogDirs => &["java delete-records", "tools log-dirs"],
@@ -91,7 +91,7 @@ pub fn of_request(key: ApiKey) -> &'static [&'static str] {
     }
 }
 
-/// The checks that show what a config of topics or brokers does; none for one that does nothing.
+/// The checks that test a topic or broker config; none if the config has no effect.
 pub fn of_config(name: &str) -> &'static [&'static str] {
     // The default of a topic config is changed in the same check.
     match topic_config_of_broker_config(name).map_or(name, |topic| topic.name) {
@@ -167,7 +167,7 @@ pub fn of_config(name: &str) -> &'static [&'static str] {
     }
 }
 
-/// The text of the program that a client's checks are in.
+/// The source code of a client's checks.
 fn program(client: &str) -> String {
     let files: &[&str] = match client {
         "kcat" => &["kcat.sh"],
@@ -185,11 +185,11 @@ fn program(client: &str) -> String {
         "kafkajs" => &["node/checks.js"],
         _ => panic!("where are the checks of {client}?"),
     };
-    files.iter().map(|file| of_clients(file)).collect()
+    files.iter().map(|file| client_test_source(file)).collect()
 }
 
 /// The text of a file in `tests/clients`, or of all files in a folder there.
-fn of_clients(path: &str) -> String {
+fn client_test_source(path: &str) -> String {
     text_of(&Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/clients").join(path))
 }
 
@@ -214,7 +214,7 @@ fn reports(program: &str, name: &str) -> bool {
 fn what_works_is_shown_by_checks_that_exist() {
     let requests = APIS.iter().map(|row| (row.key.name(), of_request(row.key)));
     let tools = TOOLS.iter().filter(|tool| tool.here.starts_with("works")).map(|tool| (tool.name, tool.checks));
-    // What `durability` does shows when machines lose power, and to no client before.
+    // No client can observe the effect of `durability` until machines lose power.
     let is_shown = |def: &&ConfigDef| matches!(def.effect, Effect::Does(_)) && def.name != DURABILITY;
     let configs = TOPIC_CONFIGS.iter().chain(broker_configs()).filter(is_shown);
     let configs = configs.filter(|def| unit_tests::of_config(def.name).is_none());
@@ -230,14 +230,14 @@ fn what_works_is_shown_by_checks_that_exist() {
 
 #[test]
 fn the_tools_that_checks_run_are_told_to_work() {
-    let script = of_clients("kafka-tool");
-    // It has a list of them: `[topics]=TopicCommand`.
+    let script = client_test_source("kafka-tool");
+    // The script lists the tools as `[topics]=TopicCommand`.
     let listed = script.split('[').filter_map(|part| part.split_once("]="));
     let run: BTreeSet<&str> = listed.map(|(name, _)| name).collect();
     let shown = TOOLS.iter().filter(|tool| !tool.checks.is_empty());
-    let told: BTreeSet<&str> = shown.map(|tool| tool.name.strip_prefix("kafka-").unwrap_or(tool.name)).collect();
+    let with_checks: BTreeSet<&str> = shown.map(|tool| tool.name.strip_prefix("kafka-").unwrap_or(tool.name)).collect();
     assert_eq!(
-        run, told,
+        run, with_checks,
         "left: what tests/clients/kafka-tool runs; right: what has checks in src/rookery/compatibility/tools.rs"
     );
 }

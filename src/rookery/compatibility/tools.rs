@@ -1,4 +1,4 @@
-//! What becomes of Kafka's command-line tools.
+//! Which of Kafka's command-line tools work with Rookery: a table for the compatibility page.
 
 /// A program in `bin/` of Kafka.
 pub struct Tool {

@@ -130,7 +130,7 @@ impl Addresses {
         }
     }
 
-    /// Records addresses that belong to this side of a move.
+    /// Confirms addresses: they belong to this cluster, and not to one that it was copied from.
     pub fn confirm(&self, addresses: Vec<String>) {
         let mut state = self.state.lock();
         let State { trust: Trust::Only(confirmed), recorded, .. } = &mut *state else { return };

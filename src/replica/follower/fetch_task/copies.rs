@@ -96,7 +96,7 @@ impl Stream {
         None
     }
 
-    /// Queues the records, and returns their writes. Waits for nothing.
+    /// Queues the records, and returns their writes. Does not wait for the disk.
     pub(super) async fn copied(&self, fetched: Option<Fetched>, turn: Option<CopyTurn>) -> CopyWrites {
         let now = self.surroundings.clock.now();
         let bytes = fetched.as_ref().map_or(0, Fetched::bytes);

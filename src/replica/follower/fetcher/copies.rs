@@ -67,7 +67,7 @@ pub(super) struct Copies {
     /// When the request in flight was built.
     in_flight: Option<Duration>,
     max_bytes: u32,
-    /// The requests in a row that have failed.
+    /// The number of consecutive failed requests.
     failures: u32,
 }
 

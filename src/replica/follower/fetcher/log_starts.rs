@@ -36,7 +36,7 @@ struct Pending {
 pub(super) struct LogStarts {
     pending: BTreeMap<TopicIdPartition, Pending>,
     due: Pauses,
-    /// Cancelling does not stop a write.
+    /// The group that is being written. A cancelled member stays in it until its write ends.
     in_flight: BTreeSet<TopicIdPartition>,
 }
 

@@ -32,7 +32,7 @@ pub(super) struct CleanerSettings {
     pub map_bytes: usize,
     /// What one step reads. It needs as much again for its output.
     pub step_bytes: usize,
-    /// The same while producers outpace the cleaner.
+    /// Replaces `step_bytes` while producers outpace the cleaner.
     pub outpaced_step_bytes: usize,
     /// Reads plus writes of all passes.
     pub bytes_per_second: u64,

@@ -67,7 +67,7 @@ pub(super) struct TrackedLog {
     pub is_behind: bool,
     /// No pass starts before this time.
     paused_until: Duration,
-    /// The passes in a row that have failed.
+    /// The number of consecutive failed passes.
     failures: u32,
     failure: Option<String>,
     /// The clean offset that a repairing replica waits for.

@@ -1,5 +1,5 @@
 //! Deletes and replaces logs by the rules of `retired.rs`. A log without a local proof is queued
-//! for `diverged.rs`, which keeps at it for as long as it is retired.
+//! for `diverged.rs`, which retries for as long as the log is retired.
 
 use super::super::retired::{Proof, Retired, is_replaceable, was_removed_in_sync};
 use super::super::strays::{Stray, stray};
@@ -148,7 +148,7 @@ impl Reconciler {
         }
         let _publishing = self.publishing.lock();
         let image = self.table.image.load_full();
-        for (id, partition) in self.table.load_full().iter().filter(|(_, it)| it.failed_in().is_some()) {
+        for (id, partition) in self.table.load_full().iter().filter(|(_, replica)| replica.failed_in().is_some()) {
             // It may still be in a session, and report its position there.
             self.streams.unfollow(*id, None);
             if self.is_suspended(*id) {

@@ -18,7 +18,7 @@ impl Reconciler {
     pub(super) fn place(&self, image: &MetadataImage, id: TopicIdPartition, table: &mut Cow<'_, Partitions>) -> bool {
         let Some(registration) = image.partition(id) else { return false };
         let partition = table.get(&id).cloned();
-        let replica = AssignedReplica { image, id, registration, log: partition.as_ref().map(|it| it.log()) };
+        let replica = AssignedReplica { image, id, registration, log: partition.as_ref().map(|partition| partition.log()) };
         let located = self.placement.lock().locate(&replica);
         let Some(log) = located.inspect_err(|error| self.report("create the log of", id, error)).ok().flatten() else {
             self.suspend(id, partition.as_deref());
@@ -113,7 +113,7 @@ impl Reconciler {
     pub fn suspend_for_move(&self, source: &Arc<PartitionLog>, target: &LocalStore) -> bool {
         let _publishing = self.publishing.lock();
         let id = source.topic_id_partition();
-        let Some(partition) = self.table.get(id).filter(|it| Arc::ptr_eq(&it.log(), source)) else { return false };
+        let Some(partition) = self.table.get(id).filter(|partition| Arc::ptr_eq(&partition.log(), source)) else { return false };
         if partition.role().0 == Role::Offline || !target.is_online() || target.logs().get(&id).is_some() {
             return false;
         }
@@ -130,8 +130,8 @@ impl Reconciler {
         self.placement.lock().finishing = None;
         // The replica may have been removed meanwhile, or even added again.
         let is_current = self.table.get(id).is_some_and(|partition| Arc::ptr_eq(&partition.log(), source));
-        let is_named = |it: &&Arc<PartitionRegistration>| {
-            is_current && it.directory_of(self.context.node) == Some(source.directory_id())
+        let is_named = |state: &&Arc<PartitionRegistration>| {
+            is_current && state.directory_of(self.context.node) == Some(source.directory_id())
         };
         let Some(registration) = image.partition(id).filter(is_named) else {
             self.unfinished.lock().strays = true;

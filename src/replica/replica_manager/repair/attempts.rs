@@ -21,7 +21,7 @@
 //! 3. Untried batches go first, then the continued recheck, then the most overdue retry.
 
 use super::transfer::Copies;
-use super::{AGAIN, Repair};
+use super::{RETRY_PAUSE, Repair};
 use crate::error::{CORRUPT_MESSAGE, OFFSET_OUT_OF_RANGE};
 use crate::message::RUN_BATCHES_MAX;
 use crate::partition::{Partition, Role};
@@ -88,9 +88,9 @@ impl LogWaits {
     pub fn pause(&self, now: Duration) -> Option<Duration> {
         let pause = |wait: &Wait| match wait.retry_at {
             Duration::ZERO => Duration::ZERO,
-            retry_at => retry_at.saturating_sub(now).max(AGAIN),
+            retry_at => retry_at.saturating_sub(now).max(RETRY_PAUSE),
         };
-        let recheck = self.unchecked.map(|_| if self.is_recheck_blocked { AGAIN } else { Duration::ZERO });
+        let recheck = self.unchecked.map(|_| if self.is_recheck_blocked { RETRY_PAUSE } else { Duration::ZERO });
         self.batches.values().map(pause).chain(recheck).min()
     }
 
@@ -102,7 +102,7 @@ impl LogWaits {
         Some((*last_offset, cause))
     }
 
-    /// Follows the log's notes.
+    /// Replaces the tracked batches with the log's `damaged` ones, and keeps their retry state.
     fn update(&mut self, damaged: Vec<Damage>, now: Duration) {
         let new = Wait { since: now, ..Wait::default() };
         let with_wait = |damage: Damage| (damage.last_offset, *self.batches.get(&damage.last_offset).unwrap_or(&new));
@@ -118,7 +118,7 @@ impl LogWaits {
 
     fn retry_soon(&mut self, last_offset: i64, now: Duration) {
         if let Some(wait) = self.batches.get_mut(&last_offset) {
-            wait.retry_at = now + AGAIN;
+            wait.retry_at = now + RETRY_PAUSE;
             wait.has_no_copy = false;
         }
     }

@@ -113,7 +113,7 @@ impl Repair {
             Err(_) => return None,
         };
         let ends_before =
-            |batch: &Bytes, offset| RecordBatchHeader::parse(batch).is_ok_and(|it| it.last_offset() < offset);
+            |batch: &Bytes, offset| RecordBatchHeader::parse(batch).is_ok_and(|header| header.last_offset() < offset);
         let copy_at = |offset: &i64| found.get(found.partition_point(|batch| ends_before(batch, *offset))).cloned();
         let batches: Vec<BatchCopy> = requested.iter().map_while(copy_at).map(|batch| Ok(Some(batch))).collect();
         if batches.is_empty() { missing(1) } else { Some(Copies { batches, state: None }) }
