@@ -40,7 +40,7 @@ impl LeavingNodes {
     }
 }
 
-/// node i32 · generation u64 · incarnation 16
+/// Encodes a mark: node i32 · generation u64 · incarnation 16 bytes.
 pub(super) fn encode(identity: &GossipIdentity) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(MARK_LEN);
     bytes.put_i32(identity.node_id.0);

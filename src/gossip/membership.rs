@@ -1,4 +1,4 @@
-//! What the gossip publishes.
+//! What gossip publishes: a view of the liveness of the other nodes, and an event for each change.
 
 use rookery_raft::ids::{IncarnationId, NodeId};
 use std::collections::BTreeMap;

@@ -17,17 +17,18 @@ pub(super) struct Reporter {
     view: MembershipView,
     changed: bool,
     events: VecDeque<GossipEvent>,
-    held: BTreeMap<NodeId, Held>,
+    held: BTreeMap<NodeId, HeldAccusation>,
     // Only these members and the held ones can differ from the view.
     marked: BTreeSet<NodeId>,
-    heard: BTreeMap<NodeId, Instant>,
-    last_heard: Instant,
+    contacts: BTreeMap<NodeId, Instant>,
+    last_contact: Instant,
     // A suspicion is noticed this long after its probe was repeated through others.
     witness_window: Duration,
     lonely_after: Duration,
 }
 
-struct Held {
+/// A Suspect or Down state that is not published yet.
+struct HeldAccusation {
     identity: GossipIdentity,
     liveness: Liveness,
     noticed: Instant,
@@ -41,8 +42,8 @@ impl Reporter {
             events: VecDeque::new(),
             held: BTreeMap::new(),
             marked: BTreeSet::new(),
-            heard: BTreeMap::new(),
-            last_heard: now,
+            contacts: BTreeMap::new(),
+            last_contact: now,
             witness_window: profile.probe_period.saturating_sub(profile.probe_rtt),
             lonely_after: profile.probe_period * 2 + profile.probe_rtt,
         }
@@ -50,8 +51,8 @@ impl Reporter {
 
     /// Records that a valid datagram arrived from this member.
     pub fn record_contact(&mut self, node_id: NodeId, now: Instant) {
-        self.heard.insert(node_id, now);
-        self.last_heard = now;
+        self.contacts.insert(node_id, now);
+        self.last_contact = now;
     }
 
     /// Notes that SWIM's state of this member may have changed.
@@ -61,7 +62,7 @@ impl Reporter {
 
     /// Compares SWIM's state of the marked and held members with the view, in the order of ids.
     pub fn observe(&mut self, seen: &BTreeMap<NodeId, (GossipIdentity, Liveness)>, health: LocalHealth, now: Instant) {
-        let lonely = !seen.is_empty() && now.saturating_duration_since(self.last_heard) > self.lonely_after;
+        let lonely = !seen.is_empty() && now.saturating_duration_since(self.last_contact) > self.lonely_after;
         if (self.view.lonely, self.view.distrust) != (lonely, health.score()) {
             (self.view.lonely, self.view.distrust) = (lonely, health.score());
             self.changed = true;
@@ -72,10 +73,10 @@ impl Reporter {
                 self.compare(node_id, identity, *liveness, health, now);
             }
         }
-        if self.view.members.len() > seen.len() || self.heard.len() > seen.len() {
+        if self.view.members.len() > seen.len() || self.contacts.len() > seen.len() {
             self.changed = true;
             self.view.members.retain(|node_id, _| seen.contains_key(node_id));
-            self.heard.retain(|node_id, _| seen.contains_key(node_id));
+            self.contacts.retain(|node_id, _| seen.contains_key(node_id));
             self.held.retain(|node_id, _| seen.contains_key(node_id));
         }
     }
@@ -125,12 +126,12 @@ impl Reporter {
         let noticed = match self.held.get(&node_id) {
             Some(held) if held.liveness == liveness && held.identity == *identity => held.noticed,
             _ => {
-                self.held.insert(node_id, Held { identity: *identity, liveness, noticed: now });
+                self.held.insert(node_id, HeldAccusation { identity: *identity, liveness, noticed: now });
                 now
             }
         };
         let has_witness =
-            || self.heard.iter().any(|(witness, heard)| *witness != node_id && *heard + self.witness_window >= noticed);
+            || self.contacts.iter().any(|(witness, at)| *witness != node_id && *at + self.witness_window >= noticed);
         health.is_healthy() && has_witness()
     }
 

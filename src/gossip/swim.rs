@@ -525,7 +525,7 @@ fn expect_ok<T>(result: Result<T, foca::Error>) {
 #[derive(Default)]
 struct Timers {
     queue: BTreeMap<(Instant, u8, u64), SwimTimer>,
-    set: u64,
+    sequence: u64,
 }
 
 impl Timers {
@@ -536,8 +536,8 @@ impl Timers {
             SwimTimer::Foca(Timer::ChangeSuspectToDown { .. }) => 2,
             _ => 3,
         };
-        self.set += 1;
-        self.queue.insert((at, rank, self.set), timer);
+        self.sequence += 1;
+        self.queue.insert((at, rank, self.sequence), timer);
     }
 
     fn next(&self) -> Option<Instant> {
@@ -560,7 +560,7 @@ impl Timers {
     fn postpone(&mut self, by: Duration) {
         self.queue = std::mem::take(&mut self.queue)
             .into_iter()
-            .map(|((at, rank, set), timer)| ((at + by, rank, set), timer))
+            .map(|((at, rank, sequence), timer)| ((at + by, rank, sequence), timer))
             .collect();
     }
 }

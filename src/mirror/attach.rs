@@ -1,4 +1,6 @@
-//! `attach`: switched and returned topics follow their source again.
+//! `rookery mirror attach`: makes topics copy their source again after they were *switched* (made
+//! writable by a promotion or failover) or *returned* (their new records produced back to the
+//! source).
 //!
 //! This file checks both clusters, counts what each topic loses, and sends the command with the
 //! revisions that it has checked. `resync` then saves and removes the records since the switch.
@@ -35,7 +37,8 @@ const PROBE_TIMEOUT_MS: i32 = 10_000;
 /// Begins the finding of [`check_direction`] for a topic that the source is known to mirror.
 pub const MIRRORED_BACK: &str = "the source mirrors it";
 
-/// Unless it is a dry run, a finding that is an error refuses all topics.
+/// Checks the topics and, unless the request is a dry run, attaches them. One finding that is an
+/// error refuses all topics.
 pub async fn attach(run: &MirrorRun, request: AttachMirror) -> Result<MirrorAttachPlan, MirrorError> {
     let mirror = run.ctx.mirror(&run.name)?;
     let topics = selected(run, &request.topics)?;
@@ -48,12 +51,12 @@ pub async fn attach(run: &MirrorRun, request: AttachMirror) -> Result<MirrorAtta
     }
     // An unreachable source, or another cluster at its address, is no finding about a topic.
     run.source.metadata(Some(&[])).await?;
-    let (planned, mut findings) = check_topics(run, &mirror.spec, &topics, request.discard).await;
-    let names: Vec<String> = planned.iter().map(|topic| topic.name.clone()).collect();
+    let (attached_topics, mut findings) = check_topics(run, &mirror.spec, &topics, request.discard).await;
+    let names: Vec<String> = attached_topics.iter().map(|topic| topic.name.clone()).collect();
     findings.extend(check_direction(run, &names).await);
     findings.extend(check_groups(run, &topics).await);
     findings.extend(check_mirror(run, &mirror, &topics));
-    let plan = MirrorAttachPlan::new(planned, mirror.phase == MirrorPhase::Closed, bounded(findings));
+    let plan = MirrorAttachPlan::new(attached_topics, mirror.phase == MirrorPhase::Closed, bounded(findings));
     if request.dry_run {
         return Ok(plan);
     }
@@ -67,7 +70,8 @@ pub async fn attach(run: &MirrorRun, request: AttachMirror) -> Result<MirrorAtta
     Ok(plan)
 }
 
-/// Leaves out the topics that are mirrored already, so that the request can be repeated.
+/// The topics to attach. Omits those that are mirrored already, so that the request can be
+/// repeated.
 fn selected(run: &MirrorRun, names: &[String]) -> Result<Vec<LocalTopic>, MirrorError> {
     let mut topics = run.topics(|_| true);
     let known: BTreeSet<&String> = topics.iter().map(|topic| &topic.name).collect();
@@ -147,7 +151,7 @@ async fn check_topics(
     .await;
     let has_returned = usable.iter().any(|topic| topic.mirrored.state == TopicState::Returned);
     let returned = if has_returned { returned_ends(run).await.unwrap_or_default() } else { BTreeMap::new() };
-    let mut planned = Vec::new();
+    let mut attached_topics = Vec::new();
     let mut unproven = Vec::new();
     for topic in &usable {
         let mut difference = Difference::default();
@@ -175,7 +179,7 @@ async fn check_topics(
         }
         findings.extend(difference.notices(&topic.name));
         let state = topic.mirrored.state.name().to_owned();
-        planned.push(AttachedMirrorTopic::new(topic.name.clone(), state, difference.written));
+        attached_topics.push(AttachedMirrorTopic::new(topic.name.clone(), state, difference.written));
     }
     if !discard && !unproven.is_empty() {
         let message = "may have records that exist only here; return them with `rookery mirror reverse` first, or \
@@ -183,10 +187,11 @@ async fn check_topics(
         findings.push(problem("topic", listed(&unproven), message));
     }
     findings.extend(consequences(&image, &usable));
-    (planned, findings)
+    (attached_topics, findings)
 }
 
-/// The evidence: the source's log still reaches the end that the return has committed.
+/// Whether the source still has the returned records: its log reaches the end offset that the
+/// return has committed.
 fn keeps_returned(switch_offset: i64, returned_end: Option<i64>, source_end: i64) -> bool {
     source_end > switch_offset && returned_end.is_some_and(|end| end <= source_end)
 }
@@ -205,7 +210,8 @@ fn check_source(topic: &LocalTopic, source: Result<Option<SourceTopic>, MirrorEr
     Err(why.to_owned())
 }
 
-/// If two clusters mirrored a topic from each other, neither would accept writes.
+/// Finds the topics that the source may mirror from this cluster. If two clusters mirrored a topic
+/// from each other, neither would accept writes.
 pub async fn check_direction(run: &MirrorRun, names: &[String]) -> Vec<MirrorFinding> {
     let own_id = run.ctx.image().cluster.cluster_id().map(|id| id.to_string()).unwrap_or_default();
     let mut findings = Vec::new();
@@ -238,8 +244,9 @@ pub async fn check_direction(run: &MirrorRun, names: &[String]) -> Vec<MirrorFin
     findings
 }
 
-/// The evidence: Rookery refuses more partitions for a mirrored topic, and names that mirror's
-/// source. 0.3.0 names none, so its source may be this cluster.
+/// Interprets the response to a CreatePartitions probe. Rookery refuses more partitions for a
+/// mirrored topic, and names that mirror's source. Release 0.3.0 names none, so its source may be
+/// this cluster.
 fn check_probe(code: i16, message: &str, own_id: &str) -> Result<(), String> {
     if let Some((_, id)) = message.split_once(GROWTH_REMEDY) {
         let why = format!("{MIRRORED_BACK}, so neither cluster would accept writes; promote it or fail it over there");
@@ -249,7 +256,7 @@ fn check_probe(code: i16, message: &str, own_id: &str) -> Result<(), String> {
         return Err(unknown_direction("allow the mirror's user Alter on the source's topic"));
     }
     // The schema registry refuses with a policy of its own.
-    let is_decided = [ErrorCode::InvalidPartitions, ErrorCode::PolicyViolation].iter().any(|it| it.code() == code);
+    let is_decided = [ErrorCode::InvalidPartitions, ErrorCode::PolicyViolation].iter().any(|error| error.code() == code);
     if is_decided { Ok(()) } else { Err(unknown_direction(format!("error {code}: {message}"))) }
 }
 
@@ -280,7 +287,8 @@ fn consequences(image: &MetadataImage, topics: &[LocalTopic]) -> Vec<MirrorFindi
     findings
 }
 
-/// A member would keep a position among the removed records, and commit it.
+/// Finds the local groups whose members read the topics. A member would keep a position among the
+/// removed records, and commit it.
 async fn check_groups(run: &MirrorRun, topics: &[LocalTopic]) -> Vec<MirrorFinding> {
     let unknown = |why: String| problem("group", "*", format!("cannot check this cluster's groups: {why}"));
     let (expected, promoted) = (BTreeMap::new(), BTreeMap::new());
@@ -305,7 +313,7 @@ fn check_mirror(run: &MirrorRun, mirror: &Mirror, topics: &[LocalTopic]) -> Vec<
     let image = run.ctx.image();
     if image.schema_registry().is_some_and(|claim| topics.iter().any(|topic| topic.id == claim.topic)) {
         let attached: BTreeSet<_> = topics.iter().map(|topic| topic.id).collect();
-        let others = run.topics(|state| !state.is_mirrored()).into_iter().filter(|it| !attached.contains(&it.id));
+        let others = run.topics(|state| !state.is_mirrored()).into_iter().filter(|topic| !attached.contains(&topic.id));
         let others: Vec<String> = others.map(|topic| topic.name).collect();
         if !others.is_empty() {
             let message = format!("may have the only schemas for records of {}; attach those too", listed(&others));

@@ -1,4 +1,4 @@
-//! [`MirrorContext`]: what all parts of the crate use of their node.
+//! [`MirrorContext`]: the node's metadata, memory pools and clients, shared by all mirror tasks.
 
 use crate::error::MirrorError;
 use crate::fetcher::PartitionProgress;
@@ -96,7 +96,8 @@ impl MirrorContext {
         self.image().mirrors().get(name).cloned().ok_or_else(|| MirrorError::unknown_mirror(name))
     }
 
-    /// Returns once the local image shows the result, unless this node lags for the whole timeout.
+    /// Sends a command to the controller. Returns once the local image shows the result, unless
+    /// this node lags for the whole timeout.
     pub async fn command(&self, command: MirrorCommand) -> Result<Refusals, MirrorError> {
         match self.channel.command(ControllerCommand::Mirror(command), COMMAND_TIMEOUT).await? {
             CommandResponse::Mirror(refusals) => Ok(refusals),

@@ -48,7 +48,7 @@ impl MirrorError {
         }
     }
 
-    /// Whether it can pass without an operator.
+    /// Whether a retry may succeed without an operator's action.
     pub fn is_retriable(&self) -> bool {
         matches!(self, Self::Unavailable(_)) || self.kafka().is_some_and(ErrorCode::is_retriable)
     }

@@ -19,6 +19,15 @@
 //! | `member_export` | a source's brokers | the members of the groups that ACLs name |
 //! | `monitor` | coordinator | metrics |
 //!
+//! | term | meaning |
+//! |---|---|
+//! | switch | a topic stops copying and becomes writable here, at its *switch offsets* |
+//! | promotion | a planned switch, which waits until the copy is complete |
+//! | failover | a switch that needs no source, and loses what was not copied |
+//! | fence | `read.only` or a Deny ACL that stops writes on the source during a promotion |
+//! | return | producing the records since a switch back to the source |
+//! | finding | an error or a notice in a mirror's status or in a dry run |
+//!
 //! A source is untrusted input, and its credentials never reach metadata, logs or errors. The crate
 //! runs in the cluster simulation, so it uses only tokio's time and the node's clock.
 

@@ -9,7 +9,8 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
 pub const TARGET: &str = "GET /internal/v1/memberships";
-/// They are copied entries, and must leave capacity for the ACLs.
+/// Each membership is a `CopiedEntry` in the mirror's metadata, and must leave capacity for the
+/// ACLs.
 const MEMBERSHIPS_MAX: usize = 50_000;
 const NAME_BYTES_MAX: usize = 4 << 20;
 /// Suffices if JSON escapes every byte of the names.

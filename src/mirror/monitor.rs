@@ -56,10 +56,11 @@ fn coordinated(image: &MetadataImage, node: NodeId) -> Vec<String> {
     mirrors.map(|(name, _)| name.to_owned()).collect()
 }
 
-/// An unknown value has no series. Paused and stopped topics must not hide the lag of the others.
+/// The gauges of one mirror. An unknown value has no series. The lag omits paused and stopped
+/// topics, so that they do not hide the lag of the others.
 fn measure(status: &MirrorStatus, written_after_promotion: f64, now_ms: i64) -> Vec<MirrorSample> {
     let is_copied = |state: &str| matches!(state, "mirroring" | "promoting" | "returning" | "finishing_return");
-    let lags: Vec<MirrorLag> = status.topics.iter().filter(|it| is_copied(&it.state)).map(|it| it.lag).collect();
+    let lags: Vec<MirrorLag> = status.topics.iter().filter(|topic| is_copied(&topic.state)).map(|topic| topic.lag).collect();
     let records = lags.iter().map(|lag| lag.records.map(|records| records as f64)).reduce(|a, b| Some(a? + b?));
     let seconds = lags.iter().map(|lag| lag.seconds).reduce(|a, b| Some(f64::max(a?, b?)));
     let errors = status.findings.iter().filter(|finding| finding.is_error).count()

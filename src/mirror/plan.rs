@@ -35,7 +35,7 @@ const FORMAT_CHECK_TIME: Duration = Duration::from_secs(3);
 /// The authorized operations of a broker that does not report them.
 const OPERATIONS_UNKNOWN: i32 = i32::MIN;
 
-/// The `adopted` topics are expected to exist here.
+/// Checks what a new mirror would copy. The `adopted` topics are expected to exist here.
 pub async fn plan(
     ctx: &MirrorContext,
     mirror: &str,
@@ -93,7 +93,7 @@ pub async fn copies_acls_by_default(ctx: &MirrorContext, spec: &MirrorSpec) -> R
     let source = ctx.source(spec, None)?;
     let cause = match acls::read(&source).await {
         Ok(None) => return Ok(false),
-        Ok(Some(_)) => match ctx.image().cluster.authorizers().map(|(_, it)| it.allows_without_acl).min() {
+        Ok(Some(_)) => match ctx.image().cluster.authorizers().map(|(_, settings)| settings.allows_without_acl).min() {
             Some(false) => return Ok(true),
             Some(true) => {
                 "this cluster has allow.everyone.if.no.acl.found: pass --acls if the source has it too".into()
@@ -109,7 +109,8 @@ pub async fn copies_acls_by_default(ctx: &MirrorContext, spec: &MirrorSpec) -> R
     )))
 }
 
-/// Also finds the advertised addresses that `mirror.sources` forbids, without contacting them.
+/// Reports the source's unreachable brokers. That includes the advertised addresses that
+/// `mirror.sources` forbids, which are not contacted.
 async fn check_brokers(source: &Remote, listing: &Listing) -> Vec<MirrorFinding> {
     let requests: Vec<_> = listing.brokers.iter().map(|id| source.version::<MetadataRequest>(Some(*id))).collect();
     let results = join_all(requests).await.into_iter().zip(&listing.brokers);
@@ -235,7 +236,8 @@ async fn check_read_permission(source: &Remote, names: &[String]) -> Vec<MirrorF
     findings
 }
 
-/// `oldest` has one partition of each topic, with its log start.
+/// Finds the topics in a message format before Kafka 0.11. `oldest` has one partition of each
+/// topic, with its log start.
 async fn check_formats(source: &Remote, oldest: Vec<(TopicPartition, i64)>) -> Vec<MirrorFinding> {
     let deadline = Instant::now() + FORMAT_CHECK_TIME;
     let mut findings = Vec::new();

@@ -58,7 +58,7 @@ fn service<C: Call>(context: &Arc<MirrorContext>) -> PeerServices {
     })
 }
 
-/// To a partition leader.
+/// Requests the progress of a mirror's partitions from a broker that leads some.
 #[derive(Serialize, Deserialize)]
 pub struct ReadProgress {
     pub mirror: String,
@@ -74,7 +74,7 @@ impl Call for ReadProgress {
     }
 }
 
-/// To the mirror's coordinator, like the next three.
+/// Requests the report of the mirror's coordinator. The calls below also go to the coordinator.
 #[derive(Serialize, Deserialize)]
 pub struct ReadReport {
     pub mirror: String,

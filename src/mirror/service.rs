@@ -78,7 +78,8 @@ impl MirrorService {
         self.monitor.samples(&self.context)
     }
 
-    /// Nothing that the mirror inherits can lock out the `operator`.
+    /// Creates a mirror, or only returns its plan. Nothing that the mirror inherits can lock out
+    /// the `operator`.
     pub async fn create(&self, request: CreateMirror, operator: &Principal) -> Result<MirrorPlan, MirrorError> {
         let CreateMirror { name, settings, dry_run, adopt, inherit } = request;
         if inherit.is_some() && adopt.is_empty() {
@@ -117,12 +118,13 @@ impl MirrorService {
         Ok(plan)
     }
 
-    /// What a reversal hands over to the source.
+    /// The ACLs, memberships and users that `reverse` hands over to the source
+    /// (`sync/handover.rs`).
     pub fn access(&self, name: &str) -> Result<MirroredAccess, MirrorError> {
         Ok(handover::mirrored_access(&self.context.image(), name, &self.context.mirror(name)?.spec))
     }
 
-    /// Adds the source's topic ids.
+    /// Completes the topics to adopt with their ids on the source.
     async fn adoptions(
         &self,
         spec: &MirrorSpec,
@@ -135,7 +137,7 @@ impl MirrorService {
         }
         let names: Vec<String> = topics.keys().cloned().collect();
         let metadata = self.context.source(spec, Some(cluster_id))?.metadata(Some(&names)).await?;
-        let by_name: BTreeMap<_, _> = metadata.topics.iter().filter_map(|it| Some((it.name.as_deref()?, it))).collect();
+        let by_name: BTreeMap<_, _> = metadata.topics.iter().filter_map(|topic| Some((topic.name.as_deref()?, topic))).collect();
         for (topic, switch_offsets) in topics {
             let failed = |why: &str| MirrorError::Invalid(printable(format!("topic {topic} on the source: {why}")));
             let found = by_name.get(topic.as_str()).ok_or_else(|| failed("the metadata omits it"))?;
@@ -146,7 +148,8 @@ impl MirrorService {
         Ok(adoptions)
     }
 
-    /// Needs the source only if its addresses change: they must lead to the same cluster.
+    /// Changes a mirror's settings. Contacts the source only if its addresses change: they must
+    /// lead to the same cluster.
     pub async fn alter(&self, name: &str, settings: MirrorSettings) -> Result<(), MirrorError> {
         let mirror = self.context.mirror(name)?;
         let spec = spec_of(name, settings, mirror.spec.acls)?;
@@ -164,7 +167,7 @@ impl MirrorService {
         self.context.command(MirrorCommand::Delete { mirror: name.to_owned() }).await.map(drop)
     }
 
-    /// No `topics` means the whole mirror.
+    /// Applies `action` to the named topics, or to the whole mirror if `topics` is empty.
     pub async fn act(&self, name: &str, topics: Vec<String>, action: MirrorAction) -> Result<(), MirrorError> {
         let mirror = self.context.mirror(name)?;
         if matches!(action, MirrorAction::Return { .. }) {
@@ -203,7 +206,7 @@ impl MirrorService {
         Ok(preview)
     }
 
-    /// Without partitions.
+    /// The status of every mirror, without partitions.
     pub async fn list(&self) -> Vec<MirrorStatus> {
         let names: Vec<String> = self.context.image().mirrors().iter().map(|(name, _)| name.to_owned()).collect();
         let requests: Vec<_> = names.iter().map(|name| self.status(name, false)).collect();

@@ -109,7 +109,7 @@ impl MirrorView {
         let note = self.report.notes.get(&topic.id).cloned().unwrap_or_default();
         let partitions: Vec<_> = ids(topic).map(|id| self.partition(id, state)).collect();
         let failure =
-            partitions.iter().find_map(|it| Some(format!("partition {}: {}", it.partition, it.error.as_ref()?)));
+            partitions.iter().find_map(|status| Some(format!("partition {}: {}", status.partition, status.error.as_ref()?)));
         // `None` is the minimum.
         let caught_up_ms = ids(topic).map(|id| self.progress.get(&id)?.caught_up_ms).min().flatten();
         MirrorTopicStatus {

@@ -39,11 +39,11 @@ pub struct UserPage {
     /// Sorted by name.
     pub users: Vec<UserCredentials>,
     pub is_last: bool,
-    /// Of all credentials, on the first page. It is as secret as they are.
+    /// A digest of all credentials, on the first page only. It is as secret as they are.
     pub digest: Option<String>,
 }
 
-/// Takes time in proportion to all credentials.
+/// Builds the requested page. Takes time in proportion to all credentials.
 pub fn read(image: &MetadataImage, request: &ExportRequest) -> Export {
     let digest = request.after.is_none().then(|| digest(image));
     if digest.is_some() && digest == request.known_digest {
@@ -66,8 +66,8 @@ pub fn read(image: &MetadataImage, request: &ExportRequest) -> Export {
 
 fn digest(image: &MetadataImage) -> String {
     let mut hasher = SipHasher13::new();
-    for it in image.scram.iter() {
-        (&it.user, &it.salt, &it.stored_key, &it.server_key, it.iterations).hash(&mut hasher);
+    for stored in image.scram.iter() {
+        (&stored.user, &stored.salt, &stored.stored_key, &stored.server_key, stored.iterations).hash(&mut hasher);
     }
     format!("{:032x}", hasher.finish128().as_u128())
 }

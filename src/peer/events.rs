@@ -71,7 +71,8 @@ impl PeerEvents {
         Self(broadcast::Sender::new(Self::CAPACITY), Stalls::default())
     }
 
-    /// The node's stalls. They are kept here because its peer server and its pool share this value.
+    /// The node's registry of work that keeps failing. It is kept here because the peer server and
+    /// the pool share this value.
     pub(crate) fn stalls(&self) -> &Stalls {
         &self.1
     }

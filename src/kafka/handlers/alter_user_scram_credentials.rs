@@ -21,8 +21,8 @@ use std::time::Duration;
 
 /// The request has no timeout of its own.
 const TIMEOUT: Duration = Duration::from_secs(15);
-/// The client ids of the command and of the HTTP API. They delete credentials only to delete a
-/// user, while other tools also do so to replace a password.
+/// The client ids of the `rookery` CLI and of the HTTP API. They delete credentials only to delete
+/// a user, while other tools also do so to replace a password.
 const OWN_TOOLS: [&str; 2] = ["rookery-cli", "rookery-http"];
 const FIXED_USER: &str = "the user also has a fixed PLAIN password, which would stay valid: first remove it from the \
                           JAAS config or KAFKA_CLIENT_USERS, and restart. To lock the user out at once, use \
@@ -67,6 +67,7 @@ pub async fn handle(
     AlterUserScramCredentialsResponse { results, ..Default::default() }
 }
 
+/// Whether the change deletes a credential, or replaces the stored password with another.
 fn ends_password(image: &MetadataImage, change: &ScramChange) -> bool {
     match change {
         // Both credentials of one password have the same salt.
@@ -81,7 +82,8 @@ fn result(user: SmolStr, error_code: i16, message: Option<&str>) -> AlterUserScr
     AlterUserScramCredentialsResult { user, error_code, error_message: message.map(SmolStr::new) }
 }
 
-/// As in Kafka, a request may change one credential of each user, unless it sets a pair.
+/// Groups the changes by user. As in Kafka, a request may change one credential of each user,
+/// unless it sets both credentials of one password.
 fn by_user(
     request: &AlterUserScramCredentialsRequest,
     deletes_users: bool,

@@ -19,7 +19,7 @@ const SOFTWARE_CHARS_MAX: usize = 64;
 
 pub async fn handle(handlers: &Handlers, context: &mut RequestContext, request: ApiVersionsRequest) -> Outcome {
     // Kafka's rule for the two fields that version 3 added (KIP-511).
-    let named = |text: &str| {
+    let is_valid_name = |text: &str| {
         let inner = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '-');
         text.starts_with(|c: char| c.is_ascii_alphanumeric())
             && text.ends_with(|c: char| c.is_ascii_alphanumeric())
@@ -29,7 +29,7 @@ pub async fn handle(handlers: &Handlers, context: &mut RequestContext, request: 
     if context.version >= 3 {
         let name = request.client_software_name.as_str();
         let version = request.client_software_version.as_str();
-        if !(named(name) && named(version)) {
+        if !(is_valid_name(name) && is_valid_name(version)) {
             return refused(ErrorCode::InvalidRequest);
         }
         let software = format!("{name:.SOFTWARE_CHARS_MAX$}/{version:.SOFTWARE_CHARS_MAX$}");

@@ -1,4 +1,4 @@
-//! Creates the missing topics of a Metadata request, within the mutation quota and with an audit.
+//! Creates the missing topics of a Metadata request, within the mutation quota, and audits that.
 
 use super::context::RequestContext;
 use super::throttling::mutations::MutationQuota;

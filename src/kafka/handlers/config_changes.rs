@@ -106,38 +106,38 @@ pub async fn change<C: ConfigEdit>(
     edits: Vec<ResourceEdit<'_, C>>,
     request: impl FnOnce(Vec<(ConfigResource, C)>) -> ControllerRequest,
 ) -> Vec<(i16, Option<SmolStr>)> {
-    let mut times: BTreeMap<(i8, &str), u32> = BTreeMap::new();
-    edits.iter().for_each(|edit| *times.entry((edit.resource_type, edit.name)).or_default() += 1);
+    let mut occurrences: BTreeMap<(i8, &str), u32> = BTreeMap::new();
+    edits.iter().for_each(|edit| *occurrences.entry((edit.resource_type, edit.name)).or_default() += 1);
     let mut outcomes: Vec<Result<(), Refusal>> = Vec::with_capacity(edits.len());
-    let (mut places, mut valid) = (Vec::new(), Vec::new());
-    for (place, edit) in edits.into_iter().enumerate() {
-        let resource = match times[&(edit.resource_type, edit.name.as_str())] {
+    let (mut positions, mut valid) = (Vec::new(), Vec::new());
+    for (position, edit) in edits.into_iter().enumerate() {
+        let resource = match occurrences[&(edit.resource_type, edit.name.as_str())] {
             1 => resource(handlers, edit.resource_type, edit.name),
             _ => repeated(),
         };
-        let switch = match (&resource, &edit.changes) {
+        let tiering_check = match (&resource, &edit.changes) {
             (Ok(resource), Ok(changes)) => Box::pin(tiering_switch::check(handlers, resource, changes)).await,
             _ => Ok(()),
         };
-        outcomes.push(switch.and(resource).and_then(|resource| {
+        outcomes.push(tiering_check.and(resource).and_then(|resource| {
             valid.push((resource, edit.changes?));
-            places.push(place);
+            positions.push(position);
             Ok(())
         }));
     }
     if !valid.is_empty() {
         let reply = send(handlers, context, request(valid)).await;
         let results = match reply {
-            Ok(ControllerResponse::AlterConfigs(results)) if results.len() == places.len() => {
+            Ok(ControllerResponse::AlterConfigs(results)) if results.len() == positions.len() => {
                 results.into_iter().map(|r| r.map_err(|error| (controller_code(&error), error.to_string()))).collect()
             }
             Ok(_) => vec![
                 Err((ErrorCode::UnknownServerError, "unexpected response from the controller".to_owned()));
-                places.len()
+                positions.len()
             ],
-            Err(error) => vec![Err((channel_code(&error), error.to_string())); places.len()],
+            Err(error) => vec![Err((channel_code(&error), error.to_string())); positions.len()],
         };
-        places.into_iter().zip(results).for_each(|(place, result)| outcomes[place] = result);
+        positions.into_iter().zip(results).for_each(|(position, result)| outcomes[position] = result);
     }
     outcomes.into_iter().map(code_and_message).collect()
 }

@@ -48,14 +48,14 @@ pub async fn handle(
 pub(super) fn take_invalid(topics: &mut Vec<DeleteTopicState>) -> Vec<DeletableTopicResult> {
     let named = |topic: &DeleteTopicState| (topic.name.clone(), topic.topic_id);
     let repeated = find_duplicates(topics.iter().map(named));
-    let is_clear = |t: &DeleteTopicState| t.name.is_some() == t.topic_id.is_nil() && !repeated.contains(&named(t));
+    let is_valid = |t: &DeleteTopicState| t.name.is_some() == t.topic_id.is_nil() && !repeated.contains(&named(t));
     let refusal = |topic: DeleteTopicState| DeletableTopicResult {
         name: topic.name,
         topic_id: topic.topic_id,
         error_code: ErrorCode::InvalidRequest.code(),
         error_message: Some("specify each topic once, either by name or by id".into()),
     };
-    topics.extract_if(.., |topic| !is_clear(topic)).map(refusal).collect()
+    topics.extract_if(.., |topic| !is_valid(topic)).map(refusal).collect()
 }
 
 async fn delete(

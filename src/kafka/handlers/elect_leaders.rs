@@ -17,7 +17,7 @@ use rookery_raft::controller::{
 use rookery_raft::ids::{TopicName, TopicPartition};
 
 /// Versions 1 and above have an election type and a top-level error code.
-const KINDS_FROM: i16 = 1;
+const ELECTION_TYPE_FROM: i16 = 1;
 /// The most partitions in one request. The controller handles them all in one step.
 const PARTITIONS_MAX: usize = 100_000;
 
@@ -30,7 +30,7 @@ pub async fn handle(
     // Kafka's `ElectionType`.
     let election = match request.election_type {
         0 => ElectionRequest::Preferred,
-        1 if version >= KINDS_FROM => ElectionRequest::Unclean,
+        1 if version >= ELECTION_TYPE_FROM => ElectionRequest::Unclean,
         _ => return refused(version, &[], ErrorCode::InvalidRequest, "unknown election type"),
     };
     let named = request.topic_partitions.iter().flatten().map(|topic| topic.partitions.len()).sum::<usize>();
@@ -80,8 +80,8 @@ fn result(partition_id: i32, outcome: Result<ElectedLeader, ControllerError>) ->
 }
 
 fn unknown(topic: TopicPartitions) -> ReplicaElectionResult {
-    let of = |id: i32| result(id, Err(ControllerError::UnknownTopicOrPartition));
-    ReplicaElectionResult { topic: topic.topic, partition_result: topic.partitions.into_iter().map(of).collect() }
+    let partition_error = |id: i32| result(id, Err(ControllerError::UnknownTopicOrPartition));
+    ReplicaElectionResult { topic: topic.topic, partition_result: topic.partitions.into_iter().map(partition_error).collect() }
 }
 
 fn by_topic(results: impl Iterator<Item = (impl AsRef<str>, PartitionResult)>) -> Vec<ReplicaElectionResult> {
@@ -100,14 +100,14 @@ fn by_topic(results: impl Iterator<Item = (impl AsRef<str>, PartitionResult)>) -
 /// The response when the whole request fails. Each partition in `requested` has the error, and so
 /// has the top level if the version allows.
 fn refused(version: i16, requested: &[TopicPartition], error: ErrorCode, message: &str) -> ElectLeadersResponse {
-    let of = |partition_id| PartitionResult {
+    let partition_error = |partition_id| PartitionResult {
         partition_id,
         error_code: error.code(),
         error_message: Some(SmolStr::new(message)),
     };
     ElectLeadersResponse {
-        error_code: if version >= KINDS_FROM { error.code() } else { ErrorCode::None.code() },
-        replica_election_results: by_topic(requested.iter().map(|p| (&p.topic, of(p.partition)))),
+        error_code: if version >= ELECTION_TYPE_FROM { error.code() } else { ErrorCode::None.code() },
+        replica_election_results: by_topic(requested.iter().map(|p| (&p.topic, partition_error(p.partition)))),
         ..Default::default()
     }
 }

@@ -46,23 +46,23 @@ pub async fn handle(handlers: &Handlers, context: &mut RequestContext, request: 
         // must not count as a follower.
         return refused(ErrorCode::InvalidRequest.code());
     }
-    let turn = if context.version >= 7 { (request.session_id, request.session_epoch) } else { (0, -1) };
+    let session_id_and_epoch = if context.version >= 7 { (request.session_id, request.session_epoch) } else { (0, -1) };
     let by_id = context.version >= TOPIC_IDS_FROM;
     let (mut requested, mut forgotten) = (Vec::new(), Vec::new());
-    for of in &request.topics {
-        let topic = NamedTopic::new(by_id, &of.topic, of.topic_id);
+    for entry in &request.topics {
+        let topic = NamedTopic::new(by_id, &entry.topic, entry.topic_id);
         let named = |partition| NamedPartition { topic: topic.clone(), partition };
-        requested.extend(of.partitions.iter().map(|p| (named(p.partition), consumer_fetch(p))));
+        requested.extend(entry.partitions.iter().map(|p| (named(p.partition), consumer_fetch(p))));
     }
-    for of in &request.forgotten_topics_data {
-        let topic = NamedTopic::new(by_id, &of.topic, of.topic_id);
-        forgotten.extend(of.partitions.iter().map(|p| NamedPartition { topic: topic.clone(), partition: *p }));
+    for entry in &request.forgotten_topics_data {
+        let topic = NamedTopic::new(by_id, &entry.topic, entry.topic_id);
+        forgotten.extend(entry.partitions.iter().map(|p| NamedPartition { topic: topic.clone(), partition: *p }));
     }
     let sessions = &handlers.fetch_sessions;
     let client_id = context.client_id.as_deref().unwrap_or_default();
     let client = SessionClient { principal: &context.session.principal, client_id, uses_topic_ids: by_id };
     let begun =
-        sessions.cache.lock().begin(client, turn, requested, &forgotten, sessions.began.elapsed(), rand::random);
+        sessions.cache.lock().begin(client, session_id_and_epoch, requested, &forgotten, sessions.began.elapsed(), rand::random);
     let mut fetch = match begun {
         Ok(fetch) => fetch,
         Err(error) => return refused(error.code()),
@@ -98,13 +98,13 @@ pub async fn handle(handlers: &Handlers, context: &mut RequestContext, request: 
     });
     let withheld = withheld.into_iter().map(|(requested, error_code)| (failed(&requested, error_code), requested));
     for (data, requested) in reads.chain(withheld) {
-        let news = ReadSummary {
+        let summary = ReadSummary {
             high_watermark: data.high_watermark,
             log_start: data.log_start_offset,
             has_records: data.records.as_ref().is_some_and(|r| !r.is_empty()),
             must_report: data.error_code != 0 || data.diverging_epoch.epoch >= 0 || data.preferred_read_replica >= 0,
         };
-        if !fetch.must_include(requested.slot, news, data.last_stable_offset) {
+        if !fetch.must_include(requested.slot, summary, data.last_stable_offset) {
             continue;
         }
         leaders.extend(Some(data.current_leader.leader_id).filter(|l| *l >= 0));
@@ -133,7 +133,7 @@ fn client_location(handlers: &Handlers, context: &RequestContext, rack: &SmolStr
     let broker = &handlers.broker;
     let is_rack_aware = !rack.is_empty()
         && matches!(broker.config.settings.text("replica.selector.class").trim(), "" | RACK_AWARE_SELECTOR)
-        // Below this level, a follower of 0.4.0 refuses the consumers that are sent to it.
+        // Below this level, a follower may run release 0.4.0, which refuses consumers.
         && broker.image().features.is_finalized(FeatureLevel::METADATA_5);
     is_rack_aware.then(|| ClientLocation { rack: rack.clone(), listener: SmolStr::new(&context.connection.listener) })
 }

@@ -40,9 +40,10 @@ pub fn code_of(error: CoordinatorError) -> i16 {
     ErrorCode::from(error).code()
 }
 
-/// Restores the configured heartbeat interval, which the coordinator shortens after a change,
-/// unless the client is known to tolerate that. librdkafka, which has many names, uses the interval
-/// as the timeout of its next heartbeat. On a slow link it would never receive another response.
+/// The heartbeat interval for a response. The coordinator proposes a shorter one after a change,
+/// but only clients that are known to tolerate that get it; others get the configured one.
+/// librdkafka, which reports many software names, uses the interval as the timeout of its next
+/// heartbeat. On a slow link it would never receive another response.
 pub(super) fn heartbeat_interval(
     handlers: &Handlers,
     context: &RequestContext,

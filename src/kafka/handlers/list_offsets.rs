@@ -65,12 +65,13 @@ struct Lookup {
     target: Result<(TopicIdPartition, OffsetSpec), ErrorCode>,
     /// Set for a tiered topic.
     max_wait: Option<Duration>,
-    /// Its position among the searches that share jobs.
+    /// Its index in the batch of searches by time that `search_local_logs` runs.
     search: Option<usize>,
 }
 
 impl Lookup {
-    /// A search in a tiered topic runs on its own, because it has a timeout.
+    /// The search to add to that batch, if this is a lookup by time. A search in a tiered topic
+    /// runs on its own, because it has a timeout.
     fn local_search(&self) -> Option<TimeSearch> {
         let (id, spec) = self.target.ok().filter(|_| self.max_wait.is_none())?;
         let current_leader_epoch = LeaderEpoch(self.requested.current_leader_epoch);
@@ -88,11 +89,11 @@ fn target(
     let id = topic_id.map(|topic_id| TopicIdPartition { topic_id, partition: requested.partition_index });
     let id = id.filter(|id| image.partition(*id).is_some()).ok_or(ErrorCode::UnknownTopicOrPartition)?;
     let spec =
-        OffsetSpec::from_wire(requested.timestamp).filter(|spec| is_known_to(*spec, version, requested.timestamp));
+        OffsetSpec::from_wire(requested.timestamp).filter(|spec| is_supported(*spec, version, requested.timestamp));
     Ok((id, spec.ok_or(ErrorCode::UnsupportedVersion)?))
 }
 
-/// `searched` is the result, if a shared job has found it.
+/// The response for one partition. `searched` is its result from the batch of searches, if any.
 async fn partition(
     handlers: &Handlers,
     version: i16,
@@ -140,7 +141,7 @@ fn error_code(error: &ReplicaError, version: i16) -> i16 {
 }
 
 /// Whether the version supports this special timestamp (KIP-734, KIP-405, KIP-1005, KIP-1023).
-fn is_known_to(spec: OffsetSpec, version: i16, timestamp: i64) -> bool {
+fn is_supported(spec: OffsetSpec, version: i16, timestamp: i64) -> bool {
     match (spec, timestamp) {
         (OffsetSpec::MaxTimestamp, _) => version >= 7,
         (OffsetSpec::Earliest, -4) => version >= 8,

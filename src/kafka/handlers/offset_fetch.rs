@@ -49,9 +49,9 @@ pub async fn handle(
         let mut groups = Vec::with_capacity(request.groups.len());
         let mut by_group = BTreeMap::<&SmolStr, Selection>::new();
         for group in &request.groups {
-            let before = by_group.entry(&group.group_id).or_default();
-            if group.topics.is_some() || !std::mem::replace(&mut before.everything, true) {
-                groups.push(fetch(handlers, &image, version, (group, before), request.require_stable).await);
+            let selected = by_group.entry(&group.group_id).or_default();
+            if group.topics.is_some() || !std::mem::replace(&mut selected.everything, true) {
+                groups.push(fetch(handlers, &image, version, (group, selected), request.require_stable).await);
             }
         }
         return OffsetFetchResponse { groups, ..Default::default() };
@@ -90,13 +90,13 @@ async fn fetch(
     handlers: &Handlers,
     image: &MetadataImage,
     version: i16,
-    (group, before): (&OffsetFetchRequestGroup, &mut Selection),
+    (group, selected): (&OffsetFetchRequestGroup, &mut Selection),
     require_stable: bool,
 ) -> OffsetFetchResponseGroup {
     let mut requested: Option<Vec<FetchTopic>> =
         group.topics.as_ref().map(|topics| topics.iter().filter_map(|t| known_topic(image, version, t)).collect());
     for FetchTopic { name, partitions, .. } in requested.iter_mut().flatten() {
-        let seen = before.partitions.entry(name.clone()).or_default();
+        let seen = selected.partitions.entry(name.clone()).or_default();
         partitions.retain(|partition| seen.insert(*partition));
     }
     let request = FetchOffsets { group_id: shared(&group.group_id), topics: requested, require_stable };

@@ -158,7 +158,7 @@ impl From<Unverified> for Refusal {
 }
 
 /// State shared by all appends of one request.
-struct Shared<'a> {
+struct RequestState<'a> {
     version: i16,
     image: &'a MetadataImage,
     validator: RecordValidator<'a>,
@@ -200,7 +200,7 @@ pub async fn handle(handlers: &Handlers, context: &mut RequestContext, mut reque
     let access = context.session.access.as_deref();
     let principal = &context.session.principal;
     let mut shared =
-        Shared { version, image: &image, validator, verifications, caught_up: None, access, principal, local_writes };
+        RequestState { version, image: &image, validator, verifications, caught_up: None, access, principal, local_writes };
     let mut record_errors_left = RECORD_ERRORS_MAX;
     separate_batches(&mut request);
     let append_all = async {
@@ -294,12 +294,12 @@ pub async fn handle(handlers: &Handlers, context: &mut RequestContext, mut reque
 /// Makes each batch the only owner of its part of the frame, so that its log need not copy it.
 fn separate_batches(request: &mut ProduceRequest) {
     let partitions = || request.topic_data.iter().flat_map(|topic| &topic.partition_data);
-    let is_large = |data: &PartitionProduceData| data.records.as_ref().is_some_and(|it| it.len() >= SHARED_BYTES_MIN);
+    let is_large = |data: &PartitionProduceData| data.records.as_ref().is_some_and(|batch| batch.len() >= SHARED_BYTES_MIN);
     if partitions().nth(1).is_none() || !partitions().any(is_large) {
         return;
     }
     let partitions = request.topic_data.iter_mut().flat_map(|topic| &mut topic.partition_data);
-    let mut fields: Vec<_> = partitions.filter_map(|data| data.records.as_mut().filter(|it| !it.is_empty())).collect();
+    let mut fields: Vec<_> = partitions.filter_map(|data| data.records.as_mut().filter(|batch| !batch.is_empty())).collect();
     let mut batches: Vec<_> = fields.iter_mut().map(|field| std::mem::take(*field).into_bytes()).collect();
     buffer::separate(&mut batches);
     fields.into_iter().zip(batches).for_each(|(field, batch)| *field = batch.into());
@@ -330,7 +330,7 @@ fn without_replica(
 async fn append(
     handlers: &Handlers,
     config: &ProduceConfig,
-    shared: &mut Shared<'_>,
+    shared: &mut RequestState<'_>,
     (topic, named): (&TopicImage, &NamedTopic),
     acks: RequiredAcks,
     data: PartitionProduceData,
@@ -379,7 +379,7 @@ async fn append(
         let validated = shared.validator.validate(batch, RecordRules::new(config), ()).await;
         validated.ok_or(ErrorCode::NotLeaderOrFollower)??.0
     };
-    let how = AppendRequest { acks, timestamp_type, origin: AppendOrigin::Client, leader_epoch: LeaderEpoch::NONE };
+    let append_request = AppendRequest { acks, timestamp_type, origin: AppendOrigin::Client, leader_epoch: LeaderEpoch::NONE };
     let header = *batch.header();
     if handlers
         .producers
@@ -391,7 +391,7 @@ async fn append(
         let message = "the topic accepts no new producer ids for now: the broker has reached producer.state.max.bytes";
         return Err(Refusal::new(ErrorCode::NotEnoughReplicas, message));
     }
-    let appended = partition.append_checked(LeaderRecords::Checked(batch), how, check)?;
+    let appended = partition.append_checked(LeaderRecords::Checked(batch), append_request, check)?;
     handlers.replicas.traffic().received(id.topic_id, &header);
     if let Some(writes) = &mut shared.local_writes {
         writes.push(partition.log().when_written());
@@ -404,7 +404,7 @@ async fn validate_schemas(
     handlers: &Handlers,
     config: &ProduceConfig,
     rules: SchemaRules,
-    shared: &mut Shared<'_>,
+    shared: &mut RequestState<'_>,
     topic: &TopicImage,
     partition: &Partition,
     batch: RecordBatch,

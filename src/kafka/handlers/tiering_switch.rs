@@ -41,7 +41,7 @@ pub async fn check(handlers: &Handlers, resource: &ConfigResource, edit: &impl C
     let topic = image.topics.id_of(&resource.name).filter(|_| resource.kind == ConfigResourceType::Topic);
     let Some(topic) = topic.filter(|id| image.is_tiered(*id)) else { return Ok(()) };
     let before = |name: &'static str| image.configs.topic(&resource.name, name);
-    let after = |name: &'static str| edit.value_after(name, before(name)).map(|it| normalize(resource.kind, name, it));
+    let after = |name: &'static str| edit.value_after(name, before(name)).map(|value| normalize(resource.kind, name, value));
     let is_on = |name: &'static str| after(name).as_deref() == Some("true");
     // Without `remote.log.delete.on.disable`, the controller refuses the switch itself.
     let switches_off = before(REMOTE_STORAGE_ENABLE) == Some("true")
@@ -52,8 +52,8 @@ pub async fn check(handlers: &Handlers, resource: &ConfigResource, edit: &impl C
     }
     // No replica has applied a retention limit that this same request changes.
     let counts_all = [LOCAL_BYTES, "local.retention.ms"].into_iter().any(|name| after(name).as_deref() != before(name));
-    // Evidence: every replica reports that it has what local retention names. The operator has
-    // accepted the loss of the rest with `remote.log.delete.on.disable`.
+    // The switch is safe if every replica reports that it has all records within local retention.
+    // The operator has accepted the loss of the rest with `remote.log.delete.on.disable`.
     let Some(loss) = rookery_tiering::switch_off_loss(handlers.tiering.as_ref(), &image, topic, counts_all).await
     else {
         return Ok(());

@@ -1,4 +1,4 @@
-//! Shared by the handlers that take part in transactions.
+//! Helpers of the transactional APIs: the feature gate, write verification and error codes.
 
 use super::Handlers;
 use rookery_coordinator::transaction::{TransactionCoordinator, TransactionVersion, Verification, Verified};

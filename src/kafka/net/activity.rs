@@ -16,7 +16,7 @@ pub struct Activity {
 
 #[derive(Debug)]
 struct State {
-    due: usize,
+    pending: usize,
     last: Instant,
 }
 
@@ -27,12 +27,12 @@ pub struct PendingResponse<'a>(&'a Activity);
 impl Activity {
     /// The state of a new connection, whose idle time starts now.
     pub fn new() -> Self {
-        Self { state: Mutex::new(State { due: 0, last: Instant::now() }) }
+        Self { state: Mutex::new(State { pending: 0, last: Instant::now() }) }
     }
 
     /// Records that a request was read.
-    pub fn due(&self) -> PendingResponse<'_> {
-        self.state.lock().due += 1;
+    pub fn begin_response(&self) -> PendingResponse<'_> {
+        self.state.lock().pending += 1;
         PendingResponse(self)
     }
 
@@ -40,14 +40,14 @@ impl Activity {
     /// while a response is pending.
     pub fn idle_at(&self, idle_max: Duration) -> Option<Instant> {
         let state = self.state.lock();
-        (state.due == 0).then(|| state.last + idle_max)
+        (state.pending == 0).then(|| state.last + idle_max)
     }
 }
 
 impl Drop for PendingResponse<'_> {
     fn drop(&mut self) {
         let mut state = self.0.state.lock();
-        state.due -= 1;
+        state.pending -= 1;
         state.last = Instant::now();
     }
 }
@@ -60,7 +60,7 @@ mod tests {
     fn a_connection_is_idle_from_its_last_answer_on() {
         let (activity, max) = (Activity::new(), Duration::from_secs(10));
         let first = activity.idle_at(max).expect("nothing is due");
-        let (one, two) = (activity.due(), activity.due());
+        let (one, two) = (activity.begin_response(), activity.begin_response());
         drop(one);
         assert_eq!(activity.idle_at(max), None, "one is still due");
         std::thread::sleep(Duration::from_millis(2));

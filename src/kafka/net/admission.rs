@@ -115,7 +115,7 @@ impl Admission {
         })
     }
 
-    /// The node's stalls.
+    /// The node's registry of work that keeps failing.
     pub(crate) fn stalls(&self) -> &Stalls {
         &self.stalls
     }
@@ -136,9 +136,9 @@ impl Admission {
 
     /// Counts an accepted connection. This never fails: if several listeners have waited for the
     /// last free slot, each gets one.
-    pub fn place(self: &Arc<Self>) -> Place {
+    pub fn open_slot(self: &Arc<Self>) -> ConnectionSlot {
         self.open.send_modify(|open| *open += 1);
-        Place { admission: self.clone(), address: None }
+        ConnectionSlot { admission: self.clone(), address: None }
     }
 
     /// Waits until the node is below `max.connections`, or may evict a connection for a new one.
@@ -178,7 +178,7 @@ impl Admission {
 
     /// Waits until the rate limit allows the next connection. After a quiet second, a burst of one
     /// second's allowance passes at once.
-    pub async fn due(&self) {
+    pub async fn wait_for_rate_limit(&self) {
         let at = {
             let per_second = self.bounds.borrow().per_second.max(1);
             let now = Instant::now();
@@ -193,13 +193,13 @@ impl Admission {
 }
 
 /// One connection's slot. It counts against the limits until it is dropped.
-pub struct Place {
+pub struct ConnectionSlot {
     admission: Arc<Admission>,
     /// Its key in [`Clients::by_address`].
     address: Option<(IpAddr, u64)>,
 }
 
-impl Place {
+impl ConnectionSlot {
     /// Assigns the slot to a client at `address`, unless the limits refuse it. `close` is cancelled
     /// if the connection is evicted for another.
     pub(super) fn take(&mut self, address: IpAddr, close: CancellationToken) -> Result<(), ConnectionRefusal> {
@@ -234,7 +234,7 @@ impl Place {
     }
 }
 
-impl Drop for Place {
+impl Drop for ConnectionSlot {
     fn drop(&mut self) {
         if let Some((address, id)) = self.address {
             let by_address = &mut self.admission.clients.lock().by_address;
@@ -259,12 +259,12 @@ mod tests {
         let bounds = |connections| ConnectionBounds { connections, ..Default::default() };
         let admission = Admission::new(Default::default(), bounds(1));
         admission.wait_for_capacity().await;
-        let first = admission.place();
+        let first = admission.open_slot();
         let mut waiting = Box::pin(admission.wait_for_capacity());
         assert!(waiting.as_mut().now_or_never().is_none());
         admission.bound(bounds(2));
         waiting.await;
-        let second = admission.place();
+        let second = admission.open_slot();
         let mut waiting = Box::pin(admission.wait_for_capacity());
         assert!(waiting.as_mut().now_or_never().is_none());
         admission.bound(bounds(1));
@@ -282,12 +282,12 @@ mod tests {
                 Admission::new(Default::default(), ConnectionBounds { connections, per_address, ..Default::default() });
             let connect = async || {
                 tokio::time::timeout(LOGIN_TIME_MAX, admission.wait_for_capacity()).await.ok()?;
-                let mut place = admission.place();
-                place.take(address, CancellationToken::new()).is_ok().then(|| (place, admission.begin_login(address)))
+                let mut slot = admission.open_slot();
+                slot.take(address, CancellationToken::new()).is_ok().then(|| (slot, admission.begin_login(address)))
             };
             let began = Instant::now();
             let stalled = connect().await.unwrap();
-            let (_place, valid) = connect().await.unwrap();
+            let (_slot, valid) = connect().await.unwrap();
             stalled.1.cut().await;
             assert_eq!(began.elapsed(), wait);
             assert_eq!(valid.cut().now_or_never(), None);
@@ -303,8 +303,8 @@ mod tests {
             tokio::time::timeout(2 * CROWDED_AFTER, admission.wait_for_capacity())
                 .await
                 .expect("the client waits for ever");
-            let (mut place, close) = (admission.place(), CancellationToken::new());
-            place.take([10, 0, 0, host].into(), close.clone()).map(|()| (place, close))
+            let (mut slot, close) = (admission.open_slot(), CancellationToken::new());
+            slot.take([10, 0, 0, host].into(), close.clone()).map(|()| (slot, close))
         };
         let mut leaked = Vec::new();
         for _ in 0..20 {
@@ -335,8 +335,8 @@ mod tests {
             Default::default(),
             ConnectionBounds { per_address: 1, overrides: [(other, 0)].into(), ..Default::default() },
         );
-        let mut first = admission.place();
-        let admits = |address| admission.place().take(address, CancellationToken::new()).is_ok();
+        let mut first = admission.open_slot();
+        let admits = |address| admission.open_slot().take(address, CancellationToken::new()).is_ok();
         assert!(first.take(plain, CancellationToken::new()).is_ok());
         assert!(!admits(plain) && !admits(other));
         drop(first);
@@ -349,7 +349,7 @@ mod tests {
         let admission = Admission::new(Default::default(), ConnectionBounds { per_second: 10, ..Default::default() });
         let began = Instant::now();
         for _ in 0..31 {
-            admission.due().await;
+            admission.wait_for_rate_limit().await;
         }
         assert_eq!(began.elapsed().as_millis(), 3_000);
     }

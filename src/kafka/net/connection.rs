@@ -184,7 +184,7 @@ async fn serve(
     };
     let write = async {
         let mut result = Ok(());
-        while let Some((handled, clock, _due, _backlog_share)) = responses.recv().await {
+        while let Some((handled, clock, _pending_response, _backlog_share)) = responses.recv().await {
             result = write_response(&mut output, handled, &clock, limits.idle_max).await;
             if result.is_err() {
                 break;
@@ -201,7 +201,7 @@ async fn serve(
         biased;
         Some(()) = OptionFuture::from(revoked) => Err(Ended::Revoked),
         () = Gated::new(drained) => Ok(()),
-        result = memory::track_holdings(both(read, write)) => result,
+        result = memory::track_holdings(run_reader_and_writer(read, write)) => result,
     };
     client.session.closing.cancel();
     // A buffering stream writes during shutdown, so a client that does not read can block it.
@@ -237,7 +237,7 @@ async fn serve(
 
 /// Runs the reader and the writer. The first error ends both. If the reader ends normally, the
 /// writer gets [`DRAIN_MAX`] to finish.
-async fn both(
+async fn run_reader_and_writer(
     read: impl Future<Output = Result<(), Ended>>,
     write: impl Future<Output = Result<(), Ended>>,
 ) -> Result<(), Ended> {
@@ -278,18 +278,18 @@ async fn read_requests<'a>(
         let count_bytes =
             || cached!(Counter, metrics::counter!("rookery_net_request_bytes_total")).increment(length as u64 + 4);
         if length > budget.frame_max() {
-            let due = activity.due();
+            let pending_response = activity.begin_response();
             let frame = FrameStream::new(&mut *input, length, pace);
             let (handled, clock) = Box::pin(oversized::handle(frame, client, handler, budget, limits)).await?;
             count_bytes();
             clock.stop();
-            if queue.send((handled, clock, due, None)).await.is_err() {
+            if queue.send((handled, clock, pending_response, None)).await.is_err() {
                 return Ok(());
             }
             continue;
         }
         let (frame, held) = read_body(input, length, budget, pace).await?;
-        let (due, clock) = (activity.due(), RequestClock::start(&frame));
+        let (pending_response, clock) = (activity.begin_response(), RequestClock::start(&frame));
         count_bytes();
         if let Some(authenticator) = &mut client.authenticator {
             match authenticator.route(&frame) {
@@ -303,7 +303,7 @@ async fn read_requests<'a>(
                         Ok(response) => response,
                         Err(failure) => authenticator.fail(failure).await,
                     };
-                    if queue.send((response, clock, due, None)).await.is_err() || has_failed {
+                    if queue.send((response, clock, pending_response, None)).await.is_err() || has_failed {
                         return Ok(());
                     }
                     continue;
@@ -324,7 +324,7 @@ async fn read_requests<'a>(
             clock.stop();
         }
         let (backlog_share, muted) = admitted.filter(|_| matches!(handled, Handled::Later(_))).unzip();
-        if queue.send((handled, clock, due, backlog_share)).await.is_err() {
+        if queue.send((handled, clock, pending_response, backlog_share)).await.is_err() {
             return Ok(()); // the writer has failed, and reports the error
         }
         if let Some(muted) = muted.flatten() {
@@ -471,11 +471,11 @@ pub(super) async fn write_response(
             Handled::Reply(Reply { frame, held }) => {
                 cached!(Counter, metrics::counter!("rookery_net_response_bytes_total")).increment(frame.len() as u64);
                 count_errors(clock.api, frame.error_codes());
-                let (turn, mut outgoing) = (Instant::now(), Outgoing::from(frame));
+                let (write_began, mut outgoing) = (Instant::now(), Outgoing::from(frame));
                 while outgoing.has_remaining() {
                     write_step(output, &mut outgoing, Pace::begin(idle_max)).await?;
                 }
-                clock.sent(turn);
+                clock.sent(write_began);
                 drop(held);
                 return Ok(());
             }

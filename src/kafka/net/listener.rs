@@ -1,6 +1,6 @@
 //! Accepts connections, within the node's limits, until it is stopped.
 
-use super::admission::Place;
+use super::admission::ConnectionSlot;
 use super::connection::{self, ConnectionLimits};
 use super::{Admission, Backlog, ConnectionInfo, RequestBudget, RequestHandler, secured};
 use rookery_base::scheduling::chained;
@@ -175,7 +175,7 @@ async fn accept_all(
         // Wait before accepting: at the limit, new clients stay in the TCP backlog and cost
         // nothing.
         config.admission.wait_for_capacity().await;
-        config.admission.due().await;
+        config.admission.wait_for_rate_limit().await;
         let (mut stream, peer) = match listener.accept().await {
             Ok(accepted) => accepted,
             Err(error) => {
@@ -190,9 +190,9 @@ async fn accept_all(
         };
         // A dual-stack socket reports an IPv4 client as ::ffff:a.b.c.d.
         let peer = SocketAddr::new(peer.ip().to_canonical(), peer.port());
-        let mut place = config.admission.place();
+        let mut slot = config.admission.open_slot();
         let stop = stop.child_token();
-        if let Err(refusal) = place.take(peer.ip(), stop.clone()) {
+        if let Err(refusal) = slot.take(peer.ip(), stop.clone()) {
             tracing::debug!(%peer, "connection refused: {refusal}");
             metrics::counter!("rookery_net_connections_refused_total").increment(1);
             let work = Work::new(Kind::Client, format!("accept connections from {}", peer.ip()));
@@ -210,7 +210,7 @@ async fn accept_all(
         let login = security.as_ref().filter(|security| secured::is_secured(security, &name));
         let login = login.map(|security| secured::login(security, &name, config.admission.begin_login(peer.ip())));
         tasks.spawn(chained(async move {
-            let _open = Open::begin(place);
+            let _open = Open::begin(slot);
             if let Some(security) = &security
                 && !security.quotas.admit_connection(peer.ip()).await
             {
@@ -237,13 +237,13 @@ async fn accept_all(
 
 /// Counts an open connection until its task ends, even by a panic or an abort.
 struct Open {
-    _place: Place,
+    _slot: ConnectionSlot,
 }
 
 impl Open {
-    fn begin(place: Place) -> Self {
+    fn begin(slot: ConnectionSlot) -> Self {
         metrics::gauge!("rookery_net_connections").increment(1);
-        Self { _place: place }
+        Self { _slot: slot }
     }
 }
 

@@ -61,10 +61,10 @@ impl RequestClock {
         }
     }
 
-    /// Records the sending time of a response that the writer began to write at `turn`.
-    pub fn sent(&self, turn: Instant) {
+    /// Records the sending time of a response that the writer began to write at `write_began`.
+    pub fn sent(&self, write_began: Instant) {
         if let Some([_, sending]) = self.times() {
-            sending.record(turn.elapsed().as_secs_f64());
+            sending.record(write_began.elapsed().as_secs_f64());
         }
     }
 }

@@ -1,4 +1,4 @@
-//! The start of a connection on a listener with TLS, SASL or both.
+//! Runs the TLS handshake of a new connection, and prepares its SASL login.
 
 use super::ConnectionInfo;
 use super::login::Login;

@@ -30,7 +30,8 @@ pub struct Session {
     /// The identity on whose behalf requests run.
     pub(crate) principal: Principal,
     pub(crate) login: LoginKind,
-    /// For a request in an envelope, the listener that its client has connected to.
+    /// For a request that another node has forwarded, the listener that its client has connected
+    /// to.
     pub origin_listener: Option<Arc<str>>,
     /// The cached ACL decisions for `principal`. The dispatcher sets it, if there is an authorizer.
     pub(crate) access: Option<Arc<Access>>,

@@ -13,9 +13,10 @@ use std::ops::Range;
 
 /// The memory for one suspect key, with the overhead of the map.
 const KEY_BYTES: usize = 96;
-/// How often the search for newer records continues to a log end that has moved.
+/// The most times that the search for newer records follows a log end that has moved.
 const TAIL_ROUNDS_MAX: usize = 8;
 
+/// The suspect keys of one pass, by hash.
 pub(super) struct Suspects {
     /// For each side, the offset of the key's latest value. `None` if the key is absent or deleted.
     latest: BTreeMap<u128, [Option<i64>; 2]>,

@@ -58,6 +58,7 @@ pub(crate) struct Difference {
     pub message: String,
 }
 
+/// The comparison of the offsets `start..end` of one partition.
 pub(crate) struct Comparison<'a> {
     pub logs: Logs<'a>,
     pub start: i64,

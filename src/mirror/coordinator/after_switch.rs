@@ -1,5 +1,6 @@
-//! Reports what the source has beyond the switch offsets, and its new topics after the mirror has
-//! closed. An unreachable source is expected here, and leaves the last findings in place.
+//! Watches the source after a promotion or failover. Reports its records beyond the switch offsets,
+//! and its new topics after the mirror has closed. An unreachable source is expected here, and
+//! leaves the last findings in place.
 //!
 //! Records that came from this cluster do not count: those that the source mirrors after `reverse`,
 //! and those of a paused return.
@@ -23,14 +24,15 @@ const COMPARED_MAX: usize = 3;
 #[derive(Default)]
 pub(super) struct SourceWatch {
     /// By topic and revision.
-    topics: BTreeMap<(TopicId, i64), Excess>,
+    topics: BTreeMap<(TopicId, i64), ExtraRecords>,
 }
 
+/// The records of one topic that the source has beyond the switch offsets.
 #[derive(Clone, Default)]
-struct Excess {
+struct ExtraRecords {
     /// The source's offsets from the switch offset on, for each partition that has any.
     ranges: BTreeMap<i32, std::ops::Range<i64>>,
-    is_own: bool,
+    came_from_here: bool,
 }
 
 impl SourceWatch {
@@ -46,14 +48,14 @@ impl SourceWatch {
         let mut findings = Vec::new();
         let mut written = BTreeMap::new();
         for topic in &topics {
-            let (Some(excess), TopicState::Switched(kind)) = (self.topics.get(&key(topic)), &topic.mirrored.state)
+            let (Some(extra), TopicState::Switched(kind)) = (self.topics.get(&key(topic)), &topic.mirrored.state)
             else {
                 continue;
             };
-            let Some(finding) = excess.finding(&topic.name, *kind) else { continue };
+            let Some(finding) = extra.finding(&topic.name, *kind) else { continue };
             findings.push(finding);
             if *kind == SwitchKind::Promotion {
-                written.insert(topic.name.clone(), excess.count());
+                written.insert(topic.name.clone(), extra.count());
             }
         }
         let mut observations = run.observations.lock();
@@ -86,7 +88,7 @@ impl SourceWatch {
             let has_other_id = topic.mirrored.source_topic_id.is_some_and(|id| id != listed.topic_id);
             if presence == Presence::Recreated && has_other_id {
                 self.topics.remove(&key(topic));
-            } else if !self.topics.get(&key(topic)).is_some_and(|excess| excess.is_own) {
+            } else if !self.topics.get(&key(topic)).is_some_and(|extra| extra.came_from_here) {
                 let partitions: Vec<_> = listed.partitions.iter().map(|p| named(topic, p.partition_index)).collect();
                 all.extend_from_slice(&partitions);
                 watched.push((topic, partitions));
@@ -97,31 +99,31 @@ impl SourceWatch {
         let probed: &[TopicPartition] = if is_closed { &all } else { &[] };
         let starts = run.source.offsets(probed, OffsetKind::Start).await;
         let mut empty = probed.to_vec();
-        empty.retain(|it| matches!((starts.get(it), ends.get(it)), (Some(Ok(start)), Some(Ok(end))) if start == end));
+        empty.retain(|partition| matches!((starts.get(partition), ends.get(partition)), (Some(Ok(start)), Some(Ok(end))) if start == end));
         let local_ends = run.local.offsets(&empty, OffsetKind::LogEnd).await;
         for (topic, partitions) in watched {
             let known = self.topics.entry(key(topic)).or_default();
-            let mut excess = known.clone();
+            let mut extra = known.clone();
             for named in &partitions {
                 let Some(Ok(end)) = ends.get(named) else { continue };
                 let history =
                     image.mirrors().history(TopicIdPartition { topic_id: topic.id, partition: named.partition });
-                excess.update(named.partition, history.and_then(|history| history.switch_offset), *end);
+                extra.update(named.partition, history.and_then(|history| history.switch_offset), *end);
                 if let Some(Ok(local_end)) = local_ends.get(named) {
-                    excess.drop_emptied(named.partition, *local_end);
+                    extra.drop_emptied(named.partition, *local_end);
                 }
             }
-            if excess.ranges != known.ranges
-                && let Ok(is_own) = is_own(run, topic, &excess).await
+            if extra.ranges != known.ranges
+                && let Ok(came_from_here) = came_from_here(run, topic, &extra).await
             {
-                *known = Excess { is_own, ..excess };
+                *known = ExtraRecords { came_from_here, ..extra };
             }
         }
         Ok(())
     }
 }
 
-impl Excess {
+impl ExtraRecords {
     /// A partition that was added after the switch has no switch offset.
     fn update(&mut self, partition: i32, switch_offset: Option<i64>, source_end: i64) {
         let range = switch_offset.unwrap_or(0)..source_end;
@@ -145,7 +147,7 @@ impl Excess {
     }
 
     fn finding(&self, topic: &str, kind: SwitchKind) -> Option<MirrorFinding> {
-        if self.is_own || self.ranges.is_empty() {
+        if self.came_from_here || self.ranges.is_empty() {
             return None;
         }
         let places = self.ranges.iter().map(|(partition, range)| format!("partition {partition} from {}", range.start));
@@ -171,24 +173,25 @@ fn named(topic: &LocalTopic, partition: i32) -> TopicPartition {
 }
 
 /// Whether the source's new records came from this cluster. Fails only if a retry may help.
-async fn is_own(run: &MirrorRun, topic: &LocalTopic, excess: &Excess) -> Result<bool, MirrorError> {
-    for (&partition, range) in excess.ranges.iter().take(COMPARED_MAX) {
+async fn came_from_here(run: &MirrorRun, topic: &LocalTopic, extra: &ExtraRecords) -> Result<bool, MirrorError> {
+    for (&partition, range) in extra.ranges.iter().take(COMPARED_MAX) {
         let named = named(topic, partition);
         if topic.image.partition(partition).is_some()
             && let Some(here) = batch_at(&run.local, &named, range.end - 1).await?
-            && batch_at(&run.source, &named, range.end - 1).await?.is_some_and(|it| have_same_origin(&it, &here))
+            && batch_at(&run.source, &named, range.end - 1).await?.is_some_and(|on_source| have_same_origin(&on_source, &here))
         {
             return Ok(true);
         }
     }
-    Ok(was_returned(run, topic, excess).await.unwrap_or(false))
+    Ok(was_returned(run, topic, extra).await.unwrap_or(false))
 }
 
-/// A return commits the end of its records to a group on the source.
-async fn was_returned(run: &MirrorRun, topic: &LocalTopic, excess: &Excess) -> Option<bool> {
+/// Whether a return has produced some of these records. It commits their end offsets to a group on
+/// the source.
+async fn was_returned(run: &MirrorRun, topic: &LocalTopic, extra: &ExtraRecords) -> Option<bool> {
     let ends = returned_ends(run).await?;
     let is_returned = |partition: i32, start: i64| ends.get(&named(topic, partition)).is_some_and(|end| *end > start);
-    Some(excess.ranges.iter().any(|(partition, range)| is_returned(*partition, range.start)))
+    Some(extra.ranges.iter().any(|(partition, range)| is_returned(*partition, range.start)))
 }
 
 async fn batch_at(
@@ -209,24 +212,24 @@ mod tests {
 
     #[test]
     fn only_foreign_offsets_beyond_the_switch_are_reported() {
-        let mut excess = Excess::default();
-        excess.update(0, Some(10), 10);
-        excess.update(1, Some(10), 7);
-        assert_eq!(excess.finding("orders", SwitchKind::Promotion), None);
-        excess.update(0, Some(10), 13);
-        excess.update(2, None, 2);
-        let finding = excess.finding("orders", SwitchKind::Promotion).unwrap();
+        let mut extra = ExtraRecords::default();
+        extra.update(0, Some(10), 10);
+        extra.update(1, Some(10), 7);
+        assert_eq!(extra.finding("orders", SwitchKind::Promotion), None);
+        extra.update(0, Some(10), 13);
+        extra.update(2, None, 2);
+        let finding = extra.finding("orders", SwitchKind::Promotion).unwrap();
         assert!(finding.message.contains("5 offsets that are not here (partition 0 from 10, partition 2 from 0)"));
-        assert_eq!(Excess { is_own: true, ..excess }.finding("orders", SwitchKind::Failover), None);
+        assert_eq!(ExtraRecords { came_from_here: true, ..extra }.finding("orders", SwitchKind::Failover), None);
     }
 
     #[test]
     fn an_emptied_source_is_reported_only_if_it_ends_elsewhere() {
-        let mut excess = Excess::default();
-        excess.update(0, Some(10), 13);
-        excess.drop_emptied(0, 12);
-        assert_eq!(excess.count(), 3);
-        excess.drop_emptied(0, 13);
-        assert_eq!(excess.finding("orders", SwitchKind::Promotion), None);
+        let mut extra = ExtraRecords::default();
+        extra.update(0, Some(10), 13);
+        extra.drop_emptied(0, 12);
+        assert_eq!(extra.count(), 3);
+        extra.drop_emptied(0, 13);
+        assert_eq!(extra.finding("orders", SwitchKind::Promotion), None);
     }
 }

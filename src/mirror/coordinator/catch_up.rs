@@ -43,7 +43,7 @@ impl CatchUp {
                 Some(_) => first.began_ms = None,
             }
             let times = topic.partitions().into_iter().map(|(id, _)| {
-                topic.progress(id, progress).filter(|led| led.is_fetching && led.is_validated)?.caught_up_ms
+                topic.progress(id, progress).filter(|report| report.is_fetching && report.is_validated)?.caught_up_ms
             });
             let due = time_to_record(stored_ms, times, grace_ms).filter(|_| topic.mirrored.state.is_fetching());
             changes.extend(due.map(|at_ms| topic.change(TopicChange::CaughtUp { at_ms })));
@@ -62,7 +62,8 @@ impl CatchUp {
     }
 }
 
-/// `times` has one entry for each partition.
+/// The catch-up time to store: the oldest of `times`, which has one entry for each partition.
+/// `None` if any is unknown, or if it is not in a later interval than `stored_ms`.
 fn time_to_record(stored_ms: Option<i64>, times: impl IntoIterator<Item = Option<i64>>, grace_ms: i64) -> Option<i64> {
     // Aligned intervals put all topics into one command.
     let interval_ms = (grace_ms / 4).min(RECORD_INTERVAL_MS_MAX);

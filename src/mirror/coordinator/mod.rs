@@ -5,7 +5,7 @@
 //! | this one | claims mirrors, and starts and stops their tasks |
 //! | `run`, `report` | the handle that the tasks share; what they have seen |
 //! | `task` | the loops of one mirror, and the end of a whole-mirror promotion |
-//! | `catch_up` | `caught_up_ms` |
+//! | `catch_up` | records when each topic last caught up |
 //! | `promotion`, `readiness`, `fence` | a promotion's steps; its conditions; the source's fence |
 //! | `obstacles`, `preview` | the checks before a fence; the dry run, which lists their results |
 //! | `recent_writes` | holds a promotion while a source without a fence may have producers |
@@ -178,7 +178,8 @@ impl Running {
     }
 }
 
-/// `replaced_epoch` is the epoch before this process's last successful claim.
+/// Whether this broker should claim or coordinate the mirror. `replaced_epoch` is the coordinator
+/// epoch before this process's last successful claim.
 fn duty(mirror: &Mirror, me: NodeId, replaced_epoch: Option<i64>, is_active: impl Fn(NodeId) -> bool) -> Duty {
     match mirror.coordinator {
         Some(node) if node == me && replaced_epoch.is_some_and(|old| old < mirror.coordinator_epoch) => {

@@ -1,7 +1,7 @@
 //! Finds what would keep a promotion from ending, before a fence stops any producer.
 //!
-//! The checks change nothing on the source. Here they run only the copies that the mirror repeats
-//! anyway, so that the results are current.
+//! The checks change nothing on the source. On this cluster they run only the copies that the
+//! mirror repeats anyway, so that the results are current.
 
 use super::readiness::{nearly_caught_up, open_transaction};
 use super::task::MirrorTask;
@@ -16,7 +16,7 @@ use rookery_api::MirrorFinding;
 use rookery_raft::ids::TopicPartition;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Each text completes the phrase "waiting for".
+/// The reasons why a promotion cannot finish. Each text completes the phrase "waiting for".
 #[derive(Default)]
 pub struct Obstacles {
     /// Those of the promotion as a whole.
@@ -121,7 +121,7 @@ fn left_out(run: &MirrorRun, listing: &Listing, topics: &[LocalTopic]) -> Obstac
     }))
 }
 
-/// Copies configs, users, ACLs and quotas.
+/// Copies configs, users, ACLs and quotas, and returns the failures that block a promotion.
 pub(super) async fn in_metadata(task: &MirrorTask, listing: &Listing, topics: &[LocalTopic]) -> Obstacles {
     let mut omissions = Omissions::default();
     let security = join(task.sync_security(), task.users.sync_all());
@@ -140,7 +140,7 @@ pub(super) async fn in_metadata(task: &MirrorTask, listing: &Listing, topics: &[
     })
 }
 
-/// The copy lags, or clients could not use it.
+/// The local obstacles: the copy lags, or clients could not use it.
 pub(super) async fn in_this_cluster(run: &MirrorRun, topics: &[LocalTopic]) -> Obstacles {
     let progress = run.ctx.progress(&run.name).await;
     let mut found = Obstacles::of(topics, |topic| {

@@ -15,7 +15,7 @@ use tokio::time::sleep;
 
 const STAYS_WRITABLE: &str = "stays writable on the source, whose later records are not copied";
 
-/// No `names` means the whole mirror.
+/// Previews the promotion of the named topics, or of the whole mirror if `names` is empty.
 pub(super) async fn run(
     task: &MirrorTask,
     names: &[String],

@@ -31,10 +31,10 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// For how long a check without obstacles permits setting fences.
-const CLEARANCE: Duration = Duration::from_secs(5);
+const OBSTACLE_CHECK_VALIDITY: Duration = Duration::from_secs(5);
 const CHECK_PAUSE_MAX: Duration = Duration::from_secs(1);
 /// A promotion that keeps the source fenced for longer needs an operator.
-const FENCED_PATIENCE: Duration = Duration::from_secs(30);
+const FENCED_TIME_MAX: Duration = Duration::from_secs(30);
 
 #[derive(Default)]
 pub(super) struct Promotions {
@@ -45,7 +45,7 @@ pub(super) struct Promotions {
 struct Attempt {
     began: Instant,
     not_before: Instant,
-    cleared_at: Option<Instant>,
+    check_passed_at: Option<Instant>,
     fenced_at: Option<Instant>,
     transactions: OlderTransactions,
     quiet: BTreeMap<TopicId, Quiet>,
@@ -75,7 +75,7 @@ impl Attempt {
         Self {
             began: Instant::now(),
             not_before: Instant::now(),
-            cleared_at: None,
+            check_passed_at: None,
             fenced_at: None,
             transactions: OlderTransactions::default(),
             quiet: BTreeMap::new(),
@@ -83,7 +83,7 @@ impl Attempt {
     }
 
     fn overdue(&self, topics: &[LocalTopic]) -> Option<MirrorFinding> {
-        self.fenced_at.filter(|at| at.elapsed() >= FENCED_PATIENCE)?;
+        self.fenced_at.filter(|at| at.elapsed() >= FENCED_TIME_MAX)?;
         let message = "neither cluster accepts writes while the promotion waits; remove the cause in the status, or \
                        cancel it with `resume`";
         Some(problem("topic", listed(&names_of(topics)), message))
@@ -103,14 +103,14 @@ impl Attempt {
             self.fenced_at.get_or_insert_with(Instant::now);
         }
         let lacks_fence = steps.values().any(|step| matches!(step, Ok(Step::Set(_))));
-        if self.cleared_at.is_none_or(|at| lacks_fence && at.elapsed() >= CLEARANCE) {
-            let (cleared, quiet) = join(self.clear(task, topics, &steps), begin_quiet(run, topics, &steps)).await;
+        if self.check_passed_at.is_none_or(|at| lacks_fence && at.elapsed() >= OBSTACLE_CHECK_VALIDITY) {
+            let (checked, quiet) = join(self.check_obstacles(task, topics, &steps), begin_quiet(run, topics, &steps)).await;
             previous = quiet;
-            if cleared.is_err() {
+            if checked.is_err() {
                 self.not_before = Instant::now() + (self.began.elapsed() / 10).min(CHECK_PAUSE_MAX);
             }
-            cleared?;
-            self.cleared_at = Some(Instant::now());
+            checked?;
+            self.check_passed_at = Some(Instant::now());
         }
         let fences = fencer.advance(run, topics, &steps).await?;
         self.require_quiet(run, topics, &fences, previous).await?;
@@ -135,7 +135,7 @@ impl Attempt {
         Ok(())
     }
 
-    async fn clear(&mut self, task: &MirrorTask, topics: &[LocalTopic], steps: &fence::Steps) -> Result<(), Obstacles> {
+    async fn check_obstacles(&mut self, task: &MirrorTask, topics: &[LocalTopic], steps: &fence::Steps) -> Result<(), Obstacles> {
         let is_whole = task.run.mirror().is_some_and(|mirror| matches!(mirror.phase, MirrorPhase::Promoting { .. }));
         let (found, open) =
             join(obstacles::find(task, topics, steps, is_whole), self.transactions.check(&task.run, topics)).await;
@@ -177,7 +177,8 @@ impl Attempt {
     }
 }
 
-/// A promotion without fences need not wait for the check of obstacles to begin its quiet period.
+/// Starts the quiet period early if no topic gets a fence, because it then need not wait for the
+/// check of obstacles.
 async fn begin_quiet(run: &MirrorRun, topics: &[LocalTopic], steps: &fence::Steps) -> BTreeMap<TopicId, Quiet> {
     if !steps.values().all(|step| matches!(step, Ok(Step::Proceed(None) | Step::Unfenceable(_)))) {
         return BTreeMap::new();

@@ -8,7 +8,8 @@ use tokio::time::Instant;
 /// Bounds the time for which a fence stops producers before the copy is complete.
 const LAG_SECONDS_MAX: f64 = 5.0;
 pub(super) const QUIET_UNFENCED: Duration = Duration::from_secs(1);
-/// For requests that were authorized before the ACL, and for super users.
+/// The quiet period after a Deny ACL. It covers requests that were authorized before the ACL, and
+/// super users.
 const QUIET_AFTER_ACL: Duration = Duration::from_millis(500);
 const QUIET_READ_ONLY: Duration = Duration::from_millis(100);
 
@@ -47,7 +48,7 @@ impl Quiet {
     }
 }
 
-/// Whether the source may be fenced.
+/// Passes if the partition's lag is small enough to fence the source.
 pub(super) fn nearly_caught_up(partition: i32, local: Option<&PartitionProgress>) -> Result<(), String> {
     let local = validated(partition, local)?;
     let is_recent = local.caught_up_ms.is_some() && local.lag_seconds.is_some_and(|lag| lag <= LAG_SECONDS_MAX);

@@ -36,8 +36,8 @@ impl RecentWrites {
         let is_comparable = |topic: &&LocalTopic| topic.mirrored.state != TopicState::Resyncing;
         let ids: BTreeSet<TopicId> = topics.iter().filter(is_comparable).map(|topic| topic.id).collect();
         let now = Instant::now();
-        for (id, led) in progress {
-            if let Some(end) = led.source_high_watermark {
+        for (id, report) in progress {
+            if let Some(end) = report.source_high_watermark {
                 self.record(*id, end, now);
             }
         }

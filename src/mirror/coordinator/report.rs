@@ -104,7 +104,8 @@ pub fn notice(kind: &str, subject: impl Display, message: impl Display) -> Mirro
     MirrorFinding { kind: kind.to_owned(), subject: printable(subject), message: printable(message), is_error: false }
 }
 
-/// Sorts errors first, and replaces an excess by its count.
+/// Sorts errors first, and replaces the findings beyond `FINDINGS_MAX` with a notice of their
+/// count.
 pub fn bounded(mut findings: Vec<MirrorFinding>) -> Vec<MirrorFinding> {
     findings.sort_by(|a, b| b.is_error.cmp(&a.is_error).then_with(|| a.cmp(b)));
     findings.dedup();

@@ -30,7 +30,7 @@ pub struct MirrorRun {
     pub selection: Arc<Selection>,
     pub observations: Arc<Mutex<Observations>>,
     /// Held while ACLs are copied, so that an older read never replaces a newer one.
-    pub acl_turn: Arc<AsyncMutex<()>>,
+    pub acl_lock: Arc<AsyncMutex<()>>,
 }
 
 /// A topic of a mirror, as one image shows it.
@@ -43,7 +43,7 @@ pub struct LocalTopic {
 }
 
 impl LocalTopic {
-    /// The controller refuses it if the topic's state has changed since.
+    /// A change of this topic. The controller refuses it if the topic's state has changed since.
     pub fn change(&self, change: TopicChange) -> CoordinatorChange {
         CoordinatorChange::Topic { id: self.id, revision: self.mirrored.revision, change }
     }
@@ -63,7 +63,7 @@ impl LocalTopic {
     }
 }
 
-/// Sorted by name.
+/// The mirrored topics among `ids`, sorted by name.
 fn local_topics(image: &MetadataImage, ids: impl IntoIterator<Item = TopicId>) -> Vec<LocalTopic> {
     let mut topics = Vec::new();
     for id in ids {
@@ -93,7 +93,7 @@ impl MirrorRun {
             local: ctx.local(),
             selection: Arc::new(Selection::new(&mirror.spec).map_err(MirrorError::invalid)?),
             observations: Arc::default(),
-            acl_turn: Arc::default(),
+            acl_lock: Arc::default(),
             ctx,
         })
     }
@@ -136,7 +136,7 @@ impl MirrorRun {
         Ok(refusals)
     }
 
-    /// One command. Without changes, it only checks the coordinator epoch.
+    /// Sends the changes in one command. Without changes, it only checks the coordinator epoch.
     pub(super) async fn command(&self, changes: Vec<CoordinatorChange>) -> Result<Refusals, MirrorError> {
         let mirror = self.name.clone();
         self.ctx.command(MirrorCommand::Coordinator { mirror, coordinator_epoch: self.epoch, changes }).await

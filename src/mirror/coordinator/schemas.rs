@@ -11,7 +11,8 @@ const CREATION: &str = "the creation of topic _schemas; see its status, or leave
 const HIDDEN: &str = "topic _schemas, which the source hides; allow the mirror's user Read and DescribeConfigs on it, \
                       or leave it out with --exclude-topics";
 
-/// With a local topic of that name, this cluster has its own schemas.
+/// Whether the mirror selects `_schemas` and has yet to create it. With a local topic of that name,
+/// this cluster has its own schemas.
 fn is_missing(run: &MirrorRun) -> bool {
     run.ctx.image().topics.id_of(SCHEMAS_TOPIC).is_none() && run.selection.topic(SCHEMAS_TOPIC)
 }
@@ -22,7 +23,7 @@ pub(super) async fn check_source(run: &MirrorRun) -> Result<(), String> {
         return Ok(());
     }
     match describe_schemas(&run.source).await {
-        // Evidence: a source says this only to a user who may describe the topic.
+        // The topic does not exist: a source returns this code only to a user who may describe it.
         Ok(Some(ErrorCode::UnknownTopicOrPartition)) => Ok(()),
         Ok(Some(ErrorCode::TopicAuthorizationFailed)) => Err(HIDDEN.to_owned()),
         Ok(_) => Err(CREATION.to_owned()),

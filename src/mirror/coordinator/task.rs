@@ -40,7 +40,7 @@ pub(super) struct MirrorTask {
     pub catch_up: CatchUp,
     pub writes: RecentWrites,
     /// Held while quotas are copied, so that an older read never replaces a newer one.
-    quota_turn: AsyncMutex<()>,
+    quota_lock: AsyncMutex<()>,
 }
 
 struct Wakeups(watch::Receiver<()>);
@@ -62,7 +62,7 @@ impl MirrorTask {
             users,
             catch_up: CatchUp::default(),
             writes: RecentWrites::default(),
-            quota_turn: AsyncMutex::default(),
+            quota_lock: AsyncMutex::default(),
         }
     }
 
@@ -94,9 +94,10 @@ impl MirrorTask {
         join_all(loops).await;
     }
 
-    /// Fails only because of ACLs: a missing quota does not delay a promotion.
+    /// Copies ACLs and quotas. Fails only because of ACLs: a missing quota does not delay a
+    /// promotion.
     pub async fn sync_security(&self) -> Result<(), MirrorError> {
-        let _turn = self.quota_turn.lock().await;
+        let _guard = self.quota_lock.lock().await;
         join(acls::sync(&self.run), quotas::sync(&self.run)).await.0
     }
 

@@ -17,22 +17,22 @@ const EVERY_USER: &str = "User:*";
 
 enum Writers<'a> {
     Allowed,
-    /// No ACL allows Write.
+    /// No ACL allows Write, so only super users may write.
     SuperUsers,
-    /// The same, without super users.
+    /// No ACL allows Write, and there are no super users.
     Missing,
     /// With one of the Deny entries that override every Allow.
     Denied(&'a AccessControlEntry),
 }
 
-/// Each completes the phrase "waiting for".
+/// The reasons why producers could not write to `topic`. Each completes the phrase "waiting for".
 pub(super) fn obstacles(image: &MetadataImage, topic: &str) -> Vec<String> {
     let mut found = Vec::new();
     if image.configs.topic(topic, READ_ONLY) == Some("true") {
         found.push(format!("the removal of the topic's config {READ_ONLY} here, which would refuse all writes"));
     }
     let mut partitions = image.topics.by_name(topic).into_iter().flat_map(|topic| topic.iter());
-    if let Some((number, _)) = partitions.find(|(_, it)| it.isr.len() < image.min_isr(topic, it.replicas.len())) {
+    if let Some((number, _)) = partitions.find(|(_, state)| state.isr.len() < image.min_isr(topic, state.replicas.len())) {
         found.push(format!("partition {number} to reach min.insync.replicas here; check this cluster's brokers"));
     }
     match writers(image, topic) {

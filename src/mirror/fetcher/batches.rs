@@ -18,7 +18,8 @@ pub fn epoch_at(epochs: &[SourceEpoch], offset: i64) -> Option<i32> {
     epochs.iter().rev().find(|entry| entry.start_offset <= offset).map(|entry| entry.epoch)
 }
 
-/// Ends before a partial or invalid batch, which then comes first in the next response.
+/// The batches of a response to append now. The prefix ends before a partial or invalid batch,
+/// which then comes first in the next response.
 pub fn appendable_prefix(mut records: &[u8], high_watermark: i64, epochs: &[SourceEpoch]) -> Prefix {
     let mut prefix = Prefix::default();
     let mut next_offset = 0;
@@ -83,7 +84,7 @@ pub fn has_new_header(a: &RecordBatchHeader, b: &RecordBatchHeader) -> bool {
     a.is_transactional() != b.is_transactional() || a.has_delete_horizon() || b.has_delete_horizon()
 }
 
-/// Whether the batch may only stand for a gap, which the other cluster need not have.
+/// Whether the batch may be an empty placeholder for a gap, which the other cluster need not have.
 pub fn is_filler(header: &RecordBatchHeader) -> bool {
     header.records_count == 0 && !header.has_producer_id()
 }

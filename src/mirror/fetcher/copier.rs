@@ -1,10 +1,10 @@
 //! [`Copier`]: carries out a [`Cursor`]'s decisions on one local log.
 
-use super::LedPartition;
+use super::LeaderPartition;
 use super::batches::Prefix;
-use super::cursor::{Cursor, Fetched, LocalLog, Phase, Rules, Setback, Step};
+use super::cursor::{Cursor, Fetched, LocalLog, Phase, Rules, CopyError, Step};
 use super::pacing::{Append, BACKOFF, Window, committed};
-use super::router::{Link, Route};
+use super::router::{SharedState, Route};
 use super::session::FetchPosition;
 use crate::context::MirrorContext;
 use crate::error::read_remedy;
@@ -25,25 +25,27 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 const PARTITION_FETCH_BYTES: usize = 4 << 20;
-/// For records that will probably be dropped: the first response reveals a new epoch, and a log
-/// that has refused an append may refuse the next.
+/// The fetch size for records that will probably be dropped: the first response reveals a new
+/// epoch, and a log that has refused an append may refuse the next.
 const TRIAL_FETCH_BYTES: usize = 64 << 10;
 const UNCOMMITTED_BYTES_MAX: usize = 2 * PARTITION_FETCH_BYTES;
-/// With a shorter `delete.retention.ms`, every broker restart would stop the topic.
+/// The least time that a compacted partition may be behind. With a shorter `delete.retention.ms`,
+/// every broker restart would otherwise stop the topic.
 const TOMBSTONE_GRACE_MS_MIN: i64 = 60_000;
 
 /// Keeps a partition out of the fetch session until it completes.
 pub type Wait = BoxFuture<'static, Result<(), String>>;
 
+/// Copies one partition from its leader on the source.
 pub(super) struct Copier {
-    pub led: LedPartition,
+    pub leader_partition: LeaderPartition,
     pub route: Route,
     pub cursor: Cursor,
     pub waiting_since: Option<Duration>,
     /// When it last received records.
     pub served_at: Duration,
     pub error: Option<String>,
-    link: Arc<Link>,
+    shared: Arc<SharedState>,
     expects_append: bool,
     source_start: i64,
     uncommitted: Window,
@@ -58,12 +60,12 @@ pub struct Outcome {
 }
 
 impl Copier {
-    pub fn new(link: Arc<Link>, led: LedPartition, route: Route) -> Self {
+    pub fn new(shared: Arc<SharedState>, leader_partition: LeaderPartition, route: Route) -> Self {
         Self {
-            served_at: link.ctx.clock.now(),
-            led,
+            served_at: shared.ctx.clock.now(),
+            leader_partition,
             route,
-            link,
+            shared,
             cursor: Cursor::default(),
             waiting_since: None,
             error: None,
@@ -76,20 +78,20 @@ impl Copier {
 
     /// Whether the validation still holds, as it does when a promotion begins. A resync that
     /// truncates the log starts a leader epoch.
-    pub fn continues_as(&self, led: &LedPartition, route: Route) -> bool {
-        self.led.has_same_leader(led) && self.route == route
+    pub fn continues_as(&self, leader_partition: &LeaderPartition, route: Route) -> bool {
+        self.leader_partition.has_same_leader(leader_partition) && self.route == route
     }
 
     pub fn rules<'a>(&self, image: &'a MetadataImage) -> Rules<'a> {
-        let history = image.mirrors().history(self.led.id);
-        let is_new_topic = image.mirrors().topic(self.led.id.topic_id).is_some_and(|it| it.caught_up_ms.is_none());
+        let history = image.mirrors().history(self.leader_partition.id);
+        let is_new_topic = image.mirrors().topic(self.leader_partition.id.topic_id).is_some_and(|mirrored| mirrored.caught_up_ms.is_none());
         Rules {
             epochs: history.map(|history| &history.source_epochs[..]).unwrap_or_default(),
             resume_offset: history.map_or(0, |history| history.resume_offset),
-            is_first_copy: is_new_topic && self.led.tracker.lock().complete_at.is_none(),
-            local_retention: self.link.spec.local_retention,
-            is_compacted: image.is_compacted(&self.led.topic),
-            is_purged: !self.link.spec.local_retention && self.led.topic.ends_with("-repartition"),
+            is_first_copy: is_new_topic && self.leader_partition.tracker.lock().complete_at.is_none(),
+            local_retention: self.shared.spec.local_retention,
+            is_compacted: image.is_compacted(&self.leader_partition.topic),
+            is_purged: !self.shared.spec.local_retention && self.leader_partition.topic.ends_with("-repartition"),
         }
     }
 
@@ -112,13 +114,13 @@ impl Copier {
         is_alone: bool,
         image: &MetadataImage,
         now: Duration,
-    ) -> Result<Outcome, Setback> {
+    ) -> Result<Outcome, CopyError> {
         rookery_client::check(data.error_code, None).map_err(|error| match error.kafka() {
             Some(ErrorCode::CorruptMessage) => self.cursor.invalid_batch(error),
             Some(ErrorCode::TopicAuthorizationFailed) => {
-                Setback::Source(format!("the source returned {error}; {}", read_remedy(&self.led.topic)))
+                CopyError::Source(format!("the source returned {error}; {}", read_remedy(&self.leader_partition.topic)))
             }
-            _ => Setback::Source(format!("the source returned {error}")),
+            _ => CopyError::Source(format!("the source returned {error}")),
         })?;
         let records = data.records.unwrap_or_default().into_bytes();
         let fetched = Fetched { records, high_watermark: data.high_watermark, is_alone };
@@ -159,7 +161,7 @@ impl Copier {
     }
 
     pub fn must_reserve_epochs(&self, image: &MetadataImage) -> bool {
-        image.must_reserve_epochs(self.led.id, self.route.leader.epoch)
+        image.must_reserve_epochs(self.leader_partition.id, self.route.leader.epoch)
     }
 
     /// A wait for a local leader epoch above the source's, if there is none yet. That epoch
@@ -168,9 +170,9 @@ impl Copier {
         if !self.must_reserve_epochs(image) {
             return None;
         }
-        let log_end = self.led.replica.log().offsets().log_end;
+        let log_end = self.leader_partition.replica.log().offsets().log_end;
         let event = LeaderEvent::SourceLeaderEpoch { epoch: self.route.leader.epoch, log_end };
-        let report = self.link.reporter.report(self.led.report(event));
+        let report = self.shared.reporter.report(self.leader_partition.report(event));
         // The local image may lag behind the controller's response.
         let delay = sleep(self.backoff.next_delay());
         Some(report.then(|result| delay.map(|()| result)).boxed())
@@ -182,21 +184,21 @@ impl Copier {
         Some(committed(oldest.replica, oldest.leader_epoch, oldest.end).boxed())
     }
 
-    pub fn set_back(&mut self, setback: Setback) -> Wait {
+    pub fn handle_error(&mut self, copy_error: CopyError) -> Wait {
         let delay = sleep(self.backoff.next_delay());
-        match setback {
-            Setback::Refetch => {}
-            Setback::Local(why) => self.error = Some(why),
-            Setback::Source(why) => {
+        match copy_error {
+            CopyError::Refetch => {}
+            CopyError::Local(why) => self.error = Some(why),
+            CopyError::Source(why) => {
                 self.error = Some(why);
                 self.cursor.invalidate();
-                self.link.refresh.notify_one();
+                self.shared.refresh.notify_one();
             }
-            Setback::Stop(cause, why) => {
-                let message = format!("partition {}: {why}", self.led.id.partition);
+            CopyError::Stop(cause, why) => {
+                let message = format!("partition {}: {why}", self.leader_partition.id.partition);
                 self.error = Some(why);
                 self.cursor.invalidate();
-                let report = self.link.reporter.report(self.led.report(LeaderEvent::Stop { cause, message }));
+                let report = self.shared.reporter.report(self.leader_partition.report(LeaderEvent::Stop { cause, message }));
                 return delay.then(|()| report).boxed();
             }
         }
@@ -206,8 +208,8 @@ impl Copier {
     /// Updates the tracker. `sent_at` is the time of a request that has confirmed the source's end.
     pub fn publish(&self, sent_at: Option<Duration>) {
         // A log that has restarted empty has caught up only once its followers have restarted too.
-        let high_watermark = self.led.replica.mirror_position().map_or(-1, |position| position.high_watermark);
-        let mut tracker = self.led.tracker.lock();
+        let high_watermark = self.leader_partition.replica.mirror_position().map_or(-1, |position| position.high_watermark);
+        let mut tracker = self.leader_partition.tracker.lock();
         tracker.is_validated = self.cursor.source_end().is_some();
         tracker.error.clone_from(&self.error);
         if let Some((source_end, sent_at)) = self.cursor.source_end().zip(sent_at) {
@@ -220,28 +222,28 @@ impl Copier {
     /// The end of the committed records that the source has deleted, if any are still here.
     /// Evidence: the log start in a fetch response of a validated source.
     pub fn due_log_start(&self) -> Option<i64> {
-        if self.link.spec.local_retention || self.cursor.source_end().is_none() {
+        if self.shared.spec.local_retention || self.cursor.source_end().is_none() {
             return None;
         }
-        let start = self.source_start.min(self.led.replica.high_watermark());
-        (start > self.led.replica.log().offsets().log_start).then_some(start)
+        let start = self.source_start.min(self.leader_partition.replica.high_watermark());
+        (start > self.leader_partition.replica.log().offsets().log_start).then_some(start)
     }
 
-    fn check_tombstones(&self, image: &MetadataImage, now: Duration) -> Result<(), Setback> {
-        let ctx = &self.link.ctx;
-        let stored_ms = image.mirrors().topic(self.led.id.topic_id).and_then(|topic| topic.caught_up_ms);
-        let behind = self.led.tracker.lock().time_behind(self.cursor.log_end(), stored_ms, now, ctx.clock.wall_ms());
-        if behind <= Duration::from_millis(tombstone_grace_ms(ctx, image, &self.led.topic).unsigned_abs()) {
+    fn check_tombstones(&self, image: &MetadataImage, now: Duration) -> Result<(), CopyError> {
+        let ctx = &self.shared.ctx;
+        let stored_ms = image.mirrors().topic(self.leader_partition.id.topic_id).and_then(|topic| topic.caught_up_ms);
+        let behind = self.leader_partition.tracker.lock().time_behind(self.cursor.log_end(), stored_ms, now, ctx.clock.wall_ms());
+        if behind <= Duration::from_millis(tombstone_grace_ms(ctx, image, &self.leader_partition.topic).unsigned_abs()) {
             return Ok(());
         }
         let why = "it was behind for longer than delete.retention.ms, so it may lack tombstones or transaction \
                    markers; run `resync`";
-        Err(Setback::Stop(StopCause::TombstonesMissed, why.to_owned()))
+        Err(CopyError::Stop(StopCause::TombstonesMissed, why.to_owned()))
     }
 
     fn log_skip(&self, from: i64, how: &str, is_expected: bool) {
-        let topic = &*self.led.topic;
-        let partition = self.led.id.partition;
+        let topic = &*self.leader_partition.topic;
+        let partition = self.leader_partition.id.partition;
         let to = self.cursor.log_end();
         if is_expected {
             tracing::info!(topic, partition, from, to, "skipped records that the source has {how}");
@@ -250,50 +252,51 @@ impl Copier {
         }
     }
 
-    /// Evidence: the source reported `offset` as its log start, and then served a fetch there.
-    fn skip(&mut self, offset: i64) -> Result<(), Setback> {
-        let local = self.led.replica.log().offsets();
-        if self.link.spec.local_retention && local.log_start < local.log_end {
+    /// Moves the log end to `offset`, past records that the source has deleted. Evidence: the
+    /// source reported `offset` as its log start, and then served a fetch there.
+    fn skip(&mut self, offset: i64) -> Result<(), CopyError> {
+        let local = self.leader_partition.replica.log().offsets();
+        if self.shared.spec.local_retention && local.log_start < local.log_end {
             return self.fill(offset);
         }
         // Above the log end, this reads nothing from the disk.
-        self.led.replica.follow_source_log_start(offset, self.led.leader_epoch).map_err(|error| self.refused(error))?;
+        self.leader_partition.replica.follow_source_log_start(offset, self.leader_partition.leader_epoch).map_err(|error| self.refused(error))?;
         self.cursor.advanced(offset);
         Ok(())
     }
 
-    fn append_prefix(&mut self, mut records: Bytes, prefix: Prefix, now: Duration) -> Result<Outcome, Setback> {
+    fn append_prefix(&mut self, mut records: Bytes, prefix: Prefix, now: Duration) -> Result<Outcome, CopyError> {
         let mut outcome = Outcome::default();
         self.expects_append = true;
         if let Some(last) = prefix.last {
             let start = self.cursor.log_end();
             records.truncate(prefix.bytes);
             // The log stops before a damaged batch, which then comes first in the next response.
-            let appended = self.led.replica.append_mirrored(records, self.led.leader_epoch, start);
+            let appended = self.leader_partition.replica.append_mirrored(records, self.leader_partition.leader_epoch, start);
             let end = appended.map_err(|error| self.refused(error))?;
             self.cursor.advanced(end);
-            self.led.tracker.lock().appended(prefix.bytes, end - start, last.max_timestamp, now);
-            let replica = self.led.replica.clone();
+            self.leader_partition.tracker.lock().appended(prefix.bytes, end - start, last.max_timestamp, now);
+            let replica = self.leader_partition.replica.clone();
             let append =
-                Append { replica, leader_epoch: self.led.leader_epoch, end, bytes: prefix.bytes, at: Instant::now() };
+                Append { replica, leader_epoch: self.leader_partition.leader_epoch, end, bytes: prefix.bytes, at: Instant::now() };
             self.uncommitted.push(append.clone());
             outcome.append = Some(append);
         }
         if !prefix.new_epochs.is_empty() {
-            let report = self.led.report(LeaderEvent::SourceEpochs(prefix.new_epochs));
-            outcome.wait = Some(self.link.reporter.report(report).boxed());
+            let report = self.leader_partition.report(LeaderEvent::SourceEpochs(prefix.new_epochs));
+            outcome.wait = Some(self.shared.reporter.report(report).boxed());
         }
         Ok(outcome)
     }
 
-    fn fill(&mut self, end: i64) -> Result<(), Setback> {
-        let appended = self.led.replica.append_mirrored_gap(end, self.led.leader_epoch, self.cursor.log_end());
+    fn fill(&mut self, end: i64) -> Result<(), CopyError> {
+        let appended = self.leader_partition.replica.append_mirrored_gap(end, self.leader_partition.leader_epoch, self.cursor.log_end());
         appended.map_err(|error| self.refused(error))?;
         self.cursor.advanced(end);
         Ok(())
     }
 
-    fn refused(&mut self, error: ReplicaError) -> Setback {
+    fn refused(&mut self, error: ReplicaError) -> CopyError {
         match error {
             ReplicaError::Append(AppendError::CorruptBatch(_) | AppendError::InvalidBatch(_)) => {
                 self.cursor.invalid_batch(error)
@@ -302,11 +305,11 @@ impl Copier {
             | ReplicaError::ShortOfSpace
             | ReplicaError::Storage(StorageError::QueueFull { .. }) => {
                 self.expects_append = false;
-                Setback::Local(format!("cannot write to the local log: {error}"))
+                CopyError::Local(format!("cannot write to the local log: {error}"))
             }
             _ => {
                 self.cursor.invalidate();
-                Setback::Local(format!("cannot write to the local log: {error}"))
+                CopyError::Local(format!("cannot write to the local log: {error}"))
             }
         }
     }
@@ -314,7 +317,7 @@ impl Copier {
 
 impl Drop for Copier {
     fn drop(&mut self) {
-        self.led.tracker.lock().is_validated = false;
+        self.leader_partition.tracker.lock().is_validated = false;
     }
 }
 
@@ -324,15 +327,15 @@ pub fn tombstone_grace_ms(ctx: &MirrorContext, image: &MetadataImage, topic: &st
     if image.is_compacted(topic) { retention_ms.max(TOMBSTONE_GRACE_MS_MIN) } else { i64::MAX }
 }
 
-/// The local side of a validation.
-pub(super) async fn local_log(led: LedPartition) -> Result<LocalLog, Setback> {
-    let position = led.replica.mirror_position().filter(|position| position.leader_epoch == led.leader_epoch);
-    let end = position.ok_or(Setback::Refetch)?.log_end;
-    let remote = led.replica.read_remote(end - 1, 0).await;
+/// Reads the local log's end and last batch, to validate them against the source.
+pub(super) async fn local_log(leader_partition: LeaderPartition) -> Result<LocalLog, CopyError> {
+    let position = leader_partition.replica.mirror_position().filter(|position| position.leader_epoch == leader_partition.leader_epoch);
+    let end = position.ok_or(CopyError::Refetch)?.log_end;
+    let remote = leader_partition.replica.read_remote(end - 1, 0).await;
     let read = blocking(move || {
         let batch = remote.and_then(|remote| match remote {
             Some(mut batches) => Ok(batches.pop()),
-            None => led.replica.last_batch(led.leader_epoch),
+            None => leader_partition.replica.last_batch(leader_partition.leader_epoch),
         });
         let batch = batch.map_err(|error| error.to_string())?;
         batch.map(|batch| RecordBatchHeader::parse(&batch)).transpose().map_err(|error| error.to_string())
@@ -342,16 +345,16 @@ pub(super) async fn local_log(led: LedPartition) -> Result<LocalLog, Setback> {
         Some(Ok(last_batch)) if last_batch.is_none_or(|last| last.next_offset() <= end) => {
             Ok(LocalLog { end, last_batch })
         }
-        Some(Err(why)) => Err(Setback::Local(format!("cannot read the last local batch: {why}"))),
-        _ => Err(Setback::Refetch),
+        Some(Err(why)) => Err(CopyError::Local(format!("cannot read the last local batch: {why}"))),
+        _ => Err(CopyError::Refetch),
     }
 }
 
-/// A log start that fails to move is still due at the next sweep.
-pub(super) async fn follow_log_starts(due: Vec<(LedPartition, i64)>) {
-    for (led, start) in due {
-        let id = led.id;
-        if let Some(Err(error)) = blocking(move || led.replica.follow_source_log_start(start, led.leader_epoch)).await {
+/// Moves each log start to the source's. One that fails to move is still due at the next sweep.
+pub(super) async fn follow_log_starts(due: Vec<(LeaderPartition, i64)>) {
+    for (leader_partition, start) in due {
+        let id = leader_partition.id;
+        if let Some(Err(error)) = blocking(move || leader_partition.replica.follow_source_log_start(start, leader_partition.leader_epoch)).await {
             tracing::debug!(partition = %id, %error, "cannot follow the source's log start");
         }
     }

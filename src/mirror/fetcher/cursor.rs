@@ -17,7 +17,7 @@ use rookery_raft::mirror::{SourceEpoch, StopCause};
 use std::fmt::Display;
 use std::time::Duration;
 
-/// How often a finding must repeat before the cursor acts on it.
+/// How many times a mismatch, gap or invalid batch must be seen before the cursor acts on it.
 const CONFIRMATIONS: u32 = 3;
 /// Long enough for a metadata refresh, which may show a new leader or a recreated topic.
 pub const CONFIRM_AFTER: Duration = Duration::from_secs(1);
@@ -70,6 +70,7 @@ pub struct Fetched {
     pub is_alone: bool,
 }
 
+/// What to do to the local log after a response.
 #[derive(Debug, PartialEq)]
 pub enum Step {
     Nothing,
@@ -92,14 +93,16 @@ impl Step {
     }
 }
 
+/// Why a partition made no progress, and how it continues.
 #[derive(Debug, PartialEq)]
-pub enum Setback {
+pub enum CopyError {
     /// Fetch the same offset again shortly.
     Refetch,
     /// Back off, refresh the source's metadata, and validate again.
     Source(String),
-    /// Back off.
+    /// A failure on this cluster. Back off.
     Local(String),
+    /// Report to the controller that the topic must stop.
     Stop(StopCause, String),
 }
 
@@ -112,7 +115,7 @@ pub enum Phase {
     Copying(i64),
 }
 
-/// Counts the repetitions of a finding.
+/// Counts how often, and since when, a mismatch or a gap has been seen.
 #[derive(Default)]
 struct Evidence {
     since: Duration,
@@ -169,7 +172,7 @@ impl Cursor {
         source: SourceLog,
         rules: Rules<'_>,
         now: Duration,
-    ) -> Result<(), Setback> {
+    ) -> Result<(), CopyError> {
         self.invalidate();
         self.log_end = local.end;
         let common = local.last_batch.filter(|last| last.next_offset() > source.start);
@@ -206,7 +209,7 @@ impl Cursor {
         Ok(())
     }
 
-    pub fn fetched(&mut self, fetched: &Fetched, rules: Rules<'_>, now: Duration) -> Result<Step, Setback> {
+    pub fn fetched(&mut self, fetched: &Fetched, rules: Rules<'_>, now: Duration) -> Result<Step, CopyError> {
         let (offset, needed) = match self.phase {
             Phase::Unvalidated => return Ok(Step::Nothing),
             Phase::Comparing(last) => (last.last_offset(), self.log_end),
@@ -214,7 +217,7 @@ impl Cursor {
         };
         let end = fetched.high_watermark;
         if end < needed {
-            return Err(Setback::Source(format!("the source's high watermark {end} has not reached offset {needed}")));
+            return Err(CopyError::Source(format!("the source's high watermark {end} has not reached offset {needed}")));
         }
         if self.high_watermark.replace(end) != Some(end) || !fetched.records.is_empty() {
             self.gap = Evidence::default();
@@ -262,7 +265,7 @@ impl Cursor {
         }
     }
 
-    pub fn invalid_batch(&mut self, why: impl Display) -> Setback {
+    pub fn invalid_batch(&mut self, why: impl Display) -> CopyError {
         let offset = match self.phase {
             Phase::Unvalidated => self.log_end,
             Phase::Comparing(last) => last.base_offset,
@@ -274,7 +277,7 @@ impl Cursor {
         )
     }
 
-    fn compare(&mut self, last: &RecordBatchHeader, batch: Bytes, now: Duration) -> Result<(), Setback> {
+    fn compare(&mut self, last: &RecordBatchHeader, batch: Bytes, now: Duration) -> Result<(), CopyError> {
         let checked = RecordBatch::parse(batch).and_then(|batch| batch.check().map(|()| *batch.header()));
         let theirs = checked.map_err(|error| self.invalid_batch(error))?;
         let is_gap = theirs.base_offset > last.last_offset() || is_filler(&theirs) || is_filler(last);
@@ -286,11 +289,12 @@ impl Cursor {
         Ok(())
     }
 
-    /// Evidence: repeated fetches of this partition alone found no batch below one high watermark.
-    fn pass_gap(&mut self, offset: i64, end: i64, rules: Rules<'_>) -> Result<Step, Setback> {
+    /// Handles offsets for which the source returns no batch. Evidence of the gap: repeated fetches
+    /// of this partition alone found no batch below one high watermark.
+    fn pass_gap(&mut self, offset: i64, end: i64, rules: Rules<'_>) -> Result<Step, CopyError> {
         // Slow tiered storage also returns nothing, but compacted topics are always read from disk.
         if !rules.is_compacted {
-            return Err(Setback::Source(format!(
+            return Err(CopyError::Source(format!(
                 "the source returns no records at offset {offset}, but ends at {end}"
             )));
         }
@@ -308,12 +312,12 @@ impl Cursor {
         self.mismatch = Evidence::default();
     }
 
-    fn suspect(&mut self, cause: StopCause, message: String, now: Duration, after: Duration) -> Setback {
-        if self.mismatch.confirms(now, after) { Setback::Stop(cause, message) } else { Setback::Source(message) }
+    fn suspect(&mut self, cause: StopCause, message: String, now: Duration, after: Duration) -> CopyError {
+        if self.mismatch.confirms(now, after) { CopyError::Stop(cause, message) } else { CopyError::Source(message) }
     }
 
-    fn refetch_or_stop(&mut self, cause: StopCause, message: String) -> Setback {
+    fn refetch_or_stop(&mut self, cause: StopCause, message: String) -> CopyError {
         self.invalid_batches = self.invalid_batches.saturating_add(1);
-        if self.invalid_batches < CONFIRMATIONS { Setback::Refetch } else { Setback::Stop(cause, message) }
+        if self.invalid_batches < CONFIRMATIONS { CopyError::Refetch } else { CopyError::Stop(cause, message) }
     }
 }

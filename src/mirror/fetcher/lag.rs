@@ -55,7 +55,7 @@ pub struct LagTracker {
     pub bytes: Rate,
     pub records: Rate,
     pub source_records: Rate,
-    /// Not reached yet. Ascending in both fields.
+    /// The samples that the local high watermark has not reached. Ascending in both fields.
     samples: VecDeque<Sample>,
     first_sample_at: Option<Duration>,
     last_timestamp_ms: Option<i64>,
@@ -95,8 +95,9 @@ impl LagTracker {
         }
     }
 
-    /// The time since the log last had no record that an uncopied tombstone deletes. `stored_ms` is
-    /// the topic's last catch-up in the metadata. A first copy has none, and is never behind.
+    /// For how long the log may have lacked a tombstone: the time since it was last complete or
+    /// empty. `stored_ms` is the topic's last catch-up in the metadata. A first copy has none, and
+    /// is never behind.
     pub fn time_behind(&mut self, log_end: i64, stored_ms: Option<i64>, now: Duration, wall_ms: i64) -> Duration {
         if log_end == 0 {
             self.empty_at = Some(now);

@@ -68,7 +68,7 @@ const SCAN_INTERVAL: Duration = Duration::from_millis(10);
 
 /// A partition of a mirrored topic that this broker leads.
 #[derive(Clone)]
-struct LedPartition {
+struct LeaderPartition {
     id: TopicIdPartition,
     topic: TopicName,
     source_topic_id: Option<Uuid>,
@@ -78,7 +78,7 @@ struct LedPartition {
     tracker: Arc<Mutex<LagTracker>>,
 }
 
-impl LedPartition {
+impl LeaderPartition {
     fn report(&self, event: LeaderEvent) -> LeaderReport {
         LeaderReport { partition: self.id, leader_epoch: self.leader_epoch, revision: self.revision, event }
     }
@@ -88,7 +88,7 @@ impl LedPartition {
     }
 }
 
-impl PartialEq for LedPartition {
+impl PartialEq for LeaderPartition {
     fn eq(&self, other: &Self) -> bool {
         self.has_same_leader(other) && self.revision == other.revision
     }
@@ -115,8 +115,8 @@ impl<T: PartialEq> ListTask<T> {
 
 #[derive(Default)]
 struct Tasks {
-    routers: BTreeMap<String, (Mirror, ListTask<LedPartition>)>,
-    switches: BTreeMap<TopicIdPartition, (LedPartition, AbortOnDropHandle<()>)>,
+    routers: BTreeMap<String, (Mirror, ListTask<LeaderPartition>)>,
+    switches: BTreeMap<TopicIdPartition, (LeaderPartition, AbortOnDropHandle<()>)>,
 }
 
 pub struct Fetchers {
@@ -157,19 +157,19 @@ impl Fetchers {
         let image = self.ctx.image();
         let mut all = Vec::new();
         for (topic_id, topic) in image.mirrors().topics_of(mirror) {
-            let partitions = self.led(&image, topic_id, topic);
-            all.extend(partitions.iter().filter_map(|led| progress::read(led, topic, &*self.ctx.clock)));
+            let partitions = self.leader_partitions(&image, topic_id, topic);
+            all.extend(partitions.iter().filter_map(|leader_partition| progress::read(leader_partition, topic, &*self.ctx.clock)));
         }
         all
     }
 
-    fn led(&self, image: &MetadataImage, topic_id: TopicId, mirrored: &MirroredTopic) -> Vec<LedPartition> {
+    fn leader_partitions(&self, image: &MetadataImage, topic_id: TopicId, mirrored: &MirroredTopic) -> Vec<LeaderPartition> {
         let Some(topic) = image.topics.by_id(topic_id) else { return Vec::new() };
         let trackers = self.trackers.lock();
-        let led = topic.iter().filter(|(_, registration)| registration.leader == self.ctx.node);
-        led.filter_map(|(partition, registration)| {
+        let registrations = topic.iter().filter(|(_, registration)| registration.leader == self.ctx.node);
+        registrations.filter_map(|(partition, registration)| {
             let id = TopicIdPartition { topic_id, partition };
-            Some(LedPartition {
+            Some(LeaderPartition {
                 id,
                 topic: topic.name.clone(),
                 source_topic_id: mirrored.source_topic_id,
@@ -190,18 +190,18 @@ impl Fetchers {
             let mut fetching = Vec::new();
             // A resync may replace either log, so it discards the tracker.
             let topics = image.mirrors().topics_of(name).filter(|(_, topic)| topic.state != TopicState::Resyncing);
-            for led in topics.flat_map(|(id, topic)| self.led(image, id, topic)) {
-                trackers.insert(led.id, led.tracker.clone());
-                match image.write_mode(led.id) {
-                    WriteMode::Mirrored { is_fetching: true, .. } => fetching.push(led),
+            for leader_partition in topics.flat_map(|(id, topic)| self.leader_partitions(image, id, topic)) {
+                trackers.insert(leader_partition.id, leader_partition.tracker.clone());
+                match image.write_mode(leader_partition.id) {
+                    WriteMode::Mirrored { is_fetching: true, .. } => fetching.push(leader_partition),
                     WriteMode::Switching => {
-                        let task = match old.switches.remove(&led.id) {
-                            Some((before, task)) if before == led => task,
-                            _ => AbortOnDropHandle::new(tokio::spawn(switch::run(led.clone(), reporter.clone()))),
+                        let task = match old.switches.remove(&leader_partition.id) {
+                            Some((before, task)) if before == leader_partition => task,
+                            _ => AbortOnDropHandle::new(tokio::spawn(switch::run(leader_partition.clone(), reporter.clone()))),
                         };
-                        tasks.switches.insert(led.id, (led, task));
+                        tasks.switches.insert(leader_partition.id, (leader_partition, task));
                     }
-                    _ => led.tracker.lock().error = None,
+                    _ => leader_partition.tracker.lock().error = None,
                 }
             }
             if fetching.is_empty() {
@@ -213,7 +213,7 @@ impl Fetchers {
                 {
                     task
                 }
-                _ => ListTask::spawn(|led| router::run(self.ctx.clone(), reporter.clone(), mirror.clone(), led)),
+                _ => ListTask::spawn(|leader_partitions| router::run(self.ctx.clone(), reporter.clone(), mirror.clone(), leader_partitions)),
             };
             task.assign(fetching);
             tasks.routers.insert(name.to_owned(), (mirror.clone(), task));

@@ -1,4 +1,4 @@
-//! Requests the source's side of a validation, for many partitions at once.
+//! Requests the source's log starts, log ends and epoch ends, to validate many local logs at once.
 //!
 //! The requests use the fetch connection and carry the leader epoch, so that they describe the same
 //! log as the fetches that follow.
@@ -36,7 +36,7 @@ impl Offsets {
     }
 }
 
-/// After an error the connection must be dropped.
+/// Sends a request with a timeout. After an error the connection must be dropped.
 pub async fn send<R: Request>(
     connection: &mut Connection<Stream>,
     request: &R,

@@ -1,6 +1,6 @@
 //! What a leader reports about a mirrored partition. The serde names are sent between nodes.
 
-use super::LedPartition;
+use super::LeaderPartition;
 use super::lag::age;
 use rookery_raft::ids::{LeaderEpoch, TopicIdPartition};
 use rookery_raft::mirror::{MirroredTopic, WriteMode};
@@ -43,18 +43,18 @@ pub struct PartitionProgress {
 }
 
 /// `None` until the replica has become the leader.
-pub(super) fn read(led: &LedPartition, topic: &MirroredTopic, clock: &dyn Clock) -> Option<PartitionProgress> {
-    let position = led.replica.mirror_position()?;
+pub(super) fn read(leader_partition: &LeaderPartition, topic: &MirroredTopic, clock: &dyn Clock) -> Option<PartitionProgress> {
+    let position = leader_partition.replica.mirror_position()?;
     let now = clock.now();
     let wall_ms = clock.wall_ms();
     let is_fetching = matches!(position.write_mode, WriteMode::Mirrored { is_fetching: true, .. });
-    let mut tracker = led.tracker.lock();
+    let mut tracker = leader_partition.tracker.lock();
     tracker.committed(position.high_watermark);
     // The stored time is coarse, so it serves only a leader that cannot take a sample of its own.
     let stored_ms = topic.caught_up_ms.filter(|_| !is_fetching || tracker.error.is_some());
     let lag = tracker.lag(now, wall_ms).or(stored_ms.map(|stored_ms| age(stored_ms, wall_ms)));
     Some(PartitionProgress {
-        partition: led.id,
+        partition: leader_partition.id,
         leader_epoch: position.leader_epoch,
         is_fetching,
         is_read_only: position.write_mode == WriteMode::ReadOnly,

@@ -1,25 +1,25 @@
 //! The leader's part of `Switching`: commit the log, report its end, abort the open transactions,
 //! and report again. It needs no source, and a new leader can start over at any point.
 
-use super::LedPartition;
+use super::LeaderPartition;
 use super::pacing::{BACKOFF, committed};
 use super::reporter::Reporter;
 use rookery_raft::mirror::{LeaderEvent, WriteMode};
 
-pub(super) async fn run(led: LedPartition, reporter: Reporter) {
-    led.tracker.lock().error = None;
+pub(super) async fn run(leader_partition: LeaderPartition, reporter: Reporter) {
+    leader_partition.tracker.lock().error = None;
     let mut backoff = BACKOFF;
-    while let Err(why) = seal(&led, &reporter).await {
-        led.tracker.lock().error = Some(why);
+    while let Err(why) = seal(&leader_partition, &reporter).await {
+        leader_partition.tracker.lock().error = Some(why);
         backoff.wait().await;
     }
 }
 
-async fn seal(led: &LedPartition, reporter: &Reporter) -> Result<(), String> {
+async fn seal(leader_partition: &LeaderPartition, reporter: &Reporter) -> Result<(), String> {
     let mut backoff = BACKOFF;
     loop {
         // The log end is final only once the replica has applied the write mode.
-        let position = led.replica.mirror_position().filter(|position| position.leader_epoch == led.leader_epoch);
+        let position = leader_partition.replica.mirror_position().filter(|position| position.leader_epoch == leader_partition.leader_epoch);
         let Some(position) = position.filter(|position| position.write_mode == WriteMode::Switching) else {
             backoff.wait().await;
             continue;
@@ -29,18 +29,18 @@ async fn seal(led: &LedPartition, reporter: &Reporter) -> Result<(), String> {
             if position.log_start == position.log_end {
                 backoff.wait().await;
             }
-            committed(led.replica.clone(), led.leader_epoch, position.log_end).await?;
+            committed(leader_partition.replica.clone(), leader_partition.leader_epoch, position.log_end).await?;
             continue;
         }
-        let source_end = led.tracker.lock().source_end;
+        let source_end = leader_partition.tracker.lock().source_end;
         let open_transactions = position.open_transactions;
         reporter
-            .report(led.report(LeaderEvent::Sealed { log_end: position.log_end, source_end, open_transactions }))
+            .report(leader_partition.report(LeaderEvent::Sealed { log_end: position.log_end, source_end, open_transactions }))
             .await?;
         if open_transactions == 0 {
             return Ok(());
         }
-        let aborted = led.replica.abort_mirrored_transactions(led.leader_epoch);
+        let aborted = leader_partition.replica.abort_mirrored_transactions(leader_partition.leader_epoch);
         aborted.map_err(|error| format!("cannot abort the open transactions: {error}"))?;
     }
 }

@@ -46,14 +46,14 @@ fn copying() -> Cursor {
 }
 
 /// The third result within `time`. The first two must not stop the topic.
-fn repeat<T>(time: Duration, mut attempt: impl FnMut(Duration) -> Result<T, Setback>) -> Result<T, Setback> {
+fn repeat<T>(time: Duration, mut attempt: impl FnMut(Duration) -> Result<T, CopyError>) -> Result<T, CopyError> {
     for now in [NOW, time / 2] {
-        assert!(!matches!(attempt(now), Err(Setback::Stop(..))));
+        assert!(!matches!(attempt(now), Err(CopyError::Stop(..))));
     }
     attempt(time)
 }
 
-fn validate(source: SourceLog, rules: Rules<'_>, time: Duration) -> Result<Phase, Setback> {
+fn validate(source: SourceLog, rules: Rules<'_>, time: Duration) -> Result<Phase, CopyError> {
     let mut cursor = Cursor::default();
     repeat(time, |now| cursor.validate(local(), source, rules, now).map(|()| cursor.phase()))
 }
@@ -63,7 +63,7 @@ fn a_truncated_source_diverges_even_if_it_has_grown_or_its_start_has_moved() {
     let regrown = SourceLog { epoch_end: Some(8), ..SOURCE };
     for source in [regrown, SourceLog { start: 20, ..regrown }, SourceLog { end: 8, epoch_end: None, ..SOURCE }] {
         let result = validate(source, Rules { is_purged: true, ..rules() }, CONFIRM_AFTER);
-        assert!(matches!(result, Err(Setback::Stop(StopCause::Diverged, _))), "{source:?}");
+        assert!(matches!(result, Err(CopyError::Stop(StopCause::Diverged, _))), "{source:?}");
     }
 }
 
@@ -74,18 +74,18 @@ fn a_restored_source_with_the_same_epochs_diverges_by_its_last_batch() {
         cursor.validate(local(), SOURCE, rules(), now)?;
         cursor.fetched(&response(&[batch(8, 5, b"b")], 50), rules(), now)
     });
-    assert!(matches!(result, Err(Setback::Stop(StopCause::Diverged, _))));
+    assert!(matches!(result, Err(CopyError::Stop(StopCause::Diverged, _))));
     assert_eq!(cursor.source_end(), None);
 }
 
 #[test]
 fn a_stale_or_new_leader_is_retried() {
     let stale = SourceLog { leader_epoch: 4, end: 6, epoch_end: None, ..SOURCE };
-    assert!(matches!(validate(stale, rules(), CONFIRM_OLD_EPOCH_AFTER / 2), Err(Setback::Source(_))));
-    assert!(matches!(validate(stale, rules(), CONFIRM_OLD_EPOCH_AFTER), Err(Setback::Stop(..))));
+    assert!(matches!(validate(stale, rules(), CONFIRM_OLD_EPOCH_AFTER / 2), Err(CopyError::Source(_))));
+    assert!(matches!(validate(stale, rules(), CONFIRM_OLD_EPOCH_AFTER), Err(CopyError::Stop(..))));
     let mut cursor = copying();
     let result = repeat(CONFIRM_OLD_EPOCH_AFTER, |now| cursor.fetched(&response(&[], 6), rules(), now));
-    assert!(matches!(result, Err(Setback::Source(_))));
+    assert!(matches!(result, Err(CopyError::Source(_))));
 }
 
 #[test]
@@ -102,7 +102,7 @@ fn either_cleaner_may_rewrite_the_last_batch() {
 fn lost_records_stop_the_topic_unless_the_loss_is_expected() {
     let source = SourceLog { start: 20, ..SOURCE };
     let message = "the source deleted offsets 10 to 19 before they were copied".to_owned();
-    assert_eq!(validate(source, rules(), CONFIRM_AFTER), Err(Setback::Stop(StopCause::RecordsLost, message)));
+    assert_eq!(validate(source, rules(), CONFIRM_AFTER), Err(CopyError::Stop(StopCause::RecordsLost, message)));
     for rules in [Rules { resume_offset: 20, ..rules() }, Rules { is_purged: true, ..rules() }] {
         assert_eq!(validate(source, rules, CONFIRM_AFTER), Ok(Phase::Copying(20)));
     }
@@ -125,7 +125,7 @@ fn a_log_that_caught_up_while_empty_reports_lost_records() {
     let mut cursor = Cursor::default();
     let source = SourceLog { start: 20, ..SOURCE };
     let result = repeat(CONFIRM_AFTER, |now| cursor.validate(LocalLog::default(), source, rules(), now));
-    assert!(matches!(result, Err(Setback::Stop(StopCause::RecordsLost, _))));
+    assert!(matches!(result, Err(CopyError::Stop(StopCause::RecordsLost, _))));
 }
 
 #[test]
@@ -133,7 +133,7 @@ fn a_first_copy_follows_a_log_start_that_overtakes_it() {
     let source = SourceLog { start: 20, ..SOURCE };
     assert_eq!(validate(source, first_copy(), CONFIRM_AFTER), Ok(Phase::Copying(20)));
     let result = validate(source, Rules { local_retention: true, ..first_copy() }, CONFIRM_AFTER);
-    assert!(matches!(result, Err(Setback::Stop(StopCause::RecordsLost, _))));
+    assert!(matches!(result, Err(CopyError::Stop(StopCause::RecordsLost, _))));
 }
 
 #[test]
@@ -144,7 +144,7 @@ fn an_invalid_batch_stops_the_topic_although_each_retry_validates_again() {
         cursor.fetched(&response(&[batch(8, 5, b"a")], 50), rules(), now)?;
         cursor.fetched(&response(&[batch(99, 5, b"a")], 50), rules(), now)
     });
-    assert!(matches!(result, Err(Setback::Stop(StopCause::InvalidBatch, _))));
+    assert!(matches!(result, Err(CopyError::Stop(StopCause::InvalidBatch, _))));
 }
 
 #[test]
@@ -167,7 +167,7 @@ fn a_partial_batch_is_invalid_only_where_a_whole_one_is_due() {
     fetched.records.truncate(size - 1);
     let mut cursor = copying();
     let result = repeat(NOW, |now| cursor.fetched(&fetched, rules(), now));
-    assert!(matches!(result, Err(Setback::Stop(StopCause::InvalidBatch, _))));
+    assert!(matches!(result, Err(CopyError::Stop(StopCause::InvalidBatch, _))));
     assert_eq!(cursor.fetched(&Fetched { is_alone: false, ..fetched }, rules(), NOW), Ok(Step::Nothing));
 }
 
@@ -181,7 +181,7 @@ fn only_a_confirmed_gap_in_a_compacted_topic_is_filled() {
     assert_eq!(result(true, true, CONFIRM_AFTER), Ok(Step::Fill(50)));
     assert_eq!(result(true, true, NOW), Ok(Step::Nothing));
     assert_eq!(result(false, true, CONFIRM_AFTER), Ok(Step::Nothing));
-    assert!(matches!(result(true, false, CONFIRM_AFTER), Err(Setback::Source(_))));
+    assert!(matches!(result(true, false, CONFIRM_AFTER), Err(CopyError::Source(_))));
     let filler = gap_batch(10..50, LeaderEpoch(0)).unwrap();
     assert_eq!(LocalLog { end: 50, last_batch: Some(*filler.header()) }.source_epoch(&EPOCHS), None);
 }

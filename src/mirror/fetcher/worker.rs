@@ -6,13 +6,13 @@
 //! A partition that is behind and gets no batch in its turn is fetched alone, between two fetches
 //! of the session. Only such a response shows that the source has no batch for it.
 
-use super::LedPartition;
+use super::LeaderPartition;
 use super::batches::whole_batch;
 use super::copier::{Copier, Outcome, Wait, follow_log_starts, local_log};
-use super::cursor::Setback;
+use super::cursor::CopyError;
 use super::pacing::{BACKOFF, FetchLimit, Window, fetch_bytes};
 use super::probe::{Probe, send, source_logs};
-use super::router::{Link, Route};
+use super::router::{SharedState, Route};
 use super::session::{FetchSession, SourceTopic};
 use crate::error::MirrorError;
 use futures_util::future::BoxFuture;
@@ -36,7 +36,7 @@ use tokio_util::task::AbortOnDropHandle;
 /// The longest poll, and the interval of work on idle partitions.
 const POLL_MAX: Duration = Duration::from_millis(250);
 const POLL_MIN: Duration = Duration::from_millis(2);
-/// Between small fetches. It trades this much lag for fewer requests and syncs.
+/// The interval between small fetches. It trades this much lag for fewer requests and syncs.
 const FETCH_INTERVAL: Duration = Duration::from_millis(10);
 /// A partition that is behind and gets nothing for this long causes a full request.
 const STARVED_AFTER: Duration = Duration::from_secs(1);
@@ -46,10 +46,10 @@ const UNWATCHED_MAX: Duration = Duration::from_secs(1);
 const VALIDATION_TIME_MAX: Duration = Duration::from_millis(50);
 const QUOTA_PAUSE_MAX_MS: i32 = 30_000;
 
-type Assigned = watch::Receiver<Vec<(LedPartition, Route)>>;
+type Assigned = watch::Receiver<Vec<(LeaderPartition, Route)>>;
 
 struct Worker {
-    link: Arc<Link>,
+    shared: Arc<SharedState>,
     assigned: Assigned,
     copiers: BTreeMap<TopicIdPartition, Copier>,
     session: FetchSession,
@@ -60,7 +60,7 @@ struct Worker {
     uncommitted: Window,
     backoff: Backoff,
     limit: FetchLimit,
-    /// Of the last fetch that did not wait for records.
+    /// The duration of the last fetch that did not wait for records.
     round_trip: Duration,
     has_backlog: bool,
     /// Whether fetches name topics by id.
@@ -72,9 +72,9 @@ struct Worker {
     log_start_task: Option<AbortOnDropHandle<()>>,
 }
 
-pub(super) async fn run(link: Arc<Link>, broker: i32, assigned: Assigned) {
+pub(super) async fn run(shared: Arc<SharedState>, broker: i32, assigned: Assigned) {
     let mut worker = Worker {
-        link: link.clone(),
+        shared: shared.clone(),
         assigned,
         copiers: BTreeMap::new(),
         session: FetchSession::default(),
@@ -99,7 +99,7 @@ pub(super) async fn run(link: Arc<Link>, broker: i32, assigned: Assigned) {
             copier.error = Some(format!("source broker {broker}: {error}"));
             copier.publish(None);
         }
-        link.refresh.notify_one();
+        shared.refresh.notify_one();
         worker.backoff.wait().await;
     }
 }
@@ -107,7 +107,7 @@ pub(super) async fn run(link: Arc<Link>, broker: i32, assigned: Assigned) {
 impl Worker {
     /// Runs until the connection fails or the router ends.
     async fn serve(&mut self, broker: i32) -> Result<(), MirrorError> {
-        let mut connection = self.link.source.connect(broker).await?;
+        let mut connection = self.shared.source.connect(broker).await?;
         self.reassign();
         while let Ok(has_changed) = self.assigned.has_changed() {
             if has_changed {
@@ -134,34 +134,35 @@ impl Worker {
     }
 
     fn now(&self) -> Duration {
-        self.link.ctx.clock.now()
+        self.shared.ctx.clock.now()
     }
 
     fn reassign(&mut self) {
         let assigned = self.assigned.borrow_and_update().clone();
         let topics = assigned
             .iter()
-            .map(|(led, route)| (led.id.topic_id, SourceTopic { name: SmolStr::new(&*led.topic), id: route.topic_id }));
+            .map(|(leader_partition, route)| (leader_partition.id.topic_id, SourceTopic { name: SmolStr::new(&*leader_partition.topic), id: route.topic_id }));
         self.session.set_topics(topics.collect());
         self.unvalidated.clear();
         let mut old = std::mem::take(&mut self.copiers);
-        for (led, route) in assigned {
-            let id = led.id;
-            let kept = old.remove(&id).filter(|copier| copier.continues_as(&led, route));
-            let mut copier = kept.unwrap_or_else(|| Copier::new(self.link.clone(), led.clone(), route));
-            copier.led = led;
+        for (leader_partition, route) in assigned {
+            let id = leader_partition.id;
+            let kept = old.remove(&id).filter(|copier| copier.continues_as(&leader_partition, route));
+            let mut copier = kept.unwrap_or_else(|| Copier::new(self.shared.clone(), leader_partition.clone(), route));
+            copier.leader_partition = leader_partition;
             self.copiers.insert(id, copier);
             self.schedule(id, Ok(None), None);
         }
     }
 
-    /// Moves a partition to where its state belongs. For `sent_at`, see [`Copier::publish`].
-    fn schedule(&mut self, id: TopicIdPartition, result: Result<Option<Wait>, Setback>, sent_at: Option<Duration>) {
+    /// Puts a partition into the fetch session, into a wait, or into the queue for validation. For
+    /// `sent_at`, see [`Copier::publish`].
+    fn schedule(&mut self, id: TopicIdPartition, result: Result<Option<Wait>, CopyError>, sent_at: Option<Duration>) {
         let now = self.now();
         let Some(copier) = self.copiers.get_mut(&id).filter(|copier| copier.waiting_since.is_none()) else { return };
         let wait = match result {
             Ok(wait) => wait.or_else(|| copier.backpressure()),
-            Err(setback) => Some(copier.set_back(setback)),
+            Err(copy_error) => Some(copier.handle_error(copy_error)),
         };
         copier.publish(sent_at);
         let position = copier.fetch_position();
@@ -177,7 +178,8 @@ impl Worker {
         }
     }
 
-    /// The wait may be that of a replaced copier. An early end costs only a repeated fetch.
+    /// Schedules a partition whose wait has ended. The wait may be that of a replaced copier; an
+    /// early end costs only a repeated fetch.
     fn resume(&mut self, id: TopicIdPartition, result: Result<(), String>) {
         let now = self.now();
         let Some(copier) = self.copiers.get_mut(&id) else { return };
@@ -185,7 +187,7 @@ impl Worker {
         if !self.is_by_id && now > since + UNWATCHED_MAX {
             copier.cursor.invalidate();
         }
-        self.schedule(id, result.map(|()| None).map_err(Setback::Local), None);
+        self.schedule(id, result.map(|()| None).map_err(CopyError::Local), None);
     }
 
     async fn validate(&mut self, connection: &mut Connection<Stream>) -> Result<(), MirrorError> {
@@ -195,35 +197,35 @@ impl Worker {
         while self.now() < began + VALIDATION_TIME_MAX
             && let Some(id) = self.unvalidated.pop_first()
         {
-            let image = self.link.ctx.image();
+            let image = self.shared.ctx.image();
             if let Some(wait) = self.copiers.get_mut(&id).and_then(|copier| copier.reserve_epochs(&image)) {
                 self.schedule(id, Ok(Some(wait)), None);
                 continue;
             }
-            let led = self.copiers[&id].led.clone();
-            match local_log(led).await {
+            let leader_partition = self.copiers[&id].leader_partition.clone();
+            match local_log(leader_partition).await {
                 Ok(local) => {
                     let copier = &self.copiers[&id];
                     probes.push(Probe {
-                        topic: SmolStr::new(&*copier.led.topic),
+                        topic: SmolStr::new(&*copier.leader_partition.topic),
                         partition: id.partition,
                         leader_epoch: copier.route.leader.epoch,
-                        copied_epoch: local.source_epoch(copier.rules(&self.link.ctx.image()).epochs),
+                        copied_epoch: local.source_epoch(copier.rules(&self.shared.ctx.image()).epochs),
                     });
                     locals.push((id, local));
                 }
-                Err(setback) => self.schedule(id, Err(setback), None),
+                Err(copy_error) => self.schedule(id, Err(copy_error), None),
             }
         }
         if probes.is_empty() {
             return Ok(());
         }
         let sources = source_logs(connection, &probes).await?;
-        let image = self.link.ctx.image();
+        let image = self.shared.ctx.image();
         for ((id, local), source) in locals.into_iter().zip(sources) {
             let Some(copier) = self.copiers.get_mut(&id) else { continue };
             let rules = copier.rules(&image);
-            let source = source.map_err(|error| Setback::Source(format!("cannot read the source's offsets: {error}")));
+            let source = source.map_err(|error| CopyError::Source(format!("cannot read the source's offsets: {error}")));
             let result = source.and_then(|source| copier.cursor.validate(local, source, rules, began));
             // The source would omit an idle partition that has never left its session.
             if self.session.has_changed(id) {
@@ -243,8 +245,8 @@ impl Worker {
         if alone.is_some_and(|id| !self.session.contains(id) || self.copiers[&id].cursor.is_caught_up()) {
             return Ok(());
         }
-        let share_bytes = self.link.ctx.sources.fetches.total() / self.link.worker_count.load(Ordering::Relaxed);
-        let max_bytes = self.limit.begin(fetch_bytes(share_bytes, self.link.spec.throttle, self.round_trip));
+        let share_bytes = self.shared.ctx.sources.fetches.total() / self.shared.worker_count.load(Ordering::Relaxed);
+        let max_bytes = self.limit.begin(fetch_bytes(share_bytes, self.shared.spec.throttle, self.round_trip));
         self.uncommitted.shrink_to(2 * max_bytes).await;
         let sent_at = self.now();
         let (mut request, order) = match alone {
@@ -284,7 +286,7 @@ impl Worker {
             self.sweep(sent_at);
         }
         let interval = if self.has_backlog { Duration::ZERO } else { FETCH_INTERVAL.saturating_sub(elapsed) };
-        let pause = self.link.throttle.pause_after(appended, self.now()).max(quota_pause).max(interval);
+        let pause = self.shared.throttle.pause_after(appended, self.now()).max(quota_pause).max(interval);
         if pause.is_zero() {
             tokio::task::yield_now().await;
         } else {
@@ -333,7 +335,7 @@ impl Worker {
             };
             self.unserved = in_turn.iter().rev().copied().filter(is_unserved).collect();
         }
-        let image = self.link.ctx.image();
+        let image = self.shared.ctx.image();
         let now = self.now();
         let mut appended = 0;
         for (id, data) in received {
@@ -357,17 +359,17 @@ impl Worker {
     fn sweep(&mut self, sent_at: Duration) {
         self.swept_at = sent_at;
         if self.log_start_task.as_ref().is_none_or(|task| task.is_finished()) {
-            let due = |copier: &Copier| copier.due_log_start().map(|start| (copier.led.clone(), start));
+            let due = |copier: &Copier| copier.due_log_start().map(|start| (copier.leader_partition.clone(), start));
             let due: Vec<_> = self.copiers.values().filter_map(due).collect();
             self.log_start_task =
                 (!due.is_empty()).then(|| AbortOnDropHandle::new(tokio::spawn(follow_log_starts(due))));
         }
         // These were validated before an upgrade was finalized.
-        let image = self.link.ctx.image();
+        let image = self.shared.ctx.image();
         let unreserved = self.copiers.values_mut().filter(|copier| copier.must_reserve_epochs(&image));
         let invalidated = unreserved.map(|copier| {
             copier.cursor.invalidate();
-            copier.led.id
+            copier.leader_partition.id
         });
         for id in invalidated.collect::<Vec<_>>() {
             self.schedule(id, Ok(None), None);

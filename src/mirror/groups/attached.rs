@@ -1,7 +1,8 @@
 //! Tracks whether the source's offsets have replaced those that an `attach` found here.
 //!
-//! Until then, a group may be past records that only a drill has read, and only the source knows.
-//! The state is in memory, so a new coordinator assumes the worst until its first complete store.
+//! Until then, a group may be past records that only a failover drill has read, and only the source
+//! has its real offsets. The state is in memory, so a new coordinator assumes the worst until its
+//! first complete store.
 
 use crate::coordinator::notice;
 use rookery_api::MirrorFinding;
@@ -19,7 +20,8 @@ pub const OFFSETS_BEFORE_ATTACH: &str = "the offsets may still be those from bef
 pub struct ReplacedOffsets(BTreeMap<TopicId, usize>);
 
 impl ReplacedOffsets {
-    /// A held store counts too, because it moves such offsets to the log start.
+    /// Records that the offsets of the `stored` topics were replaced. A store of held offsets
+    /// (invariant 7 in `mod.rs`) counts too, because it moves such offsets to the log start.
     pub fn record(&mut self, image: &MetadataImage, stored: impl Iterator<Item = TopicId>) {
         self.0.retain(|id, _| image.mirrors().topic(*id).is_some());
         self.0.extend(stored.filter_map(|id| Some((id, times_mirrored_if_attached(image, id)?))));

@@ -1,4 +1,4 @@
-//! The groups' part of a dry run and of a verification.
+//! Checks group offsets and configs for a dry run, and compares both clusters' for `verify`.
 
 use super::configs;
 use super::reading::{Groups, ReadMode, read_groups};
@@ -164,7 +164,8 @@ async fn read_all(
     groups.gap().map_or(Ok(groups), |gap| Err(MirrorError::Unavailable(format!("cannot read {gap}"))))
 }
 
-/// An offset above the source's `end` is copied as that end.
+/// How the local offset differs from the source's, if it does. An offset above the source's `end`
+/// is copied as that end.
 fn difference(
     partition: &TopicPartition,
     source: &CopiedOffset,

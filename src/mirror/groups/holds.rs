@@ -1,4 +1,5 @@
-//! Makes the retention of a copy wait for the queues that its source waits for.
+//! Carries retention holds over: if a queue (share group) keeps retention from deleting its
+//! unfinished records on the source, it does so for the local copy of the topic too.
 //!
 //! The copy has another id, and its `retention.ms` is always set on the topic. So neither the
 //! copied configs of the queue nor its name hold it, and the mirror lists it in the queue's

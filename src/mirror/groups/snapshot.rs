@@ -34,7 +34,8 @@ pub struct Snapshot {
 }
 
 impl Snapshot {
-    /// A final snapshot waits only for `topics`; any other also for new and resyncing topics.
+    /// Reads the source's groups, then its high watermarks. A final snapshot waits only for
+    /// `topics`; any other also for new and resyncing topics.
     pub async fn take(
         run: &MirrorRun,
         topics: Vec<LocalTopic>,
@@ -64,8 +65,9 @@ impl Snapshot {
         Ok(snapshot)
     }
 
-    /// Also drops the topics that the source has deleted, recreated or hidden. Their offsets are
-    /// gone there, and the copies must stay with the copied records.
+    /// The partitions whose watermarks the snapshot waits for. Also drops the topics that the
+    /// source has deleted, recreated or hidden. Their offsets are gone there, and the copies must
+    /// stay with the copied records.
     async fn source_partitions(
         &mut self,
         run: &MirrorRun,
@@ -153,6 +155,7 @@ impl Snapshot {
         }
     }
 
+    /// Whether the offsets are sent as held ones (invariant 7 in `mod.rs`).
     pub fn is_held(&self) -> bool {
         self.log_starts.is_some()
     }

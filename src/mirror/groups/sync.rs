@@ -45,9 +45,9 @@ pub struct GroupSync {
     /// Held during a write, which orders the snapshots.
     writer: AsyncMutex<OffsetWriter>,
     /// Held while configs are copied, for the same reason.
-    config_turn: AsyncMutex<()>,
+    config_lock: AsyncMutex<()>,
     /// Held during a step of the periodic copy, and taken before the other two.
-    poll_turn: AsyncMutex<()>,
+    poll_lock: AsyncMutex<()>,
 }
 
 #[derive(Default)]
@@ -86,8 +86,8 @@ impl GroupSync {
             run,
             state: Mutex::new(state),
             writer: AsyncMutex::default(),
-            config_turn: AsyncMutex::default(),
-            poll_turn: AsyncMutex::default(),
+            config_lock: AsyncMutex::default(),
+            poll_lock: AsyncMutex::default(),
         }
     }
 
@@ -129,12 +129,12 @@ impl GroupSync {
     /// Only storing offsets reveals a conflict, so this advances the periodic copy.
     async fn conflicts(&self, topics: &[LocalTopic]) -> Obstacles {
         let began = Instant::now();
-        let turn = self.poll_turn.lock().await;
-        // The step that had the turn may have stored them meanwhile.
+        let guard = self.poll_lock.lock().await;
+        // The step that held the lock may have stored them meanwhile.
         if self.state.lock().stored_at.is_none_or(|at| at <= began) {
             self.step().await;
         }
-        drop(turn);
+        drop(guard);
         let mut found = Obstacles::default();
         let state = self.state.lock();
         // The periodic copy may be failing while an operator resolves the conflict.
@@ -150,7 +150,7 @@ impl GroupSync {
 
     /// One step of the periodic copy. Contacts the source only while topics fetch.
     pub async fn poll(&self) {
-        let _turn = self.poll_turn.lock().await;
+        let _guard = self.poll_lock.lock().await;
         self.step().await;
     }
 
@@ -289,7 +289,7 @@ impl GroupSync {
     async fn store(&self, snapshot: &mut Snapshot, mode: ReadMode) -> Outcome {
         let mut writer = self.writer.lock().await;
         let began = Instant::now();
-        self.state.lock().order(snapshot, mode);
+        self.state.lock().drop_superseded_topics(snapshot, mode);
         let mut outcome = writer.store(&self.run, snapshot).await;
         let moved = self.moved.lock().extract(snapshot, &mut outcome);
 
@@ -319,7 +319,8 @@ impl GroupSync {
         outcome
     }
 
-    /// A new queue or topic makes them due at once. If they fail, a new queue counts as unread.
+    /// Copies the group configs if they are due. A new queue or topic makes them due at once. If
+    /// the copy fails, a new queue counts as unread.
     async fn copy_due_configs(&self, snapshot: &mut Snapshot) {
         let is_due = self.state.lock().are_configs_due(snapshot);
         if is_due && let Err(error) = self.copy_configs(snapshot).await {
@@ -335,7 +336,7 @@ impl GroupSync {
 
     /// Fails only if a retry may help.
     async fn copy_configs(&self, snapshot: &Snapshot) -> Result<(), MirrorError> {
-        let _turn = self.config_turn.lock().await;
+        let _guard = self.config_lock.lock().await;
         self.state.lock().next_configs = Some(Instant::now() + CONFIG_INTERVAL);
         if self.run.mirror().is_some_and(|mirror| mirror.phase != MirrorPhase::Closed) {
             let findings = match configs::copy(&self.run, snapshot).await {
@@ -350,7 +351,8 @@ impl GroupSync {
         Ok(())
     }
 
-    /// The metadata keeps the time for a failover that finds no coordinator.
+    /// Records when the offsets were read. The metadata keeps that for a failover that finds no
+    /// coordinator.
     async fn record_read(&self, at_ms: i64) {
         self.state.lock().status.read_ms = Some(at_ms);
         let recorded = self.run.mirror().and_then(|mirror| mirror.groups_read_ms);
@@ -382,7 +384,7 @@ impl SyncState {
     }
 
     /// Removes the topics from a periodic snapshot whose final offsets may be newer.
-    fn order(&mut self, snapshot: &mut Snapshot, mode: ReadMode) {
+    fn drop_superseded_topics(&mut self, snapshot: &mut Snapshot, mode: ReadMode) {
         if mode == ReadMode::Final {
             let now = Instant::now();
             self.finished.extend(snapshot.topics.values().map(|topic| (topic.id, now)));

@@ -51,7 +51,7 @@ impl Readers {
         Self { run, retry_timeout, slots: Semaphore::new(SLOTS), debt: Mutex::new((0.0, Instant::now())) }
     }
 
-    /// The caller must not hold another reservation.
+    /// Waits for memory to read one partition. The caller must not hold another reservation.
     pub async fn reserve(&self, is_large: bool) -> Reservation<'_> {
         let count = if is_large { SLOTS - 1 } else { 1 };
         let slots = self.slots.acquire_many(count as u32).await.expect("the semaphore is never closed");

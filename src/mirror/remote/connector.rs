@@ -59,7 +59,7 @@ impl SourceConnector {
         Ok(connection)
     }
 
-    /// Its failures do not delay other connections.
+    /// Connects only with TLS. A failure starts no backoff, so it does not delay other connections.
     pub(super) async fn connect_encrypted(&self, address: &str) -> Result<Connection<Stream>, ClientError> {
         self.sources.check_allowed(address)?;
         let security = self.security().await?;

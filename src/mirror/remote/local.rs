@@ -53,7 +53,7 @@ impl LocalCluster {
         connections.send(&name, request, version_max).await
     }
 
-    /// Without addresses and replica lists.
+    /// A Metadata response from the local image, without addresses and replica lists.
     pub fn metadata(&self, topics: Option<&[String]>) -> MetadataResponse {
         let image = self.metadata.image();
         let brokers = image.cluster.brokers().filter(|broker| !broker.fenced);

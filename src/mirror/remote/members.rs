@@ -10,7 +10,8 @@ use rookery_security::tunnel::{TunnelRequest, TunnelResponse};
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
 
-/// Kafka logs an error for each request.
+/// How long to wait before another request to a source that may be Kafka, which logs an error for
+/// each.
 const UNSUPPORTED_INTERVAL: Duration = Duration::from_secs(60);
 const UNSUPPORTED: &str = "only Rookery 0.4 or later sends them";
 

@@ -25,7 +25,7 @@ const BATCHED_COORDINATORS: i16 = 4;
 
 type Results<K, V> = BTreeMap<K, Result<V, MirrorError>>;
 /// The partitions of one leader by topic, each with its leader epoch.
-type LedPartitions = BTreeMap<TopicName, BTreeMap<i32, i32>>;
+type LeaderPartitions = BTreeMap<TopicName, BTreeMap<i32, i32>>;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OffsetKind {
@@ -57,7 +57,7 @@ impl Remote {
         kind: OffsetKind,
     ) -> Results<TopicPartition, i64> {
         let mut results = Results::new();
-        let mut by_leader: BTreeMap<i32, LedPartitions> = BTreeMap::new();
+        let mut by_leader: BTreeMap<i32, LeaderPartitions> = BTreeMap::new();
         for partition in partitions {
             match self.known_leader(partition) {
                 Ok(PartitionLeader { id, epoch }) => {
@@ -69,12 +69,12 @@ impl Remote {
                 }
             }
         }
-        let requests: Vec<_> = by_leader.into_iter().map(|(id, led)| self.offsets_at(id, led, kind)).collect();
+        let requests: Vec<_> = by_leader.into_iter().map(|(id, leader_partitions)| self.offsets_at(id, leader_partitions, kind)).collect();
         results.extend(join_all(requests).await.into_iter().flatten());
         results
     }
 
-    async fn offsets_at(&self, leader: i32, led: LedPartitions, kind: OffsetKind) -> Results<TopicPartition, i64> {
+    async fn offsets_at(&self, leader: i32, leader_partitions: LeaderPartitions, kind: OffsetKind) -> Results<TopicPartition, i64> {
         let mut found = Results::new();
         let mut add = |topic: &str, partition: i32, code: i16, offset: i64| {
             let is_missing = offset < 0 && !matches!(kind, OffsetKind::Since(_));
@@ -82,20 +82,20 @@ impl Remote {
             found.insert(TopicPartition { topic: topic.into(), partition }, checked(code, None, offset));
         };
         let sent = if kind == OffsetKind::LogEnd {
-            self.node(leader, &log_ends_request(&led), i16::MAX).await.map(|response| {
+            self.node(leader, &log_ends_request(&leader_partitions), i16::MAX).await.map(|response| {
                 for topic in &response.topics {
                     topic.partitions.iter().for_each(|p| add(&topic.topic, p.partition, p.error_code, p.end_offset));
                 }
             })
         } else {
-            self.node(leader, &list_offsets_request(&led, kind), i16::MAX).await.map(|response| {
+            self.node(leader, &list_offsets_request(&leader_partitions, kind), i16::MAX).await.map(|response| {
                 for topic in &response.topics {
                     topic.partitions.iter().for_each(|p| add(&topic.name, p.partition_index, p.error_code, p.offset));
                 }
             })
         };
         let mut requested = Vec::new();
-        for (topic, epochs) in &led {
+        for (topic, epochs) in &leader_partitions {
             requested.extend(epochs.keys().map(|&partition| TopicPartition { topic: topic.clone(), partition }));
         }
         complete(&requested, sent.map(|()| found))
@@ -205,13 +205,13 @@ fn complete<K: Ord + Clone, V>(keys: &[K], mut found: Result<Results<K, V>, Mirr
     results
 }
 
-fn list_offsets_request(led: &LedPartitions, kind: OffsetKind) -> ListOffsetsRequest {
+fn list_offsets_request(leader_partitions: &LeaderPartitions, kind: OffsetKind) -> ListOffsetsRequest {
     let timestamp = match kind {
         OffsetKind::Start => EARLIEST,
         OffsetKind::Since(timestamp) => timestamp,
         _ => LATEST,
     };
-    let topics = led.iter().map(|(name, epochs)| {
+    let topics = leader_partitions.iter().map(|(name, epochs)| {
         let partitions = epochs.iter().map(|(&partition_index, &current_leader_epoch)| ListOffsetsPartition {
             partition_index,
             current_leader_epoch,
@@ -224,8 +224,8 @@ fn list_offsets_request(led: &LedPartitions, kind: OffsetKind) -> ListOffsetsReq
 }
 
 /// The current leader epoch ends at the log end.
-fn log_ends_request(led: &LedPartitions) -> OffsetForLeaderEpochRequest {
-    let topics = led.iter().map(|(name, epochs)| {
+fn log_ends_request(leader_partitions: &LeaderPartitions) -> OffsetForLeaderEpochRequest {
+    let topics = leader_partitions.iter().map(|(name, epochs)| {
         let partitions = epochs.iter().map(|(&partition, &epoch)| OffsetForLeaderPartition {
             partition,
             current_leader_epoch: epoch,

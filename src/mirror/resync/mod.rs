@@ -256,7 +256,8 @@ impl PartitionResync {
         kept.map_err(|error| format!("{}: {error}", self.partition))
     }
 
-    /// What can stay if the offsets after `end` are lost, with their tombstones and markers.
+    /// The end of the records that can stay if the offsets after `end` are lost, with their
+    /// tombstones and markers.
     async fn end_before_skip(&self, readers: &Readers, end: i64) -> Result<i64, String> {
         if self.search.is_compacted {
             return Ok(0);

@@ -97,7 +97,8 @@ pub async fn confirm_created(run: &MirrorRun) -> Result<(), MirrorError> {
     AclMark::Owned.replace(AclMark::Pending, run, &acls).await.map(drop)
 }
 
-/// Call it before a mirror copies ACLs again, so that it restores no deleted Allow entry.
+/// Marks the copied Allow entries that were deleted here as shared, so that the mirror does not
+/// restore them. Call it before a mirror copies ACLs again.
 ///
 /// Evidence: an owned ACL has existed here, and the mirror's own deletion first makes it pending.
 pub async fn keep_revocations(run: &MirrorRun) -> Result<(), MirrorError> {
@@ -125,7 +126,7 @@ pub struct MirroredAcls<'a> {
 impl<'a> MirroredAcls<'a> {
     /// `None` if there are none. The time grows with their number.
     pub fn of(image: &'a MetadataImage) -> Option<Self> {
-        let copying = image.mirrors().iter().filter(|(_, it)| it.spec.acls && it.phase != MirrorPhase::Closed);
+        let copying = image.mirrors().iter().filter(|(_, mirror)| mirror.spec.acls && mirror.phase != MirrorPhase::Closed);
         let marked = copying.flat_map(|(name, _)| keys(image, name).map(move |key| (key, name)));
         let mirror_by_key: BTreeMap<_, _> = marked.collect();
         (!mirror_by_key.is_empty()).then_some(Self { mirror_by_key })

@@ -33,7 +33,7 @@ use std::time::Duration;
 use tokio::time::{Instant, timeout};
 
 /// After this time, a retriable failure of the copy needs an operator too.
-const RETRY_PATIENCE: Duration = Duration::from_secs(30);
+const REPORT_ERROR_AFTER: Duration = Duration::from_secs(30);
 /// A copy that takes longer protects no newer records, like one that fails.
 const SLOW_COPY: Duration = Duration::from_secs(3);
 pub const ACLS_PER_REQUEST: usize = 200;
@@ -55,7 +55,7 @@ pub struct AclChanges {
     /// The entries that the source has removed, but that must stay for now.
     pub kept: Acls,
     memberships: Vec<MembershipChange>,
-    /// The source's, which need all memberships.
+    /// The source's Deny entries for groups, which need all memberships.
     group_denies: Vec<AclBinding>,
     /// Why the source's members are unknown for now.
     members_error: Option<MirrorError>,
@@ -76,7 +76,7 @@ impl AclChanges {
         self.findings.extend(revoked.map(|acl| notice("acl", describe(&acl), REVOKED_HERE)));
         for (user, group) in left.iter().flat_map(|change| change.add.iter().map(|group| (&change.user, group))) {
             let membership = members::describe(user, group);
-            for deny in self.group_denies.iter().filter(|acl| group_of(acl).is_some_and(|it| it == group || it == "*"))
+            for deny in self.group_denies.iter().filter(|acl| group_of(acl).is_some_and(|denied| denied == group || denied == "*"))
             {
                 self.missing.insert(deny.clone());
                 self.obstacle
@@ -118,7 +118,7 @@ pub async fn sync(run: &MirrorRun) -> Result<(), MirrorError> {
 /// Copies the ACLs, stores the findings and returns what remains. `None` if the mirror does not
 /// follow the ACLs.
 pub async fn copy_and_report(run: &MirrorRun) -> Result<Option<AclChanges>, MirrorError> {
-    let _turn = run.acl_turn.lock().await;
+    let _guard = run.acl_lock.lock().await;
     let began = Instant::now();
     let mut copying = pin!(copy(run));
     let result = match timeout(SLOW_COPY, &mut copying).await {
@@ -133,7 +133,7 @@ pub async fn copy_and_report(run: &MirrorRun) -> Result<Option<AclChanges>, Mirr
     let failing_since = observations.acls_failing_since.take().unwrap_or(began);
     if let Some(error) = &error {
         observations.acls_failing_since = Some(failing_since);
-        let is_lasting = !error.is_retriable() || failing_since.elapsed() >= RETRY_PATIENCE;
+        let is_lasting = !error.is_retriable() || failing_since.elapsed() >= REPORT_ERROR_AFTER;
         let effect = match limited {
             Ok(()) => "the topics that lack theirs serve no newer records".to_owned(),
             Err(why) => format!("users whom the source denies may still read the topics that are here ({why})"),
@@ -157,7 +157,7 @@ pub async fn differences(run: &MirrorRun) -> Result<Vec<MirrorFinding>, MirrorEr
     changes.members_error.map_or(Ok(()), Err)?;
     changes.findings.retain(|finding| finding.is_error);
     let members =
-        changes.memberships.iter().map(|it| problem("user", printable(&it.user), "its groups are not copied yet"));
+        changes.memberships.iter().map(|change| problem("user", printable(&change.user), "its groups are not copied yet"));
     let missing = changes.add.iter().map(|acl| problem("acl", describe(acl), "only the source has this ACL"));
     let stale = changes.remove_allows.iter().chain(&changes.remove_denies);
     let stale = stale.map(|acl| problem("acl", describe(acl), "the source no longer has this ACL"));
@@ -204,7 +204,7 @@ async fn copy(run: &MirrorRun) -> Result<Option<AclChanges>, MirrorError> {
         changes.obstacle = members::store(run, &changes.memberships).await?;
     }
     changes.has_stale_members |=
-        changes.obstacle.is_some() && changes.memberships.iter().any(|it| !it.remove.is_empty());
+        changes.obstacle.is_some() && changes.memberships.iter().any(|change| !change.remove.is_empty());
     remove(run, stale_denies).await?;
     Ok(Some(changes))
 }
@@ -221,7 +221,8 @@ async fn copy_members(run: &MirrorRun, changes: &mut AclChanges) -> Result<(), M
     Ok(())
 }
 
-/// A single topic of a paused mirror can be resumed, resynced or promoted, and needs current ACLs.
+/// Whether the mirror copies ACLs now. A single topic of a paused mirror can be resumed, resynced
+/// or promoted, and needs current ACLs.
 fn is_followed(run: &MirrorRun) -> bool {
     run.mirror().filter(|mirror| mirror.spec.acls).is_some_and(|mirror| match mirror.phase {
         MirrorPhase::Active | MirrorPhase::Promoting { .. } => true,
@@ -398,7 +399,8 @@ pub fn alters_cluster(acl: &AclBinding) -> bool {
     is_on_cluster(acl) && matches!(acl.operation.as_str(), "ALL" | "ALTER")
 }
 
-/// Whether no principal that can alter the cluster without a copied ACL could still do so.
+/// Whether adding these ACLs would lock out every principal that can alter the cluster without a
+/// copied ACL.
 fn locks_out(
     added: &[AclBinding],
     local: &Acls,
@@ -414,7 +416,7 @@ fn locks_out(
     }
     let denies = added.iter().chain(local).filter(|acl| alters_cluster(acl) && is_deny(acl));
     let denied: BTreeSet<&str> = denies.map(|acl| acl.principal.as_str()).collect();
-    let is_denied = |operator: &str| denied.contains(operator) || denied.iter().any(|it| groups.includes(it, operator));
+    let is_denied = |operator: &str| denied.contains(operator) || denied.iter().any(|principal| groups.includes(principal, operator));
     let mut operators = local.difference(owned).filter(|acl| alters_cluster(acl) && !is_deny(acl));
     added.iter().any(|acl| alters_cluster(acl) && is_deny(acl))
         && (denied.contains("User:*") || operators.all(|acl| is_denied(&acl.principal)))

@@ -68,7 +68,7 @@ pub fn mirrored_access(image: &MetadataImage, mirror: &str, spec: &MirrorSpec) -
     access
 }
 
-/// Each new password has new salts.
+/// A digest of the user's salts. It identifies a password, because each new one has new salts.
 fn salts_digest(image: &MetadataImage, user: &str) -> String {
     let mut hasher = SipHasher13::new();
     ScramUser::stored(image, user).credentials.iter().for_each(|credential| credential.salt.hash(&mut hasher));
@@ -154,7 +154,7 @@ impl Handover {
         for (memberships, are_revoked) in [(&access.memberships, false), (&access.revoked_memberships, true)] {
             for (user, group) in pairs(memberships).filter(|(user, group)| image.acls.groups_of(user).contains(group)) {
                 let is_spared =
-                    user == operator.name() && spared.and_then(group_of).is_some_and(|it| [group, "*"].contains(&it));
+                    user == operator.name() && spared.and_then(group_of).is_some_and(|named| [group, "*"].contains(&named));
                 if are_revoked {
                     self.findings.push(revocation("user", &members::describe(user, group), is_spared));
                 }
@@ -163,7 +163,7 @@ impl Handover {
         }
     }
 
-    /// It can be repeated.
+    /// Deletes the revoked users, and records the inherited entries. It is safe to repeat.
     pub async fn apply(
         self,
         ctx: &MirrorContext,

@@ -1,4 +1,4 @@
-//! Keeps records from the users whom the source denies, given the ACLs that are not copied.
+//! Keeps users whom the source denies from reading a topic here while its ACLs are not copied.
 //!
 //! A topic is created, and a resync or an adoption ends, only after a copy of the ACLs that began
 //! after the source had listed that topic. No earlier copy counts, so a new coordinator or another
@@ -138,7 +138,7 @@ pub fn last_acls(image: &MetadataImage, missing: &Acls, stale: &[AclBinding]) ->
         };
         for (name, is_prefix) in resources.into_iter().filter(|(name, _)| restricted.covers(name)) {
             let mut entries = image.acls.applying_to(None, kind, name);
-            entries.retain(|it| !is_prefix || it.pattern_type == PatternType::Prefixed || it.resource_name == "*");
+            entries.retain(|entry| !is_prefix || entry.pattern_type == PatternType::Prefixed || entry.resource_name == "*");
             let bindings = || entries.iter().map(|entry| binding(entry));
             if bindings().all(|acl| stale.contains(&acl) && !kept.contains(&acl)) {
                 kept.extend(bindings().min_by_key(|acl| !is_deny(acl)));

@@ -1,6 +1,6 @@
 //! `verify`: compares both clusters on the mirror's coordinator, and keeps the first difference.
 //!
-//! 1. What lasts: a name clash, a stopped topic, or a missing, recreated or shorter source.
+//! 1. Lasting faults: a name clash, a stopped topic, or a missing, recreated or shorter source.
 //! 2. The records that both clusters had at the start, up to the switch offset if there is one.
 //! 3. New topics and partitions, configs, users, ACLs, quotas and offsets. These are copied at
 //!    intervals, so a difference counts only if it persists.
@@ -152,7 +152,8 @@ impl Verification {
         Ok(findings)
     }
 
-    /// A resource differs if it does so in every check.
+    /// Compares the metadata repeatedly. A resource counts as different only if it differs in every
+    /// check.
     async fn compare_configs(&self, names: &[String]) -> Result<(), Unverified> {
         let started = Instant::now();
         let timeout = RECHECK_TIMEOUT + RECHECK_TIMEOUT_PER_TOPIC * self.run.topics(|_| true).len() as u32;

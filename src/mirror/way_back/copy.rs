@@ -1,4 +1,4 @@
-//! Packs the chunks of many partitions into transactions.
+//! Writes the chunks of many partitions to the source, combined into transactions.
 
 use super::checkpoint::Checkpoint;
 use super::chunk::{self, Chunk, ChunkLimits};
@@ -143,7 +143,7 @@ async fn transact(
                 produced.offsets.get(&copy.partition).filter(|base| **base >= copy.checkpoint.source_position());
             let Some(base_offset) = base_offset else {
                 let message = format!("{} was truncated on the source, and has lost returned records", copy.partition);
-                // The error passes once aborted attempts have filled the lost offsets.
+                // The error stops once aborted attempts have filled the lost offsets.
                 topics.entry(copy.topic).or_default().remark(&copy.partition.topic, message.clone());
                 return Err(MirrorError::Invalid(message));
             };

@@ -1,4 +1,5 @@
-//! The way back to Kafka: produces the records written since the switch to the source.
+//! A *return*: produces the records written here since the switch back to the source, such as
+//! Kafka.
 //!
 //! The coordinator works in rounds. A round prepares the source's topics (`setup`), decides how far
 //! each partition may go (`topic`), and copies that much (`copy`, `chunk`, `producer`). Once a

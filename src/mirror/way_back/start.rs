@@ -12,8 +12,8 @@ use tokio::time::timeout;
 
 const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// No `named` topics means the whole mirror. Only evidence of duplicates refuses, because a return
-/// may start while the source is down, and needs no Alter on its topics.
+/// Checks that the `named` topics, or all if it is empty, may return. Duplicates refuse it only on
+/// evidence, because a return may start while the source is down, and needs no Alter on its topics.
 pub async fn check_start(run: &MirrorRun, named: &[String]) -> Result<(), MirrorError> {
     let named: BTreeSet<&String> = named.iter().collect();
     let switched = run.topics(|state| matches!(state, TopicState::Switched(_))).into_iter().map(|topic| topic.name);

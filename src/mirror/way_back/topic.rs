@@ -50,7 +50,7 @@ pub(super) struct TopicReturn {
     pub retry_at: Option<Instant>,
     failures: u32,
     pub note: TopicNote,
-    /// What did not return exactly.
+    /// Warnings for the operator about records or offsets that were not returned exactly.
     pub remarks: BTreeSet<String>,
     pub translator: Translator,
     committed_at: BTreeMap<i32, Instant>,
@@ -157,7 +157,8 @@ impl TopicReturn {
         Ok(())
     }
 
-    /// Also updates the lag and what the topic waits for. `stored` holds the encoded checkpoints.
+    /// Decides the topic's work in this round, and updates its lag and what it waits for. `stored`
+    /// holds the encoded checkpoints.
     pub fn plan(
         &mut self,
         ctx: &MirrorContext,

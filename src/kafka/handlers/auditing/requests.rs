@@ -67,12 +67,12 @@ pub(super) fn decide<'a>(handlers: &Handlers, request: &'a RequestKind) -> Decis
             })
         }
         ElectLeaders(r) => elections(r),
-        AlterConfigs(r) if !r.validate_only => each(&r.resources, |of| {
-            configs(of.resource_type, &of.resource_name, list(&of.configs, |c| config(&c.name, 0, c.value.as_deref())))
+        AlterConfigs(r) if !r.validate_only => each(&r.resources, |altered| {
+            configs(altered.resource_type, &altered.resource_name, list(&altered.configs, |c| config(&c.name, 0, c.value.as_deref())))
         }),
-        IncrementalAlterConfigs(r) if !r.validate_only => each(&r.resources, |of| {
-            let detail = list(&of.configs, |c| config(&c.name, c.config_operation, c.value.as_deref()));
-            configs(of.resource_type, &of.resource_name, detail)
+        IncrementalAlterConfigs(r) if !r.validate_only => each(&r.resources, |altered| {
+            let detail = list(&altered.configs, |c| config(&c.name, c.config_operation, c.value.as_deref()));
+            configs(altered.resource_type, &altered.resource_name, detail)
         }),
         CreateAcls(r) => numbered(&r.creations, new_acl),
         DeleteAcls(r) => numbered(&r.filters, acl_filter),

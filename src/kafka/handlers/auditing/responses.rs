@@ -69,16 +69,16 @@ impl Results {
                 self.add(&t.topic, codes!(t.partition_result));
                 self.add("", codes!(t.partition_result));
             }),
-            AlterConfigs(r) => r.responses.iter().for_each(|of| {
-                self.add(format!("{}:{}", of.resource_type, of.resource_name), [of.error_code]);
+            AlterConfigs(r) => r.responses.iter().for_each(|result| {
+                self.add(format!("{}:{}", result.resource_type, result.resource_name), [result.error_code]);
             }),
-            IncrementalAlterConfigs(r) => r.responses.iter().for_each(|of| {
-                self.add(format!("{}:{}", of.resource_type, of.resource_name), [of.error_code]);
+            IncrementalAlterConfigs(r) => r.responses.iter().for_each(|result| {
+                self.add(format!("{}:{}", result.resource_type, result.resource_name), [result.error_code]);
             }),
             CreateAcls(r) => self.add_numbered(codes!(r.results)),
             DeleteAcls(r) => self.add_numbered(codes!(r.filter_results)),
             AlterClientQuotas(r) => self.add_numbered(codes!(r.entries)),
-            AlterUserScramCredentials(r) => r.results.iter().for_each(|of| self.add(&of.user, [of.error_code])),
+            AlterUserScramCredentials(r) => r.results.iter().for_each(|result| self.add(&result.user, [result.error_code])),
             DeleteGroups(r) => r.results.iter().for_each(|group| self.add(&group.group_id, [group.error_code])),
             LeaveGroup(r) => self.add("", codes!(r.members)),
             OffsetCommit(r) => self.add("", r.topics.iter().flat_map(|t| codes!(t.partitions))),
@@ -88,7 +88,7 @@ impl Results {
             WriteTxnMarkers(r) => r.markers.iter().for_each(|marker| {
                 self.add(marker.producer_id, marker.topics.iter().flat_map(|t| codes!(t.partitions)));
             }),
-            UpdateFeatures(r) => r.results.iter().for_each(|of| self.add(&of.feature, [of.error_code])),
+            UpdateFeatures(r) => r.results.iter().for_each(|result| self.add(&result.feature, [result.error_code])),
             _ => {}
         }
     }

@@ -25,7 +25,7 @@ pub(super) fn init_producer_id(caller: &Caller<'_>, request: &InitProducerIdRequ
             let mut operations = [Write].into_iter().chain(request.enable2_pc.then_some(TwoPhaseCommit));
             operations.find_map(|operation| caller.denial(Action::transactional_id(operation, id)))
         }
-        // KIP-679.
+        // Write on any topic also permits idempotent writes (KIP-679).
         None if caller.access.is_granted_on_any(&caller.image.acls, Write, ResourceType::Topic) => None,
         None => caller.denial(Action::cluster(IdempotentWrite)),
     };

@@ -1,4 +1,4 @@
-//! The two passes over a batch's records.
+//! The two passes over a batch's records: one collects the schema ids, and one checks each record.
 
 use super::rules::{Mode, SchemaRules};
 use rookery_protocol::batch::{RecordInspector, RecordRef};

@@ -7,6 +7,7 @@
 //! | check each record | on a blocking thread | payloads, or a batch with an invalid id |
 //!
 //! Null keys and values pass. Markers, mirrored batches and dead letters do not go through Produce.
+//! A *trial* is the mode that only logs invalid records (`rules.rs`).
 //!
 //! # Invariants
 //!
@@ -196,7 +197,7 @@ impl BatchCheck<'_> {
             Ok(resolutions) => resolutions,
             Err(why) => return self.unchecked(stored, is_trial, why),
         };
-        if used.is_complete && resolutions.iter().flatten().all(|(_, it)| matches!(it, Resolution::Valid)) {
+        if used.is_complete && resolutions.iter().flatten().all(|(_, resolution)| matches!(resolution, Resolution::Valid)) {
             return Ok(stored);
         }
         // The first pass has read `batch` within the same limits, but not a recompressed `stored`.

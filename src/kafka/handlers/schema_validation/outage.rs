@@ -22,7 +22,9 @@ impl<E: Clone + Send + 'static> Outage<E> {
         Self { failure: Arc::default(), probe: Arc::new(Semaphore::new(1)) }
     }
 
-    /// One attempt at a time continues after its timeout, so that a slow success ends the outage.
+    /// Runs `attempt`. After a recent failure, it waits only for `TIMEOUT` and then returns that
+    /// failure. One such attempt at a time continues in the background, so that a slow success ends
+    /// the outage.
     pub async fn attempt<T: Send + 'static>(
         &self,
         attempt: impl Future<Output = Result<T, E>> + Send + 'static,

@@ -6,7 +6,7 @@ use rookery_raft::schemas::{
 };
 use rookery_schema::StringFormats;
 
-/// What the name of a subject is made of.
+/// The subject name strategy: whether a subject is named after the topic, the record type or both.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Strategy {
     Topic,

@@ -11,7 +11,7 @@ use rookery_schema::wire::{Part, SchemaId};
 use rookery_schema::{Format, Schema};
 use std::sync::Arc;
 
-/// The versions with one id that are compared with the names of its Protobuf messages.
+/// The most subject versions of one schema id that are compared with its Protobuf message names.
 const USES_MAX: usize = 1000;
 
 impl BatchCheck<'_> {
@@ -71,16 +71,16 @@ impl BatchCheck<'_> {
         Ok(if self.rules.mode == Mode::Ids { Resolution::Valid } else { Resolution::Parsed(parsed) })
     }
 
-    /// Also checks the subject, if that does not depend on the schema.
+    /// Looks up the schema of `id`. With the topic name strategy, it also checks the subject.
     fn find(&self, state: &State, part: Part, strategy: Strategy, id: SchemaId) -> Result<Arc<StoredSchema>, String> {
         // A GUID also finds the schemas of other contexts.
-        let in_context = |context: &str| state.schema(context, id).filter(|it| it.context() == context).cloned();
+        let in_context = |context: &str| state.schema(context, id).filter(|found| found.context() == context).cloned();
         if strategy != Strategy::Topic {
             let context = Subject::new(self.context, "");
             return in_context(context.context()).ok_or_else(|| format!("schema {id} is not registered"));
         }
         let subject = state.resolve_alias(&Subject::new(self.context, &[&*self.topic.name, part.name()].join("-")));
-        let stored = in_context(subject.context()).filter(|it| state.has_schema(&subject, it, Deleted::Include));
+        let stored = in_context(subject.context()).filter(|found| state.has_schema(&subject, found, Deleted::Include));
         stored.ok_or_else(|| format!("schema {id} is not registered under subject {subject}"))
     }
 

@@ -31,11 +31,14 @@ enum LeaderView {
     Fenced(SourceFence),
 }
 
+/// What a promotion does next about one topic's fence.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Step {
+    /// The fence is confirmed, or (`None`) the operator has declined it.
     Proceed(Option<SourceFence>),
     /// The source cannot be fenced, for this cause. It must not have been written recently.
     Unfenceable(&'static str),
+    /// The source's leaders do not agree yet.
     Wait,
     Set(SourceFence),
 }
@@ -65,7 +68,7 @@ pub async fn steps(source: &Remote, listing: &Listing, topics: &[LocalTopic]) ->
     steps
 }
 
-/// Passes on the errors that do not rule out an ACL.
+/// Turns an error that rules out a Deny ACL into `Step::Unfenceable`, and returns any other.
 fn unfenceable(error: MirrorError) -> Result<Step, MirrorError> {
     match error.kafka() {
         Some(ErrorCode::SecurityDisabled) => Ok(Step::Unfenceable(NO_AUTHORIZER)),
@@ -81,7 +84,7 @@ pub(super) async fn fenced(source: &Remote, mut topics: Vec<LocalTopic>) -> Vec<
     }
     let Ok(listing) = Listing::read(source, Some(&names_of(&topics))).await else { return Vec::new() };
     let views = read_views(source, &listing, &topics, |topic| topic.mirrored.fence == Some(SourceFence::DenyAcl)).await;
-    topics.retain(|topic| views.get(&topic.id).into_iter().flatten().any(|it| matches!(it, Ok(LeaderView::Fenced(_)))));
+    topics.retain(|topic| views.get(&topic.id).into_iter().flatten().any(|view| matches!(view, Ok(LeaderView::Fenced(_)))));
     topics
 }
 
@@ -112,12 +115,13 @@ pub async fn obstacles(source: &Remote, topics: &[LocalTopic], steps: &Steps) ->
     found
 }
 
-/// CreateAcls has no dry run, and Kafka before 2.8 no DescribeCluster. There a missing permission
-/// shows only when the fences are set, and refuses all of them.
+/// The source's ACLs, unless the mirror's user is known to lack Alter on the cluster. CreateAcls
+/// has no dry run, and Kafka before 2.8 has no DescribeCluster. There a missing permission shows
+/// only when the fences are set, and refuses all of them.
 async fn alterable_acls(source: &Remote) -> Result<Acls, MirrorError> {
     let request = DescribeClusterRequest { include_cluster_authorized_operations: true, ..Default::default() };
     let cluster = source.any(&request).await;
-    if cluster.is_ok_and(|it| lacks_operation(it.cluster_authorized_operations, AclOperation::Alter)) {
+    if cluster.is_ok_and(|response| lacks_operation(response.cluster_authorized_operations, AclOperation::Alter)) {
         return Err(ErrorCode::ClusterAuthorizationFailed.into());
     }
     read_acls(source).await?.ok_or_else(|| ErrorCode::SecurityDisabled.into())
@@ -159,7 +163,7 @@ async fn read_views(
             }
         }
     }
-    let requests: Vec<_> = by_leader.iter().map(|(leader, led)| views_of(source, *leader, led, uses_acl)).collect();
+    let requests: Vec<_> = by_leader.iter().map(|(leader, its_topics)| views_of(source, *leader, its_topics, uses_acl)).collect();
     for (id, view) in join_all(requests).await.into_iter().flatten() {
         views.entry(id).or_default().push(view);
     }

@@ -32,10 +32,11 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 const TOPICS_PER_REQUEST: usize = 1000;
-/// Each refused attempt writes metadata twice.
+/// The pause after the source refuses a fence, because each attempt writes metadata twice.
 const REFUSAL_BACKOFF: Duration = Duration::from_secs(5);
-/// Twice the time for which Linux retransmits. Without a limit, the mirror would lift an equal
-/// fence that an operator or another mirror sets much later.
+/// How long a request without a response may still take effect: twice the time for which Linux
+/// retransmits. Without a limit, the mirror would lift an equal fence that an operator or another
+/// mirror sets much later.
 const LATE_REQUEST_MAX: Duration = Duration::from_secs(30 * 60);
 const NOT_APPLIED: &str = "every leader on the source to apply the fence; check the source's brokers if this lasts";
 

@@ -71,7 +71,7 @@ impl Group {
 }
 
 impl Groups {
-    /// What a retry does not fix.
+    /// The findings about problems that a retry does not fix.
     pub fn findings(&self) -> Vec<MirrorFinding> {
         let mut findings = Vec::new();
         if let Some(error) = self.incomplete.as_ref().filter(|error| !error.is_retriable()) {
@@ -168,9 +168,9 @@ impl ReadBudget {
     }
 }
 
-/// Also reads the `expected` groups if a complete listing lacks them. The flag marks share groups.
-/// A final read also looks for first offsets in the `promoted` topics, given with their partition
-/// counts.
+/// Reads the selected groups of a cluster, and also the `expected` ones if a complete listing lacks
+/// them. Their flag marks share groups. A final read also looks for first offsets in the `promoted`
+/// topics, given with their partition counts.
 pub async fn read_groups(
     memory: &Pool,
     remote: &Remote,

@@ -36,7 +36,7 @@ impl Operators {
         let mut operators = Self::default();
         let published = image.cluster.authorizers().flat_map(|(_, settings)| &settings.super_users);
         let super_users = published.map(String::as_str).chain(super_users.split(';'));
-        operators.all.extend(super_users.filter_map(|it| it.trim().strip_prefix("User:")).map(str::to_owned));
+        operators.all.extend(super_users.filter_map(|principal| principal.trim().strip_prefix("User:")).map(str::to_owned));
         operators.local.clone_from(&operators.all);
         let from_source = seen_here(image, mirror);
         for acl in image.acls.iter().filter(|acl| acl.resource_type == ResourceType::Cluster) {
@@ -159,7 +159,8 @@ impl Comparison<'_> {
     }
 }
 
-/// The evidence: a page lists every user in its range of names, from current metadata.
+/// Whether the page proves that the source lacks `name`: it lists every user in its range of names,
+/// from current metadata.
 fn lacks(page: &UserPage, after: Option<&str>, name: &str) -> bool {
     let last = page.users.last().map(|user| user.name.as_str());
     let is_covered = Some(name) > after && (page.is_last || Some(name) <= last);

@@ -29,9 +29,9 @@ use tokio::sync::Mutex as AsyncMutex;
 use tokio::time::Instant;
 
 /// After this time, a retriable failure of the copy needs an operator too.
-const RETRY_PATIENCE: Duration = Duration::from_secs(30);
+const REPORT_ERROR_AFTER: Duration = Duration::from_secs(30);
 const LISTING_INTERVAL: Duration = Duration::from_secs(30);
-/// The source audits each denial.
+/// The interval after a denied listing. It is long, because the source audits each denial.
 const DENIED_LISTING_INTERVAL: Duration = Duration::from_secs(3600);
 pub const MISSING: &str = "has a password on the source but none here, and could not log in after a switch; copy it \
                            from Rookery with --users, or from Kafka with `rookery user import`";
@@ -45,7 +45,7 @@ pub struct UserSync {
 struct Copier {
     reader: UserReader,
     settled: Option<Settled>,
-    /// Of the last complete copy.
+    /// The findings of the last complete copy.
     findings: Vec<MirrorFinding>,
     failing_since: Option<Instant>,
 }
@@ -78,12 +78,12 @@ impl UserSync {
         let findings = if spec.is_none() {
             *next = None;
             Vec::new()
-        } else if next.as_ref().is_some_and(|it| Instant::now() < it.at && it.local.is_same(&local) && it.spec == spec)
+        } else if next.as_ref().is_some_and(|due| Instant::now() < due.at && due.local.is_same(&local) && due.spec == spec)
         {
             return;
         } else {
             let result = self.mark_shared().await.map(|names| missing(&self.run, names));
-            let denial = result.as_ref().err().filter(|it| it.kafka() == Some(ErrorCode::ClusterAuthorizationFailed));
+            let denial = result.as_ref().err().filter(|error| error.kafka() == Some(ErrorCode::ClusterAuthorizationFailed));
             let interval = if denial.is_some() { DENIED_LISTING_INTERVAL } else { LISTING_INTERVAL };
             let are_copied = spec.as_ref().is_some_and(|spec| spec.users);
             *next = Some(NextListing { at: Instant::now() + interval, local, spec });
@@ -153,7 +153,7 @@ impl UserSync {
         let failing_since = copier.failing_since.take().unwrap_or(began);
         if let Err(error) = &result {
             copier.failing_since = Some(failing_since);
-            let is_lasting = !error.is_retriable() || failing_since.elapsed() >= RETRY_PATIENCE;
+            let is_lasting = !error.is_retriable() || failing_since.elapsed() >= REPORT_ERROR_AFTER;
             findings.push(MirrorFinding { is_error: is_lasting && run.needs_source(), ..failure(error) });
         }
         run.observations.lock().set_findings(Origin::Users, findings);
@@ -165,7 +165,7 @@ impl Copier {
     async fn copy(&mut self, run: &MirrorRun) -> Result<(), MirrorError> {
         let image = run.ctx.image();
         let operators = operators(&run.ctx, &image, &run.name);
-        let settled = self.settled.as_ref().filter(|it| it.local.is_same(&image.scram) && it.operators == operators);
+        let settled = self.settled.as_ref().filter(|last| last.local.is_same(&image.scram) && last.operators == operators);
         let mut pages = Pages::new(settled.map(|settled| settled.digest.clone()));
         let mut tally = Tally::default();
         // A refused user must not hold back the password changes and deletions of the others.
@@ -288,7 +288,7 @@ pub async fn differences(run: &MirrorRun) -> Result<Vec<MirrorFinding>, MirrorEr
     Ok(findings)
 }
 
-/// Kafka lists them too.
+/// The names of the source's SCRAM users. This also works with Kafka as the source.
 pub async fn source_names(run: &MirrorRun) -> Result<BTreeSet<String>, MirrorError> {
     Ok(users::described(run.source.any(&users::describe_all()).await?)?.into_keys().collect())
 }

@@ -229,7 +229,7 @@ fn overlap(batch: &RecordBatch, range: &Range<i64>) -> Range<i64> {
     batch.base_offset().max(range.start)..batch.next_offset().min(range.end)
 }
 
-/// A collision only makes a group read records again.
+/// Hashes a record's key, value and headers. A collision only makes a group read records again.
 fn hash(record: &RecordRef<'_>) -> u64 {
     let mut hasher = SipHasher13::new();
     (record.key, record.value).hash(&mut hasher);
