@@ -21,7 +21,8 @@ use serde::{Deserialize, Serialize};
 use std::fmt;
 
 const TERMS_MAX: usize = 10_000;
-/// Per broker, including replaced disks. The one with the oldest record is forgotten first.
+/// The most directories tracked per broker, including replaced disks. The one with the oldest
+/// record is forgotten first.
 const SYNCED_DIRECTORIES_MAX: usize = 256;
 
 /// Identifies one controller decision, and with it the whole log before it.
@@ -63,7 +64,8 @@ pub struct Recovery {
     pub is_finished: bool,
 }
 
-/// See the module documentation. A clone shares the contents.
+/// The terms and recoveries behind an image, and the stamps that brokers have synced. A clone
+/// shares the contents.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct History {
     /// The last decision.

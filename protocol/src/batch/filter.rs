@@ -130,13 +130,13 @@ impl RecordBatch {
             header.max_timestamp = max_timestamp;
         }
         let codec = header.compression()?;
-        let how =
+        let options =
             Rewrite { codec, level: None, renumber: false, plain_bytes: None, batch_bytes_max: usize::MAX, limits };
         let bytes_max = limits.memory_bytes.max(self.size() * 2);
         // With a smaller window than its producer used, a batch can grow a thousandfold.
         let window_bytes = codec.window_bytes(&self.bytes()[HEADER_BYTES..]);
-        how.encode(header, window_bytes, selection.plain_bytes, bytes_max, |out| {
-            self.copy_selected(&selection, &how, out)
+        options.encode(header, window_bytes, selection.plain_bytes, bytes_max, |out| {
+            self.copy_selected(&selection, &options, out)
         })
     }
 
@@ -164,9 +164,9 @@ impl RecordBatch {
         Self::from_parts(header, bytes)
     }
 
-    fn copy_selected(&self, selection: &Selection, how: &Rewrite, out: &mut dyn Write) -> Result<(), BatchError> {
-        let failed = |source| BatchError::from(CompressionError::Codec { compression: how.codec, source });
-        let mut stream = self.decompressor(how.limits)?;
+    fn copy_selected(&self, selection: &Selection, options: &Rewrite, out: &mut dyn Write) -> Result<(), BatchError> {
+        let failed = |source| BatchError::from(CompressionError::Codec { compression: options.codec, source });
+        let mut stream = self.decompressor(options.limits)?;
         let mut out = BufWriter::new(out);
         let mut write = |bytes: &[u8]| out.write_all(bytes).map_err(failed);
         let mut length = Vec::new();

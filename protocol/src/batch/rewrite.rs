@@ -61,19 +61,19 @@ impl RecordBatch {
         self.rewrite(&Rewrite { codec, level, renumber: false, plain_bytes: None, batch_bytes_max: usize::MAX, limits })
     }
 
-    pub(super) fn rewrite(&self, how: &Rewrite) -> Result<Self, BatchError> {
-        let plain_bytes = match how.plain_bytes {
+    pub(super) fn rewrite(&self, options: &Rewrite) -> Result<Self, BatchError> {
+        let plain_bytes = match options.plain_bytes {
             Some(known) => known,
-            None => self.copy_records(how, &mut io::sink())?,
+            None => self.copy_records(options, &mut io::sink())?,
         };
-        let bytes_max = how.batch_bytes_max.min(how.limits.memory_bytes / 2);
-        how.encode(*self.header(), 0, plain_bytes, bytes_max, |out| self.copy_records(how, out).map(drop))
+        let bytes_max = options.batch_bytes_max.min(options.limits.memory_bytes / 2);
+        options.encode(*self.header(), 0, plain_bytes, bytes_max, |out| self.copy_records(options, out).map(drop))
     }
 
     /// Writes the decompressed records to `out` and returns how many bytes that is.
-    fn copy_records(&self, how: &Rewrite, out: &mut dyn Write) -> Result<usize, BatchError> {
-        let failed = |source| BatchError::from(CompressionError::Codec { compression: how.codec, source });
-        let limits = DecompressionLimits { memory_bytes: how.limits.memory_bytes / 2, ..how.limits };
+    fn copy_records(&self, options: &Rewrite, out: &mut dyn Write) -> Result<usize, BatchError> {
+        let failed = |source| BatchError::from(CompressionError::Codec { compression: options.codec, source });
+        let limits = DecompressionLimits { memory_bytes: options.limits.memory_bytes / 2, ..options.limits };
         let mut stream = self.decompressor(limits)?;
         let mut out = BufWriter::new(out);
         let mut written = 0;
@@ -81,7 +81,7 @@ impl RecordBatch {
             written += bytes.len();
             out.write_all(bytes).map_err(failed)
         };
-        let renumbered = if how.renumber { self.header().records_count } else { 0 };
+        let renumbered = if options.renumber { self.header().records_count } else { 0 };
         let mut length = Vec::new();
         let mut head = Vec::new();
         for offset_delta in 0..renumbered {

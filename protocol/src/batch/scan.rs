@@ -163,7 +163,8 @@ impl<'s, 'a> StreamedRecord<'s, 'a> {
         parsed.map_err(|what| record.failure.map_or(BatchError::MalformedRecord { index, what }, BatchError::from))
     }
 
-    /// Reserves nothing in advance, because the record's length is untrusted.
+    /// Copies the rest of the record. Reserves nothing in advance, because the record's length is
+    /// untrusted.
     fn copy_to(&mut self, copy: &mut Vec<u8>) -> Result<(), &'static str> {
         if let Err(error) = self.stream.allow_copy(self.remaining) {
             self.failure = Some(error);

@@ -51,7 +51,7 @@ enum Step {
     Skipped,
     Kept,
     /// It does not fit, and has this offset.
-    Left(i64),
+    DoesNotFit(i64),
 }
 
 impl RecordBatch {
@@ -83,11 +83,11 @@ impl RecordBatch {
             match step {
                 Step::Skipped => {}
                 Step::Kept => kept += 1,
-                Step::Left(_) if kept == 0 => {
+                Step::DoesNotFit(_) if kept == 0 => {
                     let compression = header.compression()?;
                     return Err(CompressionError::TooLarge { compression, limit: bytes_max }.into());
                 }
-                Step::Left(next) => {
+                Step::DoesNotFit(next) => {
                     offsets.end = next;
                     is_complete = false;
                     break;
@@ -130,7 +130,7 @@ impl RecordBatch {
         plain[start..].rotate_left(head);
         if plain.len() + rest > bytes_max {
             plain.truncate(start);
-            return Ok(Step::Left(offset));
+            return Ok(Step::DoesNotFit(offset));
         }
         record.read(rest, |piece| plain.extend_from_slice(piece))?;
         Ok(Step::Kept)

@@ -82,8 +82,9 @@ impl Decoder {
         self.is_cut
     }
 
-    /// Whether the next `length` bytes are missing from a prefix. If so, all later ones are too.
-    fn cuts(&mut self, length: usize) -> bool {
+    /// Whether the next `length` bytes are missing from a prefix. If so, skips to the end, because
+    /// all later bytes are missing too.
+    fn skip_if_missing(&mut self, length: usize) -> bool {
         if length <= self.remaining() || !self.is_prefix {
             return false;
         }
@@ -122,7 +123,7 @@ impl Decoder {
     }
 
     fn array<const N: usize>(&mut self) -> Result<[u8; N], DecodeError> {
-        if self.cuts(N) {
+        if self.skip_if_missing(N) {
             return Ok([0; N]);
         }
         let start = self.advance(N)?;
@@ -185,7 +186,7 @@ impl Decoder {
 
     /// `length` bytes as a slice of the frame: no copy, but the frame lives as long as the slice.
     pub fn slice(&mut self, length: usize) -> Result<Bytes, DecodeError> {
-        if self.cuts(length) {
+        if self.skip_if_missing(length) {
             return Ok(Bytes::new());
         }
         let start = self.advance(length)?;
@@ -197,7 +198,7 @@ impl Decoder {
     /// Fails with [`DecodeError::InvalidUtf8`] if such a string is longer than 32,767 bytes after
     /// the replacement, because a response could not repeat it.
     pub fn text(&mut self, length: usize) -> Result<SmolStr, DecodeError> {
-        if self.cuts(length) {
+        if self.skip_if_missing(length) {
             return Ok(SmolStr::default());
         }
         let offset = self.advance(length)?;
@@ -274,17 +275,17 @@ impl Decoder {
         for _ in 0..self.uvarint()? {
             let tag = self.uvarint()?;
             let declared = self.uvarint()? as usize;
-            if self.cuts(declared) || self.is_cut {
+            if self.skip_if_missing(declared) || self.is_cut {
                 break;
             }
             let start = self.advance(declared)?;
-            let (behind, outer_end) = (self.position, self.end);
-            (self.position, self.end) = (start, behind);
-            if known(self, tag)? && self.position != behind {
+            let (field_end, outer_end) = (self.position, self.end);
+            (self.position, self.end) = (start, field_end);
+            if known(self, tag)? && self.position != field_end {
                 let used = self.position - start;
                 return Err(DecodeError::TaggedFieldSize { offset: self.position, tag, declared, used });
             }
-            (self.position, self.end) = (behind, outer_end);
+            (self.position, self.end) = (field_end, outer_end);
         }
         Ok(())
     }

@@ -9,7 +9,7 @@ use super::EncodeError;
 /// more entry of a vectored write.
 const SEGMENT_BYTES_MIN: usize = 1024;
 const FRAME_PREFIX_BYTES: usize = size_of::<i32>();
-/// Most responses fit; larger ones grow.
+/// The initial capacity of a frame. Most responses fit; larger ones grow.
 const FRAME_CAPACITY_BYTES: usize = 256;
 
 /// Builds one frame. Large `Bytes` are not copied: `cuts` records where in the buffer they belong.
@@ -157,9 +157,9 @@ impl Encoder {
         let size = self.len() - before;
         let size = u32::try_from(size).map_err(|_| EncodeError::TooLong { length: size })?;
         let (bytes, length) = uvarint_bytes(size);
-        let behind = self.buffer.len();
+        let value_end = self.buffer.len();
         self.buffer.put_bytes(0, length);
-        self.buffer.copy_within(start..behind, start + length);
+        self.buffer.copy_within(start..value_end, start + length);
         self.buffer[start..start + length].copy_from_slice(&bytes[..length]);
         for (position, _) in &mut self.cuts[first_cut..] {
             *position += length;

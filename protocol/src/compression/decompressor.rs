@@ -20,7 +20,8 @@ use zstd::zstd_safe::{DCtx, InBuffer, OutBuffer, ResetDirective, get_error_name}
 use super::workspace::{BUFFER_BYTES, Workspace};
 use super::{Compression, CompressionError, lz4, xerial, zstd_frames};
 
-/// Small enough to stay in the processor's cache until it has been parsed.
+/// Output per read of a streaming codec. Small enough to stay in the processor's cache until it has
+/// been parsed.
 const READ_BYTES: usize = 64 << 10;
 
 /// What one decompression may cost. Uncompressed data is not limited.
@@ -269,7 +270,8 @@ fn grow(buffer: &mut Vec<u8>, bytes: usize, bytes_max: usize) -> Result<(), Erro
     Ok(())
 }
 
-/// Many producers declare blocks of 4 MiB and send far less, so the buffer grows only on demand.
+/// Decompresses one LZ4 block into `buffer`. Many producers declare blocks of 4 MiB and send far
+/// less, so the buffer grows only on demand.
 fn lz4_block(block: &[u8], block_bytes_max: usize, buffer: &mut Vec<u8>, bytes_max: usize) -> Result<usize, Error> {
     loop {
         let capacity = buffer.len().min(block_bytes_max);

@@ -14,7 +14,7 @@ pub(super) const BUFFER_BYTES: usize = 1 << 20;
 static IDLE: Mutex<Vec<Workspace>> = Mutex::new(Vec::new());
 static IDLE_MAX: LazyLock<usize> = LazyLock::new(|| std::thread::available_parallelism().map_or(1, NonZero::get));
 
-/// The default has allocated nothing.
+/// The reusable memory of one decompression. The default value has allocated nothing.
 #[derive(Default)]
 pub(super) struct Workspace {
     pub buffer: Vec<u8>,

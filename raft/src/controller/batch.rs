@@ -57,7 +57,8 @@ pub(super) struct BatchLimits {
 pub struct Batch {
     pub(super) author: Author,
     pub(super) image: Arc<MetadataImage>,
-    /// Partitions and topics that requests examined. They take time without a record.
+    /// The number of partitions and topics that requests examined. That work counts towards
+    /// [`Self::is_full`] even if it adds no record.
     pub(super) examined: usize,
     /// The new topics of the request that is being decided.
     pub(crate) names: MatchedNames,

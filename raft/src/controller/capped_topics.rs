@@ -42,8 +42,8 @@ fn broker_settings(image: &MetadataImage) -> impl Iterator<Item = usize> {
     features.filter_map(|features| retention_defaults::declared(features, DEFAULT_REPLICATION_FACTOR)?.parse().ok())
 }
 
-/// The entry for a new topic with the [`default_factor`], if that is capped. An explicit setting on
-/// any node is a choice, and internal topics have settings of their own.
+/// The entry for a new topic with the [`default_factor`], if that is capped. There is none if any
+/// node sets the factor explicitly, or for an internal topic, which has its own setting.
 pub(super) fn mark(image: &MetadataImage, setting: Option<i16>, topic: &str, id: TopicId) -> Option<MetadataRecord> {
     let is_built_in = setting.is_none() && broker_settings(image).next().is_none();
     let is_capped = is_built_in && image.cluster.expected_brokers() < BUILT_IN_FACTOR;

@@ -34,8 +34,9 @@ pub(super) fn first_records(image: &MetadataImage, configs: &BTreeMap<String, St
 }
 
 /// Refuses a starting broker that sets another cleanup policy than the cluster has. As in Kafka, a
-/// value that an operator has set for all brokers overrides the setting. Returns the records with
-/// which a cluster that dedicated controllers have formed adopts the policy of its first broker.
+/// value that an operator has set for all brokers overrides the setting. A cluster that dedicated
+/// controllers have formed adopts the policy of its first broker; the result is the records for
+/// that.
 pub(super) fn check_cleanup_policy(
     image: &MetadataImage,
     request: &RegisterBrokerRequest,
@@ -152,7 +153,7 @@ fn policies(list: &str) -> BTreeSet<&str> {
     list.split(',').map(str::trim).collect()
 }
 
-/// Higher is safer.
+/// Ranks a value of `min.insync.replicas` or `unclean.leader.election.enable`; higher is safer.
 fn safety(name: &str, value: &str) -> i64 {
     match name {
         MIN_INSYNC_REPLICAS => value.trim().parse().unwrap_or(0),

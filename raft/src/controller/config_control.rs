@@ -85,6 +85,8 @@ impl ConfigControl<'_> {
         self.change(batch, cause, &resource, desired, &BTreeSet::new(), false)
     }
 
+    /// Validates the resource's complete new configs, and writes the difference. `named` are the
+    /// configs that the request names, even with an unchanged value.
     fn change(
         &self,
         batch: &mut Batch,
@@ -147,8 +149,9 @@ impl ConfigControl<'_> {
         Ok(())
     }
 
-    /// A client owns a group's dead letters once it sets their topic. If another principal turns
-    /// copying on, neither has approved both configs, so the owner is suspended.
+    /// The record that changes the owner of a group's dead letters, if it changes. A client owns
+    /// them once it sets their topic. If another principal turns copying on, neither has approved
+    /// both configs, so the owner is suspended.
     fn new_owner(
         &self,
         image: &MetadataImage,
@@ -174,7 +177,8 @@ impl ConfigControl<'_> {
     }
 }
 
-/// Whether a config guards against a loss, and Kafka does not have it.
+/// Whether this is one of Rookery's own configs that guard against data loss. AlterConfigs keeps
+/// these if the request omits them.
 fn is_protection(name: &str) -> bool {
     [topic_rules::DELETION_PROTECTION, READ_ONLY, CREATED_TOPIC_IDS, MIRRORED_TOPICS].contains(&name)
         || name.starts_with(topic_rules::PREFIX)

@@ -34,7 +34,7 @@
 //!   so only it evaluates silence. A new watcher measures silence from its own start.
 //! - **Lease lapsed.** A controller without its lease refuses heartbeats, so that time does not
 //!   count as silence ([`FailureWatcher::stood_by`]).
-//! - **Controller isolated** (`lonely`). If more than half of the unfenced brokers are silent, this
+//! - **Controller isolated.** If more than half of the unfenced brokers are silent, this
 //!   node is more likely the one that is cut off, and silence alone fences no broker. A refused
 //!   ping or another incarnation still does, because the remote host has responded. Brokers that
 //!   are cut off together fall silent, and return, up to an interval apart. So for this guard a
@@ -58,7 +58,7 @@
 //! - The first outage was real: the broker stayed silent for at least one second after it was
 //!   declared dead. That is longer than a late response takes, and breaks the cluster's failover
 //!   target whatever its cause.
-//! - Gossip reports the same incarnation as down (`witnessed`). Gossip has its own network paths
+//! - Gossip reports the same incarnation as down. Gossip has its own network paths
 //!   (datagrams, and indirect probes through other nodes) and its own guard against a slow
 //!   observer, and withdraws a report that the node refutes. So a controller that lags, or is cut
 //!   off from one broker, does not repeat its error within ten seconds.
@@ -89,7 +89,7 @@ pub struct FailureWatcherConfig {
     /// The minimum time between two fencings for silence in one broker epoch.
     pub refence_after: Duration,
     /// An outage counts as real if the broker stays silent this long after it was declared dead.
-    pub really_away: Duration,
+    pub real_outage_min: Duration,
 }
 
 impl Default for FailureWatcherConfig {
@@ -101,7 +101,7 @@ impl Default for FailureWatcherConfig {
             propose_again_after: Duration::from_millis(50),
             propose_again_after_max: Duration::from_secs(1),
             refence_after: Duration::from_secs(10),
-            really_away: Duration::from_secs(1),
+            real_outage_min: Duration::from_secs(1),
         }
     }
 }
@@ -172,15 +172,15 @@ pub enum WatchAction {
     },
 }
 
-/// An open suspicion: the broker has not responded to its pings yet.
+/// The pings to a suspected broker, which has not responded to any of them yet.
 #[derive(Clone, Debug)]
-pub(super) struct Case {
+pub(super) struct Probe {
     pub(super) opened: Duration,
     pub(super) pings_sent: usize,
     pub(super) refused: bool,
 }
 
-impl Case {
+impl Probe {
     pub(super) fn open(now: Duration) -> Self {
         Self { opened: now, pings_sent: 0, refused: false }
     }
@@ -190,11 +190,12 @@ impl Case {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Proposal {
     /// From this time on.
-    From(Duration),
+    AllowedFrom(Duration),
     /// Not until the last proposal has its response, or the image shows the broker as fenced.
-    Waits,
+    InFlight,
 }
 
+/// The watcher's state for one broker epoch.
 #[derive(Clone, Debug)]
 struct Watched {
     epoch: BrokerEpoch,
@@ -203,20 +204,20 @@ struct Watched {
     unfenced: bool,
     last_heartbeat: Duration,
     connection_closed: bool,
-    case: Option<Case>,
+    probe: Option<Probe>,
     /// Whether it was silent at the last tick.
     silent: bool,
     /// Whether gossip has declared it down since its last heartbeat or ping response.
-    witnessed: bool,
-    fenced_for_silence: Option<Absence>,
+    is_down_in_gossip: bool,
+    fenced_for_silence: Option<Outage>,
     proposal: Proposal,
     /// The backoff after the next response to a proposal.
-    pause: Duration,
+    backoff: Duration,
 }
 
 /// An outage for which a broker was declared dead by silence.
 #[derive(Clone, Copy, Debug)]
-struct Absence {
+struct Outage {
     declared_dead: Duration,
     /// The time of its first heartbeat or ping response afterwards.
     back: Option<Duration>,
@@ -230,7 +231,7 @@ pub struct FailureWatcher {
     brokers: BTreeMap<NodeId, Watched>,
     last_tick: Duration,
     /// Whether most brokers were silent at the last tick.
-    was_lonely: bool,
+    was_isolated: bool,
     findings: Findings,
 }
 
@@ -256,7 +257,7 @@ impl FailureWatcher {
             own_id,
             brokers: BTreeMap::new(),
             last_tick: now,
-            was_lonely: false,
+            was_isolated: false,
             findings: Findings::default(),
         }
     }
@@ -271,12 +272,12 @@ impl FailureWatcher {
                 unfenced: false,
                 last_heartbeat: now,
                 connection_closed: false,
-                case: None,
+                probe: None,
                 silent: false,
-                witnessed: false,
+                is_down_in_gossip: false,
                 fenced_for_silence: None,
-                proposal: Proposal::From(now),
-                pause: self.config.propose_again_after,
+                proposal: Proposal::AllowedFrom(now),
+                backoff: self.config.propose_again_after,
             });
             let unfenced = !broker.fenced;
             if unfenced && !watched.unfenced {
@@ -284,19 +285,21 @@ impl FailureWatcher {
             }
             watched.unfenced = unfenced;
             if !unfenced {
-                watched.case = None;
-                watched.proposal = Proposal::From(now);
-                watched.pause = self.config.propose_again_after;
+                watched.probe = None;
+                watched.proposal = Proposal::AllowedFrom(now);
+                watched.backoff = self.config.propose_again_after;
             }
         }
     }
 
-    pub(super) fn continue_case(&mut self, id: NodeId, epoch: BrokerEpoch, heard: Duration, case: Case) {
+    /// Resumes a probe that this node began as a follower. `heard` is the time of the broker's last
+    /// message.
+    pub(super) fn continue_probe(&mut self, id: NodeId, epoch: BrokerEpoch, heard: Duration, probe: Probe) {
         let own_id = self.own_id;
         let watched = self.brokers.get_mut(&id).filter(|w| w.unfenced && w.epoch == epoch && id != own_id);
         if let Some(watched) = watched {
             watched.last_heartbeat = heard;
-            watched.case = Some(case);
+            watched.probe = Some(probe);
             self.findings.note(id, epoch, Finding::Deposed);
         }
     }
@@ -311,8 +314,8 @@ impl FailureWatcher {
         if let Some(watched) = self.brokers.get_mut(&id).filter(|w| w.epoch == epoch) {
             watched.last_heartbeat = now;
             watched.connection_closed = false;
-            watched.spoke(now);
-            if watched.case.take().is_some() {
+            watched.note_alive(now);
+            if watched.probe.take().is_some() {
                 self.findings.note(id, epoch, Finding::Acquitted);
             }
         }
@@ -326,23 +329,23 @@ impl FailureWatcher {
         self.last_tick = later(self.last_tick);
         for watched in self.brokers.values_mut() {
             watched.last_heartbeat = later(watched.last_heartbeat);
-            if let Some(case) = &mut watched.case {
-                case.opened = later(case.opened);
+            if let Some(probe) = &mut watched.probe {
+                probe.opened = later(probe.opened);
             }
         }
     }
 
     /// Records that a fencing proposal was committed or refused, and starts the backoff.
     pub fn on_fence_response(&mut self, id: NodeId, epoch: BrokerEpoch, now: Duration) {
-        if let Some(watched) = self.brokers.get_mut(&id).filter(|w| w.epoch == epoch && w.proposal == Proposal::Waits) {
-            watched.proposal = Proposal::From(now + watched.pause);
-            watched.pause = (watched.pause * 2).min(self.config.propose_again_after_max);
+        if let Some(watched) = self.brokers.get_mut(&id).filter(|w| w.epoch == epoch && w.proposal == Proposal::InFlight) {
+            watched.proposal = Proposal::AllowedFrom(now + watched.backoff);
+            watched.backoff = (watched.backoff * 2).min(self.config.propose_again_after_max);
         }
     }
 
     /// Records evidence, and returns the actions that it triggers.
     pub fn on_evidence(&mut self, evidence: Evidence, now: Duration) -> Vec<WatchAction> {
-        let (id, ours) = match evidence {
+        let (id, is_current) = match evidence {
             Evidence::PingRefused { id, epoch } => (id, self.brokers.get(&id).is_some_and(|w| w.epoch == epoch)),
             Evidence::ConnectionClosed { id, incarnation }
             | Evidence::GossipSuspects { id, incarnation }
@@ -351,7 +354,7 @@ impl FailureWatcher {
             }
             Evidence::PingResponse { id, .. } | Evidence::WasDeposed { id } => (id, true),
         };
-        if !ours || id == self.own_id {
+        if !is_current || id == self.own_id {
             return vec![];
         }
         let Some(watched) = self.brokers.get_mut(&id).filter(|w| w.unfenced) else { return vec![] };
@@ -361,26 +364,26 @@ impl FailureWatcher {
                 if !std::mem::replace(&mut watched.connection_closed, true) {
                     self.findings.note(id, watched.epoch, Finding::ConnectionClosed);
                 }
-                if may_declare_dead && watched.case.as_ref().is_some_and(|case| case.refused) {
+                if may_declare_dead && watched.probe.as_ref().is_some_and(|probe| probe.refused) {
                     return vec![declare_dead(id, watched, FenceReason::ConnectionClosedAndRefused)];
                 }
-                open_case(watched, now);
+                start_probe(watched, now);
             }
             Evidence::GossipSuspects { .. } | Evidence::GossipHoldsDown { .. } => {
-                watched.witnessed |= matches!(evidence, Evidence::GossipHoldsDown { .. });
-                open_case(watched, now);
+                watched.is_down_in_gossip |= matches!(evidence, Evidence::GossipHoldsDown { .. });
+                start_probe(watched, now);
                 self.findings.note(id, watched.epoch, Finding::SuspectedByGossip);
             }
             Evidence::WasDeposed { .. } => {
-                open_case(watched, now);
+                start_probe(watched, now);
                 self.findings.note(id, watched.epoch, Finding::Deposed);
             }
             Evidence::PingRefused { .. } => {
                 if may_declare_dead && watched.connection_closed {
                     return vec![declare_dead(id, watched, FenceReason::ConnectionClosedAndRefused)];
                 }
-                if let Some(case) = &mut watched.case {
-                    case.refused = true;
+                if let Some(probe) = &mut watched.probe {
+                    probe.refused = true;
                 }
             }
             Evidence::PingResponse { incarnation, .. } if incarnation != watched.incarnation => {
@@ -389,8 +392,8 @@ impl FailureWatcher {
                 }
             }
             Evidence::PingResponse { .. } => {
-                watched.spoke(now);
-                if watched.case.take().is_some() {
+                watched.note_alive(now);
+                if watched.probe.take().is_some() {
                     self.findings.note(id, watched.epoch, Finding::Acquitted);
                 }
             }
@@ -402,7 +405,7 @@ impl FailureWatcher {
     pub fn is_idle(&self, now: Duration) -> bool {
         let mut watched = self.brokers.iter().filter(|(id, broker)| broker.unfenced && **id != self.own_id);
         watched.all(|(_, broker)| {
-            broker.case.is_none() && now.saturating_sub(broker.last_heartbeat) <= self.config.heartbeat_interval * 2
+            broker.probe.is_none() && now.saturating_sub(broker.last_heartbeat) <= self.config.heartbeat_interval * 2
         })
     }
 
@@ -415,21 +418,21 @@ impl FailureWatcher {
             tracing::warn!(?own_lag, "the failure detector was paused or overloaded; discarding all suspicions");
             for watched in self.brokers.values_mut() {
                 watched.last_heartbeat = now;
-                watched.case = None;
+                watched.probe = None;
             }
             self.findings.note(self.own_id, BrokerEpoch::UNKNOWN, Finding::WatcherLagged);
             return vec![];
         }
         let silent = |w: &Watched| now.saturating_sub(w.last_heartbeat) > silence;
-        let judged = |id: &NodeId, w: &Watched| w.unfenced && *id != self.own_id;
-        let lonely = self.are_most(silent);
-        if std::mem::replace(&mut self.was_lonely, lonely) && !lonely {
+        let is_checked = |id: &NodeId, w: &Watched| w.unfenced && *id != self.own_id;
+        let is_isolated = self.are_most(silent);
+        if std::mem::replace(&mut self.was_isolated, is_isolated) && !is_isolated {
             for watched in self.brokers.values_mut() {
-                watched.case.take_if(|case| !case.refused);
+                watched.probe.take_if(|probe| !probe.refused);
             }
         }
         let mut actions = Vec::new();
-        let ids: Vec<NodeId> = self.brokers.iter().filter(|(id, w)| judged(id, w)).map(|(id, _)| *id).collect();
+        let ids: Vec<NodeId> = self.brokers.iter().filter(|(id, w)| is_checked(id, w)).map(|(id, _)| *id).collect();
         for id in ids {
             let Some(watched) = self.brokers.get_mut(&id) else { continue };
             let was_silent = watched.silent;
@@ -441,15 +444,15 @@ impl FailureWatcher {
                 continue;
             }
             if watched.silent {
-                open_case(watched, now);
-                if watched.case.as_ref().is_some_and(|case| case.refused) {
+                start_probe(watched, now);
+                if watched.probe.as_ref().is_some_and(|probe| probe.refused) {
                     actions.push(declare_dead(id, watched, FenceReason::SilentAndRefused));
                     continue;
                 }
             }
-            let waited = watched.case.as_ref().map(|case| now.saturating_sub(case.opened));
+            let waited = watched.probe.as_ref().map(|probe| now.saturating_sub(probe.opened));
             if waited.is_some_and(|waited| waited >= self.config.ping_timeout) {
-                actions.extend(self.judge_silence(id, now, silence, lonely));
+                actions.extend(self.on_ping_timeout(id, now, silence, is_isolated));
             } else {
                 actions.extend(self.due_pings(id, now));
             }
@@ -464,71 +467,71 @@ impl FailureWatcher {
     }
 
     /// Closes a suspicion whose pings timed out. Fences a silent broker unless a guard applies.
-    fn judge_silence(&mut self, id: NodeId, now: Duration, silence: Duration, lonely: bool) -> Option<WatchAction> {
-        let FailureWatcherConfig { refence_after, really_away, heartbeat_interval, .. } = self.config;
+    fn on_ping_timeout(&mut self, id: NodeId, now: Duration, silence: Duration, is_isolated: bool) -> Option<WatchAction> {
+        let FailureWatcherConfig { refence_after, real_outage_min, heartbeat_interval, .. } = self.config;
         // Half an interval allows for late heartbeats.
         let missed = self.brokers.get(&id)?.last_heartbeat + heartbeat_interval * 3 / 2;
         let silent_before = missed.max(now.saturating_sub(silence));
-        let lonely = lonely || self.are_most(|other| other.last_heartbeat < silent_before);
+        let is_isolated = is_isolated || self.are_most(|other| other.last_heartbeat < silent_before);
         let watched = self.brokers.get_mut(&id)?;
-        watched.case = None;
+        watched.probe = None;
         if now.saturating_sub(watched.last_heartbeat) <= silence {
             return None;
         }
-        if lonely {
+        if is_isolated {
             self.findings.note(id, watched.epoch, Finding::HeldBackLonely);
             return None;
         }
-        let recently = |absence: Absence| now.saturating_sub(absence.declared_dead) < refence_after;
-        let again = watched.fenced_for_silence.filter(|absence| recently(*absence));
-        if again.is_some_and(|absence| !(watched.witnessed && absence.was_real(really_away))) {
+        let recently = |outage: Outage| now.saturating_sub(outage.declared_dead) < refence_after;
+        let again = watched.fenced_for_silence.filter(|outage| recently(*outage));
+        if again.is_some_and(|outage| !(watched.is_down_in_gossip && outage.was_real(real_outage_min))) {
             self.findings.note(id, watched.epoch, Finding::HeldBackAgain);
             return None;
         }
-        watched.fenced_for_silence = Some(Absence { declared_dead: now, back: None });
+        watched.fenced_for_silence = Some(Outage { declared_dead: now, back: None });
         Some(declare_dead(id, watched, FenceReason::SilentAndPingsUnanswered))
     }
 
     fn due_pings(&mut self, id: NodeId, now: Duration) -> Vec<WatchAction> {
         let Some(watched) = self.brokers.get_mut(&id) else { return vec![] };
         let epoch = watched.epoch;
-        let Some(case) = &mut watched.case else { return vec![] };
-        let elapsed = now.saturating_sub(case.opened);
+        let Some(probe) = &mut watched.probe else { return vec![] };
+        let elapsed = now.saturating_sub(probe.opened);
         let due = self.config.pings_at.iter().filter(|at| **at <= elapsed).count();
         // If several pings are overdue, one replaces them.
-        let send = due > case.pings_sent;
-        case.pings_sent = due.max(case.pings_sent);
+        let send = due > probe.pings_sent;
+        probe.pings_sent = due.max(probe.pings_sent);
         if send { vec![WatchAction::Ping { id, epoch }] } else { vec![] }
     }
 }
 
 impl Watched {
     fn may_be_declared_dead(&self, now: Duration) -> bool {
-        matches!(self.proposal, Proposal::From(from) if now >= from)
+        matches!(self.proposal, Proposal::AllowedFrom(from) if now >= from)
     }
 
-    fn spoke(&mut self, now: Duration) {
-        self.witnessed = false;
-        if let Some(absence) = &mut self.fenced_for_silence {
-            absence.back.get_or_insert(now);
+    fn note_alive(&mut self, now: Duration) {
+        self.is_down_in_gossip = false;
+        if let Some(outage) = &mut self.fenced_for_silence {
+            outage.back.get_or_insert(now);
         }
     }
 }
 
-impl Absence {
-    fn was_real(&self, really_away: Duration) -> bool {
-        self.back.is_some_and(|back| back.saturating_sub(self.declared_dead) >= really_away)
+impl Outage {
+    fn was_real(&self, real_outage_min: Duration) -> bool {
+        self.back.is_some_and(|back| back.saturating_sub(self.declared_dead) >= real_outage_min)
     }
 }
 
-fn open_case(watched: &mut Watched, now: Duration) {
-    watched.case.get_or_insert(Case::open(now));
+fn start_probe(watched: &mut Watched, now: Duration) {
+    watched.probe.get_or_insert(Probe::open(now));
 }
 
 fn declare_dead(id: NodeId, watched: &mut Watched, why: FenceReason) -> WatchAction {
     tracing::info!(broker = id.0, epoch = watched.epoch.0, %why, "broker declared dead");
-    watched.case = None;
-    watched.proposal = Proposal::Waits;
+    watched.probe = None;
+    watched.proposal = Proposal::InFlight;
     WatchAction::Fence { id, epoch: watched.epoch, why }
 }
 

@@ -17,7 +17,7 @@
 //! which itself shows that a majority of the voters has timed out on the leader. A paused voter has
 //! processed no messages, so a pause drops the suspicion.
 
-use super::failure_watcher::{Case, Evidence, FailureWatcher, FailureWatcherConfig, WatchAction};
+use super::failure_watcher::{Probe, Evidence, FailureWatcher, FailureWatcherConfig, WatchAction};
 use crate::ids::{BrokerEpoch, NodeId};
 use std::time::Duration;
 
@@ -36,7 +36,7 @@ pub struct Followed {
 #[derive(Debug)]
 pub struct Suspicion {
     of: Followed,
-    case: Case,
+    probe: Probe,
     next_ping: Duration,
 }
 
@@ -70,13 +70,13 @@ impl LeaderWatch {
             Some(followed) => self.follow(Followed { heard: followed.heard.max(self.not_before), ..followed }, now),
             None => self.not_before = now,
         }
-        let Suspicion { of, case, next_ping } = self.suspicion.as_mut()?;
+        let Suspicion { of, probe, next_ping } = self.suspicion.as_mut()?;
         if now < *next_ping {
             return None;
         }
         // The latest ping may still get a response, so keep sending: one is always outstanding.
         *next_ping = now + self.config.heartbeat_interval;
-        case.pings_sent += 1;
+        probe.pings_sent += 1;
         Some(WatchAction::Ping { id: of.id, epoch: of.epoch })
     }
 
@@ -89,13 +89,13 @@ impl LeaderWatch {
     fn follow(&mut self, of: Followed, now: Duration) {
         // A suspicion starts after two intervals of silence, so a new message is more than one
         // interval later than the previous one.
-        let spoke = |before: Followed| of.heard.saturating_sub(before.heard) > self.config.heartbeat_interval;
-        let another = |before: Followed| (before.id, before.epoch) != (of.id, of.epoch);
-        if self.suspicion.as_ref().is_some_and(|suspicion| another(suspicion.of) || spoke(suspicion.of)) {
+        let has_new_message = |before: Followed| of.heard.saturating_sub(before.heard) > self.config.heartbeat_interval;
+        let is_other_leader = |before: Followed| (before.id, before.epoch) != (of.id, of.epoch);
+        if self.suspicion.as_ref().is_some_and(|suspicion| is_other_leader(suspicion.of) || has_new_message(suspicion.of)) {
             self.suspicion = None;
         }
         if self.suspicion.is_none() && now.saturating_sub(of.heard) > self.config.heartbeat_interval * 2 {
-            self.suspicion = Some(Suspicion { of, case: Case::open(now), next_ping: now });
+            self.suspicion = Some(Suspicion { of, probe: Probe::open(now), next_ping: now });
         }
     }
 
@@ -104,7 +104,7 @@ impl LeaderWatch {
         let Some(suspicion) = &mut self.suspicion else { return };
         match evidence {
             Evidence::PingRefused { id, epoch } if (id, epoch) == (suspicion.of.id, suspicion.of.epoch) => {
-                suspicion.case.refused = true;
+                suspicion.probe.refused = true;
             }
             // A response from any incarnation ends the silence.
             Evidence::PingResponse { id, .. } if id == suspicion.of.id => {
@@ -123,8 +123,8 @@ impl LeaderWatch {
 
 impl FailureWatcher {
     /// Continues this node's suspicion of the previous controller. Call after [`Self::on_cluster`].
-    pub fn take_over(&mut self, Suspicion { of, case, .. }: Suspicion) {
-        self.continue_case(of.id, of.epoch, of.heard, case);
+    pub fn take_over(&mut self, Suspicion { of, probe, .. }: Suspicion) {
+        self.continue_probe(of.id, of.epoch, of.heard, probe);
     }
 }
 
@@ -170,7 +170,7 @@ mod tests {
         let elected: Vec<u64> = (1500..1700).step_by(20).filter(|at| watch.tick(None, ms(*at)).is_some()).collect();
         assert_eq!(elected, [1500, 1600]);
         let taken = watch.take().expect("it was silent all the time");
-        assert_eq!((Some(taken.of), taken.case.opened, taken.case.pings_sent), (followed(980), ms(1200), 5));
+        assert_eq!((Some(taken.of), taken.probe.opened, taken.probe.pings_sent), (followed(980), ms(1200), 5));
         assert_eq!(silence(&mut watch, 1700, 1820, 980), [], "while this voter led it had nothing to say");
     }
 
@@ -183,7 +183,7 @@ mod tests {
             watch.tick(Some(leader), ms(*at)).is_some()
         });
         assert_eq!(pinged.collect::<Vec<u64>>(), [220, 320, 420, 520]);
-        assert_eq!(watch.take().map(|s| s.case.opened), Some(ms(220)));
+        assert_eq!(watch.take().map(|s| s.probe.opened), Some(ms(220)));
     }
 
     #[test]
@@ -202,7 +202,7 @@ mod tests {
             Some(WatchAction::Ping { id: LEADER, epoch: BrokerEpoch(9) }),
             "another life of it is another case"
         );
-        assert_eq!(watch.take().map(|s| s.case.opened), Some(ms(1400)));
+        assert_eq!(watch.take().map(|s| s.probe.opened), Some(ms(1400)));
     }
 
     #[test]

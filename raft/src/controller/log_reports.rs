@@ -11,7 +11,7 @@ use std::time::Duration;
 /// A broker counts as starting for this long after it last said so.
 const STARTING_EXPIRES: Duration = Duration::from_secs(4);
 
-/// One replica of a partition without a leader.
+/// A broker's report about its replica of a partition without a leader.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct LogReport {
     /// The partition.

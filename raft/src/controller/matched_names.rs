@@ -18,7 +18,7 @@ use crate::name_pattern::NamePattern;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// A request whose client has left stops after this many names.
+/// Names per blocking job. If a request's client leaves, matching stops after the current job.
 const NAMES_PER_JOB: usize = 256;
 
 /// Which names of one request match a pattern.
@@ -50,7 +50,7 @@ impl MatchedNames {
         Self::of(names, image).await
     }
 
-    /// Returns without waiting if there is no rule.
+    /// Matches `names` on the blocking pool. Returns without waiting if there is no rule.
     async fn of(mut names: Vec<&str>, image: impl Fn() -> Arc<MetadataImage>) -> Self {
         names.retain(|name| check_name(name).is_ok());
         let mut matched = Self::default();

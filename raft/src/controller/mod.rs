@@ -298,6 +298,8 @@ impl Controller {
         PartitionControl { cluster: &self.cluster }
     }
 
+    /// The periodic work: missing leaders, maintenance deadlines, impaired disks, cluster defaults,
+    /// capped topics, and then the return to preferred leaders.
     fn rebalance(&mut self, batch: &mut Batch, now: Duration) -> ControllerResult {
         if !std::mem::replace(&mut self.has_checked_leaders, true) {
             blocking(|| self.cluster.elect_missing_leaders(batch))?;

@@ -1,7 +1,7 @@
 //! Queues the failure detector's and disks' observations for the event log.
 //!
-//! An observation is written with the next decision, or alone after [`ALONE_AFTER`]. Each kind is
-//! written at most once per broker in [`AGAIN_AFTER`], with a count, so that a flapping network
+//! An observation is written with the next decision, or alone after [`WAIT_MAX`]. Each kind is
+//! written at most once per broker in [`REPEAT_INTERVAL`], with a count, so that a flapping network
 //! cannot fill the metadata log. A deposed controller drops its queue, which then appears only in
 //! its process log. No decision depends on observations.
 //!
@@ -17,22 +17,22 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// How long an observation waits to share an entry with a decision.
-const ALONE_AFTER: Duration = Duration::from_secs(1);
+const WAIT_MAX: Duration = Duration::from_secs(1);
 /// How long repeats of a written observation are only counted.
-const AGAIN_AFTER: Duration = Duration::from_secs(10);
+const REPEAT_INTERVAL: Duration = Duration::from_secs(10);
 /// The most pairs of broker and finding that are tracked. Further ones are dropped.
 const PAIRS_MAX: usize = 4096;
 
 #[derive(Default)]
 pub(super) struct Observations {
-    seen: BTreeMap<(NodeId, Finding), Seen>,
+    seen: BTreeMap<(NodeId, Finding), Tracked>,
     /// The sequence number of the latest observation.
     noted: u64,
     /// The voters at the last check.
     voters: BTreeSet<QuorumNodeId>,
 }
 
-struct Seen {
+struct Tracked {
     /// The pending observation. Its count is 0 once it is written.
     unreported: Observation,
     since: Duration,
@@ -41,9 +41,9 @@ struct Seen {
     reported: Option<Duration>,
 }
 
-impl Seen {
+impl Tracked {
     fn is_due(&self, now: Duration) -> bool {
-        self.unreported.count > 0 && self.reported.is_none_or(|reported| now.saturating_sub(reported) >= AGAIN_AFTER)
+        self.unreported.count > 0 && self.reported.is_none_or(|reported| now.saturating_sub(reported) >= REPEAT_INTERVAL)
     }
 }
 
@@ -73,8 +73,8 @@ impl Observations {
         if self.seen.len() >= PAIRS_MAX && !self.seen.contains_key(&key) {
             return;
         }
-        let nothing = Observation { count: 0, ..observation };
-        let seen = self.seen.entry(key).or_insert(Seen { unreported: nothing, since: now, last: 0, reported: None });
+        let empty = Observation { count: 0, ..observation };
+        let seen = self.seen.entry(key).or_insert(Tracked { unreported: empty, since: now, last: 0, reported: None });
         if seen.unreported.count == 0 {
             seen.since = now;
         }
@@ -98,11 +98,11 @@ impl Observations {
         }
     }
 
-    /// Takes the due observations, ordered by their latest occurrence. `company` means that an
+    /// Takes the due observations, ordered by their latest occurrence. `has_entry` means that a log
     /// entry is written anyway, so they need not wait.
-    pub(super) fn take(&mut self, company: bool, now: Duration) -> Vec<Observation> {
-        let waited = |seen: &Seen| seen.is_due(now) && now.saturating_sub(seen.since) >= ALONE_AFTER;
-        if !company && !self.seen.values().any(waited) {
+    pub(super) fn take(&mut self, has_entry: bool, now: Duration) -> Vec<Observation> {
+        let waited = |seen: &Tracked| seen.is_due(now) && now.saturating_sub(seen.since) >= WAIT_MAX;
+        if !has_entry && !self.seen.values().any(waited) {
             return Vec::new();
         }
         let mut due: Vec<(u64, Observation)> = Vec::new();
@@ -112,7 +112,7 @@ impl Observations {
             seen.reported = Some(now);
         }
         self.seen.retain(|_, seen| {
-            seen.unreported.count > 0 || seen.reported.is_some_and(|t| now.saturating_sub(t) < AGAIN_AFTER)
+            seen.unreported.count > 0 || seen.reported.is_some_and(|t| now.saturating_sub(t) < REPEAT_INTERVAL)
         });
         due.sort_by_key(|(last, _)| *last);
         due.into_iter().map(|(_, observation)| observation).collect()

@@ -216,7 +216,7 @@ impl<'a> PartitionChangeBuilder<'a> {
     pub fn build(mut self, suits: impl Fn(NodeId, DirectoryId) -> Suitability) -> Option<BuiltChange> {
         let old = self.old;
         let assignment_before = Assignment::of(old);
-        self.end_move(|assignment, isr| {
+        self.complete_reassignment(|assignment, isr| {
             // Complete only if a remaining ISR member could lead as well as the current leader.
             let now = suits(old.leader, assignment_before.directory_of(old.leader));
             let then = isr.iter().map(|r| suits(*r, assignment.directory_of(*r))).max();
@@ -262,7 +262,7 @@ impl<'a> PartitionChangeBuilder<'a> {
         let from_outside = matches!(winner, Winner::Elr(_) | Winner::Unclean(_));
         self.bumps_leader_epoch |= from_outside;
         if matches!(winner, Winner::Elr(_)) {
-            self.end_move(|_, _| true);
+            self.complete_reassignment(|_, _| true);
             holders.retain(|r| self.assignment.replicas.contains(r));
         }
         let elr = self.elr_for(&holders);
@@ -270,11 +270,11 @@ impl<'a> PartitionChangeBuilder<'a> {
         self.finish(leader, elr, last_known_elr).map(|change| BuiltChange { change, unclean: reports_unclean })
     }
 
-    /// Completes a reassignment whose target is in sync, if `may` accepts the result.
-    fn end_move(&mut self, may: impl Fn(&Assignment, &ReplicaList) -> bool) {
+    /// Completes a reassignment whose target is in sync, if `accepts` holds for the result.
+    fn complete_reassignment(&mut self, accepts: impl Fn(&Assignment, &ReplicaList) -> bool) {
         let Some(settled) = self.assignment.reached(&self.isr, self.min_insync_replicas) else { return };
         let isr: ReplicaList = self.isr.iter().copied().filter(|r| settled.replicas.contains(r)).collect();
-        if may(&settled, &isr) {
+        if accepts(&settled, &isr) {
             (self.assignment, self.isr) = (settled, isr);
         }
     }
@@ -323,8 +323,8 @@ impl<'a> PartitionChangeBuilder<'a> {
     fn finish(self, leader: NodeId, elr: ReplicaList, last_known_elr: ReplicaList) -> Option<PartitionChange> {
         let old = self.old;
         let Assignment { replicas, directories, adding, removing } = self.assignment;
-        let has_gone = |replica: &NodeId| !replicas.contains(replica) && !planted!(RemovedReplicaIsBelieved);
-        let bumps_leader_epoch = (self.bumps_leader_epoch || old.replicas.iter().any(has_gone)) && old.has_leader();
+        let is_removed = |replica: &NodeId| !replicas.contains(replica) && !planted!(RemovedReplicaIsBelieved);
+        let bumps_leader_epoch = (self.bumps_leader_epoch || old.replicas.iter().any(is_removed)) && old.has_leader();
         let mut change = PartitionChange::new(self.topic_id, self.partition, old.partition_epoch.next());
         if (leader != old.leader || bumps_leader_epoch) && !planted!(LeaderWithoutNewEpoch) {
             change.leader_epoch = Some(old.leader_epoch.max(self.used_epoch).next());

@@ -141,7 +141,7 @@ impl PartitionControl<'_> {
             ElectionRequest::Unclean => Election::Any,
         };
         let image = batch.image().clone();
-        let partitions = request.partitions.clone().unwrap_or_else(|| needing(&image, election));
+        let partitions = request.partitions.clone().unwrap_or_else(|| partitions_needing(&image, election));
         let (mut seen, mut changes, mut results) = (BTreeSet::new(), Vec::new(), Vec::with_capacity(partitions.len()));
         for partition in partitions {
             if !seen.insert(partition.clone()) {
@@ -171,7 +171,7 @@ impl PartitionControl<'_> {
     ) -> Result<(ElectedLeader, PartitionChange), ControllerError> {
         let topic = image.topics.by_name(&name.topic).ok_or(ControllerError::UnknownTopicOrPartition)?;
         let partition = topic.partition(name.partition).ok_or(ControllerError::UnknownTopicOrPartition)?;
-        if !needs(partition, election) {
+        if !needs_election(partition, election) {
             return Err(ControllerError::ElectionNotNeeded);
         }
         let id = TopicIdPartition { topic_id: topic.id, partition: name.partition };
@@ -257,24 +257,24 @@ fn imbalanced(image: &MetadataImage, percent: u8) -> BTreeSet<NodeId> {
     // At 0 percent only the missing partitions matter, which saves a lookup for each other one.
     for (_, partition) in image.topics.partitions().filter(|(_, p)| percent > 0 || !p.has_preferred_leader()) {
         if let Some(preferred) = partition.replicas.first() {
-            let (meant, missing) = of_broker.entry(*preferred).or_default();
-            *meant += 1;
+            let (preferred_count, missing) = of_broker.entry(*preferred).or_default();
+            *preferred_count += 1;
             *missing += usize::from(!partition.has_preferred_leader());
         }
     }
-    let lacks = |(meant, missing): &(usize, usize)| missing * 100 > meant * usize::from(percent);
+    let lacks = |(preferred_count, missing): &(usize, usize)| missing * 100 > preferred_count * usize::from(percent);
     let lacking = of_broker.into_iter().filter(|(_, counts)| lacks(counts)).map(|(id, _)| id);
     lacking.filter(|id| image.cluster.is_active(*id)).collect()
 }
 
-fn needs(partition: &PartitionRegistration, election: Election) -> bool {
+fn needs_election(partition: &PartitionRegistration, election: Election) -> bool {
     if election == Election::Preferred { !partition.has_preferred_leader() } else { !partition.has_leader() }
 }
 
 /// The partitions that need an election of this kind.
-fn needing(image: &MetadataImage, election: Election) -> Vec<TopicPartition> {
+fn partitions_needing(image: &MetadataImage, election: Election) -> Vec<TopicPartition> {
     let of_topic = |topic: &'_ std::sync::Arc<crate::image::TopicImage>| {
-        let partitions = topic.iter().filter(|(_, p)| needs(p, election)).map(|(number, _)| number);
+        let partitions = topic.iter().filter(|(_, p)| needs_election(p, election)).map(|(number, _)| number);
         let name = topic.name.clone();
         partitions.map(|partition| TopicPartition { topic: name.clone(), partition }).collect::<Vec<_>>()
     };

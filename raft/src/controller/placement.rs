@@ -127,6 +127,7 @@ impl Placement {
     }
 }
 
+/// Picks the replicas from `groups` in order, preferring unused racks within each group.
 fn spread<'a>(groups: impl Iterator<Item = Vec<&'a PlacementBroker>>, replication_factor: usize) -> ReplicaList {
     let mut chosen = ReplicaList::new();
     let mut racks: BTreeSet<&Option<String>> = BTreeSet::new();

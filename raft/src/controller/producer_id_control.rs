@@ -26,7 +26,8 @@ pub const PRODUCER_ID_BLOCK: i32 = 1000;
 pub const PRODUCER_ID_MIN: i64 = 1 << 48;
 const START_MAX: i64 = 1 << 52;
 const SKIP_MAX: i64 = 1 << 36;
-/// Covers the ids of about 500 controller terms, and 0.4% of the possible first ids.
+/// How far below the next id an id counts as this cluster's. Covers the ids of about 500 controller
+/// terms, and 0.4% of the possible first ids.
 const RECENT_IDS: i64 = 1 << 44;
 
 impl MetadataImage {

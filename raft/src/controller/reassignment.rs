@@ -73,8 +73,8 @@ fn check_copies(
     min_insync_replicas: usize,
 ) -> Result<(), ControllerError> {
     let holds = |partition: &PartitionRegistration, r: &NodeId| partition.isr.contains(r) || partition.elr.contains(r);
-    let goes = |r: &&NodeId| holds(old, r) && !new.replicas.contains(r);
-    let Some(dropped) = old.replicas.iter().find(goes) else { return Ok(()) };
+    let is_dropped = |r: &&NodeId| holds(old, r) && !new.replicas.contains(r);
+    let Some(dropped) = old.replicas.iter().find(is_dropped) else { return Ok(()) };
     let left = new.replicas.iter().filter(|r| holds(new, r)).count();
     let needed = min_insync_replicas.min(new.replication_factor());
     if left >= needed && (new.has_leader() || !old.has_leader()) {

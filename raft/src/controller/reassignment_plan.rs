@@ -10,8 +10,8 @@
 //! preferred leaders, not bytes.
 //!
 //! A partition changes only to leave a drained broker or, if balancing is requested, to separate
-//! replicas in one rack or to improve the balance (`Share::evens`). A cordoned broker receives no
-//! replicas.
+//! replicas in one rack or to improve the balance (`Share::improves_balance`). A cordoned broker
+//! receives no replicas.
 
 mod replication_factor;
 
@@ -55,8 +55,8 @@ pub fn plan(
     let mut topics = Partition::by_topic(image);
     topics.iter().flatten().for_each(|partition| brokers.count(partition, 1));
     for topic in &mut topics {
-        brokers.turn_to(topic);
-        topic.iter_mut().try_for_each(|partition| partition.leave(image, leaving, &mut brokers))?;
+        brokers.select_topic(topic);
+        topic.iter_mut().try_for_each(|partition| partition.drain(image, leaving, &mut brokers))?;
     }
     // Balance each topic first. Otherwise small topics would move to compensate for a large one
     // that is about to be spread anyway.
@@ -64,7 +64,7 @@ pub fn plan(
         for _ in 0..PASSES_MAX {
             let mut moved = false;
             for topic in &mut topics {
-                brokers.turn_to(topic);
+                brokers.select_topic(topic);
                 topic.iter_mut().for_each(|partition| moved |= partition.even_out(balance, aim, &mut brokers));
             }
             if !moved {
@@ -75,6 +75,7 @@ pub fn plan(
     Ok(Partition::reassignments(topics))
 }
 
+/// One partition's replicas before and after the plan.
 struct Partition {
     id: TopicPartition,
     before: ReplicaList,
@@ -93,12 +94,13 @@ enum Aim {
 /// The brokers that are not being drained.
 struct Brokers<'i> {
     /// The brokers that accept replicas, sorted by id.
-    takers: Vec<Taker<'i>>,
+    destinations: Vec<Destination<'i>>,
     /// The racks, including those of brokers that accept no new replicas.
     racks: BTreeMap<NodeId, &'i str>,
 }
 
-struct Taker<'i> {
+/// A broker that accepts replicas, with its counts of replicas and preferred leaders.
+struct Destination<'i> {
     id: NodeId,
     rack: Option<&'i str>,
     replicas: Share,
@@ -114,7 +116,7 @@ struct Share {
 
 impl Share {
     /// Whether moving one unit from `self` to `there` improves the balance.
-    fn evens(self, there: Self, aim: Aim) -> bool {
+    fn improves_balance(self, there: Self, aim: Aim) -> bool {
         match self.of_topic - there.of_topic {
             2.. => true,
             1 => aim == Aim::All && there.of_all + 1 < self.of_all,
@@ -122,9 +124,9 @@ impl Share {
         }
     }
 
-    fn count(&mut self, one: isize) {
-        self.of_topic += one;
-        self.of_all += one;
+    fn count(&mut self, delta: isize) {
+        self.of_topic += delta;
+        self.of_all += delta;
     }
 }
 
@@ -132,52 +134,52 @@ impl<'i> Brokers<'i> {
     fn staying(image: &'i MetadataImage, leaving: &BTreeSet<NodeId>) -> Self {
         let stays = |b: &&Arc<BrokerRegistration>| !leaving.contains(&b.id());
         let takes = |b: &&Arc<BrokerRegistration>| stays(b) && b.is_active() && !image.is_cordoned(b.id());
-        let taker = |b: &'i Arc<BrokerRegistration>| Taker {
+        let destination = |b: &'i Arc<BrokerRegistration>| Destination {
             id: b.id(),
             rack: b.record.rack.as_deref(),
             replicas: Share::default(),
             preferred: Share::default(),
         };
-        let mut takers: Vec<Taker<'i>> = image.cluster.brokers().filter(takes).map(taker).collect();
-        takers.sort_by_key(|taker| taker.id);
+        let mut destinations: Vec<Destination<'i>> = image.cluster.brokers().filter(takes).map(destination).collect();
+        destinations.sort_by_key(|destination| destination.id);
         let racks = image.cluster.brokers().filter(stays).filter_map(|b| Some((b.id(), b.record.rack.as_deref()?)));
-        Self { takers, racks: racks.collect() }
+        Self { destinations, racks: racks.collect() }
     }
 
-    fn taker(&self, id: NodeId) -> Option<&Taker<'i>> {
-        self.takers.binary_search_by_key(&id, |taker| taker.id).ok().map(|at| &self.takers[at])
+    fn destination(&self, id: NodeId) -> Option<&Destination<'i>> {
+        self.destinations.binary_search_by_key(&id, |destination| destination.id).ok().map(|at| &self.destinations[at])
     }
 
     /// Makes `topic` the current topic, and recounts its shares.
-    fn turn_to(&mut self, topic: &[Partition]) {
-        for taker in &mut self.takers {
-            (taker.replicas.of_topic, taker.preferred.of_topic) = (0, 0);
+    fn select_topic(&mut self, topic: &[Partition]) {
+        for destination in &mut self.destinations {
+            (destination.replicas.of_topic, destination.preferred.of_topic) = (0, 0);
         }
         for partition in topic {
-            self.each_taker(partition, |at, taker| {
-                taker.replicas.of_topic += 1;
-                taker.preferred.of_topic += isize::from(at == 0);
+            self.for_each_destination(partition, |at, destination| {
+                destination.replicas.of_topic += 1;
+                destination.preferred.of_topic += isize::from(at == 0);
             });
         }
     }
 
-    fn count(&mut self, partition: &Partition, one: isize) {
-        self.each_taker(partition, |at, taker| {
-            taker.replicas.count(one);
-            taker.preferred.count(if at == 0 { one } else { 0 });
+    fn count(&mut self, partition: &Partition, delta: isize) {
+        self.for_each_destination(partition, |at, destination| {
+            destination.replicas.count(delta);
+            destination.preferred.count(if at == 0 { delta } else { 0 });
         });
     }
 
-    fn each_taker(&mut self, partition: &Partition, mut act: impl FnMut(usize, &mut Taker<'i>)) {
+    fn for_each_destination(&mut self, partition: &Partition, mut act: impl FnMut(usize, &mut Destination<'i>)) {
         for (at, replica) in partition.after.iter().enumerate() {
-            if let Ok(found) = self.takers.binary_search_by_key(replica, |taker| taker.id) {
-                act(at, &mut self.takers[found]);
+            if let Ok(found) = self.destinations.binary_search_by_key(replica, |destination| destination.id) {
+                act(at, &mut self.destinations[found]);
             }
         }
     }
 
     /// The racks of `replicas`, except for the one at index `at`.
-    fn racks_beside(&self, replicas: &[NodeId], at: usize) -> SmallVec<&'i str, 4> {
+    fn other_racks(&self, replicas: &[NodeId], at: usize) -> SmallVec<&'i str, 4> {
         let others = replicas.iter().enumerate().filter(|(other, _)| *other != at);
         others.filter_map(|(_, id)| self.racks.get(id).copied()).collect()
     }
@@ -185,13 +187,13 @@ impl<'i> Brokers<'i> {
     /// The best broker for index `at`: the fewest other replicas in its rack, then the least load.
     /// Returns that number of replicas, the broker's share and its id.
     fn best_for(&self, replicas: &[NodeId], at: usize) -> Option<(usize, Share, NodeId)> {
-        let racks = self.racks_beside(replicas, at);
-        let free = self.takers.iter().filter(|taker| !replicas.contains(&taker.id));
-        let worth = |taker: &Taker<'i>| {
-            let preferred = if at == 0 { taker.preferred } else { Share::default() };
-            (neighbours(taker.rack, &racks), taker.replicas, preferred, taker.id)
+        let racks = self.other_racks(replicas, at);
+        let free = self.destinations.iter().filter(|destination| !replicas.contains(&destination.id));
+        let rank = |destination: &Destination<'i>| {
+            let preferred = if at == 0 { destination.preferred } else { Share::default() };
+            (neighbours(destination.rack, &racks), destination.replicas, preferred, destination.id)
         };
-        free.map(worth).min().map(|(neighbours, share, _, id)| (neighbours, share, id))
+        free.map(rank).min().map(|(neighbours, share, _, id)| (neighbours, share, id))
     }
 }
 
@@ -231,7 +233,7 @@ impl Partition {
         brokers.count(self, 1);
     }
 
-    fn leave(
+    fn drain(
         &mut self,
         image: &MetadataImage,
         leaving: &BTreeSet<NodeId>,
@@ -244,7 +246,7 @@ impl Partition {
             }
             let Some((_, _, broker)) = brokers.best_for(&self.after, at) else {
                 let (partition, replicas) = (self.id.clone(), self.after.len());
-                return Err(TooFewBrokers { partition, replicas, brokers: brokers.takers.len() });
+                return Err(TooFewBrokers { partition, replicas, brokers: brokers.destinations.len() });
             };
             self.set(at, broker, brokers);
         }
@@ -257,11 +259,11 @@ impl Partition {
         for at in (0..self.after.len()).filter(|_| balance) {
             let from = self.after[at];
             // A broker that accepts no replicas has no counts, and keeps the replicas it has.
-            let Some(taker) = brokers.taker(from) else { continue };
+            let Some(destination) = brokers.destination(from) else { continue };
             let Some((neighbours_there, share_there, to)) = brokers.best_for(&self.after, at) else { continue };
-            let neighbours = neighbours(taker.rack, &brokers.racks_beside(&self.after, at));
+            let neighbours = neighbours(destination.rack, &brokers.other_racks(&self.after, at));
             if neighbours_there < neighbours
-                || (neighbours_there == neighbours && taker.replicas.evens(share_there, aim))
+                || (neighbours_there == neighbours && destination.replicas.improves_balance(share_there, aim))
             {
                 self.set(at, to, brokers);
                 moved = true;
@@ -269,17 +271,17 @@ impl Partition {
         }
         // Reordering copies no data, but a plain drain must not touch unaffected partitions.
         if balance || self.after != self.before {
-            moved |= self.prefer_another(aim, brokers);
+            moved |= self.balance_preferred_leader(aim, brokers);
         }
         moved
     }
 
-    fn prefer_another(&mut self, aim: Aim, brokers: &mut Brokers<'_>) -> bool {
-        let preferred = |id: &NodeId| brokers.taker(*id).map(|taker| taker.preferred);
+    fn balance_preferred_leader(&mut self, aim: Aim, brokers: &mut Brokers<'_>) -> bool {
+        let preferred = |id: &NodeId| brokers.destination(*id).map(|destination| destination.preferred);
         let Some(first) = self.after.first().and_then(preferred) else { return false };
         let others = self.after.iter().enumerate().skip(1);
         let least = others.filter_map(|(at, id)| Some((preferred(id)?, at))).min();
-        let Some((_, at)) = least.filter(|(least, _)| first.evens(*least, aim)) else { return false };
+        let Some((_, at)) = least.filter(|(least, _)| first.improves_balance(*least, aim)) else { return false };
         brokers.count(self, -1);
         self.after.swap(0, at);
         brokers.count(self, 1);

@@ -72,7 +72,8 @@ fn invalid(why: String) -> ControllerError {
     ControllerError::InvalidRequest(why)
 }
 
-/// `None` also if an operator has switched the topic's tiering off.
+/// The record that enables a topic's tiering. `None` if the topic is unknown or tiered already, or
+/// if an operator has switched its tiering off.
 fn resume_tiering(image: &MetadataImage, id: TopicId) -> Option<MetadataRecord> {
     let topic: &str = &image.topics.by_id(id)?.name;
     let is_switched_off = image.configs.topic(topic, REMOTE_STORAGE_ENABLE) == Some("false")

@@ -12,7 +12,8 @@ use crate::record::{Cause, ConfigResource, ConfigResourceType, MetadataRecord};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// Each command can be repeated. Its response is `CommandResponse::Done`.
+/// A change of the registry's claim on `_schemas`. Each command can be repeated. Its response is
+/// `CommandResponse::Done`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SchemasCommand {
     /// Creates and claims the topic, with `offsets.topic.replication.factor`. Fails with `NotReady`
@@ -106,7 +107,8 @@ fn adoptable(image: &MetadataImage) -> Result<TopicIdPartition, ControllerError>
     }
 }
 
-/// `action` follows "to".
+/// Refuses an operation on the topic that the registry has claimed. `action` names it in the error,
+/// after "to", as in "delete it".
 pub(super) fn check_unclaimed(image: &MetadataImage, topic: &str, action: &str) -> Result<(), ControllerError> {
     if topic != SCHEMAS_TOPIC || image.schema_registry().is_none() {
         return Ok(());
@@ -116,7 +118,8 @@ pub(super) fn check_unclaimed(image: &MetadataImage, topic: &str, action: &str) 
     )))
 }
 
-/// `desired` has all of the resource's configs after a change.
+/// Refuses a change of a config that is pinned on the claimed topic. `desired` has all of the
+/// resource's configs after a change.
 pub(super) fn check_pinned_configs(
     image: &MetadataImage,
     resource: &ConfigResource,

@@ -114,7 +114,8 @@ impl Controller {
     }
 }
 
-/// Invariant 3.
+/// Resumes a finished recovery if the broker brings a directory that the recovery never listed
+/// (invariant 3).
 fn resume_recovery_if_unlisted(
     batch: &mut Batch,
     request: &RegisterBrokerRequest,

@@ -222,8 +222,8 @@ impl TopicControl<'_> {
         let directories: DirectoryList = replicas.iter().map(|r| self.directory_on(image, *r)).collect();
         let up = |at: usize| image.cluster.is_active(replicas[at]) && directories[at] != DirectoryId::NONE;
         let all_up: ReplicaList = (0..replicas.len()).filter(|at| up(*at)).map(|at| replicas[at]).collect();
-        let taking_part: ReplicaList = all_up.iter().copied().filter(|id| self.cluster.can_append(*id)).collect();
-        let isr = if taking_part.is_empty() { all_up } else { taking_part };
+        let appendable: ReplicaList = all_up.iter().copied().filter(|id| self.cluster.can_append(*id)).collect();
+        let isr = if appendable.is_empty() { all_up } else { appendable };
         let is_fit =
             |id: &&NodeId| image.cluster.broker(**id).is_some_and(|b| self.cluster.fitness(image, b) == Fitness::Fit);
         let Some(leader) = isr.iter().find(is_fit).or_else(|| isr.first()).copied() else {

@@ -122,7 +122,7 @@ pub(crate) fn check_topic_configs(
     desired: &Configs,
 ) -> Result<(), ControllerError> {
     let mut rules = RETENTION_RULES.iter().filter(|rule| rule.is_set(image) && !is_exempt(topic));
-    rules.try_for_each(|rule| rule.check_topic(image, topic, rule.kept(image, present), desired))
+    rules.try_for_each(|rule| rule.check_topic(image, topic, rule.retention(image, present), desired))
 }
 
 /// Checks a change of broker configs, which include the rules and the defaults of topics.
@@ -147,7 +147,8 @@ pub fn is_protected(image: &MetadataImage, topic: &str) -> bool {
     image.configs.topic(topic, DELETION_PROTECTION) == Some("true")
 }
 
-/// Refuses a step that would discard a protected topic. `action` follows "to".
+/// Refuses a step that would discard a protected topic. `action` names it in the error, after "to",
+/// as in "delete it".
 pub(crate) fn check_unprotected(image: &MetadataImage, topic: &str, action: &str) -> Result<(), ControllerError> {
     if !is_protected(image, topic) {
         return Ok(());
@@ -171,12 +172,12 @@ pub struct RetentionRule {
 
 /// How much a topic keeps, with `u64::MAX` for no limit. It can depend on which broker leads.
 #[derive(Clone, Copy)]
-struct Kept {
+struct Retention {
     least: u64,
     most: u64,
 }
 
-impl Kept {
+impl Retention {
     const ALL: Self = Self::exactly(u64::MAX);
 
     const fn exactly(limit: u64) -> Self {
@@ -199,11 +200,11 @@ impl RetentionRule {
         &self,
         image: &MetadataImage,
         topic: &str,
-        before: Option<Kept>,
+        before: Option<Retention>,
         configs: &Configs,
     ) -> Result<(), ControllerError> {
-        let after = self.is_set(image).then(|| self.kept(image, configs)).flatten();
-        let Some((rule, excess)) = self.broken(image, before, after) else { return Ok(()) };
+        let after = self.is_set(image).then(|| self.retention(image, configs)).flatten();
+        let Some((rule, excess)) = self.violation(image, before, after) else { return Ok(()) };
         let config = self.config;
         let why = if !cleanup_policy(image, configs).contains("delete") {
             format!("its {CLEANUP_POLICY} would never delete records")
@@ -216,7 +217,7 @@ impl RetentionRule {
     }
 
     fn check_defaults(&self, before: &MetadataImage, after: &MetadataImage) -> Result<(), ControllerError> {
-        if let Some((rule, excess)) = self.broken(after, Some(self.inherited(before)), Some(self.inherited(after))) {
+        if let Some((rule, excess)) = self.violation(after, Some(self.inherited(before)), Some(self.inherited(after))) {
             return Err(refusal(after, rule, &format!("the change: the default of {} would be {excess}", self.config)));
         }
         let none = Configs::new();
@@ -226,7 +227,7 @@ impl RetentionRule {
         // The default policy decides whether retention applies to a topic at all.
         let topics = after.topics.iter_by_name().filter(|topic| !is_exempt(&topic.name));
         let own = topics.filter_map(|topic| after.configs.of(&ConfigResource::topic(&*topic.name)));
-        let breaks = |configs| self.broken(after, self.kept(before, configs), self.kept(after, configs));
+        let breaks = |configs| self.violation(after, self.retention(before, configs), self.retention(after, configs));
         std::iter::once(&none).chain(own).find_map(breaks).map_or(Ok(()), |(rule, excess)| {
             let what = format!("the change: with that {CLEANUP_POLICY}, the retention of topics would be {excess}");
             Err(refusal(after, rule, &what))
@@ -234,15 +235,15 @@ impl RetentionRule {
     }
 
     /// The rule that `after` breaks by more than `before` did, and the direction.
-    fn broken(
+    fn violation(
         &self,
         image: &MetadataImage,
-        before: Option<Kept>,
-        after: Option<Kept>,
+        before: Option<Retention>,
+        after: Option<Retention>,
     ) -> Option<(&'static str, &'static str)> {
         let after = after?;
-        let max = number(image, self.max).unwrap_or(u64::MAX).max(before.map_or(0, |kept| kept.most));
-        let min = number(image, self.min).unwrap_or(0).min(before.map_or(u64::MAX, |kept| kept.least));
+        let max = number(image, self.max).unwrap_or(u64::MAX).max(before.map_or(0, |retention| retention.most));
+        let min = number(image, self.min).unwrap_or(0).min(before.map_or(u64::MAX, |retention| retention.least));
         if after.most > max {
             Some((self.max, if after.most == u64::MAX { "unlimited" } else { "higher" }))
         } else {
@@ -250,27 +251,28 @@ impl RetentionRule {
         }
     }
 
-    /// `None` for a topic that is only compacted, to which retention does not apply.
-    fn kept(&self, image: &MetadataImage, configs: &Configs) -> Option<Kept> {
+    /// The retention of a topic with these configs. `None` for a topic that is only compacted, to
+    /// which retention does not apply.
+    fn retention(&self, image: &MetadataImage, configs: &Configs) -> Option<Retention> {
         let policy = cleanup_policy(image, configs);
         if !policy.contains("delete") {
-            return (!policy.contains("compact")).then_some(Kept::ALL);
+            return (!policy.contains("compact")).then_some(Retention::ALL);
         }
         let own = configs.get(self.config).and_then(|value| limit(value));
-        Some(own.map_or_else(|| self.inherited(image), Kept::exactly))
+        Some(own.map_or_else(|| self.inherited(image), Retention::exactly))
     }
 
     /// The default as leaders apply it (`TopicConfigs::values`).
-    fn inherited(&self, image: &MetadataImage) -> Kept {
+    fn inherited(&self, image: &MetadataImage) -> Retention {
         if let Some(longest) = retention_defaults::limits(image, self.default).map(|(_, limit)| limit).max() {
-            return Kept::exactly(longest);
+            return Retention::exactly(longest);
         }
         let common = image.topic_config("", self.config).and_then(limit).unwrap_or(u64::MAX);
         let own = image
             .cluster
             .brokers()
             .filter_map(|broker| limit(image.configs.of(&ConfigResource::broker(broker.id()))?.get(self.default)?));
-        own.fold(Kept::exactly(common), |kept, own| Kept { least: kept.least.min(own), most: kept.most.max(own) })
+        own.fold(Retention::exactly(common), |retention, own| Retention { least: retention.least.min(own), most: retention.most.max(own) })
     }
 }
 
@@ -288,7 +290,7 @@ fn number(image: &MetadataImage, rule: &str) -> Option<u64> {
     image.configs.cluster(rule).and_then(limit)
 }
 
-/// It starts with the rule, which thus survives where a message is shortened.
+/// The error for a broken rule. Its message starts with the rule, so that truncation keeps it.
 fn refusal(image: &MetadataImage, rule: &str, what: &str) -> ControllerError {
     let value = image.configs.cluster(rule).unwrap_or_default();
     ControllerError::PolicyViolation(format!("{rule}={value} refuses {what}"))

@@ -21,7 +21,7 @@ impl ClusterDelta {
         Self { image: base.clone(), base, changed: BTreeSet::new() }
     }
 
-    pub(super) fn become_image(&mut self, new: &ClusterImage) {
+    pub(super) fn diff_against(&mut self, new: &ClusterImage) {
         let ids = self.base.brokers().chain(new.brokers()).map(|b| b.id());
         let differs = |id: &NodeId| {
             self.base.broker(*id) != new.broker(*id) || self.base.has_slow_disk(*id) != new.has_slow_disk(*id)
@@ -53,13 +53,13 @@ impl ClusterDelta {
         &mut self.image.history
     }
 
-    pub(super) fn vote(&mut self, voters: &[Voter]) {
+    pub(super) fn set_voters(&mut self, voters: &[Voter]) {
         self.image.voters = voters.into();
         let remaining = voters.iter().map(|voter| voter.id.node_id);
         self.image.dedicated = remaining.filter(|node| self.image.dedicated.contains(node)).collect();
     }
 
-    pub(super) fn dedicate(&mut self, node: NodeId) {
+    pub(super) fn set_dedicated_controller(&mut self, node: NodeId) {
         self.image.dedicated.insert_mut(node);
     }
 
@@ -72,7 +72,8 @@ impl ClusterDelta {
         self.changed.insert(broker);
     }
 
-    /// Also drops the settings of the nodes that have left the cluster.
+    /// Sets or removes a node's policy. Also drops the settings of the nodes that have left the
+    /// cluster.
     pub(super) fn set_policy(&mut self, node: NodeId, settings: Option<NodePolicy>) {
         let others = self.image.policies().filter(|(other, _)| *other != node);
         let others = others.map(|(other, settings)| (other, settings.clone()));

@@ -17,7 +17,7 @@ impl ConfigsDelta {
         Self { image: base.clone(), base, changed: BTreeSet::new() }
     }
 
-    pub(super) fn become_image(&mut self, new: &ConfigsImage) {
+    pub(super) fn diff_against(&mut self, new: &ConfigsImage) {
         let resources = self.base.iter().chain(new.iter()).map(|(resource, _)| resource);
         self.changed = resources.filter(|resource| self.base.of(resource) != new.of(resource)).collect();
         self.image = new.clone();

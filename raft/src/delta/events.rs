@@ -43,7 +43,7 @@ struct DecisionEvents {
 }
 
 /// Collects the current decision's events. Outside a decision, it discards them.
-pub(super) struct Open<'a>(Option<&'a mut DecisionEvents>);
+pub(super) struct EventCollector<'a>(Option<&'a mut DecisionEvents>);
 
 impl EventsDelta {
     pub(super) fn new(image: EventsImage) -> Self {
@@ -70,8 +70,8 @@ impl EventsDelta {
         }
     }
 
-    pub(super) fn open(&mut self) -> Open<'_> {
-        Open(self.decision.as_mut())
+    pub(super) fn collector(&mut self) -> EventCollector<'_> {
+        EventCollector(self.decision.as_mut())
     }
 }
 
@@ -117,7 +117,7 @@ impl DecisionEvents {
     }
 }
 
-impl Open<'_> {
+impl EventCollector<'_> {
     pub(super) fn happened(&mut self, what: impl FnOnce() -> Happening) {
         if let Some(decision) = &mut self.0 {
             decision.single.push(what());
@@ -212,7 +212,7 @@ impl Open<'_> {
         });
     }
 
-    /// See [`ConfigTransition::mirror`].
+    /// Records a new state of a mirror or of one of its topics. See [`ConfigTransition::mirror`].
     pub(super) fn mirror_changed(&mut self, mirror: &str, of: ConfigResource, old: Option<&str>, new: Option<&str>) {
         let Some(decision) = &mut self.0 else { return };
         let value = |state: Option<&str>| state.map_or(ConfigValue::Default, |state| ConfigValue::Set(cut(state)));
@@ -226,7 +226,8 @@ impl Open<'_> {
         }
     }
 
-    /// Shown like a config of the cluster, because [`Happening`] is exhaustive.
+    /// Records a change of the bucket claim. It is shown like a config of the cluster, because
+    /// [`Happening`] is exhaustive.
     pub(super) fn claim_changed(&mut self, before: &str, after: &str) {
         let Some(decision) = self.0.as_mut().filter(|_| before != after) else { return };
         decision.configs.push_with(|| ConfigTransition {

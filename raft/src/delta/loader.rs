@@ -44,7 +44,7 @@ impl MetadataLoader {
         self.publishers.push(publisher);
     }
 
-    /// Takes in the entries of one committed batch, in order. An entry without records (blank,
+    /// Applies the entries of one committed batch, in order. An entry without records (blank,
     /// membership) only advances the offset. An error is fatal: nothing was published, and the node
     /// must stop.
     pub fn apply<'a>(

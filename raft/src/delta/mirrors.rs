@@ -14,7 +14,7 @@ impl MetadataDelta {
         self.mirror_changes.iter().copied().filter(|id| self.topics.name_of(*id).is_some())
     }
 
-    pub(super) fn take_mirror(&mut self, record: &MirrorRecord) -> Result<(), Impossible> {
+    pub(super) fn replay_mirror(&mut self, record: &MirrorRecord) -> Result<(), Impossible> {
         self.note_mirror_change(record)?;
         if let MirrorRecord::Topic { id, topic } = record
             && topic.state.is_mirrored()
@@ -29,7 +29,7 @@ impl MetadataDelta {
 
     fn note_mirror_change(&mut self, record: &MirrorRecord) -> Result<(), Impossible> {
         let before = &self.topics.mirrors;
-        let mut events = self.events.open();
+        let mut events = self.events.collector();
         match record {
             MirrorRecord::Mirror { name, mirror } => {
                 let old = before.get(name);
@@ -47,7 +47,7 @@ impl MetadataDelta {
                 events.mirror_changed(
                     name,
                     ConfigResource::cluster(),
-                    before.get(name).map(|it| it.phase.name()),
+                    before.get(name).map(|old| old.phase.name()),
                     None,
                 );
             }

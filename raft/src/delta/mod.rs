@@ -101,7 +101,7 @@ pub enum Impossible {
     /// leader.
     #[error("the epochs of partition {1} of topic {0} are out of sequence")]
     EpochGap(TopicId, i32),
-    /// A partition in a state that must not be.
+    /// A partition's state violates an invariant.
     #[error("partition {1} of topic {0}: {2}")]
     BrokenPartition(TopicId, i32, &'static str),
     /// Producer ids only grow.
@@ -138,7 +138,7 @@ pub struct MetadataDelta {
 }
 
 impl MetadataDelta {
-    /// Nothing changed yet.
+    /// An empty delta on top of `base`.
     pub fn new(base: Arc<MetadataImage>) -> Self {
         Self {
             offset: base.offset,
@@ -162,9 +162,9 @@ impl MetadataDelta {
     pub fn between(base: Arc<MetadataImage>, new: &MetadataImage) -> Self {
         let mut delta = Self::new(base);
         delta.offset = new.offset;
-        delta.topics.become_image(&new.topics);
-        delta.cluster.become_image(&new.cluster);
-        delta.configs.become_image(&new.configs);
+        delta.topics.diff_against(&new.topics);
+        delta.cluster.diff_against(&new.cluster);
+        delta.configs.diff_against(&new.configs);
         let changed = |name: &&str| delta.base.features.level(name) != new.features.level(name);
         let names = delta.base.features.iter().chain(new.features.iter()).map(|(name, _)| name);
         delta.features_changed = names.filter(changed).map(str::to_owned).collect();
@@ -179,7 +179,7 @@ impl MetadataDelta {
         delta
     }
 
-    /// The image before.
+    /// The image before this delta.
     pub fn base(&self) -> &Arc<MetadataImage> {
         &self.base
     }
@@ -221,7 +221,7 @@ impl MetadataDelta {
         self.take(index, record).map_err(|why| ReplayError { index, why })
     }
 
-    /// See the invariants of [`crate::schemas`].
+    /// Starts a new epoch of schema ids. See the invariants of [`crate::schemas`].
     fn renew_schema_id_epoch(&mut self) {
         if self.features.is_finalized(FeatureLevel::METADATA_7) {
             let term_id = self.cluster.history().stamp().map_or(TermId(0), |stamp| stamp.term_id);
@@ -230,58 +230,58 @@ impl MetadataDelta {
     }
 
     fn take(&mut self, index: MetadataOffset, record: &MetadataRecord) -> Result<(), Impossible> {
-        let mut open = self.events.open();
+        let mut events = self.events.collector();
         match record {
             MetadataRecord::Formation(formation) => {
                 self.cluster.form(formation)?;
-                open.formed(formation);
+                events.formed(formation);
             }
             MetadataRecord::RegisterBroker(registration) => {
                 let before = self.cluster.image().broker(registration.id).cloned();
                 self.cluster.register(index, registration)?;
-                open.registered(before.as_deref(), registration);
+                events.registered(before.as_deref(), registration);
                 // The metadata may be restored too, from before the registry's first write.
-                let may_be_restored = registration.directories.iter().any(|it| it.state == DirectoryState::LogLost);
+                let may_be_restored = registration.directories.iter().any(|directory| directory.state == DirectoryState::LogLost);
                 if may_be_restored && self.topics.registry.claim().is_none() {
                     self.renew_schema_id_epoch();
                 }
             }
             MetadataRecord::FenceBroker { id, epoch } => {
                 self.cluster.change(*id, *epoch, |b| b.fenced = true)?;
-                open.happened(|| Happening::BrokerFenced { id: *id, epoch: *epoch });
+                events.happened(|| Happening::BrokerFenced { id: *id, epoch: *epoch });
             }
             MetadataRecord::UnfenceBroker { id, epoch } => {
                 self.cluster.change(*id, *epoch, |b| {
                     b.fenced = false;
                     b.shutting_down = false;
                 })?;
-                open.happened(|| Happening::BrokerUnfenced { id: *id, epoch: *epoch });
+                events.happened(|| Happening::BrokerUnfenced { id: *id, epoch: *epoch });
             }
             MetadataRecord::BrokerShuttingDown { id, epoch } => {
                 self.cluster.change(*id, *epoch, |b| b.shutting_down = true)?;
-                open.happened(|| Happening::BrokerShuttingDown { id: *id, epoch: *epoch });
+                events.happened(|| Happening::BrokerShuttingDown { id: *id, epoch: *epoch });
             }
             MetadataRecord::BrokerDirectories { id, epoch, directories } => {
                 let before = self.cluster.image().broker(*id).cloned();
                 self.cluster.change(*id, *epoch, |b| b.record.directories.clone_from(directories))?;
-                open.directories(before.as_deref(), *id, *epoch, directories);
+                events.directories(before.as_deref(), *id, *epoch, directories);
             }
             MetadataRecord::UnregisterBroker { id, epoch } => {
                 self.cluster.unregister(*id, *epoch)?;
                 self.cluster.history().forget_broker(*id);
-                open.happened(|| Happening::BrokerUnregistered { id: *id, epoch: *epoch });
+                events.happened(|| Happening::BrokerUnregistered { id: *id, epoch: *epoch });
             }
             MetadataRecord::Topic { name, id } => {
                 self.topics.create(name, *id)?;
-                open.topic_created(name, *id);
+                events.topic_created(name, *id);
             }
             MetadataRecord::Partition { topic_id, partition, registration } => {
                 let topic = self.topics.add_partition(*topic_id, *partition, registration)?;
-                open.partition_added(topic, *topic_id);
+                events.partition_added(topic, *topic_id);
             }
             MetadataRecord::PartitionChange(change) => {
                 let (topic, before, after) = self.topics.change_partition(change)?;
-                open.partition_changed(topic, change.partition, &before, &after);
+                events.partition_changed(topic, change.partition, &before, &after);
                 let is_election = after.has_leader() && after.leader_epoch != before.leader_epoch;
                 if is_election
                     && after.recovery_state == LeaderRecoveryState::Recovering
@@ -300,7 +300,7 @@ impl MetadataDelta {
                 }
                 let name = self.topics.remove(*topic_id)?;
                 self.configs.clear_topic(&name);
-                open.topic_deleted(&name);
+                events.topic_deleted(&name);
                 self.update_tiering(*topic_id);
                 if &*name == SCHEMAS_TOPIC {
                     self.topics.registry.set_claim(None);
@@ -311,7 +311,7 @@ impl MetadataDelta {
                 self.configs.set_table_entry(resource, name, value.as_deref());
             }
             MetadataRecord::Config { resource, name, value } => {
-                open.config_changed(self.configs.image(), resource, name, value.as_deref());
+                events.config_changed(self.configs.image(), resource, name, value.as_deref());
                 self.configs.set(resource, name, value.as_deref());
                 if name == REMOTE_STORAGE_ENABLE {
                     self.update_tiering_of(&resource.name);
@@ -328,23 +328,23 @@ impl MetadataDelta {
             }
             MetadataRecord::FeatureLevel { name, level } => {
                 self.set_feature(name, *level)?;
-                self.events.open().happened(|| Happening::FeatureChanged { name: cut(name), level: *level });
+                self.events.collector().happened(|| Happening::FeatureChanged { name: cut(name), level: *level });
             }
             MetadataRecord::ClientQuota { .. }
             | MetadataRecord::AccessControlEntry(_)
             | MetadataRecord::RemoveAccessControlEntry { .. }
             | MetadataRecord::UserScramCredential(_)
             | MetadataRecord::RemoveUserScramCredential { .. } => {
-                self.take_security(record)?;
-                self.events.open().security_changed(record);
+                self.replay_security(record)?;
+                self.events.collector().security_changed(record);
             }
             MetadataRecord::Provenance(provenance) => {
                 // Every entry that a controller writes has one.
                 self.cluster.history().advance(index);
                 self.events.begin(index, *provenance);
             }
-            MetadataRecord::Observation(observation) => open.happened(|| Happening::Observed(*observation)),
-            MetadataRecord::Voters(voters) => self.cluster.vote(voters),
+            MetadataRecord::Observation(observation) => events.happened(|| Happening::Observed(*observation)),
+            MetadataRecord::Voters(voters) => self.cluster.set_voters(voters),
             MetadataRecord::TermStarted(id) => self.cluster.history().begin_term(*id, index),
             MetadataRecord::RecoveryFinished => self.cluster.history().set_recovery_finished(true),
             MetadataRecord::RecoveryResumed => self.cluster.history().set_recovery_finished(false),
@@ -353,10 +353,10 @@ impl MetadataDelta {
             }
             MetadataRecord::SessionsEnded { user, until_ms } => self.scram.logouts.end(*user, *until_ms),
             MetadataRecord::Memberships { user, groups } => self.acls.set_groups(user, groups.clone()),
-            MetadataRecord::DedicatedController(node) => self.cluster.dedicate(*node),
+            MetadataRecord::DedicatedController(node) => self.cluster.set_dedicated_controller(*node),
             MetadataRecord::SlowDisk { broker, is_slow } => self.cluster.set_slow_disk(*broker, *is_slow),
-            MetadataRecord::Mirror(record) => self.take_mirror(record)?,
-            MetadataRecord::Tiering(record) => self.take_tiering(record)?,
+            MetadataRecord::Mirror(record) => self.replay_mirror(record)?,
+            MetadataRecord::Tiering(record) => self.replay_tiering(record)?,
             MetadataRecord::SchemaRegistry { topic, skips_ids } => {
                 if let Some(unknown) = topic.filter(|id| self.topics.name_of(*id).is_none()) {
                     return Err(Impossible::UnknownTopic(unknown));
@@ -392,7 +392,7 @@ impl MetadataDelta {
         Ok(())
     }
 
-    fn take_security(&mut self, record: &MetadataRecord) -> Result<(), Impossible> {
+    fn replay_security(&mut self, record: &MetadataRecord) -> Result<(), Impossible> {
         match record {
             MetadataRecord::ClientQuota { entity, key, value } => {
                 let mut quotas = self.quotas.of(entity).cloned().unwrap_or_default();
@@ -435,7 +435,7 @@ impl MetadataDelta {
         Ok(())
     }
 
-    /// The image after.
+    /// Builds the image after this delta.
     pub fn apply(&self) -> MetadataImage {
         MetadataImage {
             offset: self.offset,

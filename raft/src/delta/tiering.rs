@@ -38,7 +38,7 @@ impl MetadataDelta {
         self.tiering.topics.iter().copied()
     }
 
-    pub(super) fn take_tiering(&mut self, record: &TieringRecord) -> Result<(), Impossible> {
+    pub(super) fn replay_tiering(&mut self, record: &TieringRecord) -> Result<(), Impossible> {
         if let TieringRecord::Pointer { id, .. } = *record {
             if self.topics.partition(id).is_none() || self.topics.tiering.since(id.topic_id).is_none() {
                 return Err(Impossible::BrokenPartition(
@@ -52,7 +52,7 @@ impl MetadataDelta {
         let before = self.topics.tiering.claim_state();
         self.topics.tiering.apply(record.clone());
         if matches!(record, TieringRecord::Claim(_) | TieringRecord::Released(_)) {
-            self.events.open().claim_changed(before, self.topics.tiering.claim_state());
+            self.events.collector().claim_changed(before, self.topics.tiering.claim_state());
             self.update_tiering_of(SCHEMAS_TOPIC);
         }
         Ok(())
@@ -64,7 +64,7 @@ impl MetadataDelta {
         }
     }
 
-    /// Follows every record that can begin or end a topic's tiering.
+    /// Recomputes whether the topic is tiered. Call after every record that can change that.
     pub(super) fn update_tiering(&mut self, id: TopicId) {
         let is_implied = self.topics.registry.owns(id) && self.topics.tiering.claim.is_some();
         let is_enabled = |name: &str| self.configs.image().topic(name, REMOTE_STORAGE_ENABLE) == Some("true");

@@ -98,7 +98,7 @@ impl TopicsDelta {
         }
     }
 
-    pub(super) fn become_image(&mut self, new: &TopicsImage) {
+    pub(super) fn diff_against(&mut self, new: &TopicsImage) {
         self.epoch_floors = new.epoch_floors.clone();
         self.unclean_epochs = new.unclean_epochs.clone();
         self.mirrors = new.mirrors.clone();

@@ -145,8 +145,9 @@ impl ClusterImage {
     pub fn is_policy_outdated(&self, node: NodeId, policy: Option<&NodePolicy>) -> bool {
         self.is_member(node) && self.policies.get(&node) != policy
     }
-    /// `None` if the group's dead-letter topic was set while no node enforced ACLs or before
-    /// `metadata.version` 7, or if another principal has turned copying on since.
+    /// The client that set a group's dead-letter topic. `None` if the topic was set while no node
+    /// enforced ACLs or before `metadata.version` 7, or if another principal has turned copying on
+    /// since.
     pub fn dead_letter_owner(&self, group: &str) -> Option<&DeadLetterOwner> {
         self.dead_letter_owners.get(group)
     }

@@ -34,7 +34,8 @@ impl EpochFloors {
         self.by_slot.values().copied().max().unwrap_or_default()
     }
 
-    /// For a quorum recovery, which cannot know the names of the topics that it loses.
+    /// Sets the floor of every name. This is for a quorum recovery, which cannot know the names of
+    /// the topics that it loses.
     pub fn set_all(&mut self, floor: LeaderEpoch) {
         self.by_slot = (0..SLOTS).map(|slot| (slot, floor)).collect();
     }

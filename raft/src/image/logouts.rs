@@ -20,12 +20,13 @@ pub struct Logouts {
 }
 
 impl Logouts {
-    /// Stands for a name of any length. Users with the same key only log each other out.
+    /// The fixed-size hash of a user name. A collision only makes two users log each other out.
     pub fn key(user: &str) -> u64 {
         crc_fast::checksum(crc_fast::CrcAlgorithm::Crc64Nvme, user.as_bytes())
     }
 
-    /// A session that was issued earlier has ended. A new one is issued no earlier than this.
+    /// The earliest issue time of a valid session of the user. A new one is issued no earlier than
+    /// this.
     pub fn valid_from_ms(&self, user: u64) -> i64 {
         self.by_user.get(&user).copied().unwrap_or(self.floor_ms)
     }

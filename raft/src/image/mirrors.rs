@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The topic config that refuses clients' writes. A promotion sets it on a Rookery source.
 pub const READ_ONLY: &str = "read.only";
 
-/// A clone shares the entries.
+/// All mirrors, with their topics, partition histories and copied entries. A clone shares them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct MirrorsImage {
     mirrors: RedBlackTreeMapSync<String, Mirror>,
@@ -23,7 +23,7 @@ pub struct MirrorsImage {
     observed: Marks,
 }
 
-/// By mirror. No set is empty.
+/// The entries that each mirror has marked, by the mirror's name. No set is empty.
 type Marks = RedBlackTreeMapSync<String, RedBlackTreeSetSync<CopiedEntry>>;
 
 impl MirrorsImage {
@@ -176,9 +176,9 @@ impl MirrorsImage {
 
     /// The records that rebuild this image.
     pub(crate) fn records(&self) -> impl Iterator<Item = MirrorRecord> {
-        let mirrors = self.iter().map(|(name, it)| MirrorRecord::Mirror { name: name.into(), mirror: it.clone() });
+        let mirrors = self.iter().map(|(name, mirror)| MirrorRecord::Mirror { name: name.into(), mirror: mirror.clone() });
         let copied = self.copied.iter().chain(&self.observed).flat_map(|(name, entries)| {
-            entries.iter().map(move |it| MirrorRecord::Copied { name: name.clone(), entry: it.clone(), exists: true })
+            entries.iter().map(move |entry| MirrorRecord::Copied { name: name.clone(), entry: entry.clone(), exists: true })
         });
         let topics = self.topics.iter().map(|(id, topic)| MirrorRecord::Topic { id: *id, topic: topic.clone() });
         let histories = self.histories.iter().flat_map(|(&topic_id, partitions)| {

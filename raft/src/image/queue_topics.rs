@@ -60,7 +60,8 @@ impl QueueConfigs {
         self.created.iter().chain(self.mirrored.keys()).copied().chain(namesake.filter(|_| self.is_set_up)).collect()
     }
 
-    /// Whether one of [`Self::topics`] waits, given the `retention.ms` that is set on it.
+    /// Whether the queue holds back the retention of one of [`Self::topics`], given the
+    /// `retention.ms` that is set on it.
     pub fn holds(&self, id: TopicId, retention_ms: Option<&str>) -> bool {
         retention_ms.is_none_or(|set| self.mirrored.get(&id).is_some_and(|copied| set.parse() == Ok(*copied)))
     }
@@ -84,7 +85,7 @@ pub fn held_by(image: &MetadataImage, queue: &str) -> BTreeSet<TopicId> {
     ids
 }
 
-/// If so, a queue's offsets for the topic may be still to come.
+/// Whether a mirror still copies the topic. If so, a queue's offsets for it may arrive later.
 pub fn is_mirrored(image: &MetadataImage, id: TopicId) -> bool {
     image.mirrors().topic(id).is_some_and(|topic| topic.state.is_mirrored())
 }

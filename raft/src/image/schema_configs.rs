@@ -21,7 +21,7 @@ pub(crate) const VALIDATION_CONFIGS: [&str; 7] = [
     PAYLOAD_VALIDATION,
 ];
 
-/// The first is the default.
+/// The accepted subject name strategies. The first is the default.
 pub(crate) const STRATEGIES: &[&str] = &[
     "io.confluent.kafka.serializers.subject.TopicNameStrategy",
     "io.confluent.kafka.serializers.subject.RecordNameStrategy",

@@ -22,7 +22,8 @@ impl RegistryClaim {
     }
 }
 
-/// The topic is [`TopicId::NONE`] without a claim. The id epoch is kept for the next one.
+/// The claim as the image stores it. Without a claim, the topic is [`TopicId::NONE`] and the id
+/// epoch is kept for the next claim.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct RegistryImage(RegistryClaim);
 

@@ -6,11 +6,11 @@ use crate::record::tiering::{BucketClaim, RemotePointer, TieringRecord};
 use rpds::RedBlackTreeMapSync;
 use uuid::Uuid;
 
-/// A clone shares the entries.
+/// The metadata of tiered storage. A clone shares the entries.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct TieringImage {
     pub(crate) claim: Option<BucketClaim>,
-    /// Only without a claim.
+    /// The id of the bucket that an operator has released. Set only while there is no claim.
     released: Option<Uuid>,
     /// The entry since which each topic is tiered.
     topics: RedBlackTreeMapSync<TopicId, MetadataOffset>,
@@ -22,7 +22,7 @@ impl TieringImage {
         self.topics.get(&id).copied()
     }
 
-    /// For events.
+    /// The state of the claim, as the event log names it.
     pub(crate) fn claim_state(&self) -> &'static str {
         match (&self.claim, self.released) {
             (Some(claim), _) if claim.rehearsal => "rehearsal",

@@ -18,7 +18,7 @@ pub struct BucketSettings {
     pub topic_configs: Arc<TopicConfigs>,
 }
 
-/// The names of the configs that have one unit.
+/// The names of the total retention, local retention and copy lag configs, for bytes or for time.
 pub(crate) struct LimitNames {
     pub(crate) total: &'static str,
     pub(crate) local: &'static str,

@@ -6,7 +6,7 @@
 //! |---|---|
 //! | `Standby` | refuses every request with `NotController` |
 //! | `Active(term)` | runs the [`Controller`]: this node leads, has applied the first entry of its term, and holds the lease |
-//! | `StandsBy(term)` | the lease has lapsed (`lease`): refuses requests but records evidence, until a majority responds |
+//! | `Paused(term)` | the lease has lapsed (`lease`): refuses requests but records evidence, until a majority responds |
 //!
 //! The controller resigns when the term or leader changes, the lease stays lapsed for too long, or
 //! a batch with records fails. It then drops its soft state and refuses the queued requests.
@@ -34,7 +34,7 @@
 
 use super::error::QuorumError;
 use super::feature_poll::FeaturePoll;
-use super::joint_consensus::Changing;
+use super::joint_consensus::VoterChangeLock;
 use super::network::Peers;
 use super::raft_handle::Raft;
 use super::status::Leadership;
@@ -63,7 +63,7 @@ use tokio_util::sync::CancellationToken;
 
 /// Requests that may wait for the batch in flight.
 pub(crate) const QUEUE: usize = 4096;
-/// Requests of one batch.
+/// The most requests in one batch.
 const BATCH_REQUESTS: usize = 1024;
 /// A batch with this many records takes no heartbeat either: a disk report can add records.
 const BATCH_RECORDS: usize = 100_000;
@@ -93,7 +93,7 @@ impl QueuedRequest {
         request: ControllerRequest,
         peers: &Peers,
         raft: &Raft<Rt>,
-        changing: &Changing,
+        voter_change_lock: &VoterChangeLock,
     ) -> Box<Self> {
         let poll = match &request {
             ControllerRequest::UpdateFeatures(update) if update.validate_only => {
@@ -103,7 +103,7 @@ impl QueuedRequest {
             // request may hold. `add_voter` promotes no learner before the cluster is formed.
             ControllerRequest::Form(_) => FeaturePoll::take(peers, raft, None).await,
             ControllerRequest::UpdateFeatures(_) => {
-                FeaturePoll::take(peers, raft, Some(changing.clone().lock_owned().await)).await
+                FeaturePoll::take(peers, raft, Some(voter_change_lock.clone().lock_owned().await)).await
             }
             _ => FeaturePoll::default(),
         };
@@ -156,7 +156,7 @@ pub(crate) enum Submission {
 pub(crate) struct ControllerTask<Rt: AsyncRuntime> {
     pub(crate) raft: Raft<Rt>,
     pub(crate) peers: Arc<Peers>,
-    pub(crate) changing: Changing,
+    pub(crate) voter_change_lock: VoterChangeLock,
     pub(crate) image: watch::Receiver<Arc<MetadataImage>>,
     pub(crate) leadership: watch::Receiver<Leadership>,
     pub(crate) queue: mpsc::Receiver<Submission>,
@@ -174,7 +174,7 @@ pub(crate) struct ControllerTask<Rt: AsyncRuntime> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ControllerState {
     Active,
-    StandsBy {
+    Paused {
         since: Duration,
     },
     /// The controller must resign, and needs a new activation.
@@ -192,7 +192,7 @@ impl<Rt: AsyncRuntime> ControllerTask<Rt> {
                 self.serve(leadership.term).await;
                 self.controller.resign();
                 self.refuse_waiting();
-                if self.holds(leadership.term) {
+                if self.is_active_in(leadership.term) {
                     // A write failed although this node still leads. Avoid a busy loop.
                     let _ = Rt::timeout(PAUSE, self.stop.cancelled()).await;
                 }
@@ -216,7 +216,7 @@ impl<Rt: AsyncRuntime> ControllerTask<Rt> {
     }
 
     /// Passes evidence to the controller, and returns only calls.
-    fn sift(&mut self, submission: Submission) -> Option<Call> {
+    fn extract_call(&mut self, submission: Submission) -> Option<Call> {
         match submission {
             Submission::Call(call) => return Some(call),
             Submission::HeartbeatConnectionClosed(id, epoch) => self.controller.heartbeat_connection_closed(id, epoch),
@@ -226,7 +226,7 @@ impl<Rt: AsyncRuntime> ControllerTask<Rt> {
     }
 
     fn refuse(&mut self, submission: Submission) {
-        match self.sift(submission) {
+        match self.extract_call(submission) {
             Some(Call::Request(.., responder)) => drop(responder.send(Err(self.not_controller()))),
             Some(Call::Command(.., responder)) => drop(responder.send(Err(self.not_controller()))),
             None => {}
@@ -254,25 +254,25 @@ impl<Rt: AsyncRuntime> ControllerTask<Rt> {
         None
     }
 
-    fn holds(&self, term: u64) -> bool {
+    fn is_active_in(&self, term: u64) -> bool {
         let leadership = self.leadership.borrow();
         leadership.active && leadership.term == term
     }
 
     /// Updates the controller's state in `term` from the current leadership.
-    fn follow(&mut self, term: u64) -> ControllerState {
+    fn update_state(&mut self, term: u64) -> ControllerState {
         let [active, is_controller] = {
             let leadership = self.leadership.borrow();
-            [leadership.active, leadership.is_controller].map(|it| it && leadership.term == term)
+            [leadership.active, leadership.is_controller].map(|flag| flag && leadership.term == term)
         };
         let now = self.now();
         self.state = match self.state {
-            ControllerState::Active | ControllerState::StandsBy { .. } if !is_controller => ControllerState::Lost,
-            ControllerState::StandsBy { since } if active => {
+            ControllerState::Active | ControllerState::Paused { .. } if !is_controller => ControllerState::Lost,
+            ControllerState::Paused { since } if active => {
                 self.controller.stood_by(since, now);
                 ControllerState::Active
             }
-            ControllerState::Active if !active => ControllerState::StandsBy { since: now },
+            ControllerState::Active if !active => ControllerState::Paused { since: now },
             state => state,
         };
         self.state
@@ -292,9 +292,9 @@ impl<Rt: AsyncRuntime> ControllerTask<Rt> {
         self.state = ControllerState::Active;
         let mut tick = Rt::Instant::now() + self.tick;
         loop {
-            let active = match self.follow(term) {
+            let active = match self.update_state(term) {
                 ControllerState::Active => true,
-                ControllerState::StandsBy { .. } => false,
+                ControllerState::Paused { .. } => false,
                 ControllerState::Lost => return,
             };
             let is_formed = self.image.borrow().cluster.formation().is_some();
@@ -344,7 +344,7 @@ impl<Rt: AsyncRuntime> ControllerTask<Rt> {
     /// Submits a request of the task itself. Queued requests join its batch.
     async fn own_request(&mut self, request: ControllerRequest) -> Result<(), Lost> {
         let (response, result) = oneshot::channel();
-        let request = QueuedRequest::prepare(request, &self.peers, &self.raft, &self.changing).await;
+        let request = QueuedRequest::prepare(request, &self.peers, &self.raft, &self.voter_change_lock).await;
         self.batch(Some(Submission::Call(Call::Request(request, MatchedNames::default(), response)))).await?;
         match result.await {
             // Without the lease, the next tick repeats the request.
@@ -361,7 +361,7 @@ impl<Rt: AsyncRuntime> ControllerTask<Rt> {
     /// refuses `next`.
     async fn batch(&mut self, mut next: Option<Submission>) -> Result<(), Lost> {
         let term = self.controller.active_term().ok_or(Lost)?;
-        if self.follow(term) != ControllerState::Active {
+        if self.update_state(term) != ControllerState::Active {
             next.into_iter().for_each(|submission| self.refuse(submission));
             return Ok(());
         }
@@ -372,7 +372,7 @@ impl<Rt: AsyncRuntime> ControllerTask<Rt> {
         // Released when this function returns, after the write.
         let mut voter_change_locks = Vec::new();
         while let Some(submission) = next.take() {
-            match self.sift(submission) {
+            match self.extract_call(submission) {
                 Some(Call::Request(queued, names, responder)) => {
                     batch.names = names;
                     let QueuedRequest { request, poll } = *queued;
@@ -447,7 +447,7 @@ impl<Rt: AsyncRuntime> ControllerTask<Rt> {
         write.await.map_err(|e| QuorumError::Stopped(e.to_string()))?;
         let mut applied = pin!(applied);
         let outcome = loop {
-            let active = self.follow(term) == ControllerState::Active;
+            let active = self.update_state(term) == ControllerState::Active;
             if !active {
                 self.refuse_waiting();
             }

@@ -48,7 +48,7 @@ pub(super) enum Source {
     Image,
 }
 
-/// See the module documentation. A voter shares it with its standby observer.
+/// Whether this node suspects or has confirmed a fork. A voter shares it with its standby observer.
 #[derive(Default)]
 pub(crate) struct Divergence(Mutex<Option<Evidence>>);
 

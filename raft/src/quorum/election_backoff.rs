@@ -53,8 +53,9 @@ struct Term {
     began: Instant,
     heard: Instant,
     /// The end of its last silence.
-    speaks_since: Instant,
-    /// The start of the backoff. `None` if the leader is dead.
+    resumed_at: Instant,
+    /// When the leader was last heard steadily (invariant 3), which starts the backoff. `None` if
+    /// the leader is dead.
     steady_until: Option<Instant>,
 }
 
@@ -77,13 +78,13 @@ impl ElectionBackoff {
             Some(term) if term.number == number => {
                 term.heard = now;
                 if was_silent {
-                    term.speaks_since = now;
-                } else if term.speaks_since == term.began || now - term.speaks_since > self.lease * 3 {
+                    term.resumed_at = now;
+                } else if term.resumed_at == term.began || now - term.resumed_at > self.lease * 3 {
                     term.steady_until = term.steady_until.and(Some(now));
                 }
             }
             term => {
-                let next = Term { number, leader, began: now, heard: now, speaks_since: now, steady_until: Some(now) };
+                let next = Term { number, leader, began: now, heard: now, resumed_at: now, steady_until: Some(now) };
                 if let Some(before) = term.replace(next).filter(|before| was_silent && before.steady_until.is_some()) {
                     // The terms in between had this voter as their leader, or none.
                     let terms = u32::try_from(number - before.number).unwrap_or(u32::MAX);
@@ -101,7 +102,7 @@ impl ElectionBackoff {
     }
 
     /// Whether this voter must delay a candidacy that openraft would start.
-    pub(crate) fn holds_back(&self, now: Instant) -> bool {
+    pub(crate) fn delays_candidacy(&self, now: Instant) -> bool {
         self.term.and_then(|term| term.steady_until).is_some_and(|steady| now - steady < self.patience(now))
     }
 
@@ -121,6 +122,7 @@ impl ElectionBackoff {
         self.early_ends.map_or(0, |(count, since)| count.saturating_sub(forgotten(since)))
     }
 
+    /// The silence after which this voter may campaign; zero without a backoff.
     fn patience(&self, now: Instant) -> Duration {
         match self.count(now) {
             0 | 1 => Duration::ZERO,
@@ -174,12 +176,12 @@ mod tests {
     #[test]
     fn nobody_bears_with_a_leader_that_is_dead_or_only_probes() {
         let (mut backoff, now) = after(&terms(9, 1000, 600));
-        assert!(backoff.holds_back(now));
+        assert!(backoff.delays_candidacy(now));
         backoff.note_death(LEADER);
-        assert!(!backoff.holds_back(now));
-        for (speaks, holds_back) in [(350, false), (1200, true)] {
+        assert!(!backoff.delays_candidacy(now));
+        for (speaks, delays_candidacy) in [(350, false), (1200, true)] {
             let (backoff, now) = after(&[terms(9, 1000, 600), vec![(9, speaks, 1200); 2]].concat());
-            assert_eq!(backoff.holds_back(now), holds_back, "{speaks}");
+            assert_eq!(backoff.delays_candidacy(now), delays_candidacy, "{speaks}");
         }
     }
 }

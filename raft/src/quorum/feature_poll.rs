@@ -23,14 +23,16 @@ use openraft::async_runtime::WatchReceiver as _;
 use std::time::Duration;
 use tokio::sync::OwnedMutexGuard;
 
-/// Less than the two seconds that a broker waits for the controller, so that it gets the error.
+/// How long a poll waits for a node. Less than the two seconds that a broker waits for the
+/// controller, so that it gets the error.
 const TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A poll that accompanies a request to the controller task. Empty for most requests.
 #[derive(Default)]
 pub(crate) struct FeaturePoll {
     pub(super) voters: VoterFeatures,
-    /// Travels with the request, so that a caller that times out does not release it early.
+    /// The lock on voter changes. It travels with the request, so that a caller that times out does
+    /// not release it early.
     pub(super) voter_changes: Option<OwnedMutexGuard<()>>,
 }
 

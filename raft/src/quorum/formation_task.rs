@@ -158,11 +158,11 @@ impl<Rt: AsyncRuntime> FormationTask<Rt> {
                 },
                 Step::Poll(nodes) => {
                     let round = poll_nodes::<Rt>(self.peers.clone(), self.listed.clone(), nodes);
-                    self.work(round).await?;
+                    self.run_round(round).await?;
                 }
                 Step::Propose(set, to) => {
                     let round = propose::<Rt>(self.peers.clone(), set, to);
-                    self.work(round).await?;
+                    self.run_round(round).await?;
                 }
             }
         }
@@ -184,13 +184,13 @@ impl<Rt: AsyncRuntime> FormationTask<Rt> {
     }
 
     /// Runs a round of requests, and pauses if it made no progress. Serves the mailbox meanwhile.
-    async fn work(&mut self, round: impl Future<Output = Round> + Send) -> Result<(), QuorumStorageError> {
+    async fn run_round(&mut self, round: impl Future<Output = Round> + Send) -> Result<(), QuorumStorageError> {
         let mut round = pin!(round);
         let before = self.formation.next();
         loop {
             match Rt::select2(&mut round, self.mailbox.recv()).await {
                 Select2::First(result) => {
-                    self.take_in(result);
+                    self.record_round(result);
                     break;
                 }
                 Select2::Second(Some(message)) => self.respond(message).await?,
@@ -213,7 +213,7 @@ impl<Rt: AsyncRuntime> FormationTask<Rt> {
         Ok(())
     }
 
-    fn take_in(&mut self, round: Round) {
+    fn record_round(&mut self, round: Round) {
         match round {
             Round::Reports(reports) => {
                 reports.into_iter().for_each(|(from, report)| self.formation.on_report(from, report));

@@ -18,7 +18,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 
 /// The lock that serializes voter changes.
-pub(super) type Changing = Arc<tokio::sync::Mutex<()>>;
+pub(super) type VoterChangeLock = Arc<tokio::sync::Mutex<()>>;
 
 pub(super) const UNCONFIRMED: &str = "waiting for a majority of both the old and the new voters to confirm it; metadata cannot change until then. Make \
      sure that they are running, and the change completes automatically";
@@ -29,14 +29,14 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 pub(super) async fn finish_changes<Rt: AsyncRuntime>(
     raft: Raft<Rt>,
     leadership: watch::Receiver<Leadership>,
-    changing: Changing,
+    voter_change_lock: VoterChangeLock,
 ) -> Result<(), String> {
     loop {
         Rt::sleep(until_tick(POLL_INTERVAL)).await;
         if !leadership.borrow().active || intended(&raft).1 {
             continue;
         }
-        let Ok(_one_at_a_time) = changing.try_lock() else { continue };
+        let Ok(_one_at_a_time) = voter_change_lock.try_lock() else { continue };
         if let Err(error) = finish(&raft).await {
             tracing::warn!(%error, "the voter change has not completed yet");
         }

@@ -101,13 +101,13 @@ pub(crate) struct Lease {
 
 /// The basis of this node's lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Held<I> {
+pub(crate) enum LeaseBasis<I> {
     /// It does not lead, or no majority has responded yet.
-    Not,
+    Absent,
     /// When the newest message that a majority acknowledged was sent. The lease may have expired.
-    Since(I),
+    Acknowledged(I),
     /// It is the only voter.
-    Always,
+    SoleVoter,
 }
 
 impl Lease {
@@ -122,15 +122,15 @@ impl Lease {
         }
     }
 
-    pub(crate) fn held<Rt: AsyncRuntime>(&self, metrics: &RaftMetrics<TypeConfig<Rt>>) -> Held<Rt::Instant> {
+    pub(crate) fn basis<Rt: AsyncRuntime>(&self, metrics: &RaftMetrics<TypeConfig<Rt>>) -> LeaseBasis<Rt::Instant> {
         if metrics.state != ServerState::Leader {
-            return Held::Not;
+            return LeaseBasis::Absent;
         }
         let mut voters = metrics.membership_config.voter_ids();
         if voters.next() == Some(metrics.id) && voters.next().is_none() {
-            return Held::Always;
+            return LeaseBasis::SoleVoter;
         }
-        metrics.last_quorum_acked.map_or(Held::Not, |sent| Held::Since(sent.into_inner()))
+        metrics.last_quorum_acked.map_or(LeaseBasis::Absent, |sent| LeaseBasis::Acknowledged(sent.into_inner()))
     }
 
     /// Sends the leader's heartbeats while this node leads, and is the only task that switches
@@ -139,7 +139,7 @@ impl Lease {
         self,
         raft: Raft<Rt>,
         peers: Arc<Peers>,
-        may_stand: Arc<AtomicBool>,
+        may_campaign: Arc<AtomicBool>,
     ) -> Result<(), String> {
         let metrics = raft.metrics();
         let mut leads: Option<(u64, Rt::Instant)> = None;
@@ -157,27 +157,27 @@ impl Lease {
             let heard = peers.backoff.lock().heard();
             follows = acknowledged.is_none() && heard.is_some_and(|(_, at)| at.elapsed() < self.follower_check);
             // A leader needs the timer too: it campaigns if its leadership transfer fails.
-            let elects = !follows && !followed && may_stand.load(Ordering::Relaxed);
+            let elects = !follows && !followed && may_campaign.load(Ordering::Relaxed);
             // Each switch wakes openraft.
             if raft.runtime_config().is_elect_enabled() != elects {
                 raft.runtime_config().elect(elects);
             }
             let Some(acknowledged) = acknowledged else { continue };
             // Raft has stopped, and its metrics report why.
-            if self.speaks(now - acknowledged) && raft.trigger().heartbeat().await.is_err() {
+            if self.sends_heartbeats(now - acknowledged) && raft.trigger().heartbeat().await.is_err() {
                 return Ok(());
             }
         }
     }
 
     /// The age of the newest acknowledged message at which the leader falls silent and resigns.
-    pub(crate) fn patience(&self) -> Duration {
+    pub(crate) fn resign_after(&self) -> Duration {
         self.length * 2
     }
 
     /// Whether the leader sends heartbeats when its newest acknowledged message has this `age`.
-    fn speaks(&self, age: Duration) -> bool {
-        let Some(over) = age.checked_sub(self.patience()) else { return true };
+    fn sends_heartbeats(&self, age: Duration) -> bool {
+        let Some(over) = age.checked_sub(self.resign_after()) else { return true };
         let turn = self.silence + self.length;
         over.as_nanos() % turn.as_nanos() >= self.silence.as_nanos()
     }
@@ -191,7 +191,7 @@ mod tests {
     fn a_leader_that_nobody_answers_falls_silent_and_probes_by_turns() {
         let ms = Duration::from_millis;
         let lease = Lease { length: ms(350), interval: ms(40), silence: ms(1200), follower_check: ms(100) };
-        let spoken: Vec<u64> = (0..6000).step_by(10).filter(|age| lease.speaks(ms(*age))).collect();
+        let spoken: Vec<u64> = (0..6000).step_by(10).filter(|age| lease.sends_heartbeats(ms(*age))).collect();
         let turns: Vec<(u64, u64)> = spoken.chunk_by(|a, b| a + 10 == *b).map(|t| (t[0], t[t.len() - 1])).collect();
         assert_eq!(turns, [(0, 690), (1900, 2240), (3450, 3790), (5000, 5340)]);
     }

@@ -95,15 +95,15 @@ impl LogTerms {
     }
 }
 
-/// See the module documentation.
+/// An outline of one voter's log: its terms, commit index and history.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Lineage {
     /// In the order of the log.
     pub(super) spans: Vec<TermSpan>,
     /// The last index of the log that is known to be committed.
     pub(super) committed: Option<u64>,
-    /// That of the published image, which a standby may have taken beyond the end of the log.
-    /// `None` in an excerpt.
+    /// The history of the published image, which a standby may have taken beyond the end of the
+    /// log. `None` in an excerpt.
     pub(super) history: Option<History>,
 }
 

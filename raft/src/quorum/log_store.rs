@@ -337,11 +337,11 @@ impl<Rt: AsyncRuntime> RaftLogStorage<TypeConfig<Rt>> for LogStore<Rt> {
 
     async fn save_committed(&mut self, committed: Option<LogIndexId>) -> Result<(), io::Error> {
         let Some(committed) = committed else { return Ok(()) };
-        let place = self.storage.reserve().await.map_err(io_error)?;
+        let slot = self.storage.reserve().await.map_err(io_error)?;
         self.view.lock().committed = Some(committed);
         let put = LogWrite::Put { key: MetaKey::Committed, value: committed.to_sealed() };
         // A failure shows at the next synced write: the storage takes none after it.
-        place.write(vec![put], Durability::Buffered, |_| ());
+        slot.write(vec![put], Durability::Buffered, |_| ());
         Ok(())
     }
 
@@ -355,8 +355,8 @@ impl<Rt: AsyncRuntime> RaftLogStorage<TypeConfig<Rt>> for LogStore<Rt> {
         I::IntoIter: OptionalSend,
     {
         let entries: Vec<(LogEntry, Bytes)> = entries.into_iter().map(|e| (e.clone(), e.to_sealed())).collect();
-        let place = match self.storage.reserve().await {
-            Ok(place) => place,
+        let slot = match self.storage.reserve().await {
+            Ok(slot) => slot,
             Err(e) => {
                 callback.io_completed(Err(io_error(e.clone())));
                 return Err(io_error(e));
@@ -369,27 +369,27 @@ impl<Rt: AsyncRuntime> RaftLogStorage<TypeConfig<Rt>> for LogStore<Rt> {
             view.insert(entry, bytes.len());
         }
         drop(view);
-        place.write(batch, Durability::Synced, move |result| callback.io_completed(result.map_err(io_error)));
+        slot.write(batch, Durability::Synced, move |result| callback.io_completed(result.map_err(io_error)));
         Ok(())
     }
 
     async fn truncate_after(&mut self, last_log_id: Option<LogIndexId>) -> Result<(), io::Error> {
-        let place = self.storage.reserve().await.map_err(io_error)?;
+        let slot = self.storage.reserve().await.map_err(io_error)?;
         self.view.lock().truncate(last_log_id);
         let from = last_log_id.map_or(0, |id| id.index + 1);
         self.storage
-            .write_reserved(place, vec![LogWrite::Truncate { from }], Durability::Synced)
+            .write_reserved(slot, vec![LogWrite::Truncate { from }], Durability::Synced)
             .await
             .map_err(io_error)
     }
 
     async fn purge(&mut self, log_id: LogIndexId) -> Result<(), io::Error> {
-        let place = self.storage.reserve().await.map_err(io_error)?;
+        let slot = self.storage.reserve().await.map_err(io_error)?;
         self.view.lock().purge(log_id);
         let put = LogWrite::Put { key: MetaKey::Purged, value: log_id.to_sealed() };
         let batch = vec![put, LogWrite::Purge { upto: log_id.index }];
         // A failure shows at the next synced write: the storage takes none after it.
-        place.write(batch, Durability::Synced, |_| ());
+        slot.write(batch, Durability::Synced, |_| ());
         Ok(())
     }
 }

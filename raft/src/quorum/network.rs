@@ -126,7 +126,7 @@ pub(crate) async fn fetch_report<Rt: AsyncRuntime>(
 #[error("this voter has just started and does not vote until any previous leader's lease has expired")]
 pub(crate) struct JustStarted;
 
-/// See `election_backoff`.
+/// This voter delays its candidacy; see `election_backoff`.
 #[derive(Debug, thiserror::Error)]
 #[error("this voter has raised its election timeout after repeated elections")]
 struct BackedOff;
@@ -245,7 +245,7 @@ impl<Rt: AsyncRuntime> PeerClient<Rt> {
     }
 
     /// Records that the peer lacks the entry at `index`. Logs an error if it had acknowledged it.
-    fn misses(&mut self, index: Option<u64>) {
+    fn note_missing_entry(&mut self, index: Option<u64>) {
         if let Some(acknowledged) = self.matched.take_if(|matched| index <= Some(*matched)) {
             tracing::error!(
                 voter = %self.target,
@@ -339,7 +339,7 @@ impl<Rt: AsyncRuntime> RaftNetworkV2<TypeConfig<Rt>> for PeerClient<Rt> {
             Reply::Append(AppendReply::Conflict) => {
                 // A conflict with the beginning of the log is impossible.
                 let log_id = previous.ok_or_else(|| rpc_error(CallError::Unexpected))?;
-                self.misses(Some(log_id.index));
+                self.note_missing_entry(Some(log_id.index));
                 Ok(Err(AppendError::Conflict { log_id, hint: None }))
             }
             Reply::Append(AppendReply::HigherVote(theirs)) => {
@@ -362,7 +362,7 @@ impl<Rt: AsyncRuntime> RaftNetworkV2<TypeConfig<Rt>> for PeerClient<Rt> {
         rpc: VoteRequest<TypeConfig<Rt>>,
         _option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig<Rt>>, RPCError<TypeConfig<Rt>>> {
-        if self.peers.backoff.lock().holds_back(Instant::now()) {
+        if self.peers.backoff.lock().delays_candidacy(Instant::now()) {
             return Err(RPCError::Unreachable(Unreachable::new(&BackedOff)));
         }
         self.request_vote(rpc, true).await

@@ -104,7 +104,7 @@ pub struct ObserverStatus {
 pub struct MetadataObserver<Rt: AsyncRuntime = TokioRuntime> {
     image: watch::Receiver<Arc<MetadataImage>>,
     status: watch::Receiver<ObserverStatus>,
-    another: Arc<AtomicBool>,
+    should_switch_voter: Arc<AtomicBool>,
     peers: Arc<Peers>,
     divergence: Arc<Divergence>,
     stored: Arc<OnceLock<Stamp>>,
@@ -121,7 +121,7 @@ struct Task {
     snapshots: Arc<Snapshots>,
     image: watch::Sender<Arc<MetadataImage>>,
     status: watch::Sender<ObserverStatus>,
-    another: Arc<AtomicBool>,
+    should_switch_voter: Arc<AtomicBool>,
     divergence: Arc<Divergence>,
     /// The stamp with which the broker opened its store.
     stored: Arc<OnceLock<Stamp>>,
@@ -129,9 +129,9 @@ struct Task {
     suspended: Option<MetadataLoader>,
 }
 
-/// Why one attempt ended.
+/// Why one fetch from a voter failed.
 #[derive(Debug, thiserror::Error)]
-enum Attempt {
+enum FetchError {
     #[error(transparent)]
     Call(#[from] CallError),
     #[error("the voter has not joined a cluster")]
@@ -182,7 +182,7 @@ impl<Rt: AsyncRuntime> MetadataObserver<Rt> {
         let (image_tx, image) = watch::channel(from);
         let status = ObserverStatus { cluster_id: config.cluster_id, ..ObserverStatus::default() };
         let (status_tx, status) = watch::channel(status);
-        let another = Arc::new(AtomicBool::new(false));
+        let should_switch_voter = Arc::new(AtomicBool::new(false));
         let stored = Arc::new(OnceLock::new());
         let task = Task {
             peers: peers.clone(),
@@ -193,7 +193,7 @@ impl<Rt: AsyncRuntime> MetadataObserver<Rt> {
             snapshots: Snapshots::empty(snapshots, config.execution),
             image: image_tx,
             status: status_tx,
-            another: another.clone(),
+            should_switch_voter: should_switch_voter.clone(),
             divergence: divergence.clone(),
             stored: stored.clone(),
             suspended: None,
@@ -206,7 +206,7 @@ impl<Rt: AsyncRuntime> MetadataObserver<Rt> {
                 Select2::First(()) | Select2::Second(()) => {}
             }
         });
-        Self { image, status, another, peers, divergence, stored, stop, task: Mutex::new(Some(task)) }
+        Self { image, status, should_switch_voter, peers, divergence, stored, stop, task: Mutex::new(Some(task)) }
     }
 
     /// Stops following.
@@ -230,7 +230,7 @@ impl<Rt: AsyncRuntime> MetadataObserver<Rt> {
 
     /// Switches to another voter. Call when the log is known to extend beyond what this one serves.
     pub fn switch_voter(&self) {
-        self.another.store(true, Ordering::Relaxed);
+        self.should_switch_voter.store(true, Ordering::Relaxed);
     }
 
     /// The metadata as of the last entry applied here.
@@ -285,15 +285,15 @@ impl Task {
                 continue;
             };
             let followed = self.follow::<Rt>(node_id, &node).await;
-            let stands_still = self.another.swap(false, Ordering::Relaxed);
+            let should_switch = self.should_switch_voter.swap(false, Ordering::Relaxed);
             match followed {
                 Ok(()) => {
                     self.peers.stalls.lock().fetches.succeeded();
                     self.divergence.clear();
                     failed = 0;
-                    position += usize::from(stands_still);
+                    position += usize::from(should_switch);
                 }
-                Err(Attempt::Fatal(why)) => {
+                Err(FetchError::Fatal(why)) => {
                     tracing::error!(%why, "cannot apply the metadata log; stopping this observer");
                     self.status.send_modify(|status| status.failure = Some(why));
                     return;
@@ -332,14 +332,14 @@ impl Task {
         self.loader.image().cluster.history().stamp().filter(|_| !planted!(FetchWithoutStamp))
     }
 
-    fn forked(&self, peer: NodeId, peer_at: Option<Stamp>) -> Attempt {
+    fn forked(&self, peer: NodeId, peer_at: Option<Stamp>) -> FetchError {
         let fork = Fork { node: self.peers.me.node_id, node_at: self.stamp(), peer, peer_at };
         self.divergence.record(fork, Source::Image);
         CallError::Forked(fork).into()
     }
 
     /// Sends one fetch, and applies the response.
-    async fn follow<Rt: AsyncRuntime>(&mut self, node_id: NodeId, node: &QuorumNode) -> Result<(), Attempt> {
+    async fn follow<Rt: AsyncRuntime>(&mut self, node_id: NodeId, node: &QuorumNode) -> Result<(), FetchError> {
         if *self.peers.cluster_id.read() == ClusterId::NONE {
             self.learn::<Rt>(node_id, node).await?;
         }
@@ -355,7 +355,7 @@ impl Task {
             self.learn::<Rt>(node_id, node).await?;
         }
         match response? {
-            Reply::Fetched { end, .. } if end < from => Err(Attempt::Behind),
+            Reply::Fetched { end, .. } if end < from => Err(FetchError::Behind),
             Reply::Fetched { entries, end } if entries.is_empty() => self.apply(from, entries, end),
             Reply::Fetched { entries, end } => blocking(|| self.apply(from, entries, end)),
             Reply::Forked(_) if self.has_missing_stamp::<Rt>(target, node).await => {
@@ -399,8 +399,8 @@ impl Task {
     }
 
     /// Learns the cluster id and the current voters from a node.
-    async fn learn<Rt: AsyncRuntime>(&mut self, node_id: NodeId, node: &QuorumNode) -> Result<(), Attempt> {
-        let (report, voters) = fetch_report::<Rt>(&self.peers, node_id, node).await.ok_or(Attempt::NoCluster)?;
+    async fn learn<Rt: AsyncRuntime>(&mut self, node_id: NodeId, node: &QuorumNode) -> Result<(), FetchError> {
+        let (report, voters) = fetch_report::<Rt>(&self.peers, node_id, node).await.ok_or(FetchError::NoCluster)?;
         let mine = *self.peers.cluster_id.read();
         match report.standing {
             Standing::Formed(theirs) | Standing::Joined(theirs) if mine == ClusterId::NONE || mine == theirs => {
@@ -409,11 +409,11 @@ impl Task {
                 self.listed.extend(voters.into_iter().map(|(id, node)| (id.node_id, node)));
                 Ok(())
             }
-            _ => Err(Attempt::NoCluster),
+            _ => Err(FetchError::NoCluster),
         }
     }
 
-    fn apply(&mut self, from: u64, entries: Vec<(u64, Bytes)>, end: u64) -> Result<(), Attempt> {
+    fn apply(&mut self, from: u64, entries: Vec<(u64, Bytes)>, end: u64) -> Result<(), FetchError> {
         let end = i64::try_from(end).map_err(|_| CallError::Unexpected)?;
         self.status.send_if_modified(|status| std::mem::replace(&mut status.end, MetadataOffset(end)).0 != end);
         if entries.is_empty() {
@@ -425,11 +425,11 @@ impl Task {
                 return Err(CallError::Unexpected.into());
             }
             let records = if bytes.is_empty() { Ok(Vec::new()) } else { decode_records(&bytes) };
-            let records = records.map_err(|e| Attempt::Fatal(format!("entry {index}: {e}")))?;
+            let records = records.map_err(|e| FetchError::Fatal(format!("entry {index}: {e}")))?;
             decoded.push((offset_of(index), records));
         }
         let entries = decoded.iter().map(|(offset, records)| (*offset, records.as_slice()));
-        let image = self.loader.apply(entries).map_err(|e| Attempt::Fatal(e.to_string()))?.clone();
+        let image = self.loader.apply(entries).map_err(|e| FetchError::Fatal(e.to_string()))?.clone();
         self.publish(image);
         Ok(())
     }
@@ -438,7 +438,7 @@ impl Task {
         &mut self,
         target: QuorumNodeId,
         node: &QuorumNode,
-    ) -> Result<(), Attempt> {
+    ) -> Result<(), FetchError> {
         let mut sink = Some(blocking(|| self.snapshots.store().create())?);
         let (mut last, mut offset): (Option<LogIndexId>, u64) = (None, 0);
         loop {

@@ -28,7 +28,7 @@ use super::observer::{MetadataObserver, ObserverConfig};
 use super::publication::Publication;
 use super::raft_handle::Raft;
 use super::restart_poll::OpenedStore;
-use super::run::{Run, StandIn, Surroundings, until};
+use super::run::{Run, EarlyCandidacy, VoterContext, until};
 use super::snapshot_store::{MemorySnapshots, SnapshotStore};
 use super::stall::ReplicationStall;
 use super::status::{Leadership, QuorumStatus};
@@ -59,7 +59,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 
 /// A peer counts as unreachable after this much silence, which is longer than an election.
-pub(super) const OUT_OF_SIGHT: Duration = Duration::from_secs(2);
+pub(super) const UNREACHABLE_AFTER: Duration = Duration::from_secs(2);
 /// A new voter must have caught up within this time.
 pub(super) const CATCH_UP: Duration = Duration::from_secs(60);
 /// The delay between the candidacies of two voters after a leader's death: enough for one election.
@@ -84,7 +84,7 @@ impl<Rt: AsyncRuntime> Clone for MetadataQuorum<Rt> {
 }
 
 struct Inner<Rt: AsyncRuntime> {
-    surroundings: Surroundings,
+    context: VoterContext,
     /// The published image, from this node's log or from an observer.
     published: watch::Receiver<Arc<MetadataImage>>,
     /// Locked only briefly, and never across an await.
@@ -115,10 +115,10 @@ impl<Rt: AsyncRuntime> MetadataQuorum<Rt> {
             let publication = Publication::new(publishers);
             let published = publication.image();
             let leadership = watch::Sender::new(Leadership::default());
-            let surroundings =
-                Surroundings { config, snapshots, transport, publication, leadership, poll: Arc::default() };
-            let run = Run::start(surroundings.clone(), storage, controller).await?;
-            let inner = Inner { surroundings, published, run: RwLock::new(Arc::new(run)) };
+            let context =
+                VoterContext { config, snapshots, transport, publication, leadership, poll: Arc::default() };
+            let run = Run::start(context.clone(), storage, controller).await?;
+            let inner = Inner { context, published, run: RwLock::new(Arc::new(run)) };
             Ok(Self { inner: Arc::new(inner) })
         })
     }
@@ -133,7 +133,7 @@ impl<Rt: AsyncRuntime> MetadataQuorum<Rt> {
         assert!(self.run().stop.is_cancelled(), "a run begins after the one before has ended");
         let inner = self.inner.clone();
         async move {
-            let next = Run::start(inner.surroundings.clone(), storage, controller).await?;
+            let next = Run::start(inner.context.clone(), storage, controller).await?;
             *inner.run.write() = Arc::new(next);
             Ok(())
         }
@@ -143,7 +143,7 @@ impl<Rt: AsyncRuntime> MetadataQuorum<Rt> {
     /// Starts an observer that feeds the same publishers, from the last image on. Use it while the
     /// disk has failed, until the log has caught up again. `None` if no cluster id is known.
     pub fn observe(&self) -> Option<MetadataObserver<Rt>> {
-        let Surroundings { config, transport, publication, .. } = &self.inner.surroundings;
+        let VoterContext { config, transport, publication, .. } = &self.inner.context;
         let cluster_id = self.status().cluster_id?;
         let observer = ObserverConfig { cluster_id: Some(cluster_id), ..config.observer() };
         // Snapshots are downloaded into memory, because the disk has failed.
@@ -170,8 +170,8 @@ impl<Rt: AsyncRuntime> MetadataQuorum<Rt> {
         // It fails only if Raft had failed before, which `failure` reports.
         let _ = run.service.raft.try_shutdown().await;
         let tasks = std::mem::take(&mut *run.tasks.lock());
-        let stand_in = run.stand_in.lock().take();
-        for task in tasks.into_iter().chain(stand_in.map(|stand_in| stand_in.task)) {
+        let early_candidacy = run.early_candidacy.lock().take();
+        for task in tasks.into_iter().chain(early_candidacy.map(|candidacy| candidacy.task)) {
             let _ = task.await;
         }
         run.service.snapshots.close::<Rt>().await;
@@ -215,19 +215,19 @@ impl<Rt: AsyncRuntime> MetadataQuorum<Rt> {
 
     /// Watches the quorum's leadership.
     pub fn leadership(&self) -> watch::Receiver<Leadership> {
-        self.inner.surroundings.leadership.subscribe()
+        self.inner.context.leadership.subscribe()
     }
 
     /// Whether this node is the active controller.
     pub fn is_active(&self) -> bool {
-        self.inner.surroundings.leadership.borrow().active
+        self.inner.context.leadership.borrow().active
     }
 
     /// The leader that this voter last heard, and when; `None` while it leads itself. All supported
     /// runtimes use tokio's clock, so callers can compare the time with their own.
     pub fn leader_heard(&self) -> Option<(NodeId, Instant)> {
         let run = self.run();
-        let leads = self.inner.surroundings.leadership.borrow().leader.as_ref().map(|leader| leader.id);
+        let leads = self.inner.context.leadership.borrow().leader.as_ref().map(|leader| leader.id);
         run.service.heard().filter(|_| leads != Some(run.service.peers.me))
     }
 
@@ -237,51 +237,51 @@ impl<Rt: AsyncRuntime> MetadataQuorum<Rt> {
     /// only protects a slow leader. Voters campaign one after another, to avoid split votes.
     pub fn leader_is_dead(&self, leader: NodeId) {
         self.run().service.peers.backoff.lock().note_death(leader);
-        let config = &self.inner.surroundings.config;
+        let config = &self.inner.context.config;
         // Others may have heard it a heartbeat later.
         let after_lease = config.heartbeat + STAGGER * self.voters_before_me(leader);
-        self.stand_in_for(leader, after_lease);
+        self.schedule_candidacy(leader, after_lease);
     }
 
     /// Reports that the leader neither sends nor responds. The remaining voter with the lowest id
     /// then campaigns shortly before the others' timeouts.
     pub fn leader_is_silent(&self, leader: NodeId) {
         if self.voters_before_me(leader) == 0 {
-            self.stand_in_for(leader, self.inner.surroundings.config.election_min.saturating_sub(HEAD_START));
+            self.schedule_candidacy(leader, self.inner.context.config.election_min.saturating_sub(HEAD_START));
         }
     }
 
     fn voters_before_me(&self, leader: NodeId) -> u32 {
-        let (leadership, me) = (self.inner.surroundings.leadership.borrow(), self.inner.surroundings.config.me.node_id);
+        let (leadership, me) = (self.inner.context.leadership.borrow(), self.inner.context.config.me.node_id);
         let before = leadership.voters.iter().filter(|v| v.id.node_id < me && v.id.node_id != leader).count();
         u32::try_from(before).unwrap_or(u32::MAX)
     }
 
     /// Schedules a candidacy for `after_lease` past the end of the lease. It is dropped if the
     /// leader is heard meanwhile, and a majority that still hears the leader denies the pre-vote.
-    fn stand_in_for(&self, leader: NodeId, after_lease: Duration) {
+    fn schedule_candidacy(&self, leader: NodeId, after_lease: Duration) {
         let run = self.run();
-        if !run.may_stand.load(Ordering::Relaxed) {
+        if !run.may_campaign.load(Ordering::Relaxed) {
             return;
         }
-        let term = self.inner.surroundings.leadership.borrow().term;
+        let term = self.inner.context.leadership.borrow().term;
         let Some((_, heard)) = self.leader_heard().filter(|(id, _)| *id == leader) else { return };
-        let lease = Lease::new(&self.inner.surroundings.config).length;
+        let lease = Lease::new(&self.inner.context.config).length;
         let now = Instant::now();
         let wait = (lease + after_lease).saturating_sub(now - heard);
-        let mut stand_in = run.stand_in.lock();
-        if stand_in.as_ref().is_some_and(|stand_in| now < stand_in.at) {
+        let mut early_candidacy = run.early_candidacy.lock();
+        if early_candidacy.as_ref().is_some_and(|pending| now < pending.at) {
             return;
         }
-        let before = stand_in.take();
+        let before = early_candidacy.take();
         let (this, stop) = (self.clone(), run.stop.clone());
-        let stands = async move {
+        let campaign = async move {
             Rt::sleep(wait).await;
-            let leadership = this.inner.surroundings.leadership.borrow().clone();
+            let leadership = this.inner.context.leadership.borrow().clone();
             let silent = this.leader_heard().is_some_and(|(id, at)| id == leader && at.elapsed() > lease);
             let run = this.run();
-            if silent && leadership.term == term && run.may_stand.load(Ordering::Relaxed) {
-                if run.stood_in.swap(term, Ordering::Relaxed) != term {
+            if silent && leadership.term == term && run.may_campaign.load(Ordering::Relaxed) {
+                if run.logged_candidacy_term.swap(term, Ordering::Relaxed) != term {
                     tracing::info!(
                         leader = leader.0,
                         term,
@@ -297,21 +297,21 @@ impl<Rt: AsyncRuntime> MetadataQuorum<Rt> {
             if let Some(before) = before {
                 let _ = before.task.await;
             }
-            drop(until::<Rt>(stop, stands).await);
+            drop(until::<Rt>(stop, campaign).await);
         });
-        *stand_in = Some(StandIn { at: now + wait, task });
+        *early_candidacy = Some(EarlyCandidacy { at: now + wait, task });
     }
 
     /// The active controller, for status output: this node, or a leader that it has heard recently.
     pub fn controller_in_sight(&self) -> Option<NodeId> {
-        let leadership = self.inner.surroundings.leadership.borrow().clone();
+        let leadership = self.inner.context.leadership.borrow().clone();
         let run = self.run();
         let leader = leadership.leader?.id;
         let in_sight = if leader == run.service.peers.me {
             leadership.active
         } else {
             let heard = run.service.heard();
-            heard.is_some_and(|(id, at)| id == leader.node_id && at.elapsed() < OUT_OF_SIGHT)
+            heard.is_some_and(|(id, at)| id == leader.node_id && at.elapsed() < UNREACHABLE_AFTER)
         };
         in_sight.then_some(leader.node_id)
     }
@@ -319,7 +319,7 @@ impl<Rt: AsyncRuntime> MetadataQuorum<Rt> {
     /// Why Raft has stopped on this node, if it has: a failed disk, or an entry that cannot be
     /// applied.
     pub fn failure(&self) -> Option<String> {
-        self.inner.surroundings.leadership.borrow().failure.clone()
+        self.inner.context.leadership.borrow().failure.clone()
     }
 
     /// Watches the progress of cluster formation.
@@ -340,7 +340,7 @@ impl<Rt: AsyncRuntime> MetadataQuorum<Rt> {
             me: service.peers.me,
             cluster_id: (cluster_id != ClusterId::NONE).then_some(cluster_id),
             formation: service.formation.status.borrow().clone(),
-            leadership: self.inner.surroundings.leadership.borrow().clone(),
+            leadership: self.inner.context.leadership.borrow().clone(),
             log_end: offset(metrics.last_log_index),
             committed: offset(metrics.local_committed.map(|id| id.index)),
             applied: service.applied(),
@@ -362,13 +362,13 @@ impl<Rt: AsyncRuntime> MetadataQuorum<Rt> {
     /// Reports that this voter's disk is an older copy. If its restart poll has not ended, it then
     /// waits for all voters or an active controller, without a timeout.
     pub fn note_rollback(&self) {
-        self.inner.surroundings.poll.lock().note_rollback();
+        self.inner.context.poll.lock().note_rollback();
     }
 
     /// Reports the stamp with which this node's broker opened its store. If a polled voter knows
     /// of a later one, that has the effect of [`Self::note_rollback`].
     pub fn note_store(&self, incarnation: IncarnationId, directory: DirectoryId, stamp: Stamp) {
-        self.inner.surroundings.poll.lock().note_store(OpenedStore { incarnation, directory, offset: stamp.offset });
+        self.inner.context.poll.lock().note_store(OpenedStore { incarnation, directory, offset: stamp.offset });
     }
 
     /// On the leader: the voters that respond to heartbeats, but to which entries or a snapshot
@@ -391,7 +391,7 @@ impl<Rt: AsyncRuntime> MetadataQuorum<Rt> {
         self.check_active()?;
         let names = MatchedNames::of_request(&request, || self.image()).await;
         let run = self.run();
-        let request = QueuedRequest::prepare(request, &run.service.peers, &run.service.raft, &run.changing).await;
+        let request = QueuedRequest::prepare(request, &run.service.peers, &run.service.raft, &run.voter_change_lock).await;
         match Self::call(&run.submissions, |responder| Call::Request(request, names, responder)).await? {
             // The controller knows the brokers, and Raft the voters.
             ControllerResponse::DescribeQuorum(brokers) => {
@@ -409,7 +409,7 @@ impl<Rt: AsyncRuntime> MetadataQuorum<Rt> {
     }
 
     fn check_active(&self) -> Result<(), QuorumError> {
-        let leadership = self.inner.surroundings.leadership.borrow().clone();
+        let leadership = self.inner.context.leadership.borrow().clone();
         if let Some(failure) = leadership.failure {
             return Err(QuorumError::Stopped(failure));
         }
@@ -458,14 +458,14 @@ impl<Rt: AsyncRuntime> MetadataQuorum<Rt> {
         let Some((next, _)) = next else { return !self.is_leader() };
         tracing::info!(to = %next, "transferring quorum leadership");
         // From here on, openraft accepts no entry from this leader and sends no heartbeat.
-        self.run().handed_over.send_replace(Some(metrics.current_term));
+        self.run().transfer_term.send_replace(Some(metrics.current_term));
         if self.run().service.raft.trigger().transfer_leader(next).await.is_err() {
             return !self.is_leader();
         }
         let mut leadership = self.leadership();
         let gone = leadership.wait_for(|l| l.leader.as_ref().is_some_and(|leader| leader.id != me));
         let _ =
-            Rt::timeout(self.inner.surroundings.config.election_max * 5, async move { gone.await.map(|_| ()) }).await;
+            Rt::timeout(self.inner.context.config.election_max * 5, async move { gone.await.map(|_| ()) }).await;
         !self.is_leader()
     }
 
@@ -475,7 +475,7 @@ impl<Rt: AsyncRuntime> MetadataQuorum<Rt> {
 
     /// Whether the settings name this node as a voter.
     pub(super) fn lists(&self, id: NodeId) -> bool {
-        self.inner.surroundings.config.voters.contains_key(&id)
+        self.inner.context.config.voters.contains_key(&id)
     }
 
     #[cfg(test)]
@@ -485,7 +485,7 @@ impl<Rt: AsyncRuntime> MetadataQuorum<Rt> {
 
     /// Makes the standby observer switch voters, because the log is known to extend further.
     pub fn switch_voter(&self) {
-        self.run().another.store(true, Ordering::Relaxed);
+        self.run().should_switch_voter.store(true, Ordering::Relaxed);
     }
 
     fn is_leader(&self) -> bool {

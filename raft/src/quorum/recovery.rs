@@ -48,8 +48,8 @@ use std::io;
 use std::sync::Arc;
 
 const INDEX_STEP: u64 = 10_000_000_000;
-/// For terms and leader epochs. Kafka gives them 31 bits, which allows about 2,000 recoveries, or
-/// about 200 with [`MIRROR_EPOCH_HEADROOM`]. After that, a recovery is refused.
+/// The jump of terms and leader epochs. Kafka gives them 31 bits, which allows about 2,000
+/// recoveries, or about 200 with [`MIRROR_EPOCH_HEADROOM`]. After that, a recovery is refused.
 const EPOCH_STEP: u64 = 1_000_000;
 /// Lost metadata may have raised leader epochs above those of a mirror's source, which jump in the
 /// source's own recoveries.
@@ -256,7 +256,8 @@ impl Rewrite {
     }
 }
 
-/// A mirrored log has its source's epochs, which can exceed its leader epoch.
+/// The highest leader epoch in partitions, epoch floors and pointers. A mirrored log has its
+/// source's epochs, which can exceed its leader epoch.
 fn highest_epoch(image: &MetadataImage) -> LeaderEpoch {
     let current = image.topics.partitions().map(|(_, partition)| partition.leader_epoch);
     let pointers = image.remote_pointers().filter(|_| !planted!(RewriteIgnoresRemoteEpochs));
@@ -269,7 +270,8 @@ fn jump<T: TryInto<u64> + TryFrom<u64>>(value: T, step: u64) -> Result<T, Recove
     jumped.and_then(|jumped| T::try_from(jumped).ok()).ok_or(RecoveryError::Invalid("its epochs are exhausted"))
 }
 
-/// No process has the new epoch, so a broker that is still running must register again.
+/// The broker, fenced and with a new epoch. No process has that epoch, so a broker that is still
+/// running must register again.
 fn fenced(broker: &BrokerRegistration, offset: MetadataOffset) -> Arc<BrokerRegistration> {
     let mut record = broker.record.clone();
     record.epoch = BrokerEpoch(offset.0);

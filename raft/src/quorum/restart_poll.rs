@@ -71,7 +71,7 @@ pub(super) struct OpenedStore {
     pub(super) offset: MetadataOffset,
 }
 
-/// See the module documentation.
+/// The reports that a restarted voter has collected, and the state of its poll.
 #[derive(Default)]
 pub(crate) struct RestartPoll {
     phase: Phase,
@@ -132,8 +132,9 @@ impl RestartPoll {
         }
     }
 
-    /// Also for a request of a leader or a candidate: the voters may have changed, so that a
-    /// majority of those in this voter's log never responds.
+    /// Starts the poll's timeout, unless it is running. A request of a leader or a candidate starts
+    /// it too: the voters may have changed, so that a majority of those in this voter's log never
+    /// responds.
     pub(super) fn start_timeout(&mut self, now: Instant) {
         self.deadline.get_or_insert(now + TIMEOUT);
     }

@@ -23,7 +23,7 @@ use super::log_store::LogStore;
 use super::membership::votes;
 use super::network::{CallError, Peers};
 use super::restart_poll::{Objection, RestartPoll, VoterPosition};
-use super::run::HANGS;
+use super::run::DISK_HUNG_AFTER;
 use super::standby::SILENT;
 use super::state_machine::offset_of;
 use super::status::Leadership;
@@ -46,12 +46,12 @@ use tokio::sync::{RwLock, RwLockReadGuard, watch};
 use tokio::time::Instant;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// After a voter has reported, and after the timeout.
+/// The interval between polls of a voter once it has reported, and after the timeout.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
 
 type Voters = BTreeMap<QuorumNodeId, QuorumNode>;
 
-/// See the module documentation. It belongs to one run.
+/// Checks Raft requests and observer fetches for rollbacks and forks. It belongs to one run.
 pub(crate) struct RollbackGuard<Rt> {
     pub(super) peers: Arc<Peers>,
     pub(super) log: LogStore<Rt>,
@@ -196,6 +196,7 @@ impl<Rt: AsyncRuntime> RollbackGuard<Rt> {
         Covering { vote, spans, observed: self.observed() }
     }
 
+    /// The published stamp, if the standby observer has fetched it and the applied log lacks it.
     fn observed(&self) -> Option<Stamp> {
         self.stamp().filter(|stamp| !continues(self.applied.borrow().cluster.history(), *stamp))
     }
@@ -341,12 +342,13 @@ impl<Rt: AsyncRuntime> RollbackGuard<Rt> {
         (image.offset > offset_of(self.log.last()?.index)).then(|| others.collect())
     }
 
-    /// A voter that cannot write cannot be elected, so its log must not block other candidates.
+    /// Whether this voter's log is usable. A voter that cannot write cannot be elected, so its log
+    /// must not block other candidates.
     fn can_report(&self) -> bool {
-        self.leadership.borrow().failure.is_none() && self.log.storage().stalled_for() <= HANGS
+        self.leadership.borrow().failure.is_none() && self.log.storage().stalled_for() <= DISK_HUNG_AFTER
     }
 
-    /// Never returns.
+    /// Polls one voter repeatedly. Never returns.
     async fn poll_voter(&self, id: QuorumNodeId, node: &QuorumNode) {
         loop {
             // A removed voter never gets a leader, and would otherwise poll forever.

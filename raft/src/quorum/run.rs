@@ -11,8 +11,8 @@ use super::election_backoff::ElectionBackoff;
 use super::error::{LeaderHint, QuorumError};
 use super::formation::{Formation, Standing};
 use super::formation_task::FormationTask;
-use super::joint_consensus::{Changing, finish_changes};
-use super::lease::{Held, Lease};
+use super::joint_consensus::{VoterChangeLock, finish_changes};
+use super::lease::{LeaseBasis, Lease};
 use super::log_store::{LogStore, meta};
 use super::network::{Network, Peers};
 use super::publication::Publication;
@@ -52,13 +52,13 @@ use tokio_util::sync::CancellationToken;
 /// as an observer. It is shorter than the stall that moves partition leaderships, so the node
 /// learns of that move at once. If the disk is merely slow, the cost is a few fetches from another
 /// voter.
-pub(super) const HANGS: Duration = Duration::from_millis(500);
+pub(super) const DISK_HUNG_AFTER: Duration = Duration::from_millis(500);
 /// The interval between checks of a disk that has a pending operation.
 const DISK_CHECK: Duration = Duration::from_millis(50);
 
 /// The state that outlives a run.
 #[derive(Clone)]
-pub(super) struct Surroundings {
+pub(super) struct VoterContext {
     pub(super) config: QuorumConfig,
     pub(super) snapshots: Arc<dyn SnapshotStore>,
     pub(super) transport: Arc<dyn QuorumTransport>,
@@ -75,36 +75,36 @@ pub(super) struct Run<Rt: AsyncRuntime> {
     pub(super) stop: CancellationToken,
     pub(super) tasks: Mutex<Vec<Rt::JoinHandle<()>>>,
     /// The last term in which this node started a leadership transfer.
-    pub(super) handed_over: watch::Sender<Option<u64>>,
-    pub(super) stand_in: Mutex<Option<StandIn<Rt>>>,
+    pub(super) transfer_term: watch::Sender<Option<u64>>,
+    pub(super) early_candidacy: Mutex<Option<EarlyCandidacy<Rt>>>,
     /// Held during a voter change.
-    pub(super) changing: Changing,
+    pub(super) voter_change_lock: VoterChangeLock,
     /// Set to make the standby observer switch voters.
-    pub(super) another: Arc<AtomicBool>,
+    pub(super) should_switch_voter: Arc<AtomicBool>,
     /// Whether this node may campaign. `standby` clears it after the node's removal.
-    pub(super) may_stand: Arc<AtomicBool>,
+    pub(super) may_campaign: Arc<AtomicBool>,
     /// The last term in which an early candidacy was logged. An isolated voter repeats it often.
-    pub(super) stood_in: AtomicU64,
+    pub(super) logged_candidacy_term: AtomicU64,
 }
 
 /// An early candidacy to replace a failed leader. Its time may have passed.
-pub(super) struct StandIn<Rt: AsyncRuntime> {
+pub(super) struct EarlyCandidacy<Rt: AsyncRuntime> {
     pub(super) at: Instant,
     pub(super) task: Rt::JoinHandle<()>,
 }
 
 impl<Rt: AsyncRuntime> Run<Rt> {
     pub(super) async fn start(
-        surroundings: Surroundings,
+        context: VoterContext,
         storage: Box<dyn QuorumStorage>,
         controller: Controller,
     ) -> Result<Self, QuorumError> {
-        let Surroundings { config, snapshots, transport, publication, leadership, poll } = surroundings;
+        let VoterContext { config, snapshots, transport, publication, leadership, poll } = context;
         let raft_config = Arc::new(config.openraft()?);
         let disk = DiskFailure::default();
         let (log, saved) = LogStore::<Rt>::open(storage, config.execution, disk.clone()).await?;
         let standing = standing(&saved)?;
-        let held = Snapshots::open(snapshots.clone(), config.execution, disk.clone()).map_err(|e| match e.kind() {
+        let run_snapshots = Snapshots::open(snapshots.clone(), config.execution, disk.clone()).map_err(|e| match e.kind() {
             // A retry cannot fix this.
             io::ErrorKind::InvalidData => QuorumStorageError::Corrupt(e.to_string()).into(),
             _ => QuorumError::Snapshot(e.to_string()),
@@ -124,7 +124,7 @@ impl<Rt: AsyncRuntime> Run<Rt> {
         let (image_tx, image) = watch::channel(MetadataImage::empty());
         let mut loader = MetadataLoader::new(MetadataImage::empty());
         loader.add_publisher(publication.clone());
-        let machine = StateMachine::<Rt>::new(loader, held.clone(), image_tx);
+        let machine = StateMachine::<Rt>::new(loader, run_snapshots.clone(), image_tx);
         let stop = CancellationToken::new();
         let guard = Arc::new(RollbackGuard {
             peers: peers.clone(),
@@ -151,8 +151,8 @@ impl<Rt: AsyncRuntime> Run<Rt> {
             FormationTask::new(formation, voters, peers.clone(), log.clone(), raft.clone(), times);
         // There is no other writer, because the previous run's tasks have ended.
         leadership.send_replace(Leadership::default());
-        let (changing, another) = (Changing::default(), Arc::<AtomicBool>::default());
-        let may_stand = Arc::new(AtomicBool::new(true));
+        let (voter_change_lock, should_switch_voter) = (VoterChangeLock::default(), Arc::<AtomicBool>::default());
+        let may_campaign = Arc::new(AtomicBool::new(true));
         let standby = Standby {
             formation: formation.clone(),
             observer: config.observer(),
@@ -160,17 +160,17 @@ impl<Rt: AsyncRuntime> Run<Rt> {
             snapshots,
             publication,
             applied: image.clone(),
-            another: another.clone(),
+            should_switch_voter: should_switch_voter.clone(),
             divergence: guard.divergence.clone(),
             receives_updates: receives_updates(peers.clone(), raft.clone(), log.storage().clone()),
             log_end: log_end(&raft),
-            may_stand: may_stand.clone(),
+            may_campaign: may_campaign.clone(),
         };
         let (submissions, queue) = mpsc::channel(QUEUE);
         let controller_task = ControllerTask::<Rt> {
             raft: raft.clone(),
             peers: peers.clone(),
-            changing: changing.clone(),
+            voter_change_lock: voter_change_lock.clone(),
             image,
             leadership: leadership.subscribe(),
             queue,
@@ -182,11 +182,11 @@ impl<Rt: AsyncRuntime> Run<Rt> {
             began: openraft::async_runtime::Instant::now(),
             state: ControllerState::Lost,
         };
-        let handed_over = watch::Sender::new(None);
-        let watching = watch_leadership(raft.clone(), lease, handed_over.subscribe(), leadership.clone());
+        let transfer_term = watch::Sender::new(None);
+        let watching = watch_leadership(raft.clone(), lease, transfer_term.subscribe(), leadership.clone());
         let voting = vote_after::<Rt>(lease.length, peers.clone());
         let disk_watch = watch_disk::<Rt>(log.storage().clone(), raft.clone(), config.disk_stall_max);
-        let finishing = finish_changes::<Rt>(raft.clone(), leadership.subscribe(), changing.clone());
+        let finishing = finish_changes::<Rt>(raft.clone(), leadership.subscribe(), voter_change_lock.clone());
         let polling = guard.clone().run_poll(polled);
         let tasks = vec![
             Rt::spawn(supervise("restart poll", until::<Rt>(stop.clone(), polling), leadership.clone())),
@@ -195,7 +195,7 @@ impl<Rt: AsyncRuntime> Run<Rt> {
             Rt::spawn(supervise("leadership", until::<Rt>(stop.clone(), watching), leadership.clone())),
             Rt::spawn(supervise(
                 "lease",
-                until::<Rt>(stop.clone(), lease.keep(raft.clone(), peers.clone(), may_stand.clone())),
+                until::<Rt>(stop.clone(), lease.keep(raft.clone(), peers.clone(), may_campaign.clone())),
                 leadership.clone(),
             )),
             Rt::spawn(supervise("voting", until::<Rt>(stop.clone(), voting), leadership.clone())),
@@ -203,19 +203,19 @@ impl<Rt: AsyncRuntime> Run<Rt> {
             Rt::spawn(supervise("voters", until::<Rt>(stop.clone(), finishing), leadership.clone())),
             Rt::spawn(supervise("controller", controller_task.run().map(Ok), leadership)),
         ];
-        let service = Service::new(guard, raft, held, formation);
+        let service = Service::new(guard, raft, run_snapshots, formation);
         Ok(Self {
             service,
             submissions,
             disk,
             stop,
             tasks: Mutex::new(tasks),
-            handed_over,
-            stand_in: Mutex::new(None),
-            changing,
-            another,
-            may_stand,
-            stood_in: AtomicU64::new(0),
+            transfer_term,
+            early_candidacy: Mutex::new(None),
+            voter_change_lock,
+            should_switch_voter,
+            may_campaign,
+            logged_candidacy_term: AtomicU64::new(0),
         })
     }
 }
@@ -241,7 +241,7 @@ fn receives_updates<Rt: AsyncRuntime>(
     let began = Instant::now();
     Box::new(move || {
         let heard = peers.backoff.lock().heard().map_or(began, |(_, at)| at);
-        storage.stalled_for() <= HANGS && (heard.elapsed() < SILENT || raft.is_leader())
+        storage.stalled_for() <= DISK_HUNG_AFTER && (heard.elapsed() < SILENT || raft.is_leader())
     })
 }
 
@@ -352,25 +352,25 @@ fn standing(saved: &SavedState) -> Result<Standing, QuorumStorageError> {
 async fn watch_leadership<Rt: AsyncRuntime>(
     raft: Raft<Rt>,
     lease: Lease,
-    mut handed_over: watch::Receiver<Option<u64>>,
+    mut transfer_term: watch::Receiver<Option<u64>>,
     leadership: watch::Sender<Leadership>,
 ) -> Result<(), String> {
     let mut metrics = raft.metrics();
     drop(raft);
     let mut waiting: Option<(u64, Rt::Instant)> = None;
     loop {
-        let (mut now, held) = {
+        let (mut now, basis) = {
             let metrics = metrics.borrow_and_update();
-            (leadership_of(&metrics), lease.held(&metrics))
+            (leadership_of(&metrics), lease.basis(&metrics))
         };
         let at = Rt::Instant::now();
-        let ends = match held {
-            Held::Since(acknowledged) => [lease.length, lease.patience()].map(|length| acknowledged + length),
-            Held::Not | Held::Always => [at; 2],
+        let ends = match basis {
+            LeaseBasis::Acknowledged(acknowledged) => [lease.length, lease.resign_after()].map(|length| acknowledged + length),
+            LeaseBasis::Absent | LeaseBasis::SoleVoter => [at; 2],
         };
-        let is_given_away = *handed_over.borrow_and_update() == Some(now.term);
-        let entitled = now.active && held != Held::Not && !is_given_away;
-        [now.active, now.is_controller] = ends.map(|end| entitled && (held == Held::Always || at < end));
+        let is_transferring = *transfer_term.borrow_and_update() == Some(now.term);
+        let entitled = now.active && basis != LeaseBasis::Absent && !is_transferring;
+        [now.active, now.is_controller] = ends.map(|end| entitled && (basis == LeaseBasis::SoleVoter || at < end));
         let before = leadership.borrow().clone();
         if before.active && !now.active && now.is_controller {
             tracing::debug!(term = now.term, "the quorum leader's lease expired; pausing the controller");
@@ -382,7 +382,7 @@ async fn watch_leadership<Rt: AsyncRuntime>(
                 waiting = None;
             }
             None if entitled && !now.is_controller && before.is_controller && before.term == now.term => {
-                let within = lease.patience();
+                let within = lease.resign_after();
                 tracing::warn!(
                     term = now.term,
                     ?within,
@@ -393,9 +393,9 @@ async fn watch_leadership<Rt: AsyncRuntime>(
             }
             _ => {}
         }
-        let next = match held {
-            Held::Since(_) => ends.into_iter().find(|end| entitled && at < *end),
-            Held::Not | Held::Always => None,
+        let next = match basis {
+            LeaseBasis::Acknowledged(_) => ends.into_iter().find(|end| entitled && at < *end),
+            LeaseBasis::Absent | LeaseBasis::SoleVoter => None,
         };
         leadership.send_if_modified(|old| {
             if old.failure.is_some() {
@@ -415,8 +415,8 @@ async fn watch_leadership<Rt: AsyncRuntime>(
                 None => pending().await,
             }
         };
-        let (metrics, handed_over) = (Box::pin(metrics.changed()), Box::pin(handed_over.changed()));
-        match Rt::select3(metrics, handed_over, Box::pin(over)).await {
+        let (metrics, transfer_term) = (Box::pin(metrics.changed()), Box::pin(transfer_term.changed()));
+        match Rt::select3(metrics, transfer_term, Box::pin(over)).await {
             Select3::First(Ok(())) | Select3::Second(Ok(())) | Select3::Third(()) => {}
             Select3::First(Err(_)) | Select3::Second(Err(_)) => return Err("it was stopped".to_owned()),
         }

@@ -33,7 +33,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 pub(super) const MAGIC: &[u8; 4] = b"RKSN";
 pub(super) const FORMAT: u8 = 1;
 const TRAILER: u64 = 12;
-/// A membership of a handful of voters is far below this.
+/// The largest `SnapshotMetadata`, in bytes. A membership of a handful of voters is far below this.
 const MAX_METADATA: u32 = 1 << 20;
 const CHUNK: usize = 256 << 10;
 

@@ -91,7 +91,7 @@ impl Retries {
     }
 
     pub(crate) fn stall(&self, now: Instant) -> Option<ReplicationStall> {
-        let failures = self.0.as_ref().filter(|it| it.logged.is_some() && now - it.last < FORGET_AFTER)?;
+        let failures = self.0.as_ref().filter(|f| f.logged.is_some() && now - f.last < FORGET_AFTER)?;
         Some(ReplicationStall { duration: now - failures.first, ..failures.stall.clone() })
     }
 

@@ -51,8 +51,8 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-/// Longer than a heartbeat interval (40 ms) and an election. A voter that has heard no leader for
-/// this long may have been removed, or be cut off from the leader only.
+/// A voter that has heard no leader for this long may have been removed, or be cut off from the
+/// leader only. It is longer than a heartbeat interval (40 ms) and an election.
 pub(crate) const SILENT: Duration = Duration::from_secs(1);
 /// The poll interval while forming or observing.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -69,14 +69,14 @@ pub(crate) struct Standby {
     /// The image of this node's own log.
     pub(crate) applied: watch::Receiver<Arc<MetadataImage>>,
     /// Set to make the observer switch voters.
-    pub(crate) another: Arc<AtomicBool>,
+    pub(crate) should_switch_voter: Arc<AtomicBool>,
     pub(crate) divergence: Arc<Divergence>,
     /// Whether this node's log receives updates.
     pub(crate) receives_updates: Box<dyn Fn() -> bool + Send + Sync>,
     /// The last entry of its own log, committed or not.
     pub(crate) log_end: Box<dyn Fn() -> MetadataOffset + Send + Sync>,
     /// Whether this node may campaign, after an election timeout (`lease`) or early.
-    pub(crate) may_stand: Arc<AtomicBool>,
+    pub(crate) may_campaign: Arc<AtomicBool>,
 }
 
 impl Standby {
@@ -84,7 +84,7 @@ impl Standby {
     /// observer outlives this call.
     pub(crate) async fn run<Rt: AsyncRuntime>(self, stop: CancellationToken) -> Result<(), String> {
         loop {
-            let cluster_id = match Rt::select2(Box::pin(stop.cancelled()), Box::pin(self.until_untold::<Rt>())).await {
+            let cluster_id = match Rt::select2(Box::pin(stop.cancelled()), Box::pin(self.until_log_gets_no_updates::<Rt>())).await {
                 Select2::First(()) => return Ok(()),
                 Select2::Second(cluster_id) => cluster_id,
             };
@@ -105,13 +105,13 @@ impl Standby {
                 let why = failed.ok().and_then(|s| s.failure.clone());
                 why.unwrap_or_else(|| "the observer's task has ended".to_owned())
             };
-            let updated = Box::pin(self.until_updated(&observer));
+            let updated = Box::pin(self.until_caught_up(&observer));
             let outcome = match Rt::select3(Box::pin(stop.cancelled()), Box::pin(failed), updated).await {
                 Select3::First(()) => Some(Ok(())),
                 Select3::Second(why) => Some(Err(why)),
                 Select3::Third(()) => None,
             };
-            self.may_stand.store(true, Ordering::Relaxed);
+            self.may_campaign.store(true, Ordering::Relaxed);
             observer.stop().await;
             if let Some(outcome) = outcome {
                 return outcome;
@@ -120,7 +120,7 @@ impl Standby {
     }
 
     /// Waits until the cluster id is known and this node's log receives no updates.
-    async fn until_untold<Rt: AsyncRuntime>(&self) -> ClusterId {
+    async fn until_log_gets_no_updates<Rt: AsyncRuntime>(&self) -> ClusterId {
         loop {
             match self.formation.standing() {
                 Standing::Joined(cluster_id) => return cluster_id,
@@ -132,13 +132,13 @@ impl Standby {
     }
 
     /// Waits until this node is a voter and its log has caught up with the observer.
-    async fn until_updated<Rt: AsyncRuntime>(&self, observer: &MetadataObserver<Rt>) {
+    async fn until_caught_up<Rt: AsyncRuntime>(&self, observer: &MetadataObserver<Rt>) {
         let me = self.observer.me;
         // The end of the log, as the first successful fetch reported it.
         let mut end = None;
         loop {
             Rt::sleep(POLL_INTERVAL).await;
-            if self.another.swap(false, Ordering::Relaxed) {
+            if self.should_switch_voter.swap(false, Ordering::Relaxed) {
                 observer.switch_voter();
             }
             let status = observer.status().borrow().clone();
@@ -146,7 +146,7 @@ impl Standby {
             let applied = self.applied.borrow().clone();
             let published = self.publication.image().borrow().clone();
             let is_out = !published.cluster.voters().is_empty() && !votes(&published, me);
-            self.may_stand.store(!is_out || (self.log_end)() > published.offset, Ordering::Relaxed);
+            self.may_campaign.store(!is_out || (self.log_end)() > published.offset, Ordering::Relaxed);
             match self.formation.standing() {
                 Standing::Formed(_) if is_out => {
                     tracing::info!("this node is no longer a voter of the metadata quorum; continuing as an observer");
@@ -220,7 +220,7 @@ mod tests {
         let publication = Publication::new(Vec::new());
         let formation = FormationHandle::idle(formation);
         let (receives_updates, log_end) = (Box::new(|| true), Box::new(|| MetadataOffset(0)));
-        let another = Arc::default();
+        let should_switch_voter = Arc::default();
         let standby = Standby {
             formation,
             observer,
@@ -228,11 +228,11 @@ mod tests {
             snapshots,
             publication,
             applied,
-            another,
+            should_switch_voter,
             divergence: Arc::default(),
             receives_updates,
             log_end,
-            may_stand: Arc::default(),
+            may_campaign: Arc::default(),
         };
         (standby, (formation_tx, applied_tx))
     }

@@ -124,10 +124,10 @@ enum Route {
 /// The start of the current disk operation. Locked only briefly. This tells a hung disk from a slow
 /// one, which may have a long queue but still finishes each operation.
 #[derive(Default)]
-struct Working(Mutex<Option<Instant>>);
+struct OperationTimer(Mutex<Option<Instant>>);
 
-impl Working {
-    fn on<T>(&self, work: impl FnOnce() -> T) -> T {
+impl OperationTimer {
+    fn measure<T>(&self, work: impl FnOnce() -> T) -> T {
         *self.0.lock() = Some(Instant::now());
         let done = work();
         *self.0.lock() = None;
@@ -139,7 +139,7 @@ impl Working {
 #[derive(Clone)]
 pub(crate) struct StorageThread {
     route: Route,
-    working: Arc<Working>,
+    timer: Arc<OperationTimer>,
     failure: DiskFailure,
     abandoned: CancellationToken,
 }
@@ -151,35 +151,35 @@ impl StorageThread {
         execution: StorageExecution,
         failure: DiskFailure,
     ) -> Result<(Self, SavedState), QuorumStorageError> {
-        let (working, abandoned) = (Arc::new(Working::default()), CancellationToken::new());
+        let (timer, abandoned) = (Arc::new(OperationTimer::default()), CancellationToken::new());
         if execution == StorageExecution::Inline {
             let saved = storage.load()?;
             let engine = Arc::new(Mutex::new(Engine::new(storage, failure.clone())));
-            return Ok((Self { route: Route::Inline(engine), working, failure, abandoned }, saved));
+            return Ok((Self { route: Route::Inline(engine), timer, failure, abandoned }, saved));
         }
         let (tx, rx) = mpsc::channel(QUEUE);
         let (loaded_tx, loaded_rx) = oneshot::channel();
-        let (engine_failure, thread_working) = (failure.clone(), working.clone());
+        let (engine_failure, thread_timer) = (failure.clone(), timer.clone());
         std::thread::Builder::new()
             .name("metadata-log".into())
             .spawn(move || {
                 let loaded = storage.load();
-                let go_on = loaded.is_ok();
-                if loaded_tx.send(loaded).is_ok() && go_on {
-                    run(Engine::new(storage, engine_failure), rx, &thread_working);
+                let is_loaded = loaded.is_ok();
+                if loaded_tx.send(loaded).is_ok() && is_loaded {
+                    run(Engine::new(storage, engine_failure), rx, &thread_timer);
                 }
             })
             .map_err(|e| QuorumStorageError::Io(format!("cannot start its thread: {e}")))?;
         let saved = loaded_rx.await.map_err(|_| closed())??;
-        Ok((Self { route: Route::Thread(tx), working, failure, abandoned }, saved))
+        Ok((Self { route: Route::Thread(tx), timer, failure, abandoned }, saved))
     }
 
     /// Reserves a slot in the queue. Its request runs after all that were sent before it.
-    pub(crate) async fn reserve(&self) -> Result<Place<'_>, QuorumStorageError> {
+    pub(crate) async fn reserve(&self) -> Result<QueueSlot<'_>, QuorumStorageError> {
         match &self.route {
-            Route::Inline(engine) => Ok(Place::Inline(engine)),
+            Route::Inline(engine) => Ok(QueueSlot::Inline(engine)),
             Route::Thread(tx) => match self.unless_abandoned(tx.reserve()).await? {
-                Ok(permit) => Ok(Place::Thread(permit)),
+                Ok(permit) => Ok(QueueSlot::Thread(permit)),
                 Err(_) => Err(closed()),
             },
         }
@@ -187,7 +187,7 @@ impl StorageThread {
 
     /// The age of the current disk operation; zero if there is none.
     pub(crate) fn stalled_for(&self) -> Duration {
-        self.working.0.lock().map(|since| since.elapsed()).unwrap_or_default()
+        self.timer.0.lock().map(|since| since.elapsed()).unwrap_or_default()
     }
 
     /// The number of queued requests.
@@ -222,12 +222,12 @@ impl StorageThread {
     /// Like [`Self::write`], but queues `batch` before it first yields.
     pub(crate) async fn write_reserved(
         &self,
-        place: Place<'_>,
+        slot: QueueSlot<'_>,
         batch: Vec<LogWrite>,
         durability: Durability,
     ) -> Result<(), QuorumStorageError> {
         let (tx, rx) = oneshot::channel();
-        place.write(batch, durability, move |result| drop(tx.send(result)));
+        slot.write(batch, durability, move |result| drop(tx.send(result)));
         self.unless_abandoned(rx).await?.map_err(|_| closed())?
     }
 
@@ -250,8 +250,8 @@ impl StorageThread {
     /// Reads entries, after every write queued before.
     pub(crate) async fn read(&self, from: u64, to: u64, max_bytes: usize) -> Result<Vec<Bytes>, QuorumStorageError> {
         match self.reserve().await? {
-            Place::Inline(engine) => engine.lock().read(from, to, max_bytes),
-            Place::Thread(permit) => {
+            QueueSlot::Inline(engine) => engine.lock().read(from, to, max_bytes),
+            QueueSlot::Thread(permit) => {
                 let (tx, rx) = oneshot::channel();
                 let done = Completion::new(move |result| drop(tx.send(result)));
                 permit.send(Request::Read { from, to, max_bytes, done });
@@ -262,12 +262,12 @@ impl StorageThread {
 }
 
 /// A queue slot for one request.
-pub(crate) enum Place<'a> {
+pub(crate) enum QueueSlot<'a> {
     Thread(mpsc::Permit<'a, Request>),
     Inline(&'a Mutex<Engine>),
 }
 
-impl Place<'_> {
+impl QueueSlot<'_> {
     /// Queues `batch`; `done` runs when it is on disk, or has failed.
     pub(crate) fn write(
         self,
@@ -276,17 +276,17 @@ impl Place<'_> {
         done: impl FnOnce(Result<(), QuorumStorageError>) + Send + 'static,
     ) {
         match self {
-            Place::Inline(engine) => {
+            QueueSlot::Inline(engine) => {
                 let result = engine.lock().write(&batch, durability);
                 done(result);
             }
-            Place::Thread(permit) => permit.send(Request::Write { batch, durability, done: Completion::new(done) }),
+            QueueSlot::Thread(permit) => permit.send(Request::Write { batch, durability, done: Completion::new(done) }),
         }
     }
 }
 
 /// The thread's loop. It ends when every handle is dropped.
-fn run(mut engine: Engine, mut rx: mpsc::Receiver<Request>, working: &Working) {
+fn run(mut engine: Engine, mut rx: mpsc::Receiver<Request>, timer: &OperationTimer) {
     let mut next = rx.blocking_recv();
     while let Some(request) = next.take() {
         match request {
@@ -295,7 +295,7 @@ fn run(mut engine: Engine, mut rx: mpsc::Receiver<Request>, working: &Working) {
                 done.complete(Ok(()));
             }
             Request::Read { from, to, max_bytes, done } => {
-                let result = working.on(|| engine.read(from, to, max_bytes));
+                let result = timer.measure(|| engine.read(from, to, max_bytes));
                 done.complete(result);
             }
             Request::Write { mut batch, mut durability, done } => {
@@ -315,7 +315,7 @@ fn run(mut engine: Engine, mut rx: mpsc::Receiver<Request>, working: &Working) {
                         Err(_) => break,
                     }
                 }
-                let result = working.on(|| engine.write(&batch, durability));
+                let result = timer.measure(|| engine.write(&batch, durability));
                 waiting.into_iter().for_each(|done| done.complete(result.clone()));
             }
         }

@@ -5,7 +5,7 @@
 //!
 //! # A change
 //!
-//! The active controller makes one change at a time (`Changing`). A new voter first catches
+//! The active controller makes one change at a time (`VoterChangeLock`). A new voter first catches
 //! up as a learner, because one that cannot write would block later commits. One change then adds
 //! it and removes the identity of that node's lost disk, if any.
 //!
@@ -29,7 +29,7 @@ use super::formation::{Report, Standing};
 use super::joint_consensus::{UNCONFIRMED, change_failed, finish, intended};
 use super::membership::{votes, without_vote};
 use super::network::fetch_report;
-use super::quorum::{CATCH_UP, MetadataQuorum, OUT_OF_SIGHT};
+use super::quorum::{CATCH_UP, MetadataQuorum, UNREACHABLE_AFTER};
 use super::raft_handle::Raft;
 use super::types::QuorumNode;
 use crate::controller::VoterFeatures;
@@ -106,7 +106,8 @@ impl<Rt: AsyncRuntime> MetadataQuorum<Rt> {
         self.add(new, node, still_votes).await
     }
 
-    /// `precondition` is checked before each step, while no other change can run.
+    /// Adds `new` as a learner, and then as a voter. `precondition` is checked before each step,
+    /// while no other change can run.
     async fn add(
         &self,
         new: QuorumNodeId,
@@ -172,25 +173,25 @@ impl<Rt: AsyncRuntime> MetadataQuorum<Rt> {
     /// transfers leadership and returns `NotController`.
     pub async fn remove_voter(&self, requested: QuorumNodeId) -> Result<bool, QuorumError> {
         let raft = self.raft_of_active()?;
-        let is_meant = |id: &QuorumNodeId| {
+        let is_requested = |id: &QuorumNodeId| {
             id.node_id == requested.node_id && (requested.directory_id == DirectoryId::NONE || *id == requested)
         };
-        if !raft.metrics().borrow_watched().membership_config.nodes().any(|(id, _)| is_meant(id)) {
+        if !raft.metrics().borrow_watched().membership_config.nodes().any(|(id, _)| is_requested(id)) {
             return Ok(false);
         }
         let _one_at_a_time = self.begin(&raft).await?;
         let (mut voters, _) = intended(&raft);
-        voters.retain(|id| !is_meant(id));
+        voters.retain(|id| !is_requested(id));
         if voters.is_empty() {
             return Err(QuorumError::Voters(format!("node {} is the last voter", requested.node_id)));
         }
         self.check_majority(&raft, &voters, None)?;
-        if is_meant(&self.run().service.peers.me) {
+        if is_requested(&self.run().service.peers.me) {
             self.transfer_leadership().await;
             return Err(QuorumError::NotController(self.leadership().borrow().leader.clone()));
         }
         self.change_to(&raft, voters, None).await?;
-        forget_learners(&raft, is_meant).await?;
+        forget_learners(&raft, is_requested).await?;
         Ok(true)
     }
 
@@ -215,9 +216,9 @@ impl<Rt: AsyncRuntime> MetadataQuorum<Rt> {
 
     /// Takes the lock on voter changes, and completes any unfinished change.
     async fn begin(&self, raft: &Raft<Rt>) -> Result<OwnedMutexGuard<()>, QuorumError> {
-        let changing = self.run().changing.clone().lock_owned().await;
+        let guard = self.run().voter_change_lock.clone().lock_owned().await;
         match Rt::timeout(CONFIRM, finish(raft)).await {
-            Ok(finished) => finished.map(|()| changing),
+            Ok(finished) => finished.map(|()| guard),
             Err(_) => Err(QuorumError::Voters(UNCONFIRMED.into())),
         }
     }
@@ -253,7 +254,7 @@ impl<Rt: AsyncRuntime> MetadataQuorum<Rt> {
         let now = Rt::Instant::now();
         let has_responded = |id: &QuorumNodeId| {
             let sent = metrics.heartbeat.as_ref().and_then(|acknowledged| *acknowledged.get(id)?);
-            sent.is_some_and(|sent| now - sent.into_inner() < OUT_OF_SIGHT)
+            sent.is_some_and(|sent| now - sent.into_inner() < UNREACHABLE_AFTER)
         };
         let silent: Vec<String> = voters
             .iter()

@@ -69,7 +69,7 @@ impl PartitionControl<'_> {
         let to = ReplicaList::from(&proposed.target[..]);
         let mark = MoveMark { state, reason: proposed.reason, from: partition.target(), to };
         // Evidence: the partition epoch of the plan is current. A move deletes nothing by itself:
-        // the broker of a removed replica needs its own proof.
+        // the broker of a removed replica needs its own evidence before it deletes the log.
         self.check_move(image, id, &mark)?;
         Ok(mark)
     }
@@ -109,7 +109,8 @@ impl PartitionControl<'_> {
         fitness == Some(Fitness::Fit) && !image.is_cordoned(id)
     }
 
-    /// A move that only reorders the replicas is complete at once, so it leaves no mark.
+    /// The records that start a move. A move that only reorders the replicas is complete at once,
+    /// so it leaves no mark.
     fn start_records(
         &self,
         image: &MetadataImage,

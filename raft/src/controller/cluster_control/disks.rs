@@ -17,7 +17,7 @@
 //!
 //! If more than half of the brokers are full, the cause is cluster-wide, and no replica leaves an
 //! ISR for it. If more than half have slow commits, none counts as stalled
-//! ([`ClusterControl::do_most_wait`]).
+//! ([`ClusterControl::are_most_commits_slow`]).
 //!
 //! The controller applies these rules when a disk's condition changes, and every few seconds
 //! ([`ClusterControl::relieve_impaired`]). They depend only on the conditions and the image, so it
@@ -44,6 +44,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 impl ClusterControl {
+    /// Records the disk condition in a heartbeat, and applies the rules if it has changed.
     pub(super) fn watch_disk(
         &mut self,
         batch: &mut Batch,
@@ -54,7 +55,7 @@ impl ClusterControl {
         if let Some(session) = self.sessions.get_mut(&id) {
             session.commit_age = oldest;
         }
-        let stalled = oldest > self.config.commit_stall_max && !self.do_most_wait(batch.image());
+        let stalled = oldest > self.config.commit_stall_max && !self.are_most_commits_slow(batch.image());
         let disk = DiskCondition { stalled, space: request.disk_space };
         let Some(session) = self.sessions.get_mut(&id) else { return Ok(()) };
         let before = std::mem::replace(&mut session.disk, disk);
@@ -108,7 +109,7 @@ impl ClusterControl {
     ///
     /// One hung disk does not delay other brokers' commits. The cause is then a shared machine or
     /// storage system, and moving leadership would not help. Each heartbeat checks this again.
-    fn do_most_wait(&self, image: &MetadataImage) -> bool {
+    fn are_most_commits_slow(&self, image: &MetadataImage) -> bool {
         let long = self.config.commit_stall_max / 2;
         let waits = |b: &Arc<BrokerRegistration>| self.sessions.get(&b.id()).is_some_and(|s| s.commit_age > long);
         let active = image.cluster.brokers().filter(|b| b.is_active());
@@ -121,11 +122,12 @@ impl ClusterControl {
         self.relieve(batch, None, Cause::DisksImpaired)
     }
 
-    /// Also repeats the elections of broker `changed`, whose disk may have recovered.
+    /// Applies the rules to the partitions of every impaired broker. Also repeats the elections of
+    /// broker `changed`, whose disk may have recovered.
     fn relieve(&self, batch: &mut Batch, changed: Option<NodeId>, cause: Cause) -> Result<(), ControllerError> {
         let impaired = |id: &NodeId| self.is_impaired(batch.image(), *id);
-        let concerned: Vec<NodeId> = self.sessions.keys().copied().filter(impaired).chain(changed).collect();
-        if concerned.is_empty() {
+        let affected: Vec<NodeId> = self.sessions.keys().copied().filter(impaired).chain(changed).collect();
+        if affected.is_empty() {
             return Ok(());
         }
         let image = batch.image().clone();
@@ -139,16 +141,16 @@ impl ClusterControl {
         if most_stall || most_are_full {
             tracing::warn!(stalled, full, all, "most brokers' disks are stalled or full; not removing them from ISRs");
         }
-        let must_go =
+        let must_leave_isr =
             |disk: DiskCondition| (disk.stalled && !most_stall) || (disk.space == DiskSpace::Reserve && !most_are_full);
-        let records = self.change_partitions(&image, &concerned, |_, partition, mut builder| {
+        let records = self.change_partitions(&image, &affected, |_, partition, mut builder| {
             // A slow replica rejoins once the ISR needs it, so it can replace a full one.
             let has_substitute = partition.replicas.iter().any(|r| {
                 image.cluster.has_slow_disk(*r)
                     && !partition.isr.contains(r)
                     && self.suitability(&image, partition, *r) >= Suitability::LastResort
             });
-            for id in partition.isr.iter().copied().filter(|id| must_go(self.disk(*id))) {
+            for id in partition.isr.iter().copied().filter(|id| must_leave_isr(self.disk(*id))) {
                 let other = |r: &NodeId| {
                     let suits = self.suitability(&image, partition, *r);
                     *r != id

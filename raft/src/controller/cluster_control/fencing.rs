@@ -42,7 +42,7 @@ impl ClusterControl {
         }
         let mut response = BrokerHeartbeatResponse { is_caught_up, is_fenced: broker.fenced, should_shut_down: false };
         if request.want_shutdown {
-            response.should_shut_down = self.leave(batch, &broker)?;
+            response.should_shut_down = self.advance_shutdown(batch, &broker)?;
             response.is_fenced = broker.fenced || response.should_shut_down;
         } else if broker.fenced && is_caught_up && !request.want_fence {
             self.unfence(batch, id, epoch)?;
@@ -56,7 +56,7 @@ impl ClusterControl {
     }
 
     /// Advances a controlled shutdown by one step. Returns whether the broker may exit.
-    fn leave(&mut self, batch: &mut Batch, broker: &BrokerRegistration) -> Result<bool, ControllerError> {
+    fn advance_shutdown(&mut self, batch: &mut Batch, broker: &BrokerRegistration) -> Result<bool, ControllerError> {
         let (id, epoch) = (broker.id(), broker.epoch());
         if broker.fenced {
             return Ok(true);

@@ -63,7 +63,7 @@ struct DiskCondition {
 
 impl DiskCondition {
     /// Whether the disk cannot take appends now, which keeps its replicas from joining an ISR.
-    fn is_out(self) -> bool {
+    fn blocks_appends(self) -> bool {
         self.stalled || self.space == DiskSpace::Reserve
     }
 
@@ -194,7 +194,7 @@ impl ClusterControl {
             false => Suitability::Unable,
             // A stalled leader without a replacement stays: having no leader would be no better.
             true if disk.stalled && !leads => Suitability::Unable,
-            true if disk.is_out() => Suitability::ReadOnly,
+            true if disk.blocks_appends() => Suitability::ReadOnly,
             true if maintenance_deadline(image, id).is_some() && !planted!(MaintenanceKeepsLeaders) => {
                 Suitability::LastResort
             }
@@ -205,7 +205,7 @@ impl ClusterControl {
 
     /// Whether records can be appended on a broker's disk now.
     pub(super) fn can_append(&self, id: NodeId) -> bool {
-        !self.disk(id).is_out()
+        !self.disk(id).blocks_appends()
     }
 
     /// How well a broker could take a new partition.
@@ -234,7 +234,7 @@ impl ClusterControl {
     /// The applied offsets of the brokers that have sent this controller a heartbeat within
     /// [`FORGOTTEN_AFTER`].
     pub(super) fn describe_brokers(&self, image: &MetadataImage, now: Duration) -> ControllerResponse {
-        let heard = |broker: &Arc<BrokerRegistration>| {
+        let progress_of = |broker: &Arc<BrokerRegistration>| {
             let session = self.sessions.get(&broker.id()).filter(|s| s.epoch == broker.epoch() && s.applied.0 >= 0)?;
             let silent = now.saturating_sub(session.last_contact);
             (silent < FORGOTTEN_AFTER).then(|| LogProgress {
@@ -246,7 +246,7 @@ impl ClusterControl {
                 caught_up: session.caught_up.map(|at| now.saturating_sub(at)),
             })
         };
-        let observers = image.cluster.brokers().filter_map(heard).collect();
+        let observers = image.cluster.brokers().filter_map(progress_of).collect();
         ControllerResponse::DescribeQuorum(QuorumDescription { observers, ..Default::default() })
     }
 }

@@ -124,6 +124,8 @@ impl<'a> Poll<'a> {
         }
     }
 
+    /// How long the election waits for missing reports. With `skips_absent`, it does not wait for
+    /// brokers that are down.
     fn wait(&self, skips_absent: bool) -> Duration {
         match () {
             () if planted!(ElectionDoesNotWait) => Duration::ZERO,

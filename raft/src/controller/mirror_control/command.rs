@@ -11,10 +11,12 @@ use uuid::Uuid;
 /// which follows since 0.4. Other clusters parse that message before an attach.
 pub const GROWTH_REMEDY: &str = "add the partitions in the source cluster";
 
+/// A change of a mirror, from an operator, the mirror's coordinator or a partition leader.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum MirrorCommand {
-    /// All or nothing. `adopt` may take over switched topics of other mirrors, and clears their
-    /// `read.only`. It may also add topics to an existing mirror of the same source.
+    /// Creates a mirror, in one atomic decision. `adopt` may take over switched topics of other
+    /// mirrors, and clears their `read.only`. It may also add topics to an existing mirror of the
+    /// same source.
     Create {
         mirror: String,
         spec: MirrorSpec,
@@ -25,11 +27,12 @@ pub enum MirrorCommand {
         mirror: String,
         spec: MirrorSpec,
     },
-    /// Refused unless each topic is switched or returned. Keeps the topics.
+    /// Deletes the mirror, but keeps its topics. Refused unless each is switched or returned.
     Delete {
         mirror: String,
     },
-    /// No `topics` means the whole mirror: its phase, and each topic that the action applies to.
+    /// Applies an operator's action. An empty `topics` means the whole mirror: its phase, and each
+    /// topic that the action applies to.
     Act {
         mirror: String,
         topics: Vec<String>,
@@ -93,6 +96,7 @@ pub struct Adoption {
     pub switch_offsets: Vec<i64>,
 }
 
+/// One item of [`MirrorCommand::Coordinator`].
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum CoordinatorChange {
     /// Creates a topic that is mirrored from its first leader epoch.
@@ -107,7 +111,8 @@ pub enum CoordinatorChange {
         revision: i64,
         change: TopicChange,
     },
-    /// Recorded before the entry is created, and removed after it is deleted.
+    /// Marks an entry, such as an ACL, as copied by this mirror. The mark is set before the entry
+    /// is created, and removed after it is deleted.
     Copied {
         entry: CopiedEntry,
         exists: bool,
@@ -123,6 +128,7 @@ pub enum CoordinatorChange {
     Memberships(MembershipChange),
 }
 
+/// The coordinator's change of one mirrored topic.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum TopicChange {
     Grow {
@@ -151,6 +157,7 @@ pub enum TopicChange {
     ReadLimits(Vec<Option<i64>>),
 }
 
+/// Where one partition continues after a resync.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ResyncPosition {
     /// A batch boundary, if records must be removed. It may lie below the local log start.
@@ -159,6 +166,7 @@ pub struct ResyncPosition {
     pub resume_offset: i64,
 }
 
+/// One item of [`MirrorCommand::Leader`]: an event at the leader of a mirrored partition.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct LeaderReport {
     pub partition: TopicIdPartition,
@@ -170,7 +178,8 @@ pub struct LeaderReport {
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum LeaderEvent {
-    /// Ascending, at most 8. Replaces the stored epochs from the first one's start offset on.
+    /// The source's leader epochs: ascending, at most 8. Replaces the stored epochs from the first
+    /// one's start offset on.
     SourceEpochs(Vec<SourceEpoch>),
     /// The epoch of the source's leader. The controller reserves it, and starts a higher one.
     SourceLeaderEpoch {

@@ -190,11 +190,12 @@ impl CoordinatorControl<'_, '_> {
 /// The histories of a topic's new partitions. Their first epoch is the topic name's epoch floor.
 fn first_histories(image: &MetadataImage, topic_id: TopicId, from: usize) -> Vec<MetadataRecord> {
     let new = image.topics.by_id(topic_id).into_iter().flat_map(|topic| topic.iter()).skip(from);
-    new.map(|(partition, it)| first_history(TopicIdPartition { topic_id, partition }, it.leader_epoch)).collect()
+    new.map(|(partition, state)| first_history(TopicIdPartition { topic_id, partition }, state.leader_epoch)).collect()
 }
 
 fn check_configs(configs: &BTreeMap<String, Option<String>>) -> Result<(), ControllerError> {
-    // It is the source's fence. A copy would keep the promoted topic read-only.
+    // A promotion sets this config to fence the source. A copy would keep the promoted topic
+    // read-only.
     if configs.contains_key(READ_ONLY) {
         return Err(invalid(format!("a mirror does not copy {READ_ONLY}")));
     }
@@ -210,7 +211,7 @@ fn finish_resync(
     positions: &[ResyncPosition],
 ) -> Result<(), ControllerError> {
     let topic = edit.topic;
-    let is_negative = |it: &ResyncPosition| it.resume_offset < 0 || it.truncate_to.is_some_and(i64::is_negative);
+    let is_negative = |position: &ResyncPosition| position.resume_offset < 0 || position.truncate_to.is_some_and(i64::is_negative);
     if positions.len() != topic.partitions.len() || positions.iter().any(is_negative) {
         return Err(edit.refusal("each partition needs one position, without negative offsets"));
     }

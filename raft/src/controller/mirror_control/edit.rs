@@ -18,7 +18,7 @@ pub(super) struct TopicEdit<'i> {
     /// Its revision is raised when the records are built.
     pub(super) mirrored: MirroredTopic,
     histories: BTreeMap<i32, MirrorHistory>,
-    /// With the epoch that the new one must exceed.
+    /// The partitions that get a new leader epoch, each with the epoch that it must exceed.
     new_epochs: BTreeMap<i32, (&'i PartitionRegistration, LeaderEpoch)>,
     truncated: BTreeSet<i32>,
 }
@@ -107,7 +107,7 @@ impl<'i> TopicEdit<'i> {
     /// log, so only the leader stays in the ISR and ELR, as after an unclean election.
     pub(super) fn truncate(&mut self, partition: i32, offset: i64) -> Result<(), ControllerError> {
         check_unprotected(self.image, &self.topic.name, "remove the records that differ from the source's")?;
-        let Some(registration) = self.topic.partition(partition).filter(|it| it.has_leader()) else {
+        let Some(registration) = self.topic.partition(partition).filter(|state| state.has_leader()) else {
             return Err(self.refusal(&format!("partition {partition} needs a leader to be truncated")));
         };
         let pointer = self.image.remote_pointer(TopicIdPartition { topic_id: self.topic.id, partition });

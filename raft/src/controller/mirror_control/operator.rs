@@ -77,7 +77,8 @@ pub(super) fn inherit(
     Ok(())
 }
 
-/// It would outlast the next promotion of an adopted topic.
+/// The record that removes `read.only` from an adopted topic, if it is set. Otherwise the topic
+/// would stay read-only after its next promotion.
 pub(super) fn clear_read_only(image: &MetadataImage, topic: &str) -> Option<MetadataRecord> {
     image.configs.topic(topic, READ_ONLY)?;
     Some(MetadataRecord::Config { resource: ConfigResource::topic(topic), name: READ_ONLY.to_owned(), value: None })
@@ -176,7 +177,8 @@ pub(super) fn alter(batch: &mut Batch, name: &str, spec: MirrorSpec) -> Result<(
     store(batch, Cause::MirrorOperator, name, mirror)
 }
 
-/// A recorded fence never blocks the deletion: only a reachable source could clear it.
+/// Deletes a mirror whose topics have all switched or returned. A recorded fence never blocks the
+/// deletion: only a reachable source could clear it.
 pub(super) fn delete(batch: &mut Batch, name: String) -> Result<(), ControllerError> {
     let image = batch.image().clone();
     if image.mirrors().get(&name).is_none() {
@@ -276,7 +278,7 @@ fn affected(image: &MetadataImage, name: &str, action: MirrorAction) -> BTreeSet
 
 fn named(image: &MetadataImage, name: &str, topics: &[String]) -> Result<BTreeSet<TopicId>, ControllerError> {
     let find = |topic: &String| {
-        let id = image.topics.id_of(topic).filter(|id| image.mirrors().topic(*id).is_some_and(|it| it.mirror == name));
+        let id = image.topics.id_of(topic).filter(|id| image.mirrors().topic(*id).is_some_and(|mirrored| mirrored.mirror == name));
         id.ok_or_else(|| invalid(format!("mirror {name} has no topic {topic:.249}")))
     };
     topics.iter().map(find).collect()

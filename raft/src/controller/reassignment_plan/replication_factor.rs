@@ -35,7 +35,7 @@ pub fn plan_replication_factor(
     let mut topics = Partition::by_topic(image);
     topics.iter().flatten().for_each(|partition| brokers.count(partition, 1));
     for (topic, partitions) in image.topics.iter_by_name().zip(&mut topics) {
-        brokers.turn_to(partitions);
+        brokers.select_topic(partitions);
         for ((_, state), partition) in topic.iter().zip(partitions) {
             if selects(topic, state) {
                 brokers.count(partition, -1);
@@ -66,8 +66,8 @@ impl Partition {
             let removal_rank = |&at: &usize| {
                 let id = self.after[at];
                 let may_lack_records = !state.isr.contains(&id) && !state.elr.contains(&id);
-                let share = brokers.taker(id).map(|taker| taker.replicas);
-                let in_same_rack = neighbours(brokers.racks.get(&id).copied(), &brokers.racks_beside(&self.after, at));
+                let share = brokers.destination(id).map(|destination| destination.replicas);
+                let in_same_rack = neighbours(brokers.racks.get(&id).copied(), &brokers.other_racks(&self.after, at));
                 (may_lack_records, share.is_none(), in_same_rack, at > 0, share)
             };
             let Some(at) = (0..self.after.len()).max_by_key(removal_rank) else { return };

@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 pub const CLUSTER_RESOURCE_NAME: &str = "kafka-cluster";
 
 const ACLS_MAX: usize = 1_000_000;
-/// The ACLs that the filters of one command may scan. Broker heartbeats wait meanwhile.
+/// The most ACLs that the filters of one command may scan. Broker heartbeats wait meanwhile.
 const SCANNED_MAX: usize = 2 * ACLS_MAX;
 
 /// What the filters of one command have used so far.

@@ -136,7 +136,7 @@ struct SecurityControl<'a> {
     /// The controller's wall clock. Tokens expire by it.
     unix_ms: i64,
     records: Vec<MetadataRecord>,
-    /// They follow `records` in the same log entry.
+    /// Further records for the same log entry, which do not count towards the size limit.
     attached: Vec<MetadataRecord>,
 }
 

@@ -16,9 +16,9 @@ const TABLE: StateTable = StateTable::DelegationTokens;
 const TOKENS_MAX: usize = 10_000;
 const TOKENS_PER_OWNER_MAX: usize = 1000;
 const TOKEN_ID_BYTES_MAX: usize = 64;
-/// All principals of one token.
+/// The total size of one token's principals.
 const PRINCIPAL_BYTES_MAX: usize = 2048;
-/// All stored tokens, beyond which none with groups is created.
+/// Once the stored tokens reach this size, no token with groups is created.
 const TABLE_BYTES_MAX: usize = 32 << 20;
 
 /// A token to create. Principals have the form `User:NAME`.
@@ -169,7 +169,8 @@ impl SecurityControl<'_> {
         Ok(DelegationToken { expiry_ms: self.unix_ms, ..token })
     }
 
-    /// Includes the tokens that the users requested or may renew, because they know the HMACs.
+    /// Removes the tokens that `users` own. Also removes those that they requested or may renew,
+    /// because they know the HMACs.
     pub(super) fn remove_tokens_of(&mut self, users: &BTreeSet<&str>) {
         if users.is_empty() {
             return;

@@ -11,13 +11,13 @@ use uuid::Uuid;
 /// The most pointers in one [`TieringCommand::Commit`].
 pub(crate) const COMMITS_MAX: usize = 10_000;
 
-/// Each command can be repeated after a lost response.
+/// A change of the tiered storage metadata. Each command can be repeated after a lost response.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum TieringCommand {
-    /// Refused while another bucket is claimed. `takes_over` marks an operator's request: only
-    /// that ends a rehearsal, or claims the released bucket.
+    /// Claims the bucket `id`. Refused while another bucket is claimed. `takes_over` marks an
+    /// operator's request: only that ends a rehearsal, or claims the released bucket.
     Claim { id: Uuid, takes_over: bool },
-    /// Refused while a topic has `remote.storage.enable=true`.
+    /// Releases the claimed bucket. Refused while a topic has `remote.storage.enable=true`.
     Release,
     /// Replaces pointers, each independently of the others.
     Commit { broker: NodeId, epoch: BrokerEpoch, commits: Vec<PointerCommit> },
@@ -44,6 +44,7 @@ pub enum TieringResponse {
     Reserved(TopicId),
 }
 
+/// A leader's compare-and-set of one partition's pointer into the bucket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PointerCommit {
     pub partition: TopicIdPartition,
@@ -52,10 +53,11 @@ pub struct PointerCommit {
     pub read_at: MetadataOffset,
     /// The manifest of the pointer to replace.
     pub previous: Option<ObjectId>,
-    /// It may keep the manifest if only the log start rises.
+    /// The new pointer. It may keep the manifest if only the log start rises.
     pub pointer: RemotePointer,
 }
 
+/// A topic to create from the records in the bucket.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RestoredTopic {
     /// The reserved id.
@@ -72,6 +74,6 @@ pub struct RestoredTopic {
 pub struct RestoredPartition {
     /// Names the copy in the reserved topic's folder.
     pub pointer: Option<RemotePointer>,
-    /// That of the source partition, in the restore point.
+    /// The mirror history that the source partition has in the restore point.
     pub mirror_history: Option<MirrorHistory>,
 }

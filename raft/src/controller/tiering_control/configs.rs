@@ -1,7 +1,7 @@
 //! The constraints between the configs of tiered storage (KIP-405, KIP-950, KIP-1241).
 //!
 //! A conflict blocks only the change that introduces it or enables tiering, because earlier
-//! releases stored these configs unchecked. Messages have the phrases by which Kafka's are known.
+//! releases stored these configs unchecked. The error messages contain the key phrases of Kafka's.
 
 use super::RELEASED;
 use crate::controller::ControllerError::{self, InvalidConfig, InvalidRequest};
@@ -84,7 +84,8 @@ impl<'a> TieringRules<'a> {
         Err(format!("Tiered Storage functionality is disabled in the broker; {cause}"))
     }
 
-    /// Accepts the conflicts that `tolerated` has too.
+    /// Checks the retention and copy lag limits against each other. Accepts a conflict that the
+    /// configs in `tolerated` have too.
     fn check_limits(&self, tolerated: Option<&Configs>, desired: &Configs) -> Result<(), String> {
         for names in [SIZE_LIMITS, TIME_LIMITS] {
             let old = tolerated.and_then(|configs| self.conflict(configs, &names));

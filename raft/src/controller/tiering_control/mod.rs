@@ -22,7 +22,8 @@ const LAST_EPOCH_MAX: LeaderEpoch = LeaderEpoch(i32::MAX - (1 << 16));
 const RELEASED: &str = "the bucket was released: run `rookery tiering take-over` to use it again";
 
 impl Controller {
-    /// With `Some`, topics can be tiered before the bucket is claimed.
+    /// Sets this node's bucket settings. With `Some`, topics can be tiered before the bucket is
+    /// claimed.
     #[must_use]
     pub fn with_bucket(mut self, bucket: Option<BucketSettings>) -> Self {
         self.cluster.bucket = bucket;

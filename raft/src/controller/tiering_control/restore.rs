@@ -72,7 +72,8 @@ fn last_epoch(history: &MirrorHistory) -> Result<LeaderEpoch, ControllerError> {
     Ok(last)
 }
 
-/// The new topic belongs to no mirror, but its batches still carry another cluster's producer ids.
+/// The history with its open epoch range ended. The new topic belongs to no mirror, but its batches
+/// still carry another cluster's producer ids.
 fn closed(source: &MirrorHistory, first_writable: LeaderEpoch) -> MirrorHistory {
     let close = |range: &EpochRange| EpochRange { first: range.first, end: range.end.or(Some(first_writable)) };
     MirrorHistory { mirrored_epochs: source.mirrored_epochs.iter().map(close).collect(), ..MirrorHistory::default() }

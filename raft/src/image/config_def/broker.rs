@@ -15,6 +15,7 @@ const ANY_INT: ConfigType = Int(i32::MIN, INT);
 const ANY_LONG: ConfigType = Long(i64::MIN, LONG);
 const ANY_DOUBLE: ConfigType = Double(f64::MIN, f64::MAX);
 
+// The reasons why configs have no effect.
 pub(super) const ACLS: &str = "the authorizer has no setting of this name";
 const JVM: &str = "there is no JVM to load plugin classes; metrics are at /metrics";
 const KERBEROS: &str = "Kerberos (GSSAPI) is not supported";
@@ -44,10 +45,12 @@ const STORE_TYPE: &str = "PEM, PKCS12, JKS and JCEKS are recognized by their con
 const TRANSACTION_TIMERS: &str = "each transactional id has its own timer";
 const UNENFORCED: &str = "there is no JVM, so a node refuses to start with it; set the `topic.rules.*` configs instead";
 
+/// A static config, which a node reads at startup.
 const fn fixed(name: &'static str, kind: ConfigType, default: &'static str, effect: Effect) -> ConfigDef {
     ConfigDef { name, broker_name: "", kind, default, is_dynamic: false, effect }
 }
 
+/// A dynamic config, which can be changed at run time.
 pub(super) const fn live(name: &'static str, kind: ConfigType, default: &'static str, effect: Effect) -> ConfigDef {
     ConfigDef { is_dynamic: true, ..fixed(name, kind, default, effect) }
 }

@@ -14,10 +14,12 @@ pub const APPLY_PASSWORDS: &str = "rookery.apply.passwords";
 /// Starts the id of each group that has [`APPLY_CREATED`]. These groups have no members or offsets.
 pub const APPLY_GROUP_PREFIX: &str = "__apply.";
 
+/// A config that is accepted but has no effect.
 const fn def(name: &'static str, kind: ConfigType, default: &'static str, why_not: &'static str) -> ConfigDef {
     ConfigDef { name, broker_name: "", kind, default, is_dynamic: true, effect: Nothing(why_not) }
 }
 
+/// A config that takes effect.
 const fn does(name: &'static str, kind: ConfigType, default: &'static str, what: &'static str) -> ConfigDef {
     ConfigDef { name, broker_name: "", kind, default, is_dynamic: true, effect: Does(what) }
 }

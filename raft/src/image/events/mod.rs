@@ -26,7 +26,8 @@ use std::sync::Arc;
 pub const LISTED_MAX: usize = 16;
 /// The longest text in an event.
 pub const TEXT_BYTES_MAX: usize = 256;
-/// No config name starts with it. See [`ConfigTransition::mirror`].
+/// Marks a mirror's state change among config changes; no config name starts with it. See
+/// [`ConfigTransition::mirror`].
 pub(crate) const MIRROR_PREFIX: &str = "@mirror:";
 
 /// The last events, oldest first, numbered without gaps.

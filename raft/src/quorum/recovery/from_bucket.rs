@@ -55,7 +55,8 @@ impl BucketRestore {
         Ok(())
     }
 
-    /// The racks of other brokers are unknown, so they take the partitions in turn.
+    /// Assigns the replicas to brokers, without directories. The racks of other brokers are
+    /// unknown, so they take the partitions in turn.
     fn place_replicas(&self, image: &mut MetadataImage) {
         let keeps_brokers = self.brokers.is_empty() || self.brokers == hosts(image);
         let mut brokers: Vec<NodeId> = self.brokers.iter().copied().collect();
