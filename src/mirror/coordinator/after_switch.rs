@@ -99,7 +99,9 @@ impl SourceWatch {
         let probed: &[TopicPartition] = if is_closed { &all } else { &[] };
         let starts = run.source.offsets(probed, OffsetKind::Start).await;
         let mut empty = probed.to_vec();
-        empty.retain(|partition| matches!((starts.get(partition), ends.get(partition)), (Some(Ok(start)), Some(Ok(end))) if start == end));
+        empty.retain(|key| {
+            matches!((starts.get(key), ends.get(key)), (Some(Ok(start)), Some(Ok(end))) if start == end)
+        });
         let local_ends = run.local.offsets(&empty, OffsetKind::LogEnd).await;
         for (topic, partitions) in watched {
             let known = self.topics.entry(key(topic)).or_default();
