@@ -275,7 +275,8 @@ impl Kafka {
         request: &DescribeLogDirsRequest,
     ) -> Result<Vec<DescribeLogDirsResult>, ClientError> {
         let silent = |_| Err(ClientError::Interrupted(format!("no response within {} s", LOG_DIRS_TIMEOUT.as_secs())));
-        let response = timeout(LOG_DIRS_TIMEOUT, self.send_once(broker, request, i16::MAX)).await.unwrap_or_else(silent)?;
+        let response =
+            timeout(LOG_DIRS_TIMEOUT, self.send_once(broker, request, i16::MAX)).await.unwrap_or_else(silent)?;
         check(response.error_code, None).map(|()| response.results)
     }
 

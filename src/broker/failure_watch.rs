@@ -232,7 +232,12 @@ impl FailureWatch {
         }
     }
 
-    fn follow_leadership(&self, leadership: &Leadership, before: &PriorEvidence, quorum: &MetadataQuorum) -> Vec<WatchAction> {
+    fn follow_leadership(
+        &self,
+        leadership: &Leadership,
+        before: &PriorEvidence,
+        quorum: &MetadataQuorum,
+    ) -> Vec<WatchAction> {
         let mut watching = self.watching.lock();
         let now = self.began.elapsed();
         if !leadership.is_controller || leadership.term != watching.term {

@@ -283,6 +283,9 @@ mod tests {
             name: Some("t/".into()),
             ..Default::default()
         };
-        assert!(is_permanent(&require_leaders(illegal).unwrap_err()), "the broker's lasting errors are known behind their context");
+        assert!(
+            is_permanent(&require_leaders(illegal).unwrap_err()),
+            "the broker's lasting errors are known behind their context"
+        );
     }
 }

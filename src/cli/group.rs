@@ -98,7 +98,9 @@ type LagSeconds = BTreeMap<(String, i32), f64>;
 
 /// `/v3` lists only the partitions that have a committed offset.
 fn fetch_lag_seconds(address: &HttpAddress, id: &str) -> LagSeconds {
-    let Ok(details) = address.get::<Value>(&format!("/admin/v1/groups/{}", segment(id))) else { return LagSeconds::new() };
+    let Ok(details) = address.get::<Value>(&format!("/admin/v1/groups/{}", segment(id))) else {
+        return LagSeconds::new();
+    };
     let entry = |row: &Value| {
         let partition = i32::try_from(row["partition"].as_i64()?).ok()?;
         Some(((row["topic"].as_str()?.to_owned(), partition), row["lag_seconds"].as_f64()?))

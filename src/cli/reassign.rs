@@ -420,7 +420,8 @@ mod tests {
 
     #[test]
     fn the_brokers_of_a_whole_topic_take_turns_at_leading() {
-        let replicas: Vec<Value> = rotated_assignments("t", 4, &[1, 2, 3]).into_iter().map(|mut p| p["replicas"].take()).collect();
+        let replicas: Vec<Value> =
+            rotated_assignments("t", 4, &[1, 2, 3]).into_iter().map(|mut p| p["replicas"].take()).collect();
         assert_eq!(replicas, [json!([1, 2, 3]), json!([2, 3, 1]), json!([3, 1, 2]), json!([1, 2, 3])]);
     }
 

@@ -144,7 +144,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
         let response = timeout(CONNECT_MAX, connection.framed.round_trip(frame))
             .await
             .map_err(|_| ClientError::Unreachable(format!("{address}: {}", stream::timed_out())))?
-            .and_then(|frame| frames::decode::<ApiVersionsRequest>(frame, API_VERSIONS_VERSION, connection.correlation_id))
+            .and_then(|frame| {
+                frames::decode::<ApiVersionsRequest>(frame, API_VERSIONS_VERSION, connection.correlation_id)
+            })
             .map_err(|why| stream::handshake_failed("Kafka", address, &why))?;
         connection.offered = Offered::of(&response);
         Ok(connection)

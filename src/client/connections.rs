@@ -156,7 +156,8 @@ impl Connections {
         }
         // Drops the unused pools without an open connection, such as those of removed brokers.
         all.retain(|_, broker_pool| Arc::strong_count(broker_pool) > 1 || broker_pool.has_open());
-        let broker_pool = BrokerPool { free: Arc::new(Semaphore::new(self.config.connections_max)), idle: Mutex::default() };
+        let broker_pool =
+            BrokerPool { free: Arc::new(Semaphore::new(self.config.connections_max)), idle: Mutex::default() };
         all.entry(address.to_owned()).or_insert(Arc::new(broker_pool)).clone()
     }
 }

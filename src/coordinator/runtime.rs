@@ -225,7 +225,9 @@ impl<S: CoordinatorShard, L: CoordinatorLog> CoordinatorRuntime<S, L> {
         }
         let (requests, queue) = mpsc::channel(self.config.queue_max);
         let stop = self.stop.child_token();
-        if let Some(old) = partitions.insert(partition, LedPartition { log: log.clone(), epoch, requests, stop: stop.clone() }) {
+        if let Some(old) =
+            partitions.insert(partition, LedPartition { log: log.clone(), epoch, requests, stop: stop.clone() })
+        {
             old.stop.cancel();
         }
         let task = PartitionTask::new(self, log.clone(), partition, epoch);

@@ -99,7 +99,13 @@ impl<'a> Planner<'a> {
     }
 
     /// `base` is the mark from which those of the resource's configs derive.
-    fn configure(&mut self, resource: &ConfigResource, base: Mark, live: &[Described], treatment: Resource) -> Option<Change> {
+    fn configure(
+        &mut self,
+        resource: &ConfigResource,
+        base: Mark,
+        live: &[Described],
+        treatment: Resource,
+    ) -> Option<Change> {
         let declared = self.configs_of(resource);
         let is_queue = matches!(treatment, Resource::Queue | Resource::NewQueue);
         let find = |name: &str| live.iter().find(|config| config.name == name);

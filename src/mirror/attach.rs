@@ -256,7 +256,8 @@ fn check_probe(code: i16, message: &str, own_id: &str) -> Result<(), String> {
         return Err(unknown_direction("allow the mirror's user Alter on the source's topic"));
     }
     // The schema registry refuses with a policy of its own.
-    let is_decided = [ErrorCode::InvalidPartitions, ErrorCode::PolicyViolation].iter().any(|error| error.code() == code);
+    let is_decided =
+        [ErrorCode::InvalidPartitions, ErrorCode::PolicyViolation].iter().any(|error| error.code() == code);
     if is_decided { Ok(()) } else { Err(unknown_direction(format!("error {code}: {message}"))) }
 }
 

@@ -60,7 +60,8 @@ fn coordinated(image: &MetadataImage, node: NodeId) -> Vec<String> {
 /// topics, so that they do not hide the lag of the others.
 fn measure(status: &MirrorStatus, written_after_promotion: f64, now_ms: i64) -> Vec<MirrorSample> {
     let is_copied = |state: &str| matches!(state, "mirroring" | "promoting" | "returning" | "finishing_return");
-    let lags: Vec<MirrorLag> = status.topics.iter().filter(|topic| is_copied(&topic.state)).map(|topic| topic.lag).collect();
+    let lags: Vec<MirrorLag> =
+        status.topics.iter().filter(|topic| is_copied(&topic.state)).map(|topic| topic.lag).collect();
     let records = lags.iter().map(|lag| lag.records.map(|records| records as f64)).reduce(|a, b| Some(a? + b?));
     let seconds = lags.iter().map(|lag| lag.seconds).reduce(|a, b| Some(f64::max(a?, b?)));
     let errors = status.findings.iter().filter(|finding| finding.is_error).count()

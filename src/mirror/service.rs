@@ -137,7 +137,8 @@ impl MirrorService {
         }
         let names: Vec<String> = topics.keys().cloned().collect();
         let metadata = self.context.source(spec, Some(cluster_id))?.metadata(Some(&names)).await?;
-        let by_name: BTreeMap<_, _> = metadata.topics.iter().filter_map(|topic| Some((topic.name.as_deref()?, topic))).collect();
+        let by_name: BTreeMap<_, _> =
+            metadata.topics.iter().filter_map(|topic| Some((topic.name.as_deref()?, topic))).collect();
         for (topic, switch_offsets) in topics {
             let failed = |why: &str| MirrorError::Invalid(printable(format!("topic {topic} on the source: {why}")));
             let found = by_name.get(topic.as_str()).ok_or_else(|| failed("the metadata omits it"))?;

@@ -108,8 +108,9 @@ impl MirrorView {
         let state = &mirrored.state;
         let note = self.report.notes.get(&topic.id).cloned().unwrap_or_default();
         let partitions: Vec<_> = ids(topic).map(|id| self.partition(id, state)).collect();
-        let failure =
-            partitions.iter().find_map(|status| Some(format!("partition {}: {}", status.partition, status.error.as_ref()?)));
+        let failure = partitions
+            .iter()
+            .find_map(|status| Some(format!("partition {}: {}", status.partition, status.error.as_ref()?)));
         // `None` is the minimum.
         let caught_up_ms = ids(topic).map(|id| self.progress.get(&id)?.caught_up_ms).min().flatten();
         MirrorTopicStatus {

@@ -131,7 +131,9 @@ impl Call for ReadEnd {
     const TIMEOUT: Duration = Duration::from_secs(2);
 
     fn serve(self, on: &Registry) -> BoxFuture<'_, Result<i64, PeerError>> {
-        Box::pin(ready(on.parts.replica(self.route).and_then(|replica| committed_end(&replica, self.route.leader_epoch))))
+        Box::pin(ready(
+            on.parts.replica(self.route).and_then(|replica| committed_end(&replica, self.route.leader_epoch)),
+        ))
     }
 }
 

@@ -121,7 +121,8 @@ fn read(partition: &Partition, epoch: LeaderEpoch, from: Option<Cursor>) -> Resu
         return Err(refusal(MOVED));
     }
     let aborted = result.aborted.iter();
-    let aborted = aborted.map(|txn| AbortedTransaction { producer_id: txn.producer_id, first_offset: txn.first_offset });
+    let aborted =
+        aborted.map(|txn| AbortedTransaction { producer_id: txn.producer_id, first_offset: txn.first_offset });
     let mut filter = BatchFilter::new(Some(aborted.collect()));
     batches.retain(|batch| filter.is_visible(batch.header()));
     Ok(Fetched { progress: Progress::Continue { next, end }, batches })

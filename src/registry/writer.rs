@@ -188,7 +188,8 @@ fn batches(records: Vec<Record>, now_ms: i64) -> Vec<Bytes> {
     let mut batches = Vec::new();
     while records.peek().is_some() {
         let mut batch = RecordBatchBuilder::new();
-        while let Some(record) = records.next_if(|next| batch.is_empty() || batch.plain_size() + size(next) <= BATCH_BYTES)
+        while let Some(record) =
+            records.next_if(|next| batch.is_empty() || batch.plain_size() + size(next) <= BATCH_BYTES)
         {
             batch.push(now_ms, Some(&record.key), record.value.as_deref(), &[]);
         }

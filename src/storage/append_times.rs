@@ -110,7 +110,8 @@ impl AppendTimes {
             return last.absorb(&span);
         }
         self.spans.dedup_by(|later, earlier| {
-            let is_merged = earlier.has_same_times(later, resolution_ms(span.latest_ms.saturating_sub(later.latest_ms)));
+            let is_merged =
+                earlier.has_same_times(later, resolution_ms(span.latest_ms.saturating_sub(later.latest_ms)));
             if is_merged {
                 earlier.absorb(later);
             }

@@ -337,7 +337,9 @@ impl FailureWatcher {
 
     /// Records that a fencing proposal was committed or refused, and starts the backoff.
     pub fn on_fence_response(&mut self, id: NodeId, epoch: BrokerEpoch, now: Duration) {
-        if let Some(watched) = self.brokers.get_mut(&id).filter(|w| w.epoch == epoch && w.proposal == Proposal::InFlight) {
+        if let Some(watched) =
+            self.brokers.get_mut(&id).filter(|w| w.epoch == epoch && w.proposal == Proposal::InFlight)
+        {
             watched.proposal = Proposal::AllowedFrom(now + watched.backoff);
             watched.backoff = (watched.backoff * 2).min(self.config.propose_again_after_max);
         }
@@ -467,7 +469,13 @@ impl FailureWatcher {
     }
 
     /// Closes a suspicion whose pings timed out. Fences a silent broker unless a guard applies.
-    fn on_ping_timeout(&mut self, id: NodeId, now: Duration, silence: Duration, is_isolated: bool) -> Option<WatchAction> {
+    fn on_ping_timeout(
+        &mut self,
+        id: NodeId,
+        now: Duration,
+        silence: Duration,
+        is_isolated: bool,
+    ) -> Option<WatchAction> {
         let FailureWatcherConfig { refence_after, real_outage_min, heartbeat_interval, .. } = self.config;
         // Half an interval allows for late heartbeats.
         let missed = self.brokers.get(&id)?.last_heartbeat + heartbeat_interval * 3 / 2;

@@ -17,7 +17,7 @@
 //! which itself shows that a majority of the voters has timed out on the leader. A paused voter has
 //! processed no messages, so a pause drops the suspicion.
 
-use super::failure_watcher::{Probe, Evidence, FailureWatcher, FailureWatcherConfig, WatchAction};
+use super::failure_watcher::{Evidence, FailureWatcher, FailureWatcherConfig, Probe, WatchAction};
 use crate::ids::{BrokerEpoch, NodeId};
 use std::time::Duration;
 
@@ -91,7 +91,11 @@ impl LeaderWatch {
         // interval later than the previous one.
         let has_new_message = |before: Followed| of.heard.saturating_sub(before.heard) > self.config.heartbeat_interval;
         let is_other_leader = |before: Followed| (before.id, before.epoch) != (of.id, of.epoch);
-        if self.suspicion.as_ref().is_some_and(|suspicion| is_other_leader(suspicion.of) || has_new_message(suspicion.of)) {
+        if self
+            .suspicion
+            .as_ref()
+            .is_some_and(|suspicion| is_other_leader(suspicion.of) || has_new_message(suspicion.of))
+        {
             self.suspicion = None;
         }
         if self.suspicion.is_none() && now.saturating_sub(of.heard) > self.config.heartbeat_interval * 2 {

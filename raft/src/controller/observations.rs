@@ -43,7 +43,8 @@ struct Tracked {
 
 impl Tracked {
     fn is_due(&self, now: Duration) -> bool {
-        self.unreported.count > 0 && self.reported.is_none_or(|reported| now.saturating_sub(reported) >= REPEAT_INTERVAL)
+        self.unreported.count > 0
+            && self.reported.is_none_or(|reported| now.saturating_sub(reported) >= REPEAT_INTERVAL)
     }
 }
 

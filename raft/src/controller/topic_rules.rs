@@ -272,7 +272,10 @@ impl RetentionRule {
             .cluster
             .brokers()
             .filter_map(|broker| limit(image.configs.of(&ConfigResource::broker(broker.id()))?.get(self.default)?));
-        own.fold(Retention::exactly(common), |retention, own| Retention { least: retention.least.min(own), most: retention.most.max(own) })
+        own.fold(Retention::exactly(common), |retention, own| Retention {
+            least: retention.least.min(own),
+            most: retention.most.max(own),
+        })
     }
 }
 

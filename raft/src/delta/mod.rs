@@ -241,7 +241,8 @@ impl MetadataDelta {
                 self.cluster.register(index, registration)?;
                 events.registered(before.as_deref(), registration);
                 // The metadata may be restored too, from before the registry's first write.
-                let may_be_restored = registration.directories.iter().any(|directory| directory.state == DirectoryState::LogLost);
+                let may_be_restored =
+                    registration.directories.iter().any(|directory| directory.state == DirectoryState::LogLost);
                 if may_be_restored && self.topics.registry.claim().is_none() {
                     self.renew_schema_id_epoch();
                 }

@@ -176,9 +176,14 @@ impl MirrorsImage {
 
     /// The records that rebuild this image.
     pub(crate) fn records(&self) -> impl Iterator<Item = MirrorRecord> {
-        let mirrors = self.iter().map(|(name, mirror)| MirrorRecord::Mirror { name: name.into(), mirror: mirror.clone() });
+        let mirrors =
+            self.iter().map(|(name, mirror)| MirrorRecord::Mirror { name: name.into(), mirror: mirror.clone() });
         let copied = self.copied.iter().chain(&self.observed).flat_map(|(name, entries)| {
-            entries.iter().map(move |entry| MirrorRecord::Copied { name: name.clone(), entry: entry.clone(), exists: true })
+            entries.iter().map(move |entry| MirrorRecord::Copied {
+                name: name.clone(),
+                entry: entry.clone(),
+                exists: true,
+            })
         });
         let topics = self.topics.iter().map(|(id, topic)| MirrorRecord::Topic { id: *id, topic: topic.clone() });
         let histories = self.histories.iter().flat_map(|(&topic_id, partitions)| {

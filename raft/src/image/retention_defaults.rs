@@ -37,7 +37,10 @@ pub(crate) fn declared<'a>(features: &'a BTreeMap<String, FeatureRange>, name: &
 /// value is set.
 pub fn limits<'a>(image: &'a MetadataImage, name: &'a str) -> impl Iterator<Item = (NodeId, u64)> {
     let brokers = image.configs.cluster(name).is_none().then(|| image.cluster.brokers());
-    brokers.into_iter().flatten().filter_map(move |broker| Some((broker.id(), limit(of_broker(image, broker.id(), name)?.value)?)))
+    brokers
+        .into_iter()
+        .flatten()
+        .filter_map(move |broker| Some((broker.id(), limit(of_broker(image, broker.id(), name)?.value)?)))
 }
 
 /// Parses a retention, with `u64::MAX` for no limit.

@@ -377,10 +377,7 @@ impl<Rt: AsyncRuntime> RaftLogStorage<TypeConfig<Rt>> for LogStore<Rt> {
         let slot = self.storage.reserve().await.map_err(io_error)?;
         self.view.lock().truncate(last_log_id);
         let from = last_log_id.map_or(0, |id| id.index + 1);
-        self.storage
-            .write_reserved(slot, vec![LogWrite::Truncate { from }], Durability::Synced)
-            .await
-            .map_err(io_error)
+        self.storage.write_reserved(slot, vec![LogWrite::Truncate { from }], Durability::Synced).await.map_err(io_error)
     }
 
     async fn purge(&mut self, log_id: LogIndexId) -> Result<(), io::Error> {

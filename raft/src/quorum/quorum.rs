@@ -28,7 +28,7 @@ use super::observer::{MetadataObserver, ObserverConfig};
 use super::publication::Publication;
 use super::raft_handle::Raft;
 use super::restart_poll::OpenedStore;
-use super::run::{Run, EarlyCandidacy, VoterContext, until};
+use super::run::{EarlyCandidacy, Run, VoterContext, until};
 use super::snapshot_store::{MemorySnapshots, SnapshotStore};
 use super::stall::ReplicationStall;
 use super::status::{Leadership, QuorumStatus};
@@ -115,8 +115,7 @@ impl<Rt: AsyncRuntime> MetadataQuorum<Rt> {
             let publication = Publication::new(publishers);
             let published = publication.image();
             let leadership = watch::Sender::new(Leadership::default());
-            let context =
-                VoterContext { config, snapshots, transport, publication, leadership, poll: Arc::default() };
+            let context = VoterContext { config, snapshots, transport, publication, leadership, poll: Arc::default() };
             let run = Run::start(context.clone(), storage, controller).await?;
             let inner = Inner { context, published, run: RwLock::new(Arc::new(run)) };
             Ok(Self { inner: Arc::new(inner) })
@@ -391,7 +390,8 @@ impl<Rt: AsyncRuntime> MetadataQuorum<Rt> {
         self.check_active()?;
         let names = MatchedNames::of_request(&request, || self.image()).await;
         let run = self.run();
-        let request = QueuedRequest::prepare(request, &run.service.peers, &run.service.raft, &run.voter_change_lock).await;
+        let request =
+            QueuedRequest::prepare(request, &run.service.peers, &run.service.raft, &run.voter_change_lock).await;
         match Self::call(&run.submissions, |responder| Call::Request(request, names, responder)).await? {
             // The controller knows the brokers, and Raft the voters.
             ControllerResponse::DescribeQuorum(brokers) => {
@@ -464,8 +464,7 @@ impl<Rt: AsyncRuntime> MetadataQuorum<Rt> {
         }
         let mut leadership = self.leadership();
         let gone = leadership.wait_for(|l| l.leader.as_ref().is_some_and(|leader| leader.id != me));
-        let _ =
-            Rt::timeout(self.inner.context.config.election_max * 5, async move { gone.await.map(|_| ()) }).await;
+        let _ = Rt::timeout(self.inner.context.config.election_max * 5, async move { gone.await.map(|_| ()) }).await;
         !self.is_leader()
     }
 

@@ -12,7 +12,7 @@ use super::error::{LeaderHint, QuorumError};
 use super::formation::{Formation, Standing};
 use super::formation_task::FormationTask;
 use super::joint_consensus::{VoterChangeLock, finish_changes};
-use super::lease::{LeaseBasis, Lease};
+use super::lease::{Lease, LeaseBasis};
 use super::log_store::{LogStore, meta};
 use super::network::{Network, Peers};
 use super::publication::Publication;
@@ -104,11 +104,12 @@ impl<Rt: AsyncRuntime> Run<Rt> {
         let disk = DiskFailure::default();
         let (log, saved) = LogStore::<Rt>::open(storage, config.execution, disk.clone()).await?;
         let standing = standing(&saved)?;
-        let run_snapshots = Snapshots::open(snapshots.clone(), config.execution, disk.clone()).map_err(|e| match e.kind() {
-            // A retry cannot fix this.
-            io::ErrorKind::InvalidData => QuorumStorageError::Corrupt(e.to_string()).into(),
-            _ => QuorumError::Snapshot(e.to_string()),
-        })?;
+        let run_snapshots =
+            Snapshots::open(snapshots.clone(), config.execution, disk.clone()).map_err(|e| match e.kind() {
+                // A retry cannot fix this.
+                io::ErrorKind::InvalidData => QuorumStorageError::Corrupt(e.to_string()).into(),
+                _ => QuorumError::Snapshot(e.to_string()),
+            })?;
         let lease = Lease::new(&config);
         let peers = Arc::new(Peers {
             me: config.me,
@@ -365,7 +366,9 @@ async fn watch_leadership<Rt: AsyncRuntime>(
         };
         let at = Rt::Instant::now();
         let ends = match basis {
-            LeaseBasis::Acknowledged(acknowledged) => [lease.length, lease.resign_after()].map(|length| acknowledged + length),
+            LeaseBasis::Acknowledged(acknowledged) => {
+                [lease.length, lease.resign_after()].map(|length| acknowledged + length)
+            }
             LeaseBasis::Absent | LeaseBasis::SoleVoter => [at; 2],
         };
         let is_transferring = *transfer_term.borrow_and_update() == Some(now.term);

@@ -84,10 +84,11 @@ impl Standby {
     /// observer outlives this call.
     pub(crate) async fn run<Rt: AsyncRuntime>(self, stop: CancellationToken) -> Result<(), String> {
         loop {
-            let cluster_id = match Rt::select2(Box::pin(stop.cancelled()), Box::pin(self.until_log_gets_no_updates::<Rt>())).await {
-                Select2::First(()) => return Ok(()),
-                Select2::Second(cluster_id) => cluster_id,
-            };
+            let cluster_id =
+                match Rt::select2(Box::pin(stop.cancelled()), Box::pin(self.until_log_gets_no_updates::<Rt>())).await {
+                    Select2::First(()) => return Ok(()),
+                    Select2::Second(cluster_id) => cluster_id,
+                };
             let config = ObserverConfig { cluster_id: Some(cluster_id), ..self.observer.clone() };
             let from = self.publication.image().borrow().clone();
             let publishers = vec![self.publication.clone() as _];

@@ -204,7 +204,8 @@ pub(super) async fn progress_of(
     let response = caller.group_summaries()?.read(caller.peers()?, group.coordinator, request).await;
     let response = response.map_err(Problem::unavailable)?;
     let _memory = api.memory.take(response.len() * DECODED_COST)?;
-    let found = rpc::decode(&response).map_err(Problem::unavailable)?.into_iter().find(|summary| *summary.id == *group.id);
+    let found =
+        rpc::decode(&response).map_err(Problem::unavailable)?.into_iter().find(|summary| *summary.id == *group.id);
     let mut progress = BTreeMap::new();
     for (topic, partitions) in found.into_iter().flat_map(|found| found.topics) {
         let id = |partition| TopicPartition { topic: topic.clone(), partition };

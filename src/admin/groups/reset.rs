@@ -252,7 +252,8 @@ impl OffsetChange {
         let distance = input.distance_to(new_offset);
         let unfinished = deliveries.map_or(i64::MAX, |progress| progress.lag(new_offset));
         // The offsets that it tracks include records that it has not delivered yet.
-        let finished = deliveries.map_or(0, |progress| input.limit(progress.next) - new_offset - progress.lag(progress.next));
+        let finished =
+            deliveries.map_or(0, |progress| input.limit(progress.next) - new_offset - progress.lag(progress.next));
         Ok(Self {
             topic: id.topic.to_string(),
             partition: id.partition,

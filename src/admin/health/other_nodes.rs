@@ -33,7 +33,8 @@ fn summarize(name: &str, findings: &[&NodeFinding]) -> Option<HealthCheck> {
         findings.iter().partition(|finding| codes.insert(&finding.code));
     let count = first.len().clamp(QUOTED_MIN, QUOTED_MAX);
     let quoted: Vec<_> = first.into_iter().chain(repeated).take(count).collect();
-    let mut found: Vec<_> = quoted.iter().map(|finding| format!("on node {}, {}", finding.node_id, finding.cause)).collect();
+    let mut found: Vec<_> =
+        quoted.iter().map(|finding| format!("on node {}, {}", finding.node_id, finding.cause)).collect();
     let others = findings.len() - quoted.len();
     found.extend((others > 0).then(|| format!("other warnings: {others} (`rookery why broker ID` lists them)")));
     let remedies: Vec<&str> = quoted.iter().take(codes.len()).map(|finding| finding.remedy.as_str()).collect();

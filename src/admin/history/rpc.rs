@@ -2,7 +2,7 @@
 
 use super::History;
 use super::series::Span;
-use crate::memory::{BODY_COST, Reservation, Memory};
+use crate::memory::{BODY_COST, Memory, Reservation};
 use crate::{Caller, Problem};
 use bytes::Bytes;
 use futures_util::StreamExt;

@@ -12,7 +12,8 @@ const LAGS_MAX: usize = 20;
 /// Only the lags are abridged: after the failover, the status no longer has the other causes.
 pub(super) fn preview(mirror: &MirrorStatus, names: &[String], now_ms: i64) -> ChangePreview {
     let is_selected = |name: &String| names.is_empty() || names.contains(name);
-    let mut topics = Vec::from_iter(mirror.topics.iter().filter(|topic| is_selected(&topic.name) && !topic.has_switched()));
+    let mut topics =
+        Vec::from_iter(mirror.topics.iter().filter(|topic| is_selected(&topic.name) && !topic.has_switched()));
     topics.sort_by_key(|topic| Reverse(topic.lag.records.unwrap_or(i64::MAX)));
 
     let is_attaching = mirror.findings.iter().any(|finding| finding.message == OFFSETS_BEFORE_ATTACH);
@@ -29,7 +30,8 @@ pub(super) fn preview(mirror: &MirrorStatus, names: &[String], now_ms: i64) -> C
         }
     }
     let errors = mirror.findings.iter();
-    let errors = errors.filter(|finding| finding.is_error || finding.kind == "user" || finding.message == OFFSETS_BEFORE_ATTACH);
+    let errors =
+        errors.filter(|finding| finding.is_error || finding.kind == "user" || finding.message == OFFSETS_BEFORE_ATTACH);
     let errors = errors.filter(|finding| finding.kind != "topic" || is_selected(&finding.subject));
     losses.extend(errors.map(ToString::to_string));
     losses.push("records and topics that the source received after the last contact are missing".to_owned());

@@ -58,7 +58,9 @@ pub async fn measure(
         preview.details.push(format!("group {group} has not read up to {records} of the affected records"));
     }
     if behind.len() > GROUPS_IN_DETAILS_MAX {
-        preview.details.push(format!("the same holds for {}", counted(behind.len() - GROUPS_IN_DETAILS_MAX, "more group")));
+        preview
+            .details
+            .push(format!("the same holds for {}", counted(behind.len() - GROUPS_IN_DETAILS_MAX, "more group")));
     }
     behind.truncate(GROUPS_MAX);
     preview.unread = behind;

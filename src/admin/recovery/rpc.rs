@@ -51,7 +51,8 @@ pub(crate) async fn list_logs(caller: &Caller, broker: NodeId) -> Option<LogList
     };
     // A directory that the metadata lists as unusable counts too.
     let image = caller.image();
-    listing.is_partial |= image.cluster.broker(broker)?.record.directories.iter().any(|directory| !directory.state.is_usable());
+    listing.is_partial |=
+        image.cluster.broker(broker)?.record.directories.iter().any(|directory| !directory.state.is_usable());
     Some(listing)
 }
 
@@ -102,7 +103,9 @@ impl RecoveryService {
             // After the logs, because a log is saved before it is deleted.
             for files in directories.iter().filter_map(|directory| directory.store().saved_tails()) {
                 match files.list() {
-                    Ok(tails) => listing.saved_tails.extend(tails.map(|(_, header)| header.ok().map(|header| header.id))),
+                    Ok(tails) => {
+                        listing.saved_tails.extend(tails.map(|(_, header)| header.ok().map(|header| header.id)))
+                    }
                     Err(_) => listing.saved_tails.extend([None]),
                 }
             }

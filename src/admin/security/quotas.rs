@@ -48,7 +48,8 @@ pub struct QuotaChanges {
 pub async fn list_quotas(caller: Caller, Query(query): Query<PageQuery>) -> Result<Json<QuotaPage>, Problem> {
     let after = pages::after::<EntityKey>(query.after.as_deref())?;
     let probe = DescribeClientQuotasRequest { strict: true, ..quotas::describe_all() };
-    let image = caller.image_for_page(after.is_none(), &probe, |response| quotas::described(response).map(drop)).await?;
+    let image =
+        caller.image_for_page(after.is_none(), &probe, |response| quotas::described(response).map(drop)).await?;
     let all = image.quotas.iter_from(after.map(|key| key.0).unwrap_or_default());
     let (page, next) = query.cut(all, |(entity, _)| EntityKey(entity.to_vec()))?;
     let quotas =

@@ -50,7 +50,9 @@ pub async fn list_users(
     let Query(query) = query?;
     let probe = users::describe_none();
     let image = caller
-        .image_for_page(query.after.is_none(), &probe, |response| check(response.error_code, response.error_message.as_ref()))
+        .image_for_page(query.after.is_none(), &probe, |response| {
+            check(response.error_code, response.error_message.as_ref())
+        })
         .await?;
     let all = users::stored(&image.scram, query.after.as_deref().unwrap_or_default());
     let (page, next) = query.cut(all, |(name, _)| name.clone())?;

@@ -175,7 +175,8 @@ async fn list_acls(
     let after = page.after::<AclKey>()?;
     let unnamed = Filter { resource_name: Some(""), pattern_type: Some("LITERAL"), ..Filter::default() };
     let probe = acls::describe(Filter { resource_type: Some("CLUSTER"), ..unnamed })?;
-    let image = scope.caller.image_for_page(after.is_none(), &probe, |response| acls::described(&response).map(drop)).await?;
+    let image =
+        scope.caller.image_for_page(after.is_none(), &probe, |response| acls::described(&response).map(drop)).await?;
     // One more ACL shows whether another page follows.
     let count = page.size() + 1;
     let found = off_runtime(move || first_acls(&image.acls, &filter, after.as_ref(), count)).await?;

@@ -276,7 +276,12 @@ fn validate(mut request: ProduceRequest, topic: &TopicImage, keyless_partition: 
     }
     let headers =
         request.headers.into_iter().flat_map(|headers| headers.items).map(header).collect::<Result<_, _>>()?;
-    Ok(ValidRecord { partition, record: NewRecord { timestamp, key, value, headers }, key: key_summary, value: value_summary })
+    Ok(ValidRecord {
+        partition,
+        record: NewRecord { timestamp, key, value, headers },
+        key: key_summary,
+        value: value_summary,
+    })
 }
 
 /// A key or value as it is stored, and as the response describes it.

@@ -102,7 +102,8 @@ pub fn broker_troubles(scene: &Scene, id: NodeId) -> Vec<String> {
 }
 
 fn unknown(scene: &Scene, id: NodeId) -> Problem {
-    let is_unregistration = |event: &Event| matches!(event.what, Happening::BrokerUnregistered { id: of, .. } if of == id);
+    let is_unregistration =
+        |event: &Event| matches!(event.what, Happening::BrokerUnregistered { id: of, .. } if of == id);
     let removal = scene.newest(is_unregistration).map(|(_, event)| {
         let time = rfc3339(event.provenance.unix_ms);
         format!(": {time} {}, because {}", what(&event.what), because(event))

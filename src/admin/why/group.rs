@@ -182,7 +182,9 @@ pub fn group(scene: &Scene, id: &str, state: Result<GroupState, ClientError>) ->
     });
     let waiting_for = waiting_for.map(str::to_owned);
     let explanation = match offsets_partition {
-        Some(offsets_partition) => Why { subject, waiting_for: waiting_for.or(offsets_partition.waiting_for.clone()), ..offsets_partition },
+        Some(offsets_partition) => {
+            Why { subject, waiting_for: waiting_for.or(offsets_partition.waiting_for.clone()), ..offsets_partition }
+        }
         None => Why { waiting_for, what_to_do, ..Chain::default().into_why(scene, subject, String::new(), None) },
     };
     let because = explanation.because.into_iter().chain(members).collect();

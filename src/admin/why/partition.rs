@@ -275,7 +275,9 @@ impl Diagnosis<'_> {
             clauses.push(format!("its leader {finding}"));
         }
         for follower in p.isr.iter().filter(|id| **id != p.leader) {
-            clauses.extend(scene.down_evidence(*follower).map(|evidence| format!("{evidence}, and it is still in the ISR")));
+            clauses.extend(
+                scene.down_evidence(*follower).map(|evidence| format!("{evidence}, and it is still in the ISR")),
+            );
         }
         clauses.extend(scene.unconfirmed(p));
         let moving =

@@ -190,7 +190,12 @@ impl Consumer {
     }
 
     /// Spreads the partitions that no task is reading over new connections.
-    async fn begin(&self, lookup: &mut Lookup, idle: &mut Vec<Position>, tasks: &mut JoinSet<TaskResult>) -> Result<()> {
+    async fn begin(
+        &self,
+        lookup: &mut Lookup,
+        idle: &mut Vec<Position>,
+        tasks: &mut JoinSet<TaskResult>,
+    ) -> Result<()> {
         let leaders = lookup.leaders().await?;
         let leader_of: BTreeMap<i32, i32> = leaders.of.into_iter().collect();
         let mut groups: BTreeMap<(i32, usize), Vec<Position>> = BTreeMap::new();

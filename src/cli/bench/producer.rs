@@ -23,7 +23,7 @@
 
 use super::client_id;
 use super::leaders::{Leaders, Lookup};
-use super::pace::{PacerSignal, Clock, Nanos, Schedule, nanos};
+use super::pace::{Clock, Nanos, PacerSignal, Schedule, nanos};
 use super::partition::{NumberedBatch, Outcome, Partition, RETRY_PAUSE};
 use super::payload::{BatchFactory, OpenBatch, Run, SealedBatch};
 use super::recorder::{Latencies, Recorder};

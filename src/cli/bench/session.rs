@@ -5,7 +5,7 @@ use super::check::Depth;
 use super::consumer::{Consumed, Consumer, ConsumerSettings, Ends};
 use super::leaders::Lookup;
 use super::monitor::{Goal, Monitor};
-use super::pace::{PacerSignal, Clock, Nanos, Pacer, Schedule, nanos};
+use super::pace::{Clock, Nanos, Pacer, PacerSignal, Schedule, nanos};
 use super::payload::{BatchFactory, ProducerIdentity};
 use super::processes::Brokers;
 use super::producer::{Plan, Produced, Producer, ProducerSettings};

@@ -34,7 +34,8 @@ pub async fn handle(
         request.topics.iter().map(|t| t.name.as_str()).collect()
     };
     let mut response = DescribeTopicPartitionsResponse { next_cursor: None, ..Default::default() };
-    let is_cursor_outside_request = request.cursor.is_some() && !request.topics.is_empty() && !names.contains(from_topic);
+    let is_cursor_outside_request =
+        request.cursor.is_some() && !request.topics.is_empty() && !names.contains(from_topic);
     if is_cursor_outside_request || from_partition < 0 {
         response.topics = request.topics.iter().map(|topic| refused(&topic.name, ErrorCode::InvalidRequest)).collect();
         return response;

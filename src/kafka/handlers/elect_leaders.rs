@@ -81,7 +81,10 @@ fn result(partition_id: i32, outcome: Result<ElectedLeader, ControllerError>) ->
 
 fn unknown(topic: TopicPartitions) -> ReplicaElectionResult {
     let partition_error = |id: i32| result(id, Err(ControllerError::UnknownTopicOrPartition));
-    ReplicaElectionResult { topic: topic.topic, partition_result: topic.partitions.into_iter().map(partition_error).collect() }
+    ReplicaElectionResult {
+        topic: topic.topic,
+        partition_result: topic.partitions.into_iter().map(partition_error).collect(),
+    }
 }
 
 fn by_topic(results: impl Iterator<Item = (impl AsRef<str>, PartitionResult)>) -> Vec<ReplicaElectionResult> {

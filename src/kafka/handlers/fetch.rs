@@ -61,8 +61,14 @@ pub async fn handle(handlers: &Handlers, context: &mut RequestContext, request: 
     let sessions = &handlers.fetch_sessions;
     let client_id = context.client_id.as_deref().unwrap_or_default();
     let client = SessionClient { principal: &context.session.principal, client_id, uses_topic_ids: by_id };
-    let begun =
-        sessions.cache.lock().begin(client, session_id_and_epoch, requested, &forgotten, sessions.began.elapsed(), rand::random);
+    let begun = sessions.cache.lock().begin(
+        client,
+        session_id_and_epoch,
+        requested,
+        &forgotten,
+        sessions.began.elapsed(),
+        rand::random,
+    );
     let mut fetch = match begun {
         Ok(fetch) => fetch,
         Err(error) => return refused(error.code()),

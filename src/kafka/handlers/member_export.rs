@@ -35,7 +35,8 @@ pub fn handle(handlers: &Handlers, session: &Session) -> impl Future<Output = Tu
         }
         let has_claims = reads_groups(&broker.config);
         let read = move || {
-            Members::read(&image, has_claims).map(|members| serde_json::to_vec(&members).expect("members are plain data"))
+            Members::read(&image, has_claims)
+                .map(|members| serde_json::to_vec(&members).expect("members are plain data"))
         };
         match tokio::task::spawn_blocking(read).await {
             Ok(Ok(body)) => TunnelResponse::new(200, body.into()),

@@ -199,8 +199,16 @@ pub async fn handle(handlers: &Handlers, context: &mut RequestContext, mut reque
     let local_writes = context.session.awaits_local_writes.then(Vec::new);
     let access = context.session.access.as_deref();
     let principal = &context.session.principal;
-    let mut shared =
-        RequestState { version, image: &image, validator, verifications, caught_up: None, access, principal, local_writes };
+    let mut shared = RequestState {
+        version,
+        image: &image,
+        validator,
+        verifications,
+        caught_up: None,
+        access,
+        principal,
+        local_writes,
+    };
     let mut record_errors_left = RECORD_ERRORS_MAX;
     separate_batches(&mut request);
     let append_all = async {
@@ -294,12 +302,14 @@ pub async fn handle(handlers: &Handlers, context: &mut RequestContext, mut reque
 /// Makes each batch the only owner of its part of the frame, so that its log need not copy it.
 fn separate_batches(request: &mut ProduceRequest) {
     let partitions = || request.topic_data.iter().flat_map(|topic| &topic.partition_data);
-    let is_large = |data: &PartitionProduceData| data.records.as_ref().is_some_and(|batch| batch.len() >= SHARED_BYTES_MIN);
+    let is_large =
+        |data: &PartitionProduceData| data.records.as_ref().is_some_and(|batch| batch.len() >= SHARED_BYTES_MIN);
     if partitions().nth(1).is_none() || !partitions().any(is_large) {
         return;
     }
     let partitions = request.topic_data.iter_mut().flat_map(|topic| &mut topic.partition_data);
-    let mut fields: Vec<_> = partitions.filter_map(|data| data.records.as_mut().filter(|batch| !batch.is_empty())).collect();
+    let mut fields: Vec<_> =
+        partitions.filter_map(|data| data.records.as_mut().filter(|batch| !batch.is_empty())).collect();
     let mut batches: Vec<_> = fields.iter_mut().map(|field| std::mem::take(*field).into_bytes()).collect();
     buffer::separate(&mut batches);
     fields.into_iter().zip(batches).for_each(|(field, batch)| *field = batch.into());
@@ -379,7 +389,8 @@ async fn append(
         let validated = shared.validator.validate(batch, RecordRules::new(config), ()).await;
         validated.ok_or(ErrorCode::NotLeaderOrFollower)??.0
     };
-    let append_request = AppendRequest { acks, timestamp_type, origin: AppendOrigin::Client, leader_epoch: LeaderEpoch::NONE };
+    let append_request =
+        AppendRequest { acks, timestamp_type, origin: AppendOrigin::Client, leader_epoch: LeaderEpoch::NONE };
     let header = *batch.header();
     if handlers
         .producers

@@ -41,7 +41,8 @@ pub async fn check(handlers: &Handlers, resource: &ConfigResource, edit: &impl C
     let topic = image.topics.id_of(&resource.name).filter(|_| resource.kind == ConfigResourceType::Topic);
     let Some(topic) = topic.filter(|id| image.is_tiered(*id)) else { return Ok(()) };
     let before = |name: &'static str| image.configs.topic(&resource.name, name);
-    let after = |name: &'static str| edit.value_after(name, before(name)).map(|value| normalize(resource.kind, name, value));
+    let after =
+        |name: &'static str| edit.value_after(name, before(name)).map(|value| normalize(resource.kind, name, value));
     let is_on = |name: &'static str| after(name).as_deref() == Some("true");
     // Without `remote.log.delete.on.disable`, the controller refuses the switch itself.
     let switches_off = before(REMOTE_STORAGE_ENABLE) == Some("true")

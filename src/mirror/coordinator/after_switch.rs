@@ -99,9 +99,8 @@ impl SourceWatch {
         let probed: &[TopicPartition] = if is_closed { &all } else { &[] };
         let starts = run.source.offsets(probed, OffsetKind::Start).await;
         let mut empty = probed.to_vec();
-        empty.retain(|key| {
-            matches!((starts.get(key), ends.get(key)), (Some(Ok(start)), Some(Ok(end))) if start == end)
-        });
+        empty
+            .retain(|key| matches!((starts.get(key), ends.get(key)), (Some(Ok(start)), Some(Ok(end))) if start == end));
         let local_ends = run.local.offsets(&empty, OffsetKind::LogEnd).await;
         for (topic, partitions) in watched {
             let known = self.topics.entry(key(topic)).or_default();
@@ -180,7 +179,9 @@ async fn came_from_here(run: &MirrorRun, topic: &LocalTopic, extra: &ExtraRecord
         let named = named(topic, partition);
         if topic.image.partition(partition).is_some()
             && let Some(here) = batch_at(&run.local, &named, range.end - 1).await?
-            && batch_at(&run.source, &named, range.end - 1).await?.is_some_and(|on_source| have_same_origin(&on_source, &here))
+            && batch_at(&run.source, &named, range.end - 1)
+                .await?
+                .is_some_and(|on_source| have_same_origin(&on_source, &here))
         {
             return Ok(true);
         }

@@ -104,7 +104,8 @@ impl Attempt {
         }
         let lacks_fence = steps.values().any(|step| matches!(step, Ok(Step::Set(_))));
         if self.check_passed_at.is_none_or(|at| lacks_fence && at.elapsed() >= OBSTACLE_CHECK_VALIDITY) {
-            let (checked, quiet) = join(self.check_obstacles(task, topics, &steps), begin_quiet(run, topics, &steps)).await;
+            let (checked, quiet) =
+                join(self.check_obstacles(task, topics, &steps), begin_quiet(run, topics, &steps)).await;
             previous = quiet;
             if checked.is_err() {
                 self.not_before = Instant::now() + (self.began.elapsed() / 10).min(CHECK_PAUSE_MAX);
@@ -135,7 +136,12 @@ impl Attempt {
         Ok(())
     }
 
-    async fn check_obstacles(&mut self, task: &MirrorTask, topics: &[LocalTopic], steps: &fence::Steps) -> Result<(), Obstacles> {
+    async fn check_obstacles(
+        &mut self,
+        task: &MirrorTask,
+        topics: &[LocalTopic],
+        steps: &fence::Steps,
+    ) -> Result<(), Obstacles> {
         let is_whole = task.run.mirror().is_some_and(|mirror| matches!(mirror.phase, MirrorPhase::Promoting { .. }));
         let (found, open) =
             join(obstacles::find(task, topics, steps, is_whole), self.transactions.check(&task.run, topics)).await;

@@ -32,7 +32,9 @@ pub(super) fn obstacles(image: &MetadataImage, topic: &str) -> Vec<String> {
         found.push(format!("the removal of the topic's config {READ_ONLY} here, which would refuse all writes"));
     }
     let mut partitions = image.topics.by_name(topic).into_iter().flat_map(|topic| topic.iter());
-    if let Some((number, _)) = partitions.find(|(_, state)| state.isr.len() < image.min_isr(topic, state.replicas.len())) {
+    if let Some((number, _)) =
+        partitions.find(|(_, state)| state.isr.len() < image.min_isr(topic, state.replicas.len()))
+    {
         found.push(format!("partition {number} to reach min.insync.replicas here; check this cluster's brokers"));
     }
     match writers(image, topic) {

@@ -2,9 +2,9 @@
 
 use super::LeaderPartition;
 use super::batches::Prefix;
-use super::cursor::{Cursor, Fetched, LocalLog, Phase, Rules, CopyError, Step};
+use super::cursor::{CopyError, Cursor, Fetched, LocalLog, Phase, Rules, Step};
 use super::pacing::{Append, BACKOFF, Window, committed};
-use super::router::{SharedState, Route};
+use super::router::{Route, SharedState};
 use super::session::FetchPosition;
 use crate::context::MirrorContext;
 use crate::error::read_remedy;
@@ -84,7 +84,10 @@ impl Copier {
 
     pub fn rules<'a>(&self, image: &'a MetadataImage) -> Rules<'a> {
         let history = image.mirrors().history(self.leader_partition.id);
-        let is_new_topic = image.mirrors().topic(self.leader_partition.id.topic_id).is_some_and(|mirrored| mirrored.caught_up_ms.is_none());
+        let is_new_topic = image
+            .mirrors()
+            .topic(self.leader_partition.id.topic_id)
+            .is_some_and(|mirrored| mirrored.caught_up_ms.is_none());
         Rules {
             epochs: history.map(|history| &history.source_epochs[..]).unwrap_or_default(),
             resume_offset: history.map_or(0, |history| history.resume_offset),
@@ -198,7 +201,8 @@ impl Copier {
                 let message = format!("partition {}: {why}", self.leader_partition.id.partition);
                 self.error = Some(why);
                 self.cursor.invalidate();
-                let report = self.shared.reporter.report(self.leader_partition.report(LeaderEvent::Stop { cause, message }));
+                let report =
+                    self.shared.reporter.report(self.leader_partition.report(LeaderEvent::Stop { cause, message }));
                 return delay.then(|()| report).boxed();
             }
         }
@@ -208,7 +212,8 @@ impl Copier {
     /// Updates the tracker. `sent_at` is the time of a request that has confirmed the source's end.
     pub fn publish(&self, sent_at: Option<Duration>) {
         // A log that has restarted empty has caught up only once its followers have restarted too.
-        let high_watermark = self.leader_partition.replica.mirror_position().map_or(-1, |position| position.high_watermark);
+        let high_watermark =
+            self.leader_partition.replica.mirror_position().map_or(-1, |position| position.high_watermark);
         let mut tracker = self.leader_partition.tracker.lock();
         tracker.is_validated = self.cursor.source_end().is_some();
         tracker.error.clone_from(&self.error);
@@ -232,8 +237,14 @@ impl Copier {
     fn check_tombstones(&self, image: &MetadataImage, now: Duration) -> Result<(), CopyError> {
         let ctx = &self.shared.ctx;
         let stored_ms = image.mirrors().topic(self.leader_partition.id.topic_id).and_then(|topic| topic.caught_up_ms);
-        let behind = self.leader_partition.tracker.lock().time_behind(self.cursor.log_end(), stored_ms, now, ctx.clock.wall_ms());
-        if behind <= Duration::from_millis(tombstone_grace_ms(ctx, image, &self.leader_partition.topic).unsigned_abs()) {
+        let behind = self.leader_partition.tracker.lock().time_behind(
+            self.cursor.log_end(),
+            stored_ms,
+            now,
+            ctx.clock.wall_ms(),
+        );
+        if behind <= Duration::from_millis(tombstone_grace_ms(ctx, image, &self.leader_partition.topic).unsigned_abs())
+        {
             return Ok(());
         }
         let why = "it was behind for longer than delete.retention.ms, so it may lack tombstones or transaction \
@@ -260,7 +271,10 @@ impl Copier {
             return self.fill(offset);
         }
         // Above the log end, this reads nothing from the disk.
-        self.leader_partition.replica.follow_source_log_start(offset, self.leader_partition.leader_epoch).map_err(|error| self.refused(error))?;
+        self.leader_partition
+            .replica
+            .follow_source_log_start(offset, self.leader_partition.leader_epoch)
+            .map_err(|error| self.refused(error))?;
         self.cursor.advanced(offset);
         Ok(())
     }
@@ -272,13 +286,19 @@ impl Copier {
             let start = self.cursor.log_end();
             records.truncate(prefix.bytes);
             // The log stops before a damaged batch, which then comes first in the next response.
-            let appended = self.leader_partition.replica.append_mirrored(records, self.leader_partition.leader_epoch, start);
+            let appended =
+                self.leader_partition.replica.append_mirrored(records, self.leader_partition.leader_epoch, start);
             let end = appended.map_err(|error| self.refused(error))?;
             self.cursor.advanced(end);
             self.leader_partition.tracker.lock().appended(prefix.bytes, end - start, last.max_timestamp, now);
             let replica = self.leader_partition.replica.clone();
-            let append =
-                Append { replica, leader_epoch: self.leader_partition.leader_epoch, end, bytes: prefix.bytes, at: Instant::now() };
+            let append = Append {
+                replica,
+                leader_epoch: self.leader_partition.leader_epoch,
+                end,
+                bytes: prefix.bytes,
+                at: Instant::now(),
+            };
             self.uncommitted.push(append.clone());
             outcome.append = Some(append);
         }
@@ -290,7 +310,11 @@ impl Copier {
     }
 
     fn fill(&mut self, end: i64) -> Result<(), CopyError> {
-        let appended = self.leader_partition.replica.append_mirrored_gap(end, self.leader_partition.leader_epoch, self.cursor.log_end());
+        let appended = self.leader_partition.replica.append_mirrored_gap(
+            end,
+            self.leader_partition.leader_epoch,
+            self.cursor.log_end(),
+        );
         appended.map_err(|error| self.refused(error))?;
         self.cursor.advanced(end);
         Ok(())
@@ -329,7 +353,10 @@ pub fn tombstone_grace_ms(ctx: &MirrorContext, image: &MetadataImage, topic: &st
 
 /// Reads the local log's end and last batch, to validate them against the source.
 pub(super) async fn local_log(leader_partition: LeaderPartition) -> Result<LocalLog, CopyError> {
-    let position = leader_partition.replica.mirror_position().filter(|position| position.leader_epoch == leader_partition.leader_epoch);
+    let position = leader_partition
+        .replica
+        .mirror_position()
+        .filter(|position| position.leader_epoch == leader_partition.leader_epoch);
     let end = position.ok_or(CopyError::Refetch)?.log_end;
     let remote = leader_partition.replica.read_remote(end - 1, 0).await;
     let read = blocking(move || {
@@ -354,7 +381,10 @@ pub(super) async fn local_log(leader_partition: LeaderPartition) -> Result<Local
 pub(super) async fn follow_log_starts(due: Vec<(LeaderPartition, i64)>) {
     for (leader_partition, start) in due {
         let id = leader_partition.id;
-        if let Some(Err(error)) = blocking(move || leader_partition.replica.follow_source_log_start(start, leader_partition.leader_epoch)).await {
+        if let Some(Err(error)) =
+            blocking(move || leader_partition.replica.follow_source_log_start(start, leader_partition.leader_epoch))
+                .await
+        {
             tracing::debug!(partition = %id, %error, "cannot follow the source's log start");
         }
     }

@@ -217,7 +217,9 @@ impl Cursor {
         };
         let end = fetched.high_watermark;
         if end < needed {
-            return Err(CopyError::Source(format!("the source's high watermark {end} has not reached offset {needed}")));
+            return Err(CopyError::Source(format!(
+                "the source's high watermark {end} has not reached offset {needed}"
+            )));
         }
         if self.high_watermark.replace(end) != Some(end) || !fetched.records.is_empty() {
             self.gap = Evidence::default();

@@ -158,28 +158,38 @@ impl Fetchers {
         let mut all = Vec::new();
         for (topic_id, topic) in image.mirrors().topics_of(mirror) {
             let partitions = self.leader_partitions(&image, topic_id, topic);
-            all.extend(partitions.iter().filter_map(|leader_partition| progress::read(leader_partition, topic, &*self.ctx.clock)));
+            all.extend(
+                partitions
+                    .iter()
+                    .filter_map(|leader_partition| progress::read(leader_partition, topic, &*self.ctx.clock)),
+            );
         }
         all
     }
 
-    fn leader_partitions(&self, image: &MetadataImage, topic_id: TopicId, mirrored: &MirroredTopic) -> Vec<LeaderPartition> {
+    fn leader_partitions(
+        &self,
+        image: &MetadataImage,
+        topic_id: TopicId,
+        mirrored: &MirroredTopic,
+    ) -> Vec<LeaderPartition> {
         let Some(topic) = image.topics.by_id(topic_id) else { return Vec::new() };
         let trackers = self.trackers.lock();
         let registrations = topic.iter().filter(|(_, registration)| registration.leader == self.ctx.node);
-        registrations.filter_map(|(partition, registration)| {
-            let id = TopicIdPartition { topic_id, partition };
-            Some(LeaderPartition {
-                id,
-                topic: topic.name.clone(),
-                source_topic_id: mirrored.source_topic_id,
-                leader_epoch: registration.leader_epoch,
-                revision: mirrored.revision,
-                replica: self.replicas.partition(id)?,
-                tracker: trackers.get(&id).cloned().unwrap_or_default(),
+        registrations
+            .filter_map(|(partition, registration)| {
+                let id = TopicIdPartition { topic_id, partition };
+                Some(LeaderPartition {
+                    id,
+                    topic: topic.name.clone(),
+                    source_topic_id: mirrored.source_topic_id,
+                    leader_epoch: registration.leader_epoch,
+                    revision: mirrored.revision,
+                    replica: self.replicas.partition(id)?,
+                    tracker: trackers.get(&id).cloned().unwrap_or_default(),
+                })
             })
-        })
-        .collect()
+            .collect()
     }
 
     /// Returns the tasks that the image needs, and ends the rest of `old`.
@@ -197,7 +207,10 @@ impl Fetchers {
                     WriteMode::Switching => {
                         let task = match old.switches.remove(&leader_partition.id) {
                             Some((before, task)) if before == leader_partition => task,
-                            _ => AbortOnDropHandle::new(tokio::spawn(switch::run(leader_partition.clone(), reporter.clone()))),
+                            _ => AbortOnDropHandle::new(tokio::spawn(switch::run(
+                                leader_partition.clone(),
+                                reporter.clone(),
+                            ))),
                         };
                         tasks.switches.insert(leader_partition.id, (leader_partition, task));
                     }
@@ -213,7 +226,9 @@ impl Fetchers {
                 {
                     task
                 }
-                _ => ListTask::spawn(|leader_partitions| router::run(self.ctx.clone(), reporter.clone(), mirror.clone(), leader_partitions)),
+                _ => ListTask::spawn(|leader_partitions| {
+                    router::run(self.ctx.clone(), reporter.clone(), mirror.clone(), leader_partitions)
+                }),
             };
             task.assign(fetching);
             tasks.routers.insert(name.to_owned(), (mirror.clone(), task));

@@ -43,7 +43,11 @@ pub struct PartitionProgress {
 }
 
 /// `None` until the replica has become the leader.
-pub(super) fn read(leader_partition: &LeaderPartition, topic: &MirroredTopic, clock: &dyn Clock) -> Option<PartitionProgress> {
+pub(super) fn read(
+    leader_partition: &LeaderPartition,
+    topic: &MirroredTopic,
+    clock: &dyn Clock,
+) -> Option<PartitionProgress> {
     let position = leader_partition.replica.mirror_position()?;
     let now = clock.now();
     let wall_ms = clock.wall_ms();

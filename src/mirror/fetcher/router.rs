@@ -71,8 +71,9 @@ impl SourceRoutes {
     fn find(&self, leader_partition: &LeaderPartition) -> Result<Route, Option<String>> {
         let (code, partitions) = self.topics.get(&*leader_partition.topic).ok_or(None::<String>)?;
         rookery_client::check(*code, None).map_err(|error| Some(format!("the source returned {error}")))?;
-        let route =
-            partitions.get(&leader_partition.id.partition).ok_or_else(|| Some("the source's partition has no leader".to_owned()))?;
+        let route = partitions
+            .get(&leader_partition.id.partition)
+            .ok_or_else(|| Some("the source's partition has no leader".to_owned()))?;
         if !route.topic_id.is_nil() && leader_partition.source_topic_id.is_some_and(|pinned| pinned != route.topic_id) {
             return Err(Some("the source's topic has a different id: it was recreated".to_owned()));
         }
@@ -90,7 +91,10 @@ pub(super) async fn run(
     let source = loop {
         match ctx.source(&mirror.spec, Some(&mirror.source_cluster_id)) {
             Ok(source) => break source,
-            Err(error) => partitions.borrow().iter().for_each(|leader_partition| leader_partition.tracker.lock().error = Some(error.to_string())),
+            Err(error) => partitions
+                .borrow()
+                .iter()
+                .for_each(|leader_partition| leader_partition.tracker.lock().error = Some(error.to_string())),
         }
         backoff.wait().await;
     };
@@ -111,7 +115,11 @@ pub(super) async fn run(
     join(refresh(&shared, partitions.clone(), sender), assign(&shared, partitions, routes)).await;
 }
 
-async fn refresh(shared: &SharedState, partitions: watch::Receiver<Vec<LeaderPartition>>, routes: watch::Sender<SourceRoutes>) {
+async fn refresh(
+    shared: &SharedState,
+    partitions: watch::Receiver<Vec<LeaderPartition>>,
+    routes: watch::Sender<SourceRoutes>,
+) {
     let mut backoff = BACKOFF;
     loop {
         let _ = timeout(REFRESH_INTERVAL_MAX, shared.refresh.notified()).await;

@@ -19,7 +19,10 @@ async fn seal(leader_partition: &LeaderPartition, reporter: &Reporter) -> Result
     let mut backoff = BACKOFF;
     loop {
         // The log end is final only once the replica has applied the write mode.
-        let position = leader_partition.replica.mirror_position().filter(|position| position.leader_epoch == leader_partition.leader_epoch);
+        let position = leader_partition
+            .replica
+            .mirror_position()
+            .filter(|position| position.leader_epoch == leader_partition.leader_epoch);
         let Some(position) = position.filter(|position| position.write_mode == WriteMode::Switching) else {
             backoff.wait().await;
             continue;
@@ -35,7 +38,11 @@ async fn seal(leader_partition: &LeaderPartition, reporter: &Reporter) -> Result
         let source_end = leader_partition.tracker.lock().source_end;
         let open_transactions = position.open_transactions;
         reporter
-            .report(leader_partition.report(LeaderEvent::Sealed { log_end: position.log_end, source_end, open_transactions }))
+            .report(leader_partition.report(LeaderEvent::Sealed {
+                log_end: position.log_end,
+                source_end,
+                open_transactions,
+            }))
             .await?;
         if open_transactions == 0 {
             return Ok(());

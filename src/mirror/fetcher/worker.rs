@@ -12,7 +12,7 @@ use super::copier::{Copier, Outcome, Wait, follow_log_starts, local_log};
 use super::cursor::CopyError;
 use super::pacing::{BACKOFF, FetchLimit, Window, fetch_bytes};
 use super::probe::{Probe, send, source_logs};
-use super::router::{SharedState, Route};
+use super::router::{Route, SharedState};
 use super::session::{FetchSession, SourceTopic};
 use crate::error::MirrorError;
 use futures_util::future::BoxFuture;
@@ -139,9 +139,12 @@ impl Worker {
 
     fn reassign(&mut self) {
         let assigned = self.assigned.borrow_and_update().clone();
-        let topics = assigned
-            .iter()
-            .map(|(leader_partition, route)| (leader_partition.id.topic_id, SourceTopic { name: SmolStr::new(&*leader_partition.topic), id: route.topic_id }));
+        let topics = assigned.iter().map(|(leader_partition, route)| {
+            (
+                leader_partition.id.topic_id,
+                SourceTopic { name: SmolStr::new(&*leader_partition.topic), id: route.topic_id },
+            )
+        });
         self.session.set_topics(topics.collect());
         self.unvalidated.clear();
         let mut old = std::mem::take(&mut self.copiers);
@@ -225,7 +228,8 @@ impl Worker {
         for ((id, local), source) in locals.into_iter().zip(sources) {
             let Some(copier) = self.copiers.get_mut(&id) else { continue };
             let rules = copier.rules(&image);
-            let source = source.map_err(|error| CopyError::Source(format!("cannot read the source's offsets: {error}")));
+            let source =
+                source.map_err(|error| CopyError::Source(format!("cannot read the source's offsets: {error}")));
             let result = source.and_then(|source| copier.cursor.validate(local, source, rules, began));
             // The source would omit an idle partition that has never left its session.
             if self.session.has_changed(id) {

@@ -69,12 +69,18 @@ impl Remote {
                 }
             }
         }
-        let requests: Vec<_> = by_leader.into_iter().map(|(id, leader_partitions)| self.offsets_at(id, leader_partitions, kind)).collect();
+        let requests: Vec<_> =
+            by_leader.into_iter().map(|(id, leader_partitions)| self.offsets_at(id, leader_partitions, kind)).collect();
         results.extend(join_all(requests).await.into_iter().flatten());
         results
     }
 
-    async fn offsets_at(&self, leader: i32, leader_partitions: LeaderPartitions, kind: OffsetKind) -> Results<TopicPartition, i64> {
+    async fn offsets_at(
+        &self,
+        leader: i32,
+        leader_partitions: LeaderPartitions,
+        kind: OffsetKind,
+    ) -> Results<TopicPartition, i64> {
         let mut found = Results::new();
         let mut add = |topic: &str, partition: i32, code: i16, offset: i64| {
             let is_missing = offset < 0 && !matches!(kind, OffsetKind::Since(_));

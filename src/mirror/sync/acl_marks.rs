@@ -126,7 +126,8 @@ pub struct MirroredAcls<'a> {
 impl<'a> MirroredAcls<'a> {
     /// `None` if there are none. The time grows with their number.
     pub fn of(image: &'a MetadataImage) -> Option<Self> {
-        let copying = image.mirrors().iter().filter(|(_, mirror)| mirror.spec.acls && mirror.phase != MirrorPhase::Closed);
+        let copying =
+            image.mirrors().iter().filter(|(_, mirror)| mirror.spec.acls && mirror.phase != MirrorPhase::Closed);
         let marked = copying.flat_map(|(name, _)| keys(image, name).map(move |key| (key, name)));
         let mirror_by_key: BTreeMap<_, _> = marked.collect();
         (!mirror_by_key.is_empty()).then_some(Self { mirror_by_key })

@@ -76,7 +76,10 @@ impl AclChanges {
         self.findings.extend(revoked.map(|acl| notice("acl", describe(&acl), REVOKED_HERE)));
         for (user, group) in left.iter().flat_map(|change| change.add.iter().map(|group| (&change.user, group))) {
             let membership = members::describe(user, group);
-            for deny in self.group_denies.iter().filter(|acl| group_of(acl).is_some_and(|denied| denied == group || denied == "*"))
+            for deny in self
+                .group_denies
+                .iter()
+                .filter(|acl| group_of(acl).is_some_and(|denied| denied == group || denied == "*"))
             {
                 self.missing.insert(deny.clone());
                 self.obstacle
@@ -156,8 +159,10 @@ pub async fn differences(run: &MirrorRun) -> Result<Vec<MirrorFinding>, MirrorEr
     let mut changes = compare(run).await?;
     changes.members_error.map_or(Ok(()), Err)?;
     changes.findings.retain(|finding| finding.is_error);
-    let members =
-        changes.memberships.iter().map(|change| problem("user", printable(&change.user), "its groups are not copied yet"));
+    let members = changes
+        .memberships
+        .iter()
+        .map(|change| problem("user", printable(&change.user), "its groups are not copied yet"));
     let missing = changes.add.iter().map(|acl| problem("acl", describe(acl), "only the source has this ACL"));
     let stale = changes.remove_allows.iter().chain(&changes.remove_denies);
     let stale = stale.map(|acl| problem("acl", describe(acl), "the source no longer has this ACL"));
@@ -416,7 +421,9 @@ fn locks_out(
     }
     let denies = added.iter().chain(local).filter(|acl| alters_cluster(acl) && is_deny(acl));
     let denied: BTreeSet<&str> = denies.map(|acl| acl.principal.as_str()).collect();
-    let is_denied = |operator: &str| denied.contains(operator) || denied.iter().any(|principal| groups.includes(principal, operator));
+    let is_denied = |operator: &str| {
+        denied.contains(operator) || denied.iter().any(|principal| groups.includes(principal, operator))
+    };
     let mut operators = local.difference(owned).filter(|acl| alters_cluster(acl) && !is_deny(acl));
     added.iter().any(|acl| alters_cluster(acl) && is_deny(acl))
         && (denied.contains("User:*") || operators.all(|acl| is_denied(&acl.principal)))

@@ -153,8 +153,8 @@ impl Handover {
         }
         for (memberships, are_revoked) in [(&access.memberships, false), (&access.revoked_memberships, true)] {
             for (user, group) in pairs(memberships).filter(|(user, group)| image.acls.groups_of(user).contains(group)) {
-                let is_spared =
-                    user == operator.name() && spared.and_then(group_of).is_some_and(|named| [group, "*"].contains(&named));
+                let is_spared = user == operator.name()
+                    && spared.and_then(group_of).is_some_and(|named| [group, "*"].contains(&named));
                 if are_revoked {
                     self.findings.push(revocation("user", &members::describe(user, group), is_spared));
                 }

@@ -138,7 +138,9 @@ pub fn last_acls(image: &MetadataImage, missing: &Acls, stale: &[AclBinding]) ->
         };
         for (name, is_prefix) in resources.into_iter().filter(|(name, _)| restricted.covers(name)) {
             let mut entries = image.acls.applying_to(None, kind, name);
-            entries.retain(|entry| !is_prefix || entry.pattern_type == PatternType::Prefixed || entry.resource_name == "*");
+            entries.retain(|entry| {
+                !is_prefix || entry.pattern_type == PatternType::Prefixed || entry.resource_name == "*"
+            });
             let bindings = || entries.iter().map(|entry| binding(entry));
             if bindings().all(|acl| stale.contains(&acl) && !kept.contains(&acl)) {
                 kept.extend(bindings().min_by_key(|acl| !is_deny(acl)));

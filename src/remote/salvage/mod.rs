@@ -70,7 +70,9 @@ pub async fn inspect(
             let key = entry.key(partition);
             let checked = match sizes.get(&key) {
                 None => Err(RemoteError::Missing { key }),
-                Some(_) if entry.is_page() => read_page(bucket, partition, entry).await.map(|children| entries.extend(children)),
+                Some(_) if entry.is_page() => {
+                    read_page(bucket, partition, entry).await.map(|children| entries.extend(children))
+                }
                 Some(bytes) if *bytes < entry.object_bytes() => Err(RemoteError::damaged(key, "it is truncated")),
                 Some(_) if depth == Depth::Sizes && run.is_none() && last_checkpoint.is_some() => Ok(()),
                 Some(_) => read_end(bucket, partition, entry, depth).await.map(|end| previous = end),

@@ -24,7 +24,10 @@ impl ClientLocation {
             return ReadFrom::AnyReplica;
         }
         let nearest = partition.with_leader(|leader_state| {
-            leader_state.read_replicas(offset).filter(|(id, _)| self.is_near(image, *id)).max_by_key(|(_, synced)| *synced)
+            leader_state
+                .read_replicas(offset)
+                .filter(|(id, _)| self.is_near(image, *id))
+                .max_by_key(|(_, synced)| *synced)
         });
         nearest.flatten().map_or(ReadFrom::AnyReplica, |(follower, _)| ReadFrom::Preferred(follower))
     }

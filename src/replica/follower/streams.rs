@@ -126,7 +126,10 @@ impl FollowerStreams {
     /// Only internal topics may use the disk reserve.
     fn has_space_for(&self, id: TopicIdPartition) -> bool {
         self.context.disk_space() != DiskSpace::Reserve
-            || self.table.get(id).is_some_and(|replica| self.context.disk_space_of(&replica.log()) != DiskSpace::Reserve)
+            || self
+                .table
+                .get(id)
+                .is_some_and(|replica| self.context.disk_space_of(&replica.log()) != DiskSpace::Reserve)
             || self.table.image.load().topics.by_id(id.topic_id).is_some_and(|topic| is_internal(&topic.name))
     }
 

@@ -65,7 +65,11 @@ impl Marked {
     }
 
     /// Clears every mark. Returns the marked positions that can be served, in order.
-    fn take(&mut self, known: &mut PartitionMap<SessionPartition>, flag: fn(&mut SessionPartition) -> &mut bool) -> Vec<FetchPartition> {
+    fn take(
+        &mut self,
+        known: &mut PartitionMap<SessionPartition>,
+        flag: fn(&mut SessionPartition) -> &mut bool,
+    ) -> Vec<FetchPartition> {
         self.0.sort_unstable();
         let position = |id| {
             let known = known.get_mut(&id)?;

@@ -1053,6 +1053,11 @@ mod tests {
         alone.follower_fetched(NodeId(2), 0, 0, 0, at(9));
         assert!(!alone.is_lease_valid(None, &sent, at(10), lease), "alone in its ISR: heartbeats only");
         let only = PartitionState { replicas: vec![NodeId(1)], replication_factor: 1, ..state(&[1], 1) };
-        assert!(LeaderState::new(ME, &only, &BTreeMap::new(), 0, at(0), LAG).is_lease_valid(None, &none, at(99), lease));
+        assert!(LeaderState::new(ME, &only, &BTreeMap::new(), 0, at(0), LAG).is_lease_valid(
+            None,
+            &none,
+            at(99),
+            lease
+        ));
     }
 }

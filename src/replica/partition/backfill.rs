@@ -124,7 +124,8 @@ impl Partition {
     pub(crate) async fn missing_offsets(&self, config: TieringConfig) -> Result<Range<i64>, ReplicaError> {
         let mut offsets = self.possibly_missing(config);
         let targets = &self.context.backfills;
-        let is_recent = |target: Target| target.found_at.elapsed() < TARGET_AGE_MAX && offsets.end <= target.local_start;
+        let is_recent =
+            |target: Target| target.found_at.elapsed() < TARGET_AGE_MAX && offsets.end <= target.local_start;
         if offsets.is_empty() || targets.get(self.id, config).is_some_and(is_recent) {
             return Ok(offsets);
         }

@@ -122,7 +122,9 @@ impl Partition {
                 .map(|()| follower.clean_offset.max(requested.log_start))?,
         };
         let mut replication = self.activate();
-        if let Some(leading) = replication.leading.as_mut().filter(|state| state.leader_epoch() == requested.leader_epoch) {
+        if let Some(leading) =
+            replication.leading.as_mut().filter(|state| state.leader_epoch() == requested.leader_epoch)
+        {
             leading.follower_cleaned(from, broker_epoch, clean_offset);
         }
         Ok(decision)

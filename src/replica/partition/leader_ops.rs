@@ -155,11 +155,14 @@ impl Partition {
         if let Some(refusal) = self.refused.refusal_before(first, || self.log()) {
             return Err(refusal.into());
         }
-        let appended = self.try_append(&header, records, request, check).inspect(|_| self.meter.received(header.size()));
-        appended.map_err(|error| error.map(|error| self.mask_unconfirmed_gap(first, error))).inspect_err(|error| match error {
-            CheckedAppendError::Other(error) => self.refused.note(first, error),
-            CheckedAppendError::StaleVerification => self.refused.note(first, &ReplicaError::NotEnoughReplicas),
-            CheckedAppendError::InvalidTxnState(_) => {}
+        let appended =
+            self.try_append(&header, records, request, check).inspect(|_| self.meter.received(header.size()));
+        appended.map_err(|error| error.map(|error| self.mask_unconfirmed_gap(first, error))).inspect_err(|error| {
+            match error {
+                CheckedAppendError::Other(error) => self.refused.note(first, error),
+                CheckedAppendError::StaleVerification => self.refused.note(first, &ReplicaError::NotEnoughReplicas),
+                CheckedAppendError::InvalidTxnState(_) => {}
+            }
         })
     }
 

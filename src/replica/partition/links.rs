@@ -8,8 +8,12 @@ impl Partition {
     /// Treats these followers as lagging, which proposes their removal from the ISR.
     pub(crate) fn drop_followers(&self, unreachable: &[NodeId], slow: &[NodeId]) {
         let leads = self.replication.lock().leading.is_some();
-        let dropped =
-            leads && self.activate().leading.as_mut().is_some_and(|leader_state| leader_state.drop_followers(unreachable, slow));
+        let dropped = leads
+            && self
+                .activate()
+                .leading
+                .as_mut()
+                .is_some_and(|leader_state| leader_state.drop_followers(unreachable, slow));
         if dropped {
             self.check_lag();
         }

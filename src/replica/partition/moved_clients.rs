@@ -130,7 +130,9 @@ fn is_copy(stored: &RecordBatch, retry: &RecordBatch) -> bool {
     };
     let contents = |batch: &RecordBatch| {
         let records = batch.records(PLAIN_BYTES_MAX).ok()?;
-        records.map(|record| record.ok().map(|record| (record.key, record.value, record.headers))).collect::<Option<Vec<_>>>()
+        records
+            .map(|record| record.ok().map(|record| (record.key, record.value, record.headers)))
+            .collect::<Option<Vec<_>>>()
     };
     identity(stored) == identity(retry)
         && (stored.bytes()[HEADER_BYTES..] == retry.bytes()[HEADER_BYTES..]

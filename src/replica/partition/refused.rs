@@ -158,7 +158,9 @@ impl RefusedProducers {
             return true;
         }
         let mut unconfirmed_gaps = self.unconfirmed_gaps.lock();
-        let known = unconfirmed_gaps.get(&batch.producer_id).filter(|(gap_batch, epoch, _)| (*gap_batch, *epoch) == (batch, leader_epoch));
+        let known = unconfirmed_gaps
+            .get(&batch.producer_id)
+            .filter(|(gap_batch, epoch, _)| (*gap_batch, *epoch) == (batch, leader_epoch));
         let since = known.map_or(now, |(.., since)| *since);
         if is_confirmed(since) {
             unconfirmed_gaps.remove(&batch.producer_id);

@@ -141,7 +141,8 @@ impl DivergedLogs {
                     }
                     self.pause(id, retry_pause(started)).await;
                 }
-            } else if let Some(partition) = partition.as_ref().filter(|replica| replica.pending_truncation().is_some()) {
+            } else if let Some(partition) = partition.as_ref().filter(|replica| replica.pending_truncation().is_some())
+            {
                 if let Err(error) = self.truncate_for_resync(partition.clone()).await {
                     untruncated.failed(&error);
                     partition.fail_if_unreadable(&error.into(), unreadable_since.get_or_insert(started).elapsed());
@@ -243,7 +244,11 @@ impl DivergedLogs {
     }
 
     /// The leader's offsets from the divergence on, which electing the held log would remove.
-    async fn leader_offsets_after_divergence(&self, log: &PartitionLog, held_from: i64) -> Result<Range<i64>, ComparisonError> {
+    async fn leader_offsets_after_divergence(
+        &self,
+        log: &PartitionLog,
+        held_from: i64,
+    ) -> Result<Range<i64>, ComparisonError> {
         let _turn = self.requests.acquire().await;
         let leader = self.leader_of(log, &self.table.image.load());
         let from = leader.first_missing(log).await?.map_or(held_from, |from| from.min(held_from));

@@ -179,7 +179,8 @@ impl Offload {
                 // Evidence: the bucket has just returned the committed manifest, and the last byte
                 // of each segment with these records.
                 let result = partition.map(|replica| {
-                    replica.advance_local_start(checked.confirmed_end, reads)
+                    replica
+                        .advance_local_start(checked.confirmed_end, reads)
                         .map(|()| replica.log().local_start() >= checked.confirmed_end)
                 });
                 self.finish(checked, result.unwrap_or(Ok(false)))

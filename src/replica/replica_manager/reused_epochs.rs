@@ -127,7 +127,13 @@ impl ContentComparison {
 /// Compares the fields that compaction never changes.
 fn is_version_of(own: &RecordBatchHeader, batch: &[u8]) -> bool {
     let fields = |header: &RecordBatchHeader| {
-        (header.base_offset, header.last_offset(), header.partition_leader_epoch, header.producer_id, header.base_sequence)
+        (
+            header.base_offset,
+            header.last_offset(),
+            header.partition_leader_epoch,
+            header.producer_id,
+            header.base_sequence,
+        )
     };
     RecordBatchHeader::parse(batch).is_ok_and(|other| {
         let is_emptied = own.records_count == 0 || other.records_count == 0;

@@ -212,7 +212,8 @@ impl TieredLogs {
             return Ok(Some(cause));
         }
         // The config has no effect on the registry's topic.
-        let is_claimed = self.context.image.load().schema_registry().is_some_and(|claim| claim.partition() == partition.id());
+        let is_claimed =
+            self.context.image.load().schema_registry().is_some_and(|claim| claim.partition() == partition.id());
         let first = if is_claimed { "run `rookery schema release`, and " } else { "" };
         Err(StepError::Unchecked { first, cause })
     }
@@ -307,7 +308,9 @@ impl TieredLogs {
         confirm_uploaded(&self.context, &partition.log()).await?;
         let reconciler = self.reconciler.clone();
         self.blocking(partition, move |replica| {
-            replica.restart_at_remote_end(leader_epoch, &pointer, &checkpoint).map(|()| reconciler.resume_fetching(replica))
+            replica
+                .restart_at_remote_end(leader_epoch, &pointer, &checkpoint)
+                .map(|()| reconciler.resume_fetching(replica))
         })
         .await
     }
@@ -381,6 +384,9 @@ impl ReplicaManager {
     /// The partitions that this broker will lead once it has rebuilt them, with their last errors.
     pub fn rebuilding(&self) -> Vec<(TopicIdPartition, Option<String>)> {
         let running = self.maintenance.tiered.running.lock().clone();
-        running.into_iter().filter(|(id, _)| self.table.get(*id).is_some_and(|replica| replica.is_rebuilding())).collect()
+        running
+            .into_iter()
+            .filter(|(id, _)| self.table.get(*id).is_some_and(|replica| replica.is_rebuilding()))
+            .collect()
     }
 }

@@ -81,7 +81,8 @@ impl IdentityCheck {
                         tracing::warn!(%mine, %theirs, voters = at, "controller.quorum.voters lists voters of another cluster; update it");
                         return None;
                     }
-                    OtherVoters::Silent if foreign_since.get_or_insert_with(Instant::now).elapsed() < OTHER_VOTERS_WAIT => {}
+                    OtherVoters::Silent
+                        if foreign_since.get_or_insert_with(Instant::now).elapsed() < OTHER_VOTERS_WAIT => {}
                     OtherVoters::Silent | OtherVoters::None => {
                         return Some(format!(
                             "{} belongs to cluster {mine}, but the voters {at} belong to cluster {theirs}: check \

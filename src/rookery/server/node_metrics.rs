@@ -200,7 +200,8 @@ fn add_share_partitions(view: &View, lines: &mut Lines) {
     let image = view.metadata.image();
     for (key, counts) in shares.record_counts() {
         let Some(topic) = image.topics.by_id(key.partition.topic_id) else { continue };
-        let labels = format!("{},{}", partition_labels(&topic.name, key.partition.partition), group_labels(&key.group_id));
+        let labels =
+            format!("{},{}", partition_labels(&topic.name, key.partition.partition), group_labels(&key.group_id));
         for (state, count) in counts {
             lines.add("rookery_share_partition_records", &format!("{labels},state=\"{state}\""), count);
         }

@@ -59,7 +59,8 @@ pub async fn bind(config: &mut ServerConfig) -> Result<(EarlyPorts, Sockets), St
     let (reserved, udp) = if config.peer_bind.port == 0 { Some(choose_peer_port(config).await?) } else { None }.unzip();
     let (peer, gossip) = bind_peer(config, udp).await?;
     let further_http = FurtherListeners {
-        schema_registry: bind_optional_listener(config.schema_registry_listener(), "schema.registry.listener", config).await?,
+        schema_registry: bind_optional_listener(config.schema_registry_listener(), "schema.registry.listener", config)
+            .await?,
         metrics: bind_optional_listener(config.metrics_listener(), "metrics.listener", config).await?,
     };
     let http = bind_http(config).await?;

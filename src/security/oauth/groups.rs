@@ -104,7 +104,9 @@ impl GroupsClaim {
             ClaimProblem::Absent if self.is_optional => {
                 format!("a login lacked the claim `{name}`, and {OPTIONAL} lets it avoid the Deny of any group")
             }
-            ClaimProblem::Absent => format!("a login lacked the claim `{name}`, so the Deny of every group applies to it"),
+            ClaimProblem::Absent => {
+                format!("a login lacked the claim `{name}`, so the Deny of every group applies to it")
+            }
             ClaimProblem::Ambiguous => {
                 format!("a login's claim `{name}` was one string, so the Deny of every group applies to it")
             }

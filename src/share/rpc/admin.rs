@@ -63,8 +63,13 @@ impl ShareRouter {
             let leaders = by_leader(&retry.image(), pending, |id| *id).into_iter();
             let calls = leaders.map(|(leader, partitions)| self.end_offsets_at(leader, partitions, deadline));
             offsets.extend(join_all(calls).await.into_iter().flatten());
-            let is_worth_retrying = |error: &RpcError| error.is_transient() && error.code != ErrorCode::UnknownTopicOrPartition;
-            pending = offsets.iter().filter(|(_, end)| end.as_ref().is_err_and(is_worth_retrying)).map(|(id, _)| *id).collect();
+            let is_worth_retrying =
+                |error: &RpcError| error.is_transient() && error.code != ErrorCode::UnknownTopicOrPartition;
+            pending = offsets
+                .iter()
+                .filter(|(_, end)| end.as_ref().is_err_and(is_worth_retrying))
+                .map(|(id, _)| *id)
+                .collect();
             if pending.is_empty() || timeout_at(deadline, retry.pause()).await.is_err() {
                 return offsets;
             }

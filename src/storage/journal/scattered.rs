@@ -63,7 +63,8 @@ fn read_in_parallel(file: &File, buffer: &mut [u8], pieces: &[Piece]) -> [bool; 
     while in_flight > 0 {
         let no_timeout = std::ptr::null::<libc::timespec>();
         // SAFETY: `events` holds `DEPTH` entries, and at most `DEPTH` requests are in flight.
-        let reaped = unsafe { syscall(SYS_io_getevents, context.0, in_flight, in_flight, events.as_mut_ptr(), no_timeout) };
+        let reaped =
+            unsafe { syscall(SYS_io_getevents, context.0, in_flight, in_flight, events.as_mut_ptr(), no_timeout) };
         if reaped < 0 && io::Error::last_os_error().kind() != io::ErrorKind::Interrupted {
             return is_read;
         }

@@ -130,8 +130,9 @@ impl SyncMarkWriter {
         let first = Noted { synced: mark.commit(), closing: false };
         let noted = Arc::new((Mutex::new(first), Condvar::new()));
         let shared = noted.clone();
-        let thread =
-            std::thread::Builder::new().name("sync-mark".into()).spawn(move || run(mark, &shared, interval, on_tick))?;
+        let thread = std::thread::Builder::new()
+            .name("sync-mark".into())
+            .spawn(move || run(mark, &shared, interval, on_tick))?;
         Ok(Self { noted, thread: Some(thread) })
     }
 

@@ -119,7 +119,11 @@ impl Wal {
             end = scan.end.or(before).or(Some(Position { commit: 0, sequence: 0 }));
             !scan.start.zip(before).is_some_and(|(start, before)| start.has_gap_since(before))
         };
-        self.0.range(flushed.first_file..).map(|(_, file)| file).skip_while(is_contiguous).map(|(path, _)| path.as_path())
+        self.0
+            .range(flushed.first_file..)
+            .map(|(_, file)| file)
+            .skip_while(is_contiguous)
+            .map(|(path, _)| path.as_path())
     }
 
     /// The last commit that an open can recover; `None` if the tables do not say where they end.

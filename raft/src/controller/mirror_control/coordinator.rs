@@ -211,7 +211,8 @@ fn finish_resync(
     positions: &[ResyncPosition],
 ) -> Result<(), ControllerError> {
     let topic = edit.topic;
-    let is_negative = |position: &ResyncPosition| position.resume_offset < 0 || position.truncate_to.is_some_and(i64::is_negative);
+    let is_negative =
+        |position: &ResyncPosition| position.resume_offset < 0 || position.truncate_to.is_some_and(i64::is_negative);
     if positions.len() != topic.partitions.len() || positions.iter().any(is_negative) {
         return Err(edit.refusal("each partition needs one position, without negative offsets"));
     }

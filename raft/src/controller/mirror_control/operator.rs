@@ -278,7 +278,10 @@ fn affected(image: &MetadataImage, name: &str, action: MirrorAction) -> BTreeSet
 
 fn named(image: &MetadataImage, name: &str, topics: &[String]) -> Result<BTreeSet<TopicId>, ControllerError> {
     let find = |topic: &String| {
-        let id = image.topics.id_of(topic).filter(|id| image.mirrors().topic(*id).is_some_and(|mirrored| mirrored.mirror == name));
+        let id = image
+            .topics
+            .id_of(topic)
+            .filter(|id| image.mirrors().topic(*id).is_some_and(|mirrored| mirrored.mirror == name));
         id.ok_or_else(|| invalid(format!("mirror {name} has no topic {topic:.249}")))
     };
     topics.iter().map(find).collect()

@@ -76,7 +76,8 @@ pub(super) fn alter(image: &MetadataImage, change: &MembershipChange) -> Result<
     let groups = change.result(image)?;
     for group in stored.names().filter(|group| !groups.contains(group)) {
         let entry = CopiedEntry::member(user, group);
-        let mut copying = image.mirrors().iter().filter(|(_, mirror)| mirror.spec.acls && mirror.phase != MirrorPhase::Closed);
+        let mut copying =
+            image.mirrors().iter().filter(|(_, mirror)| mirror.spec.acls && mirror.phase != MirrorPhase::Closed);
         if let Some((name, _)) = copying.find(|(name, _)| image.mirrors().has_copied(name, &entry)) {
             return Err(SecurityError::LimitReached(format!(
                 "mirror {name} would restore the membership in {group}: remove it on the source, or lock the user \
@@ -90,7 +91,8 @@ pub(super) fn alter(image: &MetadataImage, change: &MembershipChange) -> Result<
 /// Suspends the dead letters that rest on the groups of a user's bearer token, which may be stale.
 pub(super) fn revoke_claims(image: &MetadataImage, user: &str) -> Vec<MetadataRecord> {
     let owners = image.cluster.dead_letter_owners.iter();
-    let owned = owners.filter(|(_, owner)| !owner.groups.is_empty() && owner.principal.strip_prefix("User:") == Some(user));
+    let owned =
+        owners.filter(|(_, owner)| !owner.groups.is_empty() && owner.principal.strip_prefix("User:") == Some(user));
     let suspended = owned.map(|(group, owner)| (group.clone(), Some(owner.suspended())));
     suspended.map(|(group, owner)| MetadataRecord::DeadLetterOwner { group, owner }).collect()
 }

@@ -68,7 +68,11 @@ pub(super) fn decide<'a>(handlers: &Handlers, request: &'a RequestKind) -> Decis
         }
         ElectLeaders(r) => elections(r),
         AlterConfigs(r) if !r.validate_only => each(&r.resources, |altered| {
-            configs(altered.resource_type, &altered.resource_name, list(&altered.configs, |c| config(&c.name, 0, c.value.as_deref())))
+            configs(
+                altered.resource_type,
+                &altered.resource_name,
+                list(&altered.configs, |c| config(&c.name, 0, c.value.as_deref())),
+            )
         }),
         IncrementalAlterConfigs(r) if !r.validate_only => each(&r.resources, |altered| {
             let detail = list(&altered.configs, |c| config(&c.name, c.config_operation, c.value.as_deref()));

@@ -78,7 +78,9 @@ impl Results {
             CreateAcls(r) => self.add_numbered(codes!(r.results)),
             DeleteAcls(r) => self.add_numbered(codes!(r.filter_results)),
             AlterClientQuotas(r) => self.add_numbered(codes!(r.entries)),
-            AlterUserScramCredentials(r) => r.results.iter().for_each(|result| self.add(&result.user, [result.error_code])),
+            AlterUserScramCredentials(r) => {
+                r.results.iter().for_each(|result| self.add(&result.user, [result.error_code]))
+            }
             DeleteGroups(r) => r.results.iter().for_each(|group| self.add(&group.group_id, [group.error_code])),
             LeaveGroup(r) => self.add("", codes!(r.members)),
             OffsetCommit(r) => self.add("", r.topics.iter().flat_map(|t| codes!(t.partitions))),

@@ -197,7 +197,9 @@ impl BatchCheck<'_> {
             Ok(resolutions) => resolutions,
             Err(why) => return self.unchecked(stored, is_trial, why),
         };
-        if used.is_complete && resolutions.iter().flatten().all(|(_, resolution)| matches!(resolution, Resolution::Valid)) {
+        if used.is_complete
+            && resolutions.iter().flatten().all(|(_, resolution)| matches!(resolution, Resolution::Valid))
+        {
             return Ok(stored);
         }
         // The first pass has read `batch` within the same limits, but not a recompressed `stored`.

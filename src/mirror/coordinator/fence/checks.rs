@@ -84,7 +84,9 @@ pub(super) async fn fenced(source: &Remote, mut topics: Vec<LocalTopic>) -> Vec<
     }
     let Ok(listing) = Listing::read(source, Some(&names_of(&topics))).await else { return Vec::new() };
     let views = read_views(source, &listing, &topics, |topic| topic.mirrored.fence == Some(SourceFence::DenyAcl)).await;
-    topics.retain(|topic| views.get(&topic.id).into_iter().flatten().any(|view| matches!(view, Ok(LeaderView::Fenced(_)))));
+    topics.retain(|topic| {
+        views.get(&topic.id).into_iter().flatten().any(|view| matches!(view, Ok(LeaderView::Fenced(_))))
+    });
     topics
 }
 
@@ -163,7 +165,8 @@ async fn read_views(
             }
         }
     }
-    let requests: Vec<_> = by_leader.iter().map(|(leader, its_topics)| views_of(source, *leader, its_topics, uses_acl)).collect();
+    let requests: Vec<_> =
+        by_leader.iter().map(|(leader, its_topics)| views_of(source, *leader, its_topics, uses_acl)).collect();
     for (id, view) in join_all(requests).await.into_iter().flatten() {
         views.entry(id).or_default().push(view);
     }

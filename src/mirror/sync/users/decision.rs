@@ -36,7 +36,9 @@ impl Operators {
         let mut operators = Self::default();
         let published = image.cluster.authorizers().flat_map(|(_, settings)| &settings.super_users);
         let super_users = published.map(String::as_str).chain(super_users.split(';'));
-        operators.all.extend(super_users.filter_map(|principal| principal.trim().strip_prefix("User:")).map(str::to_owned));
+        operators
+            .all
+            .extend(super_users.filter_map(|principal| principal.trim().strip_prefix("User:")).map(str::to_owned));
         operators.local.clone_from(&operators.all);
         let from_source = seen_here(image, mirror);
         for acl in image.acls.iter().filter(|acl| acl.resource_type == ResourceType::Cluster) {

@@ -78,12 +78,15 @@ impl UserSync {
         let findings = if spec.is_none() {
             *next = None;
             Vec::new()
-        } else if next.as_ref().is_some_and(|due| Instant::now() < due.at && due.local.is_same(&local) && due.spec == spec)
+        } else if next
+            .as_ref()
+            .is_some_and(|due| Instant::now() < due.at && due.local.is_same(&local) && due.spec == spec)
         {
             return;
         } else {
             let result = self.mark_shared().await.map(|names| missing(&self.run, names));
-            let denial = result.as_ref().err().filter(|error| error.kafka() == Some(ErrorCode::ClusterAuthorizationFailed));
+            let denial =
+                result.as_ref().err().filter(|error| error.kafka() == Some(ErrorCode::ClusterAuthorizationFailed));
             let interval = if denial.is_some() { DENIED_LISTING_INTERVAL } else { LISTING_INTERVAL };
             let are_copied = spec.as_ref().is_some_and(|spec| spec.users);
             *next = Some(NextListing { at: Instant::now() + interval, local, spec });
@@ -165,7 +168,8 @@ impl Copier {
     async fn copy(&mut self, run: &MirrorRun) -> Result<(), MirrorError> {
         let image = run.ctx.image();
         let operators = operators(&run.ctx, &image, &run.name);
-        let settled = self.settled.as_ref().filter(|last| last.local.is_same(&image.scram) && last.operators == operators);
+        let settled =
+            self.settled.as_ref().filter(|last| last.local.is_same(&image.scram) && last.operators == operators);
         let mut pages = Pages::new(settled.map(|settled| settled.digest.clone()));
         let mut tally = Tally::default();
         // A refused user must not hold back the password changes and deletions of the others.

@@ -21,7 +21,10 @@ impl Stream {
                 |start| Some(replicas.replica(start.id)?.log().read_for_log_start(start.offset)),
                 |start, reads| {
                     let partition = replicas.replica(start.id).ok_or(ReplicaError::NotLeaderOrFollower);
-                    (start, partition.and_then(|replica| replica.follow_log_start(start.leader_epoch, start.offset, reads)))
+                    (
+                        start,
+                        partition.and_then(|replica| replica.follow_log_start(start.leader_epoch, start.offset, reads)),
+                    )
                 },
             )
         };

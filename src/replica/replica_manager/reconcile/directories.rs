@@ -18,7 +18,8 @@ impl Reconciler {
     pub(super) fn place(&self, image: &MetadataImage, id: TopicIdPartition, table: &mut Cow<'_, Partitions>) -> bool {
         let Some(registration) = image.partition(id) else { return false };
         let partition = table.get(&id).cloned();
-        let replica = AssignedReplica { image, id, registration, log: partition.as_ref().map(|partition| partition.log()) };
+        let replica =
+            AssignedReplica { image, id, registration, log: partition.as_ref().map(|partition| partition.log()) };
         let located = self.placement.lock().locate(&replica);
         let Some(log) = located.inspect_err(|error| self.report("create the log of", id, error)).ok().flatten() else {
             self.suspend(id, partition.as_deref());
@@ -113,7 +114,9 @@ impl Reconciler {
     pub fn suspend_for_move(&self, source: &Arc<PartitionLog>, target: &LocalStore) -> bool {
         let _publishing = self.publishing.lock();
         let id = source.topic_id_partition();
-        let Some(partition) = self.table.get(id).filter(|partition| Arc::ptr_eq(&partition.log(), source)) else { return false };
+        let Some(partition) = self.table.get(id).filter(|partition| Arc::ptr_eq(&partition.log(), source)) else {
+            return false;
+        };
         if partition.role().0 == Role::Offline || !target.is_online() || target.logs().get(&id).is_some() {
             return false;
         }

@@ -27,7 +27,9 @@
 //! if a table's live records exceed three quarters of the free space.
 
 use super::super::super::error::StorageError;
-use super::selection::{AGE_MIN, FILE_GARBAGE_MIN, GARBAGE_MIN, LIVE_PER_GARBAGE, RECOVERED_LIVE_PER_GARBAGE, is_too_much_garbage};
+use super::selection::{
+    AGE_MIN, FILE_GARBAGE_MIN, GARBAGE_MIN, LIVE_PER_GARBAGE, RECOVERED_LIVE_PER_GARBAGE, is_too_much_garbage,
+};
 use super::walk::LiveKeys;
 use super::{MIB, PORTION, Pass, TABLE_BYTES};
 use crate::rocksdb::database::family_names;
