@@ -68,13 +68,13 @@ fn a_drain_fails_while_the_broker_holds_records_and_then_names_their_saved_tails
     }
     start(&mut cluster, COMPLETE);
     let drain = ["broker", "drain", "3"];
-    let (is_done, said) = cluster.admin(&drain);
-    assert!(!is_done && said.contains("offsets 10 to 49"), "{said}");
+    let (is_done, printed) = cluster.admin(&drain);
+    assert!(!is_done && printed.contains("offsets 10 to 49"), "{printed}");
     for topic in TOPICS {
         cluster.rookery(&["topic", "elect", topic, "0", "--unclean", "--broker", "2", "--accept-data-loss"], "");
     }
-    let (_, said) = cluster.until("the drain ends", || Some(cluster.admin(&drain)).filter(|(is_done, _)| *is_done));
-    assert!(["has saved tails of", "held-0", "leader-0"].iter().all(|part| said.contains(part)), "{said}");
+    let (_, printed) = cluster.until("the drain ends", || Some(cluster.admin(&drain)).filter(|(is_done, _)| *is_done));
+    assert!(["has saved tails of", "held-0", "leader-0"].iter().all(|part| printed.contains(part)), "{printed}");
 }
 
 #[test]

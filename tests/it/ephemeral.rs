@@ -11,7 +11,8 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-/// A node, or its parent. Dropping it kills that process.
+/// A running ephemeral node, or the shell that started it, with the JSON line that the node
+/// printed. Dropping it kills that process.
 struct Started {
     process: Child,
     line: Value,

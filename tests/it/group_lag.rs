@@ -56,7 +56,8 @@ pub fn await_lag(cluster: &Cluster, group: &str, topic: &str, expected: Range<f6
     cluster.until(&what("the metric"), || is_expected(gauge(cluster, group, topic)));
 }
 
-/// The first node, with its clock `days` ahead. Members send no further heartbeats.
+/// Launches the first node with its clock `days` ahead. Sessions are long, because the test's group
+/// members send no further heartbeats.
 fn launch(cluster: &mut Cluster, days: i64) {
     let settings = [
         "log.cleaner.backoff.ms=100",

@@ -28,7 +28,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-/// A cluster that is slower than this is broken, not slow.
+/// The timeout of every wait. It is long enough that only a broken cluster exceeds it.
 pub const PATIENCE: Duration = Duration::from_secs(120);
 
 /// The binary under test.
@@ -63,7 +63,7 @@ const LIGHT_DEFAULTS: [&str; 11] = [
     "--set=transaction.state.log.num.partitions=3",
 ];
 
-/// What a node is (`process.roles`).
+/// A node's `process.roles`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Role {
     Both,
@@ -81,7 +81,7 @@ impl Role {
     }
 }
 
-/// One node: its place, and its process while it runs.
+/// One node: its role, its ports, and its process while it runs.
 pub struct Node {
     pub role: Role,
     pub kafka: u16,
@@ -90,7 +90,7 @@ pub struct Node {
     process: Option<Server>,
 }
 
-/// A node's process. Dropping it ends it, also where a test fails in the middle of waiting for it.
+/// A node's process. Dropping it kills the process, also when a test panics while waiting for it.
 struct Server(Child);
 
 impl Drop for Server {
@@ -101,7 +101,8 @@ impl Drop for Server {
     }
 }
 
-/// Nodes that know each other, from 0 here and from 1 in their own eyes. Dropping it ends them.
+/// The nodes of one cluster. Methods take a node's index, which is its node id minus 1. Dropping
+/// the cluster kills its nodes.
 pub struct Cluster {
     pub nodes: Vec<Node>,
     /// How many nodes, counting from the first, are listed as voters. Broker-only nodes among them
@@ -117,7 +118,7 @@ pub struct Cluster {
     pub has_real_defaults: bool,
     /// The `NAME=VALUE` settings of subsequent launches.
     pub settings: Vec<String>,
-    /// After those who use it.
+    /// Declared last, so that it is deleted after the nodes have been killed.
     dir: tempfile::TempDir,
 }
 
@@ -134,7 +135,7 @@ impl Drop for Cluster {
 }
 
 impl Cluster {
-    /// Nodes that are broker and controller, ready.
+    /// Starts `count` nodes with both roles, and waits until they are ready.
     pub fn start(count: usize) -> Cluster {
         let mut cluster = Cluster::planned(&vec![Role::Both; count]);
         cluster.launch_all();
@@ -149,7 +150,7 @@ impl Cluster {
         cluster
     }
 
-    /// Nodes that do not run yet.
+    /// Allocates ports and a temporary directory for the nodes, and launches none of them.
     pub fn planned(roles: &[Role]) -> Cluster {
         let node = |role: &Role| {
             let [kafka, peer, http] = free_ports();
@@ -190,12 +191,12 @@ impl Cluster {
         self.launch_with(i, &[]);
     }
 
-    /// Launches a node with more on its command line.
+    /// Launches a node with additional arguments.
     pub fn launch_with(&mut self, i: usize, more: &[&str]) {
         self.launch_in(i, more, &[]);
     }
 
-    /// Launches a node with more on its command line, and in its environment.
+    /// Launches a node with additional arguments and environment variables.
     pub fn launch_in(&mut self, i: usize, more: &[&str], environment: &[(&str, &str)]) {
         let mut command = Command::new(&self.binary);
         command.envs(environment.iter().copied());
@@ -243,7 +244,8 @@ impl Cluster {
         tail(&self.log(i))
     }
 
-    /// Waits until `condition` gives something, and fails with `what` and every log otherwise.
+    /// Polls `condition` until it returns a value. After [`PATIENCE`], panics with `what` and the
+    /// end of every node's log.
     pub fn until<T>(&self, what: &str, mut condition: impl FnMut() -> Option<T>) -> T {
         let began = Instant::now();
         loop {
@@ -259,7 +261,7 @@ impl Cluster {
         (0..self.nodes.len()).map(|i| self.tail(i)).collect::<Vec<_>>().join("\n--\n")
     }
 
-    /// Why a node is not ready; nothing while it is. A node that does not answer HTTP says so.
+    /// The reason why a node is not ready, or the HTTP error. `None` if it is ready.
     pub fn not_ready(&self, i: usize) -> Option<String> {
         let url = self.url(i, "/health/ready");
         match self.anonymous_agent().get(&url).config().http_status_as_error(false).build().call() {
@@ -300,13 +302,13 @@ impl Cluster {
         });
     }
 
-    /// The node (from 0) that a node takes for the active controller.
+    /// The index of the active controller, according to node `i`.
     pub fn controller(&self, i: usize) -> Option<usize> {
         let id = self.view(i)?["quorum"]["controller"]["node_id"].as_u64()?;
         Some(usize::try_from(id).unwrap() - 1)
     }
 
-    /// Whether a node's process is there.
+    /// Whether the node's process has been launched and has not exited.
     pub fn is_running(&mut self, i: usize) -> bool {
         self.nodes[i].process.as_mut().is_some_and(|process| process.0.try_wait().unwrap().is_none())
     }
@@ -323,7 +325,7 @@ impl Cluster {
         self.agent().get(&url).call().ok()?.body_mut().read_json().ok()
     }
 
-    /// Asks a node's admin API for something that needs no more words.
+    /// Posts an empty JSON object to a node's admin API. The request must succeed.
     pub fn post(&self, i: usize, path: &str) {
         let url = self.url(i, path);
         self.agent().post(&url).header("content-type", "application/json").send("{}").unwrap();
@@ -336,7 +338,7 @@ impl Cluster {
         process.0.wait().unwrap();
     }
 
-    /// What the node's process has in memory that is no file.
+    /// The resident anonymous memory (`RssAnon`) of the node's process.
     pub fn anonymous_bytes(&self, i: usize) -> usize {
         let id = self.nodes[i].process.as_ref().unwrap().0.id();
         let status = std::fs::read_to_string(format!("/proc/{id}/status")).unwrap();
@@ -363,7 +365,7 @@ impl Cluster {
         std::fs::read_dir(format!("/proc/{id}/fd")).unwrap().count()
     }
 
-    /// SIGSTOP: it hangs, and its connections stay open.
+    /// Sends SIGSTOP and waits until the node has stopped. Its connections stay open.
     pub fn pause(&self, i: usize) {
         self.signal(i, "STOP");
         // The other threads run on until the one that receives the signal gets a processor.
@@ -382,24 +384,24 @@ impl Cluster {
 
     pub fn signal(&self, i: usize, signal: &str) {
         let process = self.nodes[i].process.as_ref().unwrap();
-        let told = Command::new("kill").args(["-s", signal, &process.0.id().to_string()]).status().unwrap();
-        assert!(told.success());
+        let kill_status = Command::new("kill").args(["-s", signal, &process.0.id().to_string()]).status().unwrap();
+        assert!(kill_status.success());
     }
 
-    /// SIGTERM, and how the process ended.
+    /// Sends SIGTERM and waits for the exit status.
     pub fn terminate(&mut self, i: usize) -> ExitStatus {
         self.signal(i, "TERM");
         let mut process = self.nodes[i].process.take().unwrap();
         self.until("SIGTERM ends the process", || process.0.try_wait().unwrap())
     }
 
-    /// The node's disk is replaced by an empty one.
+    /// Deletes a stopped node's data directory, as if its disk had been replaced.
     pub fn wipe(&mut self, i: usize) {
         assert!(self.nodes[i].process.is_none(), "it still runs");
         std::fs::remove_dir_all(self.data_dir(i)).unwrap();
     }
 
-    /// Where clients begin: every broker.
+    /// The bootstrap servers: the address of every broker.
     pub fn bootstrap(&self) -> String {
         let brokers = self.nodes.iter().filter(|n| n.role != Role::Controller);
         brokers.map(|n| format!("127.0.0.1:{}", n.kafka)).collect::<Vec<_>>().join(",")
@@ -423,14 +425,14 @@ impl Cluster {
         )
     }
 
-    /// `rookery quorum add` of a node, asked of another one.
-    pub fn add_voter(&self, i: usize, ask: usize) -> Output {
-        self.quorum(&["add", &(i + 1).to_string()], ask)
+    /// Runs `rookery quorum add` for node `i`, through the admin API of node `via`.
+    pub fn add_voter(&self, i: usize, via: usize) -> Output {
+        self.quorum(&["add", &(i + 1).to_string()], via)
     }
 
-    /// `rookery quorum …`, asked of a node.
-    pub fn quorum(&self, args: &[&str], ask: usize) -> Output {
-        let http = self.url(ask, "");
+    /// Runs `rookery quorum ARGS` through the admin API of node `via`.
+    pub fn quorum(&self, args: &[&str], via: usize) -> Output {
+        let http = self.url(via, "");
         run_as(self.admin_config().as_deref(), &self.binary, &[&["quorum"], args, &["--http", &http]].concat(), "")
     }
 
@@ -448,7 +450,8 @@ impl Cluster {
         run_as(self.admin_config().as_deref(), &self.binary, &arguments, &(lines.join("\n") + "\n")).status.success()
     }
 
-    /// One record to partition 0 of a topic, asked of one node and once: the name of the error.
+    /// Produces one record to `partition` at node `i`, without retries. Returns the name of the
+    /// error code.
     pub fn produce_once(&self, i: usize, topic: &str, partition: i32) -> &'static str {
         // A current timestamp: retention would delete a record of 1970 after five minutes.
         let mut batch = RecordBatchBuilder::new();
@@ -497,7 +500,7 @@ impl Cluster {
         lines
     }
 
-    /// A producer that writes record after record until it is told to stop.
+    /// Starts a producer that writes numbered records until [`Stream::finish`].
     pub fn stream(&self, topic: &str) -> Stream {
         let process = Command::new(&self.binary)
             .envs(self.admin_config().map(|file| (COMMAND_CONFIG, file)))
@@ -518,7 +521,7 @@ impl Cluster {
         rows.find(|row| row.first().is_some_and(|first| first == partition)).unwrap()[1..].to_vec()
     }
 
-    /// The node (from 0) that leads a partition, as the cluster says.
+    /// The index of a partition's leader, according to `rookery topic describe`.
     pub fn leader(&self, topic: &str, partition: &str) -> usize {
         self.describe(topic, partition)[0].parse::<usize>().unwrap() - 1
     }
@@ -549,7 +552,7 @@ impl Stream {
         Stream { process, stop, given, writer }
     }
 
-    /// How many records it was given so far.
+    /// The number of records passed to the producer so far. Some may not be acknowledged yet.
     pub fn written(&self) -> usize {
         self.given.load(Ordering::Relaxed)
     }
@@ -559,16 +562,16 @@ impl Stream {
     pub fn finish(self) -> usize {
         self.stop.store(true, Ordering::Relaxed);
         let output = self.process.wait_with_output().unwrap();
-        let said = String::from_utf8_lossy(&output.stderr);
-        assert!(output.status.success(), "the producer failed: {said}");
+        let printed = String::from_utf8_lossy(&output.stderr);
+        assert!(output.status.success(), "the producer failed: {printed}");
         self.writer.join().unwrap();
         let written = self.given.load(Ordering::Relaxed);
-        assert!(said.contains(&format!("{written} records written")), "{said}");
+        assert!(printed.contains(&format!("{written} records written")), "{printed}");
         written
     }
 }
 
-/// For HTTP: a node that hangs fails its test.
+/// An HTTP client with a timeout, so that a node that hangs fails the test.
 pub fn agent() -> ureq::Agent {
     ureq::Agent::config_builder().timeout_global(Some(PATIENCE)).build().into()
 }
@@ -591,7 +594,7 @@ pub fn server_args(id: usize, role: Role, data: &Path, ports: [u16; 3], voters: 
     args
 }
 
-/// The whole cluster, as a client is told on one port.
+/// The Metadata response for all topics, from the listener on `port`.
 pub fn metadata(port: u16) -> MetadataResponse {
     ask(port, 12, &MetadataRequest { topics: None, ..Default::default() })
 }
@@ -654,12 +657,12 @@ pub fn refused_by(binary: &Path, args: &[impl AsRef<str>]) -> (String, Option<i3
         }
     };
     let errors = reader.join().unwrap();
-    let said: Vec<&str> = errors.lines().filter(|l| l.starts_with("rookery: ")).collect();
-    assert!(said.len() == 1 && !status.success() && !errors.contains("panicked"), "{status}: {errors}");
-    (said[0].to_owned(), status.code())
+    let printed: Vec<&str> = errors.lines().filter(|l| l.starts_with("rookery: ")).collect();
+    assert!(printed.len() == 1 && !status.success() && !errors.contains("panicked"), "{status}: {errors}");
+    (printed[0].to_owned(), status.code())
 }
 
-/// Runs a command to its end; exit code 124 if it finds none.
+/// Runs a command until it exits. The exit code is 124 if it times out.
 pub fn rookery(args: &[&str], input: &str) -> Output {
     run(Path::new(BINARY), args, input)
 }

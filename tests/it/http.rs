@@ -43,7 +43,7 @@ impl Api {
         (answer.status().as_u16(), objects.unwrap_or_else(|_| panic!("{method} {path}: {text}")))
     }
 
-    /// What is there.
+    /// Gets a resource, which must exist.
     pub fn get(&self, path: &str) -> Value {
         let (status, mut found) = self.ask("GET", path, "");
         assert_eq!(status, 200, "{path}: {found:?}");
@@ -64,7 +64,7 @@ impl Api {
 }
 
 #[test]
-fn any_node_answers_for_the_whole_cluster() {
+fn any_node_serves_the_resources_of_the_whole_cluster() {
     let cluster = Cluster::start(3);
     let controller = cluster.until("a controller", || cluster.controller(0));
     let i = (controller + 1) % 3;
@@ -121,7 +121,7 @@ fn any_node_answers_for_the_whole_cluster() {
     bad_input::is_refused(&cluster, i, &api);
 }
 
-/// Of a topic, of another broker, and of all brokers.
+/// Checks the configs of a topic, of another broker, and of all brokers.
 fn configs(api: &Api, broker: usize) {
     let path = "/topics/orders/configs/retention.ms";
     let of_topic = |value: &str| {
@@ -133,7 +133,7 @@ fn configs(api: &Api, broker: usize) {
     of_topic("7200000");
     let (status, refused) = api.ask("PUT", path, r#"{"value":"soon"}"#);
     assert_eq!((status, &refused[0]["kafka_error"]), (400, &json!("INVALID_CONFIG")), "{refused:?}");
-    // One of them is wrong: none is made.
+    // If one change is invalid, none is applied.
     let half =
         json!({ "data": [{ "name": "retention.ms", "operation": "DELETE" }, { "name": "nonsense", "value": "1" }] });
     assert_eq!(api.ask("POST", "/topics/orders/configs:alter", &half.to_string()).0, 400);
@@ -163,14 +163,14 @@ fn all_configs(api: &Api) {
 }
 
 fn records(api: &Api) {
-    // One of them is older than records are kept by default.
+    // One record is older than the default retention.
     assert_eq!(api.ask("PUT", "/topics/orders/configs/retention.ms", r#"{"value":"-1"}"#).0, 204);
     let one = r#"{"partition_id":1,"headers":[{"name":"h","value":"AAE="}],"key":{"type":"BINARY","data":"/w=="},
         "value":{"type":"JSON","data":{"b":1, "a":12345678901234567890123}},"timestamp":"2026-03-01T14:02:11Z"}"#;
-    let (status, answers) = api.ask("POST", "/topics/orders/records", one);
-    assert_eq!((status, &answers[0]["error_code"]), (200, &json!(200)), "{answers:?}");
-    assert_eq!((&answers[0]["partition_id"], &answers[0]["offset"]), (&json!(1), &json!(0)));
-    assert_eq!(answers[0]["key"], json!({ "type": "BINARY", "size": 1 }));
+    let (status, responses) = api.ask("POST", "/topics/orders/records", one);
+    assert_eq!((status, &responses[0]["error_code"]), (200, &json!(200)), "{responses:?}");
+    assert_eq!((&responses[0]["partition_id"], &responses[0]["offset"]), (&json!(1), &json!(0)));
+    assert_eq!(responses[0]["key"], json!({ "type": "BINARY", "size": 1 }));
     let record = api.get("/topics/orders/partitions/1/records")["data"][0].clone();
     assert_eq!(record["key"], json!({ "type": "BINARY", "data": "/w==" }));
     let stored = r#"{"b":1, "a":12345678901234567890123}"#;
@@ -180,12 +180,12 @@ fn records(api: &Api) {
         (&json!("2026-03-01T14:02:11.000Z"), &json!("AAE="))
     );
 
-    // A stream: one of them is too large for the topic, and hurts no other.
+    // A stream of records: one is too large for the topic, and the others still succeed.
     let value = |n: usize| if n == 7 { "x".repeat(3000) } else { format!("v{n}") };
     let stream =
         (0..50).map(|n| json!({ "partition_id": 0, "value": { "type": "STRING", "data": value(n) } }).to_string());
-    let (_, answers) = api.ask("POST", "/topics/orders/records", &stream.collect::<String>());
-    let codes: Vec<_> = answers.iter().map(|answer| answer["error_code"].as_u64().unwrap()).collect();
+    let (_, responses) = api.ask("POST", "/topics/orders/records", &stream.collect::<String>());
+    let codes: Vec<_> = responses.iter().map(|answer| answer["error_code"].as_u64().unwrap()).collect();
     let expected: Vec<u64> = (0..50).map(|n| if n == 7 { 413 } else { 200 }).collect();
     assert_eq!(codes, expected);
     let read = api.all("/topics/orders/partitions/0/records?limit=20", "value");
@@ -194,15 +194,15 @@ fn records(api: &Api) {
     let ends = api.get("/topics/orders/partitions/0/offset");
     assert_eq!((&ends["earliest_offset"], &ends["latest_offset"]), (&json!(0), &json!(49)));
 
-    // A batch of the same: what is written and what is not are told apart by ids.
+    // A batch of records: the response lists successes and failures by id.
     let entry =
         |id: &str, data: &str| json!({ "id": id, "partition_id": 2, "value": { "type": "BINARY", "data": data } });
     let entries =
         [entry("good", "AAE="), entry("no base64", "%"), entry("too large", &"A".repeat(4000)), entry("b", "")];
-    let (status, answers) = api.ask("POST", "/topics/orders/records:batch", &json!({ "entries": entries }).to_string());
-    assert_eq!(status, 207, "{answers:?}");
+    let (status, responses) = api.ask("POST", "/topics/orders/records:batch", &json!({ "entries": entries }).to_string());
+    assert_eq!(status, 207, "{responses:?}");
     let field = |list: &str, field: &str| -> Vec<Value> {
-        answers[0][list].as_array().unwrap().iter().map(|entry| entry[field].clone()).collect()
+        responses[0][list].as_array().unwrap().iter().map(|entry| entry[field].clone()).collect()
     };
     assert_eq!(
         (field("successes", "id"), field("successes", "offset")),
@@ -210,12 +210,12 @@ fn records(api: &Api) {
     );
     assert_eq!(field("failures", "id"), ["no base64", "too large"]);
     assert_eq!(field("failures", "error_code"), [400, 413]);
-    assert_eq!(answers[0]["successes"][0]["value"], json!({ "type": "BINARY", "size": 2 }));
-    assert!(answers[0]["successes"][0].get("error_code").is_none(), "{answers:?}");
+    assert_eq!(responses[0]["successes"][0]["value"], json!({ "type": "BINARY", "size": 2 }));
+    assert!(responses[0]["successes"][0].get("error_code").is_none(), "{responses:?}");
 
-    // Kafka's own producer puts this key there as well.
-    let (_, answers) = api.ask("POST", "/topics/orders/records", r#"{"key":{"type":"STRING","data":"foobar"}}"#);
-    assert_eq!(answers[0]["partition_id"], (-790_332_482_i32 & i32::MAX) % 3, "{answers:?}");
+    // Kafka's default partitioner chooses the same partition for this key.
+    let (_, responses) = api.ask("POST", "/topics/orders/records", r#"{"key":{"type":"STRING","data":"foobar"}}"#);
+    assert_eq!(responses[0]["partition_id"], (-790_332_482_i32 & i32::MAX) % 3, "{responses:?}");
 }
 
 fn groups(cluster: &Cluster, i: usize, api: &Api) {
@@ -269,8 +269,8 @@ fn consumers(cluster: &Cluster, api: &Api) {
     let path = format!("/consumer-groups/g/consumers/{id}");
     let consumer = api.get(&path);
     assert_eq!(api.get("/consumer-groups/g/consumers")["data"], json!([consumer]));
-    for told in [consumer, api.get("/consumer-groups/g/lags/orders/partitions/0")] {
-        assert_eq!([&told["consumer_id"], &told["instance_id"], &told["client_id"]], [id.as_str(), "first", "test"]);
+    for resource in [consumer, api.get("/consumer-groups/g/lags/orders/partitions/0")] {
+        assert_eq!([&resource["consumer_id"], &resource["instance_id"], &resource["client_id"]], [id.as_str(), "first", "test"]);
     }
     assert_eq!(api.all(&format!("{path}/assignments?page_size=1"), "partition_id"), [0, 2]);
     let assignment = api.get(&format!("{path}/assignments/orders/partitions/2"));
@@ -281,15 +281,15 @@ fn consumers(cluster: &Cluster, api: &Api) {
 
 fn log_level(cluster: &Cluster, i: usize, api: &Api) {
     let path = "/admin/v1/log/level";
-    let tells_of_connections = || {
+    let logs_connections = || {
         metadata(cluster.nodes[i].kafka);
         let log = std::fs::read_to_string(cluster.log(i)).unwrap();
         log.lines().any(|line| line.contains("DEBUG") && line.contains("connection closed"))
     };
-    assert!(!tells_of_connections());
+    assert!(!logs_connections());
     let (before, level) = (api.get(path), json!({ "level": "info,rookery::net=debug" }));
     assert_eq!(api.ask("PUT", path, &level.to_string()).0, 200);
     assert_eq!(api.get(path), level);
-    cluster.until("a debug line", || tells_of_connections().then_some(()));
+    cluster.until("a debug line", || logs_connections().then_some(()));
     assert_eq!(api.ask("PUT", path, &before.to_string()), (200, vec![before]));
 }

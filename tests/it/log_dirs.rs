@@ -372,13 +372,13 @@ fn a_recovery_is_finished_only_with_a_current_listing_of_all_directories() {
     cluster.until("the other directory is in service", || {
         (cluster.get(0, "/admin/v1/quorum/recovery")?["offline_partitions"] == 2).then_some(())
     });
-    let (is_done, said) = cluster.admin(&["quorum", "recover", "--finish"]);
-    assert!(!is_done && said.contains("log directories online"), "{said}");
+    let (is_done, printed) = cluster.admin(&["quorum", "recover", "--finish"]);
+    assert!(!is_done && printed.contains("log directories online"), "{printed}");
     let url = cluster.url(0, "/admin/v1/quorum/recovery/finish");
     for body in ["{}", r#"{"without_brokers": [1], "listing_id": "1-00000000"}"#] {
         let response = cluster.agent().post(&url).header("content-type", "application/json").send(body);
         assert!(matches!(response, Err(ureq::Error::StatusCode(409))), "{body}: {response:?}");
     }
-    let said = cluster.admin_well(&["quorum", "recover", "--finish", "--without-brokers=1", "--yes"]);
-    assert!(said.contains("are not listed"), "{said}");
+    let printed = cluster.admin_well(&["quorum", "recover", "--finish", "--without-brokers=1", "--yes"]);
+    assert!(printed.contains("are not listed"), "{printed}");
 }

@@ -27,7 +27,7 @@ const BUDGET: usize = 128 * MIB;
 const CONSUMERS: usize = 1000;
 const PRODUCERS: usize = 1000;
 
-/// A connection whose client's kernel takes next to nothing for it.
+/// A connection with a very small receive buffer.
 fn connect(port: u16) -> TcpStream {
     let socket = Socket::new(Domain::IPV4, Type::STREAM, None).unwrap();
     socket.set_recv_buffer_size(4096).unwrap();
@@ -45,21 +45,21 @@ pub fn unread<R: Request>(port: u16, version: i16, request: &R, times: usize) ->
     stream
 }
 
-/// Asks for everything there is, and takes nothing of it.
+/// Sends a fetch for the whole topic, and never reads the response.
 fn slow_consumer(port: u16) -> TcpStream {
     let wanted = FetchPartition { partition_max_bytes: 64 << 20, ..Default::default() };
     let topics = vec![FetchTopic { topic: "t".into(), partitions: vec![wanted], ..Default::default() }];
     unread(port, 12, &FetchRequest { max_bytes: 64 << 20, topics, ..Default::default() }, 1)
 }
 
-/// Announces a batch of more than a megabyte, sends as much as is taken at once, and stalls.
+/// Announces a request of 2 MiB, sends at most half of it without blocking, and stalls.
 fn stalled_producer(port: u16) -> TcpStream {
     let mut stream = connect(port);
     stream.set_nonblocking(true).unwrap();
     let announced = i32::try_from(2 * MIB).unwrap();
     stream.write_all(&announced.to_be_bytes()).unwrap();
     let piece = vec![0; 64 << 10];
-    // Until the node reads no more of it, or half of it is there.
+    // Stops when the socket accepts no more, or after half of the request.
     (0..MIB / piece.len()).find(|_| !stream.write(&piece).is_ok_and(|sent| sent > 0));
     stream
 }
@@ -76,14 +76,14 @@ fn node_with_the_least_budget_and(more: &[&str]) -> Cluster {
     cluster
 }
 
-/// The most memory that the node has for a while.
-fn most_within(cluster: &Cluster, time: Duration) -> usize {
-    let (began, mut most) = (Instant::now(), 0);
+/// The node's peak anonymous memory during `time`, in bytes.
+fn peak_memory_within(cluster: &Cluster, time: Duration) -> usize {
+    let (began, mut peak) = (Instant::now(), 0);
     while began.elapsed() < time {
-        most = most.max(cluster.anonymous_bytes(0));
+        peak = peak.max(cluster.anonymous_bytes(0));
         std::thread::sleep(Duration::from_millis(10));
     }
-    most
+    peak
 }
 
 /// A small zstd batch of `count` records that each have `bytes` zeros.
@@ -103,16 +103,16 @@ fn produce(port: u16, topic: &str, batch: &bytes::Bytes) -> &'static str {
     let records = Some(Records::from(batch.clone()));
     let partition_data = vec![PartitionProduceData { index: 0, records }];
     let topic_data = vec![TopicProduceData { name: topic.into(), partition_data, ..Default::default() }];
-    let answer = ask(port, 9, &ProduceRequest { acks: -1, timeout_ms: 10_000, topic_data, ..Default::default() });
-    ErrorCode::from_code(answer.responses[0].partition_responses[0].error_code).unwrap().name()
+    let response = ask(port, 9, &ProduceRequest { acks: -1, timeout_ms: 10_000, topic_data, ..Default::default() });
+    ErrorCode::from_code(response.responses[0].partition_responses[0].error_code).unwrap().name()
 }
 
-/// For the first record there is: the name of the error.
+/// Looks up the first record by timestamp. Returns the name of the error code.
 fn search_by_time(port: u16, topic: &str) -> &'static str {
     let partitions = vec![ListOffsetsPartition { timestamp: 1, ..Default::default() }];
     let topics = vec![ListOffsetsTopic { name: topic.into(), partitions }];
-    let answer = ask(port, 7, &ListOffsetsRequest { replica_id: -1, topics, ..Default::default() });
-    ErrorCode::from_code(answer.topics[0].partitions[0].error_code).unwrap().name()
+    let response = ask(port, 7, &ListOffsetsRequest { replica_id: -1, topics, ..Default::default() });
+    ErrorCode::from_code(response.topics[0].partitions[0].error_code).unwrap().name()
 }
 
 #[test]
@@ -131,7 +131,7 @@ fn batches_that_decompress_to_more_than_the_budget_are_stored_and_searched_withi
         cluster.leader(topic, "0");
         cluster.until("it is written", || (produce(port, topic, &large) == "NONE").then_some(()));
     }
-    let most = std::thread::scope(|scope| {
+    let peak = std::thread::scope(|scope| {
         let mut clients = Vec::new();
         for _ in 0..4 {
             clients.push(scope.spawn(|| assert_eq!(produce(port, "compacted", &large), "NONE")));
@@ -139,13 +139,13 @@ fn batches_that_decompress_to_more_than_the_budget_are_stored_and_searched_withi
             clients.push(scope.spawn(|| assert_eq!(produce(port, "plain", &bomb), "INVALID_RECORD")));
             clients.push(scope.spawn(|| assert_eq!(search_by_time(port, "plain"), "NONE")));
         }
-        let mut most = 0;
+        let mut peak = 0;
         while clients.iter().any(|client| !client.is_finished()) {
-            most = most.max(most_within(&cluster, Duration::from_millis(50)));
+            peak = peak.max(peak_memory_within(&cluster, Duration::from_millis(50)));
         }
-        most
+        peak
     });
-    assert!(most < BUDGET, "{} MiB", most / MIB);
+    assert!(peak < BUDGET, "{} MiB", peak / MIB);
 }
 
 #[test]
@@ -163,7 +163,7 @@ fn the_threads_of_a_node_share_two_arenas_per_core() {
 fn readers_over_http_that_do_not_read_stay_within_the_budget() {
     let cluster = node_with_the_least_budget();
     cluster.rookery(&["topic", "create", "t", "--partitions", "1", "--replication-factor", "1"], "");
-    // Six times as much in JSON: more than the kernel takes for a client.
+    // JSON escapes make this six times as large, which exceeds the kernel's socket buffers.
     cluster.rookery(&["produce", "t"], &("\u{1}".repeat(900_000) + "\n"));
     let id = cluster.get(0, "/v3/clusters").unwrap()["data"][0]["cluster_id"].as_str().unwrap().to_owned();
     let path = format!("/v3/clusters/{id}/topics/t/partitions/0/records");
@@ -175,16 +175,16 @@ fn readers_over_http_that_do_not_read_stay_within_the_budget() {
     };
     let (statuses, readers): (Vec<String>, Vec<TcpStream>) = (0..40).map(begin_to_read).unzip();
     assert!(statuses[0] == "200" && statuses[39] == "503", "{statuses:?}");
-    let most = most_within(&cluster, Duration::from_millis(100));
-    assert!(most < BUDGET, "{} MiB", most / MIB);
-    assert!(cluster.get(0, "/v3/clusters").is_some(), "what is small is answered");
+    let peak = peak_memory_within(&cluster, Duration::from_millis(100));
+    assert!(peak < BUDGET, "{} MiB", peak / MIB);
+    assert!(cluster.get(0, "/v3/clusters").is_some(), "small requests are served");
     drop(readers);
     cluster.until("records are shown again", || (begin_to_read(0).0 == "200").then_some(()));
 }
 
 #[test]
 fn a_thousand_clients_that_do_not_read_or_stall_stay_within_the_budget() {
-    // Both kinds at once are more than it would let in.
+    // Consumers and producers together exceed the default connection limit.
     let cluster = node_with_the_least_budget_and(&["--set", "max.connections=2100"]);
     let idle = cluster.anonymous_bytes(0);
     cluster.rookery(&["topic", "create", "t", "--partitions", "1", "--replication-factor", "1"], "");
@@ -194,34 +194,34 @@ fn a_thousand_clients_that_do_not_read_or_stall_stay_within_the_budget() {
     let port = cluster.nodes[0].kafka;
     let consumers: Vec<TcpStream> = (0..CONSUMERS).map(|_| slow_consumer(port)).collect();
     let producers: Vec<TcpStream> = (0..PRODUCERS).map(|_| stalled_producer(port)).collect();
-    let most = most_within(&cluster, Duration::from_secs(5));
+    let peak = peak_memory_within(&cluster, Duration::from_secs(5));
     eprintln!(
         "{CONSUMERS} slow consumers and {PRODUCERS} stalled producers: {} MiB at most, {} idle",
-        most / MIB,
+        peak / MIB,
         idle / MIB
     );
-    assert!(most < BUDGET, "{} MiB", most / MIB);
-    assert_eq!(cluster.produce_once(0, "t", 0), "NONE", "whoever sends little is served");
+    assert!(peak < BUDGET, "{} MiB", peak / MIB);
+    assert_eq!(cluster.produce_once(0, "t", 0), "NONE", "a small produce request is served");
 
-    // Those who read are served when the others have gone.
+    // A consumer that reads is served once the other clients have disconnected.
     drop((consumers, producers));
     assert_eq!(cluster.consume("t").len(), lines.len() + 1);
 }
 
 #[test]
-fn connections_that_the_budget_has_no_room_for_wait_until_others_go() {
-    const ROOM: usize = 1652;
+fn a_connection_above_the_budgets_limit_waits_until_another_closes() {
+    const CONNECTIONS_MAX: usize = 1652;
     let cluster = node_with_the_least_budget();
-    let asking = |_| unread(cluster.nodes[0].kafka, 0, &ApiVersionsRequest::default(), 1);
-    let is_answered = |mut stream: &TcpStream, seconds| {
+    let send_request = |_| unread(cluster.nodes[0].kafka, 0, &ApiVersionsRequest::default(), 1);
+    let gets_response = |mut stream: &TcpStream, seconds| {
         stream.set_read_timeout(Some(Duration::from_secs(seconds))).unwrap();
         stream.read_exact(&mut [0; 4]).is_ok()
     };
-    let mut taken: Vec<TcpStream> = (0..ROOM).map(asking).inspect(|stream| assert!(is_answered(stream, 60))).collect();
-    let one_more = asking(ROOM);
-    assert!(!is_answered(&one_more, 1));
+    let mut taken: Vec<TcpStream> = (0..CONNECTIONS_MAX).map(send_request).inspect(|stream| assert!(gets_response(stream, 60))).collect();
+    let one_more = send_request(CONNECTIONS_MAX);
+    assert!(!gets_response(&one_more, 1));
     taken.pop();
-    assert!(is_answered(&one_more, 60));
+    assert!(gets_response(&one_more, 60));
 }
 
 const PARTITIONS: i32 = 1000;
@@ -244,8 +244,8 @@ fn commit(port: u16, group: &str, partitions: impl Iterator<Item = i32>) -> &'st
     ErrorCode::from_code(ask(port, 8, &request).topics[0].partitions[0].error_code).unwrap().name()
 }
 
-/// With the topic `t`, and a group `g` whose offsets are four megabytes.
-fn node_with_much_to_tell() -> (Cluster, u16) {
+/// A node with the topic `t`, and a group `g` whose offsets take four megabytes.
+fn node_with_large_offsets() -> (Cluster, u16) {
     let cluster = node_with_the_least_budget();
     let port = cluster.nodes[0].kafka;
     cluster
@@ -267,21 +267,21 @@ fn offsets_of(groups: usize, partitions: Option<Vec<i32>>) -> OffsetFetchRequest
 
 #[test]
 fn unread_large_responses_count_against_the_budget() {
-    let (cluster, port) = node_with_much_to_tell();
-    let deaf: Vec<TcpStream> = (0..60).map(|_| unread(port, 8, &offsets_of(1, None), 3)).collect();
-    let most = most_within(&cluster, Duration::from_secs(3));
-    eprintln!("answers that are not read: {} MiB at most", most / MIB);
-    assert!(most < BUDGET, "{} MiB", most / MIB);
+    let (cluster, port) = node_with_large_offsets();
+    let stalled_readers: Vec<TcpStream> = (0..60).map(|_| unread(port, 8, &offsets_of(1, None), 3)).collect();
+    let peak = peak_memory_within(&cluster, Duration::from_secs(3));
+    eprintln!("answers that are not read: {} MiB at most", peak / MIB);
+    assert!(peak < BUDGET, "{} MiB", peak / MIB);
     assert_eq!(cluster.produce_once(0, "t", 0), "NONE", "others are served");
-    assert_eq!(ask(port, 0, &ApiVersionsRequest::default()).error_code, 0, "and so is what is small");
-    assert_eq!(commit(port, "g", 0..100), "NONE", "and commits");
-    drop(deaf);
+    assert_eq!(ask(port, 0, &ApiVersionsRequest::default()).error_code, 0, "small requests are served");
+    assert_eq!(commit(port, "g", 0..100), "NONE", "commits are served");
+    drop(stalled_readers);
     assert_eq!(ask(port, 8, &offsets_of(1, None)).groups[0].topics[0].partitions.len(), PARTITIONS as usize);
 }
 
 #[test]
 fn decoded_requests_use_bounded_memory() {
-    let (cluster, port) = node_with_much_to_tell();
+    let (cluster, port) = node_with_large_offsets();
     cluster.leader("t", &(PARTITIONS - 1).to_string());
     let wanted = |partition| FetchPartition { partition, partition_max_bytes: 1 << 20, ..Default::default() };
     let topics =
@@ -291,23 +291,23 @@ fn decoded_requests_use_bounded_memory() {
     let topic_data = vec![TopicProduceData { name: "none".into(), partition_data, ..Default::default() }];
     let empty = ProduceRequest { acks: -1, topic_data, ..Default::default() };
     let _polls: Vec<TcpStream> = (0..300).map(|_| unread(port, 4, &poll, 1)).collect();
-    // Their answers wait behind polls of another partition than the one that is written below.
+    // The produce responses queue behind fetches of partition 1, which this test never writes to.
     let topics = vec![FetchTopic { topic: "t".into(), partitions: vec![wanted(1)], ..Default::default() }];
     let narrow = FetchRequest { topics, ..poll.clone() };
     let mut producers: Vec<TcpStream> = (0..60).map(|_| unread(port, 4, &narrow, 1)).collect();
     let frame = request_frame(&empty, 9, 2, None).unwrap().into_bytes();
     producers.iter_mut().for_each(|producer| producer.write_all(&frame).unwrap());
-    let most = most_within(&cluster, Duration::from_secs(3));
-    eprintln!("wide fetches and produces: {} MiB at most", most / MIB);
-    assert!(most < BUDGET, "{} MiB", most / MIB);
+    let peak = peak_memory_within(&cluster, Duration::from_secs(3));
+    eprintln!("wide fetches and produces: {} MiB at most", peak / MIB);
+    assert!(peak < BUDGET, "{} MiB", peak / MIB);
     let at_once = FetchRequest { max_wait_ms: 0, ..poll };
     assert_eq!(ask(port, 4, &at_once).responses[0].partitions.len(), PARTITIONS as usize, "polls take turns");
-    assert_eq!(cluster.produce_once(0, "t", 0), "NONE", "whoever names little is served");
+    assert_eq!(cluster.produce_once(0, "t", 0), "NONE", "a request for one partition is served");
 }
 
 #[test]
 fn a_repeated_name_gets_one_response_entry() {
-    let (_cluster, port) = node_with_much_to_tell();
+    let (_cluster, port) = node_with_large_offsets();
     let named = |times| MetadataRequest {
         topics: Some(vec![MetadataRequestTopic { name: Some("t".into()), ..Default::default() }; times]),
         ..Default::default()

@@ -18,25 +18,26 @@ const LONG: Duration = Duration::from_secs(15);
 fn create_topic(cluster: &Cluster, i: usize, name: &str) -> &'static str {
     let topic = CreatableTopic { name: name.into(), num_partitions: 1, replication_factor: 3, ..Default::default() };
     let request = CreateTopicsRequest { topics: vec![topic], timeout_ms: 1000, ..Default::default() };
-    let answer = ask(cluster.nodes[i].kafka, 5, &request);
-    ErrorCode::from_code(answer.topics[0].error_code).unwrap().name()
+    let response = ask(cluster.nodes[i].kafka, 5, &request);
+    ErrorCode::from_code(response.topics[0].error_code).unwrap().name()
 }
 
-/// One fetch from the beginning of partition 0, asked of one node and once: the name of the error.
+/// Fetches partition 0 from its start at node `i`, without retries. Returns the name of the error
+/// code.
 fn fetch_once(cluster: &Cluster, i: usize, topic: &str) -> &'static str {
     let partition = FetchPartition { partition: 0, partition_max_bytes: 1 << 20, ..Default::default() };
     let topic = FetchTopic { topic: topic.into(), partitions: vec![partition], ..Default::default() };
     let request = FetchRequest { max_wait_ms: 10, topics: vec![topic], session_epoch: -1, ..Default::default() };
-    let answer = ask(cluster.nodes[i].kafka, 11, &request);
-    ErrorCode::from_code(answer.responses[0].partitions[0].error_code).unwrap().name()
+    let response = ask(cluster.nodes[i].kafka, 11, &request);
+    ErrorCode::from_code(response.responses[0].partitions[0].error_code).unwrap().name()
 }
 
 /// The broker that coordinates the group `g`.
 fn coordinator(cluster: &Cluster) -> usize {
     let find = FindCoordinatorRequest { coordinator_keys: vec!["g".into()], ..Default::default() };
     cluster.until("a coordinator", || {
-        let answer = ask(cluster.nodes[BROKERS[0]].kafka, 4, &find);
-        let found = &answer.coordinators[0];
+        let response = ask(cluster.nodes[BROKERS[0]].kafka, 4, &find);
+        let found = &response.coordinators[0];
         (found.error_code == ErrorCode::None.code()).then(|| usize::try_from(found.node_id).unwrap() - 1)
     })
 }
@@ -46,16 +47,16 @@ fn fenced(cluster: &Cluster) -> BTreeSet<i64> {
     page["events"].as_array().unwrap().iter().map(|event| event["broker"]["id"].as_i64().unwrap()).collect()
 }
 
-/// Long before it gives up.
-fn whoever_creates_a_topic_is_told_why_it_waits(cluster: &Cluster) {
+/// `rookery topic create` prints why it is retrying, long before it times out.
+fn assert_topic_creation_explains_its_wait(cluster: &Cluster) {
     let began = Instant::now();
     let mut waiting = Command::new(env!("CARGO_BIN_EXE_rookery"))
         .args(["topic", "create", "v", "--bootstrap", &cluster.bootstrap()])
         .stderr(Stdio::piped())
         .spawn()
         .unwrap();
-    let mut said = BufReader::new(waiting.stderr.take().unwrap()).lines().map(Result::unwrap);
-    let why = said.find(|line| !line.contains("waiting for a response")).unwrap();
+    let mut printed = BufReader::new(waiting.stderr.take().unwrap()).lines().map(Result::unwrap);
+    let why = printed.find(|line| !line.contains("waiting for a response")).unwrap();
     assert!(why.contains("check that a majority of the voters is running") && why.contains("retrying"), "{why}");
     assert!(began.elapsed() < Duration::from_secs(10), "{:?}", began.elapsed());
     waiting.kill().unwrap();
@@ -63,7 +64,7 @@ fn whoever_creates_a_topic_is_told_why_it_waits(cluster: &Cluster) {
 }
 
 #[test]
-fn brokers_serve_on_without_controllers_until_one_of_them_is_missing_too() {
+fn brokers_keep_serving_without_a_quorum_until_a_broker_also_fails() {
     let mut cluster = Cluster::planned(&[[Role::Controller; 3], [Role::Broker; 3]].concat());
     cluster.launch_all();
     cluster.rookery(&["topic", "create", "t"], "");
@@ -73,7 +74,7 @@ fn brokers_serve_on_without_controllers_until_one_of_them_is_missing_too() {
     let coordinator = coordinator(&cluster);
     assert_eq!(cluster.commit_offset(coordinator, "t", 1), "NONE");
 
-    // Two of three voters are gone, and with them every controller.
+    // Without two of the three voters, there is no active controller.
     for i in &CONTROLLERS[1..] {
         cluster.kill(*i);
     }
@@ -81,11 +82,11 @@ fn brokers_serve_on_without_controllers_until_one_of_them_is_missing_too() {
         cluster.wait_for_reason(i, "no controller answers heartbeats");
     }
     assert_eq!(create_topic(&cluster, leader, "u"), "REQUEST_TIMED_OUT");
-    whoever_creates_a_topic_is_told_why_it_waits(&cluster);
+    assert_topic_creation_explains_its_wait(&cluster);
     for i in BROKERS {
         let request = InitProducerIdRequest { transactional_id: None, ..Default::default() };
-        let answer = ask(cluster.nodes[i].kafka, 4, &request);
-        assert_eq!(answer.error_code, ErrorCode::None.code(), "an idempotent producer begins at node {}", i + 1);
+        let response = ask(cluster.nodes[i].kafka, 4, &request);
+        assert_eq!(response.error_code, ErrorCode::None.code(), "an idempotent producer begins at node {}", i + 1);
     }
     let (began, mut written) = (Instant::now(), 0);
     while began.elapsed() < LONG {
@@ -107,7 +108,7 @@ fn brokers_serve_on_without_controllers_until_one_of_them_is_missing_too() {
     let alone = (0..3).find(|p| cluster.leader("lonely", &p.to_string()) == leader).unwrap();
     assert_eq!(cluster.produce_once(leader, "lonely", alone), "NONE");
 
-    // It comes back, and the controllers after it.
+    // The broker restarts, and then the controllers.
     cluster.launch(victim);
     for i in &CONTROLLERS[1..] {
         cluster.launch(*i);
@@ -117,7 +118,7 @@ fn brokers_serve_on_without_controllers_until_one_of_them_is_missing_too() {
     let records: Vec<String> = cluster.consume("t").into_iter().filter(|r| r.starts_with("record-")).collect();
     assert_eq!(records, expected(written));
     cluster.until("topics can be made again", || (create_topic(&cluster, leader, "u") == "NONE").then_some(()));
-    // By its own registration, or for its death; the others were there all the time.
+    // Only the killed broker may have been fenced, for its failure or by its new registration.
     let victim = i64::try_from(victim).unwrap() + 1;
     assert!(fenced(&cluster).is_subset(&BTreeSet::from([victim])), "{:?}", fenced(&cluster));
 }

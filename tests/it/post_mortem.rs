@@ -7,12 +7,12 @@ use serde_json::Value;
 /// `GET` of a path of a node's admin API: the status and the body.
 fn get(cluster: &Cluster, i: usize, path: &str) -> (u16, Value) {
     let url = format!("http://127.0.0.1:{}{path}", cluster.nodes[i].http);
-    let mut answer = agent().get(&url).config().http_status_as_error(false).build().call().unwrap();
-    (answer.status().as_u16(), answer.body_mut().read_json().unwrap())
+    let mut response = agent().get(&url).config().http_status_as_error(false).build().call().unwrap();
+    (response.status().as_u16(), response.body_mut().read_json().unwrap())
 }
 
-/// A command that asks a node's admin API and succeeds: what it prints.
-fn said(cluster: &Cluster, i: usize, args: &[&str]) -> String {
+/// Runs a command against a node's admin API, and returns its output. It must succeed.
+fn output_of(cluster: &Cluster, i: usize, args: &[&str]) -> String {
     let http = format!("http://127.0.0.1:{}", cluster.nodes[i].http);
     let output = rookery(&[args, &["--http", &http]].concat(), "");
     assert!(output.status.success(), "{args:?}: {}", String::from_utf8_lossy(&output.stderr));
@@ -38,11 +38,11 @@ fn another_node_says_why_a_partition_has_no_leader_when_its_only_replica_was_kil
     let (_, before) = get(&cluster, other, path);
     assert_eq!((&before["healthy"], &before["last_event"]["kind"]), (&true.into(), &"topics_created".into()));
 
-    // Whom gossip has never met it does not hold down.
-    cluster.until("the others have met it", || {
-        let is_it = |node: &Value| node["node_id"] == id;
-        let has_met = |i| get(&cluster, i, "/admin/v1/cluster").1["gossip"].as_array().unwrap().iter().any(is_it);
-        (0..3).filter(|i| *i != victim).all(has_met).then_some(())
+    // Gossip only declares a node down that it has seen before.
+    cluster.until("the other nodes know the victim through gossip", || {
+        let is_victim = |node: &Value| node["node_id"] == id;
+        let knows_victim = |i| get(&cluster, i, "/admin/v1/cluster").1["gossip"].as_array().unwrap().iter().any(is_victim);
+        (0..3).filter(|i| *i != victim).all(knows_victim).then_some(())
     });
     cluster.kill(victim);
     let why = cluster.until("another node says that the partition has no leader", || {
@@ -63,13 +63,13 @@ fn another_node_says_why_a_partition_has_no_leader_when_its_only_replica_was_kil
     assert_eq!(of_broker["healthy"], false);
     assert!(of_broker["summary"].as_str().unwrap().starts_with(&format!("broker {id} fenced")), "{of_broker}");
 
-    // The same for people.
-    let printed = said(&cluster, other, &["why", "partition", "lonely", "0"]);
+    // The command line prints the same explanation.
+    let printed = output_of(&cluster, other, &["why", "partition", "lonely", "0"]);
     assert!(printed.starts_with("partition lonely-0: leader none: ISR was"), "{printed}");
     assert!(printed.contains(&format!("waiting for: broker {id}\n")), "{printed}");
-    let printed = said(&cluster, other, &["why", "broker", &id.to_string()]);
+    let printed = output_of(&cluster, other, &["why", "broker", &id.to_string()]);
     assert!(printed.starts_with(&format!("broker {id}: broker {id} fenced")), "{printed}");
-    let printed = said(&cluster, other, &["events", "--broker", &id.to_string(), "--kind", "broker_fenced"]);
+    let printed = output_of(&cluster, other, &["events", "--broker", &id.to_string(), "--kind", "broker_fenced"]);
     assert!(printed.lines().count() == 1 && printed.contains(" because "), "{printed}");
     let missing = format!("http://127.0.0.1:{}", cluster.nodes[other].http);
     let output = rookery(&["why", "broker", "77", "--http", &missing], "");
@@ -79,12 +79,12 @@ fn another_node_says_why_a_partition_has_no_leader_when_its_only_replica_was_kil
     // The fencing decision did not wait for gossip. Gossip reaches the same conclusion a moment
     // later, unless the node returns first.
     let down = "rookery_gossip_changes_total{liveness=\"down\"}";
-    cluster.until("gossip holds it down", || cluster.metrics(other).contains(down).then_some(()));
+    cluster.until("gossip declares the victim down", || cluster.metrics(other).contains(down).then_some(()));
 
-    // It comes back: all is well, and every node has the same log.
+    // After the restart the partition is healthy, and every node has the same event log.
     cluster.launch(victim);
     cluster.wait_ready(victim);
-    cluster.until("the partition is well again", || (get(&cluster, victim, path).1["healthy"] == true).then_some(()));
+    cluster.until("the partition is healthy again", || (get(&cluster, victim, path).1["healthy"] == true).then_some(()));
     let all = cluster.until("three nodes with one event log", || {
         let logs: Vec<Vec<Value>> = (0..3).map(|i| events(&cluster, i)).collect();
         (logs[0] == logs[1] && logs[1] == logs[2]).then(|| logs[0].clone())
@@ -95,7 +95,8 @@ fn another_node_says_why_a_partition_has_no_leader_when_its_only_replica_was_kil
         assert!(all.iter().any(|event| event["kind"] == kind), "no {kind} in {all:#?}");
     }
 
-    // What was seen before the verdict is told, too, and counted where it was decided.
+    // The suspicion that preceded the fencing is an event too. The controller that fenced the
+    // broker counts both in its metrics.
     let fence = all.iter().find(|event| event["kind"] == "broker_fenced" && event["broker"]["id"] == id).unwrap();
     let seen = ["connection_closed", "silent", "suspected_by_gossip"];
     let suspicion = all.iter().find(|event| {
@@ -105,14 +106,14 @@ fn another_node_says_why_a_partition_has_no_leader_when_its_only_replica_was_kil
     });
     assert!(suspicion.is_some(), "no suspicion of {id} in {all:#?}");
     assert!(all.iter().any(|event| event["kind"] == "controller_activated"), "{all:#?}");
-    let judge = usize::try_from(fence["controller"].as_u64().unwrap()).unwrap() - 1;
-    let metrics = cluster.metrics(judge);
+    let fencing_controller = usize::try_from(fence["controller"].as_u64().unwrap()).unwrap() - 1;
+    let metrics = cluster.metrics(fencing_controller);
     assert!(!metrics.contains("rookery_cluster_events_total{kind=\"broker_fenced\"} 0\n"), "{metrics}");
     for name in ["rookery_broker_failure_findings_total{finding=", "rookery_broker_failure_verdicts_total{why="] {
         assert!(metrics.contains(name), "no {name} in\n{metrics}");
     }
 
-    // The log outlives all processes.
+    // The event log survives a restart of all nodes.
     (0..3).for_each(|i| cluster.kill(i));
     cluster.launch_all();
     assert_eq!(events(&cluster, 0)[..all.len()], all[..]);
@@ -121,7 +122,7 @@ fn another_node_says_why_a_partition_has_no_leader_when_its_only_replica_was_kil
 #[test]
 fn every_node_explains_a_group_as_its_coordinator_does() {
     let cluster = Cluster::start(3);
-    assert_eq!(get(&cluster, 0, "/admin/v1/why/groups/g").0, 404, "no group has ever been");
+    assert_eq!(get(&cluster, 0, "/admin/v1/why/groups/g").0, 404, "no group exists yet");
     cluster.rookery(&["topic", "create", "t"], "");
     cluster
         .until("an offset is committed", || (0..3).any(|i| cluster.commit_offset(i, "t", 5) == "NONE").then_some(()));
@@ -129,7 +130,7 @@ fn every_node_explains_a_group_as_its_coordinator_does() {
         let (status, why) = get(&cluster, i, "/admin/v1/why/groups/g");
         assert_eq!((status, &why["healthy"]), (200, &true.into()), "{why}");
         assert!(why["summary"].as_str().unwrap().starts_with("healthy: it has no members"), "{why}");
-        assert!(said(&cluster, i, &["why", "group", "g"]).starts_with("group g: healthy: it has no members"));
+        assert!(output_of(&cluster, i, &["why", "group", "g"]).starts_with("group g: healthy: it has no members"));
         let (status, problem) = get(&cluster, i, "/admin/v1/why/groups/other");
         assert_eq!(status, 404, "{problem}");
     }
@@ -165,9 +166,9 @@ fn group_lag_is_known_without_a_replica_on_the_coordinator() {
             (format!("rookery_topic_received_records_total{{topic=\"{topic}\",durability=\"fsync\"}}"), 10.0),
             (format!("rookery_topic_sent_records_total{{topic=\"{topic}\",durability=\"fsync\"}}"), 10.0),
         ] {
-            cluster.until(&format!("one broker tells {series}"), || {
-                let told: Vec<f64> = (0..3).filter_map(|i| value(&metrics(i), &series)).collect();
-                (told.len() == 1 && told[0] >= least).then_some(())
+            cluster.until(&format!("one broker exports {series}"), || {
+                let reported: Vec<f64> = (0..3).filter_map(|i| value(&metrics(i), &series)).collect();
+                (reported.len() == 1 && reported[0] >= least).then_some(())
             });
         }
     }
@@ -192,13 +193,13 @@ fn group_lag_is_known_without_a_replica_on_the_coordinator() {
 }
 
 #[test]
-fn a_voter_that_is_away_falls_behind_in_its_leaders_eyes() {
+fn the_quorum_leader_reports_the_lag_of_a_stopped_voter() {
     let mut cluster = Cluster::start(3);
     let leader = cluster.until("a controller", || cluster.controller(0));
     let away = (leader + 1) % 3;
     cluster.kill(away);
     let series = format!("rookery_quorum_voter_lag_entries{{node=\"{}\"}}", away + 1);
-    // That it is fenced is an entry already.
+    // Fencing the stopped broker appends an entry that it lacks.
     cluster.until("it lacks entries", || value(&cluster.metrics(leader), &series).filter(|lag| *lag > 0.0));
     cluster.launch(away);
     cluster.wait_ready(away);

@@ -7,7 +7,7 @@ mod rollbacks;
 use crate::harness::{Cluster, Role, agent, expected, free_ports};
 use std::time::Duration;
 
-/// How each voter answers, in the order of their ids.
+/// The state of each voter, in the order of their ids.
 fn states(quorum: &serde_json::Value) -> Vec<String> {
     let voters = quorum["voter_states"].as_array().unwrap();
     voters.iter().map(|v| v["state"].as_str().unwrap().to_owned()).collect()
@@ -92,10 +92,10 @@ fn a_wiped_voter_on_another_address_has_no_vote_until_it_is_added() {
     cluster.wait_for_reason(wiped, "`rookery quorum add 3`");
     assert!(std::fs::read_to_string(cluster.log(wiped)).unwrap().contains("`rookery quorum add 3`"));
     assert_eq!(cluster.view(wiped).unwrap()["cluster_id"], formed);
-    for asked in [0, wiped] {
-        let quorum = cluster.view(asked).unwrap()["quorum"].clone();
-        assert_eq!(states(&quorum), ["votes", "votes", "no vote"], "asked node {}: {quorum}", asked + 1);
-        assert_eq!(quorum["has_majority"], true, "asked node {}: {quorum}", asked + 1);
+    for via in [0, wiped] {
+        let quorum = cluster.view(via).unwrap()["quorum"].clone();
+        assert_eq!(states(&quorum), ["votes", "votes", "no vote"], "asked node {}: {quorum}", via + 1);
+        assert_eq!(quorum["has_majority"], true, "asked node {}: {quorum}", via + 1);
     }
 
     // The other nodes continue, and the wiped node's broker fetches its replicas again. It lacks
@@ -104,9 +104,10 @@ fn a_wiped_voter_on_another_address_has_no_vote_until_it_is_added() {
     cluster.wait_in_sync(0);
     cluster.produce("t", 2000..3000);
     assert_eq!(cluster.consume("t"), expected(3000));
-    assert_eq!(cluster.view(0).unwrap()["quorum"]["voters"], voters, "nobody took it for its old self");
+    assert_eq!(cluster.view(0).unwrap()["quorum"]["voters"], voters, "the wiped node did not replace its old identity");
 
-    // With the controller down there is one voter left, and the wiped one does not make two of it.
+    // With the controller down, one voter is left. The wiped node does not count towards a
+    // majority.
     let controller = cluster.until("the two voters have a controller", || cluster.controller(0));
     let left = 1 - controller;
     cluster.kill(controller);
@@ -116,7 +117,7 @@ fn a_wiped_voter_on_another_address_has_no_vote_until_it_is_added() {
     assert_eq!(
         (term(&cluster), cluster.controller(left)),
         (before, None),
-        "nobody was elected, and who is gone is not named"
+        "no election took place, and the dead controller is not reported"
     );
     let quorum = cluster.view(left).unwrap()["quorum"].clone();
     assert_eq!(quorum["has_majority"], false, "{quorum}");
@@ -126,20 +127,21 @@ fn a_wiped_voter_on_another_address_has_no_vote_until_it_is_added() {
     cluster.wait_ready(left);
 
     let replaced = cluster.add_voter(wiped, left);
-    let said = String::from_utf8_lossy(&replaced.stdout).into_owned();
-    assert!(replaced.status.success() && said.contains("node 3 is a voter"), "{replaced:?}\n{}", cluster.tails());
-    // Once more, of the controller and of another node: it is told that there is nothing to do.
-    for asked in [left, controller] {
-        let again = cluster.add_voter(wiped, asked);
-        let said = String::from_utf8_lossy(&again.stdout).into_owned();
-        assert!(again.status.success() && said.contains("nothing to do"), "{again:?}\n{}", cluster.tails());
+    let printed = String::from_utf8_lossy(&replaced.stdout).into_owned();
+    assert!(replaced.status.success() && printed.contains("node 3 is a voter"), "{replaced:?}\n{}", cluster.tails());
+    // Adding it again, through the controller or another node, reports that there is nothing to do.
+    for via in [left, controller] {
+        let again = cluster.add_voter(wiped, via);
+        let printed = String::from_utf8_lossy(&again.stdout).into_owned();
+        assert!(again.status.success() && printed.contains("nothing to do"), "{again:?}\n{}", cluster.tails());
     }
     cluster.wait_ready(wiped);
     let now = cluster.view(0).unwrap()["quorum"]["voters"].clone();
     assert!(now.as_array().unwrap().len() == 3 && now != voters, "{now}");
     cluster.wait_in_sync(0);
 
-    // It counts: the cluster survives another node, and finds it a voter after a restart.
+    // Its vote counts: the cluster survives the loss of another node. It also stays a voter after a
+    // restart.
     cluster.kill(controller);
     cluster.produce("t", 3000..4000);
     assert_eq!(cluster.consume("t"), expected(4000));
@@ -150,16 +152,16 @@ fn a_wiped_voter_on_another_address_has_no_vote_until_it_is_added() {
     cluster.launch(wiped);
     cluster.wait_ready(wiped);
     cluster.wait_in_sync(wiped);
-    disks_are_told_of(&cluster, wiped);
-    first_replicas_lead_again(&cluster, wiped);
+    assert_storage_is_reported(&cluster, wiped);
+    elect_preferred_leaders(&cluster, wiped);
     cluster.kill(left);
     cluster.produce("t", 4000..5000);
     assert_eq!(cluster.consume("t"), expected(5000));
 }
 
-/// Three partitions, each on all of three brokers.
-fn disks_are_told_of(cluster: &Cluster, asked: usize) {
-    let storage = cluster.get(asked, "/admin/v1/storage?topic=t&limit=5").unwrap();
+/// Checks `/admin/v1/storage` for three partitions with a replica on each of three brokers.
+fn assert_storage_is_reported(cluster: &Cluster, via: usize) {
+    let storage = cluster.get(via, "/admin/v1/storage?topic=t&limit=5").unwrap();
     let directories = storage["directories"].as_array().unwrap();
     assert_eq!(directories.len(), 3, "{storage}");
     for directory in directories {
@@ -174,11 +176,11 @@ fn disks_are_told_of(cluster: &Cluster, asked: usize) {
 }
 
 /// Brokers that were down have lost their leaderships, and get them back.
-fn first_replicas_lead_again(cluster: &Cluster, asked: usize) {
-    let url = format!("http://127.0.0.1:{}/admin/v1/leaders/elect", cluster.nodes[asked].http);
+fn elect_preferred_leaders(cluster: &Cluster, via: usize) {
+    let url = format!("http://127.0.0.1:{}/admin/v1/leaders/elect", cluster.nodes[via].http);
     let outcome = cluster.until("no first replica refuses to lead", || {
-        let answer = agent().post(&url).header("content-type", "application/json").send(r#"{"topic":"t"}"#);
-        let outcome: serde_json::Value = answer.ok()?.body_mut().read_json().ok()?;
+        let response = agent().post(&url).header("content-type", "application/json").send(r#"{"topic":"t"}"#);
+        let outcome: serde_json::Value = response.ok()?.body_mut().read_json().ok()?;
         outcome["refused"].as_array()?.is_empty().then_some(outcome)
     });
     assert!(outcome["elected"].as_array().unwrap().iter().all(|p| p["leader"].is_number()), "{outcome}");
@@ -191,7 +193,7 @@ fn first_replicas_lead_again(cluster: &Cluster, asked: usize) {
 }
 
 #[test]
-fn two_wiped_voters_of_three_are_no_cluster() {
+fn two_wiped_voters_of_three_form_no_quorum() {
     // Ten of the real election timeouts pass below.
     let mut cluster = Cluster::planned(&[Role::Both; 3]).with_real_defaults();
     cluster.launch_all();
@@ -216,36 +218,37 @@ fn two_wiped_voters_of_three_are_no_cluster() {
     assert!(now == before && controller != Some(2), "one voter of three is no quorum: {controller:?}");
     for (i, node) in cluster.nodes.iter().enumerate() {
         assert!(cluster.not_ready(i).is_some());
-        // A client must go elsewhere, and not be told of a cluster without brokers.
+        // The Kafka port stays closed, so that a client tries another node instead of getting
+        // metadata without brokers.
         assert!(std::net::TcpStream::connect(("127.0.0.1", node.kafka)).is_err(), "node {} takes clients", i + 1);
     }
     let refused = cluster.add_voter(0, 2);
-    let said = String::from_utf8_lossy(&refused.stderr).into_owned();
-    assert!(!refused.status.success() && said.contains("no active controller"), "{said}");
+    let printed = String::from_utf8_lossy(&refused.stderr).into_owned();
+    assert!(!refused.status.success() && printed.contains("no active controller"), "{printed}");
 }
 
 #[test]
-fn an_operator_hands_the_controller_over_while_records_are_written_and_no_broker_loses_anything() {
+fn a_controller_transfer_under_load_loses_no_record_and_moves_no_partition_leader() {
     let cluster = Cluster::start(3);
     cluster.rookery(&["topic", "create", "t", "--partitions", "3"], "");
     cluster.wait_in_sync(0);
     let leaders = || ["0", "1", "2"].map(|p| cluster.leader("t", p));
     let (before, stream) = (leaders(), cluster.stream("t"));
-    // Asked of the controller itself, and of a node that has to pass it on.
-    for itself in [true, false] {
-        let was = cluster.until("a controller", || cluster.controller(0));
-        let asked = if itself { was } else { (was + 1) % 3 };
-        let done = cluster.quorum(&["transfer"], asked);
-        let said = String::from_utf8_lossy(&done.stdout).into_owned();
+    // The request goes first to the controller, and then to a node that must forward it.
+    for is_via_controller in [true, false] {
+        let old_controller = cluster.until("a controller", || cluster.controller(0));
+        let via = if is_via_controller { old_controller } else { (old_controller + 1) % 3 };
+        let done = cluster.quorum(&["transfer"], via);
+        let printed = String::from_utf8_lossy(&done.stdout).into_owned();
         assert!(done.status.success(), "{done:?}\n{}", cluster.tails());
-        let now = (0..3).find(|i| said.contains(&format!("node {} is the active controller", i + 1)));
-        let now = now.unwrap_or_else(|| panic!("{said}"));
-        assert_ne!(now, was, "{said}");
+        let now = (0..3).find(|i| printed.contains(&format!("node {} is the active controller", i + 1)));
+        let now = now.unwrap_or_else(|| panic!("{printed}"));
+        assert_ne!(now, old_controller, "{printed}");
         for i in 0..3 {
             cluster.until("every node knows it", || (cluster.controller(i) == Some(now)).then_some(()));
         }
-        // It decides: a topic can be made.
-        cluster.rookery(&["topic", "create", if itself { "u" } else { "v" }], "");
+        // The new controller works: it creates a topic.
+        cluster.rookery(&["topic", "create", if is_via_controller { "u" } else { "v" }], "");
     }
     let written = stream.finish();
     assert_eq!(cluster.consume("t"), expected(written));
@@ -255,11 +258,11 @@ fn an_operator_hands_the_controller_over_while_records_are_written_and_no_broker
 }
 
 #[test]
-fn a_single_node_has_nobody_to_hand_the_controller_over_to() {
+fn a_single_node_refuses_a_controller_transfer() {
     let cluster = Cluster::start(1);
     let refused = cluster.quorum(&["transfer"], 0);
-    let said = String::from_utf8_lossy(&refused.stderr).into_owned();
-    assert!(!refused.status.success() && said.contains("there is no other voter"), "{said}");
+    let printed = String::from_utf8_lossy(&refused.stderr).into_owned();
+    assert!(!refused.status.success() && printed.contains("there is no other voter"), "{printed}");
     assert_eq!(cluster.controller(0), Some(0));
 }
 
@@ -276,13 +279,13 @@ fn a_cluster_of_one_grows_to_three_voters_and_moves_to_others_under_load() {
         cluster.launch(i);
         cluster.wait_ready(i);
     }
-    let said = |output: std::process::Output| {
-        let said = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
-        (output.status.success(), said)
+    let outcome_of = |output: std::process::Output| {
+        let printed = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+        (output.status.success(), printed)
     };
     for i in [1, 2] {
-        let (is_done, said) = said(cluster.add_voter(i, i));
-        assert!(is_done && said.contains("is a voter"), "{said}\n{}", cluster.tails());
+        let (is_done, printed) = outcome_of(cluster.add_voter(i, i));
+        assert!(is_done && printed.contains("is a voter"), "{printed}\n{}", cluster.tails());
     }
     let voters = |cluster: &Cluster, i: usize| states(&cluster.view(i).unwrap()["quorum"]);
     for i in 0..4 {
@@ -291,15 +294,15 @@ fn a_cluster_of_one_grows_to_three_voters_and_moves_to_others_under_load() {
 
     // Remove the first voter, which has been the leader so far. Then add a controller-only node,
     // whose address must be given.
-    let (is_done, told) = said(cluster.quorum(&["remove", "1"], 2));
-    assert!(is_done && told.contains("is no longer a voter"), "{told}\n{}", cluster.tails());
-    let (is_done, told) = said(cluster.add_voter(3, 1));
-    assert!(!is_done && told.contains("--peer"), "{told}");
+    let (is_done, printed) = outcome_of(cluster.quorum(&["remove", "1"], 2));
+    assert!(is_done && printed.contains("is no longer a voter"), "{printed}\n{}", cluster.tails());
+    let (is_done, printed) = outcome_of(cluster.add_voter(3, 1));
+    assert!(!is_done && printed.contains("--peer"), "{printed}");
     let peer = format!("127.0.0.1:{}", cluster.nodes[3].peer);
-    let (is_done, told) = said(cluster.quorum(&["add", "4", "--peer", &peer], 0));
-    assert!(is_done, "{told}\n{}", cluster.tails());
-    let (is_done, told) = said(cluster.quorum(&["remove", "1"], 0));
-    assert!(!is_done && told.contains("node 1 is not a voter"), "{told}");
+    let (is_done, printed) = outcome_of(cluster.quorum(&["add", "4", "--peer", &peer], 0));
+    assert!(is_done, "{printed}\n{}", cluster.tails());
+    let (is_done, printed) = outcome_of(cluster.quorum(&["remove", "1"], 0));
+    assert!(!is_done && printed.contains("node 1 is not a voter"), "{printed}");
     cluster.rookery(&["topic", "create", "u"], "");
 
     // The removed node keeps serving, even after a restart with settings that still list it as the
@@ -311,7 +314,7 @@ fn a_cluster_of_one_grows_to_three_voters_and_moves_to_others_under_load() {
     cluster.until("it knows who votes", || (cluster.controller(0)? != 0).then_some(()));
     let written = stream.finish();
     assert_eq!(cluster.consume("t"), expected(written));
-    // The quorum looks the same from everywhere, also from where there is no vote or no broker.
+    // Every node reports the same quorum, including the observer and the controller-only node.
     for i in 0..4 {
         let quorum = cluster.until("every voter has the whole metadata log", || {
             let quorum = cluster.get(i, "/admin/v1/quorum")?;
@@ -327,9 +330,9 @@ fn a_cluster_of_one_grows_to_three_voters_and_moves_to_others_under_load() {
         assert_eq!((ids("voters"), ids("observers")), (vec![2, 3, 4], vec![1]), "asked node {}: {quorum}", i + 1);
         assert!(ids("voters").contains(&quorum["leader"].as_i64().unwrap()), "{quorum}");
     }
-    let (is_done, told) = said(cluster.quorum(&["status"], 0));
-    let is_told = |role: &str| told.lines().any(|line| line.split_whitespace().nth(1) == Some(role));
-    assert!(is_done && ["leader", "voter", "observer"].into_iter().all(is_told), "{told}");
+    let (is_done, printed) = outcome_of(cluster.quorum(&["status"], 0));
+    let lists_role = |role: &str| printed.lines().any(|line| line.split_whitespace().nth(1) == Some(role));
+    assert!(is_done && ["leader", "voter", "observer"].into_iter().all(lists_role), "{printed}");
     // Two of three are a majority.
     cluster.kill(3);
     cluster.rookery(&["topic", "create", "v"], "");

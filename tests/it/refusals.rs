@@ -25,13 +25,13 @@ fn snapshot(dir: &Path) -> BTreeMap<PathBuf, (Vec<u8>, SystemTime)> {
 }
 
 fn assert_refused(args: &[impl AsRef<str>], part: &str, code: i32) {
-    let (said, status) = refused(args);
-    assert!(said.contains(part), "expected {part:?}: {said}");
-    assert_eq!(status, Some(code), "{said}");
+    let (message, status) = refused(args);
+    assert!(message.contains(part), "expected {part:?}: {message}");
+    assert_eq!(status, Some(code), "{message}");
 }
 
 #[test]
-fn a_port_in_use_or_a_wrong_setting() {
+fn a_port_in_use_or_a_wrong_setting_is_refused() {
     let dir = tempfile::tempdir().unwrap();
     let holder = TcpListener::bind("127.0.0.1:0").unwrap();
     let taken = holder.local_addr().unwrap().to_string();
@@ -57,7 +57,7 @@ fn a_port_in_use_or_a_wrong_setting() {
 }
 
 #[test]
-fn a_directory_that_is_not_this_nodes() {
+fn a_locked_damaged_or_foreign_directory_is_refused() {
     let mut cluster = Cluster::start(1);
     cluster.rookery(&["topic", "create", "t"], "");
     cluster.produce("t", 0..100);
@@ -66,7 +66,7 @@ fn a_directory_that_is_not_this_nodes() {
     let ports = [node.kafka, node.peer, node.http];
     let start = |id: usize, data: &Path, ports: [u16; 3]| server_args(id, Role::Both, data, ports, &voters);
     let data = cluster.data_dir(0);
-    // While it runs.
+    // A second process is refused while the node runs.
     let other_ports = free_ports();
     let alone = format!("1@127.0.0.1:{}", other_ports[1]);
     assert_refused(&server_args(1, Role::Both, &data, other_ports, &alone), "is in use by another process", 1);
@@ -74,7 +74,7 @@ fn a_directory_that_is_not_this_nodes() {
     assert!(cluster.terminate(0).success());
 
     let properties = data.join("directory.json");
-    let right = std::fs::read(&properties).unwrap();
+    let original = std::fs::read(&properties).unwrap();
     let refuse = |content: &[u8], part: &str| {
         std::fs::write(&properties, content).unwrap();
         let before = snapshot(&data);
@@ -84,9 +84,9 @@ fn a_directory_that_is_not_this_nodes() {
     };
     refuse(b"\x00garbage", "is damaged");
     refuse(b"{\"format_version\": 99}", "format version 99");
-    let other = String::from_utf8(right.clone()).unwrap().replace("\"node_id\": 1", "\"node_id\": 7");
+    let other = String::from_utf8(original.clone()).unwrap().replace("\"node_id\": 1", "\"node_id\": 7");
     refuse(other.as_bytes(), "belongs to node 7");
-    std::fs::write(&properties, &right).unwrap();
+    std::fs::write(&properties, &original).unwrap();
 
     let foreign = cluster.data_dir(8);
     std::fs::create_dir(&foreign).unwrap();
@@ -95,7 +95,7 @@ fn a_directory_that_is_not_this_nodes() {
     assert_refused(&start(1, &foreign, ports), "not a Rookery data directory", 1);
     assert!(before == snapshot(&foreign));
 
-    // Put right again, nothing is lost.
+    // With the original file back, the node starts with all its records.
     cluster.launch_all();
     assert_eq!(cluster.consume("t"), expected(100));
 }
@@ -151,7 +151,7 @@ fn an_empty_directory_is_refused_after_a_recorded_start() {
 }
 
 #[test]
-fn a_metadata_log_that_was_damaged_or_removed() {
+fn a_damaged_or_removed_metadata_log_is_refused() {
     let mut cluster = Cluster::start(1);
     cluster.rookery(&["topic", "create", "t"], "");
     assert!(cluster.terminate(0).success());
@@ -175,7 +175,7 @@ fn a_metadata_log_that_was_damaged_or_removed() {
 }
 
 #[test]
-fn a_store_that_lacks_a_file() {
+fn a_store_that_lacks_a_file_is_refused() {
     let mut cluster = Cluster::planned(&[Role::Both]);
     let no_reserve = ["--set", "log.dirs.reserve.bytes=0"];
     cluster.launch_with(0, &no_reserve);
@@ -201,7 +201,7 @@ fn a_store_that_lacks_a_file() {
 }
 
 #[test]
-fn a_node_of_another_cluster() {
+fn a_node_of_another_cluster_is_refused() {
     let mut other = Cluster::start(1);
     assert!(other.terminate(0).success());
     let mut others = Cluster::planned(&[Role::Controller, Role::Controller, Role::Controller, Role::Broker]);
@@ -213,17 +213,17 @@ fn a_node_of_another_cluster() {
     let stream = cluster.stream("t");
     let before = cluster.view(0).unwrap();
     // The disk of a single-node cluster, which needs no other node to start.
-    let mut place = [other.nodes[0].kafka, other.nodes[0].peer, other.nodes[0].http];
-    let voters = cluster.voters().replace(&format!(":{}", cluster.nodes[0].peer), &format!(":{}", place[1]));
-    assert_refused(&server_args(1, Role::Both, &other.data_dir(0), place, &voters), "belongs to cluster", 1);
+    let mut ports = [other.nodes[0].kafka, other.nodes[0].peer, other.nodes[0].http];
+    let voters = cluster.voters().replace(&format!(":{}", cluster.nodes[0].peer), &format!(":{}", ports[1]));
+    assert_refused(&server_args(1, Role::Both, &other.data_dir(0), ports, &voters), "belongs to cluster", 1);
     // A voter of three.
-    place[1] = others.nodes[1].peer;
-    let voters = cluster.voters().replace(&format!(":{}", cluster.nodes[1].peer), &format!(":{}", place[1]));
-    assert_refused(&server_args(2, Role::Both, &others.data_dir(1), place, &voters), "belongs to cluster", 1);
+    ports[1] = others.nodes[1].peer;
+    let voters = cluster.voters().replace(&format!(":{}", cluster.nodes[1].peer), &format!(":{}", ports[1]));
+    assert_refused(&server_args(2, Role::Both, &others.data_dir(1), ports, &voters), "belongs to cluster", 1);
     // A broker.
-    place[1] = others.nodes[3].peer;
+    ports[1] = others.nodes[3].peer;
     assert_refused(
-        &server_args(4, Role::Broker, &others.data_dir(3), place, &cluster.voters()),
+        &server_args(4, Role::Broker, &others.data_dir(3), ports, &cluster.voters()),
         "belongs to cluster",
         1,
     );
@@ -240,7 +240,7 @@ fn a_node_of_another_cluster() {
 }
 
 #[test]
-fn a_node_id_that_is_used_twice() {
+fn a_duplicate_node_id_is_refused() {
     let mut cluster = Cluster::planned(&[Role::Both, Role::Both, Role::Both, Role::Broker]);
     cluster.launch_all();
     cluster.rookery(&["topic", "create", "t", "--partitions", "4"], "");
@@ -251,7 +251,7 @@ fn a_node_id_that_is_used_twice() {
         brokers.iter().map(|b| (b["node_id"].clone(), b["epoch"].clone(), b["fenced"].clone())).collect::<Vec<_>>()
     };
     let before = epochs();
-    // As a voter: another process answers where the list says it is.
+    // As a voter: another process responds at the address in the voter list.
     for role in [Role::Both, Role::Controller] {
         let args = server_args(3, role, &cluster.data_dir(8), free_ports(), &cluster.voters());
         assert_refused(&args, "node id 3 is used twice", 1);
@@ -262,15 +262,15 @@ fn a_node_id_that_is_used_twice() {
 
     let written = stream.finish();
     assert_eq!(cluster.consume("t"), expected(written));
-    assert_eq!(epochs(), before, "nobody registered anew, nobody was fenced");
+    assert_eq!(epochs(), before, "no broker registered again or was fenced");
     for i in 0..3 {
         let log = std::fs::read_to_string(cluster.log(i)).unwrap();
-        let heard =
+        let incarnations =
             log.lines().filter_map(|l| l.split_once("gossip state changed node=4 incarnation=")?.1.split(' ').next());
-        assert_eq!(heard.collect::<BTreeSet<_>>().len(), 1, "node {} heard of the second process: {log}", i + 1);
+        assert_eq!(incarnations.collect::<BTreeSet<_>>().len(), 1, "node {} heard of the second process: {log}", i + 1);
     }
-    let noticed = std::fs::read_to_string(cluster.log(3)).unwrap();
-    assert!(!noticed.contains("registering again"), "{noticed}");
+    let broker_log = std::fs::read_to_string(cluster.log(3)).unwrap();
+    assert!(!broker_log.contains("registering again"), "{broker_log}");
 }
 
 /// Like a node of 0.3.0, it has version 1 of the handshake and lacks the requests of 0.4.0.
@@ -289,7 +289,7 @@ fn older_node(id: i32) -> PeerServer {
 }
 
 #[test]
-fn voters_of_a_release_before_0_4_0() {
+fn a_node_refuses_to_start_beside_voters_older_than_0_4_0() {
     let mut cluster = Cluster::start(1);
     cluster.kill(0);
     let runtime = tokio::runtime::Runtime::new().unwrap();

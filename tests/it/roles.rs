@@ -4,20 +4,20 @@ use crate::harness::{Cluster, Role, expected, metadata};
 use rookery_raft::ids::NodeId;
 use rookery_storage::DataDirectory;
 
-/// A client must only ever hear of brokers.
-fn assert_only_brokers(cluster: &Cluster, told_by: usize, brokers: &[i32]) {
-    let told = metadata(cluster.nodes[told_by].kafka);
-    let mut ids: Vec<i32> = told.brokers.iter().map(|b| b.node_id).collect();
+/// Metadata from node `via` names only brokers, never a dedicated controller.
+fn assert_only_brokers(cluster: &Cluster, via: usize, brokers: &[i32]) {
+    let response = metadata(cluster.nodes[via].kafka);
+    let mut ids: Vec<i32> = response.brokers.iter().map(|b| b.node_id).collect();
     ids.sort_unstable();
     assert_eq!(ids, brokers);
-    assert!(brokers.contains(&told.controller_id), "changes are asked of a broker, not of node {}", told.controller_id);
-    for partition in told.topics.iter().flat_map(|t| &t.partitions) {
+    assert!(brokers.contains(&response.controller_id), "changes are asked of a broker, not of node {}", response.controller_id);
+    for partition in response.topics.iter().flat_map(|t| &t.partitions) {
         assert!(partition.replica_nodes.iter().all(|id| brokers.contains(id)), "{partition:?}");
     }
 }
 
 #[test]
-fn one_controller_and_two_brokers() {
+fn a_dedicated_controller_is_hidden_from_clients_and_restarts_lose_no_record() {
     let mut cluster = Cluster::planned(&[Role::Controller, Role::Broker, Role::Broker]);
     cluster.launch_all();
     cluster.rookery(&["topic", "create", "t", "--partitions", "4", "--replication-factor", "2"], "");
@@ -26,14 +26,14 @@ fn one_controller_and_two_brokers() {
         assert_only_brokers(&cluster, i, &[2, 3]);
     }
 
-    // A controller let go of its directory once it knew the cluster.
+    // Every node holds the lock on its data directory, including the dedicated controller.
     for i in 0..3 {
         let id = NodeId(i32::try_from(i).unwrap() + 1);
         let refused = DataDirectory::open(&cluster.data_dir(i), id).err().expect("the node holds it");
         assert!(refused.to_string().contains("in use by another process"), "{refused}");
     }
 
-    // Each of them restarts in order; what is under way goes on while the only controller is away.
+    // Each node restarts cleanly. A running producer continues while the only controller is down.
     for i in [1, 2] {
         assert!(cluster.terminate(i).success(), "{}", cluster.tail(i));
         cluster.launch(i);
@@ -80,7 +80,7 @@ fn a_broker_beside_three_voters_follows_every_controller() {
     });
     cluster.produce("t", 0..1000);
     let mut count = 1000;
-    // Every controller in turn is killed under it.
+    // The active controller is killed twice while the broker-only node runs.
     for _ in 0..2 {
         let controller = cluster.until("there is a controller", || cluster.controller(0));
         cluster.kill(controller);

@@ -188,7 +188,7 @@ fn a_disk_without_space_for_a_second_index_keeps_its_store_until_there_is_space(
     cluster.produce("t", 0..100);
     assert!(cluster.terminate(1).success());
     damage_manifest(&cluster, 1);
-    // The node would release it, and that is enough for so small an index.
+    // The node would release its reserve file, which frees enough space for so small an index.
     fs::remove_file(cluster.data_dir(1).join("reserve")).unwrap();
     disk.fill();
     cluster.launch(1);

@@ -168,8 +168,8 @@ fn kafka_plans_raise_and_lower_a_topic(cluster: &Cluster) {
     assert_eq!(status, 200, "{response:?}");
     wait_for(cluster, 0, "t", 3, 3);
 
-    let said = cluster.admin_well(&["reassign", "replication-factor", "2", "--topic", "t", "--yes"]);
-    assert!(said.contains("t: lowering 3 partition(s) from 3 replicas to 2"), "{said}");
+    let printed = cluster.admin_well(&["reassign", "replication-factor", "2", "--topic", "t", "--yes"]);
+    assert!(printed.contains("t: lowering 3 partition(s) from 3 replicas to 2"), "{printed}");
     wait_for(cluster, 0, "t", 2, 2);
 
     let file = tempfile::NamedTempFile::new().unwrap();
@@ -177,10 +177,10 @@ fn kafka_plans_raise_and_lower_a_topic(cluster: &Cluster) {
         std::fs::write(&file, plan(&[2], &[log_dir])).unwrap();
         cluster.admin(&["reassign", "apply", file.path().to_str().unwrap(), "--yes"])
     };
-    let (succeeded, said) = apply("/elsewhere");
-    assert!(!succeeded && said.contains("broker 2 has no directory `/elsewhere`"), "{said}");
-    let (succeeded, said) = apply(cluster.data_dir(1).to_str().unwrap());
-    assert!(succeeded && said.contains("from 2 replicas to 1"), "{said}");
+    let (succeeded, printed) = apply("/elsewhere");
+    assert!(!succeeded && printed.contains("broker 2 has no directory `/elsewhere`"), "{printed}");
+    let (succeeded, printed) = apply(cluster.data_dir(1).to_str().unwrap());
+    assert!(succeeded && printed.contains("from 2 replicas to 1"), "{printed}");
     wait_for(cluster, 0, "t", 1, 1);
 }
 

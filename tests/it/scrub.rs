@@ -9,7 +9,7 @@ use std::process::Command;
 
 const RECORDS: usize = 4000;
 
-/// Of a kilobyte: they lie in the journal, and are more than a start replays.
+/// Records of a kilobyte: they are stored in the journal, and exceed what a start replays.
 pub fn lines() -> Vec<String> {
     (0..RECORDS).map(|n| format!("record-{n:06}-{}", "x".repeat(1000))).collect()
 }
@@ -62,7 +62,7 @@ fn scrub(cluster: &Cluster, i: usize) -> Value {
 }
 
 #[test]
-fn a_flipped_bit_is_mended_from_the_leader_and_on_the_leader_from_a_follower() {
+fn a_flipped_bit_is_repaired_from_the_leader_and_on_the_leader_from_a_follower() {
     let mut cluster = Cluster::start(3);
     cluster.rookery(&["topic", "create", "t", "--partitions", "1", "--replication-factor", "3"], "");
     let leader = cluster.leader("t", "0");
@@ -77,9 +77,9 @@ fn a_flipped_bit_is_mended_from_the_leader_and_on_the_leader_from_a_follower() {
         cluster.until("the preferred leader leads", || (cluster.leader("t", "0") == leader).then_some(()));
         let status = scrub(&cluster, bad);
         assert_eq!(status["damaged"], 1, "{status}\n{}", cluster.tail(bad));
-        cluster.until("it is mended", || {
-            let mended = metric(&cluster, bad, "rookery_storage_damage_mended_total") == Some(1.0);
-            (mended && metric(&cluster, bad, "rookery_storage_damaged_batches") == Some(0.0)).then_some(())
+        cluster.until("the batch is repaired", || {
+            let is_repaired = metric(&cluster, bad, "rookery_storage_damage_mended_total") == Some(1.0);
+            (is_repaired && metric(&cluster, bad, "rookery_storage_damaged_batches") == Some(0.0)).then_some(())
         });
         cluster.wait_ready(bad);
         let status = scrub(&cluster, bad);
@@ -140,12 +140,12 @@ fn a_damaged_table_costs_no_more_than_the_replicas_that_lie_in_it() {
             cluster.post(bad, "/admin/v1/scrub");
             cluster.get(bad, "/admin/v1/scrub").filter(|status| status["last"].is_object())
         });
-        cluster.until("it is mended, or copied anew", || {
+        cluster.until("the replica is repaired or copied again", || {
             let is_done = |name| metric(&cluster, bad, name).unwrap_or_default() == 0.0;
-            let mended = is_done("rookery_storage_damaged_batches") && is_done("rookery_replica_given_up");
-            let something = ["rookery_storage_damage_mended_total", "rookery_replica_copied_anew_total"];
-            let something = something.iter().any(|name| metric(&cluster, bad, name).unwrap_or_default() > 0.0);
-            (mended && something && cluster.not_ready(bad).is_none()).then_some(())
+            let is_repaired = is_done("rookery_storage_damaged_batches") && is_done("rookery_replica_given_up");
+            let counters = ["rookery_storage_damage_mended_total", "rookery_replica_copied_anew_total"];
+            let has_acted = counters.iter().any(|name| metric(&cluster, bad, name).unwrap_or_default() > 0.0);
+            (is_repaired && has_acted && cluster.not_ready(bad).is_none()).then_some(())
         });
         cluster.wait_in_sync((bad + 1) % 3);
         let status = scrub(&cluster, bad);

@@ -20,7 +20,7 @@ const OF_CLUSTER: i8 = 3;
 const OF_SETTINGS: i8 = 4;
 const DEFAULT: i8 = 5;
 
-/// Sets one config, and what the broker answered.
+/// Sets one config. Returns the error code and the error message.
 pub fn alter(port: u16, resource: (i8, &str), name: &str, value: &str) -> (i16, Option<String>) {
     let config = AlterableConfig { name: name.into(), config_operation: 0, value: Some(value.into()) };
     let resources = vec![AlterConfigsResource {
@@ -28,8 +28,8 @@ pub fn alter(port: u16, resource: (i8, &str), name: &str, value: &str) -> (i16, 
         resource_name: resource.1.into(),
         configs: vec![config],
     }];
-    let answer = ask(port, 1, &IncrementalAlterConfigsRequest { resources, validate_only: false });
-    let first = &answer.responses[0];
+    let response = ask(port, 1, &IncrementalAlterConfigsRequest { resources, validate_only: false });
+    let first = &response.responses[0];
     (first.error_code, first.error_message.as_ref().map(ToString::to_string))
 }
 
@@ -41,23 +41,23 @@ pub fn described(port: u16, resource: (i8, &str), name: &str) -> (String, i8) {
         configuration_keys: Some(vec![name.into()]),
     };
     let request = DescribeConfigsRequest { resources: vec![resource], include_synonyms: true, ..Default::default() };
-    let answer = ask(port, 4, &request);
-    assert_eq!(answer.results[0].error_code, 0, "{:?}", answer.results[0].error_message);
-    let config: &DescribeConfigsResourceResult = &answer.results[0].configs[0];
+    let response = ask(port, 4, &request);
+    assert_eq!(response.results[0].error_code, 0, "{:?}", response.results[0].error_message);
+    let config: &DescribeConfigsResourceResult = &response.results[0].configs[0];
     assert_eq!(config.synonyms[0].source, config.config_source);
     (config.value.as_ref().unwrap().to_string(), config.config_source)
 }
 
-/// Whether a client at this address is answered.
-fn is_let_in(port: u16, address: [u8; 4]) -> bool {
+/// Whether a client that connects from `address` gets a response.
+fn is_admitted(port: u16, address: [u8; 4]) -> bool {
     let socket = Socket::new(Domain::IPV4, Type::STREAM, None).unwrap();
     socket.bind(&SocketAddr::from((address, 0)).into()).unwrap();
     socket.connect(&SocketAddr::from(([127, 0, 0, 1], port)).into()).unwrap();
     let mut stream = TcpStream::from(socket);
     stream.set_read_timeout(Some(std::time::Duration::from_secs(60))).unwrap();
     // ApiVersions 0, correlation id 0, no client id.
-    let asked = stream.write_all(&[0, 0, 0, 10, 0, 18, 0, 0, 0, 0, 0, 0, 255, 255]);
-    asked.is_ok() && stream.read_exact(&mut [0; 4]).is_ok()
+    let sent = stream.write_all(&[0, 0, 0, 10, 0, 18, 0, 0, 0, 0, 0, 0, 255, 255]);
+    sent.is_ok() && stream.read_exact(&mut [0; 4]).is_ok()
 }
 
 #[test]
@@ -67,7 +67,7 @@ fn an_address_that_leaks_connections_does_not_lock_out_another() {
     cluster.wait_ready(0);
     let port = cluster.nodes[0].kafka;
     let _leaked: Vec<_> = (0..40).map(|_| TcpStream::connect(("127.0.0.1", port)).unwrap()).collect();
-    assert!(is_let_in(port, [127, 0, 0, 2]));
+    assert!(is_admitted(port, [127, 0, 0, 2]));
 }
 
 #[test]
@@ -101,10 +101,10 @@ fn settings_of_a_node_are_the_defaults_of_its_topics() {
     assert_eq!(alter(port, (BROKER, "1"), "min.insync.replicas", "1").0, 40, "the cluster decides");
 
     let other = [127, 0, 0, 2];
-    assert!(is_let_in(port, other));
+    assert!(is_admitted(port, other));
     assert_eq!(alter(port, (BROKER, "1"), "max.connections.per.ip.overrides", "127.0.0.2:0"), (0, None));
-    cluster.until("the address to be shut out", || (!is_let_in(port, other)).then_some(()));
-    assert!(is_let_in(port, [127, 0, 0, 1]));
+    cluster.until("the address to be shut out", || (!is_admitted(port, other)).then_some(()));
+    assert!(is_admitted(port, [127, 0, 0, 1]));
 }
 
 #[test]
@@ -132,7 +132,7 @@ fn a_restart_applies_safer_durability_settings_and_refuses_another_cleanup_polic
 }
 
 #[test]
-fn a_topic_whose_retention_changes_its_class_reads_on_without_a_gap() {
+fn a_topic_stays_readable_without_a_gap_when_retention_changes_its_log_class() {
     let mut cluster = Cluster::start(1);
     cluster.rookery(&["topic", "create", "t", "--partitions", "1", "--config", "retention.ms=3600000"], "");
     for (round, retention) in ["-1", "86400000", "3600000"].into_iter().enumerate() {
@@ -140,7 +140,7 @@ fn a_topic_whose_retention_changes_its_class_reads_on_without_a_gap() {
         assert_eq!(alter(cluster.nodes[0].kafka, (TOPIC, "t"), "retention.ms", retention), (0, None));
     }
     cluster.produce("t", 300..400);
-    // Afterwards nothing of it is in memory.
+    // After the restart, every record must come from the disk.
     cluster.kill(0);
     cluster.launch(0);
     cluster.wait_ready(0);
@@ -148,7 +148,7 @@ fn a_topic_whose_retention_changes_its_class_reads_on_without_a_gap() {
 }
 
 #[test]
-fn what_the_cluster_decides_is_taken_from_its_formation_and_changed_for_all() {
+fn min_insync_replicas_is_set_at_formation_and_changes_only_cluster_wide() {
     let mut cluster = Cluster::planned(&[Role::Both; 3]).with_real_defaults();
     (0..3).for_each(|i| cluster.launch_with(i, &["--set", "min.insync.replicas=3"]));
     (0..3).for_each(|i| cluster.wait_ready(i));
@@ -162,7 +162,7 @@ fn what_the_cluster_decides_is_taken_from_its_formation_and_changed_for_all() {
     cluster.until("two to be enough", || (under(&cluster) == Some(0)).then_some(()));
     cluster.produce("t", 10..20);
     assert_eq!(cluster.consume("t"), expected(20));
-    // A node that is told otherwise later says that it makes no difference.
+    // A node that later starts with another value logs that it has no effect.
     cluster.launch_with(2, &["--set", "min.insync.replicas=1"]);
     cluster.wait_ready(2);
     let log = std::fs::read_to_string(cluster.log(2)).unwrap();

@@ -5,32 +5,33 @@ use crate::harness::{Cluster, agent, expected};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-/// Looks again and again, while `work` runs, for a partition without leader as a node sees it.
+/// Runs `work`, and meanwhile polls node `watcher`. Fails if it ever reports a partition without a
+/// leader.
 fn never_leaderless<T>(cluster: &mut Cluster, watcher: usize, work: impl FnOnce(&mut Cluster) -> T) -> T {
     let url = format!("http://127.0.0.1:{}/admin/v1/cluster", cluster.nodes[watcher].http);
     let stop = Arc::new(AtomicBool::new(false));
     let stopped = stop.clone();
-    let looking = std::thread::spawn(move || {
-        let mut looks = 0;
+    let poller = std::thread::spawn(move || {
+        let mut polls = 0;
         while !stopped.load(Ordering::Relaxed) {
             let view: serde_json::Value = agent().get(&url).call().unwrap().body_mut().read_json().unwrap();
             assert_eq!(view["partitions"]["offline"], 0, "{view}");
-            looks += 1;
+            polls += 1;
         }
-        looks
+        polls
     });
     let done = work(cluster);
     stop.store(true, Ordering::Relaxed);
-    assert!(looking.join().unwrap() > 0);
+    assert!(poller.join().unwrap() > 0);
     done
 }
 
 #[test]
-fn a_leader_that_is_told_to_stop_hands_over_first() {
+fn a_leader_hands_over_its_leaderships_before_it_exits_on_sigterm() {
     let mut cluster = Cluster::start(3);
     cluster.rookery(&["topic", "create", "t", "--partitions", "6"], "");
     let stream = cluster.stream("t");
-    // First one that is not the controller, then the controller itself.
+    // First a node that is not the controller stops, and then the controller.
     for is_controller in [false, true] {
         let controller = cluster.until("there is a controller", || cluster.controller(0));
         let leaving = if is_controller { controller } else { (controller + 1) % 3 };
@@ -44,8 +45,8 @@ fn a_leader_that_is_told_to_stop_hands_over_first() {
         assert!(status.success(), "{}", cluster.tail(leaving));
         assert_eq!(leads(&cluster), Some(0));
         if is_controller {
-            let handed = std::fs::read_to_string(cluster.log(leaving)).unwrap();
-            assert!(handed.contains("transferring quorum leadership"), "{handed}");
+            let log_text = std::fs::read_to_string(cluster.log(leaving)).unwrap();
+            assert!(log_text.contains("transferring quorum leadership"), "{log_text}");
             assert!(cluster.controller(watcher).is_some_and(|now| now != leaving), "{}", cluster.tails());
         }
         cluster.launch(leaving);

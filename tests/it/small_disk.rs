@@ -1,4 +1,4 @@
-//! A real file system of a few megabytes in a file, which only root can make.
+//! Small real file systems, for tests of full, failing and slow disks. Mounting them needs root.
 
 use crate::harness::PATIENCE;
 use crate::skip::skip;
@@ -29,10 +29,10 @@ impl SmallDisk {
         let image = disk.dir.path().join("image");
         std::fs::File::create(&image).unwrap().set_len(u64::from(mebibytes) << 20).unwrap();
         std::fs::create_dir(disk.mount()).unwrap();
-        // No blocks kept back for root, who the test is.
+        // `-m 0` reserves no blocks for root, because the test runs as root.
         let block = sector_bytes.into_iter().flat_map(|bytes| ["-b".to_owned(), bytes.to_string()]);
         run(Command::new("mkfs.ext4").args(["-q", "-F", "-m", "0"]).args(block).arg(&image));
-        // A device that is detached while it is mounted goes when it is unmounted.
+        // A loop device that is detached while mounted is released when it is unmounted.
         let on_sectors = r#"device=$(losetup --find --show --sector-size "$0" "$1") || exit
             mount -o errors=remount-ro "$device" "$2" ||
                 { mkfs.xfs -q -f -b size="$0" -s size="$0" "$device" && mount -t xfs "$device" "$2"; }
@@ -93,12 +93,13 @@ impl SmallDisk {
         self.dir.path().join("mount")
     }
 
-    /// A directory on it.
+    /// The directory on this disk for a node's data.
     pub fn data(&self) -> PathBuf {
         self.mount().join("data")
     }
 
-    /// A node whose data directory is at `path` has this disk.
+    /// Makes `path` a symbolic link to [`Self::data`], so that a node with that data directory uses
+    /// this disk.
     pub fn place(&self, path: &Path) {
         std::os::unix::fs::symlink(self.data(), path).unwrap();
     }
@@ -120,14 +121,14 @@ impl SmallDisk {
         while length.replace(file.metadata().unwrap().len()) != length {
             for piece in [1 << 20, 4096, 1024] {
                 let bytes = vec![7; piece];
-                // Until it is refused.
+                // Writes until the disk is full.
                 while file.write_all(&bytes).and_then(|()| file.sync_data()).is_ok() {}
             }
             run(Command::new("sync").arg("--file-system").arg(self.mount()));
         }
     }
 
-    /// And goes.
+    /// Deletes the file that [`Self::fill`] wrote.
     pub fn drop_filling(&self) {
         std::fs::remove_file(self.filling()).unwrap();
     }
@@ -136,12 +137,12 @@ impl SmallDisk {
         self.mount().join("filling")
     }
 
-    /// That file goes.
+    /// Deletes the file that [`Self::ballast`] wrote.
     pub fn drop_ballast(&self) {
         std::fs::remove_file(self.mount().join("ballast")).unwrap();
     }
 
-    /// Everything written to it, and every sync, is an error from now on.
+    /// Triggers an ext4 error, after which every write and every sync fails.
     pub fn break_down(&self) {
         let found = Command::new("findmnt").args(["-n", "-o", "SOURCE"]).arg(self.mount()).output().unwrap();
         let device = String::from_utf8(found.stdout).unwrap();
@@ -149,20 +150,21 @@ impl SmallDisk {
         std::fs::write(format!("/sys/fs/ext4/{name}/trigger_fs_error"), "the test breaks it").unwrap();
     }
 
-    /// Another machine would do the same: unmounted, checked and mounted again, it works.
+    /// Undoes [`Self::break_down`]: unmounts the file system, checks it and mounts it again.
     pub fn repair(&self) {
         run(Command::new("umount").arg(self.mount()));
         // Only this also unmounts it in the mount namespaces that other tests have made meanwhile.
         std::fs::remove_dir(self.mount()).and_then(|()| std::fs::create_dir(self.mount())).unwrap();
         let image = self.dir.path().join("image");
-        // The kernel lets go of the loop device a little later.
+        // The kernel releases the loop device a little later.
         let is_attached = || !Command::new("losetup").arg("-j").arg(&image).output().unwrap().stdout.is_empty();
         let began = Instant::now();
         while is_attached() {
             assert!(began.elapsed() < PATIENCE, "{} is still attached", image.display());
             std::thread::sleep(Duration::from_millis(20));
         }
-        // The second one finds nothing left of the first.
+        // The first run may exit with an error because it repairs something. The second must
+        // succeed.
         let _ = Command::new("e2fsck").args(["-f", "-y"]).arg(&image).output().unwrap();
         run(Command::new("e2fsck").args(["-f", "-y"]).arg(&image));
         run(Command::new("mount").args(["-o", "loop,errors=remount-ro"]).arg(&image).arg(self.mount()));
@@ -181,7 +183,7 @@ impl Drop for SmallDisk {
     }
 }
 
-/// A disk that hangs.
+/// Keeps a disk frozen until it is dropped.
 pub struct Frozen {
     mount: PathBuf,
 }

@@ -53,13 +53,13 @@ fn batch(payload: &[u8]) -> Bytes {
 }
 
 fn append(log: &Arc<PartitionLog>, payload: &[u8]) -> i64 {
-    let how = LeaderAppend {
+    let options = LeaderAppend {
         leader_epoch: LeaderEpoch(0),
         timestamp_type: TimestampType::CreateTime,
         origin: AppendOrigin::Client,
         now_ms: 0,
     };
-    let info = log.append_as_leader(batch(payload), how).expect("taken");
+    let info = log.append_as_leader(batch(payload), options).expect("taken");
     log.when_synced(info.last_offset + 1).blocking_recv().expect("the log lives").expect("synced");
     info.last_offset
 }

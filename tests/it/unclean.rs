@@ -14,7 +14,7 @@ fn why(cluster: &Cluster) -> Value {
     cluster.get(CONTROLLER, &format!("/admin/v1/why/partitions/{TOPIC}/0")).unwrap()
 }
 
-/// What is said of the partition, once it begins so.
+/// Waits until the summary of `why` contains `part`, and returns the whole explanation.
 fn wait_for_summary(cluster: &Cluster, part: &str) -> Value {
     cluster.until(&format!("`why` says {part:?}"), || {
         let why = why(cluster);
@@ -35,13 +35,13 @@ fn unclean_elections(cluster: &Cluster) -> Vec<Value> {
     page["events"].as_array().unwrap().clone()
 }
 
-fn counted(cluster: &Cluster) -> Option<u64> {
+fn unclean_election_metric(cluster: &Cluster) -> Option<u64> {
     let name = r#"rookery_cluster_events_total{kind="unclean_leader_elected"} "#;
     let metrics = cluster.metrics(CONTROLLER);
     metrics.lines().find_map(|line| line.strip_prefix(name)).map(|count| count.trim().parse().unwrap())
 }
 
-fn isr(cluster: &Cluster) -> usize {
+fn isr_size(cluster: &Cluster) -> usize {
     let view = cluster.view(CONTROLLER).unwrap();
     let trouble = view["partitions"]["in_trouble"].as_array().unwrap().clone();
     trouble.iter().find(|p| p["topic"] == TOPIC).map_or(3, |p| p["isr"].as_array().unwrap().len())
@@ -62,7 +62,7 @@ fn two_of_three_disks_gone(configs: &[&str]) -> (Cluster, usize) {
     let mut preference = replicas.split(',').map(|id| id.parse::<usize>().unwrap() - 1);
     let stale = preference.rfind(|i| *i != leader).unwrap();
     cluster.kill(stale);
-    cluster.until("it is out of the ISR", || (isr(&cluster) == 2).then_some(()));
+    cluster.until("it is out of the ISR", || (isr_size(&cluster) == 2).then_some(()));
     cluster.produce(TOPIC, 100..200);
     for i in BROKERS.into_iter().filter(|i| *i != stale) {
         cluster.kill(i);
@@ -73,63 +73,65 @@ fn two_of_three_disks_gone(configs: &[&str]) -> (Cluster, usize) {
 }
 
 #[test]
-fn a_partition_whose_last_disks_are_gone_is_led_again_only_when_somebody_accepts_the_loss() {
+fn a_partition_without_a_complete_replica_gets_a_leader_only_when_an_operator_accepts_the_loss() {
     let (mut cluster, stale) = two_of_three_disks_gone(&[]);
     BROKERS.into_iter().for_each(|i| cluster.launch(i));
     BROKERS.into_iter().for_each(|i| cluster.wait_ready(i));
-    let said = wait_for_summary(&cluster, "no remaining replica has all committed records");
-    assert!(said["summary"].as_str().unwrap().starts_with("leader none"), "{said}");
-    assert_eq!(said["waiting_for"], "an unclean election");
+    let explanation = wait_for_summary(&cluster, "no remaining replica has all committed records");
+    assert!(explanation["summary"].as_str().unwrap().starts_with("leader none"), "{explanation}");
+    assert_eq!(explanation["waiting_for"], "an unclean election");
     let command = format!("`rookery topic elect {TOPIC} 0 --unclean`");
-    assert!(said["what_to_do"].as_str().unwrap().contains(&command), "{said}");
+    assert!(explanation["what_to_do"].as_str().unwrap().contains(&command), "{explanation}");
 
-    // A preferred election is none; an unclean one says first what it costs, and does nothing.
+    // A preferred election fails. An unconfirmed unclean election warns of the loss and changes
+    // nothing.
     let refused = elect(&cluster, &[]);
     assert!(
         !refused.status.success() && text(&refused.stderr).contains("PREFERRED_LEADER_NOT_AVAILABLE"),
         "{refused:?}"
     );
     let refused = elect(&cluster, &["--unclean"]);
-    let told = text(&refused.stderr);
+    let printed = text(&refused.stderr);
     assert!(
-        !refused.status.success() && told.contains("lost permanently") && told.contains("--accept-data-loss"),
-        "{told}"
+        !refused.status.success() && printed.contains("lost permanently") && printed.contains("--accept-data-loss"),
+        "{printed}"
     );
     let command = format!("topic elect {TOPIC} --unclean --bootstrap {}", cluster.bootstrap());
     let (code, screen) = on_terminal(&command, Some("n\n"));
     assert!(code == 1 && screen.contains("lost permanently"), "{screen}");
-    assert!(unclean_elections(&cluster).is_empty() && counted(&cluster) == Some(0));
+    assert!(unclean_elections(&cluster).is_empty() && unclean_election_metric(&cluster) == Some(0));
     assert!(why(&cluster)["summary"].as_str().unwrap().starts_with("leader none"));
 
     let elected = elect(&cluster, &["--unclean", "--accept-data-loss"]);
     assert!(elected.status.success(), "{elected:?}\n{}", cluster.tails());
-    assert_eq!(text(&elected.stdout).trim(), format!("{TOPIC}-0: leader {}", stale + 1), "the one that has something");
+    assert_eq!(text(&elected.stdout).trim(), format!("{TOPIC}-0: leader {}", stale + 1), "the replica with data leads");
     let events = unclean_elections(&cluster);
     assert_eq!(events.len(), 1, "{events:#?}");
-    cluster.until("it is counted", || (counted(&cluster) == Some(1)).then_some(()));
+    cluster.until("it is counted", || (unclean_election_metric(&cluster) == Some(1)).then_some(()));
     let http = format!("http://127.0.0.1:{}", cluster.nodes[CONTROLLER].http);
-    let told = text(&rookery(&["events", "--kind", "unclean_leader_elected", "--http", &http], "").stdout);
-    assert!(told.contains("UNCLEAN") && told.contains("LOST") && told.contains(TOPIC), "{told}");
+    let printed = text(&rookery(&["events", "--kind", "unclean_leader_elected", "--http", &http], "").stdout);
+    assert!(printed.contains("UNCLEAN") && printed.contains("LOST") && printed.contains(TOPIC), "{printed}");
 
-    // What it had is there, what it had not is gone, and all three go on from there.
+    // The stale replica's records survive, the later ones are lost, and all three replicas continue
+    // from there.
     cluster.wait_in_sync(CONTROLLER);
     assert_eq!(cluster.consume(TOPIC), expected(100));
     cluster.produce(TOPIC, 100..150);
     assert_eq!(cluster.consume(TOPIC), expected(150));
-    cluster.until("it is well", || (why(&cluster)["healthy"] == true).then_some(()));
+    cluster.until("the partition is healthy", || (why(&cluster)["healthy"] == true).then_some(()));
     let again = elect(&cluster, &["--unclean", "--accept-data-loss"]);
     assert!(again.status.success() && text(&again.stdout).contains("has a leader: nothing to do"), "{again:?}");
     assert_eq!(unclean_elections(&cluster).len(), 1);
 }
 
 #[test]
-fn a_topic_that_allows_it_is_led_again_by_itself_and_the_loss_is_told() {
+fn a_topic_that_enables_unclean_elections_gets_a_leader_and_the_election_is_reported() {
     let (mut cluster, stale) = two_of_three_disks_gone(&["--config", "unclean.leader.election.enable=true"]);
-    assert!(unclean_elections(&cluster).is_empty(), "nobody was there");
+    assert!(unclean_elections(&cluster).is_empty(), "no replica was running");
     cluster.launch(stale);
-    let said = wait_for_summary(&cluster, &format!("leader {}", stale + 1));
-    assert_eq!(unclean_elections(&cluster).len(), 1, "{said}");
-    cluster.until("it is counted", || (counted(&cluster) == Some(1)).then_some(()));
+    let explanation = wait_for_summary(&cluster, &format!("leader {}", stale + 1));
+    assert_eq!(unclean_elections(&cluster).len(), 1, "{explanation}");
+    cluster.until("it is counted", || (unclean_election_metric(&cluster) == Some(1)).then_some(()));
     cluster.wait_ready(stale);
     // Alone it is below min.insync.replicas, and does not know yet what is committed.
     for i in BROKERS.into_iter().filter(|i| *i != stale) {
@@ -146,7 +148,7 @@ fn a_topic_that_allows_it_is_led_again_by_itself_and_the_loss_is_told() {
 /// The only replica has lost its disk. Nothing is left to lose, but it still does not lead an empty
 /// log until an operator requests it.
 #[test]
-fn the_only_replica_without_its_disk_leads_an_empty_log_when_it_is_asked_to_and_is_well_then() {
+fn a_wiped_sole_replica_leads_an_empty_log_after_a_requested_unclean_election() {
     let mut cluster = Cluster::planned(&[Role::Controller, Role::Broker]);
     cluster.launch_all();
     cluster.rookery(&["topic", "create", TOPIC, "--replication-factor", "1"], "");
@@ -166,7 +168,7 @@ fn the_only_replica_without_its_disk_leads_an_empty_log_when_it_is_asked_to_and_
 }
 
 #[test]
-fn leadership_that_was_handed_over_is_taken_back_by_hand() {
+fn a_manual_election_returns_leadership_to_the_preferred_replica() {
     let mut cluster = Cluster::planned(&[Role::Controller, Role::Broker, Role::Broker, Role::Broker]);
     cluster.launch_with(CONTROLLER, &["--set", "auto.leader.rebalance.enable=false"]);
     BROKERS.into_iter().for_each(|i| cluster.launch(i));

@@ -106,7 +106,7 @@ fn a_fence_that_arrives_after_the_cancellation_is_lifted_also_by_the_next_coordi
     run(&target, "mirror promote old --no-wait");
     let request = target.until("the request for the fence", || held.get());
     run(&target, "mirror resume old");
-    // The second delivery follows a lift for certain.
+    // The first delivery may precede the lifting of the fence. The second certainly follows it.
     for restarts in [false, false, true] {
         if restarts {
             target.kill(0);

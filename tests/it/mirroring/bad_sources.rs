@@ -146,7 +146,7 @@ fn a_local_topic_with_the_same_name_is_left_alone() {
 
 const FRAGILE: &str = "fragile";
 
-/// Kafka does that while another partition of the request waits for its remote tier.
+/// Kafka withholds records while another partition of the request waits for its remote tier.
 #[test]
 fn a_compacted_topic_is_copied_whole_from_a_source_that_withholds_records_in_a_session() {
     let (source, target, proxy) = proxied_pair(Arc::new(|response| {

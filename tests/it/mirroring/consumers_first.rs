@@ -40,7 +40,7 @@ fn first_fetched(cluster: &Cluster, group: &str) -> i64 {
     cluster.until(&format!("{group} may start"), || fetch_offset(cluster, group, true).ok())
 }
 
-/// Fails if the group gets an offset instead.
+/// Waits until OffsetFetch makes the group retry. Fails if the group gets an offset instead.
 fn await_wait(cluster: &Cluster, group: &str) {
     cluster.until(&format!("{group} waits"), || {
         (fetch_offset(cluster, group, true).unwrap_err() == ErrorCode::UnstableOffsetCommit).then_some(())
@@ -48,7 +48,8 @@ fn await_wait(cluster: &Cluster, group: &str) {
     assert_eq!(fetch_offset(cluster, group, false), Err(ErrorCode::CoordinatorLoadInProgress));
 }
 
-/// `status --wait` alone does not wait long for the offsets.
+/// Like [`mirror`], and waits for the group offsets. `status --wait` alone does not wait long for
+/// them.
 fn mirror_with_offsets(source: &Cluster, target: &Cluster) {
     mirror(source, target);
     target.until("the offsets are copied", || target.get(0, "/admin/v1/mirrors/old")?["groups"]["read_ms"].as_i64());
@@ -160,7 +161,7 @@ fn a_queue_that_has_moved_continues_through_the_promotion() {
     assert_eq!(ShareConsumer::join(&target, "workers", "other", "orders").take(1), [(2, 1)]);
 }
 
-/// Fails if the queue starts instead.
+/// Waits until ShareFetch returns OFFSET_NOT_AVAILABLE. Fails if it acquires records instead.
 fn await_queue_wait(cluster: &Cluster, worker: &mut ShareConsumer) {
     cluster.until("the queue waits", || {
         let request = worker.fetch_request(1);

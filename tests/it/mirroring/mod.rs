@@ -60,7 +60,7 @@ pub fn pair(topics: &[&str]) -> [Cluster; 2] {
     [source, target]
 }
 
-/// With one partition and three records.
+/// Creates a topic with one partition and three records.
 fn create_topic(cluster: &Cluster, topic: &str) {
     run(cluster, &format!("topic create {topic} --partitions 1"));
     cluster.produce(topic, 0..3);
@@ -76,7 +76,8 @@ pub fn attempt(cluster: &Cluster, line: &str) -> Output {
     cluster.rookery_fallible(&line.split(' ').collect::<Vec<_>>(), "")
 }
 
-/// Without the progress notice that a command prints on a busy machine.
+/// Standard output and standard error, without the progress notice that a command prints on a busy
+/// machine.
 pub fn both_streams(output: &Output) -> String {
     let printed = String::from_utf8([&output.stdout[..], &output.stderr].concat()).unwrap();
     printed.split_inclusive('\n').filter(|line| !line.starts_with("rookery: waiting for a response")).collect()
@@ -137,7 +138,7 @@ fn await_end(cluster: &Cluster, topic: &str, offset: i64) {
     await_topic(cluster, topic, |topic| topic["partitions"][0]["high_watermark"] == offset);
 }
 
-/// Returns the cause.
+/// Waits until the mirror has stopped copying `topic`, and returns the cause.
 fn await_stop(cluster: &Cluster, topic: &str) -> String {
     await_topic(cluster, topic, |topic| topic["state"] == "stopped")["error"].as_str().unwrap().to_owned()
 }

@@ -46,7 +46,7 @@ pub(super) fn has_acl(cluster: &Cluster, user: &str) -> bool {
     run(cluster, "acl list").contains(&format!("User:{user}"))
 }
 
-/// Fails as soon as the topic is copied instead.
+/// Waits until the mirror holds the topic back for its ACLs. Fails if the topic is copied instead.
 fn await_hold(cluster: &Cluster, name: &str) {
     await_topic(cluster, name, |topic| {
         assert_ne!(topic["state"], "mirroring", "{name} is copied without its ACLs");

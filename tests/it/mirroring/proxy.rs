@@ -81,7 +81,7 @@ fn start_pair(admit: Admit, edit: Edit, of_source: &[&str]) -> (Cluster, Cluster
     (source, target, proxy)
 }
 
-/// Includes the length.
+/// Reads one frame, including its length prefix.
 pub fn read_frame(stream: &mut TcpStream) -> io::Result<Bytes> {
     let mut length = [0; 4];
     stream.read_exact(&mut length)?;

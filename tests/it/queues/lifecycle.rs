@@ -82,7 +82,7 @@ fn a_deletion_removes_only_the_topics_that_are_the_queues_alone() {
     assert!(deleted["kept_topics"][0]["reason"].as_str().unwrap().contains("did not create it"), "{deleted}");
     assert_eq!(["q", "dlq.q", "t"].map(|topic| queues.has_topic(topic)), [true; 3]);
 
-    // Neither is a topic that has replaced the created one the queue's own.
+    // A recreated topic of the same name does not belong to the queue either.
     queues.run("queue create replaced");
     queues.run("topic delete replaced");
     queues.run("topic create replaced");

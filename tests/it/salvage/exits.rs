@@ -1,4 +1,5 @@
-//! Aimed damage on a single node: what a salvage or a recovery leaves is right.
+//! Targeted damage on a single node: the data and the report after a salvage or a quorum recovery
+//! are correct.
 
 use super::{accept_losses, files, reported, warnings};
 use crate::harness::{Cluster, Role, ask, expected};
@@ -121,8 +122,8 @@ fn a_salvage_accepts_the_loss_that_a_start_has_found_and_names_groups_queues_and
     fs::remove_file(cluster.data_dir(0).join("sync.mark")).unwrap();
     cluster.launch(0);
     cluster.until("the node names the command", || {
-        let said = cluster.not_ready(0).unwrap_or_default() + &warnings(&cluster, 0);
-        said.contains("accept the loss with `rookery salvage").then_some(())
+        let reasons = cluster.not_ready(0).unwrap_or_default() + &warnings(&cluster, 0);
+        reasons.contains("accept the loss with `rookery salvage").then_some(())
     });
     assert!(cluster.terminate(0).success());
     let report = accept_losses(&cluster);

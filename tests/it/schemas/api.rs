@@ -177,7 +177,7 @@ fn every_layer_refuses_bad_input_in_confluents_format() {
 }
 
 #[test]
-fn idle_applications_lock_nobody_out() {
+fn idle_connections_do_not_lock_out_other_clients() {
     let [port] = free_ports();
     let listener = format!("127.0.0.1:{port}");
     let mut cluster = Cluster::planned(&[Role::Both]);

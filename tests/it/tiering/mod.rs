@@ -23,7 +23,8 @@ use std::path::{Path, PathBuf};
 const SETTINGS: &str = "\
 remote.storage.restore.key=only-for-tests-0123456789abcdef0123
 log.retention.check.interval.ms=100";
-/// Keeps records in the bucket only, although local retention names them.
+/// Throttles the backfill, so that records stay only in the bucket even if local retention covers
+/// them.
 const NO_BACKFILL: &str = "remote.log.manager.fetch.max.bytes.per.second=1";
 const SHORT_INTERVAL: &str = "remote.storage.upload.interval.ms=500";
 
@@ -83,7 +84,7 @@ pub fn files(dir: &Path) -> Vec<PathBuf> {
     found
 }
 
-/// With one partition, whose records leave the disk once they are uploaded.
+/// Creates a topic with one partition, whose records leave the disk once they are uploaded.
 fn create_tiered(cluster: &Cluster, topic: &str) {
     let configs = "--config remote.storage.enable=true --config local.retention.ms=1 --config retention.ms=-1";
     run(cluster, &format!("topic create {topic} --partitions 1 {configs}"));

@@ -61,7 +61,7 @@ fn judge_topic(topic: &str, written: &Written, served: &Records, reports: &Repor
         "plain" => acknowledged.range(PLAIN_START..).map(|(offset, _)| *offset).collect(),
         _ => acknowledged.keys().copied().collect(),
     };
-    // That one is only partly compacted, and later in the bucket than on the disk.
+    // `tiered-table` is only partly compacted, and later in the bucket than on the disk.
     let may_return = topic == "tiered-table" || reports.is_uncertain(topic, &["metadata", "removed"]);
     for (offset, record) in served {
         assert_eq!(acknowledged.get(offset), Some(record), "{topic}@{offset}: {reports:?}");

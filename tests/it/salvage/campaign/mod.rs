@@ -28,7 +28,7 @@ const COMMANDS_MAX: usize = 6;
 const NODES_MAX: u64 = 5;
 const SEEDS_PER_NODE_MIN: u64 = 10;
 
-/// Returns what it has done.
+/// Flips a bit or zeroes a sector in a random file. Returns a description of the damage.
 fn damage(data_dir: &Path, random: &mut StdRng) -> String {
     let has_data = |path: &PathBuf| {
         let name = path.file_name().unwrap().to_str().unwrap();
@@ -68,18 +68,18 @@ fn await_verdict(cluster: &mut Cluster) -> Next {
     loop {
         let is_running = cluster.is_running(0);
         let not_ready = cluster.not_ready(0);
-        let said = match is_running {
+        let message = match is_running {
             true => not_ready.clone().unwrap_or_else(|| super::warnings(cluster, 0)),
             false => fs::read_to_string(cluster.log(0)).unwrap().lines().last().unwrap().to_owned(),
         };
-        if said.replace(&discard, "").contains("rookery salvage") {
+        if message.replace(&discard, "").contains("rookery salvage") {
             return Next::Salvage;
-        } else if said.contains("rookery quorum recover --data-dir")
-            || said.contains("loss with `rookery quorum recover`")
+        } else if message.contains("rookery quorum recover --data-dir")
+            || message.contains("loss with `rookery quorum recover`")
         {
             return Next::Recover;
         }
-        assert!(is_running && began.elapsed() < PATIENCE, "no way out: {said}\n{}", cluster.tail(0));
+        assert!(is_running && began.elapsed() < PATIENCE, "no way out: {message}\n{}", cluster.tail(0));
         if not_ready.is_none() && cluster.view(0).is_some_and(|view| view["partitions"]["offline"] == 0) {
             if !std::mem::replace(&mut is_scrubbing, true) {
                 cluster.post(0, "/admin/v1/scrub");

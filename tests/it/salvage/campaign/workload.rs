@@ -25,7 +25,7 @@ pub struct Written {
     /// The bucket has the records of each tiered topic up to this offset.
     pub last_uploaded: BTreeMap<&'static str, i64>,
     pub accepted_jobs: BTreeSet<i64>,
-    /// An operator has them in the node's log.
+    /// Topic names by topic id. An operator would find them in the node's log.
     pub names_by_id: BTreeMap<String, String>,
 }
 
