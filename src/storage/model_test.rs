@@ -298,7 +298,7 @@ impl Run<'_> {
             self.appended_ms.insert(header.last_offset(), self.now_ms);
             self.model.batches.push((header, stored));
         }
-        let how = LeaderAppend {
+        let options = LeaderAppend {
             leader_epoch: LeaderEpoch(self.epoch),
             timestamp_type: TimestampType::CreateTime,
             origin: AppendOrigin::Client,
@@ -306,7 +306,7 @@ impl Run<'_> {
         };
         let end = self.model.log_end;
         self.wrote(|log| {
-            let info = log.append_as_leader(records.clone().freeze(), how).unwrap();
+            let info = log.append_as_leader(records.clone().freeze(), options).unwrap();
             assert!(!info.duplicate);
             assert_eq!(info.last_offset, end - 1);
         });
@@ -414,8 +414,8 @@ impl Run<'_> {
             assert_eq!(self.log.epoch_of(header.last_offset()), Some(LeaderEpoch(header.partition_leader_epoch)));
         }
         for (epoch, end) in ends {
-            let told = self.log.end_offset_for_epoch(LeaderEpoch(epoch)).expect("an epoch with records is known");
-            assert_eq!((told.epoch.0, told.end_offset), (epoch, end));
+            let epoch_end = self.log.end_offset_for_epoch(LeaderEpoch(epoch)).expect("an epoch with records is known");
+            assert_eq!((epoch_end.epoch.0, epoch_end.end_offset), (epoch, end));
         }
     }
 

@@ -40,7 +40,7 @@ pub fn number(name: &str) -> Option<u64> {
 /// If seeds fail. The message lists the first ones and the commands that repeat them.
 pub fn every_seed<T: Send>(seeds: Range<u64>, run: impl Fn(u64) -> Result<T, Violation> + Sync) -> Vec<T> {
     if let Ok(filter) = std::env::var("ROOKERY_SIM_LOG") {
-        // The first of the tests sets it up for all.
+        // Logging is global, so only the first test's call succeeds.
         drop(telemetry::init_log(LogFormat::Text, &filter));
     }
     let test = thread::current().name().filter(|name| *name != "main").unwrap_or("simulation").to_owned();

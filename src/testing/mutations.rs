@@ -83,7 +83,7 @@ struct Row {
     caught_by: String,
 }
 
-/// The line with another seed and invariant.
+/// Returns the table line with its seed and invariant replaced.
 fn rewritten(line: &str, (seed, invariant): (u64, &str)) -> String {
     let seed = seed.to_string();
     let mut cells: Vec<&str> = line.split('\t').collect();
@@ -142,7 +142,7 @@ impl Row {
     }
 
     /// The first seed that catches the mutations, starting with the recorded one, and what breaks.
-    fn shown(&self, search: Option<u64>) -> Option<(u64, &str)> {
+    fn catching_seed(&self, search: Option<u64>) -> Option<(u64, &str)> {
         if !self.is_selected() {
             return None;
         }
@@ -159,9 +159,9 @@ pub fn check(folder: &str, simulations: &[(&str, Simulation)]) {
     let (header, body) = table.split_once('\n').expect("the table has a header");
     let rows: Vec<Row> = body.lines().map(|line| Row::parse(line, simulations)).collect();
     let search = number("ROOKERY_SIM_SEARCH");
-    let shown = every_seed(0..rows.len() as u64, |at| Ok((at, rows[at as usize].shown(search))));
-    let shown: BTreeMap<u64, (u64, &str)> = shown.into_iter().filter_map(|(at, shown)| Some((at, shown?))).collect();
-    let updated = |(line, at): (&str, u64)| shown.get(&at).map_or(line.to_owned(), |shown| rewritten(line, *shown));
+    let catches = every_seed(0..rows.len() as u64, |at| Ok((at, rows[at as usize].catching_seed(search))));
+    let catches: BTreeMap<u64, (u64, &str)> = catches.into_iter().filter_map(|(at, catch)| Some((at, catch?))).collect();
+    let updated = |(line, at): (&str, u64)| catches.get(&at).map_or(line.to_owned(), |catch| rewritten(line, *catch));
     let lines: Vec<String> = body.lines().zip(0..).map(updated).collect();
     let found = format!("{header}\n{}\n", lines.join("\n"));
     if std::env::var_os("ROOKERY_FIX_DOCS").is_some() {
@@ -174,7 +174,7 @@ pub fn check(folder: &str, simulations: &[(&str, Simulation)]) {
         std::io::stderr().write_all(line.as_bytes()).expect("the terminal is there");
     }
     let unnoticed =
-        rows.iter().zip(0..).filter(|(row, at)| row.is_selected() && row.seed.is_some() && !shown.contains_key(at));
+        rows.iter().zip(0..).filter(|(row, at)| row.is_selected() && row.seed.is_some() && !catches.contains_key(at));
     let unnoticed: Vec<&Row> = unnoticed.map(|(row, _)| row).collect();
     assert!(unnoticed.is_empty(), "nothing notices {unnoticed:?}");
 }

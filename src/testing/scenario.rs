@@ -35,7 +35,7 @@ fn directory(id: i32, state: DirectoryState) -> Directory {
 }
 
 impl Scenario {
-    /// These brokers, from 1, in service. It is 12:00:00 on the first day of 1970 then.
+    /// A cluster whose brokers `1..=brokers` are unfenced. The time is 1970-01-01 12:00:00.
     pub fn with_brokers(brokers: i32) -> Self {
         let now = Duration::from_secs(12 * 3600);
         let mut scenario = Self {
@@ -137,7 +137,7 @@ impl Scenario {
         self.ask(ControllerRequest::FenceBroker { id, epoch, why });
     }
 
-    /// A topic of one partition on these brokers.
+    /// Creates a topic with one partition on these brokers.
     pub fn create(&mut self, name: &str, replicas: &[i32]) {
         let assignment = replicas.iter().copied().map(NodeId).collect();
         let topic = NewTopic {
@@ -150,7 +150,7 @@ impl Scenario {
         self.ask(ControllerRequest::CreateTopics(CreateTopicsRequest { topics: vec![topic], validate_only: false }));
     }
 
-    /// The leader asks for this ISR.
+    /// Sends an AlterPartition request for this ISR from the leader of the topic's partition 0.
     pub fn alter_isr(&mut self, topic: &str, isr: &[i32]) {
         let topic = self.image.topics.by_name(topic).unwrap();
         let p = topic.partitions[0].clone();

@@ -17,7 +17,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 const BATCH_BYTES: usize = 64 << 10;
-/// Between two commits; what was committed is deleted then, so that no run is about a full memory.
+/// Appends between two commits. The committed batches are then deleted, to bound memory use.
 const APPENDS: usize = 128;
 
 fn main() {
@@ -43,11 +43,11 @@ impl Log {
 
     fn append(&self, batch: Bytes) {
         let (leader_epoch, timestamp_type) = (LeaderEpoch(1), TimestampType::CreateTime);
-        let how = LeaderAppend { leader_epoch, timestamp_type, origin: AppendOrigin::Client, now_ms: 0 };
-        self.log.append_as_leader(batch, how).expect("appended");
+        let options = LeaderAppend { leader_epoch, timestamp_type, origin: AppendOrigin::Client, now_ms: 0 };
+        self.log.append_as_leader(batch, options).expect("appended");
     }
 
-    fn forget(&self) {
+    fn commit_and_delete(&self) {
         self.store.commit();
         self.log.advance_log_start(self.log.offsets().log_end, Default::default()).expect("deleted");
         self.store.commit();
@@ -62,7 +62,7 @@ fn batch(record_bytes: usize) -> Bytes {
     batch.build().expect("a batch").into_bytes()
 }
 
-/// With what it takes to commit them to a disk that costs nothing, and to delete them.
+/// Includes the cost of committing the batches to the in-memory store, and of deleting them.
 #[divan::bench(args = [100, 1024])]
 fn append(bencher: Bencher<'_, '_>, record_bytes: usize) {
     let (log, records) = (Log::new(), batch(record_bytes));
@@ -71,12 +71,12 @@ fn append(bencher: Bencher<'_, '_>, record_bytes: usize) {
         log.append(black_box(records.clone()));
         appended += 1;
         if appended % APPENDS == 0 {
-            log.forget();
+            log.commit_and_delete();
         }
     });
 }
 
-/// A megabyte in batches of 64 KiB, close behind the end.
+/// Reads 1 MiB in batches of 64 KiB from the tail cache.
 #[divan::bench]
 fn fetch_from_the_tail(bencher: Bencher<'_, '_>) {
     let log = Log::new();

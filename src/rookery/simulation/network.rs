@@ -33,7 +33,7 @@ const CONNECT_MAX: u64 = 1000;
 
 type CallResult = Result<Bytes, PeerError>;
 
-/// What a process has given to the network.
+/// A message that a process has sent.
 pub(super) enum Sent {
     Call { to: NodeId, lane: Lane, kind: u16, body: Bytes, reply: oneshot::Sender<CallResult> },
     Response { connection: u64, call: u64, result: CallResult },
@@ -41,10 +41,10 @@ pub(super) enum Sent {
     Datagram { to: SocketAddr, bytes: Bytes },
 }
 
-/// Where a process puts what it sends.
+/// The sent messages of a process, until the simulation passes them to the network.
 pub(super) type Outbox = Arc<Mutex<Vec<Sent>>>;
 
-/// In the place of a pool's sockets.
+/// Replaces the sockets of a peer connection pool.
 pub(super) struct SimulatedCarrier(pub Outbox);
 
 impl Carrier for SimulatedCarrier {
@@ -83,7 +83,7 @@ pub(super) fn dialer(dialed: Dialed) -> Dialer {
     })
 }
 
-/// In the place of the gossip's socket.
+/// Replaces the gossip UDP socket.
 pub(super) struct SimulatedSocket {
     pub address: SocketAddr,
     pub outbox: Outbox,
@@ -153,7 +153,7 @@ pub(super) struct Arrival {
     pub body: Bytes,
 }
 
-enum Flying {
+enum Message {
     Request { call: u64, kind: u16, body: Bytes },
     Response { call: u64, result: CallResult },
 }
@@ -164,24 +164,24 @@ struct Connection {
     from: PeerIdentity,
     to: PeerIdentity,
     lane: Lane,
-    /// By direction: with the dialling end's requests, and back.
-    ways: [VecDeque<(u64, Flying)>; 2],
+    /// Messages in flight and their arrival times: requests at index 0, responses at index 1.
+    ways: [VecDeque<(u64, Message)>; 2],
     waiting: BTreeMap<u64, oneshot::Sender<CallResult>>,
-    /// Since when one end's process is gone, and whether that was the dialling one.
+    /// When the process at one end exited, and whether that was the dialling end.
     half_dead: Option<(u64, bool)>,
-    /// Another one has taken its place: it ends with its last call.
+    /// A newer connection has replaced this one, which closes after its last call.
     retired: bool,
 }
 
-/// How a direction between two nodes is.
+/// The faults in one direction of the link between two nodes.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Way {
     pub cut: bool,
-    /// Cut for what the quorum says to itself.
+    /// Cuts only the control lane, which carries the quorum's traffic.
     pub votes_cut: bool,
-    /// Of a hundred: datagrams are lost, segments come late.
+    /// Packet loss in percent. A lost datagram is dropped, and a lost TCP segment arrives late.
     pub loss: u32,
-    /// Milliseconds on top.
+    /// The upper bound of a random extra delay, in milliseconds.
     pub delay: u64,
 }
 
@@ -200,7 +200,7 @@ pub(super) struct Network {
     pub trace: Trace,
 }
 
-/// What happened, to compare two runs.
+/// The events of a run, for checking that the same seed gives the same run.
 #[derive(Default)]
 pub(super) struct Trace {
     pub lines: Option<Vec<String>>,
@@ -267,7 +267,7 @@ impl Network {
         self.numbers
     }
 
-    /// Takes in what a process has sent.
+    /// Schedules the delivery of a message that a process has sent.
     pub fn send(&mut self, from: NodeId, sent: Sent, ends: &Ends<'_>) {
         match sent {
             Sent::Call { to, lane, kind, body, reply } => self.call(from, to, lane, (kind, body), reply, ends),
@@ -277,7 +277,7 @@ impl Network {
                 };
                 let at = self.delivery(me, to);
                 self.connections.get_mut(&connection).expect("it is there").ways[1]
-                    .push_back((at, Flying::Response { call, result }));
+                    .push_back((at, Message::Response { call, result }));
             }
             Sent::Probe { to, reply } => {
                 let key = (self.arrival(from, to).0, self.number());
@@ -297,7 +297,7 @@ impl Network {
         }
     }
 
-    /// A lost segment is sent again after a while.
+    /// The arrival time of a TCP segment. A lost one is retransmitted after 200 ms.
     fn delivery(&mut self, from: NodeId, to: NodeId) -> u64 {
         let (at, lost) = self.arrival(from, to);
         if lost { at + 200 } else { at }
@@ -348,7 +348,7 @@ impl Network {
         let (call, at) = (self.number(), self.delivery(from, to));
         let connection = self.connections.get_mut(&number).expect("it is current");
         connection.waiting.insert(call, reply);
-        connection.ways[0].push_back((at, Flying::Request { call, kind, body }));
+        connection.ways[0].push_back((at, Message::Request { call, kind, body }));
     }
 
     fn is_open(&self, lane: Lane, from: NodeId, to: NodeId) -> bool {
@@ -371,7 +371,8 @@ impl Network {
         self.failures.insert(key, (from, reply, error));
     }
 
-    /// A process has ended: its connections end where the news can travel.
+    /// Marks the connections of an exited process. Each closes once the other end is reachable, or
+    /// after a timeout.
     pub fn process_ended(&mut self, id: NodeId) {
         for connection in self.connections.values_mut() {
             if connection.from_host == id {
@@ -384,7 +385,7 @@ impl Network {
         self.current.retain(|(from, _, _), _| *from != id);
     }
 
-    /// Whom something will reach at `now`: they are to have lived until then.
+    /// The nodes that have an event due at `now`. The caller must first advance them to that time.
     pub fn reached(&self, now: u64) -> BTreeSet<NodeId> {
         let mut reached = BTreeSet::new();
         reached.extend(self.datagrams.range(..=(now, u64::MAX)).map(|(_, (_, to, _))| *to));
@@ -396,7 +397,7 @@ impl Network {
         reached
     }
 
-    /// One millisecond later: what arrives now.
+    /// Advances the network to `now`, delivers what is due, and returns the requests that arrived.
     pub fn tick(&mut self, now: u64, ends: &Ends<'_>) -> Vec<Arrival> {
         self.now = now;
         while let Some(entry) = self.failures.first_entry().filter(|entry| entry.key().0 <= now) {
@@ -415,7 +416,7 @@ impl Network {
         let numbers: Vec<u64> = due.map(|(number, _)| *number).collect();
         let mut arrivals = Vec::new();
         for number in numbers {
-            self.move_on(number, ends, &mut arrivals);
+            self.advance_connection(number, ends, &mut arrivals);
         }
         arrivals
     }
@@ -451,7 +452,7 @@ impl Network {
         connection.half_dead.is_some() || connection.retired || arrives(0, from, to) || arrives(1, to, from)
     }
 
-    fn move_on(&mut self, number: u64, ends: &Ends<'_>, arrivals: &mut Vec<Arrival>) {
+    fn advance_connection(&mut self, number: u64, ends: &Ends<'_>, arrivals: &mut Vec<Arrival>) {
         let now = self.now;
         let connection = &self.connections[&number];
         let (from, to) = (connection.from_host, connection.to.node_id);
@@ -462,7 +463,7 @@ impl Network {
             }
             return;
         }
-        let stuck = |way: &VecDeque<(u64, Flying)>| way.front().is_some_and(|(at, _)| now > at + UNACKNOWLEDGED_MAX);
+        let stuck = |way: &VecDeque<(u64, Message)>| way.front().is_some_and(|(at, _)| now > at + UNACKNOWLEDGED_MAX);
         if connection.ways.iter().any(stuck) {
             return self.close(number, ClosedReason::Lost, ends);
         }
@@ -478,13 +479,13 @@ impl Network {
             let connection = self.connections.get_mut(&number).expect("it is there");
             while connection.ways[way].front().is_some_and(|(at, _)| *at <= now) {
                 match connection.ways[way].pop_front().expect("it was there").1 {
-                    Flying::Request { call, kind, body } => {
+                    Message::Request { call, kind, body } => {
                         let lane = connection.lane;
                         self.trace.note(|| format!("{now} {lane} {from} {to} {kind} {}", body.len()));
                         let peer = connection.from;
                         arrivals.push(Arrival { to, from: peer, connection: number, call, lane, kind, body });
                     }
-                    Flying::Response { call, result } => {
+                    Message::Response { call, result } => {
                         let (lane, length) = (connection.lane, result.as_ref().map_or(0, Bytes::len));
                         self.trace.note(|| format!("{now} {lane} {to} {from} response {length}"));
                         if let Some(reply) = connection.waiting.remove(&call) {
@@ -506,7 +507,7 @@ impl Network {
         for (host, me, peer, direction) in
             [(from_host, from, to, Direction::Outbound), (to.node_id, to, from, Direction::Inbound)]
         {
-            // A process that came after it never had this connection.
+            // A later incarnation of the node never had this connection.
             if let Some(end) = ends.get(&host).filter(|end| end.identity.incarnation == me.incarnation) {
                 end.events.send(PeerEvent::Closed { peer, lane, direction, reason, at });
             }

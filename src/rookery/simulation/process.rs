@@ -39,7 +39,7 @@ use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
 pub(super) const SESSION: Duration = Duration::from_secs(2);
-/// Of records in memory, beside those that are not synced.
+/// The size of the log cache, not counting unsynced records.
 const CACHED_BYTES: usize = 2500;
 /// How many milliseconds an idle process may lag behind simulated time. Its timers then fire that
 /// much later, as on a busy machine.
@@ -60,7 +60,7 @@ pub(super) struct Start {
     pub cluster: Arc<OnceLock<ClusterId>>,
     /// Unique among all processes.
     pub incarnation: u64,
-    /// When it starts.
+    /// The start time, in simulated milliseconds.
     pub now: u64,
     pub seed: u64,
     pub gossip: bool,
@@ -73,11 +73,11 @@ pub(super) struct Start {
 pub(super) struct Process {
     runtime: Runtime,
     began: Instant,
-    /// By the clock of the world, in milliseconds: when it was started, ...
+    /// When the process started. This and the next two fields are in simulated milliseconds.
     started: u64,
-    /// ... up to when it has lived, ...
-    lived: u64,
-    /// ... and up to when it is awake for what has reached it.
+    /// The time up to which the process has run.
+    ran_until: u64,
+    /// Until this time the process runs every millisecond, to handle an incoming event.
     awake: u64,
     /// How far its wall clock is ahead of the true time.
     pub clock_error_ms: i64,
@@ -98,7 +98,7 @@ impl Process {
             runtime,
             began,
             started,
-            lived: started,
+            ran_until: started,
             awake: started + AWAKE,
             clock_error_ms: 0,
             node,
@@ -127,42 +127,42 @@ impl Process {
 
     /// Advances the process if it is awake or has fallen too far behind.
     pub fn tick(&mut self, now: u64) {
-        if now <= self.awake || now >= self.lived + BEHIND_MAX {
-            self.live_until(now);
+        if now <= self.awake || now >= self.ran_until + BEHIND_MAX {
+            self.run_until(now);
         }
     }
 
     /// Advances the process to `now` for an incoming event, and keeps it awake.
     pub fn reach(&mut self, now: u64) {
-        self.live_until(now);
+        self.run_until(now);
         self.awake = now + AWAKE;
     }
 
-    /// Whether it has lived until `now`.
+    /// Whether the process has run up to `now`.
     pub fn is_at(&self, now: u64) -> bool {
-        self.lived >= now
+        self.ran_until >= now
     }
 
-    fn live_until(&mut self, now: u64) {
-        if now > self.lived {
-            self.lived = now;
+    fn run_until(&mut self, now: u64) {
+        if now > self.ran_until {
+            self.ran_until = now;
             let until = self.began + Duration::from_millis(now - self.started);
-            let _logs = self.logs_as_itself();
+            let _logs = self.enter_log_span();
             self.with_own_clock(|| self.runtime.block_on(async { tokio::time::sleep_until(until).await }));
         }
     }
 
-    /// Was stopped: its clock has gone on, and it learns that all at once.
+    /// Resumes a paused process. Its clock jumps forward by the length of the pause.
     pub fn wake_up(&mut self, now: u64) {
-        let stopped = Duration::from_millis(now - self.lived);
+        let stopped = Duration::from_millis(now - self.ran_until);
         self.with_own_clock(|| self.runtime.block_on(async { tokio::time::advance(stopped).await }));
-        (self.lived, self.awake) = (now, now + AWAKE);
+        (self.ran_until, self.awake) = (now, now + AWAKE);
     }
 
-    /// Does something within the process.
+    /// Runs `act` with the runtime, log span and wall clock of the process.
     pub fn within<T>(&self, act: impl FnOnce() -> T) -> T {
         let _entered = self.runtime.enter();
-        let _logs = self.logs_as_itself();
+        let _logs = self.enter_log_span();
         self.with_own_clock(act)
     }
 
@@ -174,8 +174,8 @@ impl Process {
         result
     }
 
-    fn logs_as_itself(&self) -> tracing::span::EnteredSpan {
-        tracing::info_span!("node", id = self.identity().node_id.0, now = self.lived).entered()
+    fn enter_log_span(&self) -> tracing::span::EnteredSpan {
+        tracing::info_span!("node", id = self.identity().node_id.0, now = self.ran_until).entered()
     }
 
     pub fn spawn<T: Send + 'static>(&self, work: impl Future<Output = T> + Send + 'static) -> JoinHandle<T> {
@@ -188,7 +188,7 @@ impl Process {
         self.spawn(async move { drop(admin.change_voters(change).await) })
     }
 
-    /// A request has arrived. Its response is held back for `delay`.
+    /// Serves a peer request, and holds back its response for `delay`.
     pub fn serve(&self, arrival: super::network::Arrival, delay: Duration) {
         let super::network::Arrival { from, connection, call, lane, kind, body, .. } = arrival;
         let outbox = self.node.outbox.clone();
@@ -403,12 +403,12 @@ fn config(start: &Start) -> ServerConfig {
 pub(super) struct SimulatedSpace(watch::Sender<SpaceReading>);
 
 impl SimulatedSpace {
-    /// There is less of it.
+    /// Sets the free space to `level`.
     pub fn fill(&self, level: DiskSpace, is_too_full_to_open: bool) {
         self.0.send_replace(SpaceReading { level, is_too_full_to_open, ..SpaceReading::default() });
     }
 
-    /// There is enough.
+    /// Restores ample free space.
     pub fn empty(&self) {
         let changed = |reading: &mut SpaceReading| {
             let was_short = reading.level != DiskSpace::Ample;

@@ -51,7 +51,7 @@ pub struct Field {
     pub kind: Type,
     /// The index of the message or enum, if `kind` has one.
     pub target: usize,
-    /// Of one value.
+    /// The wire type of one unpacked value.
     pub wire: WireType,
     pub repeated: bool,
     pub packed: bool,
@@ -299,7 +299,7 @@ impl Enum {
     }
 }
 
-/// Such as `sint32`.
+/// The type's keyword in a `.proto` file, such as `sint32`.
 pub fn keyword(kind: Type) -> String {
     kind.as_str_name().trim_start_matches("TYPE_").to_ascii_lowercase()
 }

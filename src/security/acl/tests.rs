@@ -90,7 +90,8 @@ fn write_on_any_topic_needs_an_allow_that_no_deny_covers() {
     }
 }
 
-/// Invariant 1, and that of the index. The two accented letters share their first byte.
+/// Checks the cache (invariant 1 of the `acl` module) and the index. The two accented letters share
+/// their first byte.
 #[test]
 fn cached_decisions_and_filters_equal_a_linear_scan_while_acls_change() {
     fn name(random: &mut StdRng) -> String {

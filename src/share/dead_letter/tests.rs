@@ -1,4 +1,5 @@
-//! Copies, references and their headers. `tests/it/share_groups` writes them on real nodes.
+//! Dead letters: copies of records, references to records, and their headers.
+//! `tests/it/share_groups` writes them on real nodes.
 
 use super::copy::Pass;
 use super::*;

@@ -59,9 +59,11 @@ struct Run<'a> {
     leader_epoch: i32,
     now_ms: i64,
     has_retention: bool,
-    /// The log does not know what its source's cleaner relied on: that is up to the replica layer.
+    /// The log was replaced by a follower's copy. A copy does not know what its source's cleaner
+    /// relied on: that is up to the replica layer.
     is_copy: bool,
-    /// The lower of the clean offset and the horizon was at most this high at this time.
+    /// `(offset, time)`: at `time`, the lower of the clean offset and the horizon was at most
+    /// `offset`.
     cleaned: Vec<(i64, i64)>,
     /// Tombstones and markers below it may be gone.
     expiry_end: i64,

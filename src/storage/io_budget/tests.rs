@@ -17,9 +17,9 @@ enum Foreground {
 struct Volume {
     pacer: Pacer,
     now: Instant,
-    /// When the requests so far are within the volume's limits.
+    /// When the volume will have served all requests so far, at its rate limits.
     busy_until: Instant,
-    /// Of a foreground request that is not throttled.
+    /// The latency of a foreground request that is not throttled.
     latency: Duration,
 }
 

@@ -46,7 +46,7 @@ pub enum Source {
     Coordinator,
     NewCoordinator,
     DeposedCoordinator,
-    /// The log follows.
+    /// The log is a follower, and replicates the batch from its leader.
     Leader,
 }
 
@@ -273,9 +273,9 @@ impl Run<'_> {
         } else {
             self.become_leader();
         }
-        let how = leader(self.epoch, self.now_ms);
+        let options = leader(self.epoch, self.now_ms);
         if let Some(refusal) = refusal {
-            return assert_eq!(self.log.append_checked(batch, how, check), Err(refusal));
+            return assert_eq!(self.log.append_checked(batch, options, check), Err(refusal));
         }
         let stored = stamped(batch.clone(), self.model.log_end, self.epoch, None).unwrap();
         let header = header_of(&stored).unwrap();
@@ -283,8 +283,8 @@ impl Run<'_> {
         self.model.batches.push((header, stored.clone()));
         self.appended_ms.insert(header.last_offset(), self.now_ms);
         self.wrote(|log| match source {
-            Source::Leader => _ = log.append_as_follower(stored, log.end(), how.now_ms).unwrap(),
-            _ => _ = log.append_checked(batch, how, check).unwrap(),
+            Source::Leader => _ = log.append_as_follower(stored, log.end(), options.now_ms).unwrap(),
+            _ => _ = log.append_checked(batch, options, check).unwrap(),
         });
     }
 

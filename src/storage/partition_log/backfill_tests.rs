@@ -1,4 +1,4 @@
-//! A log that is filled in again equals one that never lost its batches.
+//! A log that is backfilled below its local start equals one that never deleted those batches.
 
 use super::tests::{EVERYTHING, Rig, append_options, rig_with};
 use super::*;

@@ -23,13 +23,13 @@ struct Rig {
 }
 
 fn append(log: &Arc<PartitionLog>, epoch: i32) {
-    let how = LeaderAppend {
+    let options = LeaderAppend {
         leader_epoch: LeaderEpoch(epoch),
         timestamp_type: TimestampType::CreateTime,
         origin: AppendOrigin::Client,
         now_ms: 0,
     };
-    log.append_as_leader(TestBatch { payload: vec![7; 100], ..TestBatch::default() }.build(), how).unwrap();
+    log.append_as_leader(TestBatch { payload: vec![7; 100], ..TestBatch::default() }.build(), options).unwrap();
 }
 
 /// Four batches of one record on disk, offset 2 and 3 of epoch 2; the one at offset 1 is damaged.
@@ -104,8 +104,8 @@ fn a_scrub_reads_everything_that_is_synced_and_notes_what_is_damaged() {
 #[test]
 fn damage_found_before_a_listener_is_set_is_reported() {
     #[derive(Default)]
-    struct Told(AtomicBool);
-    impl LogListener for Told {
+    struct DamageListener(AtomicBool);
+    impl LogListener for DamageListener {
         fn synced(&self, _: LogOffsets) {}
         fn failed(&self, _: &StorageError) {}
         fn damaged(&self) {
@@ -113,34 +113,34 @@ fn damage_found_before_a_listener_is_set_is_reported() {
         }
     }
     let rig = rig();
-    let is_told = || {
-        let told = Arc::new(Told::default());
-        rig.log.set_listener(told.clone());
-        told.0.load(Ordering::Relaxed)
+    let is_reported = || {
+        let listener = Arc::new(DamageListener::default());
+        rig.log.set_listener(listener.clone());
+        listener.0.load(Ordering::Relaxed)
     };
-    assert!(!is_told());
+    assert!(!is_reported());
     assert_eq!(rig.scrub().damaged, 1);
-    assert!(is_told());
+    assert!(is_reported());
 }
 
 #[test]
-fn a_sound_copy_goes_under_its_own_key_and_nothing_else_does() {
+fn a_repair_accepts_only_an_intact_copy_of_the_damaged_batch() {
     let rig = rig();
-    assert_eq!(rig.log.repair(1, 4, &rig.batches[1]), Err(RepairError::NotDamaged), "nobody has noted it");
+    assert_eq!(rig.log.repair(1, 4, &rig.batches[1]), Err(RepairError::NotDamaged), "no read has found the damage yet");
     rig.scrub();
     let other_epoch = {
         let mut bytes = rig.batches[1].to_vec();
         bytes[15] = 2;
         Bytes::from(bytes)
     };
-    let unsound = {
+    let bad_checksum = {
         let mut bytes = rig.batches[1].to_vec();
         bytes[PAYLOAD] ^= 1;
         Bytes::from(bytes)
     };
     let swallows_another = TestBatch { base_offset: 0, records: 2, leader_epoch: 1, ..TestBatch::default() }.build();
     let two = Bytes::from([&rig.batches[1][..], &rig.batches[1][..]].concat());
-    for wrong in [&rig.batches[0], &rig.batches[2], &other_epoch, &unsound, &swallows_another, &two] {
+    for wrong in [&rig.batches[0], &rig.batches[2], &other_epoch, &bad_checksum, &swallows_another, &two] {
         let refused = rig.log.repair(1, 4, wrong);
         assert!(matches!(refused, Err(RepairError::WrongCopy(_))), "{refused:?}");
     }
@@ -148,8 +148,8 @@ fn a_sound_copy_goes_under_its_own_key_and_nothing_else_does() {
     assert_eq!(rig.store.queued(), 0);
 
     rig.log.repair(1, 4, &rig.batches[1]).unwrap();
-    assert_eq!(rig.log.repair(1, 4, &rig.batches[1]), Err(RepairError::NotDamaged), "it is on its way");
-    assert!(rig.log.read(1, i64::MAX, EVERYTHING).is_err(), "and not there yet");
+    assert_eq!(rig.log.repair(1, 4, &rig.batches[1]), Err(RepairError::NotDamaged), "a repair is already queued");
+    assert!(rig.log.read(1, i64::MAX, EVERYTHING).is_err(), "the repair is not committed yet");
     rig.store.commit();
     assert_eq!(rig.stored(), rig.batches);
     assert_eq!((rig.noted(), rig.scrub().damaged), (vec![], 0));
@@ -157,7 +157,7 @@ fn a_sound_copy_goes_under_its_own_key_and_nothing_else_does() {
 }
 
 #[test]
-fn a_stale_note_is_forgotten() {
+fn noted_damage_is_forgotten_once_the_batch_reads_intact() {
     let rig = rig();
     rig.scrub();
     assert_eq!(rig.log.is_still_damaged(1), Ok(true));
@@ -167,7 +167,7 @@ fn a_stale_note_is_forgotten() {
 }
 
 #[test]
-fn truncation_and_a_new_log_start_leave_nothing_to_mend() {
+fn truncation_and_a_new_log_start_leave_nothing_to_repair() {
     let rig = rig();
     rig.scrub();
     // Without its offset delta, the log cannot tell where the damaged batch begins.
@@ -191,7 +191,7 @@ fn truncation_and_a_new_log_start_leave_nothing_to_mend() {
 }
 
 #[test]
-fn a_deleted_log_and_one_of_an_earlier_open_are_not_mended() {
+fn a_deleted_log_and_one_of_an_earlier_open_are_not_repaired() {
     let rig = rig();
     rig.scrub();
     rig.store.crash(0);
@@ -297,17 +297,17 @@ fn a_flipped_bit_anywhere_in_a_batch_leaves_its_log_open_with_the_same_state() {
 /// Catches the mutation `RepairFromAnotherEpoch`.
 #[test]
 fn a_batch_of_another_epoch_is_noticed_where_it_is_taken_for_a_repair() {
-    let mended = |rig: &Rig| {
+    let is_repaired = |rig: &Rig| {
         rig.scrub();
         let foreign = TestBatch { base_offset: 1, leader_epoch: 2, ..TestBatch::default() }.build();
         rig.log.repair(1, 4, &foreign).is_ok()
     };
-    assert!(!mended(&rig()));
+    assert!(!is_repaired(&rig()));
     let _planted = plant(Mistake::RepairFromAnotherEpoch);
     let rig = rig();
-    assert!(mended(&rig));
+    assert!(is_repaired(&rig));
     rig.store.commit();
-    assert_eq!(rig.scrub().damaged, 1, "what was written is not what was there");
+    assert_eq!(rig.scrub().damaged, 1, "the foreign batch is detected as damage");
 }
 
 #[test]

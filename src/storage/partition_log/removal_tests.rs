@@ -1,4 +1,5 @@
-//! Truncations and new log starts beside other work: what they read, and what readers see of them.
+//! Truncations and log start advances during other work: what they read from the store, and what
+//! concurrent readers see.
 
 use super::super::batch_header::header_of;
 use super::super::batch_header::testing::TestBatch;

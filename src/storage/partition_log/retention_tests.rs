@@ -9,7 +9,7 @@ use rookery_protocol::batch::{RecordBatchBuilder, RecordBatchHeader};
 const SECOND: i64 = 1000;
 const MINUTE: i64 = 60 * SECOND;
 const HOUR: i64 = 60 * MINUTE;
-/// When a test begins.
+/// The wall clock at the start of each test.
 const T0: i64 = 1000 * HOUR;
 
 fn batch(timestamp: i64, payload: usize) -> Bytes {

@@ -1,4 +1,4 @@
-//! What the model omits of tiering: recorded markers, damage, races and deep truncations.
+//! Tiering cases that the model test omits: recorded markers, damage, races and deep truncations.
 
 use super::tests::{EVERYTHING, Rig, append_options, rig_with};
 use super::*;

@@ -1,4 +1,4 @@
-//! Transactions in a log, beyond the model: refusals, expiry, snapshots and damage.
+//! Transaction cases that the model test omits: refusals, expiry, snapshots and damage.
 
 use super::super::batch_header::stamped;
 use super::super::batch_header::testing::TestBatch;

@@ -81,7 +81,7 @@ impl Image {
     }
 
     /// Checks that the directory's other log still works.
-    fn assert_others_go_on(&self, store: &Arc<RocksDbStore>, directory: &LogDirectory) {
+    fn assert_other_log_works(&self, store: &Arc<RocksDbStore>, directory: &LogDirectory) {
         let other = directory.get(&self.other).unwrap();
         append(&other, 1, 100);
         store.reclaim().unwrap();
@@ -114,7 +114,7 @@ fn a_read_corrects_a_flipped_bit_in_a_table_and_returns_every_batch() {
         assert_eq!((log.damaged(), log.unreadable(), store.damaged_tables()), (vec![], None, 0));
         // RocksDB reads the end of a table only when it opens it.
         corrected += usize::from(image.table_in(&temp) == image.table_in(&image.temp));
-        image.assert_others_go_on(&store, &directory);
+        image.assert_other_log_works(&store, &directory);
     }
     assert!(corrected >= 27, "{corrected}");
 }
@@ -132,7 +132,7 @@ fn two_flipped_bits_in_a_table_are_detected_and_spare_the_other_logs() {
             unreadable += 1;
         }
         assert!(image.table_in(&temp) == damaged, "byte {at}");
-        image.assert_others_go_on(&store, &directory);
+        image.assert_other_log_works(&store, &directory);
     }
     assert!(unreadable >= 27, "{unreadable}");
 }
@@ -221,19 +221,19 @@ fn a_table_that_compaction_cannot_read_leaves_the_directory_online() {
     for _ in 0..2 {
         store.reopen().unwrap();
         assert_eq!(store.damaged_tables(), 1);
-        image.assert_others_go_on(&store, &logs(&store));
+        image.assert_other_log_works(&store, &logs(&store));
     }
     store.close().unwrap();
     drop((log, directory, other, store));
     let store = open(temp.path());
     assert_eq!(store.damaged_tables(), 1, "also in another process");
-    image.assert_others_go_on(&store, &logs(&store));
+    image.assert_other_log_works(&store, &logs(&store));
 }
 
 /// Without checksums, a key that damage has made larger hides later keys from a walk, although
 /// reads still find them.
 #[test]
-fn no_segment_is_removed_on_the_word_of_a_damaged_table() {
+fn no_segment_is_removed_based_on_a_damaged_table() {
     let temp = tempfile::tempdir().unwrap();
     let store = open(temp.path());
     let log = logs(&store).get_or_create(new_partition(), LogClass::Hours1).unwrap();

@@ -1,4 +1,5 @@
-//! A start that finds a file missing says which, changes nothing, and works once the file is back.
+//! A store with a missing file refuses to open, names the file and changes nothing. It opens once
+//! the file is back.
 
 use super::super::{LogClass, LogStore};
 use super::tests::{append, copy, files_ending, logs, new_partition, open, recovered, try_open};

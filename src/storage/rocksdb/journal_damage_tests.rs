@@ -238,7 +238,7 @@ fn wait_for_checkpoint(store: &RocksDbStore) {
 fn damage_that_is_found_is_followed_by_a_checkpoint() {
     let (temp, store, log) = with_three_batches();
     let path = newest_journal(temp.path());
-    // With the record's header, so that no replay would get past it.
+    // The damage includes the record's header, so that no replay would get past it.
     overwrite(&path, position_of(&path, &[1; 1000]) - 101, &[0xee; 200]);
     assert_eq!(log.scrub(0, usize::MAX).unwrap().damaged, 1);
     wait_for_checkpoint(&store);

@@ -52,7 +52,7 @@ pub(super) fn put(log: &Arc<PartitionLog>, payload: Vec<u8>) {
 }
 
 #[test]
-fn batches_of_every_size_come_back_however_they_were_written() {
+fn batches_of_every_size_are_read_and_replayed_under_either_durability() {
     let temp = tempfile::tempdir().unwrap();
     let store = open(temp.path());
     let directory = logs(&store);
@@ -144,7 +144,7 @@ fn a_journal_that_ends_before_its_index_is_loss() {
 }
 
 #[test]
-fn what_lay_behind_a_hole_never_comes_back() {
+fn commits_after_a_hole_in_the_journal_are_never_replayed() {
     let temp = tempfile::tempdir().unwrap();
     let (store, partition) = (open(temp.path()), new_partition());
     let log = logs(&store).get_or_create(partition, LogClass::Hours1).unwrap();
@@ -164,11 +164,12 @@ fn what_lay_behind_a_hole_never_comes_back() {
 
 /// A store whose active segment is recycled and full of old records of the same generation, and a
 /// log with one batch in that segment. Requires a disk with ample free space.
-fn written_over(directory: &Path) -> (Arc<RocksDbStore>, Arc<PartitionLog>) {
+fn with_recycled_segment(directory: &Path) -> (Arc<RocksDbStore>, Arc<PartitionLog>) {
     let store = open(directory);
     let (all, gone) = (logs(&store), new_partition());
     let old = File::open(newest_journal(directory)).unwrap();
-    // Small records where the new ones will lie; and a full segment, so that spares are wanted.
+    // Writes small records where the new ones will go, then fills the segment so that the store
+    // keeps spare files for recycling.
     let log = all.get_or_create(gone, LogClass::Hours1).unwrap();
     append(&log, 100, 3000);
     append(&log, 16, 4 << 20);
@@ -186,9 +187,9 @@ fn written_over(directory: &Path) -> (Arc<RocksDbStore>, Arc<PartitionLog>) {
 }
 
 #[test]
-fn old_records_of_a_segment_that_is_written_over_are_neither_replayed_nor_taken_for_loss() {
+fn old_records_of_a_recycled_segment_are_neither_replayed_nor_taken_for_loss() {
     let temp = tempfile::tempdir().unwrap();
-    let (store, log) = written_over(temp.path());
+    let (store, log) = with_recycled_segment(temp.path());
     store.with_engine(|engine| engine.index.current()?.disable_file_deletions().map_err(store_error)).unwrap();
     let path = newest_journal(temp.path());
     let before = fs::read(&path).unwrap();
@@ -206,15 +207,15 @@ fn old_records_of_a_segment_that_is_written_over_are_neither_replayed_nor_taken_
     assert_eq!(
         after_a_crash(last + 4096..last + 3 * 4096),
         (false, 3),
-        "of the last commit some blocks were not written"
+        "missing blocks of the last commit are a torn write"
     );
-    assert_eq!(after_a_crash(first..first + 2 * 4096), (true, 1), "nor of one that was synced");
+    assert_eq!(after_a_crash(first..first + 2 * 4096), (true, 1), "missing blocks of a synced commit are a loss");
 }
 
 #[test]
-fn a_segment_that_is_written_over_and_sealed_early_gives_back_the_rest() {
+fn a_recycled_segment_that_is_sealed_early_frees_its_unused_space() {
     let temp = tempfile::tempdir().unwrap();
-    let (store, log) = written_over(temp.path());
+    let (store, log) = with_recycled_segment(temp.path());
     append(&log, 1, 10);
     let (path, written) = (newest_journal(temp.path()), log.read(0, 1, EVERYTHING).unwrap().batches);
     let used = end(&store);
@@ -231,7 +232,7 @@ fn a_segment_that_is_written_over_and_sealed_early_gives_back_the_rest() {
 }
 
 #[test]
-fn a_header_in_a_producers_records_is_not_believed() {
+fn replay_ignores_a_commit_header_inside_a_producers_records() {
     let forged = Record::at(Position { segment: SegmentId::FIRST_JOURNAL, offset: 0, salt: 0 })
         .header(CommitNumbers { commit: 1001, synced: 1000 }, &[]);
     let temp = tempfile::tempdir().unwrap();
@@ -266,7 +267,7 @@ fn a_full_segment_is_followed_by_a_checkpoint_of_what_is_synced() {
 }
 
 #[test]
-fn batches_whose_segment_is_gone_or_cut_or_holds_another_logs_are_damaged_and_mended() {
+fn batches_in_a_missing_truncated_or_overwritten_segment_are_damaged_and_repairable() {
     let swap = |path: &Path, written: &[Bytes]| {
         let other = TestBatch { base_offset: 3, leader_epoch: 1, payload: vec![9; 2000], ..TestBatch::default() };
         overwrite(path, position_of(path, &written[3]), &other.build());
@@ -297,7 +298,7 @@ fn batches_whose_segment_is_gone_or_cut_or_holds_another_logs_are_damaged_and_me
 }
 
 #[test]
-fn logs_that_lie_mixed_are_read_alike_past_the_page_cache_and_through_it() {
+fn interleaved_logs_read_the_same_with_and_without_the_page_cache() {
     let temp = tempfile::tempdir().unwrap();
     let store = open(temp.path());
     let directory = logs(&store);

@@ -1,4 +1,4 @@
-//! The engine on a real disk: the log's model, crashes as copies of the directory, loss and torn
+//! The RocksDB store on a real disk: the log's model test, crash recovery, data loss and torn
 //! tails.
 //!
 //! A copy of the directory while the store is open is what a kill leaves: everything written so
@@ -177,7 +177,7 @@ fn a_ruined_block_in_the_synced_journal_is_loss_and_stays_loss_until_acknowledge
     fs::write(&journal, bytes).unwrap();
     let (lost, end) = recovered(image.path(), partition);
     assert!(lost && end < 60, "lost {lost}, end {end}");
-    assert!(recovered(image.path(), partition).0, "the evidence is gone, the knowledge stays");
+    assert!(recovered(image.path(), partition).0, "the loss is still reported after a reopen");
     let store = open(image.path());
     store.acknowledge_loss(store.generation()).unwrap();
     append(&logs(&store).get(&partition).unwrap(), 1, 10);
@@ -188,7 +188,7 @@ fn a_ruined_block_in_the_synced_journal_is_loss_and_stays_loss_until_acknowledge
 
 /// A close must flush every column family, not only the one with the commit number.
 #[test]
-fn a_store_closed_in_good_order_has_nothing_to_replay() {
+fn a_cleanly_closed_store_has_nothing_to_replay() {
     let temp = tempfile::tempdir().unwrap();
     let store = open(temp.path());
     let partition = new_partition();
@@ -202,7 +202,7 @@ fn a_store_closed_in_good_order_has_nothing_to_replay() {
 }
 
 #[test]
-fn who_counted_before_the_sync_is_in_doubt_after_an_end_of_the_machine_alone() {
+fn a_log_with_os_durability_is_in_doubt_after_a_reboot_but_not_after_a_kill() {
     let (live, image) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let store = open(live.path());
     let directory = logs(&store);
@@ -218,11 +218,11 @@ fn who_counted_before_the_sync_is_in_doubt_after_an_end_of_the_machine_alone() {
     let in_doubt = |store: &Arc<RocksDbStore>| (store.loss(), logs(store).in_doubt());
 
     let killed = open(image.path());
-    assert_eq!(in_doubt(&killed), (Loss::Nothing, vec![]), "the operating system still had it");
+    assert_eq!(in_doubt(&killed), (Loss::Nothing, vec![]), "the page cache survives a kill");
     assert_eq!(logs(&killed).get(&cached_one).unwrap().offsets().log_end, 20);
     killed.close().unwrap();
     drop(killed);
-    assert!(!mark.exists(), "it was closed in order");
+    assert!(!mark.exists(), "a clean close removes the marker");
 
     fs::write(&mark, "an earlier start of the machine").unwrap();
     for _ in 0..2 {
@@ -251,7 +251,7 @@ fn a_torn_tail_is_not_loss() {
 }
 
 #[test]
-fn a_missing_database_is_noticed_by_the_mark() {
+fn the_sync_mark_reveals_a_missing_database() {
     let live = tempfile::tempdir().unwrap();
     let image = tempfile::tempdir().unwrap();
     let store = open(live.path());
@@ -365,7 +365,7 @@ fn batches_are_stored_as_they_came() {
 }
 
 #[test]
-fn the_last_handle_may_go_away_on_the_commit_thread() {
+fn the_last_handle_may_be_dropped_on_the_commit_thread() {
     let temp = tempfile::tempdir().unwrap();
     let store = open(temp.path());
     let partition = new_partition();
@@ -413,11 +413,11 @@ fn a_panic_of_the_commit_thread_fails_the_store() {
     let healthy = tempfile::tempdir().unwrap();
     let store = open(healthy.path());
     store.close().unwrap();
-    assert!(!store.broken().is_cancelled(), "an end in good order");
+    assert!(!store.broken().is_cancelled(), "a clean close does not break the store");
 }
 
 #[test]
-fn records_removed_together_with_their_witness_are_lost_and_no_empty_store() {
+fn a_missing_database_and_sync_mark_count_as_loss_and_not_as_a_new_store() {
     let temp = tempfile::tempdir().unwrap();
     let store = open(temp.path());
     assert!(!store.log_lost(), "a new one has lost nothing");
@@ -425,7 +425,7 @@ fn records_removed_together_with_their_witness_are_lost_and_no_empty_store() {
     drop(store);
     fs::remove_dir_all(temp.path().join("log")).unwrap();
     fs::remove_file(temp.path().join("sync.mark")).unwrap();
-    // An open that cannot write the loss down leaves the evidence for the next one.
+    // An open that cannot record the loss leaves the evidence for the next one.
     let in_the_way = temp.path().join("log.lost.tmp");
     fs::create_dir(&in_the_way).unwrap();
     assert!(try_open(temp.path()).is_err());
@@ -435,5 +435,5 @@ fn records_removed_together_with_their_witness_are_lost_and_no_empty_store() {
     store.acknowledge_loss(store.generation()).unwrap();
     store.close().unwrap();
     drop(store);
-    assert!(!open(temp.path()).log_lost(), "told once");
+    assert!(!open(temp.path()).log_lost(), "an acknowledged loss is not reported again");
 }

@@ -3,12 +3,12 @@ use rookery_raft::ids::{BrokerEpoch, NodeId};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Since when which life of a broker is fenced or over.
+/// For each broker, its broker epoch and, if it is fenced in that epoch, since when.
 #[derive(Default)]
 pub struct FencedLeader(BTreeMap<NodeId, (BrokerEpoch, Option<Duration>)>);
 
 impl FencedLeader {
-    /// What is known about a broker by now.
+    /// Records a broker's epoch, and whether it is fenced at `now`.
     pub fn broker(&mut self, id: NodeId, epoch: BrokerEpoch, fenced: bool, now: Duration) {
         let entry = self.0.entry(id).or_insert((epoch, None));
         if entry.0 != epoch {

@@ -1,6 +1,6 @@
 use super::Violation;
 
-/// Everything was healed long ago, and something still does not work.
+/// A liveness violation: the cluster makes no progress, although no fault prevents it.
 pub fn stuck(what: String) -> Violation {
     Violation::new("liveness", what)
 }

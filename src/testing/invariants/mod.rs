@@ -73,12 +73,12 @@ pub use unfenced::unfenced;
 /// One stored record: offset, leader epoch, value.
 pub type Record = (i64, i32, u64);
 
-/// What was broken, and how.
+/// A violated invariant.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Violation {
-    /// The file here.
+    /// The invariant's name. Rows of `mutations.tsv` refer to it.
     pub invariant: &'static str,
-    /// What was seen.
+    /// A description of the state that violates it.
     pub what: String,
 }
 

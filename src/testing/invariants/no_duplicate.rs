@@ -1,7 +1,7 @@
 use super::{Record, Violation};
 use std::collections::BTreeMap;
 
-/// Every value of an idempotent producer once.
+/// Each value of an idempotent producer is at only one offset of the log.
 pub fn no_duplicate(log: &[Record]) -> Result<(), Violation> {
     let mut seen = BTreeMap::new();
     for (offset, _, value) in log {

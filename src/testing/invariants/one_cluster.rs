@@ -6,7 +6,7 @@ use rookery_raft::ids::{ClusterId, NodeId};
 pub struct OneCluster(Option<(NodeId, ClusterId)>);
 
 impl OneCluster {
-    /// This node belongs to this cluster.
+    /// Records that `node` belongs to `cluster`. Fails if another cluster id was seen before.
     pub fn belongs(&mut self, node: NodeId, cluster: ClusterId) -> Result<(), Violation> {
         let (first, known) = *self.0.get_or_insert((node, cluster));
         if known == cluster {

@@ -9,7 +9,7 @@ use std::sync::Arc;
 pub struct OneHistory(BTreeMap<MetadataOffset, (NodeId, Arc<MetadataImage>)>);
 
 impl OneHistory {
-    /// A node has applied the log up to this image's offset.
+    /// Records an image that `node` has applied. Fails if an earlier one at that offset differs.
     pub fn applied(&mut self, node: NodeId, image: &Arc<MetadataImage>) -> Result<(), Violation> {
         let (first, known) = self.0.entry(image.offset).or_insert_with(|| (node, image.clone()));
         if Arc::ptr_eq(known, image) || known == image {
@@ -19,7 +19,7 @@ impl OneHistory {
         Err(Violation::new("one_history", what))
     }
 
-    /// The newest image anybody has applied.
+    /// The newest image that any node has applied.
     pub fn newest(&self) -> Option<&Arc<MetadataImage>> {
         self.0.last_key_value().map(|(_, (_, image))| image)
     }

@@ -2,12 +2,12 @@ use super::{Record, Violation};
 use rookery_raft::ids::NodeId;
 use std::collections::BTreeMap;
 
-/// What lay below some leader's high watermark, by offset.
+/// The committed values by offset: all that were ever below a leader's high watermark.
 #[derive(Clone, Default)]
 pub struct OneValue(BTreeMap<i64, u64>);
 
 impl OneValue {
-    /// These records lie below the high watermark of a leader.
+    /// Adds records from below the high watermark of `node`. Fails if an offset had another value.
     pub fn visible(&mut self, node: NodeId, below: &[Record]) -> Result<(), Violation> {
         for (offset, _, value) in below {
             let first = *self.0.entry(*offset).or_insert(*value);
@@ -19,13 +19,13 @@ impl OneValue {
         Ok(())
     }
 
-    /// Without those that are not held.
+    /// Keeps only the records for which `holds(offset, value)` is true.
     pub(super) fn retained(mut self, holds: impl Fn(i64, u64) -> bool) -> Self {
         self.0.retain(|offset, value| holds(*offset, *value));
         self
     }
 
-    /// By offset.
+    /// The committed values by offset.
     pub fn all(&self) -> &BTreeMap<i64, u64> {
         &self.0
     }

@@ -12,7 +12,7 @@ impl SingleLeader {
         self.0.len()
     }
 
-    /// This node leads in this epoch.
+    /// Records that `node` leads in `epoch`. Fails if another node has led in it.
     pub fn leads(&mut self, node: NodeId, epoch: LeaderEpoch) -> Result<(), Violation> {
         let first = *self.0.entry(epoch).or_insert(node);
         if first == node {

@@ -10,16 +10,16 @@ use rookery_raft::ids::{LeaderEpoch, NodeId};
 /// itself: no offset has two values.
 #[derive(Default)]
 pub struct Histories {
-    /// The first leader epoch of the present one.
+    /// The first leader epoch of the current history.
     since: LeaderEpoch,
-    /// Those before, by their first leader epochs.
+    /// The earlier histories, each with its first leader epoch.
     earlier: Vec<(LeaderEpoch, OneValue)>,
-    /// What goes over if the next leader holds it.
-    doubtful: Option<(AckedDurable, OneValue)>,
+    /// Records from before the election. Those that the new leader holds carry over.
+    carry_over: Option<(AckedDurable, OneValue)>,
 }
 
 impl PartitionInvariants {
-    /// An unclean election made this epoch.
+    /// Starts a new history at `epoch`, which began with an unclean election.
     pub fn elected_uncleanly(&mut self, epoch: LeaderEpoch) {
         if epoch <= self.histories.since {
             return;
@@ -27,7 +27,7 @@ impl PartitionInvariants {
         let (acked, committed) = (std::mem::take(&mut self.acked), std::mem::take(&mut self.committed));
         self.histories.earlier.push((self.histories.since, committed.clone()));
         self.histories.since = epoch;
-        self.histories.doubtful.get_or_insert((acked, committed));
+        self.histories.carry_over.get_or_insert((acked, committed));
     }
 
     /// Whether there was an unclean election.
@@ -35,11 +35,12 @@ impl PartitionInvariants {
         !self.histories.earlier.is_empty()
     }
 
-    /// This node leads in this epoch, with this on its disk.
+    /// Records that `node` leads in `epoch`. After an unclean election, the records on its `disk`
+    /// decide what carries over.
     pub fn leads(&mut self, node: NodeId, epoch: LeaderEpoch, disk: &[Record]) -> Result<(), Violation> {
         self.single_leader.leads(node, epoch)?;
         if epoch >= self.histories.since
-            && let Some((acked, committed)) = self.histories.doubtful.take()
+            && let Some((acked, committed)) = self.histories.carry_over.take()
         {
             let holds = |offset: i64, value: u64| value_at(disk, offset) == Some(value);
             (self.acked, self.committed) = (acked.retained(holds), committed.retained(holds));
@@ -47,7 +48,7 @@ impl PartitionInvariants {
         Ok(())
     }
 
-    /// These records lie below the high watermark of a leader in this epoch.
+    /// Adds records from below the high watermark of a leader in `epoch` to that epoch's history.
     pub fn visible(&mut self, node: NodeId, epoch: LeaderEpoch, below: &[Record]) -> Result<(), Violation> {
         let earlier = self.histories.earlier.iter_mut().rev();
         match earlier.filter(|_| epoch < self.histories.since).find(|(since, _)| *since <= epoch) {

@@ -7,7 +7,7 @@ use rookery_testing::{every_seed, number, seeds};
 
 /// This number of seeds is enough to produce every event in `SEEN`.
 const MANY: u64 = 100;
-/// What some run at least has to have seen.
+/// Events that must each occur in at least one run.
 const SEEN: [&str; 25] = [
     "acks",
     "unknown",
@@ -37,7 +37,7 @@ const SEEN: [&str; 25] = [
 ];
 
 #[test]
-fn a_cluster_keeps_every_promise_under_faults() {
+fn a_cluster_keeps_every_invariant_under_faults() {
     let mut total = Seen::default();
     let seeds = seeds(8, 1);
     let are_many = seeds.end - seeds.start >= MANY;
@@ -56,7 +56,7 @@ enum Silence {
     CutOff,
     /// Its kernel closes its connections.
     Killed,
-    /// All else of it goes on.
+    /// Only its disk hangs. The process keeps running.
     DiskHangs,
 }
 
@@ -118,7 +118,7 @@ fn a_stale_and_a_wiped_voter_are_no_majority() {
 }
 
 #[test]
-fn data_goes_on_without_a_quorum() {
+fn partitions_keep_serving_without_a_metadata_quorum() {
     every_seed(seeds(4, 10), schedules::without_quorum);
 }
 
@@ -127,8 +127,8 @@ fn a_leader_that_is_cut_off_stops_serving() {
     every_seed(seeds(4, 20), schedules::deposed);
 }
 
-/// Runs some seeds; together they have to see all of this.
-fn some_see(schedule: fn(u64) -> Result<Seen, Violation>, expected: &[&str]) {
+/// Runs the default seeds. Each event in `expected` must occur in at least one of them.
+fn assert_covers(schedule: fn(u64) -> Result<Seen, Violation>, expected: &[&str]) {
     these_see(seeds(8, 2), schedule, expected);
 }
 
@@ -145,22 +145,22 @@ pub(super) fn these_see(seeds: std::ops::Range<u64>, schedule: fn(u64) -> Result
 
 #[test]
 fn one_cluster_is_formed_under_faults() {
-    some_see(schedules::forming, &["faults_before_formed"]);
+    assert_covers(schedules::forming, &["faults_before_formed"]);
 }
 
 #[test]
 fn replicas_move_under_faults_and_nothing_is_lost() {
-    some_see(schedules::moving, &["moves", "moved", "acks"]);
+    assert_covers(schedules::moving, &["moves", "moved", "acks"]);
 }
 
 #[test]
 fn voters_are_removed_and_taken_back_under_faults_and_nothing_is_lost() {
-    some_see(schedules::voting, &["removals", "acks"]);
+    assert_covers(schedules::voting, &["removals", "acks"]);
 }
 
 #[test]
-fn records_count_before_they_are_synced_and_only_a_loss_of_all_power_takes_some() {
-    some_see(schedules::caching, &["durability_changes", "power_cuts", "acks"]);
+fn os_durability_loses_records_only_if_all_nodes_lose_power() {
+    assert_covers(schedules::caching, &["durability_changes", "power_cuts", "acks"]);
 }
 
 #[test]
@@ -286,7 +286,7 @@ fn the_same_seed_gives_the_same_rollbacks_and_recovery() {
 
 pub(super) fn assert_deterministic(default_seeds: u64, schedule: fn(&mut World) -> Result<Seen, Violation>) {
     if cfg!(not(tokio_unstable)) {
-        panic!("tokio's lots are not seeded: run scripts/setup, or add `--cfg tokio_unstable` to RUSTFLAGS");
+        panic!("tokio's RNG is not seeded: run scripts/setup, or add `--cfg tokio_unstable` to RUSTFLAGS");
     }
     every_seed(seeds(default_seeds, 25), |seed| {
         let first = run_world(seed, true, schedule).1;

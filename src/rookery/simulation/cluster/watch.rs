@@ -53,7 +53,7 @@ impl World {
 
     fn check_metadata(&mut self) -> Result<(), Violation> {
         let before = self.history.newest().map(|image| image.offset);
-        let mut news = false;
+        let mut has_new_image = false;
         for machine in self.machines.iter_mut().filter(|machine| machine.kept_out.is_none()) {
             let Some(process) = machine.process.as_ref().filter(|process| process.is_at(self.now)) else { continue };
             let image = process.image();
@@ -63,7 +63,7 @@ impl World {
                 }
                 self.history.applied(machine.id, &image)?;
                 machine.image = Some(image);
-                news = true;
+                has_new_image = true;
             }
             if let Some(quorum) = process.quorum().filter(|q| q.is_active()) {
                 let term = quorum.leadership().borrow().term;
@@ -74,11 +74,11 @@ impl World {
             }
         }
         let Some(image) = self.history.newest().cloned() else { return Ok(()) };
-        if news {
+        if has_new_image {
             self.record_fences(&image);
         }
         if Some(image.offset) != before {
-            self.take_in(&image)?;
+            self.check_new_image(&image)?;
         }
         Ok(())
     }
@@ -89,28 +89,28 @@ impl World {
         let now = Duration::from_millis(self.now);
         for broker in image.cluster.brokers() {
             let (id, epoch) = (broker.id(), broker.epoch());
-            let says_so =
+            let shows_fence =
                 |image: &Arc<MetadataImage>| image.cluster.broker(id).is_some_and(|b| b.fenced && b.epoch() == epoch);
             let mut others = self.machines.iter().filter(|machine| machine.id != id && machine.process.is_some());
-            let known = others.all(|machine| machine.image.as_ref().is_some_and(says_so));
+            let known = others.all(|machine| machine.image.as_ref().is_some_and(shows_fence));
             self.fenced.broker(id, epoch, broker.fenced && known, now);
         }
     }
 
-    fn take_in(&mut self, image: &Arc<MetadataImage>) -> Result<(), Violation> {
+    fn check_new_image(&mut self, image: &Arc<MetadataImage>) -> Result<(), Violation> {
         for broker in image.cluster.brokers() {
             if broker.fenced {
                 self.seen.add("fences");
             }
             let machine = self.machines.iter_mut().find(|m| m.id == broker.id()).expect("one of ours");
-            // Its loss is in the log with its registration.
+            // A later registration records the broker's data loss in the metadata log.
             let registered =
                 machine.process.as_ref().is_some_and(|p| p.identity().incarnation == broker.record.incarnation);
             let is_later = machine.lost_under.is_none_or(|before| broker.epoch() > before);
             if registered && is_later {
                 (machine.lost, machine.lost_under) = (false, None);
             }
-            // It says what it has applied before it is unfenced.
+            // An unfenced broker must have applied its own registration.
             if let Some(process) = machine.process.as_ref().filter(|_| registered && !broker.fenced) {
                 unfenced(broker.id(), process.image().offset >= broker.registered_at)?;
             }

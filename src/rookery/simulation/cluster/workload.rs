@@ -107,7 +107,8 @@ impl World {
         Workload { applications: applications(&shared), shared, watch: |_, _| Ok(()) }
     }
 
-    /// Heals the cluster and runs all stages. One that never ends violates the invariant `stuck`.
+    /// Heals the cluster and runs all stages. A stage that never ends is reported under the
+    /// invariant name in `stuck`.
     pub(super) fn finish_workload(&mut self, workload: &mut Workload, stuck: &'static str) -> Result<(), Violation> {
         self.heal();
         self.peer_delays.percent = 0;

@@ -2,7 +2,7 @@
 
 use super::*;
 
-fn broken(reader: &AvroSchema, writer: &AvroSchema) -> String {
+fn incompatibilities(reader: &AvroSchema, writer: &AvroSchema) -> String {
     let found = reader.check_reads(writer);
     found.iter().map(|found| format!("{} {}", found.rule, found.field)).collect::<Vec<_>>().join(", ")
 }
@@ -40,7 +40,7 @@ fn incompatibilities_name_the_rule_and_the_field() {
         (fixed("'a.F','size':1,'aliases':['G']"), fixed("'a.G','size':1"), ""),
         (fixed("'a.F','size':1,'aliases':['G']"), fixed("'b.G','size':1"), "NAME_MISMATCH F"),
     ] {
-        assert_eq!(broken(&schema(&reader), &schema(&writer)), expected, "{reader} reads {writer}");
+        assert_eq!(incompatibilities(&schema(&reader), &schema(&writer)), expected, "{reader} reads {writer}");
     }
 }
 
@@ -58,9 +58,9 @@ fn a_default_must_be_valid_if_the_writer_lacks_its_field() {
     ] {
         let with = |default: &str| schema(&record("R", &[&format!("x={kind},'default':{default}")]));
         let without = schema(&record("R", &[]));
-        assert_eq!(broken(&with(valid), &without), "", "{kind}");
-        assert_eq!(broken(&with(invalid), &without), "INVALID_DEFAULT_VALUE R.x", "{kind}");
-        assert_eq!(broken(&with(invalid), &with(valid)), "", "{kind}");
+        assert_eq!(incompatibilities(&with(valid), &without), "", "{kind}");
+        assert_eq!(incompatibilities(&with(invalid), &without), "INVALID_DEFAULT_VALUE R.x", "{kind}");
+        assert_eq!(incompatibilities(&with(invalid), &with(valid)), "", "{kind}");
     }
 }
 
@@ -68,8 +68,8 @@ fn a_default_must_be_valid_if_the_writer_lacks_its_field() {
 fn a_change_is_found_at_the_end_of_a_long_referenced_chain() {
     let narrow = chain(10_000, &["x='int'"]);
     let wide = chain(10_000, &["x='long'"]);
-    assert_eq!(broken(&wide, &narrow), "");
-    assert_eq!(broken(&narrow, &wide), format!("TYPE_MISMATCH …{}.x", ".a".repeat(29)));
+    assert_eq!(incompatibilities(&wide, &narrow), "");
+    assert_eq!(incompatibilities(&narrow, &wide), format!("TYPE_MISMATCH …{}.x", ".a".repeat(29)));
 }
 
 #[test]
@@ -77,6 +77,6 @@ fn only_a_quadratic_comparison_is_too_complex() {
     for (name, expected) in [("R#", ""), ("n#.R", "CHECK_TOO_COMPLEX union")] {
         let branches: Vec<_> = (0..3000).map(|n| record(&name.replace('#', &n.to_string()), &[])).collect();
         let union = schema(&format!("[{}]", branches.join(",")));
-        assert_eq!(broken(&union, &union), expected);
+        assert_eq!(incompatibilities(&union, &union), expected);
     }
 }

@@ -68,7 +68,7 @@ fn a_value_that_fails_either_way_is_refused() {
 }
 
 #[test]
-fn a_guess_ends_an_any_of() {
+fn an_any_of_stops_at_the_first_branch_that_may_match() {
     assert_eq!(refusal(&json!({"anyOf": vec![json!({"format": "date"}); 9000]}), r#""""#), "");
 }
 

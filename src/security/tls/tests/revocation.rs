@@ -6,7 +6,7 @@ use crate::tls::options::CRL;
 use rcgen::{CertificateRevocationList, CertificateRevocationListParams, IsCa, KeyIdMethod, RevokedCertParams};
 use std::fs;
 
-/// Outdated since yesterday.
+/// A revocation list whose next update was due yesterday.
 fn list(ca: &Holder, revoked: &[&Holder]) -> CertificateRevocationList {
     let this_update = (clock::now() - 2 * DAY).into();
     let entry = |holder: &&Holder| RevokedCertParams {

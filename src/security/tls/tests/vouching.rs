@@ -1,4 +1,4 @@
-//! Who may vouch for a certificate, in each use of a truststore.
+//! Which certificates may act as issuers, in each use of a truststore.
 
 use super::*;
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair, KeyUsagePurpose};
@@ -10,7 +10,7 @@ pub(super) const CA: IsCa = IsCa::Ca(BasicConstraints::Unconstrained);
 /// A key with a certificate for `localhost`.
 pub(super) struct Holder {
     pub certificate: String,
-    /// With the issuer's certificate.
+    /// The key, the certificate and the issuer's certificate, in PEM.
     pub keystore: String,
     pub issuer: Issuer<'static, KeyPair>,
     pub serial: u64,

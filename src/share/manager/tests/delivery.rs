@@ -1,4 +1,4 @@
-//! What a response holds.
+//! Which records a share fetch acquires and returns, and the memory limits on that.
 
 use super::*;
 use crate::manager::batches::is_compressed;

@@ -105,7 +105,7 @@ impl Leader {
         self.store.commit();
     }
 
-    /// One batch, with a record for each character.
+    /// Appends one batch, with a record for each character of `keys`.
     fn produce(&self, keys: &str) {
         self.append(P, batch(keys, 1, Compression::None));
     }
@@ -169,7 +169,7 @@ impl Leader {
     }
 }
 
-/// The values do not compress.
+/// A batch with a record for each character of `keys`. The values do not compress.
 fn batch(keys: &str, value_bytes: usize, codec: Compression) -> Bytes {
     use rand::{RngExt, SeedableRng};
     let mut rng = rand::rngs::StdRng::seed_from_u64(0);
@@ -187,7 +187,7 @@ fn sent_offsets(acquired: &Acquired) -> Vec<i64> {
     records.map(|record| record.unwrap().offset).collect()
 }
 
-/// Also checks invariant 3.
+/// Also checks that every acquired record is in the response (the manager's invariant 3).
 fn acquired_offsets(acquired: &Acquired) -> Vec<i64> {
     let sent = sent_offsets(acquired);
     let offsets: Vec<_> = acquired.ranges.iter().flat_map(|range| range.first_offset..=range.last_offset).collect();

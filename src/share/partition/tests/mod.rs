@@ -26,7 +26,7 @@ struct Batch {
 struct Fixture {
     partition: SharePartition,
     now: Now,
-    /// By last offset.
+    /// The batches by their last offset.
     log: BTreeMap<i64, Batch>,
     log_end: i64,
     batches_read: usize,

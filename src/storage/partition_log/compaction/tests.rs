@@ -10,7 +10,7 @@ use rookery_protocol::compression::{Compression, DecompressionLimits};
 use rookery_testing::{every_seed, seeds};
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// Everything stays in the head.
+/// Keeps all records in the head of the log, which the cleaner does not compact.
 const LAZY: CleanerPolicy = CleanerPolicy { segment_bytes: 1 << 30, segment_ms: i64::MAX, ..EAGER };
 
 struct Fixture {

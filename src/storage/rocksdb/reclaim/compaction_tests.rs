@@ -1,4 +1,4 @@
-//! Log compaction on a real disk: where survivors go, and that space comes back.
+//! Log compaction on a real disk: where the surviving batches are stored, and that space is freed.
 
 use super::super::RocksDbStore;
 use super::super::tests::{EVERYTHING, RealDisk, copy, files_ending, open, stored, synced};

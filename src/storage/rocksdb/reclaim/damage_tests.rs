@@ -1,4 +1,4 @@
-//! Reclaiming beside a damaged table.
+//! Reclaiming disk space while a RocksDB table is damaged.
 
 use super::super::super::partition_log::PartitionLog;
 use super::super::super::{LogDirectory, LogStore, StoreHealth};

@@ -48,7 +48,7 @@ pub(super) fn with_hook(hook: impl FnMut(Step) + 'static, work: impl FnOnce()) {
     result.unwrap_or_else(|panic| std::panic::resume_unwind(panic));
 }
 
-/// What a kill leaves. RocksDB may be compacting meanwhile.
+/// Copies the directory as a kill would leave it. RocksDB may be compacting meanwhile.
 pub(super) fn crash_image(path: &Path) -> tempfile::TempDir {
     let version = || {
         let files = fs::read_dir(path.join("log")).unwrap().flatten();
@@ -220,7 +220,7 @@ impl Model {
     }
 }
 
-/// Replay then ends at once, as it does after damage.
+/// Truncates the journal at the checkpoint. Replay then ends at once, as it does after damage.
 fn lose_journal_after_checkpoint(image: &Path) {
     let index = super::super::inspection::tables(&image.join("log")).unwrap().unwrap();
     let end = journal_end(&index, ::rocksdb::ReadTier::All).unwrap().unwrap();

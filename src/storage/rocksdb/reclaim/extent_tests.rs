@@ -83,23 +83,23 @@ pub(super) fn assert_runs_match_index(store: &RocksDbStore) {
             let local_start = reads::local_start(&db, stored.id);
             let mut next_offset = 0;
             for run in runs::overlapping(&db, &range, usize::MAX).unwrap() {
-                let mut is_sound = next_offset <= run.range.offsets.start;
+                let mut is_valid = next_offset <= run.range.offsets.start;
                 next_offset = run.range.offsets.start;
                 let (mut keys, mut bytes) = (0, 0);
                 while let Some((_, key, batches)) =
                     entries.next_if(|(id, key, _)| *id == stored.id && run.range.offsets.contains(key))
                 {
                     for batch in batches.iter().flatten().filter(|batch| batch.last_offset >= local_start) {
-                        is_sound &= batch.location.segment == run.segment && batch.last_offset >= next_offset;
+                        is_valid &= batch.location.segment == run.segment && batch.last_offset >= next_offset;
                         bytes += u64::from(batch.location.length);
                     }
-                    is_sound &= key >= local_start;
+                    is_valid &= key >= local_start;
                     next_offset = key + 1;
                     keys += 1;
                 }
                 let listed = runs::of_segment(&db, run.segment, None, |_| true).unwrap();
-                is_sound &= run.segment == SegmentId::INDEX || listed.contains(&run);
-                assert!(is_sound && (keys, bytes) == (run.keys, run.bytes), "the store differs from its runs: {run:?}");
+                is_valid &= run.segment == SegmentId::INDEX || listed.contains(&run);
+                assert!(is_valid && (keys, bytes) == (run.keys, run.bytes), "the store differs from its runs: {run:?}");
                 all.push(run);
             }
         }

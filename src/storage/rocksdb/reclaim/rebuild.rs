@@ -180,9 +180,9 @@ struct Deltas {
     family: FamilyId,
     commits: mpsc::Receiver<Vec<u8>>,
     files: NewFiles,
-    /// Of the next table. `None` is a tombstone.
+    /// The entries of the next table. `None` is a tombstone.
     entries: BTreeMap<Vec<u8>, Option<Vec<u8>>>,
-    /// Of the next table. RocksDB applies them only to earlier tables.
+    /// The range deletions of the next table. RocksDB applies them only to earlier tables.
     deleted: Vec<KeyRange>,
     bytes: usize,
 }

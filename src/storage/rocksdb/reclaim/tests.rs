@@ -152,7 +152,7 @@ fn expected_deletions_postpone_relocation_for_one_pass_unless_space_is_short() {
 }
 
 #[test]
-fn a_segment_stays_for_a_reader_who_has_asked_the_index_before() {
+fn a_relocated_segment_stays_until_earlier_readers_finish() {
     let shared = Shared::new();
     let is_removed = AtomicBool::new(false);
     std::thread::scope(|scope| {
@@ -166,7 +166,7 @@ fn a_segment_stays_for_a_reader_who_has_asked_the_index_before() {
             while location(engine, 0) == Some(before) {
                 std::thread::yield_now();
             }
-            // Time for a removal that does not wait.
+            // Long enough for the removal to finish, if it wrongly ignored the reader.
             std::thread::sleep(Duration::from_millis(500));
             assert!(!is_removed.load(Ordering::Acquire));
             reader.read(&[before]).map_err(io_error)
@@ -187,7 +187,7 @@ fn key(offset: i64) -> [u8; 12] {
 }
 
 #[test]
-fn a_copy_brings_back_no_batch_that_was_deleted_or_written_anew_meanwhile() {
+fn a_relocation_restores_no_batch_that_was_deleted_or_replaced_meanwhile() {
     let shared = Shared::new();
     let kept = shared.kept.clone();
     let mut edit = Some(move || {
@@ -203,7 +203,7 @@ fn a_copy_brings_back_no_batch_that_was_deleted_or_written_anew_meanwhile() {
 }
 
 #[test]
-fn a_damaged_batch_is_relocated_as_it_is_and_mended_afterwards() {
+fn a_damaged_batch_is_relocated_as_it_is_and_repaired_afterwards() {
     let shared = Shared::new();
     // Within the first batch of the first log.
     shared.file().write_all_at(b"rot", 50_000).unwrap();
@@ -238,7 +238,7 @@ fn an_index_is_rewritten_once_a_fifth_of_it_is_deleted() {
     let store = open(temp.path());
     let largest = || files_ending(temp.path(), "sst").into_iter().max_by_key(|path| path.metadata().unwrap().len());
     let log = logs(&store).get_or_create(new_partition(), LogClass::Hours1).unwrap();
-    // Small batches lie in tables.
+    // Small batches are stored in RocksDB's tables.
     append(&log, 200, 100);
     store.reclaim().unwrap();
     assert_eq!(stored(temp.path()), 0, "and no longer in the journal");
@@ -506,7 +506,7 @@ fn files(kinds: &[(usize, u64, u64, bool)], index: u64) -> Files {
 }
 
 #[test]
-fn garbage_is_too_much_above_a_quarter_of_all_that_lives() {
+fn garbage_is_excessive_above_a_quarter_of_the_live_bytes() {
     let has_too_much = |kinds: &[_], index| files(kinds, index).has_too_much(AGE_MIN);
     assert!(has_too_much(&[(100, 24, 8, true)], 0) && !has_too_much(&[(100, 24, 6, true)], 0));
     assert!(!has_too_much(&[(50, 24, 8, true), (50, 24, 8, false)], 0), "young garbage does not count");

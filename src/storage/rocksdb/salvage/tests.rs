@@ -1,4 +1,4 @@
-//! Salvage of chosen damage. `campaign` tries random damage.
+//! Salvage after specific kinds of damage. `campaign` tries random damage.
 
 use super::history::{
     Ending, RELEASES, assert_as_reported, assert_has_all_logs, content, extracted, fixture, open_like_a_node, released,

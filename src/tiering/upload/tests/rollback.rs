@@ -39,14 +39,14 @@ impl Fixture {
     }
 
     fn append_batches(&self, batches: &[bytes::Bytes]) {
-        let how = LeaderAppend {
+        let options = LeaderAppend {
             leader_epoch: LeaderEpoch(0),
             timestamp_type: TimestampType::CreateTime,
             origin: AppendOrigin::Coordinator,
             now_ms: NOW_MS,
         };
         for batch in batches {
-            self.log.append_as_leader(batch.clone(), how).unwrap();
+            self.log.append_as_leader(batch.clone(), options).unwrap();
         }
     }
 }

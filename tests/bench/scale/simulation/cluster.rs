@@ -105,7 +105,7 @@ impl Cluster {
         [first, began.elapsed()]
     }
 
-    /// Of a healthy broker, since the failure.
+    /// The longest heartbeat round trip of a healthy broker since the rack failed.
     pub fn longest_heartbeat(&self) -> Duration {
         *self.longest_heartbeat.lock()
     }

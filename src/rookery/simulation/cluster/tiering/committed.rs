@@ -52,9 +52,9 @@ pub(super) struct CommittedLog {
     pub batches: BTreeMap<i64, Bytes>,
     /// The last pointer that was verified. Rolled-back metadata may have an older one.
     pub pointer: RemotePointer,
-    /// The highest ever. It is above the pointer's end only after a rollback.
+    /// The highest remote end so far. It is above the pointer's end only after a rollback.
     pub remote_end: i64,
-    /// The highest of any replica.
+    /// The highest log start offset of any replica.
     pub log_start: i64,
     leader_epoch: LeaderEpoch,
     /// When the last stable offset reached each value, since the last unclean election.

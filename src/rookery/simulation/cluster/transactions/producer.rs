@@ -94,7 +94,7 @@ impl<'a> Producer<'a> {
         self.send_and_locate(partition, sources).await.map(drop)
     }
 
-    /// The same, and returns the offset and value of each record.
+    /// Like [`Self::send`], and returns the offset and value of each record.
     pub async fn send_and_locate(
         &mut self,
         partition: i32,
