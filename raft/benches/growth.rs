@@ -17,7 +17,7 @@ use std::fs;
 use std::time::{Duration, Instant};
 
 const PARTITIONS: [usize; 4] = [1_000, 10_000, 100_000, 1_000_000];
-/// Of each decision that is measured.
+/// How many times each measured operation runs.
 const TIMES: u32 = 5;
 
 /// Anonymous memory of this process, in bytes.
@@ -31,7 +31,7 @@ fn ms(took: Duration) -> f64 {
     took.as_secs_f64() * 1000.0
 }
 
-/// The median of several.
+/// The median duration of [`TIMES`] runs of `work`, in milliseconds.
 fn timed(mut work: impl FnMut(u32)) -> f64 {
     let one = |n| {
         let began = Instant::now();

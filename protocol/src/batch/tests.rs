@@ -75,7 +75,7 @@ proptest! {
         }
         let batch = build(builder);
         batch.check().expect("valid");
-        let read: Vec<Record> = batch.records(LIMIT).expect("unpacks").collect::<Result<_, _>>().expect("valid");
+        let read: Vec<Record> = batch.records(LIMIT).expect("decompresses").collect::<Result<_, _>>().expect("valid");
         let set = theirs::RecordBatchDecoder::decode(&mut batch.bytes().clone()).expect("the oracle reads it");
         prop_assert_eq!(read.len(), records.len());
         prop_assert_eq!(set.records.len(), records.len());
@@ -121,7 +121,7 @@ proptest! {
         let options = theirs::RecordEncodeOptions { version: 2, compression: codec };
         theirs::RecordBatchEncoder::encode(&mut bytes, &set, &options).expect("the oracle writes it");
         let batch = accepted(bytes.freeze());
-        for (record, plain) in batch.records(LIMIT).expect("unpacks").zip(&records) {
+        for (record, plain) in batch.records(LIMIT).expect("decompresses").zip(&records) {
             let record = record.expect("valid");
             prop_assert_eq!(record.timestamp, plain.0);
             prop_assert_eq!(record.key.as_deref(), plain.1.as_deref());
@@ -185,7 +185,7 @@ fn a_batch_in_a_shared_frame_is_copied_and_the_frame_stays() {
 }
 
 #[test]
-fn several_batches_are_walked_and_a_cut_one_is_named() {
+fn concatenated_batches_are_iterated_and_a_truncated_one_is_an_error() {
     let (first, second) = (build(batch_of(2).place(10, 1)), build(batch_of(3).place(12, 1)));
     let mut bytes = [&first.bytes()[..], second.bytes()].concat();
     let walked: Vec<_> =
@@ -199,7 +199,7 @@ fn several_batches_are_walked_and_a_cut_one_is_named() {
 }
 
 #[test]
-fn what_a_client_may_not_send_is_refused_with_kafkas_code() {
+fn invalid_produced_batches_are_refused_with_kafkas_error_codes() {
     use ErrorCode::{CorruptMessage, InvalidRecord, InvalidTimestamp, MessageTooLarge, UnsupportedCompressionType};
     let rules = ProduceRules::default();
     let batch = build(batch_of(3));
@@ -228,7 +228,7 @@ fn what_a_client_may_not_send_is_refused_with_kafkas_code() {
 }
 
 #[test]
-fn validation_finds_what_the_header_does_not_show() {
+fn record_validation_finds_missing_keys_offset_gaps_and_wrong_counts() {
     use ErrorCode::InvalidRecord;
     let rules = ProduceRules::default();
     for codec in Compression::ALL {
@@ -270,7 +270,7 @@ fn a_bomb_in_a_batch_is_refused() {
 }
 
 #[test]
-fn compaction_keeps_offsets_and_the_end() {
+fn a_compacted_batch_keeps_its_record_offsets_and_next_offset() {
     let mut builder = RecordBatchBuilder::new().place(100, 3);
     builder.push_at(2, 10, Some(b"a"), None, &[]).push_at(7, 12, Some(b"b"), None, &[]);
     let batch = build(builder.last_offset_delta(9));
@@ -292,7 +292,7 @@ fn control_records_say_commit_or_abort() {
 /// The bytes that Kafka's producer writes for one record with no key, the value "hi" and
 /// timestamp 0.
 #[test]
-fn the_golden_batch() {
+fn a_built_batch_has_the_bytes_of_kafkas_producer() {
     let mut builder = RecordBatchBuilder::new();
     builder.push(0, None, Some(b"hi"), &[]);
     let batch = build(builder);
@@ -311,7 +311,7 @@ fn the_golden_batch() {
 }
 
 #[test]
-fn another_codec_changes_nothing_else() {
+fn recompression_keeps_the_header_fields_and_the_records() {
     for (from, to) in [
         (Compression::None, Compression::Zstd),
         (Compression::Gzip, Compression::Lz4),
@@ -322,7 +322,7 @@ fn another_codec_changes_nothing_else() {
             builder.push(time, Some(b"key"), Some(&[b'v'; 500]), &[("h", None)]);
         }
         let sent = builder.build().expect("a batch");
-        let stored = sent.clone().repack(to, Some(1), 1 << 20).expect("packs");
+        let stored = sent.clone().repack(to, Some(1), 1 << 20).expect("compresses");
         let stored = RecordBatch::parse(stored.into_bytes()).expect("one batch");
         stored.check().expect("its checksum is right");
         assert_eq!(stored.header().compression().expect("a codec"), to);
@@ -331,7 +331,7 @@ fn another_codec_changes_nothing_else() {
         };
         assert_eq!(same(stored.header()), same(sent.header()));
         let records = |batch: &RecordBatch| {
-            batch.records(1 << 20).expect("unpacks").collect::<Result<Vec<_>, _>>().expect("records")
+            batch.records(1 << 20).expect("decompresses").collect::<Result<Vec<_>, _>>().expect("records")
         };
         assert_eq!(records(&stored), records(&sent));
         assert!(matches!(sent.repack(to, None, 100), Err(BatchError::Compression(_))) || from == Compression::None);

@@ -7,11 +7,11 @@ fn text() -> Vec<u8> {
 }
 
 #[test]
-fn every_codec_gives_back_what_it_got() {
+fn every_codec_round_trips() {
     for compression in Compression::ALL {
         for plain in [text(), b"short".to_vec(), vec![]] {
-            let packed = Bytes::from(compression.compress(&plain).expect("packs"));
-            let unpacked = compression.decompress(&packed, plain.len()).expect("unpacks");
+            let packed = Bytes::from(compression.compress(&plain).expect("compresses"));
+            let unpacked = compression.decompress(&packed, plain.len()).expect("decompresses");
             assert_eq!(unpacked, plain, "{compression}");
         }
     }
@@ -21,16 +21,16 @@ fn every_codec_gives_back_what_it_got() {
 fn a_bomb_stops_at_the_limit() {
     let bomb = vec![0; 8 << 20];
     for compression in &Compression::ALL[1..] {
-        let packed = Bytes::from(compression.compress(&bomb).expect("packs"));
+        let packed = Bytes::from(compression.compress(&bomb).expect("compresses"));
         let result = compression.decompress(&packed, 1 << 20);
         assert!(matches!(result, Err(CompressionError::TooLarge { .. })), "{compression}: {result:?}");
     }
 }
 
 #[test]
-fn damage_is_an_error() {
+fn truncated_or_garbage_input_is_an_error() {
     for compression in &Compression::ALL[1..] {
-        let mut packed = compression.compress(&text()).expect("packs");
+        let mut packed = compression.compress(&text()).expect("compresses");
         packed.truncate(packed.len() / 2);
         let result = compression.decompress(&packed.into(), 1 << 20);
         assert!(matches!(result, Err(CompressionError::Codec { .. })), "{compression}");
@@ -40,7 +40,7 @@ fn damage_is_an_error() {
 }
 
 #[test]
-fn a_snappy_block_is_not_believed_beyond_what_it_can_hold() {
+fn a_snappy_block_that_declares_an_impossible_length_is_refused() {
     let claims_a_gigabyte = Bytes::from_static(&[0x80, 0x80, 0x80, 0x80, 0x04, 0, 0]);
     let result = Compression::Snappy.decompress(&claims_a_gigabyte, usize::MAX);
     assert!(matches!(result, Err(CompressionError::Codec { .. })), "{result:?}");
@@ -48,8 +48,8 @@ fn a_snappy_block_is_not_believed_beyond_what_it_can_hold() {
 
 #[test]
 fn snappy_without_framing_is_read_too() {
-    let raw = snap::raw::Encoder::new().compress_vec(&text()).expect("packs");
-    assert_eq!(Compression::Snappy.decompress(&raw.into(), 1 << 20).expect("unpacks"), text());
+    let raw = snap::raw::Encoder::new().compress_vec(&text()).expect("compresses");
+    assert_eq!(Compression::Snappy.decompress(&raw.into(), 1 << 20).expect("decompresses"), text());
 }
 
 /// Decompresses without keeping the output; returns its size.

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use uuid::Uuid;
 
 const BROKERS: i32 = 10;
-/// Of every broker.
+/// The broker epoch of every broker.
 pub const EPOCH: BrokerEpoch = BrokerEpoch(1);
 const PER_TOPIC: usize = 10;
 const RECORDS_PER_ENTRY: usize = 10_000;
@@ -34,7 +34,7 @@ impl Log {
     pub fn entry(&mut self, records: &[MetadataRecord]) {
         let index = MetadataOffset(self.0.offset.0 + 1);
         let mut delta = MetadataDelta::new(self.0.clone());
-        records.iter().for_each(|record| delta.replay(index, record).expect("sound records"));
+        records.iter().for_each(|record| delta.replay(index, record).expect("valid records"));
         self.0 = Arc::new(delta.apply());
     }
 }

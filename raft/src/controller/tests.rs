@@ -53,7 +53,7 @@ struct Cluster {
     image: Arc<MetadataImage>,
     now: Duration,
     epochs: BTreeMap<NodeId, BrokerEpoch>,
-    lives: u128,
+    incarnations: u128,
     /// Every entry so far, for replay.
     log: Vec<Vec<MetadataRecord>>,
 }
@@ -69,7 +69,7 @@ impl Cluster {
             image: MetadataImage::empty(),
             now: Duration::ZERO,
             epochs: BTreeMap::new(),
-            lives: 0,
+            incarnations: 0,
             log: Vec::new(),
         };
         cluster.controller.activate(1, &cluster.image, cluster.now);
@@ -120,11 +120,11 @@ impl Cluster {
     }
 
     fn registration(&mut self, id: i32, directories: &[(DirectoryId, DirectoryState)]) -> RegisterBrokerRequest {
-        self.lives += 1;
+        self.incarnations += 1;
         RegisterBrokerRequest {
             cluster_id: cluster_id(),
             id: NodeId(id),
-            incarnation: IncarnationId(Uuid::from_u128(self.lives)),
+            incarnation: IncarnationId(Uuid::from_u128(self.incarnations)),
             previous_epoch: BrokerEpoch::UNKNOWN,
             listeners: vec![Listener {
                 name: "PLAINTEXT".into(),
@@ -268,7 +268,7 @@ fn a_standby_controller_decides_nothing() {
 }
 
 #[test]
-fn requests_survive_the_way_between_nodes() {
+fn requests_and_errors_round_trip_through_the_peer_encoding() {
     let mut cluster = Cluster::formed(1);
     let request = cluster.registration(1, &[(directory(1, 0), DirectoryState::LogLost)]);
     let request = ControllerRequest::RegisterBroker(request);
@@ -283,7 +283,7 @@ fn requests_survive_the_way_between_nodes() {
 // ---- registration ----
 
 #[test]
-fn a_registration_takes_leaderships_of_the_earlier_life_even_of_a_sole_replica() {
+fn a_new_registration_ends_the_old_leadership_even_of_a_sole_replica() {
     let mut cluster = Cluster::with_brokers(1);
     let id = cluster.create_on("t", &[1]);
     assert_eq!(cluster.partition(id).leader, NodeId(1));
@@ -299,7 +299,7 @@ fn a_registration_takes_leaderships_of_the_earlier_life_even_of_a_sole_replica()
 }
 
 #[test]
-fn a_log_that_was_lost_counts_no_longer() {
+fn a_replica_that_lost_its_log_leaves_the_isr_and_the_elr() {
     let mut cluster = Cluster::with_brokers(3);
     let id = cluster.create_on("t", &[1, 2, 3]);
     for broker in [1, 2, 3] {
@@ -318,22 +318,22 @@ fn a_log_that_was_lost_counts_no_longer() {
     let request = ElectLeadersRequest { election: ElectionRequest::Unclean, partitions: None };
     match cluster.ask(ControllerRequest::ElectLeaders(request)) {
         Ok(ControllerResponse::ElectLeaders(results)) => {
-            let elected = results[0].1.as_ref().expect("somebody leads");
+            let elected = results[0].1.as_ref().expect("a leader is elected");
             assert!(elected.unclean);
-            assert!([2, 3].contains(&elected.leader.0), "who once held everything goes first");
+            assert!([2, 3].contains(&elected.leader.0), "a last known ELR member is preferred");
         }
         other => panic!("{other:?}"),
     }
 }
 
 #[test]
-fn who_may_lack_records_that_counted_before_their_sync_leads_only_when_everybody_may() {
+fn a_replica_that_may_have_lost_unsynced_records_leads_only_as_the_last_isr_member() {
     let mut cluster = Cluster::with_brokers(3);
     let id = cluster.create_on("t", &[1, 2, 3]);
     let other = cluster.create_on("synced", &[1, 2, 3]);
     let os = ConfigOp::Set(DURABILITY_OS.into());
     cluster.set_config(ConfigResource::topic("t"), DURABILITY, os).expect("set");
-    let after_an_end_of_the_machine = |cluster: &mut Cluster, broker: i32| {
+    let restart_after_power_loss = |cluster: &mut Cluster, broker: i32| {
         let mut request = cluster.registration(broker, &[(directory(broker, 0), DirectoryState::Online)]);
         request.in_doubt = vec![id];
         cluster.controller.heartbeat_connection_closed(NodeId(broker), cluster.epochs[&NodeId(broker)]);
@@ -344,22 +344,22 @@ fn who_may_lack_records_that_counted_before_their_sync_leads_only_when_everybody
         cluster.heartbeat(broker);
         (cluster.partition(id).leader, cluster.partition(id).isr, cluster.partition(id).elr)
     };
-    assert_eq!(after_an_end_of_the_machine(&mut cluster, 1), (NodeId(2), list(&[2, 3]), list(&[])));
-    assert_eq!(after_an_end_of_the_machine(&mut cluster, 2), (NodeId(3), list(&[3]), list(&[])));
+    assert_eq!(restart_after_power_loss(&mut cluster, 1), (NodeId(2), list(&[2, 3]), list(&[])));
+    assert_eq!(restart_after_power_loss(&mut cluster, 2), (NodeId(3), list(&[3]), list(&[])));
     assert!(cluster.partition(other).isr.len() + cluster.partition(other).elr.len() > 1, "only what is in doubt");
     // The last ISR member has the best remaining log.
-    assert_eq!(after_an_end_of_the_machine(&mut cluster, 3), (NodeId(3), list(&[3]), list(&[])));
+    assert_eq!(restart_after_power_loss(&mut cluster, 3), (NodeId(3), list(&[3]), list(&[])));
     assert_eq!(cluster.partition(id).recovery_state, LeaderRecoveryState::Recovering, "records may be missing");
     let kinds = cluster.image.events.range(0..).filter_map(|(_, event)| match &event.what {
         Happening::PartitionsChanged { change, .. } => Some(*change),
         _ => None,
     });
-    assert_eq!(kinds.filter(|kind| *kind == PartitionChangeKind::UncleanLeader).count(), 1, "which is told");
+    assert_eq!(kinds.filter(|kind| *kind == PartitionChangeKind::UncleanLeader).count(), 1, "one unclean election event");
     assert_eq!(cluster.partition(other).recovery_state, LeaderRecoveryState::Recovered);
 }
 
 #[test]
-fn a_wiped_directory_is_never_taken_for_an_empty_one() {
+fn a_replica_on_a_replaced_directory_leaves_the_elr_and_can_catch_up() {
     let mut cluster = Cluster::with_brokers(3);
     let id = cluster.create_on("t", &[1, 2, 3]);
     cluster.fence(1);
@@ -369,7 +369,7 @@ fn a_wiped_directory_is_never_taken_for_an_empty_one() {
     cluster.heartbeat(2);
     let after = cluster.partition(id);
     assert_eq!((&after.isr, &after.elr), (&list(&[3]), &list(&[])));
-    assert_eq!(after.last_known_elr, list(&[1, 2]), "who has something, if it ever comes to an unclean election");
+    assert_eq!(after.last_known_elr, list(&[1, 2]), "the candidates for an unclean election");
     assert_eq!(after.directory_of(NodeId(2)), Some(directory(2, 5)), "it can catch up there");
     cluster.alter_isr(id, &[3, 2]).expect("it caught up");
 }
@@ -391,11 +391,11 @@ fn an_offline_directory_keeps_its_place_and_leads_again_when_it_is_back() {
     let back = update(DirectoryState::Online, vec![directory(1, 0)]);
     assert_eq!((back.leader, back.leader_epoch), (NodeId(1), LeaderEpoch(2)));
     let reopened = update(DirectoryState::Online, vec![directory(1, 0)]);
-    assert_eq!((reopened.leader, reopened.leader_epoch), (NodeId(1), LeaderEpoch(3)), "one open, one epoch");
+    assert_eq!((reopened.leader, reopened.leader_epoch), (NodeId(1), LeaderEpoch(3)), "each reopen bumps the epoch");
 }
 
 #[test]
-fn a_replica_that_gave_its_log_up_is_lost_and_its_partition_gets_a_new_epoch() {
+fn a_replica_with_a_failed_log_leaves_the_isr_and_bumps_the_leader_epoch() {
     let mut cluster = Cluster::with_brokers(3);
     let ids = [cluster.create_on("t", &[1, 2, 3]), cluster.create_on("u", &[1, 2])];
     let mut lose = |broker: i32, lost: &[TopicIdPartition]| {
@@ -415,10 +415,10 @@ fn a_replica_that_gave_its_log_up_is_lost_and_its_partition_gets_a_new_epoch() {
     };
     let (follower, untouched) = lose(2, &[ids[0], ids[0]]);
     assert_eq!((follower.leader, &follower.isr), (NodeId(1), &list(&[1, 3])));
-    assert_eq!(follower.leader_epoch, LeaderEpoch(1), "the leader forgets what it has heard");
+    assert_eq!(follower.leader_epoch, LeaderEpoch(1), "resets the leader's follower state");
     assert_eq!((untouched.isr, untouched.leader_epoch), (list(&[1, 2]), LeaderEpoch(0)));
     let (again, _) = lose(2, &[ids[0]]);
-    assert_eq!((again.isr, again.leader_epoch), (list(&[1, 3]), LeaderEpoch(2)), "also where it is in no set");
+    assert_eq!((again.isr, again.leader_epoch), (list(&[1, 3]), LeaderEpoch(2)), "also outside the ISR and ELR");
     let (leader, _) = lose(1, &[ids[0]]);
     assert_eq!((leader.leader, &leader.isr, &leader.elr), (NodeId(3), &list(&[3]), &list(&[])));
     let (stranger, _) = lose(2, &[TopicIdPartition { topic_id: ids[0].topic_id, partition: 9 }]);
@@ -430,7 +430,7 @@ fn a_replica_that_gave_its_log_up_is_lost_and_its_partition_gets_a_new_epoch() {
 fn an_unclean_election_skips_a_replica_with_a_failed_log() {
     let mut cluster = Cluster::with_brokers(3);
     let id = cluster.create_on("t", &[1, 2, 3]);
-    let tell = |cluster: &mut Cluster, lost: Vec<_>, renewed: Vec<_>| {
+    let update_directories = |cluster: &mut Cluster, lost: Vec<_>, renewed: Vec<_>| {
         let directories = vec![Directory { id: directory(1, 0), state: DirectoryState::Online }];
         let (id, epoch) = (NodeId(1), cluster.epochs[&NodeId(1)]);
         let request = UpdateDirectoriesRequest { id, epoch, directories, reopened: vec![], lost, renewed };
@@ -445,16 +445,16 @@ fn an_unclean_election_skips_a_replica_with_a_failed_log() {
     cluster.alter_isr(id, &[1]).expect("alone");
     cluster.fence(2);
     cluster.fence(3);
-    tell(&mut cluster, vec![id], vec![]);
+    update_directories(&mut cluster, vec![id], vec![]);
     let gone = cluster.partition(id);
     assert_eq!(elect(&mut cluster), NodeId::NONE, "the failed log was elected");
     assert_eq!((gone.leader, gone.directory_of(NodeId(1))), (NodeId::NONE, Some(DirectoryId::LOST)));
-    tell(&mut cluster, vec![], vec![]);
+    update_directories(&mut cluster, vec![], vec![]);
     assert_eq!((elect(&mut cluster), cluster.partition(id).leader_epoch), (NodeId::NONE, gone.leader_epoch));
     cluster.heartbeat(3);
-    assert_eq!(elect(&mut cluster), NodeId(3), "it merely missed the end");
+    assert_eq!(elect(&mut cluster), NodeId(3), "it lacks only the newest records");
     assert!(cluster.alter_isr(id, &[3, 1]).is_err(), "it holds nothing yet");
-    tell(&mut cluster, vec![], vec![id]);
+    update_directories(&mut cluster, vec![], vec![id]);
     assert_eq!(cluster.partition(id).directory_of(NodeId(1)), Some(directory(1, 0)));
     cluster.alter_isr(id, &[3, 1]).expect("it has caught up");
 }
@@ -467,7 +467,7 @@ fn an_electable_failed_log_is_caught() {
 }
 
 #[test]
-fn strangers_and_doubles_are_refused() {
+fn duplicate_foreign_and_incompatible_registrations_and_stale_epochs_are_refused() {
     let mut cluster = Cluster::with_brokers(2);
     let online = |id| [(directory(id, 0), DirectoryState::Online)];
     assert_eq!(cluster.register(1, &online(1)), Err(ControllerError::DuplicateBrokerRegistration(NodeId(1))));
@@ -482,7 +482,7 @@ fn strangers_and_doubles_are_refused() {
     let answer = cluster.ask(ControllerRequest::RegisterBroker(old));
     assert!(matches!(answer, Err(ControllerError::UnsupportedVersion(_))), "{answer:?}");
     cluster.fence(1);
-    cluster.register(1, &online(1)).expect("the earlier life is over");
+    cluster.register(1, &online(1)).expect("the old incarnation is fenced");
     let stale = cluster.beat(1, |beat| beat.epoch = BrokerEpoch(beat.epoch.0 - 1));
     assert!(matches!(stale, Err(ControllerError::StaleBrokerEpoch { .. })), "{stale:?}");
 }
@@ -534,13 +534,13 @@ fn sessions_expire_but_not_by_a_fail_over_or_the_controllers_own_pause() {
     assert_eq!(fenced, [NodeId(1)]);
     assert_eq!((cluster.partition(id).leader, cluster.partition(id).isr), (NodeId(2), list(&[2, 3])));
     cluster.now += 60 * second;
-    assert_eq!(cluster.ask(ControllerRequest::ExpireSessions), Ok(ControllerResponse::Fenced(vec![])), "it lagged");
+    assert_eq!(cluster.ask(ControllerRequest::ExpireSessions), Ok(ControllerResponse::Fenced(vec![])), "a long pause");
     cluster.now += second;
     cluster.controller.resign();
     cluster.now += 60 * second;
     cluster.controller.activate(2, &cluster.image, cluster.now);
     cluster.now += second;
-    assert_eq!(cluster.ask(ControllerRequest::ExpireSessions), Ok(ControllerResponse::Fenced(vec![])), "it is new");
+    assert_eq!(cluster.ask(ControllerRequest::ExpireSessions), Ok(ControllerResponse::Fenced(vec![])), "a failover");
 }
 
 #[test]
@@ -563,11 +563,11 @@ fn sessions_do_not_age_while_the_controller_has_no_lease() {
         }
         turns += 1;
     }
-    assert_eq!((fenced, turns), (vec![NodeId(1)], 31), "after three seconds in which it could have been heard");
+    assert_eq!((fenced, turns), (vec![NodeId(1)], 31), "after three seconds in which the controller had a lease");
 }
 
 #[test]
-fn a_leaving_broker_hands_over_first() {
+fn a_controlled_shutdown_moves_leaderships_before_the_broker_may_stop() {
     let mut cluster = Cluster::with_brokers(3);
     let id = cluster.create_on("t", &[1, 2, 3]);
     let should_shut_down = |answer: ControllerResult| match answer {
@@ -591,10 +591,10 @@ fn a_disk_that_hangs_loses_its_leaderships() {
     let stall = |beat: &mut BrokerHeartbeatRequest| beat.oldest_unfinished_commit = Duration::from_millis(1001);
     cluster.beat(1, stall).expect("heartbeat");
     assert_eq!((cluster.partition(shared).leader, cluster.partition(shared).isr), (NodeId(2), list(&[2, 3])));
-    assert_eq!(cluster.partition(alone).leader, NodeId(1), "nobody could lead instead");
+    assert_eq!(cluster.partition(alone).leader, NodeId(1), "no other replica could lead");
     assert!(matches!(cluster.alter_isr(shared, &[2, 3, 1]), Err(ControllerError::IneligibleReplica(..))));
     cluster.heartbeat(1);
-    cluster.alter_isr(shared, &[2, 3, 1]).expect("it moves again");
+    cluster.alter_isr(shared, &[2, 3, 1]).expect("its disk has recovered");
 }
 
 #[test]
@@ -605,10 +605,10 @@ fn a_stalled_broker_leaves_the_isr_once_the_others_recover() {
     cluster.beat(2, stall).expect("heartbeat");
     cluster.beat(1, stall).expect("heartbeat");
     let most = cluster.partition(id);
-    assert_eq!((most.leader, most.isr), (NodeId(1), list(&[1, 3])), "most of them stall: it is not the brokers");
+    assert_eq!((most.leader, most.isr), (NodeId(1), list(&[1, 3])), "a stall of most brokers has a shared cause");
     cluster.beat(2, |_| {}).expect("heartbeat");
     cluster.beat(1, stall).expect("heartbeat");
-    assert_eq!(cluster.partition(id).isr, list(&[3]), "now it is broker 1");
+    assert_eq!(cluster.partition(id).isr, list(&[3]), "only broker 1 stalls now");
 }
 
 #[test]
@@ -622,11 +622,11 @@ fn a_stall_of_all_disks_moves_no_leadership() {
     }
     cluster.beat(2, waits(0)).expect("heartbeat");
     cluster.beat(1, waits(1400)).expect("heartbeat");
-    assert_eq!((cluster.partition(id).leader, cluster.partition(id).isr), (NodeId(2), list(&[2, 3])), "it alone");
+    assert_eq!((cluster.partition(id).leader, cluster.partition(id).isr), (NodeId(2), list(&[2, 3])), "only 1 stalls");
 }
 
 #[test]
-fn a_broker_short_of_space_leads_only_where_nobody_else_can_and_follows_on() {
+fn a_broker_low_on_disk_space_stays_in_the_isr_but_leads_only_as_a_last_resort() {
     let mut cluster = Cluster::with_brokers(3);
     let (shared, alone) = (cluster.create_on("shared", &[1, 2, 3]), cluster.create_on("alone", &[1]));
     let space = |space| move |beat: &mut BrokerHeartbeatRequest| beat.disk_space = space;
@@ -639,9 +639,9 @@ fn a_broker_short_of_space_leads_only_where_nobody_else_can_and_follows_on() {
     cluster.beat(2, space(DiskSpace::Low)).expect("heartbeat");
     assert_eq!(cluster.partition(shared).leader, NodeId(3));
     cluster.beat(3, space(DiskSpace::Low)).expect("heartbeat");
-    assert_eq!(cluster.partition(shared).leader, NodeId(3), "no one is better");
+    assert_eq!(cluster.partition(shared).leader, NodeId(3), "no replica has more space");
     cluster.beat(2, space(DiskSpace::Ample)).expect("heartbeat");
-    assert_eq!(cluster.partition(shared).leader, NodeId(2), "now one is");
+    assert_eq!(cluster.partition(shared).leader, NodeId(2), "broker 2 has space again");
     // Only the last-resort replica remains.
     cluster.fence(2);
     assert_eq!(cluster.partition(shared).leader, NodeId(1), "records can be read");
@@ -744,9 +744,9 @@ fn stale_and_ineligible_isr_changes_are_refused() {
     let mut without_leader = good(&cluster);
     without_leader.isr.remove(0);
     assert!(matches!(cluster.alter(NodeId(1), without_leader), Err(ControllerError::InvalidRequest(_))));
-    let mut earlier_life = good(&cluster);
-    earlier_life.isr[1].1 = BrokerEpoch(earlier_life.isr[1].1.0 - 1);
-    assert!(matches!(cluster.alter(NodeId(1), earlier_life), Err(ControllerError::IneligibleReplica(..))));
+    let mut old_broker_epoch = good(&cluster);
+    old_broker_epoch.isr[1].1 = BrokerEpoch(old_broker_epoch.isr[1].1.0 - 1);
+    assert!(matches!(cluster.alter(NodeId(1), old_broker_epoch), Err(ControllerError::IneligibleReplica(..))));
     let shrink = good(&cluster);
     let shrunk = cluster.alter(NodeId(1), shrink.clone()).expect("shrunk");
     assert_eq!((shrunk.isr, shrunk.leader_epoch), (list(&[1, 2]), LeaderEpoch(0)));
@@ -754,7 +754,7 @@ fn stale_and_ineligible_isr_changes_are_refused() {
 }
 
 #[test]
-fn min_isr_that_sinks_clears_the_elr_in_the_same_entry() {
+fn lowering_min_isr_clears_the_elr_in_the_same_entry() {
     let mut cluster = Cluster::with_brokers(3);
     let id = cluster.create_on("t", &[1, 2, 3]);
     cluster.fence(2);
@@ -844,7 +844,7 @@ fn led_by(cluster: &Cluster, ids: &[TopicIdPartition], broker: i32) -> usize {
 }
 
 #[test]
-fn leadership_goes_back_in_small_batches_and_only_where_it_is_asked_for() {
+fn leader_rebalancing_respects_its_batch_size_switch_and_imbalance_threshold() {
     let interval = Duration::from_secs(5);
     let rebalance = |cluster: &mut Cluster| {
         cluster.now += interval;
@@ -889,7 +889,7 @@ fn one_request_for_all_partitions_elects_once_each() {
     assert_eq!(twice, [(name(0), elected.clone()), (name(9), Err(ControllerError::UnknownTopicOrPartition))]);
     let entries = cluster.log.len();
     let all = elect(&mut cluster, None);
-    assert_eq!(all, (1..5).map(|n| (name(n), elected.clone())).collect::<Vec<_>>(), "but for the one that is well");
+    assert_eq!(all, (1..5).map(|n| (name(n), elected.clone())).collect::<Vec<_>>(), "t0 has its preferred leader");
     assert_eq!((cluster.log.len(), led_by(&cluster, &ids, 1)), (entries + 1, 5));
     assert_eq!(elect(&mut cluster, None), []);
 }
@@ -955,7 +955,7 @@ fn bad_topics_get_kafkas_errors() {
 }
 
 #[test]
-fn defaults_fit_the_cluster() {
+fn the_default_replication_factor_follows_the_expected_number_of_brokers() {
     let mut three = Cluster::with_brokers(3);
     assert_eq!(three.create(named("t", -1, -1)).expect("created").replication_factor, 3);
     let mut one = Cluster::with_brokers(1);
@@ -983,7 +983,7 @@ fn internal_topics_wait_for_brokers() {
     }
     cluster.start(3);
     let first = cluster.ask(request()).expect("created");
-    assert_eq!(cluster.ask(request()), Ok(first), "it is made once");
+    assert_eq!(cluster.ask(request()), Ok(first), "it is created once");
     let topic = cluster.image.topics.by_name("__consumer_offsets").expect("created").clone();
     assert!(topic.partitions.iter().all(|p| p.replicas.len() == 3));
     let mut one = Cluster::with_brokers(1);
@@ -991,7 +991,7 @@ fn internal_topics_wait_for_brokers() {
 }
 
 #[test]
-fn new_partitions_go_where_they_are_told_with_as_many_replicas_as_the_others_will_have() {
+fn added_partitions_follow_their_assignment_and_the_target_replication_factor() {
     let mut cluster = Cluster::with_brokers(4);
     let id = cluster.create(named("t", 1, 2)).expect("created").id;
     // The first partition is being reassigned, so it lists both old and new replicas.
@@ -1029,7 +1029,7 @@ fn new_partitions_go_where_they_are_told_with_as_many_replicas_as_the_others_wil
 }
 
 #[test]
-fn topics_grow_and_go() {
+fn a_topic_gains_partitions_and_is_deleted() {
     let mut cluster = Cluster::with_brokers(3);
     let id = cluster.create(named("t", 2, 2)).expect("created").id;
     let grow = |cluster: &mut Cluster, count| {
@@ -1081,7 +1081,7 @@ fn requests_of_one_batch_see_each_other() {
     let again = ControllerRequest::RegisterBroker(again);
     assert!(cluster.controller.handle(&mut batch, &again, cluster.now).is_ok());
     let twice = cluster.controller.handle(&mut batch, &again, cluster.now);
-    assert!(matches!(twice, Err(ControllerError::NotReady(_))), "one epoch, one life: {twice:?}");
+    assert!(matches!(twice, Err(ControllerError::NotReady(_))), "one registration per batch: {twice:?}");
     cluster.commit(batch.into_records());
     let next = cluster.image.next_producer_id;
     assert_eq!(blocks, [block(next - 2000), block(next - 1000)]);

@@ -1,4 +1,4 @@
-//! The delta's own algebra; the controller's property tests drive it with real histories.
+//! Replaying records into a delta. The controller's property tests cover whole histories.
 
 use super::*;
 use crate::ids::{BrokerEpoch, DirectoryId, IncarnationId, LeaderEpoch, PartitionEpoch};
@@ -54,13 +54,13 @@ fn register(id: i32, epoch: i64) -> MetadataRecord {
 fn image_of(records: &[MetadataRecord]) -> Arc<MetadataImage> {
     let mut delta = MetadataDelta::new(MetadataImage::empty());
     for record in records {
-        delta.replay(MetadataOffset(0), record).expect("sound records");
+        delta.replay(MetadataOffset(0), record).expect("valid records");
     }
     Arc::new(delta.apply())
 }
 
 #[test]
-fn a_topic_made_again_in_the_batch_that_deletes_it_is_the_new_one() {
+fn a_topic_deleted_and_recreated_in_one_delta_keeps_nothing_of_the_old_one() {
     let mut first = topic(1, "t", 2);
     first.push(MetadataRecord::Config {
         resource: crate::record::ConfigResource::topic("t"),
@@ -81,8 +81,8 @@ fn a_topic_made_again_in_the_batch_that_deletes_it_is_the_new_one() {
     assert_eq!((local.deleted.len(), local.leaders.len(), local.followers.len()), (2, 1, 0));
 }
 
-/// A broker that came back into the ISRs of a large topic kept the controller from its heartbeats
-/// for a second.
+/// With such copies, a broker that rejoins the ISRs of a large topic would keep the controller from
+/// handling heartbeats for a second.
 #[test]
 fn a_partition_change_does_not_copy_the_partition_list_of_its_topic() {
     let before = image_of(&topic(1, "t", 1000));
@@ -96,7 +96,7 @@ fn a_partition_change_does_not_copy_the_partition_list_of_its_topic() {
 }
 
 #[test]
-fn what_is_impossible_is_fatal() {
+fn a_record_that_contradicts_the_image_fails_the_replay() {
     let image = image_of(&[topic(1, "t", 1), vec![register(1, 5)]].concat());
     let replay = |record: MetadataRecord| {
         MetadataDelta::new(image.clone()).replay(MetadataOffset(9), &record).map_err(|e| e.why)
@@ -128,7 +128,7 @@ fn what_is_impossible_is_fatal() {
     assert!(replay(topic(2, "t", 0).remove(0)).is_err(), "a name was given twice");
     assert!(
         replay(MetadataRecord::FeatureLevel { name: METADATA_VERSION_FEATURE.into(), level: 99 }).is_err(),
-        "a format nobody here can read"
+        "an unsupported metadata.version"
     );
     assert!(
         MetadataDelta::new(image.clone()).replay(MetadataOffset(0), &register(2, 6)).is_err(),
@@ -137,7 +137,7 @@ fn what_is_impossible_is_fatal() {
 }
 
 #[test]
-fn a_snapshot_tells_publishers_what_entries_would_have_told() {
+fn a_delta_from_a_snapshot_equals_the_delta_from_its_records() {
     let old = image_of(&[topic(1, "a", 2), topic(2, "b", 1), vec![register(1, 1)]].concat());
     let mut by_records = MetadataDelta::new(old.clone());
     let mut change = PartitionChange::new(topic_id(1), 1, PartitionEpoch(1));
@@ -150,7 +150,7 @@ fn a_snapshot_tells_publishers_what_entries_would_have_told() {
     ]
     .concat();
     for record in &records {
-        by_records.replay(MetadataOffset(1), record).expect("sound records");
+        by_records.replay(MetadataOffset(1), record).expect("valid records");
     }
     let new = by_records.apply();
     let by_snapshot = MetadataDelta::between(old, &new);
@@ -165,9 +165,9 @@ fn a_snapshot_tells_publishers_what_entries_would_have_told() {
 }
 
 #[test]
-fn a_late_publisher_is_told_everything() {
-    struct Sees(parking_lot::Mutex<Vec<usize>>);
-    impl MetadataPublisher for Sees {
+fn a_publisher_that_is_added_late_first_gets_the_whole_image() {
+    struct CreatedTopics(parking_lot::Mutex<Vec<usize>>);
+    impl MetadataPublisher for CreatedTopics {
         fn name(&self) -> &str {
             "sees"
         }
@@ -176,11 +176,11 @@ fn a_late_publisher_is_told_everything() {
             self.0.lock().push(delta.topics.created().count());
         }
     }
-    let sees = Arc::new(Sees(parking_lot::Mutex::new(Vec::new())));
+    let sees = Arc::new(CreatedTopics(parking_lot::Mutex::new(Vec::new())));
     let mut loader = MetadataLoader::new(image_of(&topic(1, "a", 1)));
     loader.add_publisher(sees.clone());
     let more = [topic(2, "b", 1), topic(3, "c", 1)].concat();
-    loader.apply([(MetadataOffset(3), &more[..]), (MetadataOffset(4), &[])]).expect("sound records");
+    loader.apply([(MetadataOffset(3), &more[..]), (MetadataOffset(4), &[])]).expect("valid records");
     assert_eq!(*sees.0.lock(), vec![1, 2]);
     assert_eq!(loader.image().offset, MetadataOffset(4));
 }

@@ -90,7 +90,7 @@ fn put(key: MetaKey, value: &'static str) -> LogWrite {
 /// Checks the trait's contract. Every call of `open` must open the **same**, initially empty log.
 pub fn contract(open: impl Fn() -> Box<dyn QuorumStorage>) {
     let mut storage = open();
-    assert!(storage.load().expect("load").is_empty(), "a new place is empty");
+    assert!(storage.load().expect("load").is_empty(), "a new storage is empty");
     let batch = [put(MetaKey::Vote, "one"), append(5), append(6), append(7), put(MetaKey::Vote, "two")];
     storage.write(&batch, Durability::Synced).expect("write");
     storage.write(&[LogWrite::Truncate { from: 7 }, append(7), append(8)], Durability::Synced).expect("write");
@@ -103,7 +103,7 @@ pub fn contract(open: impl Fn() -> Box<dyn QuorumStorage>) {
         let entries = storage.read(6, 9, usize::MAX).expect("read");
         assert_eq!(entries, ["entry 6", "entry 7", "entry 8"].map(|text| Bytes::from_static(text.as_bytes())));
         assert_eq!(storage.read(6, 9, 1).expect("read").len(), 1, "at least one entry, whatever the limit");
-        assert!(storage.read(6, 10, usize::MAX).is_err(), "a missing entry is an error, not a shorter answer");
+        assert!(storage.read(6, 10, usize::MAX).is_err(), "a missing entry is an error, not a shorter result");
         assert!(storage.read(6, 6, 1).expect("read").is_empty());
     };
     check(&mut storage);
@@ -117,7 +117,7 @@ pub fn contract(open: impl Fn() -> Box<dyn QuorumStorage>) {
     let mut storage = open();
     let saved = storage.load().expect("load");
     assert_eq!(saved.log, Some((21, 21)), "a purge may go beyond the end, and the log goes on after it");
-    assert!(saved.meta.contains_key(&MetaKey::Committed), "a synced write takes the buffered ones before it along");
+    assert!(saved.meta.contains_key(&MetaKey::Committed), "a synced write also persists earlier buffered ones");
     storage.write(&[LogWrite::Truncate { from: 0 }], Durability::Synced).expect("write");
     assert_eq!(storage.load().expect("load").log, None);
 }
@@ -128,7 +128,7 @@ mod tests {
     use crate::quorum::{MemoryDisk, SnapshotFiles};
 
     #[test]
-    fn the_memory_twin_passes_openrafts_suite() {
+    fn the_in_memory_storage_passes_openrafts_suite() {
         conformance(|| ((), Box::new(MemoryDisk::new().open())));
     }
 
@@ -142,19 +142,19 @@ mod tests {
     }
 
     #[test]
-    fn the_memory_twin_keeps_the_contract() {
+    fn the_in_memory_storage_keeps_the_contract() {
         let disk = MemoryDisk::new();
         contract(|| Box::new(disk.open()));
     }
 
     #[test]
-    fn a_power_cut_takes_what_was_not_synced_and_nothing_else() {
+    fn a_power_loss_drops_exactly_the_unsynced_writes() {
         let disk = MemoryDisk::new();
         let mut storage = disk.open();
         storage.write(&[append(1)], Durability::Synced).expect("write");
         storage.write(&[put(MetaKey::Committed, "1")], Durability::Buffered).expect("write");
         disk.crash();
-        assert!(storage.write(&[append(2)], Durability::Synced).is_err(), "whoever had it open is cut off");
+        assert!(storage.write(&[append(2)], Durability::Synced).is_err(), "a handle from before the crash fails");
         let saved = disk.open().load().expect("load");
         assert_eq!((saved.log, saved.meta.len()), (Some((1, 1)), 0));
     }

@@ -59,7 +59,7 @@ fn simulate_seed(seed: u64, scenario: impl Future<Output = ()>) {
 struct Hub {
     running: Mutex<BTreeMap<NodeId, Voter>>,
     cut: Mutex<BTreeSet<(NodeId, NodeId)>>,
-    weather: Mutex<Weather>,
+    latency: Mutex<Latency>,
     /// Nodes that support only the first level.
     outdated: Mutex<BTreeSet<NodeId>>,
     /// The number of vote requests that each node has sent.
@@ -85,19 +85,19 @@ impl Hub {
 
 /// The range of the network latency, and the receiver's maximum scheduling delay.
 #[derive(Clone, Copy)]
-struct Weather {
+struct Latency {
     one_way: (Duration, Duration),
     late: Duration,
 }
 
-impl Default for Weather {
+impl Default for Latency {
     fn default() -> Self {
         // Without latency, virtual time would not advance between a request and its response.
         Self { one_way: (Duration::from_micros(300), Duration::from_micros(300)), late: Duration::ZERO }
     }
 }
 
-impl Weather {
+impl Latency {
     async fn travel(self) {
         let between = |from: Duration, to: Duration| {
             let (from, to) = (from.as_micros() as u64, to.as_micros() as u64);
@@ -129,8 +129,8 @@ impl QuorumTransport for Wire {
             if matches!(asks, Ok(Request::Vote { .. })) {
                 *self.hub.asked_for_votes.lock().entry(self.from).or_default() += 1;
             }
-            let weather = *self.hub.weather.lock();
-            weather.travel().await;
+            let latency = *self.hub.latency.lock();
+            latency.travel().await;
             let lost = |from, to| self.hub.cut.lock().contains(&(from, to));
             let is_dropped =
                 |request| self.hub.drops.lock().as_ref().is_some_and(|drops| drops(self.from.0, to.0, request));
@@ -148,7 +148,7 @@ impl QuorumTransport for Wire {
             if matches!(Reply::open(reply.clone()), Ok(Reply::Forked(_))) {
                 self.hub.forks.fetch_add(1, Ordering::Relaxed);
             }
-            weather.travel().await;
+            latency.travel().await;
             if lost(to, self.from) {
                 std::future::pending::<()>().await;
             }
@@ -193,9 +193,9 @@ struct Cluster {
 
 /// The terms that had an active controller, and the milliseconds without one.
 #[derive(Default, Debug, PartialEq)]
-struct Reigns {
+struct ControllerSamples {
     terms: BTreeSet<u64>,
-    without: u64,
+    inactive_ms: u64,
 }
 
 const KEY: &str = "log.retention.ms";
@@ -388,7 +388,7 @@ impl Cluster {
         let ControllerResponse::RegisterBroker { epoch } =
             self.ask(ControllerRequest::RegisterBroker(registration)).await
         else {
-            panic!("it answers something else");
+            panic!("not a registration response");
         };
         alive.lock().insert(id);
         let (hub, alive) = (self.hub.clone(), alive.clone());
@@ -412,9 +412,9 @@ impl Cluster {
         }));
     }
 
-    fn set_weather(&self, one_way: (u64, u64), late: u64) {
+    fn set_latency(&self, one_way: (u64, u64), late: u64) {
         let ms = Duration::from_millis;
-        *self.hub.weather.lock() = Weather { one_way: (ms(one_way.0), ms(one_way.1)), late: ms(late) };
+        *self.hub.latency.lock() = Latency { one_way: (ms(one_way.0), ms(one_way.1)), late: ms(late) };
         wake_late(ms(late));
     }
 
@@ -425,28 +425,28 @@ impl Cluster {
         }
     }
 
-    fn mend(&self) {
+    fn restore_links(&self) {
         self.hub.cut.lock().clear();
     }
 
     /// Samples the active controller every 5 ms for `seconds`.
-    async fn watch(&self, seconds: u64) -> Reigns {
-        let mut reigns = Reigns::default();
+    async fn watch(&self, seconds: u64) -> ControllerSamples {
+        let mut samples = ControllerSamples::default();
         let end = tokio::time::Instant::now() + Duration::from_secs(seconds);
         while tokio::time::Instant::now() < end {
             let active: Vec<Voter> = self.running().into_iter().filter(Voter::is_active).collect();
             assert!(active.len() <= 1, "two controllers: {:#?}", active.iter().map(Voter::status).collect::<Vec<_>>());
             match active.first() {
-                Some(voter) => drop(reigns.terms.insert(voter.leadership().borrow().term)),
-                None => reigns.without += 5,
+                Some(voter) => drop(samples.terms.insert(voter.leadership().borrow().term)),
+                None => samples.inactive_ms += 5,
             }
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
-        reigns
+        samples
     }
 
     /// Adds a voter through the active controller, retrying until it succeeds.
-    async fn take_in(&self, new: QuorumNodeId) {
+    async fn add_voter(&self, new: QuorumNodeId) {
         let node = Self::node(new.node_id.0);
         loop {
             let active = self.voter(self.active().await);
@@ -508,7 +508,7 @@ fn one_node_is_a_cluster() {
 }
 
 #[test]
-fn nothing_forms_while_a_voter_is_away_and_the_node_says_why() {
+fn the_cluster_does_not_form_while_a_voter_is_down_and_reports_which() {
     simulate(|| async {
         let cluster = Cluster::new(3);
         cluster.start(1).await;
@@ -541,7 +541,7 @@ fn the_quorum_survives_its_leader() {
 }
 
 #[test]
-fn what_was_acknowledged_survives_the_loss_of_all_power() {
+fn acknowledged_writes_survive_a_power_loss_of_all_voters() {
     simulate(|| async {
         let cluster = Cluster::formed(3).await;
         for value in 1..20 {
@@ -580,7 +580,7 @@ fn a_disk_that_lies_about_sync_is_seen_to_lose_data() {
 }
 
 #[test]
-fn a_wiped_voter_is_nobody_until_it_is_taken_in_by_its_new_name() {
+fn a_wiped_voter_has_no_vote_until_it_is_added_with_its_new_directory_id() {
     simulate(|| async {
         let mut cluster = Cluster::formed(3).await;
         cluster.write(1).await;
@@ -621,10 +621,10 @@ fn a_wiped_voter_is_nobody_until_it_is_taken_in_by_its_new_name() {
         cluster.start(2).await;
         cluster.write(2).await;
 
-        cluster.take_in(new).await;
+        cluster.add_voter(new).await;
         let voters = |v: &Voter| v.status().leadership.voters.iter().map(|hint| hint.id).collect::<BTreeSet<_>>();
         cluster
-            .until("everybody knows", || cluster.running().iter().all(|v| voters(v).contains(&new)).then_some(()))
+            .until("all list the voter", || cluster.running().iter().all(|v| voters(v).contains(&new)).then_some(()))
             .await;
         assert!(cluster.running().iter().all(|v| !voters(v).contains(&old)));
         cluster.until("it has a vote", || cluster.voter(3).no_vote().is_none().then_some(())).await;
@@ -664,11 +664,11 @@ fn a_wiped_voter_rejoins_although_the_leader_dies_while_adding_it() {
         }
         let before = cluster.voter(leader).status().log_end;
         let (leading, node) = (cluster.voter(leader), cluster.voters()[&NodeId(wiped)].clone());
-        let taking_in = Rt::spawn(async move { leading.add_voter(new, node).await });
-        cluster.until("it is told", || (cluster.voter(wiped).status().log_end > before).then_some(())).await;
+        let adding = Rt::spawn(async move { leading.add_voter(new, node).await });
+        cluster.until("its log grows", || (cluster.voter(wiped).status().log_end > before).then_some(())).await;
         cluster.kill(leader).await;
         cluster.kill(wiped).await;
-        assert!(!matches!(taking_in.await, Ok(Ok(_))), "nothing was committed");
+        assert!(!matches!(adding.await, Ok(Ok(_))), "nothing was committed");
         cluster.hub.cut.lock().clear();
         cluster.next_active(leader, term).await;
 
@@ -682,7 +682,7 @@ fn a_wiped_voter_rejoins_although_the_leader_dies_while_adding_it() {
         cluster.write(3).await;
         cluster.agree(3).await;
 
-        cluster.take_in(new).await;
+        cluster.add_voter(new).await;
         cluster.until("it has a vote", || cluster.voter(wiped).no_vote().is_none().then_some(())).await;
         assert!(matches!(cluster.voter(wiped).status().formation.report.standing, Standing::Formed(_)));
         cluster.write(4).await;
@@ -711,21 +711,21 @@ impl Cluster {
     }
 
     async fn until_voters(&self, voters: &[i32]) {
-        let what = format!("everybody knows that {voters:?} vote");
+        let what = format!("all nodes have the voters {voters:?}");
         self.until(&what, || self.running().iter().all(|v| voters_of(&v.image()) == voters).then_some(())).await;
     }
 }
 
 #[test]
-fn a_quorum_grows_and_shrinks_to_other_nodes_altogether() {
+fn all_voters_can_be_replaced_one_by_one() {
     simulate(|| async {
         let mut cluster = Cluster::formed_of(3, 6).await;
         cluster.write(1).await;
         for i in 4..=6 {
             cluster.start(i).await;
-            let spare = cluster.until("it knows what it is", || cluster.voter(i).no_vote()).await;
+            let spare = cluster.until("it reports no vote", || cluster.voter(i).no_vote()).await;
             assert!(!spare.is_missed && spare.why.contains(&format!("`rookery quorum add {i}`")), "{spare}");
-            cluster.take_in(cluster.id(i)).await;
+            cluster.add_voter(cluster.id(i)).await;
             // A controller that is removed hands over first.
             cluster.remove(i - 3).await;
             cluster.write(10 + i as u64).await;
@@ -741,7 +741,7 @@ fn a_quorum_grows_and_shrinks_to_other_nodes_altogether() {
             cluster.voter(i).leader_is_silent(NodeId(leader));
         }
         Rt::sleep(Duration::from_secs(2)).await;
-        assert_eq!(*cluster.hub.asked_for_votes.lock(), BTreeMap::new(), "nobody else asked either");
+        assert_eq!(*cluster.hub.asked_for_votes.lock(), BTreeMap::new(), "no node requested votes");
 
         // They observe, also after a restart, and elect no leader among themselves.
         let term = cluster.voter(cluster.active().await).status().leadership.term;
@@ -753,10 +753,10 @@ fn a_quorum_grows_and_shrinks_to_other_nodes_altogether() {
         cluster.agree(20).await;
         cluster.hub.asked_for_votes.lock().clear();
         Rt::sleep(Duration::from_secs(5)).await;
-        assert_eq!(*cluster.hub.asked_for_votes.lock(), BTreeMap::new(), "nor ask they for votes");
+        assert_eq!(*cluster.hub.asked_for_votes.lock(), BTreeMap::new(), "no node requested votes");
         cluster.until_voters(&[4, 5, 6]).await;
         let active = cluster.active().await;
-        assert_eq!(cluster.voter(active).status().leadership.term, term, "they disturb nobody");
+        assert_eq!(cluster.voter(active).status().leadership.term, term, "they cause no election");
         for i in 1..=3 {
             let spare = cluster.voter(i).no_vote().expect("it has none");
             assert!(!spare.is_missed, "{spare}");
@@ -794,7 +794,7 @@ fn a_voter_that_is_removed_while_down_learns_of_its_removal() {
         assert!(cluster.voter(removed).no_vote().is_some());
 
         // It is taken back with the disk it has.
-        cluster.take_in(cluster.id(removed)).await;
+        cluster.add_voter(cluster.id(removed)).await;
         cluster.until("it votes", || cluster.voter(removed).no_vote().is_none().then_some(())).await;
         cluster.kill(removed % 3 + 1).await;
         cluster.write(4).await;
@@ -834,7 +834,7 @@ fn a_wiped_founder_does_not_form_another_cluster() {
         for i in 2..=3 {
             cluster.start(i).await;
             cluster.until("it knows the cluster", || cluster.voter(i).status().cluster_id).await;
-            cluster.take_in(cluster.id(i)).await;
+            cluster.add_voter(cluster.id(i)).await;
         }
         let formed = cluster.voter(2).status().cluster_id;
         cluster.kill(1).await;
@@ -845,7 +845,7 @@ fn a_wiped_founder_does_not_form_another_cluster() {
         cluster.until("it knows a cluster", || cluster.voter(1).status().cluster_id).await;
         assert_eq!(cluster.voter(1).status().cluster_id, formed);
         assert!(cluster.voter(1).no_vote().expect("it has none").is_missed);
-        cluster.take_in(cluster.id(1)).await;
+        cluster.add_voter(cluster.id(1)).await;
         cluster.write(3).await;
         cluster.agree(3).await;
         cluster.until("it votes", || cluster.voter(1).no_vote().is_none().then_some(())).await;
@@ -962,7 +962,7 @@ fn a_broker_that_knows_only_former_voters_finds_the_cluster() {
         let cluster = Cluster::formed_of(1, 2).await;
         cluster.start(2).await;
         cluster.until("it knows the cluster", || cluster.voter(2).status().cluster_id).await;
-        cluster.take_in(cluster.id(2)).await;
+        cluster.add_voter(cluster.id(2)).await;
         cluster.remove(1).await;
         cluster.write(5).await;
         cluster.until("it is out", || cluster.voter(1).no_vote()).await;
@@ -994,7 +994,7 @@ fn two_wiped_voters_of_three_do_not_form_a_second_cluster() {
             })
             .await;
         Rt::sleep(Duration::from_secs(5)).await;
-        assert!(cluster.running().iter().all(|v| !v.is_active()), "the quorum is lost, and nobody pretends otherwise");
+        assert!(cluster.running().iter().all(|v| !v.is_active()), "no controller is active without a quorum");
     });
 }
 
@@ -1106,7 +1106,7 @@ fn a_leader_stays_inactive_after_a_leadership_transfer() {
             assert!(!leadership.active && !leadership.is_controller, "{leadership:?}");
         }
         assert!(!asked.await.expect("no panic"));
-        cluster.mend();
+        cluster.restore_links();
         cluster.next_active(old, term).await;
         cluster.write(2).await;
         cluster.agree(2).await;
@@ -1135,7 +1135,7 @@ fn a_leader_without_a_controller_hands_over_and_the_next_one_decides() {
         let why = cluster.until("its controller dies", || dead.failure()).await;
         assert_eq!(why, "the controller task panicked");
         let term = dead.status().leadership.term;
-        assert!(dead.raft().is_leader() && !dead.is_active(), "nobody in the cluster decides anything");
+        assert!(dead.raft().is_leader() && !dead.is_active(), "it leads without a controller");
         assert!(dead.transfer_leadership().await);
         cluster.next_active(1, term).await;
         cluster.write(2).await;
@@ -1181,7 +1181,7 @@ fn a_standby_names_the_controller() {
 }
 
 #[test]
-fn requests_that_wait_share_an_entry() {
+fn queued_requests_are_batched_into_few_log_entries() {
     simulate(|| async {
         let cluster = Cluster::formed(3).await;
         let active = cluster.voter(cluster.active().await);
@@ -1217,7 +1217,7 @@ fn an_isolated_leader_commits_nothing_and_its_requests_can_be_tried_again() {
 }
 
 #[test]
-fn an_isolated_leader_does_not_say_that_all_is_well() {
+fn an_isolated_leader_refuses_even_a_request_that_writes_nothing() {
     simulate(|| async {
         let cluster = Cluster::formed(3).await;
         cluster.write(1).await;
@@ -1274,7 +1274,7 @@ fn an_isolated_leader_does_not_become_active_again() {
         assert_eq!(cluster.voter(old).controller_in_sight(), None);
         let follower = cluster.voter((1..=3).find(|i| ![old, new].contains(i)).expect("the third"));
         assert_eq!(follower.controller_in_sight(), Some(NodeId(new)));
-        cluster.mend();
+        cluster.restore_links();
         cluster.voter(new).submit(set(2)).await.expect("the majority goes on");
         cluster.agree(2).await;
     });
@@ -1337,7 +1337,7 @@ fn a_voter_without_a_majority_names_no_controller() {
         let follower = leader % 3 + 1;
         cluster.until("it knows", || cluster.voter(follower).controller_in_sight()).await;
         cluster.cut_off(follower);
-        cluster.until("it says so", || cluster.voter(follower).controller_in_sight().is_none().then_some(())).await;
+        cluster.until("it sees none", || cluster.voter(follower).controller_in_sight().is_none().then_some(())).await;
         assert_eq!(cluster.voter(leader).controller_in_sight(), Some(NodeId(leader)));
     });
 }
@@ -1370,8 +1370,8 @@ fn a_majority_slower_than_the_heartbeat_interval_still_grants_the_lease() {
             let cluster = Cluster::formed(3).await;
             cluster.write(1).await;
             let term = cluster.voter(cluster.active().await).status().leadership.term;
-            cluster.set_weather((one_way, one_way), 0);
-            assert_eq!(cluster.watch(60).await, Reigns { terms: [term].into(), without: 0 });
+            cluster.set_latency((one_way, one_way), 0);
+            assert_eq!(cluster.watch(60).await, ControllerSamples { terms: [term].into(), inactive_ms: 0 });
         });
     }
 }
@@ -1387,12 +1387,12 @@ fn a_slow_majority_elects_a_controller_after_a_power_loss() {
         for i in 1..=3 {
             cluster.kill(i).await;
         }
-        cluster.set_weather((25, 30), 0);
+        cluster.set_latency((25, 30), 0);
         cluster.start(1).await;
         cluster.start(2).await;
         cluster.active().await;
-        let reigns = cluster.watch(60).await;
-        assert_eq!((reigns.terms.len(), reigns.without), (1, 0));
+        let samples = cluster.watch(60).await;
+        assert_eq!((samples.terms.len(), samples.inactive_ms), (1, 0));
         cluster.write(2).await;
         cluster.agree(2).await;
     });
@@ -1406,8 +1406,8 @@ fn a_majority_that_is_back_has_a_controller_within_a_bounded_time() {
         let mut longest = 0;
         for round in 0..40 {
             let leader = cluster.active().await;
-            let (dead, weather) = (leader % 3 + 1, if round % 2 == 0 { (0, 1) } else { (20, 40) });
-            cluster.set_weather(weather, 0);
+            let (dead, latency) = (leader % 3 + 1, if round % 2 == 0 { (0, 1) } else { (20, 40) });
+            cluster.set_latency(latency, 0);
             if round % 4 < 2 {
                 cluster.kill(dead).await;
             }
@@ -1415,10 +1415,10 @@ fn a_majority_that_is_back_has_a_controller_within_a_bounded_time() {
             (1..=3).for_each(|i| cluster.cut_off(i));
             let away = Duration::from_millis(Rt::thread_rng().random_range(100..6000));
             Rt::sleep(away).await;
-            cluster.mend();
-            let mended = tokio::time::Instant::now();
+            cluster.restore_links();
+            let restored_at = tokio::time::Instant::now();
             cluster.active().await;
-            longest = longest.max(mended.elapsed().as_millis());
+            longest = longest.max(restored_at.elapsed().as_millis());
             if round % 4 < 2 {
                 cluster.start(dead).await;
             }
@@ -1448,7 +1448,7 @@ fn a_restarted_voter_elects_no_other_leader_during_the_lease() {
             cluster.start(answers).await;
             cluster.cut_off(leader);
             cluster.watch(3).await;
-            cluster.mend();
+            cluster.restore_links();
             cluster.watch(2).await;
         }
     });
@@ -1473,7 +1473,7 @@ fn a_controller_with_a_lapsing_lease_still_detects_a_dead_broker() {
             if one_is_away {
                 cluster.kill(leader % 3 + 1).await;
             }
-            cluster.set_weather(one_way, 0);
+            cluster.set_latency(one_way, 0);
             let mut lapses = 0;
             let mut was_active = true;
             for _ in 0..4000 {
@@ -1503,10 +1503,10 @@ fn jitter_and_a_busy_machine_do_not_change_the_controller() {
             let cluster = Cluster::formed(3).await;
             cluster.write(1).await;
             let term = cluster.voter(cluster.active().await).status().leadership.term;
-            cluster.set_weather(one_way, late);
-            let reigns = cluster.watch(seconds).await;
-            println!("{one_way:?} {late}: {reigns:?}");
-            assert_eq!(reigns.terms, [term].into(), "{one_way:?} {late}");
+            cluster.set_latency(one_way, late);
+            let samples = cluster.watch(seconds).await;
+            println!("{one_way:?} {late}: {samples:?}");
+            assert_eq!(samples.terms, [term].into(), "{one_way:?} {late}");
         });
     }
 }
@@ -1521,7 +1521,7 @@ fn stalling_leaders_do_not_cause_endless_elections() {
         for _ in 0..12 {
             cluster.cut_off(cluster.active().await);
             Rt::sleep(Duration::from_secs(1)).await;
-            cluster.mend();
+            cluster.restore_links();
             cluster.active().await;
             terms.extend(cluster.watch(1).await.terms);
             Rt::sleep(Duration::from_millis(200)).await;
@@ -1575,7 +1575,7 @@ fn a_leader_that_can_send_but_not_hear_does_not_block_the_others() {
         let new = cluster.next_active(old, term).await;
         assert!(cut.elapsed() < Duration::from_secs(3), "{:?}", cut.elapsed());
         cluster.voter(new).submit(set(5)).await.expect("the majority goes on");
-        cluster.mend();
+        cluster.restore_links();
         let outcome = outcome.await.expect("no panic");
         assert!(matches!(outcome, Ok(_) | Err(QuorumError::NotController(_))), "{outcome:?}");
         cluster.agree(5).await;
@@ -1583,7 +1583,7 @@ fn a_leader_that_can_send_but_not_hear_does_not_block_the_others() {
 }
 
 #[test]
-fn a_node_whose_disk_fails_steps_aside_and_comes_back_in_the_same_process() {
+fn a_leader_whose_disk_fails_resigns_and_reopens_without_a_restart() {
     simulate(|| async {
         let cluster = Cluster::formed(3).await;
         cluster.write(1).await;
@@ -1592,7 +1592,7 @@ fn a_node_whose_disk_fails_steps_aside_and_comes_back_in_the_same_process() {
         let disk = cluster.machines[&NodeId(old)].disk.clone();
         disk.set_fault(Some(Box::new(|_, _| Err(QuorumStorageError::DiskFull("no space left".into())))));
         let _ = Rt::timeout(Duration::from_secs(1), cluster.voter(old).submit(set(2))).await;
-        cluster.until("it says so", || cluster.voter(old).failure()).await;
+        cluster.until("a failure", || cluster.voter(old).failure()).await;
         cluster.next_active(old, term).await;
         cluster.write(3).await;
         let same = cluster.voter(old);
@@ -1608,7 +1608,7 @@ fn a_node_whose_disk_fails_steps_aside_and_comes_back_in_the_same_process() {
         same.stop().await;
         // An observer keeps the image current meanwhile.
         let observer = same.observe().expect("others vote");
-        assert_eq!(value_of(&images.wait_for(|image| value_of(image) == Some(3)).await.expect("told")), Some(3));
+        assert_eq!(value_of(&images.wait_for(|image| value_of(image) == Some(3)).await.expect("runs")), Some(3));
         disk.set_fault(None);
         same.reopen(Box::new(disk.open()), controller()).await.expect("there is space");
         assert_eq!((same.failure(), same.disk_failure()), (None, None));
@@ -1764,7 +1764,7 @@ async fn a_leader_resigns_when_its_disk_hangs() {
 
     drop(thaw);
     stopping.await.expect("stopped");
-    old.reopen(Box::new(cluster.disks[&id].open()), new_controller()).await.expect("it moves again");
+    old.reopen(Box::new(cluster.disks[&id].open()), new_controller()).await.expect("the disk has recovered");
     cluster.write(4, None).await;
     cluster.within("all agree", || cluster.all().iter().all(|v| value_of(&v.image()) == Some(4))).await;
     assert_eq!(old.failure(), None);
@@ -1781,11 +1781,11 @@ async fn a_follower_with_a_hung_disk_learns_of_the_new_leader() {
 
     let thaw = cluster.freeze(hung.status().me.node_id);
     cluster.write(2, None).await;
-    cluster.within("it shows", || hung.disk_stall() > Duration::from_millis(100)).await;
+    cluster.within("a disk stall", || hung.disk_stall() > Duration::from_millis(100)).await;
     // The stalled write blocks replication to this follower.
     for value in 3..20 {
         cluster.write(value, Some(hung.status().me.node_id)).await;
-        cluster.within("it knows all the same", || value_of(&hung.image()) == Some(value)).await;
+        cluster.within("its image advances", || value_of(&hung.image()) == Some(value)).await;
     }
     assert_eq!(hung.failure(), None, "a follower goes on when its disk does");
 
@@ -1813,17 +1813,17 @@ fn a_node_that_cannot_store_its_formation_fails_with_the_cause() {
             cluster.start(i).await;
         }
         // The coordinator fails first, because it stores the set before proposing it.
-        let why = cluster.until("it says so", || cluster.voter(1).failure()).await;
+        let why = cluster.until("a failure", || cluster.voter(1).failure()).await;
         assert!(why.contains("no space left"), "{why}");
         assert_eq!(cluster.voter(1).formation().borrow().why, why);
-        assert_eq!(cluster.voter(3).failure(), None, "its disk is well: it waits");
+        assert_eq!(cluster.voter(3).failure(), None, "its disk works, so it waits");
 
         // Another voter fails when it cannot store the proposal.
         let failed = cluster.hub.running.lock().remove(&NodeId(1)).expect("runs");
         failed.stop().await;
         cluster.machines[&NodeId(1)].disk.set_fault(None);
         cluster.start(1).await;
-        let why = cluster.until("it says so", || cluster.voter(2).failure()).await;
+        let why = cluster.until("a failure", || cluster.voter(2).failure()).await;
         assert!(why.contains("no space left"), "{why}");
 
         let failed = cluster.hub.running.lock().remove(&NodeId(2)).expect("runs");
@@ -1836,7 +1836,7 @@ fn a_node_that_cannot_store_its_formation_fails_with_the_cause() {
 }
 
 #[test]
-fn an_entry_nobody_can_read_stops_the_node() {
+fn an_undecodable_entry_stops_the_node() {
     simulate(|| async {
         let cluster = Cluster::formed(3).await;
         cluster.write(1).await;

@@ -1,3 +1,5 @@
+//! HTTP access control: the rule table, session cookies and trusted proxies.
+
 use super::client::Remote;
 use super::cookie::{self, Cookies};
 use super::login::{Authorization, parse_authorization};

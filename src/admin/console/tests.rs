@@ -1,3 +1,5 @@
+//! Serving the console's static files: redirects, headers, compression and caching.
+
 use super::*;
 use crate::tests::{Fake, ask_of, get_of, post_of};
 use axum::body::to_bytes;

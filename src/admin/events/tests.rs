@@ -1,3 +1,5 @@
+//! Paging, filtering and rendering of cluster events.
+
 use super::*;
 use rookery_testing::scenario::Scenario;
 
@@ -6,7 +8,7 @@ fn numbers(page: &EventPage) -> Vec<u64> {
 }
 
 #[test]
-fn pages_go_on_where_the_last_one_ended() {
+fn each_page_continues_where_the_last_one_ended() {
     let mut scenario = Scenario::with_brokers(3);
     (0..20).for_each(|n| scenario.create(&format!("t{n}"), &[1]));
     let log = &scenario.image.events;
@@ -38,7 +40,7 @@ fn pages_go_on_where_the_last_one_ended() {
 }
 
 #[test]
-fn filters_find_what_is_about_a_broker_a_topic_and_a_kind() {
+fn events_are_filtered_by_broker_topic_and_kind() {
     let mut scenario = Scenario::with_brokers(3);
     scenario.create("t", &[2, 3]);
     scenario.create("other", &[1]);
@@ -52,14 +54,14 @@ fn filters_find_what_is_about_a_broker_a_topic_and_a_kind() {
     assert_eq!(of_topic, ["topics_created", "leader_elected"]);
     let of_kind = kinds(EventQuery { kind: Some("broker_fenced, cluster_formed".into()), ..Default::default() });
     assert_eq!(of_kind, ["cluster_formed", "broker_fenced"]);
-    // Filtered away, yet looked at: the cursor moves on.
+    // The cursor also advances past events that the filter excludes.
     let last = scenario.image.events.next_number() - 1;
     let query = EventQuery { after: Some(0), kind: Some("leader_lost".into()), ..Default::default() };
     assert_eq!(page(&scenario.image.events, &query).unwrap().next, last);
 }
 
 #[test]
-fn an_event_says_who_when_what_and_why() {
+fn an_event_has_its_time_kind_cause_and_details() {
     let mut scenario = Scenario::with_brokers(2);
     scenario.create("t", &[2, 1]);
     scenario.now += std::time::Duration::from_millis(2345);

@@ -1,3 +1,5 @@
+//! The cluster health checks, and the repairs that they suggest.
+
 use super::HealthStatus::{AtRisk, Degraded, Healthy, Unavailable};
 use super::*;
 use crate::tests::AsScene;

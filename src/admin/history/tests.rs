@@ -1,3 +1,5 @@
+//! The last hour of traffic, latency and lag: bounded series, and sums across brokers.
+
 use super::merge::{LoadSeries, Sum, TrafficSeries};
 use super::sampler::{neighbors, rates};
 use super::series::{POINTS, Rows, Series, Slot, Span, Table};

@@ -1,3 +1,5 @@
+//! The live view of the cluster, with brokers that are down or fenced.
+
 use super::*;
 use rookery_testing::scenario::Scenario;
 use serde_json::{Value, json};

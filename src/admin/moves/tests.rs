@@ -19,7 +19,7 @@ fn body(answer: &str) -> Value {
     serde_json::from_str(answer.split_once("\r\n\r\n").unwrap().1).unwrap()
 }
 
-/// The replicas of partition 0 begin to move.
+/// Starts a reassignment of partition 0.
 pub(super) fn move_to(scenario: &mut Scenario, topic: &str, replicas: &[i32]) {
     let partition = TopicPartition { topic: topic.into(), partition: 0 };
     let replicas = Some(replicas.iter().copied().map(NodeId).collect());
@@ -29,7 +29,7 @@ pub(super) fn move_to(scenario: &mut Scenario, topic: &str, replicas: &[i32]) {
 }
 
 #[tokio::test]
-async fn what_would_move_is_told_before_it_does() {
+async fn a_dry_run_lists_the_reassignments_and_starts_none() {
     let mut scenario = Scenario::with_brokers(3);
     (0..4).for_each(|n| scenario.create(&format!("t{n}"), &[1, 2]));
     let json = "content-type: application/json\r\n";
@@ -52,7 +52,7 @@ async fn what_would_move_is_told_before_it_does() {
 }
 
 #[tokio::test]
-async fn a_plan_is_refused_by_the_name_of_what_is_wrong_before_anything_moves() {
+async fn an_invalid_plan_is_refused_with_its_cause() {
     let mut scenario = Scenario::with_brokers(3);
     ["t", "u"].iter().for_each(|topic| scenario.create(topic, &[1, 2]));
     move_to(&mut scenario, "u", &[3, 1]);
@@ -132,7 +132,7 @@ async fn a_replication_factor_lowers_only_named_topics_and_replaces_no_reassignm
 }
 
 #[test]
-fn a_page_goes_on_behind_the_last_one_also_if_that_has_arrived() {
+fn paging_continues_even_if_the_cursors_reassignment_has_finished() {
     let mut scenario = Scenario::with_brokers(3);
     ["a", "b", "c", "d"].iter().for_each(|topic| scenario.create(topic, &[1, 2]));
     ["a", "c", "d"].iter().for_each(|topic| move_to(&mut scenario, topic, &[3, 1]));
@@ -149,7 +149,7 @@ fn a_page_goes_on_behind_the_last_one_also_if_that_has_arrived() {
 }
 
 #[tokio::test]
-async fn a_broker_that_is_needed_or_serves_is_not_removed() {
+async fn invalid_requests_and_the_removal_of_a_broker_in_use_are_refused() {
     let mut scenario = Scenario::with_brokers(3);
     scenario.create("t", &[1, 2]);
     let json = "content-type: application/json\r\n";

@@ -1,3 +1,5 @@
+//! How the stalls and findings of all nodes are merged and reported.
+
 use super::*;
 use crate::health::other_nodes;
 use crate::tests::AsScene;

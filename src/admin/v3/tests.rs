@@ -74,7 +74,7 @@ async fn resources_look_as_confluents_clients_expect_them() {
 }
 
 #[tokio::test]
-async fn pages_go_on_where_they_were_also_when_topics_come_and_go() {
+async fn paging_continues_from_its_cursor_while_topics_are_created() {
     let names: Vec<String> = (0..25).map(|n| format!("t-{n:02}")).collect();
     let (mut scenario, base) = cluster(&names.iter().map(String::as_str).collect::<Vec<_>>());
     let mut next = Some(format!("{base}/topics?page_size=10"));
@@ -85,7 +85,7 @@ async fn pages_go_on_where_they_were_also_when_topics_come_and_go() {
         assert!(data.len() <= 10);
         found.extend(data.iter().map(|topic| topic["topic_name"].as_str().unwrap().to_owned()));
         next = page["metadata"]["next"].as_str().map(|url| url.strip_prefix("http://n").unwrap().to_owned());
-        // Behind what was seen, and before it.
+        // One new topic sorts after the cursor, and one before it.
         if found.len() == 10 {
             scenario.create("t-09-late", &[1]);
             scenario.create("a", &[1]);
@@ -97,7 +97,7 @@ async fn pages_go_on_where_they_were_also_when_topics_come_and_go() {
 }
 
 #[tokio::test]
-async fn bad_input_is_told_by_the_name_of_the_field() {
+async fn an_invalid_request_gets_an_error_that_names_its_cause() {
     let (mut scenario, base) = cluster(&["orders"]);
     scenario.kill(3);
     let post = |path: &str, body: &str| post_of(&format!("{base}{path}"), JSON, body);
@@ -182,7 +182,7 @@ fn stream_of(path: &str, body: &str) -> String {
 }
 
 #[tokio::test]
-async fn a_record_that_cannot_be_read_is_answered_in_its_turn() {
+async fn each_invalid_record_of_a_stream_gets_its_error_in_order() {
     let (scenario, base) = cluster(&["orders"]);
     let body = [
         r#"{"partition_id":"0"}"#,

@@ -1,3 +1,5 @@
+//! The explanations that `rookery why` gives for partitions, brokers and groups.
+
 use super::*;
 use crate::backlog::Backlog;
 use crate::positions::Position;
@@ -21,7 +23,7 @@ fn texts(why: &Why) -> String {
 }
 
 #[test]
-fn a_partition_whose_only_replica_was_killed() {
+fn an_offline_partition_names_its_fenced_replica_and_the_cause() {
     let mut scenario = Scenario::with_brokers(3);
     scenario.create("t", &[2]);
     scenario.now += Duration::from_secs(7);
@@ -54,7 +56,7 @@ fn a_partition_whose_only_replica_was_killed() {
 }
 
 #[test]
-fn a_partition_that_waits_for_the_right_one_of_two() {
+fn an_under_replicated_partition_names_the_broker_that_it_waits_for() {
     let mut scenario = Scenario::with_brokers(3);
     scenario.create("t", &[2, 3]);
     scenario.alter_isr("t", &[2]);
@@ -78,7 +80,7 @@ fn a_partition_that_waits_for_the_right_one_of_two() {
 }
 
 #[test]
-fn data_that_is_lost_and_an_unclean_election_are_said_loudly() {
+fn data_loss_and_an_unclean_election_are_reported() {
     let mut scenario = Scenario::with_brokers(2);
     scenario.create("t", &[2]);
     scenario.kill(2);
@@ -100,7 +102,7 @@ fn data_that_is_lost_and_an_unclean_election_are_said_loudly() {
 }
 
 #[test]
-fn what_to_do_names_the_command_that_does_it() {
+fn the_remedy_names_the_election_command() {
     let mut scenario = Scenario::with_brokers(3);
     scenario.create("t", &[1, 2, 3]);
     for id in [1, 2, 3] {
@@ -124,7 +126,7 @@ fn what_to_do_names_the_command_that_does_it() {
 }
 
 #[test]
-fn a_leader_that_nobody_can_depose_yet() {
+fn a_partition_whose_dead_leader_is_not_fenced_yet_is_unhealthy() {
     let mut scenario = Scenario::with_brokers(3);
     scenario.create("t", &[2, 3]);
     let mut scene = scenario.scene(&[(2, Liveness::Down)]);
@@ -141,9 +143,8 @@ fn a_leader_that_nobody_can_depose_yet() {
     assert!(!partition(&scene, "t", 0, &ClusterStalls::default()).unwrap().healthy);
 }
 
-/// Each of them said "serves", and none did.
 #[test]
-fn leaders_that_nobody_confirms_do_not_serve() {
+fn without_a_quorum_a_leader_whose_followers_are_down_is_reported_as_not_serving() {
     let mut scenario = Scenario::with_brokers(3);
     scenario.create("t", &[1, 2, 3]);
     scenario.create("lonely", &[1]);
@@ -159,19 +160,19 @@ fn leaders_that_nobody_confirms_do_not_serve() {
     assert!(why.summary.contains("cannot serve") && why.summary.ends_with("replicas {2, 3} do not respond"), "{why:?}");
     assert!(
         !partition(&scene, "lonely", 0, &ClusterStalls::default()).unwrap().summary.contains("cannot serve"),
-        "it needs nobody"
+        "it has no followers"
     );
 }
 
 #[test]
-fn a_broker_through_its_life() {
+fn each_state_of_a_broker_is_explained() {
     let mut scenario = Scenario::with_brokers(3);
     scenario.create("t", &[2]);
     scenario.create("u", &[1, 2, 3]);
     let why = broker(&scenario.scene(&[]), NodeId(2)).unwrap();
     assert_eq!((why.healthy, why.summary.as_str()), (true, "broker 2 is in service: it leads 1 of its 2 partitions"));
     assert_eq!(why.last_event.map(|event| event.kind), Some("broker_unfenced"));
-    // What was seen shortly before comes along.
+    // The explanation includes the observations from shortly before the fencing.
     let (id, epoch) = (NodeId(2), scenario.image.cluster.broker(NodeId(2)).unwrap().epoch());
     let seen = Provenance { controller: NodeId(1), term: 1, unix_ms: 43_200_000, cause: Cause::Observed };
     let observation = Observation { broker: id, epoch, finding: Finding::SuspectedByGossip, count: 3 };
@@ -198,7 +199,7 @@ fn a_broker_through_its_life() {
 }
 
 #[test]
-fn a_disk_that_was_seen_full() {
+fn a_full_or_stalled_disk_is_reported_until_it_recovers_or_the_controller_changes() {
     let mut scenario = Scenario::with_brokers(2);
     let (broker_id, epoch) = (NodeId(2), BrokerEpoch(2));
     let mut seen = |finding| {
@@ -210,7 +211,7 @@ fn a_disk_that_was_seen_full() {
     assert!(seen(Finding::DiskFull).summary.contains("has a full disk"));
     assert!(seen(Finding::DiskInOrder).healthy);
     assert!(!seen(Finding::DiskStalled).healthy);
-    assert!(seen(Finding::ControllerActivated).healthy, "another controller says it again if it is so");
+    assert!(seen(Finding::ControllerActivated).healthy, "a new controller reports a lasting problem again");
 }
 
 /// A group with the given lag in each partition of a topic.
@@ -240,7 +241,7 @@ fn led_by(scenario: &Scenario) -> NodeId {
 /// A group with a backlog and no members is unhealthy. A dead follower of its `__consumer_offsets`
 /// partition does not make it unhealthy.
 #[test]
-fn a_group_is_as_well_as_it_reads() {
+fn a_groups_health_depends_on_whether_it_consumes_its_backlog() {
     let mut scenario = Scenario::with_brokers(3);
     create_group_topic(&mut scenario);
     let ask = |scenario: &Scenario, state| group(&scenario.scene(&[]), "g", state).unwrap();
@@ -260,12 +261,12 @@ fn a_group_is_as_well_as_it_reads() {
 }
 
 #[test]
-fn a_group() {
+fn a_missing_or_rebalancing_group_and_each_coordinator_failure_are_explained() {
     let mut scenario = Scenario::with_brokers(3);
     let refused = |code: ErrorCode| Err(ClientError::Refused { code: code.code(), message: None });
     let in_state = |state: &str| lagging(state, &[]);
     let ask = |scenario: &Scenario, described| group(&scenario.scene(&[]), "g", described);
-    assert_eq!(ask(&scenario, refused(ErrorCode::GroupIdNotFound)).unwrap_err().status, 404, "no group has ever been");
+    assert_eq!(ask(&scenario, refused(ErrorCode::GroupIdNotFound)).unwrap_err().status, 404, "no offsets topic yet");
     create_group_topic(&mut scenario);
     for id in [2, 3] {
         scenario.kill(id);
@@ -282,7 +283,7 @@ fn a_group() {
     }
     let why = ask(&scenario, in_state("PreparingRebalance")).unwrap();
     assert_eq!((why.healthy, why.waiting_for.as_deref()), (false, Some("every member to rejoin")));
-    // Only its coordinator knows how it is, and that hangs.
+    // Only the coordinator knows the group's state, and it does not respond.
     let why = ask(&scenario, Err(ClientError::Interrupted("nothing came".into()))).unwrap();
     let expected =
         format!("its coordinator does not respond: nothing came; coordinated by broker {}: ", led_by(&scenario));
@@ -295,7 +296,7 @@ fn a_group() {
 }
 
 #[test]
-fn what_is_well_says_so_and_what_is_unknown_is_not_found() {
+fn a_healthy_partition_has_no_reasons_and_unknown_subjects_are_not_found() {
     let mut scenario = Scenario::with_brokers(3);
     scenario.create("t", &[2, 1]);
     let scene = scenario.scene(&[]);

@@ -1,3 +1,5 @@
+//! The buffer pool: reuse, growth, slicing, and returning memory to the operating system.
+
 use super::pool::{SLAB_BYTES, SPARE_BYTES_MIN};
 use super::*;
 use bytes::Bytes;

@@ -1,3 +1,5 @@
+//! Client quotas: entity precedence, shared buckets, throttle times and connection rates.
+
 use super::table::BUCKETS_MAX;
 use super::*;
 use QuotaKind::{Connection, Fetch, Mutation, Produce, Request};

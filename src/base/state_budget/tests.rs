@@ -1,3 +1,5 @@
+//! Admission of new state near the memory limit, and fairness between its holders.
+
 use super::*;
 
 fn bytes(bytes: usize) -> StateUsage {

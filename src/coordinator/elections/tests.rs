@@ -1,3 +1,5 @@
+//! Coordinator shards load and unload with the leadership of their partitions.
+
 mod second_coordinator;
 
 use super::*;

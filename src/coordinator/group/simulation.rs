@@ -385,7 +385,7 @@ impl World {
 }
 
 #[test]
-fn groups_keep_their_word_through_whatever_happens() {
+fn a_classic_group_keeps_its_invariants_under_random_faults() {
     let (mut fail_overs, mut generations, mut acknowledged, mut starts) = (0, 0, 0, 0);
     for seed in 0..100 {
         let mut world = World::new(seed);

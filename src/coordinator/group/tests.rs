@@ -17,7 +17,7 @@ fn seconds(seconds: u64) -> Duration {
 }
 
 #[test]
-fn a_group_is_found_where_kafka_puts_it() {
+fn a_group_id_hashes_to_the_same_partition_as_in_kafka() {
     // Kafka: Utils.abs(id.hashCode()) % 50.
     let ids = [("", 0), ("a", 47), ("group-1", 49), ("grüppe", 12), ("🚀rocket", 31), ("polygenelubricants", 0)];
     for (id, partition) in ids {
@@ -26,7 +26,7 @@ fn a_group_is_found_where_kafka_puts_it() {
 }
 
 #[test]
-fn a_new_member_is_sent_back_for_its_id_then_waits_for_others() {
+fn a_new_member_gets_member_id_required_and_then_waits_for_the_initial_delay() {
     let mut bench = Bench::new();
     let first = bench.ask_join(JoinGroupRequest { requires_known_member_id: true, ..join("g") });
     assert_eq!(first.error, Some(MemberIdRequired));
@@ -48,7 +48,7 @@ fn a_new_member_is_sent_back_for_its_id_then_waits_for_others() {
 }
 
 #[test]
-fn an_id_that_does_not_come_back_is_forgotten_and_its_group_with_it() {
+fn an_unused_pending_member_id_expires_with_its_empty_group() {
     let mut bench = Bench::new();
     let first = bench.ask_join(JoinGroupRequest { requires_known_member_id: true, ..join("g") });
     assert_eq!(bench.state("g"), "Empty");
@@ -104,7 +104,7 @@ fn a_session_timeout_out_of_range_and_a_join_without_protocols_are_refused_and_l
 }
 
 #[test]
-fn a_follower_that_joins_again_goes_on_and_a_leader_starts_a_rebalance() {
+fn a_rejoin_starts_a_rebalance_only_from_the_leader_or_with_changed_metadata() {
     let mut bench = Bench::new();
     let members = bench.stable("g", 2);
     let again = bench.ask_join(rejoin("g", &members[1].member_id));
@@ -126,7 +126,7 @@ fn a_follower_that_joins_again_goes_on_and_a_leader_starts_a_rebalance() {
 }
 
 #[test]
-fn who_does_not_join_in_time_is_removed_and_another_leads() {
+fn a_leader_that_does_not_rejoin_in_time_is_removed_and_replaced() {
     let mut bench = Bench::new();
     let members = bench.stable("g", 2);
     let mut changed = rejoin("g", &members[1].member_id);
@@ -202,7 +202,7 @@ fn an_assignment_is_given_only_when_it_is_committed() {
 }
 
 #[test]
-fn an_assignment_that_does_not_commit_in_time_is_given_to_nobody() {
+fn an_assignment_that_does_not_commit_in_time_is_discarded() {
     let mut bench = Bench::new();
     let waiting = bench.send(GroupRequest::Join(join("g")));
     bench.pass(seconds(3));
@@ -213,12 +213,12 @@ fn an_assignment_that_does_not_commit_in_time_is_given_to_nobody() {
     assert_eq!(bench.take(syncing), Some(Err(CoordinatorNotAvailable)));
     assert_eq!(bench.state("g"), "PreparingRebalance");
     bench.release();
-    assert_eq!(bench.state("g"), "PreparingRebalance", "the late commit is of a round that was given up");
+    assert_eq!(bench.state("g"), "PreparingRebalance", "the late commit belongs to an abandoned rebalance");
     assert_eq!(bench.ask_join(rejoin("g", &joined.member_id)).generation, 2);
 }
 
 #[test]
-fn who_does_not_sync_in_time_is_removed() {
+fn a_member_that_does_not_sync_in_time_is_removed() {
     let mut bench = Bench::new();
     let members = bench.stable("g", 2);
     let rejoined: Vec<_> = members.iter().map(|m| bench.send(GroupRequest::Join(rejoin("g", &m.member_id)))).collect();
@@ -235,7 +235,7 @@ fn who_does_not_sync_in_time_is_removed() {
 }
 
 #[test]
-fn sync_is_refused_to_strangers_and_latecomers() {
+fn sync_group_is_refused_for_a_wrong_member_generation_or_protocol_and_during_a_rebalance() {
     let mut bench = Bench::new();
     let members = bench.stable("g", 1);
     let ask = |bench: &mut Bench, change: &dyn Fn(&mut SyncGroupRequest)| {
@@ -297,7 +297,7 @@ fn a_static_member_that_comes_back_takes_its_place_without_a_rebalance() {
 }
 
 #[test]
-fn a_static_member_that_comes_back_otherwise_than_before_starts_a_rebalance() {
+fn a_static_member_that_returns_with_another_protocol_or_before_the_sync_starts_a_rebalance() {
     let mut bench = Bench::new();
     stable_static(&mut bench);
     let other = JoinGroupRequest { protocols: vec![protocol("sticky"), protocol("range")], ..join_static("g", "i") };
@@ -344,7 +344,7 @@ fn a_static_member_that_waits_is_fenced_by_its_successor_and_survives_a_rebalanc
 }
 
 #[test]
-fn a_full_group_turns_newcomers_away() {
+fn a_full_classic_group_refuses_new_members() {
     let config = GroupConfig { size_max: 2, ..GroupConfig::default() };
     let mut bench = Bench::with(config, LoopLimits::default(), 1);
     let members = bench.stable("g", 2);
@@ -373,8 +373,8 @@ fn a_stalled_shard_leaves_memory_for_the_others() {
     other.release();
 
     let all = limits.memory.try_take(100_000 - limits.memory.in_use()).unwrap();
-    assert!(other.commit_offsets(commit("g", -1, "", "orders", 7)).is_ok(), "a little is its own");
-    assert_eq!(stalled.fetch("g", "orders", 0), -1, "who reads is answered");
+    assert!(other.commit_offsets(commit("g", -1, "", "orders", 7)).is_ok(), "each shard has a reserve");
+    assert_eq!(stalled.fetch("g", "orders", 0), -1, "reads still succeed");
     drop(all);
     stalled.release();
     assert_eq!(limits.memory.in_use(), 0);
@@ -432,7 +432,7 @@ fn offsets_are_taken_from_members_of_the_generation_or_from_anyone_while_the_gro
 }
 
 #[test]
-fn metadata_that_is_too_long_spoils_its_own_partition_only() {
+fn oversized_offset_metadata_fails_only_its_own_partition() {
     let mut bench = Bench::new();
     let mut request = commit("g", -1, "", "orders", 1);
     let mut bad = request.topics[0].partitions[0].clone();
@@ -653,7 +653,7 @@ fn groups_are_listed_by_state_and_type() {
 }
 
 #[test]
-fn rewriting_drops_the_dead_keeps_the_live_and_what_it_does_not_understand() {
+fn a_log_rewrite_drops_superseded_records_and_keeps_live_and_unknown_ones() {
     let rewrite = RewriteLimits { records_min: 50, live_percent_max: 50, bytes_per_step: 2_000 };
     let limits = LoopLimits { rewrite, ..LoopLimits::default() };
     let mut bench = Bench::with(GroupConfig::default(), limits, 1);
@@ -677,7 +677,7 @@ fn rewriting_drops_the_dead_keeps_the_live_and_what_it_does_not_understand() {
         bench.settle();
         let more = bench.rewrite();
         bench.settle();
-        assert_eq!(bench.event_loop.log_start_due(), None, "what replaces the stretch is not committed yet");
+        assert_eq!(bench.event_loop.log_start_due(), None, "the rewritten records are not committed yet");
         bench.release();
         assert!(matches!(committing.take(), Some(Ok(_))));
         bench.advance_log_start();

@@ -68,7 +68,7 @@ async fn fetch(runtime: &Runtime) -> Result<i64, CoordinatorError> {
 }
 
 #[tokio::test]
-async fn a_partition_answers_while_it_is_led_and_its_state_moves_with_the_log() {
+async fn a_shard_serves_only_while_it_leads_and_reloads_its_state_from_the_log() {
     let (log, runtime) = runtime(|_| {});
     assert_eq!(commit(&runtime, 1).await, Err(CoordinatorError::NotCoordinator));
     log.lead(0, LeaderEpoch(1));
@@ -89,7 +89,7 @@ async fn a_partition_answers_while_it_is_led_and_its_state_moves_with_the_log() 
 }
 
 #[tokio::test]
-async fn a_refused_batch_is_offered_again_and_a_failed_one_means_loading_anew() {
+async fn a_refused_append_is_retried_and_a_failed_one_reloads_the_shard() {
     let (log, runtime) = runtime(|_| {});
     log.lead(0, LeaderEpoch(1));
     runtime.elected(&log, 0, LeaderEpoch(1));
@@ -108,7 +108,7 @@ async fn a_refused_batch_is_offered_again_and_a_failed_one_means_loading_anew() 
 }
 
 #[tokio::test]
-async fn who_waits_for_the_high_watermark_is_told_when_the_leadership_ends() {
+async fn a_write_that_awaits_the_high_watermark_fails_when_the_leadership_ends() {
     let (log, runtime) = runtime(|_| {});
     log.lead(0, LeaderEpoch(1));
     runtime.elected(&log, 0, LeaderEpoch(1));
@@ -219,14 +219,14 @@ async fn a_coordinator_without_a_lease_expels_no_members() {
     }
     log.confirm(0, true);
     tokio::time::sleep(Duration::from_secs(8)).await;
-    assert_eq!(heartbeat(&runtime, &member).await, Ok(GroupResponse::Heartbeat), "its session began anew");
+    assert_eq!(heartbeat(&runtime, &member).await, Ok(GroupResponse::Heartbeat), "its session restarted");
     tokio::time::sleep(Duration::from_secs(11)).await;
     let silent = heartbeat(&runtime, &member).await;
-    assert_eq!(silent, Err(CoordinatorError::UnknownMemberId), "this silence was its own");
+    assert_eq!(silent, Err(CoordinatorError::UnknownMemberId), "it missed its session timeout");
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_write_is_given_up_in_time_while_nobody_confirms_the_coordinator() {
+async fn a_write_times_out_while_the_coordinator_has_no_lease() {
     let (log, runtime) = runtime(|_| {});
     log.lead(0, LeaderEpoch(1));
     runtime.elected(&log, 0, LeaderEpoch(1));

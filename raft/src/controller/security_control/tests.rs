@@ -1,3 +1,5 @@
+//! Controller commands for ACLs, SCRAM credentials, quotas, delegation tokens and audit anchors.
+
 use super::*;
 use crate::controller::{Author, ControllerConfig};
 use crate::record::FeatureLevel;

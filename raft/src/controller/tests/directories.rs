@@ -5,7 +5,7 @@ use super::*;
 use crate::controller::directory_control::{AssignmentKind, DirectoryAssignment};
 
 #[test]
-fn an_assignment_counts_once_and_always_ends_its_partition_epoch() {
+fn a_directory_assignment_applies_once_and_bumps_the_partition_epoch_even_if_refused() {
     let mut cluster = Cluster::with_brokers(1);
     let [first, second, offline] = [0, 1, 2].map(|n| directory(2, n));
     let states =

@@ -27,7 +27,7 @@ fn transition(happening: &Happening) -> (Kind, &PartitionTransition) {
 }
 
 #[test]
-fn the_life_of_a_broker() {
+fn each_broker_state_change_produces_an_event_with_its_cause() {
     let mut cluster = Cluster::formed(3);
     assert_eq!(kinds(&cluster)[0], (Cause::Formation, "cluster_formed"));
     cluster.register(1, &[(directory(1, 0), DirectoryState::Online)]).expect("registered");
@@ -61,7 +61,7 @@ fn the_life_of_a_broker() {
     assert_eq!(kinds(&cluster)[0], (Cause::FenceRequested, "broker_fenced"));
     cluster.start(2);
     cluster.now += Duration::from_secs(1);
-    cluster.ask(ControllerRequest::ExpireSessions).expect("nobody yet");
+    cluster.ask(ControllerRequest::ExpireSessions).expect("no session has expired yet");
     for _ in 0..3 {
         cluster.now += Duration::from_secs(1);
         cluster.ask(ControllerRequest::ExpireSessions).expect("expired");
@@ -72,7 +72,7 @@ fn the_life_of_a_broker() {
 }
 
 #[test]
-fn disks_that_are_wiped_lost_reopened_or_full() {
+fn directory_disk_and_isr_changes_produce_events_with_their_causes() {
     let mut cluster = Cluster::with_brokers(3);
     let id = cluster.create_on("t", &[1, 2, 3]);
     cluster.controller.heartbeat_connection_closed(NodeId(2), cluster.epochs[&NodeId(2)]);
@@ -122,7 +122,7 @@ fn disks_that_are_wiped_lost_reopened_or_full() {
 }
 
 #[test]
-fn elections() {
+fn preferred_and_unclean_elections_produce_events_with_their_causes() {
     let mut cluster = Cluster::with_brokers(2);
     let id = cluster.create_on("t", &[1, 2]);
     cluster.fence(1);
@@ -167,7 +167,7 @@ fn elections() {
 }
 
 #[test]
-fn topics_and_configs_come_and_go() {
+fn topic_and_config_changes_produce_events_with_their_causes() {
     let mut cluster = Cluster::with_brokers(1);
     let mut topic = named("t", 3, 1);
     topic.configs.insert("retention.ms".into(), Some("5".into()));
@@ -199,7 +199,7 @@ fn topics_and_configs_come_and_go() {
     let events = cluster.image.events.len();
     let (broker, epoch) = (NodeId(1), cluster.epochs[&NodeId(1)]);
     cluster.ask(ControllerRequest::AllocateProducerIds { broker, epoch }).expect("allocated");
-    assert_eq!(cluster.image.events.len(), events, "no event for people");
+    assert_eq!(cluster.image.events.len(), events, "a producer id block produces no event");
 }
 
 #[test]
@@ -253,7 +253,7 @@ fn decisions_of_one_batch_keep_their_causes() {
 }
 
 #[test]
-fn what_was_seen_goes_along_before_the_decision_and_decides_nothing() {
+fn observations_are_written_before_a_decision_and_do_not_change_it() {
     let mut cluster = Cluster::with_brokers(2);
     cluster.create_on("t", &[1, 2]);
     let (id, epoch) = (NodeId(1), cluster.epochs[&NodeId(1)]);
@@ -262,13 +262,13 @@ fn what_was_seen_goes_along_before_the_decision_and_decides_nothing() {
     cluster.controller.observed(&[seen(Finding::SuspectedByGossip)], cluster.now);
     let mut batch = Batch::new(author, cluster.image.clone());
     cluster.controller.add_observations(&mut batch, cluster.now);
-    assert!(batch.records().is_empty(), "not alone at once");
+    assert!(batch.records().is_empty(), "an observation alone is not written immediately");
     let why = FenceReason::SilentAndRefused;
     let fence = ControllerRequest::FenceBroker { id, epoch, why };
     cluster.controller.handle(&mut batch, &fence, cluster.now).expect("fenced");
     let alone = batch.records().to_vec();
     cluster.controller.add_observations(&mut batch, cluster.now);
-    assert!(batch.records().ends_with(&alone), "the decision is what it is without");
+    assert!(batch.records().ends_with(&alone), "observations do not change the decision");
     cluster.commit(batch.into_records());
     let declared_dead = Cause::DeclaredDead(why);
     assert_eq!(
@@ -309,7 +309,7 @@ fn a_fencing_shows_its_evidence_after_the_controller_has_dropped_its_observation
 }
 
 #[test]
-fn a_disk_that_fills_up_is_told_though_nothing_had_to_move() {
+fn a_full_disk_produces_an_event_even_if_no_partition_changes() {
     let mut cluster = Cluster::with_brokers(2);
     cluster.beat(2, |beat| beat.disk_space = DiskSpace::Reserve).expect("heartbeat");
     cluster.heartbeat(2);

@@ -429,7 +429,7 @@ impl History {
         let new_leader = old.is_some_and(|old| old.leader_epoch != partition.leader_epoch) && partition.has_leader();
         if new_leader && !holders.contains(&partition.leader) {
             assert!(enabled || self.unclean_asked, "{id}: {} leads without holding everything", partition.leader);
-            assert_eq!(partition.recovery_state, LeaderRecoveryState::Recovering, "{id}: and nobody says so");
+            assert_eq!(partition.recovery_state, LeaderRecoveryState::Recovering, "{id}: not marked as recovering");
         }
         if new_leader && (enabled || self.unclean_asked) && partition.isr.len() == 1 && partition.elr.is_empty() {
             // The new leader's log now defines the history.

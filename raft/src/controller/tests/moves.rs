@@ -25,7 +25,7 @@ fn the_old_replicas_stay_until_the_new_ones_are_in_sync() {
     let moved = cluster.alter_isr(id, &[1, 2, 3, 4, 5]).expect("5 has");
     assert!(!moved.is_reassigning());
     assert_eq!((&moved.replicas, &moved.isr), (&list(&[4, 5, 2]), &list(&[2, 4, 5])));
-    assert_eq!((moved.leader, moved.leader_epoch), (NodeId(4), LeaderEpoch(1)), "the leader was among those that went");
+    assert_eq!((moved.leader, moved.leader_epoch), (NodeId(4), LeaderEpoch(1)), "the old leader was removed");
     assert_eq!(cluster.move_to(id, None), Err(ControllerError::NoReassignmentInProgress));
 }
 
@@ -50,7 +50,7 @@ fn a_removal_without_a_new_leader_epoch_is_caught() {
 }
 
 #[test]
-fn a_second_replica_does_not_stop_the_first_one_from_taking_records() {
+fn an_adding_replica_counts_for_the_replication_factor_only_once_in_sync() {
     let mut cluster = Cluster::with_brokers(3);
     let id = cluster.create_on("t", &[1]);
     cluster.move_to(id, Some(&[1, 2])).expect("begun");

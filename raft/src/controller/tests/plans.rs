@@ -36,12 +36,12 @@ fn a_new_broker_gets_its_share_and_one_that_leaves_is_emptied() {
     let mut cluster = Cluster::with_brokers(3);
     cluster.create(named("t", 40, 3)).expect("created");
     cluster.start(4);
-    assert_eq!(plan(&cluster.image, &BTreeSet::new(), false), Ok(vec![]), "nobody leaves");
+    assert_eq!(plan(&cluster.image, &BTreeSet::new(), false), Ok(vec![]), "no broker is drained");
     let moves = plan(&cluster.image, &BTreeSet::new(), true).expect("possible");
     assert!(moves.len() <= 40);
     carry_out(&mut cluster, moves);
     assert_eq!(loads(&cluster.image), BTreeMap::from([1, 2, 3, 4].map(|id| (id, (30, 10)))));
-    assert_eq!(plan(&cluster.image, &BTreeSet::new(), true), Ok(vec![]), "even is even");
+    assert_eq!(plan(&cluster.image, &BTreeSet::new(), true), Ok(vec![]), "already balanced");
     let moves = plan(&cluster.image, &BTreeSet::from([NodeId(2)]), false).expect("possible");
     assert_eq!(moves.len(), 30, "only what is on broker 2");
     carry_out(&mut cluster, moves);
@@ -74,12 +74,12 @@ fn a_new_broker_gets_its_share_of_every_topic() {
     }
     let all = loads(&cluster.image);
     assert!(all.values().all(|(replicas, led)| (40..=41).contains(replicas) && (13..=14).contains(led)), "{all:?}");
-    assert_eq!(plan(&cluster.image, &BTreeSet::new(), true), Ok(vec![]), "even is even");
+    assert_eq!(plan(&cluster.image, &BTreeSet::new(), true), Ok(vec![]), "already balanced");
 }
 
 /// Small topics must not move to compensate for a large one that is spread anyway.
 #[test]
-fn no_topic_moves_because_of_another_one_that_moves_itself() {
+fn a_rebalance_moves_only_the_skewed_topic() {
     let mut cluster = Cluster::with_brokers(2);
     for (name, broker) in [("a", 1), ("b", 2), ("c", 1), ("d", 2)] {
         cluster.create_on(name, &[broker]);
@@ -99,7 +99,7 @@ fn a_cordoned_broker_gets_no_new_partitions_and_keeps_those_it_has() {
     let (resource, name, set) = cordon(ConfigOp::Set("*".to_owned()));
     cluster.set_config(resource, name, set).expect("a dynamic config");
     cluster.create(named("t", 9, 3)).expect("three others are left");
-    assert_eq!(loads(&cluster.image)[&4], (1, 1), "the one of before");
+    assert_eq!(loads(&cluster.image)[&4], (1, 1), "only its old replica");
     assert!(matches!(cluster.create(named("u", 1, 4)), Err(ControllerError::InvalidReplicationFactor(_))));
     let moves = plan(&cluster.image, &BTreeSet::new(), true).expect("possible");
     assert!(moves.iter().all(|m| m.partition.topic == "old".into() || !m.replicas.iter().flatten().any(|r| r.0 == 4)));
@@ -170,7 +170,7 @@ fn every_partition_stays_in_three_racks_when_brokers_come_and_go() {
     carry_out(&mut cluster, moves);
     assert_eq!(racks_of_partitions(&cluster.image), [3]);
     assert_eq!(replicas_of_brokers(&cluster.image), [12, 18, 18, 12, 18, 18, 12], "7 shares with 1 and 4");
-    assert_eq!(plan(&cluster.image, &BTreeSet::new(), true), Ok(vec![]), "even is even");
+    assert_eq!(plan(&cluster.image, &BTreeSet::new(), true), Ok(vec![]), "already balanced");
 
     let moves = plan(&cluster.image, &BTreeSet::from([NodeId(4)]), false).expect("possible");
     assert_eq!(moves.len(), 12, "only what is on broker 4");
@@ -180,7 +180,7 @@ fn every_partition_stays_in_three_racks_when_brokers_come_and_go() {
 }
 
 #[test]
-fn a_rack_that_leaves_is_done_without_and_gets_its_replicas_again_when_it_is_back() {
+fn a_whole_rack_can_be_drained_and_a_rebalance_fills_it_again() {
     let mut cluster = in_three_racks(6);
     cluster.create(named("t", 36, 3)).expect("created");
     let moves = plan(&cluster.image, &BTreeSet::from([NodeId(1), NodeId(4)]), false).expect("possible");
@@ -234,7 +234,7 @@ fn a_new_replication_factor_spreads_over_racks_and_brokers_and_keeps_preferred_l
 }
 
 #[test]
-fn lowering_keeps_the_replicas_that_are_in_sync() {
+fn lowering_the_replication_factor_keeps_the_replicas_that_are_in_sync() {
     let mut cluster = Cluster::with_brokers(4);
     let id = cluster.create_on("t", &[1, 2, 3, 4]);
     cluster.fence(1);

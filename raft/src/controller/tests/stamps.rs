@@ -92,7 +92,7 @@ fn only_a_disk_that_lacks_a_synced_stamp_counts_as_lost() {
     let recorded = stamp(&cluster);
     heartbeat(&mut cluster, recorded).unwrap();
     assert_eq!(stamp(&cluster), recorded, "an idle cluster writes nothing");
-    cluster.lives -= 1;
+    cluster.incarnations -= 1;
     assert_eq!(restart(&mut cluster, first), Ok(DirectoryState::Online), "a delayed retry of the same process");
 
     for older in [first, None] {

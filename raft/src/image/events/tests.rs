@@ -1,4 +1,4 @@
-//! The log forgets the oldest, and a snapshot keeps the rest.
+//! The event log of the metadata image: its bounds, hidden secrets, and snapshots.
 
 use super::*;
 use crate::delta::MetadataDelta;
@@ -20,7 +20,7 @@ fn replay(image: MetadataImage, records: &[MetadataRecord]) -> MetadataImage {
     let index = MetadataOffset(image.offset.0 + 1);
     let mut delta = MetadataDelta::new(Arc::new(image));
     for record in records {
-        delta.replay(index, record).expect("sound records");
+        delta.replay(index, record).expect("valid records");
     }
     delta.apply()
 }
@@ -32,7 +32,7 @@ fn through_snapshot(image: &MetadataImage) -> MetadataImage {
 }
 
 #[test]
-fn the_oldest_are_forgotten_and_numbers_go_on() {
+fn the_oldest_events_are_dropped_and_numbering_continues() {
     let mut image = MetadataImage::default();
     for n in 0..EventsImage::KEPT as i64 + 10 {
         image = replay(image, &[MetadataRecord::Provenance(provenance(n)), set("a", &n.to_string())]);
@@ -50,9 +50,9 @@ fn records_without_provenance_and_of_other_entries_make_no_event() {
     let image = replay(MetadataImage::default(), &[set("a", "1")]);
     assert!(image.events.is_empty());
     let mut delta = MetadataDelta::new(Arc::new(image));
-    delta.replay(MetadataOffset(5), &MetadataRecord::Provenance(provenance(1))).expect("sound");
-    delta.replay(MetadataOffset(5), &set("a", "2")).expect("sound");
-    delta.replay(MetadataOffset(6), &set("a", "3")).expect("sound");
+    delta.replay(MetadataOffset(5), &MetadataRecord::Provenance(provenance(1))).expect("valid");
+    delta.replay(MetadataOffset(5), &set("a", "2")).expect("valid");
+    delta.replay(MetadataOffset(6), &set("a", "3")).expect("valid");
     let events = delta.apply().events;
     let Some((_, event)) = events.iter().next() else { panic!("one event") };
     let Happening::ConfigsChanged(configs) = &event.what else { panic!("{event:?}") };
@@ -111,12 +111,12 @@ fn an_event_of_a_newer_build_and_a_gap_are_refused() {
 }
 
 proptest! {
-    /// Records that mean nothing together: those that can be applied make events that a snapshot
-    /// keeps, whatever they hold.
+    /// Replays arbitrary records and skips those that cannot be applied. A snapshot must keep the
+    /// resulting events.
     #[test]
     fn events_of_arbitrary_records_survive_a_snapshot(records in prop::collection::vec(any_record(), 0..60)) {
         let mut delta = MetadataDelta::new(MetadataImage::empty());
-        delta.replay(MetadataOffset(0), &MetadataRecord::Provenance(provenance(1))).expect("sound");
+        delta.replay(MetadataOffset(0), &MetadataRecord::Provenance(provenance(1))).expect("valid");
         for record in &records {
             let mut next = delta.clone();
             if next.replay(MetadataOffset(0), record).is_ok() {

@@ -1,4 +1,4 @@
-//! A snapshot is the image, or an error; never less.
+//! Reading a snapshot returns the whole image or an error, never a partial image.
 
 use super::*;
 use crate::delta::MetadataDelta;
@@ -26,7 +26,7 @@ fn partition() -> PartitionRegistration {
 
 fn image(topics: u128, partitions: i32) -> MetadataImage {
     let mut delta = MetadataDelta::new(MetadataImage::empty());
-    let mut replay = |record| delta.replay(MetadataOffset(5), &record).expect("sound records");
+    let mut replay = |record| delta.replay(MetadataOffset(5), &record).expect("valid records");
     for n in 1..=topics {
         let id = TopicId(Uuid::from_u128(n));
         replay(MetadataRecord::Topic { name: format!("topic-{n}").as_str().into(), id });
@@ -47,7 +47,7 @@ fn bytes(image: &MetadataImage) -> Vec<u8> {
 }
 
 #[test]
-fn many_partitions_come_back_and_the_time_is_told() {
+fn a_snapshot_of_100_000_partitions_round_trips() {
     let image = image(1000, 100);
     let begin = Instant::now();
     let written = bytes(&image);
@@ -60,7 +60,7 @@ fn many_partitions_come_back_and_the_time_is_told() {
 }
 
 #[test]
-fn every_cut_is_noticed() {
+fn a_truncated_or_extended_snapshot_is_refused() {
     let written = bytes(&image(3, 2));
     for cut in 0..written.len() {
         assert!(read_snapshot(&written[..cut]).is_err(), "cut at {cut}");

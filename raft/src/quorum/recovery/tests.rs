@@ -1,3 +1,5 @@
+//! Rewriting stored metadata into a new log, for a quorum recovery or a restore from a bucket.
+
 use super::*;
 use crate::ids::{DirectoryId, IncarnationId, PartitionEpoch, QuorumNodeId, TopicId};
 use crate::mirror::{Mirror, MirrorPhase, MirrorRecord, MirrorSpec};
@@ -80,7 +82,7 @@ fn rewritten(rewrite: &Rewrite, source: &StoredMetadata) -> Result<StoredMetadat
 }
 
 #[test]
-fn each_rewrite_jumps_every_number_and_leaves_no_leader() {
+fn each_rewrite_raises_all_epochs_offsets_and_producer_ids_and_leaves_no_leader() {
     let mut source = read(&old_log(7)).unwrap();
     assert_eq!((source.term, source.uncommitted), (3, 2));
     for round in 1..=2 {

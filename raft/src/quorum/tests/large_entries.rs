@@ -69,7 +69,7 @@ fn an_oversized_entry_in_an_existing_log_reaches_observers_and_new_voters() {
         assert!(has_all_values(&observer.image()));
 
         cluster.start(2).await;
-        Rt::timeout(PATIENCE, cluster.take_in(cluster.id(2))).await.expect("it becomes a voter");
+        Rt::timeout(PATIENCE, cluster.add_voter(cluster.id(2))).await.expect("it becomes a voter");
         cluster.write(3).await;
         cluster.agree(3).await;
     });

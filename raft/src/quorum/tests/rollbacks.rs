@@ -107,9 +107,9 @@ impl Cluster {
         let term = leader.status().leadership.term;
         let first = self.start(1).await;
         let offset = first.image().offset;
-        let reigns = self.watch(10).await;
+        let samples = self.watch(10).await;
         assert_eq!((stored(), first.image().offset), (before, offset), "the forked voter changed");
-        assert_eq!(reigns, Reigns { terms: [term].into(), without: 0 });
+        assert_eq!(samples, ControllerSamples { terms: [term].into(), inactive_ms: 0 });
         assert_eq!(leader.status().replicated[&self.id(1)], MetadataOffset(-1));
         assert_eq!((first.failure(), self.voter(2).exclusion(), self.voter(3).exclusion()), (None, None, None));
         let positions = [&first, &leader].map(|voter| voter.run().service.guard.lineage().position().expect("has one"));
@@ -165,7 +165,7 @@ fn a_rolled_back_voter_neither_follows_a_deposed_leader_nor_votes_twice() {
         pass(1).await;
         cluster
             .drop_requests(move |from, to, request| [from, to].contains(&new) && !matches!(request, Request::Poll(..)));
-        cluster.mend();
+        cluster.restore_links();
         cluster.start(restored).await;
         assert_eq!(cluster.watch(10).await.terms, [].into(), "the deposed leader is active again");
 
@@ -210,11 +210,11 @@ fn the_report_of_a_voter_that_fails_again_expires() {
         cluster.cut_off(old);
         let _ = Rt::timeout(Duration::from_millis(10), cluster.voter(old).submit(set(2))).await;
         cluster.kill_all().await;
-        cluster.mend();
+        cluster.restore_links();
         cluster.start_all(&[1, 2, 3]).await;
         Rt::sleep(Duration::from_millis(100)).await;
         cluster.kill(old).await;
-        assert!((4500..6500).contains(&cluster.watch(10).await.without));
+        assert!((4500..6500).contains(&cluster.watch(10).await.inactive_ms));
         cluster.agree(1).await;
     });
 }
@@ -249,7 +249,7 @@ fn a_restored_voter_polls_the_voters_that_replaced_those_in_its_log() {
         for i in [4, 5] {
             let new = cluster.start(i).await;
             cluster.until("it has joined", || new.no_vote()).await;
-            cluster.take_in(cluster.id(i)).await;
+            cluster.add_voter(cluster.id(i)).await;
             cluster.remove(i - 3).await;
         }
         cluster.until_voters(&[3, 4, 5]).await;
@@ -296,7 +296,7 @@ fn a_leader_repairs_a_rolled_back_follower_at_once_although_a_voter_is_down() {
             cluster.kill(restored % 5 + 1).await;
             cluster.roll_back(restored, &copies[restored as usize - 1]).await;
             cluster.start(restored).await;
-            assert_eq!(cluster.watch(1).await.without, 0);
+            assert_eq!(cluster.watch(1).await.inactive_ms, 0);
             assert_eq!(cluster.voter(restored).status().applied, cluster.voter(active).status().applied);
         });
     }
@@ -457,7 +457,7 @@ async fn random_faults(seed: u64, has_rollbacks: bool) -> Cluster {
     cluster.write(1).await;
     cluster.write(2).await;
     cluster.agree(2).await;
-    cluster.set_weather((0, 10), 0);
+    cluster.set_latency((0, 10), 0);
     let observer = cluster.observer(None);
     let mut copies: Vec<Machine> = (1..=voters).map(|i| cluster.copy(i)).collect();
     let mut by_stamp = BTreeMap::new();
@@ -467,7 +467,7 @@ async fn random_faults(seed: u64, has_rollbacks: bool) -> Cluster {
         let fault = Rt::thread_rng().random_range(0..9);
         match fault {
             0 => cluster.cut_off(i),
-            1 => cluster.mend(),
+            1 => cluster.restore_links(),
             2 => copies[i as usize - 1] = cluster.copy(i),
             3 => cluster.kill(i).await,
             _ => {
@@ -498,7 +498,7 @@ async fn random_faults(seed: u64, has_rollbacks: bool) -> Cluster {
         }
     }
     cluster.kill_all().await;
-    cluster.mend();
+    cluster.restore_links();
     cluster.start_all(&Vec::from_iter(1..=voters)).await;
     cluster
 }

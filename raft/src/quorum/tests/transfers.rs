@@ -54,7 +54,7 @@ fn a_leader_whose_transfer_fails_is_elected_again_if_only_it_has_the_log() {
         cluster.cut_off(old);
         let _ = Rt::timeout(Duration::from_millis(10), leader.submit(set(2))).await;
         assert!(!leader.transfer_leadership().await);
-        cluster.mend();
+        cluster.restore_links();
         cluster.write(3).await;
         cluster.agree(3).await;
     });

@@ -65,7 +65,7 @@ fn before_finalization_nodes_send_only_released_requests() {
         let FeatureLevel { name, level, .. } = FeatureLevel::METADATA_7;
         let updates = vec![FeatureUpdate { feature: name.into(), level, direction: FeatureDirection::Upgrade }];
         cluster.ask(ControllerRequest::UpdateFeatures(UpdateFeaturesRequest { updates, validate_only: false })).await;
-        assert_eq!(cluster.watch(5).await.without, 0);
+        assert_eq!(cluster.watch(5).await.inactive_ms, 0);
         cluster.write(2).await;
         cluster.agree(2).await;
         assert_ne!(cluster.hub.level_7_requests.load(Ordering::Relaxed), 0);
@@ -84,7 +84,7 @@ fn outdated_unreachable_and_wiped_voters_block_finalization() {
         cluster.hub.cut.lock().clear();
         cluster.start(2).await;
         cluster.assert_blocked_by("unreachable voters: 2").await;
-        cluster.take_in(cluster.id(2)).await;
+        cluster.add_voter(cluster.id(2)).await;
         cluster.ask(finalization(false)).await;
         assert!(cluster.is_finalized());
 
@@ -111,7 +111,7 @@ fn of_a_finalization_and_an_outdated_new_voter_exactly_one_succeeds() {
         simulate_seed(seed, async {
             let cluster = Cluster::mixed().await;
             cluster.set_outdated(&[4]);
-            cluster.set_weather((0, 8), 0);
+            cluster.set_latency((0, 8), 0);
             let leader = cluster.voter(1);
             let finalize = async {
                 Rt::sleep(Duration::from_millis(seed * 2)).await;

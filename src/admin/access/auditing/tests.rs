@@ -1,3 +1,5 @@
+//! Auditing of HTTP routes: the table covers every route, and only listed fields are recorded.
+
 use super::*;
 use crate::access::Identity;
 use crate::caller::Callers;

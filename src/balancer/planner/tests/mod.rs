@@ -1,3 +1,5 @@
+//! The planner's moves and obstacles on small, fixed clusters.
+
 pub(crate) mod simulation;
 mod world;
 
