@@ -41,7 +41,7 @@ pub struct Declarations {
     pub(crate) implied_topics: BTreeSet<String>,
     /// The topic of each queue.
     pub(crate) queues: BTreeMap<String, At<String>>,
-    /// Of topics, groups and the cluster.
+    /// The configs of topics, groups and the cluster.
     pub(crate) configs: BTreeMap<ConfigResource, Configs>,
     pub(crate) users: BTreeMap<String, At<Option<Password>>>,
     /// Users whose credentials, ACLs, quotas and groups stay as they are.

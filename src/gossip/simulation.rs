@@ -20,8 +20,8 @@ struct World {
     nodes: BTreeMap<i32, Node>,
     // Each node's next timer, earliest first.
     deadlines: BTreeSet<(Instant, i32)>,
-    // By time of arrival, then of sending.
-    flying: BTreeMap<(Instant, u64), (SocketAddr, bytes::Bytes)>,
+    // Datagrams, ordered by arrival time and then by send order.
+    in_flight: BTreeMap<(Instant, u64), (SocketAddr, bytes::Bytes)>,
     sent: u64,
     loss: f64,
     // Datagrams between these and the rest are lost.
@@ -50,7 +50,7 @@ impl World {
             rng,
             nodes: BTreeMap::new(),
             deadlines: BTreeSet::new(),
-            flying: BTreeMap::new(),
+            in_flight: BTreeMap::new(),
             sent: 0,
             loss: 0.0,
             island: BTreeSet::new(),
@@ -71,9 +71,9 @@ impl World {
     }
 
     // A cluster in which every node already knows every other.
-    fn acquainted(seed: u64, size: i32) -> Self {
+    fn fully_introduced(seed: u64, size: i32) -> Self {
         let mut world = World::new(seed, size);
-        world.flying.clear();
+        world.in_flight.clear();
         for node in 1..=size {
             let others = (1..=size).filter(|other| *other != node).map(|other| identity(other, 1));
             world.on(node, |swim, now| swim.introduce(others, now));
@@ -138,12 +138,12 @@ impl World {
             running.bytes_sent += datagram.len() as u64;
             running.datagrams_sent += 1;
             let target = node_at(to);
-            let parted = self.island.contains(&node) != self.island.contains(&target);
+            let is_partitioned = self.island.contains(&node) != self.island.contains(&target);
             let lost = self.rng.random_bool(self.loss);
             let delay = Duration::from_micros(self.rng.random_range(100..2000));
-            if !parted && !lost {
+            if !is_partitioned && !lost {
                 self.sent += 1;
-                self.flying.insert((self.now + delay, self.sent), (to, datagram));
+                self.in_flight.insert((self.now + delay, self.sent), (to, datagram));
             }
         }
         while let Some(event) = running.swim.pop_event() {
@@ -154,7 +154,7 @@ impl World {
     // Runs the next timer or delivery, if it is due by `end`.
     fn step(&mut self, end: Instant) -> bool {
         let timer = self.deadlines.first().copied();
-        let arrival = self.flying.first_key_value().map(|((at, _), _)| *at);
+        let arrival = self.in_flight.first_key_value().map(|((at, _), _)| *at);
         let next = [timer.map(|(at, _)| at), arrival].into_iter().flatten().min();
         let Some(next) = next.filter(|next| *next <= end) else {
             self.now = end;
@@ -162,7 +162,7 @@ impl World {
         };
         self.now = self.now.max(next);
         if arrival == Some(next) {
-            let (_, (to, datagram)) = self.flying.pop_first().expect("it was the first");
+            let (_, (to, datagram)) = self.in_flight.pop_first().expect("it was the first");
             let id = node_at(to);
             match self.nodes.get_mut(&id) {
                 Some(node) if node.paused => node.inbox.push(datagram),
@@ -290,13 +290,13 @@ fn a_healthy_cluster_accuses_nobody() {
 
 #[test]
 fn with_a_tenth_of_the_datagrams_lost_no_false_accusation_survives() {
-    let (mut suspected, mut convicted) = (0, 0);
+    let (mut suspected, mut declared_down) = (0, 0);
     for seed in 0..5 {
         let mut world = World::settled(seed, 10);
         world.loss = 0.1;
         world.run(Duration::from_secs(60));
         suspected += world.accusations(Liveness::Suspect);
-        convicted += world.accusations(Liveness::Down);
+        declared_down += world.accusations(Liveness::Down);
         // Even at that loss rate, every accusation is withdrawn.
         let healed = world.run_until(LIMIT, World::everybody_is_alive);
         assert!(healed.is_some(), "seed {seed}");
@@ -306,10 +306,10 @@ fn with_a_tenth_of_the_datagrams_lost_no_false_accusation_survives() {
         assert!(took.is_some_and(|took| took < Duration::from_secs(5)), "seed {seed}: {took:?}");
     }
     eprintln!(
-        "10 nodes, 10 % loss, 5 × 60 s: {suspected} suspicions published, {convicted} false convictions published"
+        "10 nodes, 10 % loss, 5 × 60 s: {suspected} suspicions published, {declared_down} false convictions published"
     );
     // Five minutes of ten nodes with ten observers each.
-    assert!(convicted <= suspected / 10, "{convicted} of {suspected}");
+    assert!(declared_down <= suspected / 10, "{declared_down} of {suspected}");
 }
 
 #[test]
@@ -333,12 +333,12 @@ fn a_cut_off_node_is_down_and_it_accuses_nobody_and_comes_back() {
 fn two_halves_find_each_other_again() {
     let mut world = World::settled(6, 6);
     world.island = BTreeSet::from([1, 2, 3]);
-    let parted = world.run_until(LIMIT, |world| {
+    let detected_after = world.run_until(LIMIT, |world| {
         let sees_down =
             |me: i32, other: i32| world.nodes[&me].swim.view().members[&NodeId(other)].liveness == Liveness::Down;
         (1..=3).all(|a| (4..=6).all(|b| sees_down(a, b) && sees_down(b, a)))
     });
-    assert!(parted.is_some());
+    assert!(detected_after.is_some());
     world.island.clear();
     assert!(world.run_until(LIMIT, World::everybody_is_alive).is_some());
 }
@@ -416,7 +416,7 @@ fn a_restarted_node_is_the_old_one_down_and_the_new_one_alive() {
         let took = world.run_until(LIMIT, is_back);
         assert!(took.is_some(), "generation {generation}, after {wait} ms");
         for node in [1, 3, 4] {
-            let told: Vec<_> = world
+            let observed: Vec<_> = world
                 .events
                 .iter()
                 .filter(|(on, event)| *on == node && event.node_id == NodeId(2))
@@ -424,18 +424,18 @@ fn a_restarted_node_is_the_old_one_down_and_the_new_one_alive() {
                 .map(|(_, event)| (event.incarnation, event.liveness))
                 .collect();
             let expected = [(before.incarnation, Liveness::Down), (after.incarnation, Liveness::Alive)];
-            assert_eq!(told, expected, "on node {node}, generation {generation}, after {wait} ms");
+            assert_eq!(observed, expected, "on node {node}, generation {generation}, after {wait} ms");
         }
         assert_eq!(world.nodes[&2].swim.identity().incarnation, after.incarnation);
     }
 }
 
 #[test]
-fn leaving_is_told_before_the_end_and_the_end_at_once() {
+fn a_graceful_leave_is_seen_as_leaving_and_then_down_without_suspicion() {
     let mut world = World::settled(11, 6);
     world.on(2, |swim, now| swim.announce_leaving(now));
-    let told = world.run_until(LIMIT, |world| world.others_see(2, Liveness::Leaving));
-    assert!(told.is_some_and(|told| told < Duration::from_secs(1)), "{told:?}");
+    let announced_after = world.run_until(LIMIT, |world| world.others_see(2, Liveness::Leaving));
+    assert!(announced_after.is_some_and(|took| took < Duration::from_secs(1)), "{announced_after:?}");
     world.run(Duration::from_secs(5));
     assert!(world.others_see(2, Liveness::Leaving), "it still answers");
     world.on(2, |swim, now| swim.leave(now));
@@ -453,7 +453,7 @@ fn mutated_datagrams_never_panic() {
     world.loss = 0.3; // suspicions and refutations are on their way, too
     for _ in 0..20_000 {
         world.step(world.now + LIMIT);
-        let Some((_, (to, datagram))) = world.flying.last_key_value() else { continue };
+        let Some((_, (to, datagram))) = world.in_flight.last_key_value() else { continue };
         let Ok(packet::Packet::Swim(payload)) = packet::decode(CLUSTER, datagram) else { continue };
         let mut payload = payload.to_vec();
         for _ in 0..rng.random_range(1..4) {
@@ -463,7 +463,7 @@ fn mutated_datagrams_never_panic() {
         payload.truncate(rng.random_range(payload.len() / 2..payload.len() * 2));
         let mutated = (*to, packet::encode(CLUSTER, &packet::Packet::Swim(&payload)));
         world.sent += 1;
-        world.flying.insert((world.now, world.sent), mutated);
+        world.in_flight.insert((world.now, world.sent), mutated);
     }
     assert!(world.nodes.values().all(|node| node.swim.view().members.len() <= MEMBERS_MAX));
 }
@@ -492,7 +492,7 @@ fn a_flood_of_made_up_nodes_stays_within_bounds() {
 }
 
 #[test]
-fn a_foreign_cluster_is_not_heard() {
+fn a_datagram_from_another_cluster_is_dropped() {
     let mut world = World::settled(13, 3);
     let foreigner = SwimConfig {
         identity: identity(9, 1),
@@ -527,8 +527,8 @@ fn cost_of(mut world: World) -> Cost {
     let victim = 7.min(size as i32);
     world.events.clear();
     world.kill(victim);
-    let is_told = |world: &World| world.accusations(Liveness::Down) > 0;
-    let first = world.run_until(LIMIT, is_told).expect("detected");
+    let is_detected = |world: &World| world.accusations(Liveness::Down) > 0;
+    let first = world.run_until(LIMIT, is_detected).expect("detected");
     let rest = world.run_until(LIMIT, |world| world.others_see(victim, Liveness::Down)).expect("everybody hears of it");
     assert!(world.events.iter().all(|(_, event)| event.node_id == NodeId(victim)), "nobody else is accused");
     Cost { bytes, datagrams, first, all: first + rest }
@@ -547,7 +547,7 @@ fn the_load_of_a_node_stays_flat_with_a_hundred_nodes() {
 fn growth() {
     eprintln!("| nodes | sent by each, a second | somebody knows of a death, s | everybody, s |\n|---|---|---|---|");
     for size in [3, 10, 100, 1000] {
-        let Cost { bytes, datagrams, first, all } = cost_of(World::acquainted(14, size));
+        let Cost { bytes, datagrams, first, all } = cost_of(World::fully_introduced(14, size));
         eprintln!(
             "| {size} | {bytes} bytes in {datagrams} datagrams | {:.2} | {:.2} |",
             first.as_secs_f64(),

@@ -195,7 +195,7 @@ async fn a_large_body_of_many_segments_arrives_as_it_was() {
 }
 
 #[tokio::test]
-async fn a_parked_call_holds_up_nobody() {
+async fn a_parked_call_does_not_delay_other_calls() {
     let pair = pair(PeerConfig::default());
     let parked = tokio::spawn({
         let pool = pair.pool.clone();
@@ -318,7 +318,7 @@ async fn assert_ended(stream: &mut TcpStream) {
 }
 
 #[tokio::test]
-async fn a_silent_client_is_let_go_after_the_handshake_timeout() {
+async fn a_silent_client_is_disconnected_after_the_handshake_timeout() {
     let config = PeerConfig { handshake_timeout: Duration::from_millis(50), ..PeerConfig::default() };
     let pair = pair(config);
     let mut stream = TcpStream::connect(pair.server.local_addr()).await.expect("connects");
@@ -358,7 +358,7 @@ async fn calls_in_flight_are_bounded_at_the_caller_and_at_the_server() {
 }
 
 #[tokio::test]
-async fn requests_wait_for_the_lanes_memory_not_for_ever() {
+async fn requests_that_wait_for_the_lanes_memory_all_complete() {
     let pair = pair(PeerConfig { memory_bytes: 32_000, ..PeerConfig::default() });
     let calls: Vec<_> = (0..20)
         .map(|_| {
@@ -510,7 +510,7 @@ async fn a_killed_server_wakes_its_callers_and_its_port_serves_the_next_process(
 }
 
 #[tokio::test]
-async fn a_killed_caller_is_told_to_the_server_with_incarnation_and_epoch() {
+async fn the_server_reports_a_killed_caller_with_its_incarnation_and_epoch() {
     let cluster = Some(ClusterId::random());
     let service = Arc::new(Service::default());
     let (server, mut events) = server(loopback(), &identity(1, cluster), &service, PeerConfig::default());
@@ -528,7 +528,7 @@ async fn a_killed_caller_is_told_to_the_server_with_incarnation_and_epoch() {
 }
 
 #[tokio::test]
-async fn a_planned_end_says_goodbye_after_the_last_response() {
+async fn a_graceful_shutdown_sends_goodbye_after_the_last_response() {
     let mut pair = pair(PeerConfig::default());
     let parked = tokio::spawn({
         let pool = pair.pool.clone();
@@ -553,7 +553,7 @@ async fn a_pool_that_ends_says_goodbye_to_the_server() {
 }
 
 #[tokio::test]
-async fn a_new_epoch_is_told_on_a_new_connection() {
+async fn a_new_broker_epoch_is_sent_on_a_new_connection() {
     let mut pair = pair(PeerConfig::default());
     assert_eq!(call(&pair.pool, Lane::Heartbeat, EPOCH, b"").await.expect("answered")[..], 10i64.to_be_bytes());
     pair.pool_identity.set_broker_epoch(BrokerEpoch(11));

@@ -1,4 +1,4 @@
-//! The shard, one behaviour at a time.
+//! Unit tests of one transaction coordinator shard, on an in-memory log with a manual clock.
 
 mod idle_ids;
 

@@ -79,9 +79,9 @@ use uuid::Uuid;
 const LONG: Duration = Duration::from_secs(60);
 
 /// A fixed metadata image, and a controller that responds to requests without writing to a log.
-struct Standing(watch::Sender<Arc<MetadataImage>>);
+struct FixedMetadata(watch::Sender<Arc<MetadataImage>>);
 
-impl Metadata for Standing {
+impl Metadata for FixedMetadata {
     fn image(&self) -> Arc<MetadataImage> {
         self.0.borrow().clone()
     }
@@ -214,7 +214,7 @@ fn reassigned(asked: &PartitionReassignment) -> Result<(), ControllerError> {
 struct Fixture {
     handlers: Handlers,
     connection: Arc<ConnectionInfo>,
-    metadata: Arc<Standing>,
+    metadata: Arc<FixedMetadata>,
     group_elections: Arc<GroupElections>,
     departures: Arc<Departures>,
     budget: RequestBudget,
@@ -271,7 +271,7 @@ impl Fixture {
         });
         let (book, events) = (AddressBook::new(), PeerEvents::new());
         let pool = PeerPool::new(identity, book, PeerConfig::default(), events, Arc::new(|| 0.5), None);
-        let metadata = Arc::new(Standing(watch::Sender::new(log.0)));
+        let metadata = Arc::new(FixedMetadata(watch::Sender::new(log.0)));
         let quorum = QuorumAdmin::new(ME, BTreeMap::new(), MetadataCell::default(), pool.clone());
         let channel = ControllerChannel::new(ME, metadata.clone(), pool.clone());
         let (_, registration) = watch::channel(Some(Registration { id: ME, epoch: BrokerEpoch(1) }));
@@ -362,7 +362,7 @@ async fn a_fetch_of_a_leaderless_partition_has_no_leader_hint() {
 
 /// KIP-951: the error names the leader, so the client needs no Metadata request.
 #[tokio::test]
-async fn who_asks_the_wrong_broker_is_told_the_right_one() {
+async fn produce_and_fetch_to_a_non_leader_return_the_current_leader() {
     let (id, epoch) = (TopicId(Uuid::from_u128(9)), BrokerEpoch(2));
     let mut more = vec![registration(OTHER, epoch.0), MetadataRecord::UnfenceBroker { id: OTHER, epoch }];
     more.extend(topic("elsewhere", id, OTHER));
@@ -380,10 +380,10 @@ async fn who_asks_the_wrong_broker_is_told_the_right_one() {
         let answer = f.ask(version, &request).await.expect("an answer");
         let of_partition = &answer.responses[0].partition_responses[0];
         let leader = (of_partition.current_leader.leader_id, of_partition.current_leader.leader_epoch);
-        let told = answer.node_endpoints.iter().map(|e| (e.node_id, e.host.to_string())).collect::<Vec<_>>();
+        let reported = answer.node_endpoints.iter().map(|e| (e.node_id, e.host.to_string())).collect::<Vec<_>>();
         let expected =
             if version >= 10 { ((OTHER.0, 0), vec![(OTHER.0, "host-2".to_owned())]) } else { ((-1, -1), vec![]) };
-        assert_eq!((of_partition.error_code, (leader, told)), (refused, expected), "Produce {version}");
+        assert_eq!((of_partition.error_code, (leader, reported)), (refused, expected), "Produce {version}");
     }
     for version in 4..=18 {
         let partition = wire::fetch::FetchPartition { partition_max_bytes: 1 << 20, ..Default::default() };
@@ -392,12 +392,12 @@ async fn who_asks_the_wrong_broker_is_told_the_right_one() {
         let answer = f.ask(version, &request).await.expect("an answer");
         let of_partition = &answer.responses[0].partitions[0];
         let leader = (of_partition.current_leader.leader_id, of_partition.current_leader.leader_epoch);
-        let told = answer.node_endpoints.iter().map(|e| (e.node_id, e.host.to_string())).collect::<Vec<_>>();
+        let reported = answer.node_endpoints.iter().map(|e| (e.node_id, e.host.to_string())).collect::<Vec<_>>();
         let leader_expected = if version >= 16 { (OTHER.0, 0) } else { (-1, -1) };
-        let told_expected = if version >= 16 { vec![(OTHER.0, "host-2".to_owned())] } else { vec![] };
+        let endpoints_expected = if version >= 16 { vec![(OTHER.0, "host-2".to_owned())] } else { vec![] };
         assert_eq!(
-            (of_partition.error_code, leader, told),
-            (refused, leader_expected, told_expected),
+            (of_partition.error_code, leader, reported),
+            (refused, leader_expected, endpoints_expected),
             "Fetch {version}"
         );
     }
@@ -414,7 +414,7 @@ async fn a_topic_can_be_requested_by_id_with_an_empty_name() {
 
 /// Without ACLs, all operations are authorized. User interfaces hide those that are not reported.
 #[tokio::test]
-async fn who_asks_what_it_may_do_is_told() {
+async fn authorized_operations_are_reported_on_request() {
     let f = Fixture::start();
     let (on_topic, on_cluster) = (0b1101_1111_1000, 0b1_1111_1010_0000);
     let named = |name: &str| wire::metadata::MetadataRequestTopic { name: Some(name.into()), ..Default::default() };
@@ -482,7 +482,7 @@ async fn a_produce_releases_its_frame_while_it_waits_for_the_high_watermark() {
     let elsewhere = partition("not there", TopicId(Uuid::from_u128(10)), &[1000; 500]);
     for (acks, version, topics) in [(-1, 9, vec![&waits]), (-1, 13, vec![&waits, &elsewhere]), (1, 13, vec![&waits])] {
         let topic_data: Vec<_> = topics.into_iter().cloned().collect();
-        let places = topic_data.len();
+        let partition_count = topic_data.len();
         let request = ProduceRequest { acks, timeout_ms: 300_000, topic_data, ..Default::default() };
         let frame = request_frame(&request, version, 5, Some("me")).expect("a frame").into_bytes().slice(4..);
         drop(request);
@@ -491,7 +491,7 @@ async fn a_produce_releases_its_frame_while_it_waits_for_the_high_watermark() {
         let handled = f.handlers.handle(&f.connection, frame.clone(), held).await;
         let Handled::Later(waiting) = handled else { panic!("it is not answered before it is replicated") };
         assert!(frame.is_unique(), "acks={acks}: nothing refers to the frame");
-        assert_eq!(f.budget.in_use(), places * memory::WAITING_BYTES, "acks={acks}");
+        assert_eq!(f.budget.in_use(), partition_count * memory::WAITING_BYTES, "acks={acks}");
         drop(waiting);
         assert_eq!(f.budget.in_use(), 0);
     }
@@ -499,7 +499,7 @@ async fn a_produce_releases_its_frame_while_it_waits_for_the_high_watermark() {
 
 /// Later requests on the same connection wait too, but the delay does not repeat for them.
 #[tokio::test(start_paused = true)]
-async fn an_answer_that_names_a_leader_in_doubt_is_held_for_two_seconds_at_most() {
+async fn metadata_that_names_a_disconnected_leader_is_delayed_for_two_seconds_at_most() {
     let f = Fixture::start();
     let (connections, heard) = broadcast::channel(4);
     tokio::spawn(f.departures.clone().follow(heard, CancellationToken::new()));
@@ -519,8 +519,8 @@ async fn an_answer_that_names_a_leader_in_doubt_is_held_for_two_seconds_at_most(
         reason: ClosedReason::Lost,
         at: began,
     };
-    connections.send(lost).expect("it follows");
-    doubts.changed().await.expect("it doubts");
+    connections.send(lost).expect("a subscriber");
+    doubts.changed().await.expect("the leader is in doubt");
     let named = wire::metadata::MetadataRequestTopic { name: Some("t".into()), ..Default::default() };
     let request = MetadataRequest { topics: Some(vec![named]), ..Default::default() };
     let mut took = Vec::new();
@@ -533,7 +533,7 @@ async fn an_answer_that_names_a_leader_in_doubt_is_held_for_two_seconds_at_most(
 }
 
 #[tokio::test]
-async fn records_are_deleted_by_their_leader_and_only_where_records_go_by_offset() {
+async fn delete_records_refuses_internal_compacted_unknown_and_non_leader_partitions() {
     let (elsewhere, compacted) = (TopicId(Uuid::from_u128(9)), TopicId(Uuid::from_u128(10)));
     let mut more = topic("elsewhere", elsewhere, OTHER);
     more.extend(alone("compacted", compacted));
@@ -570,7 +570,7 @@ async fn records_are_deleted_by_their_leader_and_only_where_records_go_by_offset
 }
 
 #[tokio::test]
-async fn a_topics_codec_is_that_of_its_batches() {
+async fn batches_are_stored_with_the_topics_compression_type() {
     let config = |name: &str, value: &str| MetadataRecord::Config {
         resource: ConfigResource::topic("t"),
         name: name.into(),
@@ -608,7 +608,8 @@ async fn commit_on(store: Arc<MemoryStore>) {
 
 const OK: i16 = 0;
 
-async fn data(f: &Fixture, key: ApiKey, version: i16) {
+/// Sends one version of an API that needs no group, and checks the response.
+async fn check_api(f: &Fixture, key: ApiKey, version: i16) {
     match key {
         ApiKey::ApiVersions => {
             let request = ApiVersionsRequest {
@@ -707,7 +708,7 @@ async fn data(f: &Fixture, key: ApiKey, version: i16) {
             let request = DeleteRecordsRequest { topics: vec![topic], timeout_ms: 5000 };
             let answer = f.ask_both(version, &request).await;
             let result = &answer.topics[0].partitions[0];
-            assert_eq!((result.error_code, result.low_watermark), (OK, 2), "what Produce has left");
+            assert_eq!((result.error_code, result.low_watermark), (OK, 2), "the Produce cases wrote these records");
         }
         ApiKey::DeleteTopics => {
             let named = wire::delete_topics::DeleteTopicState { name: Some("t".into()), ..Default::default() };
@@ -765,8 +766,8 @@ async fn data(f: &Fixture, key: ApiKey, version: i16) {
             assert_eq!(of_broker("broker.rack").value, None, "as Kafka says \"not set\"");
             if include_documentation {
                 assert_eq!((password.config_type, threads.config_type), (9, 3));
-                let told = threads.documentation.as_deref().unwrap_or_default();
-                assert!(told.starts_with("No effect: "), "{told}");
+                let reported = threads.documentation.as_deref().unwrap_or_default();
+                assert!(reported.starts_with("No effect: "), "{reported}");
             }
         }
         ApiKey::ListConfigResources => {
@@ -790,10 +791,10 @@ async fn data(f: &Fixture, key: ApiKey, version: i16) {
             };
             let asked = |name| wire::DescribeQuorumRequest { topics: vec![topic(name)] };
             let answer = f.ask_both(version, &asked("__cluster_metadata")).await;
-            let told = &answer.topics[0].partitions[0];
-            assert_eq!((answer.error_code, told.error_code, told.leader_id, told.leader_epoch), (OK, OK, ME.0, 3));
-            let ends = [&told.current_voters, &told.observers].map(|replicas| replicas[0].log_end_offset);
-            assert_eq!((told.high_watermark, ends), (9, [10, 6]), "the next entry, where ours is the last");
+            let reported = &answer.topics[0].partitions[0];
+            assert_eq!((answer.error_code, reported.error_code, reported.leader_id, reported.leader_epoch), (OK, OK, ME.0, 3));
+            let ends = [&reported.current_voters, &reported.observers].map(|replicas| replicas[0].log_end_offset);
+            assert_eq!((reported.high_watermark, ends), (9, [10, 6]), "Kafka reports exclusive end offsets");
             assert_eq!(answer.nodes.len(), usize::from(version >= 2));
             let unknown = f.ask_both(version, &asked("t")).await.topics[0].partitions[0].error_code;
             assert_eq!(unknown, ErrorCode::UnknownTopicOrPartition.code());
@@ -806,11 +807,11 @@ async fn data(f: &Fixture, key: ApiKey, version: i16) {
             let other = Some("other".into());
             let add = wire::AddRaftVoterRequest { cluster_id: other.clone(), ..Default::default() };
             let remove = wire::RemoveRaftVoterRequest { cluster_id: other, ..Default::default() };
-            let told = match key {
+            let reported = match key {
                 ApiKey::AddRaftVoter => f.ask_both(version, &add).await.error_code,
                 _ => f.ask_both(version, &remove).await.error_code,
             };
-            assert_eq!(told, ErrorCode::InconsistentClusterId.code());
+            assert_eq!(reported, ErrorCode::InconsistentClusterId.code());
         }
         ApiKey::UpdateFeatures => {
             let update = |upgrade_type| wire::update_features::FeatureUpdateKey {
@@ -932,7 +933,7 @@ async fn data(f: &Fixture, key: ApiKey, version: i16) {
         }
         ApiKey::ListPartitionReassignments => {
             let answer = f.ask_both(version, &ListPartitionReassignmentsRequest::default()).await;
-            assert!(answer.topics.is_empty(), "nothing moves");
+            assert!(answer.topics.is_empty(), "no reassignment is in progress");
         }
         ApiKey::DescribeCluster => {
             assert_eq!(f.ask_both(version, &DescribeClusterRequest::default()).await.brokers.len(), 1);
@@ -960,9 +961,9 @@ async fn data(f: &Fixture, key: ApiKey, version: i16) {
             for _ in 0..8 {
                 records.push(1234, None, Some(b"v"), &[]);
             }
-            let how = acks_of_leader(LeaderEpoch::NONE);
+            let options = acks_of_leader(LeaderEpoch::NONE);
             let partition = f.handlers.replicas.partition(P).expect("a replica");
-            partition.append_as_leader(records.build().expect("a batch").into_bytes(), how).expect("appended");
+            partition.append_as_leader(records.build().expect("a batch").into_bytes(), options).expect("appended");
             let named = |name: &str, partition_indexes| wire::describe_producers::TopicRequest {
                 name: name.into(),
                 partition_indexes,
@@ -1036,7 +1037,7 @@ async fn group(f: &Fixture, newest: i16) {
         let answer = Fixture::unfinalized().ask_both(version, &of_transactions).await;
         let code = answer.coordinators.first().map_or(answer.error_code, |c| c.error_code);
         let retriable = ErrorCode::from_code(code).is_none_or(ErrorCode::is_retriable);
-        assert!(code != OK && !retriable, "a client asks again, in vain: {code}");
+        assert!(code != OK && !retriable, "the error must not be retriable: {code}");
     }
 
     let protocol =
@@ -1083,8 +1084,8 @@ async fn group(f: &Fixture, newest: i16) {
     let groups = vec![group_id.clone(), "none".into()];
     let request = DescribeGroupsRequest { groups, include_authorized_operations: version >= 3 };
     let described = f.ask_both(version, &request).await.groups.swap_remove(0);
-    let may_do = if version >= 3 { 0b1101_0100_1000 } else { i32::MIN };
-    assert_eq!((described.members.len(), described.authorized_operations), (1, may_do));
+    let operations = if version >= 3 { 0b1101_0100_1000 } else { i32::MIN };
+    assert_eq!((described.members.len(), described.authorized_operations), (1, operations));
     let listed = f.ask_both(of(ApiKey::ListGroups), &ListGroupsRequest::default()).await;
     assert!(listed.groups.iter().any(|group| group.group_id == group_id));
 
@@ -1162,7 +1163,7 @@ async fn every_advertised_version_of_every_api_can_be_answered() {
     let f = Fixture::start();
     for row in APIS {
         for version in row.accepted.clone() {
-            data(&f, row.key, version).await;
+            check_api(&f, row.key, version).await;
             authentication_tests::as_anonymous(&f, row.key, version).await;
         }
     }

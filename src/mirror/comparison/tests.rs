@@ -1,3 +1,5 @@
+//! Comparison of a source log with a local log, either of which may have been compacted.
+
 use super::*;
 use crate::reader::test_log::TestLog;
 use rookery_protocol::messages::fetch::AbortedTransaction;

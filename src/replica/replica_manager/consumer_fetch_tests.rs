@@ -40,13 +40,14 @@ fn once(requested: &[(&str, i64)]) -> FetchContext {
     begin(&mut sessions(), (0, FINAL_EPOCH), requested)
 }
 
-type Told = Result<(i64, i64), i16>;
+/// The high watermark and the log start, or a Kafka error code.
+type OffsetsOrError = Result<(i64, i64), i16>;
 
 /// The partitions that the Fetch handler would include in its response.
-fn heard(context: &FetchContext, answer: &FetchResult) -> Vec<(NamedPartition, Told, Option<i64>)> {
-    let mut heard = Vec::new();
-    for read in &answer.reads {
-        let (told, end, must_report) = match &read.result {
+fn included(context: &FetchContext, fetched: &FetchResult) -> Vec<(NamedPartition, OffsetsOrError, Option<i64>)> {
+    let mut included = Vec::new();
+    for read in &fetched.reads {
+        let (offsets_or_error, end, must_report) = match &read.result {
             Err(error) => (Err(error.kafka_code()), None, true),
             Ok(IsolatedRead { read: found, .. }) => {
                 let last = found.batches.last().map(|batch| RecordBatchHeader::parse(batch).expect("a batch"));
@@ -54,13 +55,13 @@ fn heard(context: &FetchContext, answer: &FetchResult) -> Vec<(NamedPartition, T
                 (Ok((found.high_watermark, found.log_start)), end, false)
             }
         };
-        let (high_watermark, log_start) = told.unwrap_or((-1, -1));
+        let (high_watermark, log_start) = offsets_or_error.unwrap_or((-1, -1));
         let news = ReadSummary { high_watermark, log_start, has_records: end.is_some(), must_report };
         if context.must_include(read.requested.slot, news, news.high_watermark) {
-            heard.push((read.requested.name.clone(), told, end));
+            included.push((read.requested.name.clone(), offsets_or_error, end));
         }
     }
-    heard
+    included
 }
 
 #[tokio::test]
@@ -74,7 +75,7 @@ async fn an_idle_session_receives_a_new_log_start() {
     store.commit();
     let mut cache = sessions();
     let response = async |context: FetchContext| {
-        heard(&context, &manager.fetch(&context, within(Duration::ZERO), ReadUncommitted, None).await)
+        included(&context, &manager.fetch(&context, within(Duration::ZERO), ReadUncommitted, None).await)
     };
     assert_eq!(response(begin(&mut cache, (0, INITIAL_EPOCH), &[("t", 1)])).await, [(named("t"), Ok((1, 0)), None)]);
     assert!(response(begin(&mut cache, (7, 1), &[])).await.is_empty());
@@ -84,7 +85,7 @@ async fn an_idle_session_receives_a_new_log_start() {
 
 /// Otherwise memory would grow with the number of slow or waiting consumers.
 #[tokio::test]
-async fn answers_wait_for_memory_and_a_fetch_that_waits_for_records_holds_none() {
+async fn responses_wait_for_memory_and_a_fetch_that_waits_for_records_holds_none() {
     let (store, mut log) = (store(), Log::new());
     let manager = start(&store);
     log.register(&manager, 1);
@@ -95,7 +96,7 @@ async fn answers_wait_for_memory_and_a_fetch_that_waits_for_records_holds_none()
         let manager = manager.clone();
         async move { manager.fetch(&context, within(max_wait), ReadUncommitted, None).await }
     };
-    let size_of = |answer: &FetchResult| answer.reads[0].result.as_ref().unwrap().read.size;
+    let size_of = |fetched: &FetchResult| fetched.reads[0].result.as_ref().unwrap().read.size;
 
     let waiting = tokio::spawn(fetch(0, Duration::from_secs(3600)));
     while manager.context.config.fetch_purgatory.waiting() == 0 {
@@ -117,14 +118,14 @@ async fn answers_wait_for_memory_and_a_fetch_that_waits_for_records_holds_none()
     let mut next = Box::pin(fetch(0, Duration::ZERO));
     assert!(futures_util::poll!(&mut next).is_pending());
     others.pop();
-    let answer = next.await;
-    assert_eq!(budget.in_use(), others.len() * response_budget::SMALL + size_of(&answer));
-    drop(answer);
+    let fetched = next.await;
+    assert_eq!(budget.in_use(), others.len() * response_budget::SMALL + size_of(&fetched));
+    drop(fetched);
 
     let mut large = RecordBatchBuilder::new();
     large.push(1000, None, Some(&vec![0; 2 * response_budget::LEAST]), &[]);
-    let how = acks_of_leader(LeaderEpoch::NONE);
-    manager.partition(P).unwrap().append_as_leader(large.build().unwrap().into_bytes(), how).unwrap();
+    let options = acks_of_leader(LeaderEpoch::NONE);
+    manager.partition(P).unwrap().append_as_leader(large.build().unwrap().into_bytes(), options).unwrap();
     store.commit();
     let mut next = Box::pin(fetch(1, Duration::ZERO));
     assert!(futures_util::poll!(&mut next).is_pending(), "its first batch is larger than what there is");
@@ -132,8 +133,8 @@ async fn answers_wait_for_memory_and_a_fetch_that_waits_for_records_holds_none()
     assert!(overtakes.is_ready(), "a small fetch does not wait behind it");
     drop(overtakes);
     drop(others);
-    let answer = next.await;
-    assert!(size_of(&answer) > 2 * response_budget::LEAST && answer.memory.bytes() == size_of(&answer));
+    let fetched = next.await;
+    assert!(size_of(&fetched) > 2 * response_budget::LEAST && fetched.memory.bytes() == size_of(&fetched));
 }
 
 #[tokio::test(start_paused = true)]
@@ -159,8 +160,8 @@ async fn a_fetch_waits_for_min_bytes_only_at_the_end_of_its_partitions() {
                     .unwrap();
                 let began = tokio::time::Instant::now();
                 let bounds = FetchBounds { max_wait, min_bytes, max_bytes: response_max };
-                let answer = manager.fetch(&context, bounds, ReadUncommitted, None).await;
-                assert_eq!(answer.reads[1].result.as_ref().unwrap().read.batches.len(), 2);
+                let fetched = manager.fetch(&context, bounds, ReadUncommitted, None).await;
+                assert_eq!(fetched.reads[1].result.as_ref().unwrap().read.batches.len(), 2);
                 assert_eq!(began.elapsed(), expected_wait, "{bounds:?} from offset {offset}");
             }
         }
@@ -168,7 +169,7 @@ async fn a_fetch_waits_for_min_bytes_only_at_the_end_of_its_partitions() {
 }
 
 #[tokio::test]
-async fn an_idle_session_reads_nothing_until_a_partition_calls() {
+async fn an_idle_session_reads_nothing_until_a_partition_changes() {
     let (store, mut log) = (store(), Log::new());
     let manager = start(&store);
     log.register(&manager, 1);
@@ -176,15 +177,15 @@ async fn an_idle_session_reads_nothing_until_a_partition_calls() {
     log.tell(&manager, &alone("u", OTHER_TOPIC));
     let mut cache = sessions();
     let first = begin(&mut cache, (0, INITIAL_EPOCH), &[("t", 0), ("u", 0)]);
-    let answer = manager.fetch(&first, within(Duration::ZERO), ReadUncommitted, None).await;
-    assert_eq!(heard(&first, &answer).len(), 2);
+    let fetched = manager.fetch(&first, within(Duration::ZERO), ReadUncommitted, None).await;
+    assert_eq!(included(&first, &fetched).len(), 2);
 
     let idle = begin(&mut cache, (first.session_id, 1), &[]);
     assert!(idle.requested(false).expect("its turn").is_empty());
     let of = manager.clone();
     let waiting = tokio::spawn(async move {
-        let answer = of.fetch(&idle, within(Duration::from_secs(3600)), ReadUncommitted, None).await;
-        heard(&idle, &answer)
+        let fetched = of.fetch(&idle, within(Duration::from_secs(3600)), ReadUncommitted, None).await;
+        included(&idle, &fetched)
     });
     while manager.context.config.fetch_purgatory.waiting() == 0 {
         tokio::task::yield_now().await;
@@ -196,7 +197,7 @@ async fn an_idle_session_reads_nothing_until_a_partition_calls() {
 
 /// No event signals that a lease has expired.
 #[tokio::test]
-async fn a_leader_that_nobody_confirms_says_so_of_partitions_without_news() {
+async fn a_leader_with_an_expired_lease_returns_an_error_for_unchanged_partitions() {
     let (store, mut log, clock) = (store(), Log::new(), Arc::new(TestClock::default()));
     let manager = start_with_clock(&store, clock.clone());
     log.register(&manager, 1);
@@ -206,8 +207,8 @@ async fn a_leader_that_nobody_confirms_says_so_of_partitions_without_news() {
     let mut next = async |requested: &[(&str, i64)]| {
         let context = begin(&mut cache, turn, requested);
         turn = (context.session_id, turn.1 + 1);
-        let answer = manager.fetch(&context, within(Duration::ZERO), ReadUncommitted, None).await;
-        heard(&context, &answer)
+        let fetched = manager.fetch(&context, within(Duration::ZERO), ReadUncommitted, None).await;
+        included(&context, &fetched)
     };
     assert_eq!(next(&[("t", 0)]).await, [(named("t"), Ok((0, 0)), None)]);
     assert_eq!(next(&[]).await, []);
@@ -234,7 +235,7 @@ struct World {
     cache: FetchSessionCache,
     turn: (i32, i32),
     /// The consumer's position and last response, by topic.
-    consumer: BTreeMap<&'static str, (i64, Option<Told>)>,
+    consumer: BTreeMap<&'static str, (i64, Option<OffsetsOrError>)>,
     /// The topics that the next fetch lists.
     changed: BTreeSet<&'static str>,
 }
@@ -266,7 +267,7 @@ impl World {
         self.log.tell(&self.manager, &alone(TOPICS[at], self.topics[at].0));
     }
 
-    fn something_happens(&mut self) {
+    fn random_event(&mut self) {
         let at = self.random.random_range(0..TOPICS.len());
         let (topic_id, epoch) = self.topics[at];
         let id = TopicIdPartition { topic_id, partition: 0 };
@@ -300,14 +301,14 @@ impl World {
         self.turn = (context.session_id, self.turn.1 + 1);
         self.changed.clear();
         let bounds = FetchBounds { max_bytes, ..within(Duration::ZERO) };
-        let answer = self.manager.fetch(&context, bounds, ReadUncommitted, None).await;
+        let fetched = self.manager.fetch(&context, bounds, ReadUncommitted, None).await;
         let mut is_news = false;
-        for (name, told, end) in heard(&context, &answer) {
+        for (name, offsets_or_error, end) in included(&context, &fetched) {
             let name = *TOPICS.iter().find(|topic| named(topic) == name).expect("asked for");
             let (offset, last) = self.consumer.get_mut(name).expect("it reads them all");
-            is_news |= end.is_some() || *last != Some(told);
-            *last = Some(told);
-            let reset = (told == Err(crate::error::OFFSET_OUT_OF_RANGE)).then(|| {
+            is_news |= end.is_some() || *last != Some(offsets_or_error);
+            *last = Some(offsets_or_error);
+            let reset = (offsets_or_error == Err(crate::error::OFFSET_OUT_OF_RANGE)).then(|| {
                 let topic = self.log.0.topics.by_name(name).expect("there");
                 let id = TopicIdPartition { topic_id: topic.id, partition: 0 };
                 self.manager.partition(id).expect("a replica").log().offsets().log_start
@@ -322,7 +323,7 @@ impl World {
 
     async fn run(mut self) {
         for _ in 0..60 {
-            self.something_happens();
+            self.random_event();
             if self.random.random_bool(0.3) {
                 let (max_bytes, takes) = (self.random.random_range(1..1000), self.random.random_bool(0.7));
                 self.fetch(max_bytes, takes).await;
@@ -332,12 +333,12 @@ impl World {
         while self.fetch(200, true).await || self.fetch(200, true).await {}
         let requested: Vec<(&str, i64)> = self.consumer.iter().map(|(name, (offset, _))| (*name, *offset)).collect();
         let all = once(&requested);
-        let answer = self.manager.fetch(&all, within(Duration::ZERO), ReadUncommitted, None).await;
-        for (name, told, end) in heard(&all, &answer) {
+        let fetched = self.manager.fetch(&all, within(Duration::ZERO), ReadUncommitted, None).await;
+        for (name, offsets_or_error, end) in included(&all, &fetched) {
             let (_, last) = self.consumer.iter().find(|(topic, _)| named(topic) == name).expect("asked for").1;
             // A new log start is reported only with the partition's next change.
-            let high_watermark = |told: Told| told.map(|(high_watermark, _)| high_watermark);
-            assert_eq!((Some(high_watermark(told)), end), (last.map(high_watermark), None), "{name:?}");
+            let high_watermark = |offsets_or_error: OffsetsOrError| offsets_or_error.map(|(high_watermark, _)| high_watermark);
+            assert_eq!((Some(high_watermark(offsets_or_error)), end), (last.map(high_watermark), None), "{name:?}");
         }
     }
 }
@@ -360,15 +361,15 @@ async fn a_full_response_reads_no_further_partitions() {
         log.tell(&manager, &alone(name, id.topic_id));
         let mut batch = RecordBatchBuilder::new();
         batch.push(1000, None, Some(&vec![0; bytes]), &[]);
-        let how = acks_of_leader(LeaderEpoch::NONE);
-        manager.partition(id).unwrap().append_as_leader(batch.build().unwrap().into_bytes(), how).unwrap();
+        let options = acks_of_leader(LeaderEpoch::NONE);
+        manager.partition(id).unwrap().append_as_leader(batch.build().unwrap().into_bytes(), options).unwrap();
     }
     store.commit();
     for (first, expected) in [("large", [true, false, false]), ("small", [true, false, true])] {
         let bounds = FetchBounds { max_bytes: 10_000, ..within(Duration::ZERO) };
-        let answer =
+        let fetched =
             manager.fetch(&once(&[(first, 0), ("larger", 0), ("last", 0)]), bounds, ReadUncommitted, None).await;
-        let have_records: Vec<bool> = answer.reads.iter().map(|of| of.result.as_ref().unwrap().read.size > 0).collect();
+        let have_records: Vec<bool> = fetched.reads.iter().map(|of| of.result.as_ref().unwrap().read.size > 0).collect();
         assert_eq!(have_records, expected, "behind a {first} batch");
     }
 }
@@ -408,8 +409,8 @@ async fn only_a_reader_of_a_coordinator_topic_continues_at_the_log_start() {
         manager.partition(P).unwrap().delete_records(2, Default::default()).unwrap();
         store.commit();
         for (offset, expected) in [(1, below_start), (3, Ok(3)), (-1, out_of_range), (5, out_of_range)] {
-            let answer = manager.fetch(&once(&[(name, offset)]), within(Duration::ZERO), ReadUncommitted, None).await;
-            let read = answer.reads[0].result.as_ref().map(|found| &found.read).map_err(|error| error.kafka_code());
+            let fetched = manager.fetch(&once(&[(name, offset)]), within(Duration::ZERO), ReadUncommitted, None).await;
+            let read = fetched.reads[0].result.as_ref().map(|found| &found.read).map_err(|error| error.kafka_code());
             let first = read.map(|read| RecordBatchHeader::parse(&read.batches[0]).unwrap().base_offset);
             assert_eq!(first, expected, "{name} at {offset}");
         }

@@ -129,7 +129,7 @@ impl Pair {
         pair
     }
 
-    /// [`ME`] holds `abcd`, and [`OTHER`] leads with `abX`.
+    /// [`ME`] has diverged and holds `abcd` instead of truncating. [`OTHER`] leads with `abX`.
     async fn holding() -> Self {
         let mut pair = Self::new().await;
         pair.produce(ME, "cd", 1);
@@ -242,7 +242,7 @@ impl Pair {
         }
     }
 
-    /// The limit is shorter than the pause of a diverged partition.
+    /// Runs until `condition` holds. The timeout is shorter than the pause of a diverged partition.
     async fn until(&self, condition: impl Fn(&Self) -> bool) {
         let started = Instant::now();
         while !condition(self) {

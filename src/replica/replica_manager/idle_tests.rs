@@ -1,4 +1,4 @@
-//! Periodic work skips idle replicas, and misses nothing by that.
+//! Periodic work skips idle replicas, but still notices every change to them.
 
 use super::*;
 use crate::message::FetchPartition;

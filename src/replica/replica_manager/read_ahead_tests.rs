@@ -13,15 +13,15 @@ use rookery_protocol::compression::DecompressionLimits;
 use rookery_storage::MemoryStore;
 use std::sync::mpsc;
 
-/// Nine batches of one record.
-struct Behind {
+/// A leader with nine batches of one record each, on disk only.
+struct CatchUp {
     store: Arc<MemoryStore>,
     log: Log,
     manager: Arc<ReplicaManager>,
     batch_bytes: usize,
 }
 
-impl Behind {
+impl CatchUp {
     fn new() -> Self {
         let (store, mut log) = (store(), Log::new());
         let manager = Wire::default().start(ME, &store, Arc::default());
@@ -61,138 +61,138 @@ impl Behind {
 
     /// Batches 2 and 3 have been read ahead, and nothing else can be read.
     async fn read_ahead() -> Self {
-        let behind = Self::new();
-        assert_eq!(behind.fetch(0, 2).await, Ok(vec![0, 1]));
-        assert_eq!(behind.held(), 2 * behind.batch_bytes);
-        behind.store.set_reads_left(Some(0));
-        behind
+        let catch_up = Self::new();
+        assert_eq!(catch_up.fetch(0, 2).await, Ok(vec![0, 1]));
+        assert_eq!(catch_up.memory_in_use(), 2 * catch_up.batch_bytes);
+        catch_up.store.set_reads_left(Some(0));
+        catch_up
     }
 
-    fn held(&self) -> usize {
+    fn memory_in_use(&self) -> usize {
         self.manager.context.config.response_budget.in_use()
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn the_next_fetch_is_read_before_it_comes_and_an_error_is_not_kept() {
-    let behind = Behind::read_ahead().await;
-    assert_eq!(behind.fetch(2, 2).await, Ok(vec![2, 3]));
-    assert_eq!(behind.held(), 2 * behind.batch_bytes, "what was taken is let go of");
-    behind.store.set_reads_left(None);
-    assert_eq!(behind.fetch(4, 2).await, Ok(vec![4, 5]));
+    let catch_up = CatchUp::read_ahead().await;
+    assert_eq!(catch_up.fetch(2, 2).await, Ok(vec![2, 3]));
+    assert_eq!(catch_up.memory_in_use(), 2 * catch_up.batch_bytes, "the served batches are released");
+    catch_up.store.set_reads_left(None);
+    assert_eq!(catch_up.fetch(4, 2).await, Ok(vec![4, 5]));
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_smaller_fetch_gets_no_more_than_it_asks_for() {
-    assert_eq!(Behind::read_ahead().await.fetch(2, 1).await, Ok(vec![2]));
+    assert_eq!(CatchUp::read_ahead().await.fetch(2, 1).await, Ok(vec![2]));
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_short_read_ahead_does_not_make_a_fetch_wait() {
-    let behind = Behind::read_ahead().await;
-    behind.store.set_reads_left(None);
+    let catch_up = CatchUp::read_ahead().await;
+    catch_up.store.set_reads_left(None);
     let begin = tokio::time::Instant::now();
-    assert_eq!(behind.fetch_at_least(2, 4, 3).await, Ok(vec![2, 3, 4, 5]));
+    assert_eq!(catch_up.fetch_at_least(2, 4, 3).await, Ok(vec![2, 3, 4, 5]));
     assert!(begin.elapsed() < KEPT / 2, "by the paused clock, it has not waited");
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_backlog_is_served_from_the_read_ahead_when_min_bytes_exceeds_the_partition_limit() {
-    let behind = Behind::read_ahead().await;
+    let catch_up = CatchUp::read_ahead().await;
     let begin = tokio::time::Instant::now();
-    assert_eq!(behind.fetch_at_least(2, 2, 3).await, Ok(vec![2, 3]));
+    assert_eq!(catch_up.fetch_at_least(2, 2, 3).await, Ok(vec![2, 3]));
     assert!(begin.elapsed() < KEPT / 2);
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_was_deleted_meanwhile_is_not_served() {
-    let behind = Behind::read_ahead().await;
-    behind.store.set_reads_left(None);
-    behind.manager.partition(P).unwrap().delete_records(3, Default::default()).unwrap();
-    assert!(matches!(behind.fetch(2, 2).await, Err(ReplicaError::OffsetOutOfRange { .. })));
+async fn records_deleted_after_the_read_ahead_are_not_served() {
+    let catch_up = CatchUp::read_ahead().await;
+    catch_up.store.set_reads_left(None);
+    catch_up.manager.partition(P).unwrap().delete_records(3, Default::default()).unwrap();
+    assert!(matches!(catch_up.fetch(2, 2).await, Err(ReplicaError::OffsetOutOfRange { .. })));
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_was_read_in_another_epoch_is_not_served() {
-    let mut behind = Behind::read_ahead().await;
-    behind.store.set_reads_left(None);
-    behind.log.tell(&behind.manager, &[change_of(1, ME)]);
-    behind.store.commit();
-    assert_eq!(behind.fetch(2, 3).await, Ok(vec![2, 3, 4]), "more than was read ahead");
+async fn a_read_ahead_from_an_earlier_leader_epoch_is_not_served() {
+    let mut catch_up = CatchUp::read_ahead().await;
+    catch_up.store.set_reads_left(None);
+    catch_up.log.tell(&catch_up.manager, &[change_of(1, ME)]);
+    catch_up.store.commit();
+    assert_eq!(catch_up.fetch(2, 3).await, Ok(vec![2, 3, 4]), "more than was read ahead");
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_consumer_who_does_not_come_back_holds_nothing() {
-    let behind = Behind::read_ahead().await;
+async fn an_unused_read_ahead_expires_and_releases_its_memory() {
+    let catch_up = CatchUp::read_ahead().await;
     tokio::time::sleep(KEPT).await;
-    assert_eq!(behind.held(), 0);
+    assert_eq!(catch_up.memory_in_use(), 0);
 }
 
 #[tokio::test(start_paused = true)]
 async fn read_aheads_expire_one_by_one_and_again_after_an_idle_period() {
-    let behind = Behind::new();
+    let catch_up = CatchUp::new();
     for _ in 0..2 {
-        behind.fetch(0, 2).await.unwrap();
+        catch_up.fetch(0, 2).await.unwrap();
         tokio::time::sleep(KEPT / 2).await;
-        behind.fetch(5, 1).await.unwrap();
+        catch_up.fetch(5, 1).await.unwrap();
         tokio::time::sleep(KEPT / 2).await;
-        assert_eq!(behind.held(), behind.batch_bytes);
+        assert_eq!(catch_up.memory_in_use(), catch_up.batch_bytes);
         tokio::time::sleep(KEPT / 2).await;
-        assert_eq!(behind.held(), 0);
+        assert_eq!(catch_up.memory_in_use(), 0);
     }
 }
 
 /// Serves batches 2 and 3 without yielding to the runtime, which must start the next read-ahead.
 /// That read stalls until it receives a message, and panics if the sender is dropped.
-async fn stalled_read_ahead() -> (Behind, mpsc::Sender<()>) {
-    let behind = Behind::read_ahead().await;
+async fn stalled_read_ahead() -> (CatchUp, mpsc::Sender<()>) {
+    let catch_up = CatchUp::read_ahead().await;
     let (started, has_started) = mpsc::channel();
     let (resume, resumed) = mpsc::channel();
-    behind.store.before_next_read(move || {
+    catch_up.store.before_next_read(move || {
         started.send(()).unwrap();
         resumed.recv().unwrap();
     });
-    behind.store.set_reads_left(None);
-    let _ = behind.fetch(2, 2).now_or_never();
+    catch_up.store.set_reads_left(None);
+    let _ = catch_up.fetch(2, 2).now_or_never();
     has_started.recv_timeout(Duration::from_secs(60)).expect("the read starts before the fetch yields");
-    (behind, resume)
+    (catch_up, resume)
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_fetch_waits_for_a_slow_read_ahead_and_does_not_read_again() {
-    let (behind, resume) = stalled_read_ahead().await;
+    let (catch_up, resume) = stalled_read_ahead().await;
     tokio::time::advance(2 * KEPT).await;
     tokio::task::yield_now().await;
-    assert_eq!(behind.held(), 2 * behind.batch_bytes);
-    let (offsets, ()) = tokio::join!(biased; behind.fetch(4, 3), async { resume.send(()).unwrap() });
+    assert_eq!(catch_up.memory_in_use(), 2 * catch_up.batch_bytes);
+    let (offsets, ()) = tokio::join!(biased; catch_up.fetch(4, 3), async { resume.send(()).unwrap() });
     assert_eq!(offsets, Ok(vec![4, 5]), "a read of its own would return three batches");
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_fetch_reads_the_log_itself_if_the_read_ahead_panics() {
-    let (behind, resume) = stalled_read_ahead().await;
-    let (offsets, ()) = tokio::join!(biased; behind.fetch(4, 2), async { drop(resume) });
+    let (catch_up, resume) = stalled_read_ahead().await;
+    let (offsets, ()) = tokio::join!(biased; catch_up.fetch(4, 2), async { drop(resume) });
     assert_eq!(offsets, Ok(vec![4, 5]));
 }
 
 #[tokio::test(start_paused = true)]
 async fn nothing_is_read_ahead_at_the_end_or_while_answers_need_the_memory() {
-    let behind = Behind::new();
-    assert_eq!(behind.fetch(6, 3).await, Ok(vec![6, 7, 8]));
-    assert_eq!(behind.held(), 0);
-    let budget = &behind.manager.context.config.response_budget;
+    let catch_up = CatchUp::new();
+    assert_eq!(catch_up.fetch(6, 3).await, Ok(vec![6, 7, 8]));
+    assert_eq!(catch_up.memory_in_use(), 0);
+    let budget = &catch_up.manager.context.config.response_budget;
     let answers = budget.reserve(budget.total() / 4, 0).await;
-    assert_eq!(behind.fetch(0, 2).await, Ok(vec![0, 1]));
-    assert_eq!(behind.held(), answers.bytes());
+    assert_eq!(catch_up.fetch(0, 2).await, Ok(vec![0, 1]));
+    assert_eq!(catch_up.memory_in_use(), answers.bytes());
 }
 
 #[tokio::test(start_paused = true)]
 async fn batches_that_were_compacted_since_they_were_read_are_not_served() {
-    let behind = Behind::read_ahead().await;
-    behind.store.set_reads_left(None);
-    let mut pass = behind.manager.partition(P).unwrap().begin_cleaning(&EAGER_POLICY, 4096).unwrap().unwrap();
+    let catch_up = CatchUp::read_ahead().await;
+    catch_up.store.set_reads_left(None);
+    let mut pass = catch_up.manager.partition(P).unwrap().begin_cleaning(&EAGER_POLICY, 4096).unwrap().unwrap();
     while !pass.step(1 << 20, DecompressionLimits::of(1 << 20), 0).unwrap().is_done {
-        behind.store.commit();
+        catch_up.store.commit();
     }
-    assert_eq!(behind.fetch(2, 2).await, Ok(vec![8]), "the fetch crosses the gap to the last batch");
+    assert_eq!(catch_up.fetch(2, 2).await, Ok(vec![8]), "the fetch crosses the gap to the last batch");
 }

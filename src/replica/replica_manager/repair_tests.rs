@@ -71,7 +71,7 @@ impl Broker {
     }
 
     /// Applies a fetch response with these batches and this high watermark.
-    fn bring(&self, leader_epoch: LeaderEpoch, batches: &[Bytes], high_watermark: i64) {
+    fn apply_fetch(&self, leader_epoch: LeaderEpoch, batches: &[Bytes], high_watermark: i64) {
         let (partition, requested) = (self.partition(), self.partition().log().end());
         partition.append_as_follower(leader_epoch, requested, batches, high_watermark).unwrap();
     }
@@ -103,7 +103,7 @@ impl Pair {
             pair.leader.store.commit();
             let batch = pair.leader.partition().log().read(n, n + 1, ReadLimit { max_bytes: 0, at_least_one: true });
             let batches = batch.unwrap().batches;
-            pair.follower.bring(LeaderEpoch(0), &batches, n);
+            pair.follower.apply_fetch(LeaderEpoch(0), &batches, n);
             pair.follower.store.commit();
         }
         pair.commit(count);
@@ -139,14 +139,14 @@ impl Pair {
             max_bytes: 1,
         };
         self.leader.partition().follower_fetch(OTHER, BrokerEpoch(EPOCHS[1]), &requested).unwrap();
-        self.follower.bring(leader_epoch, &[], synced);
+        self.follower.apply_fetch(leader_epoch, &[], synced);
         let both = [&self.leader, &self.follower].map(|broker| broker.partition().high_watermark());
         assert_eq!(both, [synced; 2]);
     }
 }
 
 #[tokio::test]
-async fn what_a_scrub_finds_on_a_follower_is_mended_from_its_leader() {
+async fn damage_that_a_scrub_finds_on_a_follower_is_repaired_from_its_leader() {
     let mut pair = Pair::new();
     assert_eq!(pair.follower.scrub().await, 0);
     pair.follower.corrupt(1);
@@ -154,7 +154,7 @@ async fn what_a_scrub_finds_on_a_follower_is_mended_from_its_leader() {
     assert_eq!(pair.follower.manager.damage().batches, 1);
     pair.wire.cut(ME);
     pair.follower.run_round().await;
-    assert_eq!(pair.follower.manager.damage().batches, 1, "nobody answers");
+    assert_eq!(pair.follower.manager.damage().batches, 1, "the leader is unreachable");
     let lane = crate::ReplicaLane::default();
     lane.open(pair.leader.manager.clone());
     pair.wire.join(ME, lane);
@@ -168,11 +168,11 @@ async fn what_a_scrub_finds_on_a_follower_is_mended_from_its_leader() {
 }
 
 #[tokio::test]
-async fn what_a_consumer_finds_on_a_leader_is_mended_from_an_in_sync_follower() {
+async fn damage_that_a_consumer_finds_on_a_leader_is_repaired_from_an_in_sync_follower() {
     let mut pair = Pair::new();
     pair.leader.corrupt(1);
     assert_eq!(pair.leader.consume(0), Ok(1));
-    assert_eq!(pair.leader.consume(1), Err(KAFKA_STORAGE_ERROR), "it tries again");
+    assert_eq!(pair.leader.consume(1), Err(KAFKA_STORAGE_ERROR), "a retriable error");
     assert_eq!(pair.leader.consume(2), Ok(1));
     pair.leader.run_round().await;
     assert_eq!(pair.leader.consume(0), Ok(3));
@@ -275,7 +275,7 @@ async fn a_run_is_fenced_and_ends_at_the_high_watermark() {
     let pair = Pair::new();
     append(&pair.leader.manager, P, 0).unwrap();
     pair.leader.store.commit();
-    let right = RunRequest {
+    let valid = RunRequest {
         cluster: pair.log.0.cluster.cluster_id().unwrap(),
         broker: OTHER,
         broker_epoch: BrokerEpoch(EPOCHS[1]),
@@ -287,15 +287,15 @@ async fn a_run_is_fenced_and_ends_at_the_high_watermark() {
         let response = pair.leader.manager.run_for(request, CompactionStates::default()).await.0;
         (response.error, response.batches.len())
     };
-    assert_eq!(fetch(right.clone()).await, (0, 2));
-    assert_eq!(fetch(RunRequest { last_offsets: vec![i64::MAX], ..right.clone() }).await, (78, 0));
-    assert_eq!(fetch(RunRequest { leader_epoch: LeaderEpoch(1), ..right.clone() }).await, (75, 0));
-    assert_eq!(fetch(RunRequest { broker_epoch: BrokerEpoch(4), ..right.clone() }).await, (77, 0));
-    assert_eq!(fetch(RunRequest { broker: NodeId(3), ..right.clone() }).await, (77, 0));
+    assert_eq!(fetch(valid.clone()).await, (0, 2));
+    assert_eq!(fetch(RunRequest { last_offsets: vec![i64::MAX], ..valid.clone() }).await, (78, 0));
+    assert_eq!(fetch(RunRequest { leader_epoch: LeaderEpoch(1), ..valid.clone() }).await, (75, 0));
+    assert_eq!(fetch(RunRequest { broker_epoch: BrokerEpoch(4), ..valid.clone() }).await, (77, 0));
+    assert_eq!(fetch(RunRequest { broker: NodeId(3), ..valid.clone() }).await, (77, 0));
 }
 
 #[tokio::test]
-async fn a_batch_that_is_sound_nowhere_is_told_and_never_invented() {
+async fn a_batch_without_an_intact_copy_is_reported_and_left_unchanged() {
     let mut pair = Pair::new();
     pair.leader.corrupt(1);
     pair.follower.corrupt(1);
@@ -320,7 +320,7 @@ async fn a_batch_that_is_sound_nowhere_is_told_and_never_invented() {
 }
 
 #[tokio::test]
-async fn while_somebody_cannot_be_asked_nothing_is_given_up() {
+async fn damage_stays_retriable_while_a_replica_is_unreachable() {
     let mut pair = Pair::new();
     pair.leader.corrupt(1);
     pair.wire.cut(OTHER);
@@ -331,11 +331,11 @@ async fn while_somebody_cannot_be_asked_nothing_is_given_up() {
 }
 
 #[tokio::test]
-async fn nobody_gets_a_batch_in_other_epochs_or_one_that_is_not_committed() {
+async fn a_batch_request_with_a_wrong_epoch_or_an_uncommitted_offset_is_refused() {
     let mut pair = Pair::new();
     append(&pair.leader.manager, P, 0).unwrap();
     pair.leader.store.commit();
-    let right = BatchRequest {
+    let valid = BatchRequest {
         cluster: pair.log.0.cluster.cluster_id().unwrap(),
         broker: OTHER,
         broker_epoch: BrokerEpoch(EPOCHS[1]),
@@ -347,15 +347,15 @@ async fn nobody_gets_a_batch_in_other_epochs_or_one_that_is_not_committed() {
         let manager = pair.leader.manager.clone();
         async move { manager.batch_for(request, CompactionStates::default()).await.0.error }
     };
-    assert_eq!(ask(right.clone()).await, 0);
-    assert_eq!(ask(BatchRequest { last_offset: 3, ..right.clone() }).await, 78, "not committed");
-    assert_eq!(ask(BatchRequest { leader_epoch: LeaderEpoch(1), ..right.clone() }).await, 75, "unknown term");
-    assert_eq!(ask(BatchRequest { broker_epoch: BrokerEpoch(4), ..right.clone() }).await, 77, "an earlier life");
-    assert_eq!(ask(BatchRequest { broker: NodeId(3), ..right.clone() }).await, 77, "no replica");
-    assert_eq!(ask(BatchRequest { id: Q, ..right.clone() }).await, 77);
+    assert_eq!(ask(valid.clone()).await, 0);
+    assert_eq!(ask(BatchRequest { last_offset: 3, ..valid.clone() }).await, 78, "not committed");
+    assert_eq!(ask(BatchRequest { leader_epoch: LeaderEpoch(1), ..valid.clone() }).await, 75, "an unknown leader epoch");
+    assert_eq!(ask(BatchRequest { broker_epoch: BrokerEpoch(4), ..valid.clone() }).await, 77, "a stale broker epoch");
+    assert_eq!(ask(BatchRequest { broker: NodeId(3), ..valid.clone() }).await, 77, "no replica");
+    assert_eq!(ask(BatchRequest { id: Q, ..valid.clone() }).await, 77);
     pair.tell(&[change_of(1, ME)]);
-    let ask = pair.leader.manager.batch_for(right.clone(), CompactionStates::default()).await.0;
-    assert_eq!(ask.error, 74, "an earlier term");
+    let ask = pair.leader.manager.batch_for(valid.clone(), CompactionStates::default()).await.0;
+    assert_eq!(ask.error, 74, "a fenced leader epoch");
 }
 
 /// A copy from an earlier leader epoch is unsafe, because the log may have been truncated since.
@@ -381,13 +381,13 @@ async fn damage_that_is_not_committed_waits_for_the_high_watermark() {
     pair.leader.store.commit();
     let all = pair.leader.partition().log().read(3, 5, ReadLimit { max_bytes: 1 << 20, at_least_one: true });
     let batches = all.unwrap().batches;
-    pair.follower.bring(LeaderEpoch(0), &batches, 3);
+    pair.follower.apply_fetch(LeaderEpoch(0), &batches, 3);
     pair.follower.store.commit();
     pair.follower.corrupt(3);
     pair.follower.scrub().await;
     pair.follower.run_round().await;
     assert_eq!(pair.follower.manager.damage().batches, 1);
-    assert_eq!(pair.follower.partition().log().offsets().synced_end, 5, "what was said to be synced stays");
+    assert_eq!(pair.follower.partition().log().offsets().synced_end, 5, "the synced end does not move back");
     pair.commit(5);
     pair.follower.clock.advance(Duration::from_secs(1));
     pair.follower.run_round().await;
@@ -414,7 +414,7 @@ async fn a_log_that_cannot_be_opened_is_reported_and_copied_again() {
     assert_eq!(pair.follower.partition().role().0, Role::Offline);
     assert!(
         !manager.reconciler.streams.lock().values().any(|stream| stream.fetcher().lock().has_space(P).is_some()),
-        "it says nothing to its leader"
+        "the failed log is not fetched"
     );
     assert_eq!(manager.unreported_logs().lost, [P]);
 
@@ -436,7 +436,7 @@ async fn a_log_that_cannot_be_opened_is_reported_and_copied_again() {
     assert_eq!(manager.damage(), DamageCounts::default());
     assert!(
         manager.reconciler.streams.lock().values().any(|stream| stream.fetcher().lock().has_space(P).is_some()),
-        "from the beginning"
+        "the new log is fetched"
     );
 }
 
@@ -460,7 +460,7 @@ async fn a_log_with_an_unreadable_key_is_replaced() {
     assert_eq!(pair.follower.manager.damage().failed_logs, 1);
     pair.tell(&[isr(1, ME, &[ME])]);
     pair.follower.run_round().await;
-    assert!(stored(&pair.follower.store).is_empty(), "copied anew");
+    assert!(stored(&pair.follower.store).is_empty(), "an empty log replaces it");
     assert_eq!(pair.follower.manager.damage(), DamageCounts::default());
 
     // A leader's log fails too, so that another replica takes over.
@@ -496,7 +496,7 @@ async fn the_new_log_of_a_lost_replica_is_reported_to_the_controller() {
     let mut pair = Pair::new();
     pair.follower.partition().mark_failed("as told");
     pair.tell(&[lost(1, NodeId::NONE, OTHER)]);
-    assert_eq!(pair.follower.manager.unreported_logs(), UnreportedLogs::default(), "it knows");
+    assert_eq!(pair.follower.manager.unreported_logs(), UnreportedLogs::default(), "the controller already knows");
     pair.tell(&[lost(2, ME, OTHER)]);
     pair.follower.run_round().await;
     assert!(stored(&pair.follower.store).is_empty());
@@ -508,11 +508,11 @@ async fn the_new_log_of_a_lost_replica_is_reported_to_the_controller() {
 
 /// In that leader epoch, the leader may still count the old log's position.
 #[tokio::test]
-async fn a_log_is_not_replaced_in_the_term_in_which_it_took_part() {
+async fn a_log_is_not_replaced_in_the_leader_epoch_in_which_it_failed() {
     let mut pair = Pair::new();
     pair.tell(&[isr(1, ME, &[ME])]);
     pair.follower.partition().mark_failed("as told");
-    assert_eq!(pair.follower.manager.unreported_logs().lost, [P], "though it is in no set");
+    assert_eq!(pair.follower.manager.unreported_logs().lost, [P], "reported even outside the ISR");
     pair.follower.run_round().await;
     assert!(!stored(&pair.follower.store).is_empty());
     pair.tell(&[isr(2, ME, &[ME])]);
@@ -534,7 +534,7 @@ async fn a_failed_log_waits_for_a_comparison_with_the_leader_from_level_7() {
 }
 
 #[tokio::test]
-async fn a_leader_whose_uncommitted_batch_is_damaged_gives_its_log_up_after_a_while() {
+async fn a_leader_whose_uncommitted_batch_stays_damaged_marks_its_log_failed() {
     let mut pair = Pair::new();
     append(&pair.leader.manager, P, 0).unwrap();
     pair.leader.store.commit();
@@ -543,7 +543,7 @@ async fn a_leader_whose_uncommitted_batch_is_damaged_gives_its_log_up_after_a_wh
     pair.leader.corrupt(3);
     pair.leader.scrub().await;
     pair.leader.run_round().await;
-    assert_eq!(pair.leader.partition().role().0, Role::Leader, "followers may get over it yet");
+    assert_eq!(pair.leader.partition().role().0, Role::Leader, "it is too early to fail the log");
     pair.leader.clock.advance(Duration::from_secs(60));
     pair.leader.run_round().await;
     assert_eq!(pair.leader.partition().role().0, Role::Offline);
@@ -559,7 +559,7 @@ async fn a_replica_recovers_from_read_errors_in_a_truncation_without_a_restart()
     for offset in [3, 4] {
         append(&pair.leader.manager, P, 0).unwrap();
         pair.leader.store.commit();
-        pair.follower.bring(LeaderEpoch(0), &stored(&pair.leader.store)[offset..], 3);
+        pair.follower.apply_fetch(LeaderEpoch(0), &stored(&pair.leader.store)[offset..], 3);
         store.commit();
     }
     pair.tell(&[isr(1, ME, &[ME, OTHER])]);
@@ -570,7 +570,7 @@ async fn a_replica_recovers_from_read_errors_in_a_truncation_without_a_restart()
     let partition = pair.follower.partition();
     store.set_reads_left(Some(1));
     let error = truncate(&partition, 1, 4).unwrap_err();
-    assert!(!partition.fail_if_unreadable(&error, Duration::from_secs(1)), "it may come round");
+    assert!(!partition.fail_if_unreadable(&error, Duration::from_secs(1)), "the error may be transient");
     assert_eq!(partition.follower_position(LeaderEpoch(1)).unwrap().fetch_offset, 5);
 
     // If it is elected meanwhile, it still has every record that it has reported.
@@ -578,7 +578,7 @@ async fn a_replica_recovers_from_read_errors_in_a_truncation_without_a_restart()
     assert_eq!(partition.role(), (Role::Leader, LeaderEpoch(2)));
     pair.tell(&[isr(3, ME, &[ME, OTHER])]);
     store.set_reads_left(None);
-    assert_eq!(truncate(&partition, 3, 4).unwrap().fetch_offset, 4, "by itself");
+    assert_eq!(truncate(&partition, 3, 4).unwrap().fetch_offset, 4, "the retry succeeds");
 
     store.set_reads_left(Some(1));
     let error = truncate(&partition, 3, 3).unwrap_err();
@@ -589,14 +589,14 @@ async fn a_replica_recovers_from_read_errors_in_a_truncation_without_a_restart()
     pair.tell(&[lost(4, ME, OTHER)]);
     pair.follower.run_round().await;
     store.set_reads_left(None);
-    assert!(stored(&store).is_empty(), "copied anew");
+    assert!(stored(&store).is_empty(), "an empty log replaces it");
     assert_eq!(partition.role(), (Role::Follower(FollowerState { leader: ME }), LeaderEpoch(4)));
     assert_eq!(pair.follower.manager.damage(), DamageCounts::default());
 }
 
 /// A failed store returns errors for all logs, which does not mean that they are damaged.
 #[tokio::test]
-async fn a_store_that_has_failed_is_opened_anew_and_no_log_of_it_is_given_up() {
+async fn errors_of_a_failed_store_mark_no_log_as_failed() {
     let pair = Pair::new();
     let partition = pair.follower.partition();
     pair.follower.store.lose_log();

@@ -92,7 +92,8 @@ impl Pair {
         }
     }
 
-    /// Commits a record of [`Q`] during the next read of `store`, which ends with the result.
+    /// Blocks the next read of `store`, and commits a record of [`Q`] meanwhile. The read continues
+    /// when the returned sender is dropped.
     async fn commit_during_read(&self, store: &MemoryStore) -> mpsc::Sender<()> {
         let (begin, begun) = mpsc::channel();
         let (end, ended) = mpsc::channel();

@@ -1,3 +1,5 @@
+//! [`ReplicaManager`] on one broker: metadata changes, store failures, retention and disk space.
+
 use super::*;
 use crate::IsolationLevel::ReadUncommitted;
 use crate::leader::replica_service::Collected;
@@ -17,35 +19,35 @@ const THIRD_TOPIC: TopicId = TopicId(uuid::Uuid::from_u128(9));
 #[tokio::test]
 async fn the_log_of_a_topic_deleted_during_downtime_is_removed() {
     let (store, mut log) = (store(), Log::new());
-    let first_life = start(&store);
-    log.register(&first_life, 1);
-    log.tell(&first_life, &topic("t", TOPIC, ME));
-    log.tell(&first_life, &topic("u", OTHER_TOPIC, ME));
-    append(&first_life, P, 0).unwrap();
+    let before_restart = start(&store);
+    log.register(&before_restart, 1);
+    log.tell(&before_restart, &topic("t", TOPIC, ME));
+    log.tell(&before_restart, &topic("u", OTHER_TOPIC, ME));
+    append(&before_restart, P, 0).unwrap();
     assert_eq!(on_disk(&store), [P, Q]);
-    drop(first_life);
+    drop(before_restart);
 
     log.entry(&[MetadataRecord::RemoveTopic { topic_id: TOPIC }]);
-    let second_life = start(&store);
-    log.register(&second_life, 5);
+    let after_restart = start(&store);
+    log.register(&after_restart, 5);
     assert_eq!(on_disk(&store), [Q]);
-    assert!(second_life.partition(P).is_none() && second_life.partition(Q).is_some());
+    assert!(after_restart.partition(P).is_none() && after_restart.partition(Q).is_some());
 }
 
 #[tokio::test]
 async fn the_log_of_a_replica_reassigned_during_downtime_is_removed() {
     let (store, mut log) = (store(), Log::new());
-    let first_life = start(&store);
-    log.register(&first_life, 1);
-    log.tell(&first_life, &topic("t", TOPIC, OTHER));
+    let before_restart = start(&store);
+    log.register(&before_restart, 1);
+    log.tell(&before_restart, &topic("t", TOPIC, OTHER));
     assert_eq!(on_disk(&store), [P]);
-    drop(first_life);
+    drop(before_restart);
 
     log.entry(&[moved_away(1)]);
-    let second_life = start(&store);
-    log.register(&second_life, 5);
+    let after_restart = start(&store);
+    log.register(&after_restart, 5);
     assert_eq!(on_disk(&store), [P], "it has not been compared yet");
-    second_life.maintenance.diverged.retire_once(P).await;
+    after_restart.maintenance.diverged.retire_once(P).await;
     assert_eq!(on_disk(&store), []);
 }
 
@@ -76,32 +78,32 @@ fn moved_away(n: i32) -> MetadataRecord {
 #[tokio::test]
 async fn an_image_that_is_behind_deletes_nothing() {
     let (store, mut log) = (store(), Log::new());
-    let first_life = start(&store);
-    log.register(&first_life, 1);
+    let before_restart = start(&store);
+    log.register(&before_restart, 1);
     let before_the_topic = log.0.clone();
-    log.tell(&first_life, &topic("t", TOPIC, ME));
+    log.tell(&before_restart, &topic("t", TOPIC, ME));
     assert_eq!(on_disk(&store), [P]);
-    drop(first_life);
+    drop(before_restart);
 
-    let second_life = start(&store);
+    let after_restart = start(&store);
     let whole = MetadataDelta::between(MetadataImage::empty(), &before_the_topic);
-    second_life.on_metadata_update(&whole, &before_the_topic);
+    after_restart.on_metadata_update(&whole, &before_the_topic);
     assert_eq!(on_disk(&store), [P], "no registration is known yet");
-    second_life.registered(BrokerEpoch(5));
-    second_life.retry_unfinished();
-    assert_eq!(on_disk(&store), [P], "the image holds another life's registration");
+    after_restart.registered(BrokerEpoch(5));
+    after_restart.retry_unfinished();
+    assert_eq!(on_disk(&store), [P], "the image has an earlier broker epoch");
     let missed = MetadataDelta::between(before_the_topic, &log.0);
-    second_life.on_metadata_update(&missed, &log.0);
-    log.tell(&second_life, &[registration(ME, 5)]);
+    after_restart.on_metadata_update(&missed, &log.0);
+    log.tell(&after_restart, &[registration(ME, 5)]);
     assert_eq!(on_disk(&store), [P], "the topic is there");
 
     // The broker re-registers. Until the image has the new epoch, it may be out of date.
-    second_life.registered(BrokerEpoch(9));
-    second_life.reconciler.unfinished.lock().strays = true;
-    second_life.directory().get_or_create(Q, LogClass::of(false, -1, -1)).unwrap();
-    second_life.retry_unfinished();
+    after_restart.registered(BrokerEpoch(9));
+    after_restart.reconciler.unfinished.lock().strays = true;
+    after_restart.directory().get_or_create(Q, LogClass::of(false, -1, -1)).unwrap();
+    after_restart.retry_unfinished();
     assert_eq!(on_disk(&store), [P, Q]);
-    log.tell(&second_life, &[registration(ME, 9)]);
+    log.tell(&after_restart, &[registration(ME, 9)]);
     assert_eq!(on_disk(&store), [P]);
 }
 
@@ -160,11 +162,11 @@ async fn raising_min_insync_replicas_fails_waiting_produces() {
     log.tell(&manager, &alone_of_two("t", TOPIC));
     let partition = manager.partition(P).unwrap();
     let append = || {
-        let how = AppendRequest { acks: RequiredAcks::All, ..acks_of_leader(LeaderEpoch::NONE) };
-        partition.append_as_leader(batch(&[1000]), how)
+        let options = AppendRequest { acks: RequiredAcks::All, ..acks_of_leader(LeaderEpoch::NONE) };
+        partition.append_as_leader(batch(&[1000]), options)
     };
     let AckWait::Committed(mut waits) = append().unwrap().wait else { panic!("acks=all waits for the high watermark") };
-    assert_eq!(waits.try_result(), None, "its own disk is not done");
+    assert_eq!(waits.try_result(), None, "the leader has not synced it");
     log.tell(&manager, &[min("2")]);
     assert_eq!(waits.try_result(), Some(Err(ReplicaError::NotEnoughReplicasAfterAppend)));
     assert_eq!(append().unwrap_err(), ReplicaError::NotEnoughReplicas);
@@ -206,7 +208,7 @@ async fn a_replica_follows_the_metadata_from_its_first_registration_to_its_end()
     log.tell(&manager, &[change_of(2, ME)]);
     assert_eq!(role(), Some((Role::Leader, LeaderEpoch(2))));
     assert!(manager.reconciler.streams.lock().is_empty(), "no follower stream is left");
-    assert_eq!(append(&manager, P, 2), Ok(1), "behind what it had");
+    assert_eq!(append(&manager, P, 2), Ok(1), "it appends after its earlier record");
     assert_eq!(append(&manager, P, 1), Err(ReplicaError::FencedLeaderEpoch));
 
     let removed = manager.partition(P).unwrap().log();
@@ -224,7 +226,7 @@ async fn a_replica_follows_the_metadata_from_its_first_registration_to_its_end()
 }
 
 #[tokio::test]
-async fn a_store_that_failed_and_reopened_leads_in_the_next_term_only() {
+async fn a_store_that_failed_and_reopened_leads_only_in_the_next_leader_epoch() {
     let (store, mut log) = (store(), Log::new());
     let manager = start(&store);
     log.register(&manager, 1);
@@ -241,7 +243,7 @@ async fn a_store_that_failed_and_reopened_leads_in_the_next_term_only() {
     store.reopen().unwrap();
     manager.store_reopened(open(&store)).unwrap();
     assert!(manager.store_failure().borrow().is_none());
-    assert_eq!(append(&manager, P, 0), Err(ReplicaError::NotLeaderOrFollower), "the term was resigned");
+    assert_eq!(append(&manager, P, 0), Err(ReplicaError::NotLeaderOrFollower), "it resigned this leader epoch");
     log.tell(&manager, &[change_of(1, ME)]);
     assert_eq!(append(&manager, P, 1), Ok(1), "what was not synced is gone");
     assert_eq!(manager.counts().offline, 0);
@@ -259,7 +261,7 @@ async fn a_store_failure_under_a_deleted_replica_is_detected() {
     store.inject(Fault::FsyncFails { kept: 0 });
     log.tell(&manager, &[MetadataRecord::RemoveTopic { topic_id: OTHER_TOPIC }]);
     store.commit();
-    assert!(manager.store_failure().borrow().is_none(), "nobody is left who could tell");
+    assert!(manager.store_failure().borrow().is_none(), "no partition reports the failure");
     manager.reconciler.check_store();
     assert!(manager.store_failure().borrow().is_some());
     assert_eq!(manager.counts().offline, 1);
@@ -279,7 +281,7 @@ async fn retention_applies_to_a_topic_with_both_cleanup_policies() {
         let mut records = alone("t", TOPIC);
         records.extend([config("cleanup.policy", policy), config("retention.ms", "5000")]);
         log.tell(&manager, &records);
-        append(&manager, P, 0).unwrap(); // a record of second 1
+        append(&manager, P, 0).unwrap(); // its timestamp is 1,000 ms
         store.commit();
         manager.maintenance.retention.retain();
         assert_eq!(manager.partition(P).unwrap().log().offsets().log_start, 0, "{policy}: too young to go");
@@ -382,7 +384,7 @@ async fn a_transient_refusal_causes_no_sequence_error_for_the_next_batch() {
 }
 
 #[tokio::test]
-async fn a_disk_short_of_space_takes_no_records_of_clients_and_everything_else() {
+async fn a_disk_short_of_space_refuses_only_the_records_of_clients() {
     let (store, mut log) = (store(), Log::new());
     let manager = start(&store);
     log.register(&manager, 1);
@@ -410,7 +412,7 @@ async fn a_disk_short_of_space_takes_no_records_of_clients_and_everything_else()
 }
 
 #[tokio::test]
-async fn the_last_room_is_for_the_clusters_own_topics() {
+async fn a_follower_in_its_disk_reserve_replicates_only_internal_topics() {
     let (store, mut log) = (store(), Log::new());
     let manager = start(&store);
     log.register(&manager, 1);
@@ -422,7 +424,7 @@ async fn the_last_room_is_for_the_clusters_own_topics() {
             .streams
             .lock()
             .get(&OTHER)
-            .map(|stream| [P, Q].map(|id| stream.fetcher().lock().has_space(id).expect("it hears of deletions")))
+            .map(|stream| [P, Q].map(|id| stream.fetcher().lock().has_space(id).expect("the partition is still fetched")))
     };
     assert_eq!(followed(), Some([true, true]));
     manager.set_disk_space(DiskSpace::Low);
@@ -450,7 +452,7 @@ async fn a_partly_reopened_store_stays_offline() {
     // The log was never written, so it must be created again, and the store rejects that write.
     store.set_queued_bytes_max(0);
     assert!(manager.store_reopened(directory).is_err());
-    assert!(matches!(*manager.store_failure().borrow(), Some(StorageError::DiskFull(_))), "as it failed first");
+    assert!(matches!(*manager.store_failure().borrow(), Some(StorageError::DiskFull(_))), "the first error is kept");
     log.tell(&manager, &[change_of(1, ME)]);
     assert_eq!(append(&manager, P, 1), Err(ReplicaError::NotLeaderOrFollower));
 
@@ -463,18 +465,18 @@ async fn a_partly_reopened_store_stays_offline() {
 
 #[tokio::test]
 async fn a_partition_that_is_catching_up_takes_no_part_of_a_response() {
-    assert_eq!(two_answers(two_of_three("p", TOPIC), 3, 1), [vec![Q], vec![]]);
+    assert_eq!(two_responses(two_of_three("p", TOPIC), 3, 1), [vec![Q], vec![]]);
 }
 
 #[tokio::test]
 async fn all_follower_brokers_share_one_memory_budget() {
-    assert_eq!(two_answers(topic("p", TOPIC, ME), 2, 1 << 20), [vec![P, Q], vec![]]);
+    assert_eq!(two_responses(topic("p", TOPIC, ME), 2, 1 << 20), [vec![P, Q], vec![]]);
     // 64 MiB for 1,000 responses: two batches of 50 kB do not fit into one.
-    assert_eq!(two_answers(topic("p", TOPIC, ME), 501, 1 << 20), [vec![P], vec![Q]]);
+    assert_eq!(two_responses(topic("p", TOPIC, ME), 501, 1 << 20), [vec![P], vec![Q]]);
 }
 
 /// The partitions with records in two responses to a follower that is in sync for `Q`.
-fn two_answers(topic_of_p: Vec<MetadataRecord>, brokers: i32, max_bytes: u32) -> [Vec<TopicIdPartition>; 2] {
+fn two_responses(topic_of_p: Vec<MetadataRecord>, brokers: i32, max_bytes: u32) -> [Vec<TopicIdPartition>; 2] {
     let (store, mut log) = (store(), Log::new());
     let manager = start(&store);
     log.register(&manager, 1);
@@ -485,12 +487,12 @@ fn two_answers(topic_of_p: Vec<MetadataRecord>, brokers: i32, max_bytes: u32) ->
         manager.partition(id).unwrap().append_as_leader(batch(&[1000; 5_500]), acks_of_leader(LeaderEpoch(0))).unwrap();
     }
     store.commit();
-    first_answers(&manager, &log, &[P, Q], max_bytes, 1 << 20)
+    first_responses(&manager, &log, &[P, Q], max_bytes, 1 << 20)
 }
 
 #[tokio::test]
 async fn a_full_response_to_a_follower_reads_no_further_partitions() {
-    for (first, goes_on) in [(6000, false), (10, true)] {
+    for (first, reads_further) in [(6000, false), (10, true)] {
         let (store, mut log) = (store(), Log::new());
         let manager = start(&store);
         log.register(&manager, 1);
@@ -499,23 +501,23 @@ async fn a_full_response_to_a_follower_reads_no_further_partitions() {
             log.tell(&manager, &topic(name, id.topic_id, ME));
             let mut batch = RecordBatchBuilder::new();
             batch.push(1000, None, Some(&vec![0; bytes]), &[]);
-            let (batch, how) = (batch.build().unwrap().into_bytes(), acks_of_leader(LeaderEpoch(0)));
-            manager.partition(id).unwrap().append_as_leader(batch, how).unwrap();
+            let (batch, options) = (batch.build().unwrap().into_bytes(), acks_of_leader(LeaderEpoch(0)));
+            manager.partition(id).unwrap().append_as_leader(batch, options).unwrap();
         }
         store.commit();
-        let [answer, next] = first_answers(&manager, &log, &ids, 10_000, 1 << 20);
-        assert_eq!(answer, if goes_on { vec![ids[0], ids[2]] } else { vec![ids[0]] }, "behind {first} bytes");
+        let [answer, next] = first_responses(&manager, &log, &ids, 10_000, 1 << 20);
+        assert_eq!(answer, if reads_further { vec![ids[0], ids[2]] } else { vec![ids[0]] }, "behind {first} bytes");
         assert_eq!(next, [ids[1]], "what did not fit is next");
     }
 }
 
 /// The partitions with records in the first two responses to a follower with empty logs.
-fn first_answers(
+fn first_responses(
     manager: &Arc<ReplicaManager>,
     log: &Log,
     ids: &[TopicIdPartition],
     max_bytes: u32,
-    of_partition: u32,
+    partition_max_bytes: u32,
 ) -> [Vec<TopicIdPartition>; 2] {
     let from_the_start = |&id| FetchPartition {
         id,
@@ -524,7 +526,7 @@ fn first_answers(
         synced: 0,
         last_fetched_epoch: LeaderEpoch::NONE,
         log_start: 0,
-        max_bytes: of_partition,
+        max_bytes: partition_max_bytes,
     };
     let request = ReplicaFetchRequest {
         cluster: log.0.cluster.cluster_id().expect("formed"),

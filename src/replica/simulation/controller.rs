@@ -30,7 +30,7 @@ use uuid::Uuid;
 pub const MIN_INSYNC: usize = 2;
 const CLUSTER: ClusterId = ClusterId(Uuid::from_u128(3));
 
-/// The metadata after one entry, as far as the partition is concerned.
+/// The simulated partition's metadata after one entry of the log.
 #[derive(Debug, Clone)]
 pub struct Entry {
     pub state: PartitionState,
@@ -92,10 +92,12 @@ impl Controller {
         controller
     }
 
+    /// Sets the controller's clock.
     pub fn at(&mut self, now: Duration) {
         self.now = now;
     }
 
+    /// The newest entry.
     pub fn now(&self) -> &Entry {
         self.log.last().expect("there is a first entry")
     }

@@ -39,13 +39,13 @@ fn a_leader_reports_a_sequence_gap_only_after_a_confirmation() {
     let entry = Controller::new(&[me, other]).now().clone();
     node.partition.apply(&entry.state, &[], &entry.brokers).expect("it leads");
     node.append(batch(7, 0, 1));
-    let came = node.pass(10);
+    let arrived_at = node.pass(10);
     let third = || node.try_append(batch(7, 2, 3)).map(drop);
     assert_eq!(third(), Err(ReplicaError::NotLeaderOrFollower));
     node.pass(10);
-    node.confirm(came - Duration::from_millis(1));
+    node.confirm(arrived_at - Duration::from_millis(1));
     assert_eq!(third(), Err(ReplicaError::NotLeaderOrFollower), "it was deposed a moment later, perhaps");
-    node.confirm(came);
+    node.confirm(arrived_at);
     assert!(matches!(third(), Err(ReplicaError::Append(AppendError::OutOfOrderSequence { expected: 1, .. }))));
 }
 
@@ -59,21 +59,21 @@ fn a_fetch_that_waited_for_a_paused_leader_does_not_confirm_it() {
         let fetch = leader.next_fetch(0, 0);
         leader.node.service.begin(&fetch, &Default::default()).expect("in turn")
     };
-    let answer = |leader: &Leader, fetch| {
+    let respond = |leader: &Leader, fetch| {
         leader.node.service.collect(fetch, 1000, true, true);
         leader.node.pass(10);
     };
     let first = fetch(&mut leader);
-    answer(&leader, &first);
+    respond(&leader, &first);
     let waited = fetch(&mut leader);
     assert_eq!(third(&leader), Err(ReplicaError::NotLeaderOrFollower), "it was sent before the batch came, perhaps");
-    answer(&leader, &waited);
+    respond(&leader, &waited);
     fetch(&mut leader);
     assert!(matches!(third(&leader), Err(ReplicaError::Append(AppendError::OutOfOrderSequence { expected: 1, .. }))));
 }
 
 #[test]
-fn a_producer_that_has_expired_goes_on_with_its_second_try() {
+fn an_expired_producer_continues_on_its_first_retry() {
     let leader = Leader::new();
     leader.append(0);
     assert_eq!(leader.node.partition.log().expire_producers(i64::MAX, 1), 1);
@@ -82,5 +82,5 @@ fn a_producer_that_has_expired_goes_on_with_its_second_try() {
     assert_eq!([1, 2].map(send), [Ok(1), Ok(2)]);
     assert_eq!(leader.node.partition.log().expire_producers(i64::MAX, 1), 1);
     leader.node.confirm(leader.node.pass(11 * 60_000));
-    assert_eq!(send(3), Ok(3), "at its first, long after the election");
+    assert_eq!(send(3), Ok(3), "long after the election, no retry is needed");
 }

@@ -47,7 +47,7 @@ fn a_late_truncation_keeps_what_the_next_stream_has_synced() {
     assert_eq!(
         node.partition.append_as_follower(LeaderEpoch(1), expected_end, &[], 3),
         refused,
-        "its high watermark neither"
+        "a late high watermark is refused too"
     );
     assert_eq!((node.partition.log().offsets().synced_end, node.partition.high_watermark()), (3, 1));
     // A late change of the log start is harmless.

@@ -49,10 +49,10 @@ pub(crate) fn run_uncompared(seed: u64) -> Result<(), Violation> {
     run_in(World::with(seed, controller::Controller::trusting_the_elr), |_| {}).map(drop)
 }
 
-fn run_in(mut world: World, also: fn(&mut World)) -> Result<world::Seen, Violation> {
+fn run_in(mut world: World, after_step: fn(&mut World)) -> Result<world::Seen, Violation> {
     for _ in 0..2500 {
         world.step();
-        also(&mut world);
+        after_step(&mut world);
         world.check()?;
     }
     world.heal()?;
@@ -68,7 +68,7 @@ fn nothing_acknowledged_is_lost_and_all_replicas_agree() {
 }
 
 #[test]
-fn a_proposal_holds_for_one_life_of_its_members() {
+fn an_isr_proposal_is_valid_only_for_the_broker_epochs_that_it_names() {
     every_seed(seeds(40, 2), run_lives);
 }
 

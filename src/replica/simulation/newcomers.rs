@@ -89,5 +89,5 @@ pub(crate) fn run(seed: u64) -> Result<u64, Violation> {
 #[test]
 fn the_first_batch_of_a_producer_is_not_overtaken_at_another_leader() {
     let served: u64 = every_seed(seeds(100, 1), run).iter().sum();
-    assert!(std::env::var("ROOKERY_SIM_SEED").is_ok() || served > 0, "nobody got through");
+    assert!(std::env::var("ROOKERY_SIM_SEED").is_ok() || served > 0, "no producer had all its batches acknowledged");
 }

@@ -13,7 +13,7 @@ fn fetch(leader: &mut Leader, (log_start, end): (i64, i64), max_bytes: u32) -> V
 }
 
 #[test]
-fn a_follower_without_room_hears_of_deletions_and_counts_for_nothing_else() {
+fn a_follower_with_a_full_disk_follows_the_log_start_but_does_not_advance_the_high_watermark() {
     let mut leader = Leader::new();
     assert_eq!([0, 1, 2, 3].map(|round| leader.append(round)), [1, 2, 3, 4]);
     leader.node.store.commit();

@@ -73,7 +73,7 @@ impl Leader {
 }
 
 /// Runs both concurrently. The delay of `other` varies by round, to cover all interleavings.
-fn meet(round: u32, one: impl FnOnce() + Send, other: impl FnOnce() + Send) {
+fn race(round: u32, one: impl FnOnce() + Send, other: impl FnOnce() + Send) {
     let start = Barrier::new(2);
     thread::scope(|scope| {
         scope.spawn(|| {
@@ -95,21 +95,21 @@ fn the_leaders_commit_and_a_followers_progress_never_miss_each_other() {
         leader.node.service.begin(&fetch, &Default::default()).expect("in turn");
         let progress = leader.progress(end);
         let commit = || assert!(leader.node.store.commit() > 0);
-        meet(round, commit, || leader.node.service.progress(&progress).expect("its fetch is here"));
+        race(round, commit, || leader.node.service.progress(&progress).expect("its fetch is here"));
         assert_eq!(leader.node.partition.high_watermark(), end, "round {round}");
     }
 }
 
 #[test]
-fn a_progress_that_meets_its_fetch_is_counted_or_said_again() {
+fn a_progress_report_that_races_with_its_fetch_is_counted_or_must_be_repeated() {
     let mut leader = Leader::new();
     for round in 0..ROUNDS {
         let end = leader.append(round);
         leader.node.store.commit();
         let fetch = leader.next_fetch(end, end - 1);
         let progress = leader.progress(end);
-        let said = || while leader.node.service.progress(&progress).is_err() {};
-        meet(round, || drop(leader.node.service.begin(&fetch, &Default::default()).expect("in turn")), said);
+        let report_until_accepted = || while leader.node.service.progress(&progress).is_err() {};
+        race(round, || drop(leader.node.service.begin(&fetch, &Default::default()).expect("in turn")), report_until_accepted);
         assert_eq!(leader.node.partition.high_watermark(), end, "round {round}");
     }
 }

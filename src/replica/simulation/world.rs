@@ -1,4 +1,5 @@
-//! The cluster under simulation: what can happen next, chosen by the seed.
+//! The simulated cluster: three replicas, their producers and the network. Each [`World::step`]
+//! runs one random event, and [`World::check`] checks the invariants.
 
 pub(crate) mod compacted;
 mod copies;
@@ -101,7 +102,7 @@ struct Parked {
 
 /// A change of a store that its broker must report to the controller.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Untold {
+enum UnreportedChange {
     Offline,
     Reopened,
 }
@@ -111,7 +112,7 @@ struct Node {
     up: bool,
     /// The store under a running broker has failed and waits to be reopened.
     failed: bool,
-    untold: Option<Untold>,
+    unreported: Option<UnreportedChange>,
     /// Incremented when the broker's disk is replaced.
     disk_number: u32,
     /// The number of its latest AlterPartition request.
@@ -126,15 +127,15 @@ struct Node {
     in_flight: BTreeMap<NodeId, u64>,
     copies: BTreeMap<NodeId, copies::CopyInFlight>,
     /// Responses that a fetch task has received but not applied. It does nothing else meanwhile.
-    taken: BTreeMap<NodeId, Vec<(FetchEvent, CompactionState)>>,
+    received: BTreeMap<NodeId, Vec<(FetchEvent, CompactionState)>>,
     /// Calls that dropped streams have left on blocking threads. They can run at any later time.
-    left_behind: Vec<(FetchEvent, CompactionState)>,
+    orphaned_calls: Vec<(FetchEvent, CompactionState)>,
     parked: Vec<Parked>,
     applied: usize,
     /// A cache of the synced end and the records on its disk.
     disk: Option<(i64, Vec<Record>)>,
     /// The records of its lost disk. They count as copies, because they existed when reported.
-    gone: Vec<Record>,
+    lost_records: Vec<Record>,
 }
 
 enum Packet {
@@ -144,7 +145,7 @@ enum Packet {
         request: u64,
         bytes: Bytes,
     },
-    Answer {
+    Response {
         from: NodeId,
         to: NodeId,
         request: u64,
@@ -285,7 +286,7 @@ impl Seen {
 pub struct World {
     rng: StdRng,
     /// A second generator for events that should be harmless. It leaves a seed's schedule intact.
-    aside: StdRng,
+    side_rng: StdRng,
     clock: Arc<SimClock>,
     nodes: Vec<Node>,
     controller: Controller,
@@ -418,7 +419,7 @@ impl World {
                 id,
                 up: true,
                 failed: false,
-                untold: None,
+                unreported: None,
                 disk_number: 0,
                 submission: 0,
                 broker_epoch,
@@ -430,18 +431,18 @@ impl World {
                 fetchers: BTreeMap::new(),
                 in_flight: BTreeMap::new(),
                 copies: BTreeMap::new(),
-                taken: BTreeMap::new(),
-                left_behind: Vec::new(),
+                received: BTreeMap::new(),
+                orphaned_calls: Vec::new(),
                 parked: Vec::new(),
                 applied: 0,
                 disk: None,
-                gone: Vec::new(),
+                lost_records: Vec::new(),
             }
         });
         let producers = (0..PRODUCERS).map(|at| Producer::new(at as i64));
         let mut world = Self {
             rng: StdRng::seed_from_u64(seed),
-            aside: StdRng::seed_from_u64(!seed),
+            side_rng: StdRng::seed_from_u64(!seed),
             clock,
             nodes: nodes.into(),
             controller: controller(&ids),
@@ -494,9 +495,9 @@ impl World {
             590..602 => self.lose_packet(),
             602..610 => self.deliver_late(),
             610..760 => self.tick(at),
-            760..770 => self.bring_taken(at),
-            770..830 => self.answer_parked(at, false),
-            830..845 => self.answer_parked(at, true),
+            760..770 => self.apply_received(at),
+            770..830 => self.respond_to_parked(at, false),
+            830..845 => self.respond_to_parked(at, true),
             845..900 => self.apply_some(at),
             900..955 => self.heartbeat(at),
             955..962 => self.check_lag(at),
@@ -506,7 +507,7 @@ impl World {
             990..997 => self.fail_store(at),
             _ => self.time_out_fetch(at),
         }
-        self.do_what_was_left_behind();
+        self.run_orphaned_call();
         self.settle();
     }
 
@@ -514,11 +515,11 @@ impl World {
     fn exchange(&mut self, at: usize) {
         self.heartbeat(at);
         self.check_lag(at);
-        self.bring_taken(at);
+        self.apply_received(at);
         self.nodes[at].store.commit();
         self.settle();
         self.tick(at);
-        self.answer_parked(at, true);
+        self.respond_to_parked(at, true);
         while !self.network.is_empty() {
             self.deliver();
             self.settle();
@@ -588,9 +589,9 @@ impl World {
     pub fn send(&mut self, to: usize, records: Bytes) -> Result<AckWait, ReplicaError> {
         let node = Some(&self.nodes[to]).filter(|node| node.up).ok_or(ReplicaError::NotLeaderOrFollower)?;
         node.context.heartbeat_acknowledged(node.context.clock.now());
-        let taken = node.partition.append_as_leader(records, by_client());
+        let appended = node.partition.append_as_leader(records, by_client());
         self.settle();
-        taken.map(|outcome| outcome.wait)
+        appended.map(|outcome| outcome.wait)
     }
 
     fn give_up_waiting(&mut self) {
@@ -628,7 +629,7 @@ impl World {
         }
         match packet {
             Packet::Fetch { from, to, request, .. } => self.fetch_failed(from, to, request),
-            Packet::Answer { from, to, request, .. } => self.fetch_failed(to, from, request),
+            Packet::Response { from, to, request, .. } => self.fetch_failed(to, from, request),
             Packet::Progress { from, to, bytes } => self.progress_lost(from, to, bytes),
             // The leader retries until it sees a newer partition epoch.
             Packet::Alter { .. } | Packet::Refused { .. } | Packet::Directory { .. } => {}
@@ -676,7 +677,7 @@ impl World {
             return;
         }
         save_tail(&node.partition);
-        for (source, fetcher) in node.fetchers.iter_mut().filter(|(source, _)| !node.taken.contains_key(source)) {
+        for (source, fetcher) in node.fetchers.iter_mut().filter(|(source, _)| !node.received.contains_key(source)) {
             if let Some(request) = fetcher.next_request(now) {
                 self.next_request += 1;
                 node.in_flight.insert(*source, self.next_request);
@@ -713,21 +714,21 @@ impl World {
         let at = self.rng.random_range(0..self.network.len());
         match self.network.swap_remove(at) {
             Packet::Fetch { from, to, request, bytes } => self.deliver_fetch(from, to, request, bytes),
-            Packet::Answer { from, to, request, bytes } => self.deliver_answer(from, to, request, bytes),
+            Packet::Response { from, to, request, bytes } => self.deliver_response(from, to, request, bytes),
             Packet::Progress { from, to, bytes } => {
                 let progress = ReplicaProgress::decode(bytes.clone()).expect("our own bytes");
                 let node = &self.nodes[Self::index(to)];
                 if !node.up || node.service.progress(&progress).is_err() {
                     self.progress_lost(from, to, bytes);
                 } else {
-                    self.answer_parked(Self::index(to), false);
+                    self.respond_to_parked(Self::index(to), false);
                 }
             }
             Packet::Alter { from, epoch, submission, proposal } => {
                 match self.controller.alter_partition(from, epoch, &proposal) {
                     Ok(()) => {
                         self.seen.isr_changes += 1;
-                        proposal.isr.iter().for_each(|(member, epoch)| self.took_effect(*member, *epoch));
+                        proposal.isr.iter().for_each(|(member, epoch)| self.check_current_epoch(*member, *epoch));
                     }
                     Err(true) => self.network.push(Packet::Refused { to: from, epoch, submission, proposal }),
                     Err(false) => {}
@@ -737,7 +738,7 @@ impl World {
                 let before = self.controller.log.len();
                 self.controller.update_directory(from, epoch, directory, online);
                 if self.controller.log.len() > before {
-                    self.took_effect(from, epoch);
+                    self.check_current_epoch(from, epoch);
                 }
             }
             Packet::Refused { to, epoch, submission, proposal } => {
@@ -751,7 +752,7 @@ impl World {
     }
 
     /// Checks that the controller has acted only on a broker's current epoch.
-    fn took_effect(&mut self, id: NodeId, epoch: BrokerEpoch) {
+    fn check_current_epoch(&mut self, id: NodeId, epoch: BrokerEpoch) {
         if let Err(violation) = present_life(id, epoch, self.controller.now().brokers[&id].epoch) {
             self.violation.get_or_insert(violation);
         }
@@ -786,9 +787,9 @@ impl World {
             return self.fetch_failed(from, to, request);
         }
         match node.service.begin(&requested, &states) {
-            Err(error) => self.send_answer(to, from, request, &ReplicaFetchResponse::refused(&error).encode()),
+            Err(error) => self.send_response(to, from, request, &ReplicaFetchResponse::refused(&error).encode()),
             Ok(slot) => {
-                if self.aside.random_range(0..100) < self.evictions {
+                if self.side_rng.random_range(0..100) < self.evictions {
                     node.partition.log().evict_tail(i64::MAX);
                 }
                 let (replaced, kept) = std::mem::take(&mut node.parked).into_iter().partition(|p| p.from == from);
@@ -797,32 +798,32 @@ impl World {
                 let lost = ReplicaFetchResponse::refused(&ReplicaError::FetchSessionNotFound);
                 let replaced: Vec<Parked> = replaced;
                 for parked in replaced {
-                    self.send_answer(to, from, parked.request, &lost.encode());
+                    self.send_response(to, from, parked.request, &lost.encode());
                 }
-                self.answer_parked(Self::index(to), false);
+                self.respond_to_parked(Self::index(to), false);
             }
         }
     }
 
-    fn answer_parked(&mut self, at: usize, force: bool) {
+    fn respond_to_parked(&mut self, at: usize, force: bool) {
         let to = self.nodes[at].id;
         for parked in std::mem::take(&mut self.nodes[at].parked) {
             match self.nodes[at].service.collect(&parked.slot, 300, true, force) {
                 Collected::Ready(partitions) => {
                     let (response, states) = parked.slot.response(partitions);
-                    self.send_answer(to, parked.from, parked.request, &states.encode(response.encode()));
+                    self.send_response(to, parked.from, parked.request, &states.encode(response.encode()));
                 }
                 _ => self.nodes[at].parked.push(parked),
             }
         }
     }
 
-    fn send_answer(&mut self, from: NodeId, to: NodeId, request: u64, segments: &[Bytes]) {
+    fn send_response(&mut self, from: NodeId, to: NodeId, request: u64, segments: &[Bytes]) {
         let bytes = Bytes::from(segments.concat());
-        self.network.push(Packet::Answer { from, to, request, bytes });
+        self.network.push(Packet::Response { from, to, request, bytes });
     }
 
-    fn deliver_answer(&mut self, source: NodeId, to: NodeId, request: u64, bytes: Bytes) {
+    fn deliver_response(&mut self, source: NodeId, to: NodeId, request: u64, bytes: Bytes) {
         let now = self.clock.now();
         let node = &mut self.nodes[Self::index(to)];
         if !node.up || node.in_flight.get(&source) != Some(&request) {
@@ -836,22 +837,22 @@ impl World {
         let (response, states) = CompactionStates::decode(bytes, ReplicaFetchResponse::decode).expect("our own bytes");
         let fetcher = node.fetchers.get_mut(&source).expect("it sent a request");
         let events = fetcher.on_response(response, now).into_iter();
-        node.taken.insert(source, events.map(|event| (event, states.get(PARTITION))).collect());
+        node.received.insert(source, events.map(|event| (event, states.get(PARTITION))).collect());
         if self.healing || self.chance(90) {
-            self.bring_taken(Self::index(to));
+            self.apply_received(Self::index(to));
         }
     }
 
     /// Applies the responses that the fetch tasks have received.
-    fn bring_taken(&mut self, at: usize) {
+    fn apply_received(&mut self, at: usize) {
         let now = self.clock.now();
         if !self.nodes[at].failed {
             self.nodes[at].disk = None;
         }
         for (source, (event, state)) in
-            std::mem::take(&mut self.nodes[at].taken).into_iter().flat_map(|(s, e)| e.into_iter().map(move |e| (s, e)))
+            std::mem::take(&mut self.nodes[at].received).into_iter().flat_map(|(s, e)| e.into_iter().map(move |e| (s, e)))
         {
-            self.leave_behind(at, &event, state);
+            self.orphan_call(at, &event, state);
             let node = &mut self.nodes[at];
             // A dropped stream applies nothing more.
             let Some(fetcher) = node.fetchers.get_mut(&source) else { continue };
@@ -864,7 +865,7 @@ impl World {
                 FetchEvent::Diverged { id, leader_epoch, expected_end, diverging } => {
                     self.seen.truncations += 1;
                     // A truncation whose read fails midway must leave the log unchanged.
-                    let reads = Some(self.aside.random_range(0..4));
+                    let reads = Some(self.side_rng.random_range(0..4));
                     node.store.set_reads_left(reads);
                     let mut first = node.partition.resolve_divergence(leader_epoch, expected_end, diverging, state);
                     // After a rollback, other events come before and after the copy.
@@ -893,23 +894,23 @@ impl World {
     }
 
     /// A stream may end while its truncation waits for a thread; the next gets the same response.
-    fn leave_behind(&mut self, at: usize, event: &FetchEvent, state: CompactionState) {
-        let cuts = matches!(event, FetchEvent::Diverged { .. } | FetchEvent::OutOfRange { .. });
-        if cuts && self.aside.random_range(0..100) < 30 {
-            self.nodes[at].left_behind.push((event.clone(), state));
+    fn orphan_call(&mut self, at: usize, event: &FetchEvent, state: CompactionState) {
+        let truncates = matches!(event, FetchEvent::Diverged { .. } | FetchEvent::OutOfRange { .. });
+        if truncates && self.side_rng.random_range(0..100) < 30 {
+            self.nodes[at].orphaned_calls.push((event.clone(), state));
         }
     }
 
-    fn do_what_was_left_behind(&mut self) {
-        let at = self.aside.random_range(0..3);
-        if self.nodes[at].left_behind.is_empty() || self.aside.random_range(0..100) >= 10 {
+    fn run_orphaned_call(&mut self) {
+        let at = self.side_rng.random_range(0..3);
+        if self.nodes[at].orphaned_calls.is_empty() || self.side_rng.random_range(0..100) >= 10 {
             return;
         }
         let node = &mut self.nodes[at];
-        let next = self.aside.random_range(0..node.left_behind.len());
+        let next = self.side_rng.random_range(0..node.orphaned_calls.len());
         let before = node.partition.log().offsets().log_end;
         // The stream is gone, so the result is ignored.
-        let (event, state) = node.left_behind.swap_remove(next);
+        let (event, state) = node.orphaned_calls.swap_remove(next);
         match event {
             FetchEvent::Diverged { leader_epoch, expected_end, diverging, .. } => {
                 drop(node.partition.resolve_divergence(leader_epoch, expected_end, diverging, state));
@@ -1017,12 +1018,12 @@ impl World {
         let node = &mut self.nodes[at];
         node.store.crash(kept);
         node.store.reopen().expect("reopens");
-        (node.up, node.untold) = (false, None);
+        (node.up, node.unreported) = (false, None);
         node.fetchers.clear();
         node.in_flight.clear();
         node.copies.clear();
-        node.taken.clear();
-        node.left_behind.clear();
+        node.received.clear();
+        node.orphaned_calls.clear();
         // Its connections break, which fails all outstanding requests.
         let parked = std::mem::take(&mut node.parked);
         node.disk = None;
@@ -1051,8 +1052,8 @@ impl World {
             node.store.reopen().expect("reopens");
             (node.partition, node.context, node.events, node.service) = open(id, &node.store, epoch, &clock);
             (node.up, node.broker_epoch, node.applied, node.disk) = (true, epoch, 0, None);
-        } else if self.nodes[at].untold.is_some() && self.chance(50) {
-            self.tell(at);
+        } else if self.nodes[at].unreported.is_some() && self.chance(50) {
+            self.report_store(at);
         } else if self.nodes[at].failed {
             self.reopen(at);
         }
@@ -1066,7 +1067,7 @@ impl World {
             return DirectoryState::Online;
         }
         self.seen.lost_disks += 1;
-        self.nodes[at].gone = self.disk(at);
+        self.nodes[at].lost_records = self.disk(at);
         self.nodes[at].store = self.empty_store();
         if self.chance(50) {
             return DirectoryState::LogLost;
@@ -1081,11 +1082,11 @@ impl World {
     }
 
     /// Reports the store's state to the controller, as the store keeper does.
-    fn tell(&mut self, at: usize) {
+    fn report_store(&mut self, at: usize) {
         let node = &mut self.nodes[at];
-        if let Some(untold) = node.untold.take() {
+        if let Some(unreported) = node.unreported.take() {
             let disk = directory(node.id, node.disk_number);
-            self.controller.update_directory(node.id, node.broker_epoch, disk, untold == Untold::Reopened);
+            self.controller.update_directory(node.id, node.broker_epoch, disk, unreported == UnreportedChange::Reopened);
         }
     }
 
@@ -1097,7 +1098,7 @@ impl World {
         let log = directory.get_or_create(PARTITION, LogClass::of(false, -1, -1)).expect("a log");
         node.partition.store_reopened(log);
         node.disk = None;
-        (node.failed, node.untold) = (false, Some(Untold::Reopened));
+        (node.failed, node.unreported) = (false, Some(UnreportedChange::Reopened));
         // Apply the known metadata again. The controller may learn of the reopen later.
         let applied = node.applied;
         if applied > 0 {
@@ -1105,7 +1106,7 @@ impl World {
         }
         match self.chance(30) {
             true => self.register_again(at),
-            false if self.chance(60) => self.tell(at),
+            false if self.chance(60) => self.report_store(at),
             false => {}
         }
     }
@@ -1114,13 +1115,13 @@ impl World {
         let disk = directory(self.nodes[at].id, self.nodes[at].disk_number);
         let epoch = self.controller.register(self.nodes[at].id, disk, DirectoryState::Online);
         let node = &mut self.nodes[at];
-        (node.broker_epoch, node.untold) = (epoch, None);
+        (node.broker_epoch, node.unreported) = (epoch, None);
         node.context.set_broker_epoch(epoch);
         // A fetcher keeps the broker epoch that it was created with.
         node.fetchers.clear();
         node.in_flight.clear();
         node.copies.clear();
-        node.taken.clear();
+        node.received.clear();
         if let (Role::Follower(following), leader_epoch) = node.partition.role()
             && following.leader != NodeId::NONE
             && let Ok(position) = node.partition.follower_position(leader_epoch)
@@ -1184,7 +1185,7 @@ impl World {
     fn acknowledged(&mut self, at: usize, value: u64, offset: i64) {
         self.seen.acks += 1;
         let holds = |records: &[Record]| records.iter().any(|(o, _, v)| (*o, *v) == (offset, value));
-        let copies = (0..3).filter(|node| holds(&self.disk(*node)) || holds(&self.nodes[*node].gone)).count();
+        let copies = (0..3).filter(|node| holds(&self.disk(*node)) || holds(&self.nodes[*node].lost_records)).count();
         if let Err(violation) = self.invariants.acked.acknowledged(value, offset, copies, MIN_INSYNC) {
             self.violation.get_or_insert(violation);
         }
@@ -1206,7 +1207,7 @@ impl World {
             Event::Proposal(proposal) => self.submit(at, proposal),
             Event::StoreFailed => {
                 node.partition.store_failed();
-                (node.failed, node.untold) = (true, Some(Untold::Offline));
+                (node.failed, node.unreported) = (true, Some(UnreportedChange::Offline));
                 node.fetchers.values_mut().for_each(|fetcher| fetcher.stop(PARTITION));
             }
         }
@@ -1284,9 +1285,9 @@ impl World {
     /// Ends all faults. The replicas must converge, and every produce must be acknowledged.
     pub fn heal(&mut self) -> Result<(), Violation> {
         self.healing = true;
-        let news = self.next_value;
+        let first_new_value = self.next_value;
         for at in 0..3 {
-            while !self.nodes[at].up || self.nodes[at].failed || self.nodes[at].untold.is_some() {
+            while !self.nodes[at].up || self.nodes[at].failed || self.nodes[at].unreported.is_some() {
                 self.restart(at);
             }
         }
@@ -1298,12 +1299,12 @@ impl World {
                 self.apply_some(at);
                 self.heartbeat(at);
                 self.check_lag(at);
-                self.bring_taken(at);
+                self.apply_received(at);
                 self.tick(at);
                 self.nodes[at].store.commit();
                 self.settle();
                 // Never force a response: progress must not depend on a long poll's timeout.
-                self.answer_parked(at, false);
+                self.respond_to_parked(at, false);
             }
             while !self.network.is_empty() {
                 self.deliver();
@@ -1311,7 +1312,7 @@ impl World {
             }
             self.check()?;
             // Each producer must complete its earlier batches, and one new batch.
-            if self.producers.iter().any(|producer| producer.acked < Some(news)) {
+            if self.producers.iter().any(|producer| producer.acked < Some(first_new_value)) {
                 self.produce();
             } else if self.is_whole() {
                 return self.final_checks();

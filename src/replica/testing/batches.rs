@@ -29,7 +29,7 @@ pub fn batch(producer_id: i64, sequence: i32, value: u64) -> Bytes {
     out.freeze()
 }
 
-/// What a stored batch holds.
+/// The offset, leader epoch and value of a stored batch.
 pub fn parse(batch: &Bytes) -> Record {
     let offset = i64::from_be_bytes(batch[0..8].try_into().expect("a header"));
     let epoch = i32::from_be_bytes(batch[12..16].try_into().expect("a header"));
@@ -45,12 +45,12 @@ pub fn read(log: &PartitionLog, from: i64, to: i64) -> Vec<Record> {
         let limit = ReadLimit { max_bytes: 1 << 20, at_least_one: true };
         let found = match log.read(at, to, limit) {
             Ok(found) => found,
-            // Damaged: what lies behind it can be read.
+            // Skip a damaged batch: later ones are still readable.
             Err(StorageError::Corrupt(_) | StorageError::NoIntactCopy(_)) => {
                 at += 1;
                 continue;
             }
-            Err(error) => panic!("the memory twin reads: {error}"),
+            Err(error) => panic!("a read of the in-memory store failed: {error}"),
         };
         if found.batches.is_empty() {
             break;

@@ -332,7 +332,7 @@ pub fn change(n: i32) -> PartitionChange {
     PartitionChange { leader_epoch: Some(LeaderEpoch(n)), ..PartitionChange::new(TOPIC, 0, PartitionEpoch(n)) }
 }
 
-/// Records with these timestamps.
+/// One batch, with a record for each timestamp.
 pub fn batch(timestamps: &[i64]) -> Bytes {
     let mut batch = RecordBatchBuilder::new();
     for timestamp in timestamps {
@@ -348,6 +348,7 @@ pub fn transactional_batch(producer_id: i64, epoch: i16, sequence: i32) -> Bytes
     batch.build().expect("a batch").into_bytes()
 }
 
+/// Like [`change`], and elects `leader`.
 pub fn change_of(n: i32, leader: NodeId) -> MetadataRecord {
     MetadataRecord::PartitionChange(PartitionChange { leader: Some(leader), ..change(n) })
 }
@@ -362,12 +363,14 @@ pub fn acks_of_leader(leader_epoch: LeaderEpoch) -> AppendRequest {
     }
 }
 
+/// Appends one record in this leader epoch (-1 for any), and returns its offset.
 pub fn append(manager: &ReplicaManager, id: TopicIdPartition, epoch: i32) -> Result<i64, ReplicaError> {
     let how = acks_of_leader(LeaderEpoch(epoch));
     let partition = manager.partition(id).ok_or(ReplicaError::NotLeaderOrFollower)?;
     Ok(partition.append_as_leader(batch(&[1000]), how)?.info.first_offset)
 }
 
+/// Commits pending writes, and lists the partitions that have a log in `store`.
 pub fn on_disk(store: &Arc<MemoryStore>) -> Vec<TopicIdPartition> {
     store.commit();
     open(store).logs().iter().map(|log| log.topic_id_partition()).collect()

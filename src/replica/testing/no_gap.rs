@@ -1,3 +1,5 @@
+//! The `no_gap` invariant, which the simulations check whenever a produce is refused.
+
 use crate::ReplicaError;
 use rookery_storage::AppendError;
 use rookery_testing::invariants::Violation;

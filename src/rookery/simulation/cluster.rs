@@ -3,7 +3,7 @@
 //! | file | what |
 //! |---|---|
 //! | `machine` | a process and the disks that outlive it |
-//! | `faults` | what befalls them, chosen by the seed |
+//! | `faults` | injects faults, chosen by the seed |
 //! | `operator` | the topic and its configs, requested elections, voters that have lost their vote |
 //! | `clients` | producers |
 //! | `kafka` | sends Kafka requests to the handlers of a node |
@@ -16,7 +16,7 @@
 //! | `workload` | runs the applications of those four |
 //! | `schemas` | runs of the schema registry, with and without lost records |
 //! | `tiering` | runs with tiered topics, a failing bucket, and restores from it |
-//! | `schedules` | runs in which a certain thing happens |
+//! | `schedules` | runs that force a particular scenario |
 //! | `directed` | short runs that lead straight to a rare state |
 //! | `balancing` | runs in which the balancer heals, and maintenance mode |
 //! | `rollback` | runs in which disks return to earlier states |
@@ -91,9 +91,9 @@ const NODES: i32 = 3;
 const PARTITIONS: i32 = 2;
 const PRODUCERS: usize = 3;
 const MIN_INSYNC: usize = 2;
-/// Faults come this long, milliseconds.
+/// Milliseconds for which a run injects faults.
 const TROUBLE: u64 = 7_000;
-/// After that everything must have come together again within this.
+/// Milliseconds after the faults within which the cluster must have recovered.
 const HEALED_WITHIN: u64 = 60_000;
 /// The simulated wall clock starts in the year 2100, so that no record looks old to the real one.
 const START_UNIX_MS: i64 = 4_102_444_800_000;
@@ -133,7 +133,7 @@ struct World {
     now: u64,
     clock: Arc<AtomicU64>,
     machines: Vec<Machine>,
-    /// A second machine with the identity of one of those.
+    /// A second machine with the identity of one of `machines`.
     clone: Option<Machine>,
     /// Earlier states of all disks, oldest first, if this run collects them.
     disk_copies: Option<Vec<Machine>>,
@@ -149,9 +149,9 @@ struct World {
     next_value: u64,
     next_incarnation: u64,
     next_fault: u64,
-    /// Which faults this seed knows.
+    /// The kinds of fault that this run draws from.
     climate: Vec<Fault>,
-    /// When whose process leaves in order.
+    /// The controlled shutdowns of a rolling restart: the time and the machine's index.
     rolling: Vec<(u64, usize)>,
     rotten: Vec<Rot>,
     wishes: Wishes,
@@ -292,7 +292,7 @@ impl World {
 
     /// Waits until the cluster is whole and has acknowledged a new record of every producer.
     fn until_writable(&mut self) -> Result<(), Violation> {
-        // What it had in flight, and something new.
+        // The batch in flight, and one new batch.
         let target: Vec<u64> = self.producers.iter().map(|producer| producer.acks + 2).collect();
         self.until(HEALED_WITHIN, "everything whole again", |world| {
             world.producers.iter().zip(&target).all(|(p, target)| p.acks >= *target) && world.is_whole()
@@ -366,6 +366,7 @@ impl World {
         self.check_invariants()
     }
 
+    /// Advances the network: delivers the messages that are due, and sends the queued ones.
     fn travel(&mut self) {
         let reached = self.network.reached(self.now);
         let reached = self.machines.iter_mut().filter(|machine| reached.contains(&machine.id));
@@ -450,6 +451,7 @@ impl World {
         })
     }
 
+    /// Runs one millisecond of a machine's disk and process.
     fn live(&mut self, at: usize) -> Result<(), Violation> {
         // Sync occasionally even when no request is waiting for a sync.
         let unwaited = self.wishes.unsynced_counted && self.machines[at].store.unsynced() > 0;

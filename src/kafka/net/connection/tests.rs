@@ -125,7 +125,7 @@ async fn receive(stream: &mut (impl AsyncRead + Unpin)) -> Vec<u8> {
 }
 
 #[tokio::test]
-async fn answers_come_in_order_and_a_parked_one_does_not_stop_the_work_behind_it() {
+async fn responses_keep_their_order_and_a_parked_request_does_not_block_later_ones() {
     let f = start().await;
     let mut client = TcpStream::connect(f.address).await.unwrap();
     for body in [&b"p1"[..], b"a2", b"n3", b"a4"] {
@@ -195,7 +195,7 @@ async fn a_client_that_leaves_while_it_is_muted_is_not_waited_for() {
 }
 
 #[tokio::test]
-async fn what_an_answer_holds_is_given_back_when_it_has_been_read_or_given_up() {
+async fn a_response_releases_its_memory_when_it_is_read_or_the_client_disconnects() {
     let f = start().await;
     for reads in [true, false] {
         let mut client = TcpStream::connect(f.address).await.unwrap();
@@ -262,10 +262,10 @@ async fn an_announced_frame_holds_only_what_arrived_and_gives_it_back() {
 }
 
 /// Waits for a condition. It uses real time, because the test's clock may be paused.
-async fn until(is_so: impl Fn() -> bool) {
+async fn until(condition: impl Fn() -> bool) {
     let began = std::time::Instant::now();
-    while !is_so() {
-        assert!(began.elapsed() < LONG, "it does not come about");
+    while !condition() {
+        assert!(began.elapsed() < LONG, "the condition never held");
         tokio::task::yield_now().await;
     }
 }
@@ -298,16 +298,16 @@ async fn slow_large_frames_do_not_block_small_requests_of_other_clients() {
         send(&mut other, &small).await;
         assert_eq!(receive(&mut other).await, small);
     }
-    assert_eq!(f.budget.in_use(), LARGE_HALF + 3 * FRAME_STEP_BYTES, "they still are where they were");
+    assert_eq!(f.budget.in_use(), LARGE_HALF + 3 * FRAME_STEP_BYTES, "the large frames have not advanced");
     for client in &mut clients {
         client.write_all(&vec![b'l'; LARGE - FRAME_STEP_BYTES - 1]).await.unwrap();
-        assert_eq!(receive(client).await, vec![b'l'; LARGE], "and have been waiting for their turn");
+        assert_eq!(receive(client).await, vec![b'l'; LARGE], "each large frame completes in turn");
     }
     until(|| f.budget.in_use() == 0).await;
 }
 
 #[tokio::test]
-async fn a_handler_holds_a_part_of_the_budget_as_long_as_it_wants_it() {
+async fn a_parked_request_uses_the_budget_only_if_its_handler_keeps_the_reservation() {
     let f = start().await;
     let mut clients = Vec::new();
     for (body, held) in [(&b"p"[..], 0), (b"keep", 4), (&[b'p'; 1000], 4)] {
@@ -347,7 +347,7 @@ async fn a_slow_sender_is_disconnected_only_when_its_memory_is_awaited() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_slow_client_is_served_and_a_wait_for_room_is_not_its_fault() {
+async fn time_spent_waiting_for_memory_does_not_count_against_a_slow_client() {
     let f = start().await;
     for waits in [Duration::ZERO, MEMORY_WAIT_MAX / 2] {
         let mut holder = TcpStream::connect(f.address).await.unwrap();
@@ -375,7 +375,7 @@ async fn a_slow_client_is_served_and_a_wait_for_room_is_not_its_fault() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_frame_that_finds_no_room_ends_its_connection() {
+async fn a_frame_that_gets_no_memory_closes_its_connection() {
     let f = start().await;
     let mut holder = TcpStream::connect(f.address).await.unwrap();
     send(&mut holder, &[b'k'; LARGE]).await;

@@ -1,4 +1,5 @@
-//! Translates every offset of random returns, and compares it with where each record really went.
+//! Copies random logs back to their source, translates every offset, and compares the result with
+//! the offset at which each record was written.
 
 use super::super::checkpoint::{Checkpoint, Lookup};
 use super::*;
@@ -74,7 +75,7 @@ struct Totals {
     reread: usize,
 }
 
-/// Also asserts that no group skips a record, and that none rereads one without a remark.
+/// Also asserts that no group skips a record, and that an exact translation rereads none.
 async fn translate_all(seeds: u64, conditions: Conditions) -> Totals {
     let mut totals = Totals::default();
     let decompressors = Decompressors::default();

@@ -1,4 +1,4 @@
-//! The shares of topics in the memory limit.
+//! How the registry's memory limit is shared among topics, so that one cannot starve the others.
 
 use super::*;
 

@@ -1,3 +1,5 @@
+//! The log cleaner's scheduling and limits, and its interaction with replication and repair.
+
 use super::*;
 use crate::ReplicaManager;
 use crate::message::{DivergingEpoch, FetchPartition};

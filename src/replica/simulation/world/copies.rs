@@ -12,7 +12,7 @@ pub(super) enum CopyInFlight {
 impl World {
     pub(super) fn advance_copies(&mut self, at: usize) {
         let node = &self.nodes[at];
-        let sources: Vec<_> = node.fetchers.keys().copied().filter(|source| !node.taken.contains_key(source)).collect();
+        let sources: Vec<_> = node.fetchers.keys().copied().filter(|source| !node.received.contains_key(source)).collect();
         for source in sources {
             while self.chance(70) {
                 self.advance_copy(at, source);
@@ -41,8 +41,8 @@ impl World {
                 let state = states.unwrap_or_default().get(PARTITION);
                 let events = fetcher.on_copy(response, now);
                 self.seen.copies += events.len() as u64;
-                node.taken.insert(source, events.into_iter().map(|event| (event, state)).collect());
-                return self.bring_taken(at);
+                node.received.insert(source, events.into_iter().map(|event| (event, state)).collect());
+                return self.apply_received(at);
             }
         };
         self.nodes[at].copies.insert(source, next);

@@ -24,14 +24,14 @@ impl World {
             ProducerState::Idle { .. } => self.send(at, id),
             ProducerState::Waiting { at: node, incarnation, epoch, offset, wait, until } => {
                 let (node, incarnation, epoch, offset, until) = (*node, *incarnation, *epoch, *offset, *until);
-                let same = self
+                let is_same_process = self
                     .machines
                     .iter()
                     .any(|m| m.id == node && m.process.as_ref().is_some_and(|p| incarnation_of(p) == incarnation));
-                let result = if same { wait.try_result() } else { None };
+                let result = if is_same_process { wait.try_result() } else { None };
                 match result {
                     Some(Ok(())) => self.acknowledged(at, id, epoch, offset),
-                    None if same && self.now < until => Ok(()),
+                    None if is_same_process && self.now < until => Ok(()),
                     // An error after the append, a broken connection or a timeout: the record may
                     // be in the log, or may still arrive there.
                     _ => {
@@ -45,12 +45,12 @@ impl World {
         }
     }
 
-    /// To whom its newest metadata names, or to anybody, who may be wrong.
+    /// Sends the producer's batch to the leader in the newest metadata, or to a random broker.
     fn send(&mut self, at: usize, id: TopicIdPartition) -> Result<(), Violation> {
         let leader = self.history.newest().and_then(|image| image.partition(id).map(|p| p.leader));
-        let anybody = NodeId(self.rng.random_range(1..=NODES));
-        let to = if self.chance(60) { leader.unwrap_or(anybody) } else { anybody };
-        let (pause, patience) = (self.rng.random_range(1..40), self.rng.random_range(300..3000));
+        let random_broker = NodeId(self.rng.random_range(1..=NODES));
+        let to = if self.chance(60) { leader.unwrap_or(random_broker) } else { random_broker };
+        let (pause, timeout_ms) = (self.rng.random_range(1..40), self.rng.random_range(300..3000));
         let producer = &mut self.producers[at];
         producer.state = ProducerState::Idle { not_before: self.now + pause };
         // There may be no leader.
@@ -60,14 +60,14 @@ impl World {
         process.reach(self.now);
         let Some(partition) = process.replicas().and_then(|replicas| replicas.partition(id)) else { return Ok(()) };
         let records = batch(producer.id, producer.sequence, producer.value);
-        let how = AppendRequest {
+        let options = AppendRequest {
             acks: RequiredAcks::All,
             timestamp_type: TimestampType::CreateTime,
             origin: AppendOrigin::Client,
             leader_epoch: LeaderEpoch::NONE,
         };
         let (_, leader_epoch) = partition.role();
-        let outcome = match process.within(|| partition.append_as_leader(records, how)) {
+        let outcome = match process.within(|| partition.append_as_leader(records, options)) {
             Ok(outcome) => outcome,
             Err(refusal) => {
                 self.network
@@ -92,7 +92,7 @@ impl World {
             epoch: leader_epoch,
             offset,
             wait,
-            until: self.now + patience,
+            until: self.now + timeout_ms,
         };
         // A leader that has the only replica needs no confirmation from followers.
         if partition.with_leader(|term| term.follower_ids().next().is_none()) == Some(true) {

@@ -1,4 +1,4 @@
-//! What befalls the machines, their disks and the network between them.
+//! Injects and repairs faults of the machines, their disks and the network between them.
 
 use super::machine::{Rot, Voting, durable};
 use super::{MIN_INSYNC, World};
@@ -14,7 +14,6 @@ use rookery_storage::{LogStore, StoreHealth};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-/// The kinds of trouble.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Fault {
     /// A process dies; what was not synced is lost or kept, by chance.
@@ -23,31 +22,31 @@ pub(super) enum Fault {
     Pause,
     /// A node is cut off from all others.
     Isolate,
-    /// A node cannot hear, or not be heard.
+    /// A node either cannot receive or cannot send.
     OneWay,
     /// Two nodes cannot reach each other; the third reaches both.
     Part,
     /// Loss and delay everywhere.
     SpoilLinks,
-    /// No vote and no metadata travels; all else does.
+    /// The metadata quorum's messages are dropped; all others are delivered.
     NoQuorum,
     /// A commit fails, and with it the store; the next open may find nothing.
     FailSync,
     /// A disk is slow, or hangs.
     SlowDisk,
-    /// A disk is short of space, full, or full to its end.
+    /// A disk is low on space, down to its reserve, or so full that a commit fails.
     FullDisk,
     /// The disk of the metadata log fails.
     QuorumDisk,
     /// A machine comes back without its records, or without its whole disk.
     LoseDisk,
-    /// Bytes of a stored batch rot.
+    /// Bytes of a stored batch are corrupted.
     Rot,
     /// All machines lose power.
     PowerCut,
-    /// A process leaves in order and comes back.
+    /// A controlled shutdown and a restart.
     Leave,
-    /// All do so, one after the other.
+    /// A rolling restart of all nodes.
     Rolling,
     /// An operator changes `min.insync.replicas`.
     MinInsync,
@@ -56,7 +55,7 @@ pub(super) enum Fault {
     /// An operator starts or cancels a reassignment. It has its own schedule, so that the seeds of
     /// the other schedules keep their meaning.
     Move,
-    /// An operator removes a voter, and takes it back; in a schedule of its own, too.
+    /// An operator removes a voter and adds it again. It also has its own schedule.
     Vote,
     /// An operator switches whether records count before they are synced. It also has its own
     /// schedule.
@@ -93,34 +92,34 @@ impl World {
     pub(super) fn choose_climate(&mut self, seed: u64) {
         let all = seed.is_multiple_of(3);
         let named = std::env::var("ROOKERY_SIM_FAULTS").ok();
-        let is_known = |fault: &Fault| match &named {
+        let is_enabled = |fault: &Fault| match &named {
             Some(names) => names.split(',').any(|name| name == format!("{fault:?}")),
-            // It ends what has to hold so far.
+            // Rare, because an unclean election may lose records, which weakens the invariants.
             None if *fault == Fault::Unclean => self.rng.random_range(0..6) == 0,
             None => all || self.rng.random_range(0..3) == 0,
         };
-        self.climate = Fault::ALL.into_iter().filter(is_known).collect();
+        self.climate = Fault::ALL.into_iter().filter(is_enabled).collect();
     }
 
     pub(super) fn fault(&mut self) {
         self.tiered.iter_mut().for_each(|tiered| tiered.faults.begin());
         let Some(fault) = self.climate.choose(&mut self.rng).copied() else { return };
         let at = self.rng.random_range(0..self.machines.len());
-        let long = self.rng.random_range(50..3000);
-        let until = self.now + long;
-        self.network.trace.note(|| format!("{} {fault:?} at {at} for {long}", self.now));
+        let duration_ms = self.rng.random_range(50..3000);
+        let until = self.now + duration_ms;
+        self.network.trace.note(|| format!("{} {fault:?} at {at} for {duration_ms}", self.now));
         match fault {
-            Fault::Crash => self.crash(at, long),
+            Fault::Crash => self.crash(at, duration_ms),
             Fault::Pause => self.pause(at, until),
             // Longer than a fence and the lease after it.
-            Fault::Isolate => self.isolate(at, until + long, (true, true)),
+            Fault::Isolate => self.isolate(at, until + duration_ms, (true, true)),
             Fault::OneWay => {
                 let way = if self.chance(50) { (true, false) } else { (false, true) };
                 self.isolate(at, until, way);
             }
             Fault::Part => self.part(at, until),
             Fault::SpoilLinks => self.spoil_links(until),
-            Fault::NoQuorum => self.stop_votes(until + long),
+            Fault::NoQuorum => self.stop_votes(until + duration_ms),
             Fault::FailSync if self.chance(25) => self.machines[at].forgets = true,
             Fault::FailSync => {
                 let kept = self.rng.random_range(0..=self.machines[at].store.unsynced());
@@ -140,14 +139,14 @@ impl World {
             Fault::QuorumDisk => self.fail_quorum_disk(at, until),
             Fault::LoseDisk => {
                 let whole = self.chance(50);
-                self.lose_disk(at, long, whole);
+                self.lose_disk(at, duration_ms, whole);
             }
             Fault::Rot => self.rot(at),
             Fault::PowerCut => {
                 self.seen.add("power_cuts");
                 for at in 0..self.machines.len() {
-                    let long = self.rng.random_range(10..600);
-                    self.crash(at, long);
+                    let duration_ms = self.rng.random_range(10..600);
+                    self.crash(at, duration_ms);
                 }
             }
             Fault::Leave => self.leave(at),
@@ -158,7 +157,7 @@ impl World {
                 }
             }
             Fault::MinInsync => self.request_min_insync(),
-            Fault::Unclean => self.request_unclean_elections(until + long),
+            Fault::Unclean => self.request_unclean_elections(until + duration_ms),
             Fault::Move => self.request_reassignment(),
             Fault::Vote => self.request_voter_removal(at),
             Fault::Durability => self.request_durability(),
@@ -174,7 +173,8 @@ impl World {
         let kept = self.rng.random_range(0..=self.machines[at].store.unsynced());
         let machine = &mut self.machines[at];
         machine.store.crash(kept);
-        // Whatever had counted before it was synced; until its broker says so.
+        // Records that counted before they were synced may be gone. The flag stays set until the
+        // broker has reported the loss.
         machine.lost |= self.wishes.unsynced_counted;
         machine.store.reopen().expect("reopens");
         machine.quorum_disk.crash();
@@ -201,7 +201,7 @@ impl World {
         }
     }
 
-    /// Hands over what it leads, then ends; [`Self::depart`] follows.
+    /// Begins a controlled shutdown, which [`Self::depart`] completes.
     pub(super) fn leave(&mut self, at: usize) {
         if let Some(process) = self.machines[at].running() {
             process.reach(self.now);
@@ -209,7 +209,7 @@ impl World {
         }
     }
 
-    /// A process that has left ends: its store is closed in order.
+    /// Ends a process after its controlled shutdown, and closes its store cleanly.
     pub(super) fn depart(&mut self, at: usize) {
         let down_for = self.rng.random_range(10..600);
         let machine = &mut self.machines[at];
@@ -223,7 +223,7 @@ impl World {
 
     // ---- the network ----
 
-    /// One node cannot send, or hear, or both.
+    /// Cuts a node's outgoing links, its incoming links, or both.
     pub(super) fn isolate(&mut self, at: usize, until: u64, (out, inward): (bool, bool)) {
         self.seen.add("cuts");
         let id = self.machines[at].id;
@@ -278,7 +278,7 @@ impl World {
 
     // ---- disks ----
 
-    /// The next commit fails, if there is a store to fail.
+    /// Makes the next commit fail. Returns false if the store is already offline.
     fn fail_commit(&mut self, at: usize, fault: StoreFault) -> bool {
         let machine = &mut self.machines[at];
         let is_online = machine.store.health() == StoreHealth::Online;
@@ -291,13 +291,13 @@ impl World {
 
     fn fill_disk(&mut self, at: usize, until: u64) {
         let level = if self.chance(50) { DiskSpace::Low } else { DiskSpace::Reserve };
-        let (to_its_end, no_reserve) = (self.chance(40), self.chance(30));
-        if to_its_end && self.fail_commit(at, StoreFault::DiskFull) {
+        let (fails_commit, no_reserve) = (self.chance(40), self.chance(30));
+        if fails_commit && self.fail_commit(at, StoreFault::DiskFull) {
             self.seen.add("full_to_the_end");
         }
         self.seen.add("full_disks");
         self.machines[at].full_until = until;
-        self.machines[at].space.fill(level, to_its_end && no_reserve);
+        self.machines[at].space.fill(level, fails_commit && no_reserve);
     }
 
     /// Corrupts a committed batch that the other two machines also hold. Two copies of the same
@@ -381,21 +381,21 @@ impl World {
         self.machines[at].starts = until;
     }
 
-    /// Whether nothing committed goes with what a machine's disk holds.
-    fn is_spared(&self, at: usize) -> bool {
+    /// Whether a machine can lose its disk without the loss of any committed data.
+    fn can_lose_disk(&self, at: usize) -> bool {
         let id = self.machines[at].id;
         let spared = self.all_partitions(|p| has_other_candidate(p, id));
-        let others_have_theirs = self.machines.iter().all(|m| m.id == id || (!m.lost && m.voting.is_settled()));
+        let others_are_intact = self.machines.iter().all(|m| m.id == id || (!m.lost && m.voting.is_settled()));
         // The only in-sync or intact copy must not be lost.
         let needed = self.wishes.least_insync < MIN_INSYNC || self.rotten.iter().any(|rot| rot.at != at);
-        !needed && spared && others_have_theirs && self.machines[at].voting.is_settled() && !self.machines[at].lost
+        !needed && spared && others_are_intact && self.machines[at].voting.is_settled() && !self.machines[at].lost
     }
 
     /// Fails the disk of a running process in the middle of a commit and brings it back empty,
     /// unless that would lose committed data. Returns whether it did.
     pub(super) fn forget(&mut self, at: usize) -> bool {
         let forgets = std::mem::take(&mut self.machines[at].forgets);
-        if !forgets || !self.is_spared(at) || self.machines[at].store.health() != StoreHealth::Online {
+        if !forgets || !self.can_lose_disk(at) || self.machines[at].store.health() != StoreHealth::Online {
             return false;
         }
         let machine = &mut self.machines[at];
@@ -415,7 +415,7 @@ impl World {
     /// committed data. It loses either its records, keeping its directory id, or (`whole`) the
     /// entire disk including its quorum vote, and gets a new directory id.
     pub(super) fn lose_disk(&mut self, at: usize, down_for: u64, whole: bool) {
-        if !self.is_spared(at) {
+        if !self.can_lose_disk(at) {
             return;
         }
         self.crash(at, down_for);

@@ -21,13 +21,15 @@ pub(super) struct Machine {
     pub snapshots: MemorySnapshots,
     pub cluster: Arc<OnceLock<ClusterId>>,
     pub process: Option<Process>,
-    /// A stopped process goes on then; a dead one starts then.
+    /// When a paused process resumes. All times are milliseconds since the start of the run.
     pub resumes: Option<u64>,
+    /// When the process was paused, while it is paused.
     pub stopped: Option<u64>,
-    /// When the process went on last.
+    /// When the process last resumed from a pause.
     pub running_since: u64,
+    /// When the next process starts, if the machine has none.
     pub starts: u64,
-    /// No commit before this.
+    /// The store commits nothing before this time.
     pub disk_hangs_until: u64,
     pub slow_disk: bool,
     pub space: Arc<SimulatedSpace>,
@@ -35,7 +37,7 @@ pub(super) struct Machine {
     pub full_until: u64,
     /// Its records are gone, and the metadata log does not know yet.
     pub lost: bool,
-    /// They went while its process ran, under this epoch.
+    /// The broker epoch in which a running process lost its records.
     pub lost_under: Option<BrokerEpoch>,
     /// Its disks are from an earlier time, so it may be in an ELR without all committed records.
     pub is_rolled_back: bool,
@@ -47,7 +49,7 @@ pub(super) struct Machine {
     pub sync_fails: bool,
     /// The disk fails with the next commit, and forgets everything.
     pub forgets: bool,
-    /// What was on its disk when it died, or when a sync failed.
+    /// The records that were on its disk when the process ended, or when a sync failed.
     pub left: BTreeMap<TopicIdPartition, Vec<Record>>,
     /// Records lost with a disk, or in a power cut before they were synced. They did exist when the
     /// broker reported them.
@@ -76,13 +78,13 @@ impl Voting {
 /// A stored batch that is corrupt and not yet repaired.
 #[derive(Debug)]
 pub(super) struct Rot {
-    /// On which machine.
+    /// The machine's index.
     pub at: usize,
     pub id: TopicIdPartition,
     pub offset: i64,
 }
 
-/// What was read from a log once need not be read again while the log only grows.
+/// A cache of a log's durable records, which stays valid while the log only grows.
 #[derive(Default)]
 struct SeenLog {
     log: Weak<PartitionLog>,
@@ -134,7 +136,7 @@ impl Machine {
         copy
     }
 
-    /// A process that runs.
+    /// The process, unless it is dead or paused.
     pub fn running(&mut self) -> Option<&mut Process> {
         self.process.as_mut().filter(|_| self.stopped.is_none())
     }
@@ -184,14 +186,14 @@ impl Machine {
         self.seen.remove(&id);
     }
 
-    /// These are not on its disk any more.
+    /// Adds records that its disk has lost to `gone`.
     pub fn lose(&mut self, logs: BTreeMap<TopicIdPartition, Vec<Record>>) {
         for (id, records) in logs {
             self.gone.entry(id).or_default().extend(records);
         }
     }
 
-    /// After a crash: what counted, and is not among what is left.
+    /// After a crash, adds to `gone` the records that had counted as durable but did not survive.
     pub fn lose_unsynced(&mut self) {
         let behind_left = |(id, seen): (&TopicIdPartition, &SeenLog)| {
             let last = self.left.get(id).and_then(|left| left.last()).map(|(offset, ..)| *offset);
@@ -207,7 +209,7 @@ impl Machine {
         }
         match self.seen.get(&id).filter(|_| self.open_replica(id).is_some()) {
             Some(seen) => inspect(&seen.durable),
-            // Not open yet, or no more: as a start would find it.
+            // The log is not open, so read it as a restart would.
             None => inspect(durable(&self.store).get(&id).map_or(&[], Vec::as_slice)),
         }
     }

@@ -26,24 +26,24 @@ pub(super) const TOPIC: &str = "topic";
 /// for this many milliseconds.
 const LEADERLESS_MAX: u64 = 5_000;
 
-/// What the operator wants, until the metadata say so.
+/// The operator's desired state. It sends requests until the metadata matches.
 pub(super) struct Wishes {
     min_insync: usize,
     /// The lowest `min_insync` so far: that number of replicas may have been enough for a commit.
     pub least_insync: usize,
     /// `durability` is `os`.
     os: bool,
-    /// It was, once.
+    /// `durability` has been `os` at some time, so unsynced records may have been acknowledged.
     pub unsynced_counted: bool,
-    /// `unclean.leader.election.enable` is true until then.
+    /// `unclean.leader.election.enable` is true until this time.
     unclean_until: u64,
     /// A reassignment to start or end. It is requested once.
     moves: Vec<PartitionReassignment>,
     /// Requests an unclean election for partitions without a leader.
     election: bool,
-    /// It was allowed or requested at least once.
+    /// An unclean election was allowed or requested at least once.
     pub unclean_was_allowed: bool,
-    /// Since when there are partitions without leader, and nothing breaks any more.
+    /// The time since which some partition has had no leader.
     leaderless_since: Option<u64>,
     healing: bool,
     pending_request: Option<JoinHandle<()>>,
@@ -81,12 +81,12 @@ impl World {
             self.follow_wishes();
         }
         for at in 0..self.machines.len() {
-            self.see_that_it_votes(at);
+            self.ensure_voter(at);
         }
     }
 
     /// Adds a node that is not among the voters. A wiped voter must regain its vote by itself.
-    fn see_that_it_votes(&mut self, at: usize) {
+    fn ensure_voter(&mut self, at: usize) {
         let machine = &mut self.machines[at];
         let directory_id = DirectoryId(Uuid::from_u128(machine.directory));
         let me = QuorumNodeId { node_id: machine.id, directory_id };
@@ -107,7 +107,7 @@ impl World {
             Voting::Without if self.now.is_multiple_of(200) => {
                 let Some(process) = machine.process.as_mut() else { return };
                 if process.quorum().is_some_and(|quorum| quorum.no_vote().is_some()) {
-                    // Through the node itself: it knows who may be the controller.
+                    // Send it through the node itself, which knows the candidates for controller.
                     process.reach(self.now);
                     machine.voting = Voting::Requested(process.change_voters(VoterChange::Add(me, None)));
                 }
@@ -116,7 +116,7 @@ impl World {
         }
     }
 
-    /// Of one of three voters.
+    /// Removes a voter, but only while all three are intact and vote.
     pub(super) fn request_voter_removal(&mut self, at: usize) {
         if self.machines.iter().any(|machine| machine.lost || !machine.voting.is_settled()) {
             return;
@@ -147,12 +147,13 @@ impl World {
             true => self.wishes.unclean_until = until,
             false => self.wishes.election = true,
         }
-        // Where one replica is enough the others are soon behind.
+        // With `min.insync.replicas=1`, the other replicas soon lack committed records.
         if self.chance(50) && !self.machines.iter().any(|machine| machine.lost) {
             self.let_one_replica_do();
         }
     }
 
+    /// Requests `min.insync.replicas=1`.
     pub(super) fn let_one_replica_do(&mut self) {
         (self.wishes.min_insync, self.wishes.least_insync) = (1, 1);
     }
@@ -171,7 +172,7 @@ impl World {
         self.wishes.unclean_was_allowed |= self.wishes.os;
     }
 
-    /// Of one partition, to any brokers in any order; or back to where it began.
+    /// Reassigns a random partition to random brokers, or cancels its reassignment.
     pub(super) fn request_reassignment(&mut self) {
         self.seen.add("moves");
         let partition = TopicPartition { topic: TOPIC.into(), partition: self.rng.random_range(0..PARTITIONS) };
@@ -200,7 +201,7 @@ impl World {
         self.submit(ControllerRequest::FenceBroker { id: broker.node_id, epoch: broker.broker_epoch, why });
     }
 
-    /// What is to move now: everything everywhere, in the end.
+    /// The reassignments to request now. After the faults, they put each partition on all brokers.
     fn moves(&mut self, image: &MetadataImage) -> Vec<PartitionReassignment> {
         if !self.wishes.healing {
             return std::mem::take(&mut self.wishes.moves);
@@ -210,8 +211,8 @@ impl World {
             partition: TopicPartition { topic: topic.name.clone(), partition },
             replicas: Some((1..=NODES).map(NodeId).collect()),
         };
-        let is_elsewhere = |p: &PartitionRegistration| p.replicas.len() < NODES as usize || !p.removing.is_empty();
-        topic.iter().filter(|(_, p)| is_elsewhere(p)).map(everywhere).collect()
+        let lacks_a_broker = |p: &PartitionRegistration| p.replicas.len() < NODES as usize || !p.removing.is_empty();
+        topic.iter().filter(|(_, p)| lacks_a_broker(p)).map(everywhere).collect()
     }
 
     fn follow_wishes(&mut self) {
@@ -223,13 +224,13 @@ impl World {
         self.wishes.leaderless_since =
             self.wishes.leaderless_since.filter(|_| leaderless).or(leaderless.then_some(self.now));
         // An earlier unclean election may have left a partition without any complete replica.
-        let is_waited_for = self.wishes.healing
+        let is_election_overdue = self.wishes.healing
             && self.wishes.unclean_was_allowed
             && self.wishes.leaderless_since.is_some_and(|since| self.now > since + LEADERLESS_MAX);
         let request = if let Some(change) = self.config_change(&image) {
             let resources = vec![(ConfigResource::topic(TOPIC), vec![change])];
             IncrementalAlterConfigs(IncrementalAlterConfigsRequest { resources, validate_only: false })
-        } else if leaderless && (self.wishes.election || is_waited_for) {
+        } else if leaderless && (self.wishes.election || is_election_overdue) {
             self.wishes.election = false;
             ElectLeaders(ElectLeadersRequest { election: ElectionRequest::Unclean, partitions: None })
         } else {
@@ -246,7 +247,7 @@ impl World {
         self.wishes.pending_request = self.submit(request);
     }
 
-    /// The first config that is not as it should be.
+    /// The change for the first topic config that differs from the desired state.
     fn config_change(&self, image: &MetadataImage) -> Option<ConfigChange> {
         let unclean = self.now < self.wishes.unclean_until;
         let is_unclean = image.topic_config(TOPIC, UNCLEAN_LEADER_ELECTION_ENABLE) == Some("true");

@@ -5,12 +5,12 @@ use super::faults::Fault;
 use super::{HEALED_WITHIN, NODES, ProducerState, Seen, Violation, World, run_world, stuck};
 use rand::RngExt;
 
-/// A voter misses what is committed, a second one is wiped, the third is dead.
+/// One voter misses committed metadata, a second one is wiped, and the third is dead.
 pub(crate) fn without_majority(seed: u64) -> Result<Seen, Violation> {
     run_world(seed, false, World::run_without_majority).0
 }
 
-/// No vote and no metadata travels, all else does: the data of healthy partitions goes on.
+/// The metadata quorum's messages are dropped. Healthy partitions must keep accepting writes.
 pub(crate) fn without_quorum(seed: u64) -> Result<Seen, Violation> {
     run_world(seed, false, World::run_without_quorum).0
 }
@@ -25,17 +25,17 @@ pub(crate) fn forming(seed: u64) -> Result<Seen, Violation> {
     run_world(seed, false, World::run_forming).0
 }
 
-/// Replicas are moved while everything else happens.
+/// Replicas are reassigned under random faults.
 pub(crate) fn moving(seed: u64) -> Result<Seen, Violation> {
     run_world(seed, false, World::run_moving).0
 }
 
-/// Voters are removed and taken back while everything else happens.
+/// Voters are removed and added again under random faults.
 pub(crate) fn voting(seed: u64) -> Result<Seen, Violation> {
     run_world(seed, false, World::run_voting).0
 }
 
-/// Records count before they are synced, most of the time, while everything else happens.
+/// Random faults with `durability=os` most of the time, so records count before they are synced.
 pub(crate) fn caching(seed: u64) -> Result<Seen, Violation> {
     run_world(seed, false, World::run_caching).0
 }

@@ -29,7 +29,7 @@ use rookery_storage::LogStore;
 use std::ops::Range;
 
 const TOPIC: &str = "ledger";
-/// Of Produce and Fetch: the last one that names topics.
+/// The last version of Produce and Fetch that identifies topics by name.
 const VERSION: i16 = 12;
 /// Milliseconds for which a request is retried.
 const PATIENCE: u64 = 20_000;

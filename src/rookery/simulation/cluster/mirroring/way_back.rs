@@ -1,4 +1,4 @@
-//! What the group does during a return.
+//! Rewinds the consumer group while a promoted topic is being copied back to its source.
 
 use super::PARTITIONS;
 use super::applications::{CommittedOffset, commit, committed_offsets, read_log};
