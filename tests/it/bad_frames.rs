@@ -19,14 +19,14 @@ use std::net::TcpStream;
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// Every API in every version comes once, also if that takes longer.
-const LASTS: Duration = Duration::from_secs(12);
+/// How long requests are sent. Every version of every API is sent once, even if that takes longer.
+const DURATION: Duration = Duration::from_secs(12);
 /// How long to wait for a response. Many requests ask the broker to delay theirs much longer.
 const ANSWER_MAX: Duration = Duration::from_millis(50);
 const CLIENTS: usize = 4;
-/// Topics with names that random requests have, too.
-const MET: [&str; 3] = ["a", "Z", "7"];
-/// Of a frame: more than a node takes, nothing, and less than nothing.
+/// Topics whose names also occur in random requests.
+const GUESSABLE_TOPICS: [&str; 3] = ["a", "Z", "7"];
+/// Invalid frame lengths: too large, zero and negative.
 const LENGTHS: [i32; 5] = [i32::MAX, 200 << 20, 0, -1, i32::MIN];
 
 #[test]
@@ -52,7 +52,7 @@ fn no_request_ends_a_node_or_changes_what_it_does_not_name() {
         offered.iter().flat_map(|api| (api.min_version..=api.max_version).map(|version| (api.api_key, version)));
     let offered: Vec<(ApiKey, i16)> = offered.map(|(key, version)| (ApiKey::try_from(key).unwrap(), version)).collect();
     assert!(offered.len() > 150, "{offered:?}");
-    let until = Instant::now() + LASTS;
+    let until = Instant::now() + DURATION;
     let answers: usize = thread::scope(|scope| {
         let clients = (0..CLIENTS).zip(seed..).map(|(client, seed)| {
             let mine: Vec<_> = offered.iter().copied().skip(client).step_by(CLIENTS).collect();
@@ -87,7 +87,7 @@ fn attack(port: u16, offered: &[(ApiKey, i16)], dice: &mut Dice, until: Instant)
                 replication_factor: 1,
                 ..Default::default()
             };
-            let topics = MET.map(topic).to_vec();
+            let topics = GUESSABLE_TOPICS.map(topic).to_vec();
             ask(port, 5, &CreateTopicsRequest { topics, timeout_ms: 10_000, ..Default::default() });
         }
         let request = random(key, version, dice);
@@ -106,7 +106,7 @@ fn attack(port: u16, offered: &[(ApiKey, i16)], dice: &mut Dice, until: Instant)
     answers
 }
 
-/// Header and body of a request that can be read.
+/// The header and body of a well-formed request with random values.
 fn random(key: ApiKey, version: i16, dice: &mut Dice) -> Vec<u8> {
     let mut out = Encoder::new();
     let header = RequestHeader { api_key: key as i16, api_version: version, correlation_id: 7, client_id: None };
@@ -122,7 +122,7 @@ fn framed(payload: &[u8]) -> Vec<u8> {
     [&i32::try_from(payload.len()).unwrap().to_be_bytes(), payload].concat()
 }
 
-/// What comes back soon; nothing if the connection was cut.
+/// Sends a frame. `None` if the connection closes or no response arrives within `ANSWER_MAX`.
 fn answer(port: u16, frame: &[u8]) -> Option<Vec<u8>> {
     let mut stream = TcpStream::connect(("127.0.0.1", port)).unwrap();
     stream.set_read_timeout(Some(ANSWER_MAX)).unwrap();

@@ -18,11 +18,11 @@ const NAME_BYTES: usize = 40_000;
 /// Neither the name of anything in the cluster nor the number of a broker or a partition.
 const NAMES: [&str; 7] = ["%FF", "", "..", "..%2F..%2Fetc", "%00%0D%0A%1B", "-1", "99999999999999999999"];
 const PARAMETERS: [&str; 6] = ["", "x", "-1", "99999999999999999999", "%00%0D%0A", "%"];
-/// No field takes a fraction, and no parameter but as text.
+/// Invalid for every body field, and for every query parameter that is not a string.
 const FRACTION: f64 = 0.5;
 const BODIES: [&str; 7] = ["", "{", "hello", "null", "7", "[[]]", r#"{"nonsense":1}"#];
 
-/// Asks a node for everything.
+/// Sends invalid input to every operation of node `i`, and asserts that nothing changes.
 pub fn is_refused(cluster: &Cluster, i: usize, api: &Api) {
     let state = || ["/topics", "/topics/-/configs", "/brokers/-/configs"].map(|path| api.get(path));
     let before = state();
@@ -33,7 +33,7 @@ pub fn is_refused(cluster: &Cluster, i: usize, api: &Api) {
             if let Some(described) = item.get(method).filter(|described| described["tags"][0] != "schemas") {
                 let method = method.to_uppercase();
                 let operation = Operation { port, cluster_id: api.cluster_id(), method, path, described };
-                operation.with_names_of_nothing();
+                operation.with_unknown_names();
                 operation.with_parameters_of_another_type();
                 operation.with_unreadable_bodies(&document);
             }
@@ -46,7 +46,7 @@ pub fn is_refused(cluster: &Cluster, i: usize, api: &Api) {
     assert_eq!(state(), before);
 }
 
-/// An operation of the document, and where it is asked for.
+/// An operation of the OpenAPI document, and the node to send it to.
 struct Operation<'d> {
     port: u16,
     cluster_id: &'d str,
@@ -57,7 +57,7 @@ struct Operation<'d> {
 }
 
 impl Operation<'_> {
-    fn with_names_of_nothing(&self) {
+    fn with_unknown_names(&self) {
         let body = if self.takes_body() { "{}" } else { "" };
         let long = "x".repeat(NAME_BYTES);
         for parameter in self.path.split(['{', '}']).skip(1).step_by(2) {
@@ -136,7 +136,7 @@ impl Operation<'_> {
         );
     }
 
-    /// With this value of one parameter, and of the others what is there.
+    /// The path with `value` for `parameter`, and valid values for the other parameters.
     fn path_with(&self, parameter: &str, value: &str) -> String {
         let mut path = String::new();
         for (at, piece) in self.path.split(['{', '}']).enumerate() {
@@ -185,7 +185,7 @@ fn mistyped(document: &Value, schema: &Value) -> Vec<(String, Value)> {
     all
 }
 
-/// What can be read, and cannot be done. Paths are those in the cluster, or whole.
+/// Well-formed requests that must be refused. Paths outside `/admin` are relative to the cluster.
 fn impossible() -> Vec<(&'static str, String, Value)> {
     let long = "x".repeat(100_000);
     let mut all = Vec::new();
@@ -297,7 +297,7 @@ fn impossible() -> Vec<(&'static str, String, Value)> {
     all.into_iter().map(|(method, path, body)| (method, path.to_owned(), body)).collect()
 }
 
-/// The status, which is one of the client's errors.
+/// Asserts that the request gets a 4xx status, and returns it.
 fn refused(port: u16, method: &str, path: &str, kind: &str, body: &str) -> u16 {
     let (status, _) = answered(port, method, path, kind, body);
     assert!(status >= 400, "{method} {path:.300} {body:.300}: {status}");

@@ -1,4 +1,4 @@
-//! The load tool against a node of its own: what it says must be what is there.
+//! `rookery bench` against a single node: its reports must match the topic's contents.
 
 use crate::harness::{Cluster, rookery};
 use serde_json::Value;
@@ -11,7 +11,7 @@ fn arguments<'a>(command: &'a str, topic: &'a str, more: &[&'a str]) -> Vec<&'a 
     all
 }
 
-/// Runs it to its end; what it printed, which is one line.
+/// Runs a `bench` command to completion, and returns its JSON report.
 fn bench(cluster: &Cluster, command: &str, topic: &str, more: &[&str]) -> Value {
     report(&cluster.rookery(&arguments(command, topic, more), ""))
 }
@@ -33,14 +33,14 @@ fn begin(cluster: &Cluster, command: &str, topic: &str, more: &[&str]) -> Child 
         .unwrap()
 }
 
-/// How many records of a topic can be read, each checked; none while there is no topic.
+/// Counts the records that `bench consume --verify` reads; 0 while the topic does not exist.
 fn count(cluster: &Cluster, topic: &str) -> u64 {
     let output = cluster.rookery_fallible(&arguments("consume", topic, &["--verify"]), "");
     if output.status.success() { report(&output)["consumed"]["read"].as_u64().unwrap() } else { 0 }
 }
 
 #[test]
-fn what_was_written_is_there_once_and_whole() {
+fn produced_records_are_consumed_once_and_intact() {
     let cluster = Cluster::start(1);
     let cases: [(&str, &[&str]); 5] = [
         ("none", &["--partitions", "4", "--record-bytes", "100"]),
@@ -87,7 +87,7 @@ fn an_open_loop_is_received_in_the_same_process() {
     assert_eq!((&produced["late_ms"]["count"], &produced["ack_ms"]["count"]), (&300.into(), &300.into()));
     assert_eq!((&consumed["read"], &consumed["expected"], &consumed["missing"]), (&400.into(), &400.into(), &0.into()));
     assert_eq!(consumed["end_to_end_ms"]["count"], 300);
-    // A record is due, made, acknowledged; nothing is received before it was due.
+    // Latencies count from a record's scheduled time, which precedes its send, ack and receipt.
     assert!(consumed["end_to_end_ms"]["p50"].as_f64().unwrap() > 0.0);
     assert!(produced["ack_ms"]["max"].as_f64() >= produced["late_ms"]["p50"].as_f64());
 }
@@ -142,7 +142,7 @@ fn an_interrupted_run_tells_what_it_has_measured() {
 }
 
 #[test]
-fn what_cannot_be_measured_is_refused_in_a_line() {
+fn invalid_bench_options_are_refused_with_a_one_line_error() {
     let cluster = Cluster::start(1);
     cluster.rookery(&["topic", "create", "t", "--partitions", "2"], "");
     for (code, command, more, part) in [

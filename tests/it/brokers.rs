@@ -27,7 +27,7 @@ impl Cluster {
         page["brokers"].as_array().unwrap().iter().map(of).collect()
     }
 
-    /// Nothing moves, and no throttle is left on a broker or on that topic.
+    /// Waits until no reassignment runs, and no throttle is left on a broker or on `topic`.
     fn wait_until_settled(&self, topic: &str) {
         self.until("nothing moves and no throttle is left", || {
             let configs = String::from_utf8(self.rookery(&["config", "get", "topic", topic], "").stdout).unwrap();
@@ -53,12 +53,12 @@ fn brokers_come_and_go_under_load() {
     cluster.wait_ready(3);
     assert!(cluster.admin_well(&["reassign", "balance", "--dry-run"]).contains("4"), "something for the new broker");
     assert_eq!(cluster.replicas()[3], (4, 0), "nothing has moved yet");
-    moved_by_hand(&cluster);
+    reassign_manually(&cluster);
     cluster.admin_well(&["reassign", "balance", "--throttle", "50MB"]);
     assert_eq!(cluster.replicas(), [(1, 9), (2, 9), (3, 9), (4, 9)]);
     cluster.wait_until_settled("t");
 
-    // One is emptied, gets nothing new, and comes back.
+    // Broker 2 is drained, gets no replicas of a new topic, and is restored.
     let (is_done, said) = cluster.admin(&["broker", "remove", "2"]);
     assert!(!is_done && said.contains("drain it first"), "{said}");
     let said = cluster.admin_well(&["broker", "drain", "2"]);
@@ -141,11 +141,11 @@ fn scaling_down_and_up_again_leaves_a_healthy_cluster() {
     assert_eq!(cluster.consume("t"), expected(100));
 }
 
-/// A partition that does not arrive, and then all of a topic, to the fourth broker.
-fn moved_by_hand(cluster: &Cluster) {
+/// Starts and cancels a throttled reassignment to broker 4, and then moves all of `t` there.
+fn reassign_manually(cluster: &Cluster) {
     let (is_done, said) = cluster.admin(&["reassign", "move", "large:0", "--to", "1,9"]);
     assert!(!is_done && said.contains("large-0: broker 9 is not registered"), "{said}");
-    // More than one fetch brings: after the first, a byte a second leaves the rest for another day.
+    // More data than one fetch returns, so a throttle of 1 B/s keeps the reassignment unfinished.
     cluster.rookery(&["produce", "large"], &format!("{}\n", "x".repeat(999)).repeat(3000));
     cluster.admin_well(&["reassign", "move", "large:0", "--to", "4,1,2", "--throttle", "1", "--no-wait"]);
     let said = cluster.until("some of it is copied", || {

@@ -19,14 +19,14 @@ fn acknowledged_records_survive_kill_9_of_every_node_in_turn() {
         cluster.launch(victim);
         cluster.wait_ready(victim);
     }
-    // All at once: what was acknowledged is on their disks.
+    // Acknowledged records are on disk, so they also survive a kill of all nodes at once.
     (0..3).for_each(|i| cluster.kill(i));
     cluster.launch_all();
     assert_eq!(cluster.consume("t"), expected(4000));
 }
 
 #[test]
-fn a_node_alone_is_a_cluster_and_leaves_in_order() {
+fn a_single_node_shuts_down_cleanly_and_keeps_its_records() {
     let mut cluster = Cluster::planned(&[Role::Both; 1]).with_real_defaults();
     cluster.launch_all();
     cluster.rookery(&["topic", "create", "t"], "");

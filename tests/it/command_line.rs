@@ -46,7 +46,7 @@ fn waiting_for_an_unresponsive_cluster_is_reported() {
         let why = format!("rookery: cannot connect to {address}: Connection refused");
         assert!(said.starts_with(&why) && said.contains("; retrying for "), "{said}");
     }
-    // Nothing is in doubt for these: they end at once.
+    // These commands fail at once, without retries.
     for command in [&["topic", "list"] as &[&str], &["topic", "create", "t"], &["topic", "delete", "t"]] {
         let output = rookery(&[command, &["--bootstrap", &address]].concat(), "");
         let said = String::from_utf8(output.stderr).unwrap();
@@ -56,7 +56,7 @@ fn waiting_for_an_unresponsive_cluster_is_reported() {
 }
 
 #[test]
-fn a_script_tells_a_wrong_name_from_a_cluster_that_is_away() {
+fn exit_codes_distinguish_refusals_usage_errors_unknown_names_and_unreachable_clusters() {
     let cluster = Cluster::start(1);
     cluster.rookery(&["topic", "create", "t"], "");
     let [port] = free_ports();
@@ -108,7 +108,7 @@ fn a_program_reads_back_what_it_wrote() {
 }
 
 #[test]
-fn a_program_is_told_what_a_change_has_done() {
+fn changes_report_their_result_as_json() {
     let cluster = Cluster::start(1);
     let (bootstrap, http) = (cluster.bootstrap(), format!("127.0.0.1:{}", cluster.nodes[0].http));
     let kafka = ["--bootstrap", bootstrap.as_str()];
@@ -162,7 +162,7 @@ fn records_with_a_key_are_partitioned_by_it() {
 }
 
 #[test]
-fn an_address_that_cannot_be_one_is_wrong_usage() {
+fn a_malformed_address_is_a_usage_error() {
     for (args, part) in [
         (["topic", "list", "--bootstrap", "localhost"], "`localhost` is not HOST:PORT"),
         (["topic", "list", "--bootstrap", "a:1,http://b:2"], "`http://b:2` is not HOST:PORT"),
@@ -205,7 +205,7 @@ fn a_closed_stdout_is_not_an_error() {
         drop(reader);
         ends_quietly(start(args, writer.into()), &args.join(" "));
     }
-    // All was read, and nothing more comes: it ends nevertheless when its reader does.
+    // An idle consumer has nothing to write, but still exits when its stdout is closed.
     let mut waiting = start(&["consume", "t", "--from-beginning", "--bootstrap", &bootstrap], Stdio::piped());
     let mut reader = BufReader::new(waiting.stdout.take().unwrap());
     let mut line = String::new();
@@ -233,7 +233,7 @@ fn the_log_has_typed_numbers_and_no_warning_about_cli_variables() {
 }
 
 #[test]
-fn configs_groups_and_health_are_told_and_changed() {
+fn config_group_and_health_commands_show_and_change_the_state() {
     let cluster = Cluster::start(1);
     let http = format!("http://127.0.0.1:{}", cluster.nodes[0].http);
     let ask = |args: &[&str], place: &[&str]| {

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use std::sync::Barrier;
 use std::thread;
 
-/// Who comes first differs from round to round.
+/// The winner of a race varies, so each race is repeated.
 const ROUNDS: usize = 3;
 
 /// Method, path, body.
@@ -41,7 +41,7 @@ pub fn one_of_two_wins(cluster: &Cluster) {
             [[1, 2], [3, 2]].iter().any(|wanted| replicas == wanted).then_some(())
         });
 
-        // As in Kafka both are made, one after the other: the later one stays.
+        // As in Kafka, both config changes succeed, and the later one wins.
         let path = "/topics/contested/configs/retention.ms";
         let set = |value: &str| ("PUT", path, json!({ "value": value }).to_string());
         let [a, b] = at_once([set("1000001"), set("1000002")]);
@@ -85,7 +85,7 @@ fn at_once(apis: [&Api; 2], [first, second]: [Request<'_>; 2]) -> [Answer; 2] {
     })
 }
 
-/// Whose request was done; the other one was refused with that error of Kafka.
+/// Returns the index of the request that succeeded. The other must fail with the error `refusal`.
 fn winner(answers: &[Answer; 2], refusal: &str) -> usize {
     let won = answers.iter().position(|(status, _)| *status < 300);
     let won = won.unwrap_or_else(|| panic!("nobody won: {answers:?}"));
@@ -94,7 +94,7 @@ fn winner(answers: &[Answer; 2], refusal: &str) -> usize {
     won
 }
 
-/// Each of them was done, one after the other, or refused because of the other one.
+/// Asserts that both requests succeeded, or that one did and the other got 409 Conflict.
 fn made_or_refused(answers: &[Answer; 2]) {
     let statuses = answers.each_ref().map(|(status, _)| *status);
     assert!(matches!(statuses, [200, 200 | 409] | [409, 200]), "{answers:?}");

@@ -60,7 +60,7 @@ fn create_topic_on(cluster: &Cluster, partitions: i32, batch_bytes_max: usize, r
     let configs = [json!({ "name": "max.message.bytes", "value": batch_bytes_max.to_string() })];
     let topic = json!({ "topic_name": "t", "replicas_assignments": replicas, "configs": configs });
     assert_eq!(Api::of(cluster, 0).ask("POST", "/topics", &topic.to_string()).0, 201);
-    // An empty batch is invalid, which only a replica says.
+    // Only an existing replica refuses an empty batch with INVALID_RECORD.
     let empty = produce(-1, (0..partitions).map(|index| (index, Bytes::new())));
     cluster.until("the partitions are there", || {
         let found = results(&ask(cluster.nodes[0].kafka, 9, &empty));

@@ -13,7 +13,7 @@ use rookery_raft::quorum::{Durability, LogWrite, QuorumStorage, QuorumStorageErr
 use rookery_storage::{DataDirectory, QuorumLog};
 use std::time::Duration;
 
-/// Records of four kilobytes; no watermark is as small as a few thousand of them.
+/// Records of 4 kB, so that a chunk of them is smaller than any free-space watermark.
 fn lines(records: std::ops::Range<usize>) -> Vec<String> {
     records.map(|n| format!("record-{n:06}-{}", "x".repeat(4000))).collect()
 }
@@ -21,7 +21,7 @@ fn lines(records: std::ops::Range<usize>) -> Vec<String> {
 /// The number of records written at a time.
 const CHUNK: usize = 1500;
 
-/// Writes chunks until a condition holds; how many records were acknowledged, all of them.
+/// Writes chunks from record `from` on until `until` holds. Returns the total acknowledged so far.
 fn fill(cluster: &Cluster, topic: &str, from: usize, mut until: impl FnMut() -> bool) -> usize {
     let mut next = from;
     while !until() {
@@ -85,7 +85,7 @@ fn fills_up_until(makes_room: &[&str]) {
     // The disk may be full only briefly: once the data in memory is flushed, there can be space for
     // more.
     let written = fill(&cluster, "big", written, || in_sync(&cluster, "big") == 0);
-    // Others have space.
+    // The other nodes have space, so writes continue.
     cluster.produce("kept", 500..1000);
     let written = fill(&cluster, "big", written, {
         let mut rounds = 0..3;
@@ -138,7 +138,7 @@ fn a_node_alone_with_a_disk_nearly_full_refuses_records_and_does_everything_else
 }
 
 #[test]
-fn a_store_that_met_the_end_of_the_disk_is_opened_again_in_the_process_when_there_is_space() {
+fn a_store_that_filled_its_disk_reopens_without_a_restart_once_space_is_freed() {
     let Some(disk) = SmallDisk::new(256) else { return };
     let mut cluster = Cluster::planned(&[Role::Both]).with_real_defaults();
     disk.place(&cluster.data_dir(0));
@@ -180,7 +180,7 @@ fn a_node_starts_on_a_disk_that_is_full_to_the_last_byte() {
     cluster.launch(0);
     cluster.wait_for_reason(0, "its reserve file is released");
     cluster.until("it serves", || cluster.not_ready(0).filter(|why| !why.contains("open")).map(|_| ()));
-    // Also until it listens.
+    // `consume` also waits until the node listens.
     assert_eq!(cluster.consume("kept"), expected(500));
     let error = || cluster.produce_once(0, "kept", 0);
     cluster.until("the reserve is not for records", || (error() == "KAFKA_STORAGE_ERROR").then_some(()));
@@ -202,7 +202,8 @@ fn a_node_without_space_to_start_waits_for_it() {
     cluster.launch_with(0, &nothing_kept_back);
     cluster.wait_ready(0);
     cluster.rookery(&["topic", "create", "t", "--partitions", "1"], "");
-    // In memory, and in the write-ahead log, which the next start writes out.
+    // These records are only in memory and in the write-ahead log, so the next start must flush
+    // them.
     cluster.rookery(&["produce", "t"], &(lines(0..2 * CHUNK).join("\n") + "\n"));
     cluster.kill(0);
     disk.fill();
@@ -239,7 +240,7 @@ fn a_store_on_a_full_disk_releases_its_reserve_and_serves() {
     let serves = |cluster: &Cluster| {
         cluster.wait_for_reason(0, "its reserve file is released");
         cluster.until("it is online", || (!says(cluster, 0, "offline")).then_some(()));
-        // Also until it listens.
+        // `consume` also waits until the node listens.
         assert_eq!(cluster.consume("kept"), expected(500));
         let error = || cluster.produce_once(0, "kept", 0);
         cluster.until("the reserve is not for records", || (error() == "KAFKA_STORAGE_ERROR").then_some(()));
@@ -248,7 +249,7 @@ fn a_store_on_a_full_disk_releases_its_reserve_and_serves() {
         assert!(cluster.metrics(0).contains("rookery_storage_reserve_bytes 0"), "{}", cluster.metrics(0));
     };
     serves(&cluster);
-    // Without a reserve to release, and with what is left of it.
+    // A restart has no reserve to release, only what remains of its space.
     cluster.kill(0);
     cluster.launch_with(0, NO_WATERMARKS);
     serves(&cluster);
@@ -308,7 +309,7 @@ fn the_metadata_log_keeps_what_it_synced_through_a_full_disk() {
 }
 
 #[test]
-fn a_metadata_log_that_met_the_end_of_the_disk_is_opened_again_in_the_process() {
+fn a_metadata_log_that_filled_its_disk_reopens_without_a_restart() {
     metadata_changes_fill_the_disk(&[Role::Controller, Role::Broker], &["the metadata log"]);
 }
 
@@ -349,7 +350,7 @@ fn metadata_changes_fill_the_disk(roles: &[Role], stores: &[&str]) {
         stores.iter().find(|store| log().contains(&format!("{store} is online again")))
     });
     assert!(log().contains(&format!("{store} is offline")), "{}", cluster.tail(0));
-    // With the space of the reserve.
+    // The released reserve makes space for further changes.
     cluster.until("it takes changes", || {
         let (error, _) = alter(broker, (TOPIC, "kept"), "retention.ms", "86400000");
         (error == 0).then_some(())
@@ -365,7 +366,7 @@ fn metadata_changes_fill_the_disk(roles: &[Role], stores: &[&str]) {
 }
 
 #[test]
-fn a_node_whose_disk_hangs_gives_everything_away_and_comes_back_when_it_moves() {
+fn a_node_whose_disk_hangs_gives_up_its_leaderships_until_the_disk_recovers() {
     let disks: Vec<SmallDisk> = (0..3).map_while(|_| SmallDisk::new(512)).collect();
     if disks.len() < 3 {
         return;
@@ -395,7 +396,7 @@ fn a_node_whose_disk_hangs_gives_everything_away_and_comes_back_when_it_moves() 
             cluster.wait_for_reason(hung, "the disk of the metadata log is stalled");
         }
         cluster.wait_for_reason(hung, "the disk of the data directory is stalled");
-        // Its clients wait until it knows itself.
+        // Its clients are blocked until the node itself learns that it has lost its leaderships.
         cluster.until("it knows that it leads nothing", || {
             let brokers = cluster.view(hung)?["brokers"].clone();
             brokers.as_array()?.iter().find(|b| b["node_id"] == id)?["leads"].as_u64().filter(|n| *n == 0)

@@ -18,19 +18,19 @@ use std::time::{Duration, Instant};
 
 /// A measurement under way.
 pub struct Bench {
-    /// Namespaces and cables.
+    /// The network namespaces and their links.
     pub lab: Lab,
-    /// Whether to go on.
+    /// Signals that the measurement must stop.
     pub stop: Stop,
-    /// What this process did.
+    /// This process's history file.
     pub journal: Journal,
-    /// What came out.
+    /// The results.
     pub figures: Figures,
-    /// Where all is kept.
+    /// The measurement's directory.
     pub dir: PathBuf,
-    /// Where programs are.
+    /// The paths of the programs, and their settings.
     pub place: Place,
-    /// Topics so far.
+    /// The number of topics created so far.
     topics: usize,
 }
 
@@ -47,7 +47,7 @@ impl Bench {
         Ok(Bench { lab, stop, journal, figures, dir, place: place.clone(), topics: 0 })
     }
 
-    /// A new topic, on three brokers; each partition is led by the one named for it.
+    /// Creates a topic with up to three replicas, and one partition for each entry of `leaders`.
     pub fn topic(&mut self, cluster: &dyn Cluster, name: &str, leaders: &[i32]) -> Result<Target> {
         self.topics += 1;
         let topic = format!("{name}-{}", self.topics);
@@ -91,7 +91,7 @@ impl Bench {
         }
     }
 
-    /// What a client wrote, which has ended.
+    /// The history of a client that has exited.
     pub fn lines_of(&self, client: &str) -> Result<History> {
         let lines = load_lines(&path(&self.dir, client))?;
         Ok(History { by: vec![(client.to_owned(), lines)], ..Default::default() })
@@ -109,7 +109,7 @@ impl Bench {
         }
     }
 
-    /// How many acknowledged records are not there.
+    /// Counts the acknowledged records that are missing from the topic.
     pub fn lost(&self, cluster: &dyn Cluster, target: &Target, facts: &Facts<'_>) -> Result<usize> {
         let mut lost = 0;
         for p in 0..target.partitions {
@@ -124,12 +124,12 @@ impl Bench {
         Ok(lost)
     }
 
-    /// Note something, with the time.
+    /// Adds a timestamped note to the history.
     pub fn note(&self, text: String) -> Result<()> {
         self.journal.write_at(Clock::now(), Op::Trouble { error: text })
     }
 
-    /// Keep a figure.
+    /// Stores one result of a repetition.
     pub fn keep(
         &mut self,
         of: &Case<'_>,
@@ -142,7 +142,7 @@ impl Bench {
         self.figures.add(&Figure { case, broker, figure, unit, n: of.n, goal, values })
     }
 
-    /// Show the table; the nodes' data goes unless it is wanted, or a goal was missed.
+    /// Prints the results. Deletes the nodes' data unless `keep` is set or a goal was missed.
     pub fn end(self, data: &[PathBuf]) -> Result<ExitCode> {
         let met = self.figures.show()?;
         let (dir, keep) = (self.dir.clone(), self.place.keep);
@@ -177,14 +177,14 @@ fn ack_of(op: &Op) -> Option<i32> {
     }
 }
 
-/// One repetition of something.
+/// One repetition of a measured scenario.
 #[derive(Clone, Copy)]
 pub struct Case<'c> {
-    /// What is done.
+    /// The scenario, such as `kill leader`.
     pub case: &'c str,
-    /// To whom.
+    /// The broker implementation.
     pub broker: &'c str,
-    /// Which one, from 1.
+    /// The repetition, from 1.
     pub n: usize,
 }
 
@@ -196,5 +196,5 @@ pub fn milliseconds(time: Time) -> f64 {
 /// How long a partition may have no leader, or a leader other than the reported one, after the
 /// cluster is healthy.
 const READ_MAX: Duration = Duration::from_secs(10);
-/// What a producer has in hand may take as long as its own limit.
+/// How long to wait for a client. Records in flight may take a producer's whole delivery timeout.
 pub const CLIENT_PATIENCE: Duration = Duration::from_secs(150);

@@ -23,12 +23,12 @@ use std::collections::BTreeMap;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
-/// The clients run that long before.
+/// How long the clients run before the conditions begin.
 const WARM: Duration = Duration::from_secs(5);
-/// What began then may end after it.
+/// The wait after the conditions end, for their late effects.
 const AFTER: Duration = Duration::from_secs(3);
-/// Between two looks at the event log.
-const LOOK: Duration = Duration::from_secs(1);
+/// The interval between polls of the event log.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The measurement fails if no node serves the event log for this long.
 const BLIND_MAX: Duration = Duration::from_secs(60);
 
@@ -62,7 +62,7 @@ const COUNTED: [(&str, &[&str], bool); 5] = [
     ("ISR shrinks", &["isr_shrunk"], true),
     ("suspicions", &["suspected_by_gossip", "silent", "connection_closed"], true),
 ];
-/// Shown, but not counted: what else helps to see why.
+/// Further event kinds that are printed to explain the counted ones.
 const SHOWN_TOO: [&str; 8] = [
     "broker_registered",
     "broker_unfenced",
@@ -74,11 +74,11 @@ const SHOWN_TOO: [&str; 8] = [
     "isr_grown",
 ];
 /// The maximum number of lines shown per kind. The history has all of them.
-const SAID_MAX: usize = 40;
+const SHOWN_LINES_MAX: usize = 40;
 /// The maximum width of a shown line. The history has the full line.
 const WIDTH_MAX: usize = 240;
-/// A commit that takes longer is one of a disk that hangs, and leaderships move for it by design.
-const HANGS: f64 = 2000.0;
+/// Milliseconds. A slower synced write means a hung disk, for which leaderships move by design.
+const HUNG_DISK_MS: f64 = 2000.0;
 
 fn conditions_of(words: &str) -> Result<Vec<Condition>> {
     let one = |word: &str| {
@@ -86,11 +86,11 @@ fn conditions_of(words: &str) -> Result<Vec<Condition>> {
             anyhow::anyhow!("there is no condition `{word}`: there are cpu, jitter, disk, also as cpu+disk")
         })
     };
-    // None at all is a condition too: how things are without any.
+    // `none` measures the baseline.
     if words == "none" { Ok(Vec::new()) } else { words.split('+').map(one).collect() }
 }
 
-/// Measure.
+/// Runs the measurement under each set of conditions in turn.
 pub fn run(arguments: &CalmArguments, stop: Stop) -> Result<ExitCode> {
     let mut all = Vec::new();
     for words in &arguments.conditions {
@@ -107,7 +107,7 @@ pub fn run(arguments: &CalmArguments, stop: Stop) -> Result<ExitCode> {
     bench.end(&nodes.data())
 }
 
-/// One stretch of time under some conditions.
+/// Measures one period under `conditions`, whose name is `words`.
 fn stretch(
     bench: &mut Bench,
     nodes: &mut Nodes,
@@ -128,14 +128,14 @@ fn stretch(
     for producer in clients.iter_mut().filter(|c| c.plan.role == Role::Producer) {
         bench.await_acks(producer, &target, WARM)?;
     }
-    let mut seen = Seen::begin(nodes)?;
+    let mut seen = EventWatcher::begin(nodes)?;
     let isolated_before = isolations(nodes)?;
     let (began, disk) = (Clock::now(), DiskProbe::start(&bench.dir));
     let mut harsh = Harsh::begin(&bench.lab, conditions, &nodes.ids(), &bench.place.runtimes.programs, &bench.dir)?;
     report::say(&format!("{words}: for {} s", arguments.seconds));
     let end = Instant::now() + Duration::from_secs(arguments.seconds);
     while Instant::now() < end {
-        bench.stop.sleep(LOOK.min(end.saturating_duration_since(Instant::now())))?;
+        bench.stop.sleep(POLL_INTERVAL.min(end.saturating_duration_since(Instant::now())))?;
         seen.look(bench, nodes)?;
         let gone = [nodes.deserters(), clients.iter_mut().filter_map(Client::deserted).collect()].concat();
         if !gone.is_empty() {
@@ -149,7 +149,7 @@ fn stretch(
     let ended = Clock::now();
     let disk: Vec<f64> = disk.stop()?.into_iter().map(milliseconds).collect();
     let slowest = disk.iter().copied().fold(0.0, f64::max);
-    if slowest > HANGS {
+    if slowest > HUNG_DISK_MS {
         report::say(&format!(
             "{words}: the disk took {slowest:.0} ms for one synced write: it hung, whoever kept it busy"
         ));
@@ -197,21 +197,21 @@ fn isolations(nodes: &Nodes) -> Result<u64> {
     nodes.ids().into_iter().map(|id| counter(id, "rookery_broker_isolations_total")).sum()
 }
 
-/// What the cluster said of itself.
-struct Seen {
+/// Follows the cluster's event log, and counts the events by kind.
+struct EventWatcher {
     next: u64,
     term: u64,
     looked: Instant,
     counts: BTreeMap<String, usize>,
 }
 
-impl Seen {
-    fn begin(nodes: &Nodes) -> Result<Seen> {
+impl EventWatcher {
+    fn begin(nodes: &Nodes) -> Result<EventWatcher> {
         let (next, term) = (nodes.events(None)?.next, nodes.view()?.quorum.term);
-        Ok(Seen { next, term, looked: Instant::now(), counts: BTreeMap::new() })
+        Ok(EventWatcher { next, term, looked: Instant::now(), counts: BTreeMap::new() })
     }
 
-    /// Take in what is new.
+    /// Reads the events since the last poll.
     fn look(&mut self, bench: &Bench, nodes: &Nodes) -> Result<()> {
         loop {
             let page = match nodes.events(Some(self.next)) {
@@ -224,27 +224,27 @@ impl Seen {
                 return Ok(());
             }
             for event in &page.events {
-                self.take_in(bench, event)?;
+                self.record_event(bench, event)?;
             }
             self.next = page.next;
         }
     }
 
-    fn take_in(&mut self, bench: &Bench, event: &EventView) -> Result<()> {
+    fn record_event(&mut self, bench: &Bench, event: &EventView) -> Result<()> {
         let count = self.counts.entry(event.kind.clone()).or_default();
         *count += 1;
         let because = if event.because.is_empty() { String::new() } else { format!(" ({}):", event.because) };
         let line = format!("{} #{}{because} {}", event.time, event.number, event.what);
         bench.note(format!("{}: {line}", event.kind))?;
         let counted = COUNTED.iter().any(|(_, kinds, _)| kinds.contains(&event.kind.as_str()));
-        if (counted || SHOWN_TOO.contains(&event.kind.as_str())) && *count <= SAID_MAX {
+        if (counted || SHOWN_TOO.contains(&event.kind.as_str())) && *count <= SHOWN_LINES_MAX {
             let shown: String = line.chars().take(WIDTH_MAX).collect();
             report::say(&format!("    {shown}{}", if shown.len() < line.len() { " …" } else { "" }));
         }
         Ok(())
     }
 
-    /// How many the quorum went through.
+    /// The number of quorum terms that have begun since the start.
     fn terms(&self, nodes: &Nodes) -> Result<u64> {
         Ok(nodes.view()?.quorum.term.saturating_sub(self.term))
     }

@@ -20,21 +20,21 @@ pub fn address(id: i32) -> SocketAddr {
     (Port::Node(id).address(), KAFKA_PORT).into()
 }
 
-/// A cluster: its processes, and what it says of itself.
+/// A cluster's processes, and the state that it reports.
 pub trait Cluster: DerefMut<Target = Processes> {
     /// The broker's name in tables.
     fn name(&self) -> &'static str;
-    /// What the program says of itself.
+    /// The broker's version string.
     fn version(&self) -> String;
-    /// The longest time that anything may take.
+    /// The timeout of every wait for the cluster.
     fn patience(&self) -> Duration;
     /// Start a node.
     fn start(&mut self, lab: &Lab, id: i32) -> Result<()>;
-    /// An error, and why, while a node does not serve clients.
+    /// Fails, with the reason, while the node does not serve clients.
     fn ready(&self, id: i32) -> Result<()>;
     /// The active controller.
     fn controller(&self) -> Result<i32>;
-    /// Why the cluster is not as it should be; nothing if it is.
+    /// The reasons why the cluster is unhealthy. Empty if it is healthy.
     fn trouble(&self) -> Vec<String>;
     /// Where the nodes keep their data.
     fn data(&self) -> Vec<PathBuf>;
@@ -68,7 +68,7 @@ pub trait Cluster: DerefMut<Target = Processes> {
         }
     }
 
-    /// Wait until all is well; since when it is.
+    /// Waits until the cluster is healthy, and returns that time.
     fn await_well(&mut self, stop: &Stop) -> Result<crate::history::Time> {
         let (patience, end) = (self.patience(), Instant::now() + self.patience());
         loop {
@@ -84,7 +84,7 @@ pub trait Cluster: DerefMut<Target = Processes> {
         }
     }
 
-    /// Start all nodes and wait until all is well.
+    /// Starts all nodes and waits until the cluster is healthy.
     fn start_all(&mut self, lab: &Lab, stop: &Stop) -> Result<()> {
         for id in self.ids() {
             self.start(lab, id)?;
@@ -98,7 +98,7 @@ pub trait Cluster: DerefMut<Target = Processes> {
         self.await_well(stop).map(drop)
     }
 
-    /// Ask all nodes to leave, and wait until they have.
+    /// Sends SIGTERM to all running nodes, and waits until they exit.
     fn stop_all(&mut self) -> Result<()> {
         let running: Vec<i32> = self.ids().into_iter().filter(|id| self.runs(*id)).collect();
         for id in &running {

@@ -17,9 +17,9 @@ use std::time::{Duration, Instant};
 pub const SMALL: u64 = 1 << 30;
 /// Bytes of a disk on which a node recycles journal segments: that takes 4 GiB of free space.
 pub const LARGE: u64 = 12 << 30;
-/// A mount that is still in use after its processes were killed will stay so.
+/// How long to wait for a file system to be released after its processes were killed.
 const PATIENCE: Duration = Duration::from_secs(30);
-/// What is between two looks.
+/// The interval between retries.
 const PAUSE: Duration = Duration::from_millis(20);
 
 /// One disk.
@@ -33,7 +33,7 @@ pub struct Disk {
     pub bytes: u64,
 }
 
-/// The disks of all nodes; gone when dropped, but for their images.
+/// The disks of all nodes. Dropping this unmounts and detaches them, but keeps their images.
 #[derive(Debug, Default)]
 pub struct Disks {
     all: Vec<(i32, Disk)>,
@@ -46,7 +46,7 @@ impl Disks {
         Disks { all: Vec::new(), missing: Some("disks were not set up".to_owned()) }
     }
 
-    /// A disk of this size for each of these nodes, or why there are none.
+    /// Creates a disk of `bytes` for each node. After a failure there are none: see `missing`.
     pub fn set_up(dir: &Path, nodes: &[i32], bytes: u64) -> Disks {
         let mut disks = Disks::default();
         for id in nodes {
@@ -64,7 +64,7 @@ impl Disks {
         disks
     }
 
-    /// Why there are none.
+    /// The reason, if the disks could not be set up.
     pub fn missing(&self) -> Option<String> {
         self.missing.clone()
     }
@@ -80,7 +80,7 @@ impl Disks {
         self.all.iter().map(|(id, disk)| (*id, disk.data())).collect()
     }
 
-    /// What is left of disks that were taken away.
+    /// The image files, which remain after the disks are detached.
     pub fn images(&self) -> Vec<PathBuf> {
         self.all.iter().map(|(_, disk)| disk.image.clone()).collect()
     }
@@ -105,7 +105,7 @@ impl Disk {
     fn create(dir: &Path, id: i32, bytes: u64) -> Result<Disk> {
         let image = dir.join(format!("rkf-{}-n{id}.img", std::process::id()));
         File::create(&image)?.set_len(bytes)?;
-        // Nothing kept back for root, who the nodes are.
+        // Reserve no blocks for root, because the nodes run as root.
         run("mkfs.ext4", &["-q", "-F", "-m", "0", &text(&image)])?;
         let device = run("losetup", &["--find", "--show", &text(&image)])?.trim().to_owned();
         let disk = Disk { image, device, mount: dir.join(format!("disk-{id}")), bytes };
@@ -148,7 +148,7 @@ impl Disk {
         run("fsfreeze", &["--freeze", &text(&self.mount)]).map(drop)
     }
 
-    /// Writers go on.
+    /// Unfreezes the file system, so that writes continue.
     pub fn thaw(&self) -> Result<()> {
         run("fsfreeze", &["--unfreeze", &text(&self.mount)]).map(drop)
     }
@@ -168,7 +168,7 @@ impl Disk {
         self.mount()
     }
 
-    /// Power is back. What the journal holds is played into the file system.
+    /// Mounts the file system, which replays its journal after a power loss.
     pub fn mount(&self) -> Result<()> {
         run("mount", &["-o", "errors=remount-ro", &self.device, &text(&self.mount)]).map(drop)
     }
@@ -233,12 +233,12 @@ fn mounts_of(device: &str) -> Result<Vec<String>> {
     Ok(mounts.lines().filter_map(of).collect())
 }
 
-/// Take away the disks of processes that are gone: after their nodes were ended.
+/// Detaches the disks of harness processes that are gone. Their nodes must be killed first.
 pub fn sweep() -> Result<()> {
     for entry in fs::read_dir("/sys/block").into_iter().flatten() {
         let entry = entry?;
         let Ok(image) = fs::read_to_string(entry.path().join("loop/backing_file")) else { continue };
-        // The kernel says so behind the name of one that was deleted.
+        // The kernel appends this suffix to the name of a deleted file.
         let image = image.trim_end().trim_end_matches(" (deleted)");
         let name = image.rsplit('/').next().unwrap_or_default();
         let pid = name.strip_prefix("rkf-").and_then(|rest| rest.split_once('-')).map(|(pid, _)| pid);

@@ -1,4 +1,5 @@
-//! A history put in order for the checkers: what was sent, what came of it, what was read.
+//! A run's history, indexed for the checkers: the sends and their outcomes, the reads, and the
+//! faults.
 
 use crate::exactly_once::{Ledger, Workload};
 use crate::history::{Batch, FaultPhase, History, Offset, Op, Outcome, Phase, Time, Value};
@@ -9,13 +10,13 @@ use std::ops::Range;
 /// An acknowledged value.
 #[derive(Debug, Clone, Copy)]
 pub struct Ack {
-    /// When the client said so.
+    /// When the client reported the acknowledgement.
     pub t: Time,
     /// When it was given to the client.
     pub sent: Time,
-    /// What.
+    /// The value.
     pub v: Value,
-    /// Where.
+    /// The partition.
     pub p: i32,
     /// At which offset; -1 if the client was not told.
     pub o: Offset,
@@ -26,15 +27,15 @@ pub struct Ack {
 pub struct Read<'a> {
     /// When it had been read.
     pub t: Time,
-    /// How often everything had been read before.
+    /// The number of the pass over all partitions, from 0.
     pub pass: u32,
-    /// Which.
+    /// The partition.
     pub p: i32,
-    /// Who led it.
+    /// The leader that served the read.
     pub leader: i32,
     /// Every record.
     pub rows: Vec<(Offset, Value)>,
-    /// What they came in.
+    /// The batches that contained the records.
     pub batches: &'a [Batch],
 }
 
@@ -51,7 +52,7 @@ impl Read<'_> {
 pub struct Poll<'a> {
     /// When.
     pub t: Time,
-    /// Who.
+    /// The client process.
     pub by: &'a str,
     /// Of which partition.
     pub p: i32,
@@ -59,18 +60,18 @@ pub struct Poll<'a> {
     pub rows: &'a [(Offset, Value)],
 }
 
-/// Something that a group has committed, or is said to have.
+/// A group's offset commit, or a read of its committed offset.
 #[derive(Debug, Clone)]
 pub struct Register<'a> {
     /// When the operation began.
     pub since: Time,
-    /// When it ended; for ever away if its outcome is unknown.
+    /// When it ended; [`NEVER`] if its outcome is unknown.
     pub until: Time,
-    /// Whose.
+    /// The group id.
     pub group: &'a str,
     /// Of which partition.
     pub p: i32,
-    /// What.
+    /// The committed offset.
     pub o: Offset,
 }
 
@@ -79,26 +80,26 @@ pub struct Register<'a> {
 pub struct Injected {
     /// Its number in the run.
     pub id: u32,
-    /// Which.
+    /// The fault's name.
     pub name: String,
-    /// On whom, and the like.
+    /// The affected nodes and the fault's parameters.
     pub detail: String,
     /// When it began.
     pub inject: Time,
-    /// How it was seen to work.
+    /// The evidence that it took effect.
     pub effect: Option<String>,
-    /// When it was taken away.
+    /// When it was healed.
     pub heal: Option<Time>,
-    /// When the cluster said that all was well.
+    /// When the cluster reported that it was healthy again.
     pub normal: Option<Time>,
 }
 
-/// Something that had to become true.
+/// A condition that the run waited for.
 #[derive(Debug, Clone)]
 pub struct Awaited<'a> {
     /// When the wait ended.
     pub t: Time,
-    /// What.
+    /// The condition.
     pub what: &'a str,
     /// Whether it came true.
     pub reached: bool,
@@ -106,7 +107,7 @@ pub struct Awaited<'a> {
     pub detail: &'a str,
 }
 
-/// All of it.
+/// The indexed history of one run.
 #[derive(Debug, Default)]
 pub struct Facts<'a> {
     /// Every value that was ever given to a client: when, where to, by whom.
@@ -123,9 +124,9 @@ pub struct Facts<'a> {
     pub delivered: Vec<(&'a str, Poll<'a>)>,
     /// Commits: acknowledged and unknown.
     pub commits: Vec<Register<'a>>,
-    /// What groups were said to have committed.
+    /// Reads of committed offsets.
     pub committed: Vec<Register<'a>>,
-    /// Topics that were asked for.
+    /// Topic creation requests.
     pub created: Vec<(Time, &'a str, Outcome)>,
     /// Topics that were there in the end.
     pub topics: Option<(Time, HashSet<&'a str>)>,
@@ -133,13 +134,13 @@ pub struct Facts<'a> {
     pub reads: Vec<Read<'a>>,
     /// The fate of the records that faults wrote to their own topics.
     pub accounts: Vec<(Time, &'a crate::faults::Account)>,
-    /// What had to become true.
+    /// The conditions that the run waited for.
     pub awaited: Vec<Awaited<'a>>,
-    /// Errors that clients told of.
+    /// Errors that clients reported: time, client and text.
     pub troubles: Vec<(Time, &'a str, &'a str)>,
     /// Faults in their order.
     pub faults: Vec<Injected>,
-    /// Faults that this machine does not have.
+    /// Faults that cannot be injected on this machine, each with the reason.
     pub not_here: Vec<(&'a str, &'a str)>,
     /// When each part of the run began.
     pub phases: Vec<(Time, Phase)>,
@@ -147,7 +148,7 @@ pub struct Facts<'a> {
     pub is_control: bool,
     /// The client libraries.
     pub clients: &'a [String],
-    /// What they were to do.
+    /// The workloads that the clients ran.
     pub workloads: &'a [Workload],
     /// The events of the transactional and compacted workloads.
     pub ledger: Ledger<'a>,
@@ -165,7 +166,7 @@ pub struct Facts<'a> {
 pub const NEVER: Time = Time::MAX;
 
 impl<'a> Facts<'a> {
-    /// Put a history in order.
+    /// Indexes a history.
     pub fn of(history: &'a History) -> Facts<'a> {
         let header = &history.header;
         let mut facts = Facts {

@@ -10,30 +10,30 @@ use std::io::{BufRead, BufReader, Write};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-/// A value that is not above this, or the goal is missed.
+/// Upper bounds on a figure. The goal is missed if any is exceeded.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Goal {
-    /// Half of all values.
+    /// The bound on the median.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub p50: Option<f64>,
-    /// 99 of a hundred.
+    /// The bound on the 99th percentile.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub p99: Option<f64>,
-    /// The 99th of a hundred, as a multiple of that of another case.
+    /// The bound on the 99th percentile, as a multiple of that of another case.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub p99_against: Option<(f64, String)>,
-    /// All of them together: of counts.
+    /// The bound on the sum, for counts.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sum: Option<f64>,
 }
 
 impl Goal {
-    /// Of a distribution.
+    /// Bounds on the percentiles of a distribution.
     pub fn of(p50: impl Into<Option<f64>>, p99: impl Into<Option<f64>>) -> Option<Goal> {
         Some(Goal { p50: p50.into(), p99: p99.into(), ..Goal::default() })
     }
 
-    /// There must be none.
+    /// The count must be zero.
     pub fn none() -> Option<Goal> {
         Some(Goal { sum: Some(0.0), ..Goal::default() })
     }
@@ -65,14 +65,14 @@ pub struct Figure {
     pub broker: String,
     /// What was measured, such as `producer`.
     pub figure: String,
-    /// In what.
+    /// The unit of the values.
     pub unit: Unit,
     /// Which repetition, from 1.
     pub n: usize,
     /// What it should be.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub goal: Option<Goal>,
-    /// What came out.
+    /// The measured values.
     pub values: Vec<f64>,
 }
 
@@ -83,14 +83,14 @@ pub struct Figures {
 }
 
 impl Figures {
-    /// Begin or go on.
+    /// Opens the run's file for appending, and creates it if needed.
     pub fn open(run: &Path) -> Result<Figures> {
         let path = file_of(run);
         let file = OpenOptions::new().create(true).append(true).open(&path);
         Ok(Figures { file: file.with_context(|| format!("cannot write {}", path.display()))?, path })
     }
 
-    /// Keep a line.
+    /// Appends a figure.
     pub fn add(&mut self, figure: &Figure) -> Result<()> {
         let mut line = serde_json::to_vec(figure)?;
         line.push(b'\n');
@@ -98,7 +98,7 @@ impl Figures {
         Ok(())
     }
 
-    /// Show what there is so far; whether every goal is met.
+    /// Prints the figures so far, and returns whether every goal is met.
     pub fn show(&self) -> Result<bool> {
         Ok(show(&load(&self.path)?))
     }
@@ -116,7 +116,7 @@ fn load(path: &Path) -> Result<Vec<Figure>> {
     BufReader::new(file).lines().enumerate().map(parse).collect()
 }
 
-/// The table of runs that are kept; repetitions of the same case count together.
+/// Prints the table of stored runs. Repetitions of the same case count together.
 pub fn again(runs: &[PathBuf]) -> Result<ExitCode> {
     let mut all = Vec::new();
     for run in runs {
@@ -168,7 +168,7 @@ fn cell(sorted: &[f64], unit: Unit) -> String {
     row.into_iter().flatten().map(|v| number(v, unit)).collect::<Vec<_>>().join(", ")
 }
 
-/// What a goal says, and whether it is met.
+/// Describes the comparison with each bound, and returns whether the goal is met.
 fn judge(goal: &Goal, all: &[Figure], of: &Figure) -> (Vec<String>, bool) {
     let found = values(all, &of.case, &of.broker, &of.figure);
     let (mut said, mut met) = (Vec::new(), true);

@@ -28,9 +28,9 @@ use std::collections::BTreeMap;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
-/// The producer runs that long before.
+/// How long the producer runs before the fault.
 const BEFORE: Duration = Duration::from_millis(2500);
-/// And that long after the first ack.
+/// How long the fault lasts after the probe's first ack.
 const AFTER: Duration = Duration::from_millis(2500);
 /// Long enough for connections to time out, and for leaderships to return if they flap.
 const AFTER_PARTIAL_CUT: Duration = Duration::from_secs(8);
@@ -103,7 +103,7 @@ enum Victim {
     Sole,
 }
 
-/// What issue and page promise, in seconds: for the producer, for the probe.
+/// The failover goals in seconds, for the producer and for the probe.
 fn goals(action: Action, victim: Victim) -> (Option<Goal>, Option<Goal>) {
     match (action, victim) {
         (Action::Kill, Victim::Leader | Victim::Follower | Victim::Sole) => (Goal::of(0.3, 1.0), Goal::of(0.3, 1.0)),
@@ -117,12 +117,12 @@ fn goals(action: Action, victim: Victim) -> (Option<Goal>, Option<Goal>) {
 struct Subject {
     cluster: Box<dyn Cluster>,
     /// When each node was last healed.
-    mended: BTreeMap<i32, Instant>,
+    healed_at: BTreeMap<i32, Instant>,
 }
 
-/// Measure.
+/// Measures each combination of action, victim and broker.
 pub fn run(arguments: &GapsArguments, stop: Stop) -> Result<ExitCode> {
-    // What is missing is said before anything is begun.
+    // Report a missing broker installation before any measurement starts.
     let place = &arguments.place;
     let dir = place.directory_for("gaps")?;
     let mut subjects = Vec::new();
@@ -134,7 +134,7 @@ pub fn run(arguments: &GapsArguments, stop: Stop) -> Result<ExitCode> {
             Broker::Kafka if place.secure => bail!("SECURE=1 works only with BROKERS=rookery"),
             Broker::Kafka => Box::new(KafkaNodes::new(&arguments.kafka, &dir, NODES)?),
         };
-        subjects.push(Subject { cluster, mended: BTreeMap::new() });
+        subjects.push(Subject { cluster, healed_at: BTreeMap::new() });
     }
     let versions: Vec<String> = subjects.iter().map(|s| s.cluster.version()).collect();
     let place = Place { dir: Some(dir), ..place.clone() };
@@ -145,9 +145,9 @@ pub fn run(arguments: &GapsArguments, stop: Stop) -> Result<ExitCode> {
             for now in 0..subjects.len() {
                 if running != Some(now) {
                     if let Some(before) = running {
-                        let Subject { cluster, mended } = &mut subjects[before];
+                        let Subject { cluster, healed_at } = &mut subjects[before];
                         cluster.stop_all()?;
-                        mended.clear();
+                        healed_at.clear();
                     }
                     subjects[now].cluster.start_all(&bench.lab, &bench.stop)?;
                     running = Some(now);
@@ -171,13 +171,13 @@ fn once(
     n: usize,
     rate: f64,
 ) -> Result<()> {
-    let Subject { cluster, mended } = subject;
+    let Subject { cluster, healed_at } = subject;
     let cluster = &mut **cluster;
     cluster.await_well(&bench.stop)?;
     let controller = cluster.controller()?;
     let mut others = [controller % NODES + 1, (controller + 1) % NODES + 1];
     // The one that was broken longest ago.
-    others.sort_by_key(|id| mended.get(id).copied());
+    others.sort_by_key(|id| healed_at.get(id).copied());
     let [one, other] = others;
     // The first partition is the one that is probed.
     let (node, leaders) = match victim {
@@ -187,8 +187,8 @@ fn once(
         Victim::Controller => (controller, vec![one, other]),
         Victim::Both => (controller, vec![controller, one, other]),
     };
-    if let Some(mended) = mended.get(&node).max(mended.get(&other).filter(|_| action == Action::Link)) {
-        bench.stop.sleep(APART.saturating_sub(mended.elapsed() + BEFORE))?;
+    if let Some(healed_at) = healed_at.get(&node).max(healed_at.get(&other).filter(|_| action == Action::Link)) {
+        bench.stop.sleep(APART.saturating_sub(healed_at.elapsed() + BEFORE))?;
     }
     let target = bench.topic(cluster, "gaps", &leaders)?;
     let mut client = bench.client(Library::Librdkafka, Role::Producer, rate, 1, &target)?;
@@ -217,9 +217,9 @@ fn once(
         Action::Stop => cluster.signal(node, Signal::CONT)?,
         Action::Isolate | Action::Split | Action::Link => bench.lab.restore("gap")?,
     }
-    mended.insert(node, Instant::now());
+    healed_at.insert(node, Instant::now());
     if action == Action::Link {
-        mended.insert(other, Instant::now());
+        healed_at.insert(other, Instant::now());
     }
     client.wait(CLIENT_PATIENCE, &bench.stop)?;
     let case = format!("{action:?} {victim:?}").to_lowercase();

@@ -37,13 +37,13 @@ pub fn shown(value: Value) -> String {
     format!("w{}/{}", value / WRITER_STEP, value % WRITER_STEP)
 }
 
-/// Values of one writer.
+/// The size of each writer's range of values.
 pub const WRITER_STEP: Value = 1_000_000_000;
 
-/// What a run was.
+/// The parameters of a run.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct Header {
-    /// Where the schedule comes from.
+    /// The seed of the fault schedule.
     pub seed: u64,
     /// Seconds of faults.
     pub seconds: u64,
@@ -54,7 +54,7 @@ pub struct Header {
     /// What the clients did.
     #[serde(default)]
     pub workloads: Vec<Workload>,
-    /// What the binary says of itself.
+    /// The version string of the binary.
     pub version: String,
     /// The kernel.
     pub kernel: String,
@@ -90,11 +90,11 @@ pub enum Op {
     Poll { p: i32, rows: Vec<(Offset, Value)> },
     /// A member of a group has got records.
     Deliver { group: String, p: i32, rows: Vec<(Offset, Value)> },
-    /// A commit of a group has ended: what is next to be read.
+    /// A group's offset commit has ended. Each offset is the next one to read.
     Commit { group: String, since: Time, offsets: Vec<(i32, Offset)>, outcome: Outcome },
     /// A read of a group's committed offset. A negative offset means that there is none.
     Committed { group: String, since: Time, p: i32, o: Offset },
-    /// A topic was asked for.
+    /// A request to create a topic has ended.
     CreateTopic { name: String, since: Time, outcome: Outcome },
     /// All topics, after healing.
     Topics { names: Vec<String> },
@@ -122,7 +122,7 @@ pub enum Op {
     Schema(crate::schema::Event),
     /// The fate of the records that a fault wrote to its own topic.
     Account(crate::faults::Account),
-    /// A client told of an error that it goes on after.
+    /// A client reported an error, and continues.
     Trouble { error: String },
     /// A client library reported a problem that it recovers from by itself.
     Notice { error: String },
@@ -143,7 +143,7 @@ pub type Batch = (Offset, i32, i32, i64, i16, i32);
 pub enum Outcome {
     /// Acknowledged.
     Ok,
-    /// Perhaps.
+    /// It may or may not have taken effect.
     Unknown,
 }
 
@@ -169,9 +169,9 @@ pub enum Phase {
 pub enum FaultPhase {
     /// It begins.
     Inject,
-    /// It was seen to work.
+    /// Its effect was confirmed.
     Effect,
-    /// It is taken away.
+    /// It is undone.
     Heal,
     /// The cluster says that all is well again.
     Normal,
@@ -216,9 +216,9 @@ pub fn path(run: &Path, name: &str) -> PathBuf {
 /// All that happened.
 #[derive(Debug, Clone, Default)]
 pub struct History {
-    /// What the run was.
+    /// The parameters of the run.
     pub header: Header,
-    /// Who did what, each in its own order.
+    /// The name of each process, and its lines in order.
     pub by: Vec<(String, Vec<Line>)>,
 }
 

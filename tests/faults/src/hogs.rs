@@ -16,12 +16,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-/// Packets that a node sends come so late, in milliseconds, at most.
+/// The maximum delay of a node's outgoing packets, in milliseconds.
 const JITTER_MAX: u64 = 100;
 /// Writers that stream, and writers of small synced blocks.
 const STREAMS: usize = 2;
 const SYNCERS: usize = 2;
-/// Of the time, cores may be idle at most where they are said to be saturated.
+/// The largest share of idle time at which the cores still count as saturated.
 const IDLE_MAX: f64 = 0.03;
 /// Between two synced writes of our own.
 const PROBE_EVERY: Duration = Duration::from_millis(100);
@@ -47,7 +47,7 @@ pub struct Harsh {
 }
 
 impl Harsh {
-    /// Begin. `dir` lies on the nodes' disk.
+    /// Starts the conditions. `dir` must be on the nodes' disk.
     pub fn begin(lab: &Lab, conditions: &[Condition], nodes: &[i32], programs: &Path, dir: &Path) -> Result<Harsh> {
         let mut harsh = Harsh {
             processes: Vec::new(),
@@ -94,7 +94,7 @@ impl Harsh {
         Ok(harsh)
     }
 
-    /// How each was seen to be there; an error for one that was not.
+    /// Describes the evidence for the conditions. Fails if one was not in effect.
     pub fn seen(&mut self) -> Result<String> {
         for process in &mut self.processes {
             if let Some(status) = process.try_wait()? {
@@ -113,7 +113,7 @@ impl Harsh {
         Ok(seen.join("; "))
     }
 
-    /// All is as it was.
+    /// Ends the conditions.
     pub fn end(mut self, lab: &Lab) -> Result<()> {
         self.pumps.drain(..).try_for_each(|pump| pump.end(lab))
     }
@@ -173,7 +173,7 @@ impl DiskProbe {
         DiskProbe { stop, thread }
     }
 
-    /// Nanoseconds of each.
+    /// Stops the probe, and returns the duration of each write in nanoseconds.
     pub fn stop(self) -> Result<Vec<u64>> {
         self.stop.store(true, Ordering::Relaxed);
         self.thread.join().map_err(|_| anyhow::anyhow!("the disk probe panicked"))?

@@ -25,7 +25,7 @@ const METADATA_TOPIC: &str = "__cluster_metadata";
 const CLUSTER_ID: &str = "faultsKafkaCluster001A";
 /// A broker is fenced after nine seconds of silence, and a replica may be behind for thirty.
 const PATIENCE: Duration = Duration::from_secs(180);
-/// For one answer: a JVM may be collecting.
+/// The timeout of one request. It allows for a garbage collection pause.
 const ANSWER_MAX: Duration = Duration::from_secs(3);
 
 /// Where Apache Kafka is.
@@ -127,7 +127,7 @@ impl KafkaNodes {
         Ok(())
     }
 
-    /// What the controllers say of their quorum; each broker passes the question on.
+    /// Describes the metadata quorum. Any broker forwards the request to the controller.
     fn quorum(&self) -> Result<ResponsePartitionData> {
         let partitions = vec![RequestPartitionData { partition_index: 0 }];
         let request =
@@ -145,7 +145,7 @@ impl KafkaNodes {
         Err(last.context("there are no nodes")?)
     }
 
-    /// What is not in order in what one node says of brokers and topics.
+    /// The missing brokers and unhealthy partitions in one node's metadata.
     fn trouble_at(&self, id: i32) -> Result<Vec<String>> {
         let deadline = Instant::now() + ANSWER_MAX;
         let metadata = Wire::open(address(id), deadline)?.metadata(None, deadline)?;
@@ -183,7 +183,7 @@ impl Cluster for KafkaNodes {
         if !self.data_of(id).exists() {
             self.format(id)?;
         }
-        // As its start script has them, but for the heap.
+        // The JVM options of Kafka's start script, except for the heap size.
         let mut command = lab.command(Port::Node(id), "java");
         command.args([format!("-Xms{}", self.heap), format!("-Xmx{}", self.heap)]);
         command.args(["-server", "-XX:+UseG1GC", "-XX:MaxGCPauseMillis=20", "-XX:InitiatingHeapOccupancyPercent=35"]);
@@ -247,7 +247,7 @@ impl Cluster for KafkaNodes {
     }
 }
 
-/// As the name of its main jar says.
+/// Kafka's version, from the name of its main jar.
 fn version(libs: &Path) -> Option<String> {
     let names = fs::read_dir(libs).ok()?.filter_map(|e| Some(e.ok()?.file_name().to_string_lossy().into_owned()));
     names.filter_map(|name| Some(name.strip_prefix("kafka_2.13-")?.strip_suffix(".jar")?.to_owned())).next()

@@ -34,7 +34,7 @@ impl Port {
         (1..=nodes).map(Port::Node).chain([Port::Clients(1), Port::Clients(2), Port::Observer]).collect()
     }
 
-    /// The address at the end of the cable.
+    /// The endpoint's IP address.
     pub fn address(self) -> Ipv4Addr {
         Ipv4Addr::new(10, 77, 0, self.host())
     }
@@ -47,12 +47,12 @@ impl Port {
         }
     }
 
-    /// The pieces by which a pump lengthens the cable: the end at the pump, the end at the bridge.
+    /// The names of the veth pair that a packet pump adds: its ends at the pump and at the bridge.
     pub fn extension(self) -> (String, String) {
         (format!("{}i", self.interface()), format!("{}o", self.interface()))
     }
 
-    /// The name of the cable's end at the bridge.
+    /// The name of the endpoint's interface at the bridge.
     pub fn interface(self) -> String {
         match self {
             Port::Node(id) => format!("n{id}"),
@@ -79,7 +79,7 @@ pub struct Loss {
     pub from: Vec<Port>,
     /// To whom.
     pub to: Vec<Port>,
-    /// Of a hundred; 100 is a cut.
+    /// The share of packets to drop; 100 is a cut.
     pub percent: u8,
 }
 
@@ -120,7 +120,7 @@ impl Lab {
         Ok(lab)
     }
 
-    /// Move this thread to the end of that cable.
+    /// Moves this thread into the namespace of `port`.
     fn enter(&self, port: Port) -> Result<()> {
         let path = format!("/run/netns/{}", self.namespace(port));
         let namespace = File::open(&path).with_context(|| format!("cannot open {path}"))?;
@@ -146,7 +146,7 @@ impl Lab {
         format!("{}-{}", self.prefix, port.interface())
     }
 
-    /// A command that will run at the end of that cable.
+    /// A command that will run in the namespace of `port`.
     pub fn command(&self, port: Port, program: impl AsRef<std::ffi::OsStr>) -> Command {
         within(&self.namespace(port), program)
     }
@@ -161,7 +161,7 @@ impl Lab {
         let mut rules = String::new();
         for drop in drops {
             let set = |ports: &[Port]| {
-                // Also where a pump has lengthened the cable.
+                // Also match the interface that a packet pump adds.
                 let ends = ports.iter().flat_map(|p| [p.interface(), p.extension().1]);
                 let names: Vec<String> = ends.map(|name| format!("\"{name}\"")).collect();
                 format!("{{ {} }}", names.join(", "))
@@ -242,12 +242,12 @@ fn sweep() -> Result<()> {
     dead.sort();
     dead.dedup();
     dead.iter().try_for_each(|prefix| remove(prefix))?;
-    // What used them is ended.
+    // The processes that used the disks and cgroups are now killed.
     crate::disks::sweep()?;
     crate::faults::sweep_throttles()
 }
 
-/// Whether a process that things are named after is gone.
+/// Whether the process with this pid, taken from a resource's name, has exited.
 pub fn is_gone(pid: &str) -> bool {
     pid.bytes().all(|b| b.is_ascii_digit()) && !Path::new(&format!("/proc/{pid}")).exists()
 }
@@ -296,7 +296,7 @@ impl Stop {
         Ok(())
     }
 
-    /// Sleep, but not through an interruption.
+    /// Sleeps, but fails early if the test is asked to stop.
     pub fn sleep(&self, time: std::time::Duration) -> Result<()> {
         let end = std::time::Instant::now() + time;
         loop {

@@ -26,11 +26,11 @@ use std::time::Duration;
 
 /// The clients run that long before the first window.
 const WARM: Duration = Duration::from_secs(5);
-/// From "all is well" to the next window.
+/// The wait between the cluster becoming healthy and the next window.
 const SETTLE: Duration = Duration::from_secs(3);
 /// The allowed ratio of the p99 latency to the steady-state p99.
 const ALLOWED: f64 = 1.2;
-/// Brokers, where controllers are apart.
+/// The number of brokers, and of dedicated controllers where a case has them.
 const BROKERS: usize = 3;
 
 /// What to measure.
@@ -82,13 +82,13 @@ impl Change {
     }
 }
 
-/// When the records were sent that count.
+/// The ranges of send times before and after one controller change.
 struct Window {
     steady: (Time, Time),
     changed: (Time, Time),
 }
 
-/// Measure.
+/// Measures each case on a cluster of its own.
 pub fn run(arguments: &LatencyArguments, stop: Stop) -> Result<ExitCode> {
     let dir = arguments.place.directory_for("latency")?;
     let place = Place { dir: Some(dir.clone()), ..arguments.place.clone() };
@@ -185,7 +185,7 @@ fn latencies(facts: &Facts<'_>, came: &HashMap<i64, Time>, (from, to): (Time, Ti
     let mut acks = Vec::new();
     for ack in of {
         acks.push(rounded(ack.t.saturating_sub(ack.sent)));
-        // It may come before the acknowledgement: the two go different ways.
+        // The consumer may receive a record before the producer gets its acknowledgement.
         fetches.extend(came.get(&ack.v).map(|t| rounded(t.saturating_sub(ack.sent))));
     }
     (acks, fetches)

@@ -1,4 +1,4 @@
-//! Rookery's nodes, each in its namespace, and what they say of themselves over HTTP.
+//! Rookery's nodes, each in its namespace, and the state that they report over HTTP.
 
 use crate::cluster::{Cluster, KAFKA_PORT};
 use crate::http;
@@ -16,17 +16,17 @@ use std::time::Duration;
 
 const PEER_PORT: u16 = 9192;
 const HTTP_PORT: u16 = 8090;
-/// What a measurement waits for at most.
+/// The timeout of a measurement's waits.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// A node says at once how it is.
+/// The timeout of a health check, which a node responds to without waiting.
 const HEALTH_MAX: Duration = Duration::from_millis(500);
-/// A node that is asked about the cluster asks the voters itself, and waits for one that hangs.
+/// The timeout for the cluster view. The node queries the voters, and waits for one that hangs.
 const VIEW_MAX: Duration = Duration::from_secs(3);
-/// A controller that is handed over waits for its successor.
+/// The timeout of a controller transfer, which waits for the successor.
 const TRANSFER_MAX: Duration = Duration::from_secs(20);
-/// A busy machine may be too slow for one answer in time.
-const ASKED: usize = 5;
+/// Attempts per request, because one may time out on a busy machine.
+const ATTEMPTS: usize = 5;
 
 /// The cluster as one node sees it: the part of `GET /admin/v1/cluster` that the test needs.
 #[derive(Debug, Clone, Deserialize)]
@@ -66,7 +66,7 @@ pub struct BrokerView {
     pub leads: usize,
 }
 
-/// How the partitions are.
+/// Partition counts.
 #[derive(Debug, Clone, Deserialize)]
 pub struct PartitionView {
     /// All.
@@ -83,22 +83,22 @@ pub struct EventPage {
     /// The events, oldest first.
     #[serde(default)]
     pub events: Vec<EventView>,
-    /// Where to go on.
+    /// The `after` parameter for the next page.
     pub next: u64,
 }
 
-/// Something that happened.
+/// An entry of the cluster's event log.
 #[derive(Debug, Clone, Deserialize, serde::Serialize)]
 pub struct EventView {
-    /// Counts them.
+    /// Its sequence number.
     pub number: u64,
     /// When, by the wall clock of the controller.
     pub time: String,
     /// Such as `broker_fenced`.
     pub kind: String,
-    /// In words.
+    /// The description.
     pub what: String,
-    /// Why, in words.
+    /// The cause.
     #[serde(default)]
     pub because: String,
 }
@@ -110,7 +110,7 @@ pub enum Role {
     Both,
     /// A broker alone.
     Broker,
-    /// A vote alone.
+    /// A voter of the metadata quorum that is not a broker.
     Controller,
 }
 
@@ -132,7 +132,7 @@ pub struct Nodes {
     settings: Vec<String>,
     /// In the order of the ids.
     roles: Vec<Role>,
-    /// What each node's environment has more.
+    /// Extra environment variables: node id, name and value.
     pub environment: Vec<(i32, String, String)>,
     /// Libraries that every node loads before its own.
     pub preload: Vec<PathBuf>,
@@ -181,7 +181,7 @@ impl Nodes {
         Ok(Nodes { processes, ..Nodes::new(binary, dir, &[Role::Both], &[])? })
     }
 
-    /// Keep these nodes' data there. Before they start.
+    /// Sets the data directories of these nodes. Call it before they start.
     pub fn place(&mut self, places: Vec<(i32, PathBuf)>) {
         self.places = places;
     }
@@ -196,7 +196,7 @@ impl Nodes {
     pub fn view(&self) -> Result<View> {
         let views = || self.ids().into_iter().filter_map(|id| view(id).ok());
         let newest = || views().max_by_key(|v| (v.quorum.controller.is_some(), v.quorum.term));
-        (0..ASKED).find_map(|_| newest()).context("no node answers")
+        (0..ATTEMPTS).find_map(|_| newest()).context("no node answers")
     }
 
     /// Where a node keeps its data.
@@ -257,7 +257,7 @@ impl Nodes {
         Ok(())
     }
 
-    /// What happened in the cluster, from event `after` on; without it only where to go on from.
+    /// A page of the event log from the cursor `after`. Pass `None` to get the current cursor.
     pub fn events(&self, after: Option<u64>) -> Result<EventPage> {
         let path = match after {
             Some(after) => format!("/admin/v1/events?limit=1000&after={after}"),
@@ -377,7 +377,7 @@ pub fn metrics<const N: usize>(id: i32, names: [&str; N]) -> Result<[Option<u64>
     Ok(names.map(|name| text.lines().find_map(|line| line.strip_prefix(name)?.trim().parse().ok())))
 }
 
-/// Run a command of an operator's.
+/// Runs a `rookery` command as the admin.
 pub fn operate(binary: &Path, arguments: &[&str]) -> Result<()> {
     output_of(binary, arguments).map(drop)
 }
@@ -397,7 +397,7 @@ pub fn change_voters(binary: &Path, verb: &str, id: i32, ask: i32) -> Result<()>
     operate(binary, &["quorum", verb, &id.to_string(), "--http", &admin_url(ask)])
 }
 
-/// Who votes, as the active controller tells the node `ask`.
+/// The voters as the active controller reports them, requested through the node `ask`.
 pub fn voters(ask: i32) -> Result<Vec<i32>> {
     #[derive(Deserialize)]
     struct Quorum {
@@ -416,7 +416,7 @@ pub fn live(id: i32) -> bool {
 /// The node's reason for not being ready. `None` if it is ready, or does not respond even after
 /// retries. Also works while the node is cut off.
 pub fn complaint(lab: &Lab, id: i32) -> Result<Option<String>> {
-    let ask = || (0..ASKED).find_map(|_| readiness(Port::Node(id)).ok());
+    let ask = || (0..ATTEMPTS).find_map(|_| readiness(Port::Node(id)).ok());
     Ok(lab.visit(Port::Node(id), ask)?.and_then(|(status, body)| (status != 200).then_some(body)))
 }
 

@@ -15,7 +15,7 @@ const SPACE: f64 = 50.0;
 /// One column of the picture.
 const STEP: Time = 250_000_000;
 
-/// Draw it.
+/// Returns the chart as SVG text.
 pub fn draw(header: &Header, facts: &Facts<'_>) -> String {
     let from = facts.phases.first().map_or(0, |(t, _)| *t).min(facts.acks.first().map_or(Time::MAX, |a| a.sent));
     let to = facts.acks.last().map_or(from + STEP, |a| a.t).max(from + STEP);
@@ -56,7 +56,7 @@ pub fn draw(header: &Header, facts: &Facts<'_>) -> String {
             escape(&fault.name)
         );
     }
-    // What had to wait comes all at once: such a peak is cut, so that the steady rate can be seen.
+    // Delayed acks arrive in a burst. Such a peak is clipped, so that the steady rate can be seen.
     let mut sorted = counts.clone();
     sorted.sort_unstable();
     let most = (3 * sorted[sorted.len() / 2]).clamp(1, sorted[sorted.len() - 1].max(1));

@@ -13,11 +13,11 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 const ATTEMPT: Duration = Duration::from_millis(200);
-/// After a quick refusal.
+/// The backoff after a failed attempt.
 const PAUSE: Duration = Duration::from_millis(5);
-/// A writer waits for one answer: a leader that hands over answers or is gone before.
+/// The timeout of one write. A leader that hands over responds or exits within it.
 const WRITE_MAX: Duration = Duration::from_secs(2);
-/// Between two of a writer: it is to see when, not how much.
+/// The pause between a writer's records. It measures timing, not throughput.
 const BETWEEN: Duration = Duration::from_millis(2);
 
 /// The time of the first acknowledgement, or `None` if none came within `patience`. Each attempt
@@ -85,7 +85,7 @@ impl Writers {
         Ok(())
     }
 
-    /// Every acknowledgement.
+    /// Stops the writers, and returns the time and node of every acknowledgement.
     pub fn stop(mut self) -> Vec<(Time, i32)> {
         self.stop.store(true, Ordering::Relaxed);
         for thread in self.threads.drain(..) {

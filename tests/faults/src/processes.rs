@@ -12,18 +12,18 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
-/// A node that has not left by then is stuck.
+/// A node that has not exited within this time is stuck.
 const STOP_MAX: Duration = Duration::from_secs(40);
 
 /// One node.
 struct Process {
     id: i32,
     child: Option<Child>,
-    /// Everything it has said, over all its lives.
+    /// The file with its stdout and stderr, across restarts.
     log: PathBuf,
 }
 
-/// All of them.
+/// The processes of all nodes of a cluster.
 pub struct Processes(Vec<Process>);
 
 impl Processes {
@@ -100,7 +100,7 @@ impl Processes {
         self.node(id).child.is_some()
     }
 
-    /// Nodes that ended without having been asked to: each with its exit status and last words.
+    /// Describes each node that exited unexpectedly, with its exit status and last log line.
     pub fn deserters(&mut self) -> Vec<String> {
         let mut gone = Vec::new();
         for id in self.ids() {
@@ -113,7 +113,7 @@ impl Processes {
         gone
     }
 
-    /// The last thing a node has said.
+    /// The last line of a node's log.
     pub fn last_line(&mut self, id: i32) -> String {
         let mut text = String::new();
         if let Ok(mut file) = File::open(&self.node(id).log) {
@@ -122,12 +122,12 @@ impl Processes {
         text.lines().last().unwrap_or_default().to_owned()
     }
 
-    /// How much a node has said so far.
+    /// The size of a node's log in bytes.
     pub fn log_length(&mut self, id: i32) -> Result<u64> {
         Ok(fs::metadata(&self.node(id).log)?.len())
     }
 
-    /// What a node has said since then.
+    /// A node's log from byte `length` on.
     pub fn log_since(&mut self, id: i32, length: u64) -> Result<String> {
         let mut text = Vec::new();
         let mut file = File::open(&self.node(id).log)?;
@@ -148,7 +148,7 @@ impl Processes {
         Ok(())
     }
 
-    /// Write a line between those of a node.
+    /// Appends a timestamped marker line to a node's log.
     pub fn mark(&mut self, id: i32, text: &str) {
         use std::io::Write;
         if let Ok(mut log) = OpenOptions::new().append(true).open(&self.node(id).log) {

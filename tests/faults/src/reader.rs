@@ -33,13 +33,13 @@ const ONE_ANSWER: Duration = Duration::from_secs(5);
 
 /// A partition, from its start to its end.
 pub struct Whole {
-    /// Who leads.
+    /// The leader that served the read.
     pub leader: i32,
-    /// In which epoch.
+    /// Its leader epoch.
     pub epoch: i32,
     /// Every record.
     pub rows: Vec<(Offset, Value)>,
-    /// What they came in.
+    /// The batches that contained the records.
     pub batches: Vec<Batch>,
 }
 

@@ -25,7 +25,7 @@ pub enum Verdict {
     Passed,
     /// An anomaly.
     Failed,
-    /// No anomaly, but the run shows nothing: why.
+    /// No anomaly, but the run proves nothing, for these reasons.
     Invalid(Vec<String>),
 }
 
@@ -34,7 +34,7 @@ pub fn say(line: &str) {
     let _ = writeln!(std::io::stdout(), "{line}");
 }
 
-/// Look at a run that is kept in a directory.
+/// Checks a stored run, prints its report, draws its chart, and returns the exit code.
 pub fn again(run: &Path) -> Result<ExitCode> {
     let history = History::load(run)?;
     let facts = Facts::of(&history);
@@ -70,7 +70,7 @@ pub fn again(run: &Path) -> Result<ExitCode> {
     Ok(ExitCode::from(code))
 }
 
-/// What can be broken, and what not yet.
+/// Prints all faults, including those that are not implemented.
 pub fn list() {
     for kind in catalogue() {
         say(&format!("{:<20} {:<10} {}", kind.name, kind.group, kind.about));
@@ -83,7 +83,7 @@ pub fn list() {
     }
 }
 
-/// Whether the run shows what it should.
+/// A run fails with any anomaly, and is invalid if it is incomplete or tested too little.
 pub fn judge(facts: &Facts<'_>, anomalies: &[Anomaly]) -> Verdict {
     if !anomalies.is_empty() {
         return Verdict::Failed;
@@ -130,7 +130,7 @@ fn acked_between(facts: &Facts<'_>, from: Time, to: Time) -> bool {
     facts.acks.get(first).is_some_and(|a| a.t < to)
 }
 
-/// From a fault's beginning to the next one's: what happens then is put down to it.
+/// The period that is attributed to fault `n`: from its injection to the next fault's.
 fn window<'f>(facts: &'f Facts<'_>, n: usize) -> (&'f Injected, Time, Time) {
     let fault = &facts.faults[n];
     (fault, fault.inject, facts.faults.get(n + 1).map_or(Time::MAX, |f| f.inject))
@@ -228,7 +228,7 @@ fn table(facts: &Facts<'_>, anomalies: &[Anomaly]) {
     }
 }
 
-/// Errors that clients told their users of, counted by their first word.
+/// Prints the errors that clients reported, counted by their text before the first colon.
 fn troubles(facts: &Facts<'_>) {
     let mut counts: BTreeMap<(&str, &str), usize> = BTreeMap::new();
     for (_, by, error) in &facts.troubles {

@@ -28,7 +28,7 @@ use std::time::Duration;
 
 /// The clients run that long before the first node leaves.
 const WARM: Duration = Duration::from_secs(4);
-/// From "all is well" to the next node.
+/// The wait between the cluster becoming healthy and the next node's restart.
 const BETWEEN: Duration = Duration::from_secs(2);
 
 /// What to measure.
@@ -54,11 +54,11 @@ struct Restart {
     well: Time,
     /// Nothing if the old leader or its successor was not seen to acknowledge.
     hand_over: Option<Time>,
-    /// Until the process was gone.
+    /// When the process had exited.
     left: Time,
 }
 
-/// Measure.
+/// Repeats the rolling restart, and prints the results.
 pub fn run(arguments: &RollingArguments, stop: Stop) -> Result<ExitCode> {
     let dir = arguments.place.directory_for("rolling")?;
     let place = Place { dir: Some(dir.clone()), ..arguments.place.clone() };
@@ -71,7 +71,7 @@ pub fn run(arguments: &RollingArguments, stop: Stop) -> Result<ExitCode> {
     bench.end(&nodes.data())
 }
 
-/// All three nodes once.
+/// One repetition: restarts each of the three nodes.
 fn once(bench: &mut Bench, nodes: &mut Nodes, arguments: &RollingArguments, n: usize) -> Result<()> {
     nodes.await_well(&bench.stop)?;
     // Each node leads a partition of both topics until its turn comes. Later leaders do not matter.
@@ -131,7 +131,7 @@ fn restart(bench: &Bench, nodes: &mut Nodes, node: i32, probed: &Target) -> Resu
 /// stop began.
 fn hand_over(acks: &[(Time, i32)], old: i32, began: Time) -> Option<Time> {
     let first = acks.iter().filter(|(t, node)| *node != old && *t >= began).map(|(t, _)| *t).min()?;
-    // One that comes late was on its way when the other led already.
+    // A later ack of the old leader was still in flight when its successor took over.
     let last = acks.iter().filter(|(t, node)| *node == old && *t < first).map(|(t, _)| *t).max()?;
     Some(first - last)
 }
@@ -169,7 +169,7 @@ fn judge(
         gaps_said.push(gaps.iter().map(|ms| format!("{ms:.0}")).collect::<Vec<_>>().join(" "));
         let name = library.name();
         bench.keep(&of, &format!("longest gap, {name}"), Unit::Milliseconds, Goal::of(None, 400.0), gaps)?;
-        // What a client meets while it starts has nothing to do with a restart.
+        // Errors during a client's startup are unrelated to the restarts.
         let errors = errors_since(&mine, restarts.first().map_or(0, |r| r.began));
         errors.iter().take(10).for_each(|error| report::say(&format!("{name}: {error}")));
         bench.keep(&of, &format!("errors, {name}"), Unit::Count, Goal::none(), vec![errors.len() as f64])?;

@@ -28,7 +28,7 @@ pub struct Turn<'a> {
     pub stagger: Duration,
     /// How long it lasts.
     pub hold: Duration,
-    /// How long all is left alone afterwards.
+    /// The pause without faults afterwards.
     pub rest: Duration,
 }
 

@@ -90,10 +90,10 @@ impl Wire {
         self.ask(&request, METADATA, deadline)
     }
 
-    /// Write one record with acks=all; its offset.
+    /// Writes one record with acks=all.
     pub fn produce(&mut self, topic: &str, p: i32, value: i64, deadline: Instant) -> Result<Answer> {
         let mut batch = RecordBatchBuilder::new();
-        // A record of 1970 that is alone in its log is rightly taken by retention.
+        // Use the current time, because retention would delete a lone record with timestamp 0.
         let now = std::time::UNIX_EPOCH.elapsed()?.as_millis();
         batch.push(i64::try_from(now)?, None, Some(value.to_string().as_bytes()), &[]);
         Ok(self.produce_batches(topic, None, vec![(p, batch.build()?)], deadline)?.remove(0))
@@ -186,16 +186,16 @@ fn config(name: &str, value: &str) -> rookery_protocol::messages::create_topics:
     }
 }
 
-/// What a broker said to a record.
+/// A partition's result in a Produce response.
 #[derive(Debug)]
 pub enum Answer {
-    /// It is there.
+    /// Acknowledged, with this base offset.
     Written(i64),
-    /// It said no; some errors leave open whether the record stays.
+    /// Failed with this error. After some errors, the record may still be in the log.
     Refused(String),
 }
 
-/// A code in words.
+/// The name of a Kafka error code.
 pub fn explain(code: i16) -> String {
     ErrorCode::from_code(code).map_or_else(|| format!("error {code}"), |e| e.name().to_owned())
 }

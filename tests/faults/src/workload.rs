@@ -18,8 +18,8 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-/// Bytes at the end of a client's history: its last second or more.
-const LATELY: u64 = 64 << 10;
+/// How much of the end of a client's history is searched for a recent ack: a second or more.
+const RECENT_BYTES: u64 = 64 << 10;
 
 /// Bytes of a record's value, by default.
 pub const RECORD_BYTES: u32 = 100;
@@ -60,7 +60,7 @@ impl Library {
     }
 
     /// The client namespace that it runs in.
-    fn room(self) -> Port {
+    fn namespace_port(self) -> Port {
         match self {
             Library::Librdkafka => Port::Clients(1),
             Library::Java => Port::Clients(2),
@@ -131,11 +131,11 @@ pub struct Plan {
     pub library: Library,
     /// What it does.
     pub role: Role,
-    /// Whose values it sends.
+    /// The writer number, which selects the range of its values.
     pub writer: i64,
-    /// How many a second.
+    /// Records per second.
     pub rate: f64,
-    /// Bytes of each.
+    /// The size of each record's value.
     pub record_bytes: u32,
     /// Its group.
     pub group: String,
@@ -143,14 +143,14 @@ pub struct Plan {
     pub options: Vec<String>,
 }
 
-/// The topic and where it is.
+/// The cluster and the topic that a client uses.
 #[derive(Debug, Clone)]
 pub struct Goal {
     /// `HOST:PORT,…`
     pub bootstrap: String,
-    /// Its name.
+    /// The topic's name.
     pub topic: String,
-    /// How many.
+    /// The partition count.
     pub partitions: i32,
 }
 
@@ -169,7 +169,7 @@ impl Plan {
         let mut command = match self.library {
             Library::Librdkafka => {
                 let folder = runtimes.librdkafka.as_ref().context("no librdkafka: tests/faults/run sets it up")?;
-                let mut command = lab.command(self.library.room(), folder.join("venv/bin/python"));
+                let mut command = lab.command(self.library.namespace_port(), folder.join("venv/bin/python"));
                 command.arg("-B").arg(runtimes.programs.join("librdkafka.py"));
                 command
             }
@@ -177,7 +177,7 @@ impl Plan {
                 let folder = runtimes.java.as_ref().context("no Java client: tests/faults/run sets it up")?;
                 let libraries = folder.join("libs");
                 let classes = java_classes(runtimes, folder)?;
-                let mut command = lab.command(self.library.room(), "java");
+                let mut command = lab.command(self.library.namespace_port(), "java");
                 command.args(["-Xmx256M", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-XX:-UsePerfData"]);
                 command.args(["-Dorg.slf4j.simpleLogger.defaultLogLevel=error", "-cp"]);
                 command.arg(format!("{}:{}/*", classes.display(), libraries.display())).arg("Workload");
@@ -236,15 +236,15 @@ pub fn slowdown(rate: f64) -> Vec<String> {
 }
 
 impl Client {
-    /// Ask it to end: what it has begun it still finishes.
+    /// Closes its stdin, so that it finishes its pending work and exits.
     pub fn ask_to_end(&mut self) {
         drop(self.process.stdin.take());
     }
 
-    /// Whether it has lately written down an acknowledgement from after that time.
+    /// Whether the end of its history has an acknowledgement from `since` or later.
     pub fn has_ack_since(&self, since: Time) -> bool {
         let lately = File::open(history::path(&self.run, &self.plan.name)).and_then(|mut file| {
-            file.seek(SeekFrom::Start(file.metadata()?.len().saturating_sub(LATELY)))?;
+            file.seek(SeekFrom::Start(file.metadata()?.len().saturating_sub(RECENT_BYTES)))?;
             Ok(BufReader::new(file).lines().map_while(Result::ok))
         });
         // The first line and the last may be halves.
@@ -252,7 +252,7 @@ impl Client {
         lines.any(|line| line.t >= since && matches!(line.op, Op::Ack { .. }))
     }
 
-    /// How it ended by itself, if it did: no client should.
+    /// Describes its exit if it has exited, which no client should do unasked.
     pub fn deserted(&mut self) -> Option<String> {
         let status = self.process.try_wait().ok().flatten()?;
         Some(format!("{0} ended by itself: {status}: see {0}.err", self.plan.name))

@@ -1,4 +1,5 @@
-//! An owner holds what it declares, and "no changes" means that the cluster matches its files.
+//! Ownership in `rookery apply`: a prune spares what another owner declares, and "no changes" means
+//! that the cluster matches the owner's files.
 
 use super::{NO_CHANGES, PRUNE, apply, start};
 use crate::harness::{BINARY, Cluster, Role};

@@ -62,7 +62,7 @@ mod tests {
     }
 
     #[test]
-    fn a_group_that_starts_again_from_less_says_so_by_a_commit() {
+    fn a_later_commit_may_lower_the_offset() {
         let story = Story::default().commit(9, Outcome::Ok, 1).commit(5, Outcome::Ok, 1).committed(5);
         assert!(story.found(check).is_empty());
     }

@@ -4,10 +4,10 @@ use crate::facts::Facts;
 use crate::history::{Offset, Time, Value, shown};
 use std::collections::HashMap;
 
-/// Every pair is told once.
+/// Reports each conflicting value of an offset once.
 pub fn check(facts: &Facts<'_>) -> Vec<(Time, String)> {
     let mut first: HashMap<(i32, Offset), (Value, String)> = HashMap::new();
-    let mut told = std::collections::HashSet::new();
+    let mut reported = std::collections::HashSet::new();
     let mut found = Vec::new();
     for (t, who, p, o, v) in facts.placed() {
         match first.get(&(p, o)) {
@@ -15,7 +15,7 @@ pub fn check(facts: &Facts<'_>) -> Vec<(Time, String)> {
                 first.insert((p, o), (v, who));
             }
             Some((other, by)) if *other != v => {
-                if told.insert((p, o, v)) {
+                if reported.insert((p, o, v)) {
                     let (one, two) = (shown(*other), shown(v));
                     found.push((t, format!("offset {o} of partition {p} is {one} for {by} and {two} for {who}")));
                 }

@@ -3,7 +3,7 @@
 use crate::facts::Facts;
 use crate::history::{Outcome, Time};
 
-/// Against the list that was read after healing.
+/// Compares the acknowledged creations with the topic list that was read after healing.
 pub fn check(facts: &Facts<'_>) -> Vec<(Time, String)> {
     let Some((listed, names)) = &facts.topics else { return Vec::new() };
     let gone =
@@ -34,12 +34,12 @@ mod tests {
     }
 
     #[test]
-    fn one_that_is_there_is_not() {
+    fn a_listed_topic_is_not_lost() {
         assert!(story(Outcome::Ok, &["t"]).is_empty());
     }
 
     #[test]
-    fn one_of_unknown_outcome_may_be_gone() {
+    fn a_topic_whose_creation_has_an_unknown_outcome_may_be_missing() {
         assert!(story(Outcome::Unknown, &[]).is_empty());
     }
 }

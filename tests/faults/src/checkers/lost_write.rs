@@ -5,7 +5,7 @@ use crate::facts::Facts;
 use crate::history::{Time, Value, shown};
 use std::collections::{HashMap, HashSet};
 
-/// Each pass is whole: what is in none of a partition's reads is lost.
+/// Each final read covers a whole partition, so a value that is in none of them is lost.
 pub fn check(facts: &Facts<'_>) -> Vec<(Time, String)> {
     let mut seen: HashMap<i32, (HashSet<Value>, i64, Time)> = HashMap::new();
     for read in &facts.reads {
@@ -16,7 +16,7 @@ pub fn check(facts: &Facts<'_>) -> Vec<(Time, String)> {
     }
     let mut lost = Vec::new();
     for ack in &facts.acks {
-        // What was acknowledged after the first read began is not in all of them, and need not be.
+        // A value that was acknowledged after the partition's first read may be missing.
         let Some((values, end, _)) = seen.get(&ack.p).filter(|(.., since)| ack.t < *since) else { continue };
         if !values.contains(&ack.v) {
             let place = match ack.o {
@@ -42,18 +42,18 @@ mod tests {
     }
 
     #[test]
-    fn later_offsets_jump_over_it() {
+    fn an_acknowledged_value_that_later_offsets_skip_is_lost() {
         let story = Story::default().written(1, 0).written(2, 1).written(3, 2).read(0, &[(0, 1), (2, 3)]);
         assert!(story.found(check)[0].contains("jumps over"));
     }
 
     #[test]
-    fn one_without_offset_counts_as_well() {
+    fn a_value_acknowledged_without_an_offset_must_be_in_the_log() {
         assert_eq!(Story::default().written(1, -1).read(0, &[]).found(check).len(), 1);
     }
 
     #[test]
-    fn a_history_that_ends_before_the_read_says_nothing() {
+    fn nothing_is_lost_in_a_history_without_a_final_read() {
         assert!(Story::default().written(1, 0).found(check).is_empty());
     }
 }

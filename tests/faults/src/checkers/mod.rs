@@ -36,18 +36,18 @@ use crate::exactly_once::{Action, Write};
 use crate::facts::Facts;
 use crate::history::Time;
 
-/// Something that must not be.
+/// A violation of a guarantee.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Anomaly {
-    /// Its checker.
+    /// The name of the checker that found it.
     pub name: &'static str,
-    /// When it came about, as far as one can tell: an operation that it contradicts.
+    /// Its approximate time: that of an operation which it contradicts.
     pub t: Time,
     /// What is wrong.
     pub what: String,
 }
 
-/// What looks for an anomaly.
+/// Returns the time and a description of each anomaly of one kind.
 type Checker = fn(&Facts<'_>) -> Vec<(Time, String)>;
 
 /// The checkers whose anomalies no delayed EndTxn request can cause.
@@ -152,7 +152,7 @@ pub fn all(facts: &Facts<'_>) -> Vec<Anomaly> {
 
 #[cfg(test)]
 pub mod hand_made {
-    //! Histories by hand.
+    //! Builds small histories for the tests of the checkers.
 
     use super::*;
     use crate::history::{History, Line, Offset, Op, Outcome, Value};
@@ -220,7 +220,7 @@ pub mod hand_made {
             self.by("faults", Op::Read { pass, p: 0, leader, epoch: leader, rows: rows.to_vec(), batches: vec![] })
         }
 
-        /// What one checker says.
+        /// The descriptions of the anomalies that one checker finds.
         pub fn found(&self, check: Checker) -> Vec<String> {
             check(&Facts::of(&self.history)).into_iter().map(|(_, what)| what).collect()
         }

@@ -55,7 +55,7 @@ mod tests {
     }
 
     #[test]
-    fn other_errors_are_none_of_it() {
+    fn other_client_errors_are_not_anomalies() {
         let told = Op::Trouble { error: "_TRANSPORT: connection refused".to_owned() };
         assert!(Story::default().written(1, 0).poll(&[(0, 1)]).by("consumer", told).found(check).is_empty());
     }

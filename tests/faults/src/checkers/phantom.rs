@@ -5,9 +5,9 @@ use crate::facts::Facts;
 use crate::history::{Time, shown};
 use std::collections::HashSet;
 
-/// Each value is told once.
+/// Reports each value once.
 pub fn check(facts: &Facts<'_>) -> Vec<(Time, String)> {
-    let mut told = HashSet::new();
+    let mut reported = HashSet::new();
     let mut found = Vec::new();
     for (t, who, p, o, v) in facts.placed() {
         let why = match facts.sent.get(&v) {
@@ -16,7 +16,7 @@ pub fn check(facts: &Facts<'_>) -> Vec<(Time, String)> {
             Some((_, to, _)) if *to != p => format!("it was sent to partition {to}"),
             Some(_) => continue,
         };
-        if told.insert(v) {
+        if reported.insert(v) {
             found.push((t, format!("{} at {o} of partition {p} ({who}): {why}", shown(v))));
         }
     }
@@ -30,7 +30,7 @@ mod tests {
     use crate::history::Op;
 
     #[test]
-    fn a_value_of_nobody_is_read() {
+    fn reading_a_value_that_no_client_sent_is_a_phantom() {
         assert_eq!(Story::default().written(1, 0).poll(&[(0, 1), (1, 9)]).found(check).len(), 1);
     }
 

@@ -4,7 +4,7 @@ use crate::facts::Facts;
 use crate::history::{Offset, Time, Value, shown};
 use std::collections::BTreeMap;
 
-/// When sent, what, at which offset, when acknowledged.
+/// The send time, value, offset and acknowledgement time.
 type Acked = (Time, Value, Offset, Time);
 
 /// Checks each writer and partition in send order. If an ack has no offset, the final read supplies
@@ -53,7 +53,7 @@ mod tests {
     }
 
     #[test]
-    fn one_without_offset_is_looked_up() {
+    fn an_ack_without_an_offset_takes_it_from_the_final_read() {
         let story = Story::default().written(1, -1).written(2, 0).read(0, &[(0, 2), (1, 1)]);
         assert_eq!(story.found(check).len(), 1);
     }

@@ -7,7 +7,7 @@ use crate::facts::{Facts, Read};
 use crate::history::Time;
 use std::collections::BTreeMap;
 
-/// Every pass of a partition against its first.
+/// Compares every read of a partition with the first one.
 pub fn check(facts: &Facts<'_>) -> Vec<(Time, String)> {
     let mut first: BTreeMap<i32, &Read<'_>> = BTreeMap::new();
     let mut found = Vec::new();

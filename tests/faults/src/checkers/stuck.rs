@@ -6,13 +6,13 @@ use crate::facts::Facts;
 use crate::history::{Phase, Time};
 use std::collections::{BTreeMap, HashSet};
 
-/// What was awaited in vain.
+/// Reports the waits that timed out, and the producers that got no acknowledgement.
 pub fn check(facts: &Facts<'_>) -> Vec<(Time, String)> {
-    let vain = facts.awaited.iter().filter(|a| !a.reached);
-    vain.map(|a| (a.t, format!("{}: {}", a.what, a.detail))).chain(never_acknowledged(facts)).collect()
+    let timed_out = facts.awaited.iter().filter(|a| !a.reached);
+    timed_out.map(|a| (a.t, format!("{}: {}", a.what, a.detail))).chain(never_acknowledged(facts)).collect()
 }
 
-/// Producers that sent to a partition when all was healed, and had nothing of that acknowledged.
+/// Producers that sent to a partition after healing, and got no acknowledgement for those records.
 fn never_acknowledged(facts: &Facts<'_>) -> Vec<(Time, String)> {
     let Some((healed, _)) = facts.phases.iter().find(|(_, phase)| *phase == Phase::Settle) else { return Vec::new() };
     let acknowledged: HashSet<_> = facts.acks.iter().map(|ack| ack.v).collect();
@@ -39,7 +39,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_awaited_in_vain_is_found() {
+    fn a_wait_that_timed_out_is_an_anomaly() {
         assert_eq!(awaited(false).len(), 1);
     }
 
@@ -53,7 +53,7 @@ mod tests {
     }
 
     #[test]
-    fn what_came_true_is_not() {
+    fn a_wait_that_succeeded_is_no_anomaly() {
         assert!(awaited(true).is_empty());
     }
 }

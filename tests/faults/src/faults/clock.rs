@@ -12,10 +12,10 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 const SECOND: i64 = 1_000_000_000;
-/// From one jump to the next of a clock that jumps to and fro.
+/// The interval between the jumps of `clock-strobe`.
 const STROBE: Duration = Duration::from_millis(150);
 
-struct Wrong {
+struct WrongClock {
     file: PathBuf,
     before: u64,
     detail: String,
@@ -38,7 +38,7 @@ pub fn kinds() -> Vec<Kind> {
             world.nodes.mark(node, name);
             shim::command(&file, by)?;
             let strobe = strobe.then(|| strobing(file.clone(), by));
-            Ok(Box::new(Wrong { file, before, detail: format!("{} s at {role}", by / SECOND), strobe })
+            Ok(Box::new(WrongClock { file, before, detail: format!("{} s at {role}", by / SECOND), strobe })
                 as Box<dyn Active>)
         }),
     };
@@ -62,14 +62,14 @@ fn strobing(file: PathBuf, by: i64) -> (Arc<AtomicBool>, JoinHandle<()>) {
         while !ended.load(Ordering::Relaxed) {
             std::thread::sleep(STROBE);
             wrong = !wrong;
-            // A write that fails leaves the clock as it is; the count of wrong answers tells.
+            // A failed write leaves the clock unchanged. `effect` checks that it was ever wrong.
             let _ = shim::command(&file, if wrong { by } else { 0 });
         }
     });
     (end, thread)
 }
 
-impl Active for Wrong {
+impl Active for WrongClock {
     fn detail(&self) -> String {
         self.detail.clone()
     }

@@ -23,11 +23,11 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-/// The name of all faults together by which a disk may be lost for ever.
+/// The group of all faults that may lose a disk's data permanently.
 pub const GROUP: &str = "damage";
-/// In which a node has to say what is wrong with its files.
-const SAYS_WITHIN: Duration = Duration::from_secs(60);
-/// In which a damaged node should lead something again, so that it can be read from there.
+/// How long a node may take to log the damage.
+const LOGS_WITHIN: Duration = Duration::from_secs(60);
+/// How long to wait for a damaged node to lead partitions again, so that reads reach it.
 const LEADS_WITHIN: Duration = Duration::from_secs(20);
 
 /// The wait for a synced commit in the newest segment.
@@ -37,30 +37,30 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Bytes of a table's block.
 const BLOCK: u64 = 4096;
 
-/// What a node does with its damage.
+/// How the node is expected to react to the damage.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Then {
+enum Reaction {
     /// Nothing is missing.
-    Goes,
-    /// It says this, and heals by itself.
-    Says(&'static str),
-    /// It says this, and rebuilds its metadata log once the other voters have a majority.
+    Starts,
+    /// It logs this text, and repairs itself.
+    Logs(&'static str),
+    /// It logs this text, and rebuilds its metadata log once the other voters have a majority.
     Rebuilds(&'static str),
-    /// It may find it at any time: an operator replaces it, after it was read from.
-    Hides,
+    /// It may detect the damage at any time. The harness reads from the node, and then replaces it.
+    NeedsReplacement,
 }
 
 struct Damaged {
     node: i32,
     off: power::Off,
     edit: String,
-    then: Then,
+    then: Reaction,
     said: Option<String>,
 }
 
 type Edit = fn(&Path, &mut StdRng) -> Result<String>;
 
-/// Torn, cut, flipped.
+/// Torn writes, truncated files and flipped bits.
 pub fn kinds() -> Vec<Kind> {
     let of = |name, about, then, edit: Edit| Kind {
         name,
@@ -69,11 +69,11 @@ pub fn kinds() -> Vec<Kind> {
         need: Need::Disks,
         inject: Box::new(move |world: &mut World, tag: &str| {
             let node = world.target(Target::Leader)?;
-            if then == Then::Hides {
-                with_a_table(world, node)?;
+            if then == Reaction::NeedsReplacement {
+                flush_to_tables(world, node)?;
             }
             let switch = power::Switch::new(world, vec![node])?;
-            if matches!(then, Then::Says(_)) {
+            if matches!(then, Reaction::Logs(_)) {
                 pause_with_marked_segment(world, node)?;
             }
             let off = switch.off(world)?;
@@ -89,9 +89,9 @@ pub fn kinds() -> Vec<Kind> {
             world.nodes.start(&world.lab, node)?;
             let mut damaged = Damaged { node, off, edit, then, said: None };
             match then {
-                Then::Goes => {}
-                Then::Says(what) | Then::Rebuilds(what) => damaged.said = listen(world, node, before, what)?,
-                Then::Hides => damaged.said = read_from(world, node, tag, before)?,
+                Reaction::Starts => {}
+                Reaction::Logs(what) | Reaction::Rebuilds(what) => damaged.said = await_log_line(world, node, before, what)?,
+                Reaction::NeedsReplacement => damaged.said = read_from(world, node, tag, before)?,
             }
             Ok(Box::new(damaged) as Box<dyn Active>)
         }),
@@ -100,7 +100,7 @@ pub fn kinds() -> Vec<Kind> {
         of(
             "torn-write",
             "power loss, and half a write behind the end of the journal and of the metadata log",
-            Then::Goes,
+            Reaction::Starts,
             |data, random| {
                 let (one, other) = (newest_journal(&data.join("log"))?, newest_wal(&data.join("quorum/log"))?);
                 Ok(format!("{}; {}", tear(&one, random)?, tear(&other, random)?))
@@ -109,20 +109,20 @@ pub fn kinds() -> Vec<Kind> {
         of(
             "cut-log",
             "power loss, and the newest segment of the journal has lost at least its second half",
-            Then::Says("synced data is missing"),
+            Reaction::Logs("synced data is missing"),
             |data, _| cut(&newest_journal(&data.join("log"))?, marked_position(data)?),
         ),
         of(
             "flip-log",
             "power loss, and a bit flipped in the newest segment of the journal",
-            Then::Says("corrected a flipped bit"),
+            Reaction::Logs("corrected a flipped bit"),
             |data, random| flip(&newest_journal(&data.join("log"))?, random),
         ),
         of(
             "flip-table",
             "power loss, and a bit flipped in each block of a table, a sealed segment and all sorted files; \
              mended by an operator: directory moved away",
-            Then::Hides,
+            Reaction::NeedsReplacement,
             |data, random| {
                 let mut sealed = files(&data.join("log"), &["journal"])?;
                 sealed.pop();
@@ -136,7 +136,7 @@ pub fn kinds() -> Vec<Kind> {
         of(
             "cut-metadata",
             "power loss, and the newest write-ahead log of the metadata log has lost its second half",
-            Then::Rebuilds("rebuilds its metadata log"),
+            Reaction::Rebuilds("rebuilds its metadata log"),
             |data, _| cut(&newest_wal(&data.join("quorum/log"))?, u64::MAX),
         ),
     ]
@@ -210,8 +210,8 @@ fn largest_table(database: &Path) -> Result<PathBuf> {
     Ok(found.with_context(|| format!("{} has no table yet", database.display()))?.0)
 }
 
-/// A node that is shut down writes its index into tables, and seals its segment.
-fn with_a_table(world: &mut World, node: i32) -> Result<()> {
+/// Restarts the node cleanly, so that it writes its index into tables and seals its segment.
+fn flush_to_tables(world: &mut World, node: i32) -> Result<()> {
     world.nodes.mark(node, "SIGTERM");
     world.nodes.signal(node, Signal::TERM)?;
     world.nodes.wait(node)?;
@@ -249,8 +249,8 @@ fn cut(file: &Path, kept_max: u64) -> Result<String> {
     Ok(format!("{} cut from {length} bytes to {kept}", named(file)))
 }
 
-/// In the last record of a journal segment but one: a checkpoint hardly ever covers it, and the
-/// power loss has not torn it.
+/// Flips a bit in the second to last record of a journal segment: a checkpoint hardly ever covers
+/// it, and the power loss has not torn it.
 fn flip(file: &Path, random: &mut StdRng) -> Result<String> {
     let commits = journal::commits(&File::open(file)?, 0);
     let commit = commits.iter().rev().take(2).next_back().context("the segment has no record")?;
@@ -260,7 +260,7 @@ fn flip(file: &Path, random: &mut StdRng) -> Result<String> {
     Ok(format!("bit {bit} of byte {at} in {} flipped", named(file)))
 }
 
-/// One bit of each block, but in the file's head and index.
+/// Flips one bit in each block, except in the file's head and index.
 fn flip_blocks(file: &Path, random: &mut StdRng) -> Result<String> {
     let length = fs::metadata(file)?.len();
     let open = OpenOptions::new().read(true).write(true).open(file)?;
@@ -279,9 +279,9 @@ fn flip_bit(file: &File, at: u64, bit: u8) -> Result<()> {
     Ok(())
 }
 
-/// What the node says of it, once it does.
-fn listen(world: &mut World, node: i32, before: u64, what: &str) -> Result<Option<String>> {
-    let end = Instant::now() + SAYS_WITHIN;
+/// Waits for a log line that contains `what`, after position `before`. `None` after a timeout.
+fn await_log_line(world: &mut World, node: i32, before: u64, what: &str) -> Result<Option<String>> {
+    let end = Instant::now() + LOGS_WITHIN;
     loop {
         let said = world.nodes.log_since(node, before)?;
         if let Some(line) = said.lines().find(|line| line.contains(what)) {
@@ -314,7 +314,7 @@ fn read_from(world: &mut World, node: i32, tag: &str, before: u64) -> Result<Opt
                     journal.write(Op::Poll { p, rows: whole.rows })?;
                 }
                 Ok(_) => {}
-                // Leaders change; only what it says of its files counts.
+                // Other errors may come from leader changes, so only storage errors count.
                 Err(error) if format!("{error:#}").contains("STORAGE") => refused = Some(format!("{error:#}")),
                 Err(_) => {}
             }
@@ -335,13 +335,13 @@ impl Active for Damaged {
     }
 
     fn needs_the_others(&self) -> bool {
-        matches!(self.then, Then::Rebuilds(_) | Then::Hides)
+        matches!(self.then, Reaction::Rebuilds(_) | Reaction::NeedsReplacement)
     }
 
     fn effect(&mut self, _: &mut World) -> Result<Option<String>> {
         let Some(seen) = self.off.seen() else { return Ok(None) };
         Ok(match (self.then, &self.said) {
-            (Then::Goes, _) => Some(format!("{seen}; {}", self.edit)),
+            (Reaction::Starts, _) => Some(format!("{seen}; {}", self.edit)),
             (_, Some(said)) => Some(format!("{seen}; {}; {said}", self.edit)),
             (_, None) => None,
         })
@@ -349,15 +349,15 @@ impl Active for Damaged {
 
     fn heal(self: Box<Self>, world: &mut World) -> Result<()> {
         match self.then {
-            Then::Goes | Then::Says(_) => {
+            Reaction::Starts | Reaction::Logs(_) => {
                 world.held.remove(&self.node);
                 Ok(())
             }
-            Then::Hides => {
+            Reaction::NeedsReplacement => {
                 wiped::stop(world, self.node)?;
                 wiped::replace(world, self.node)
             }
-            Then::Rebuilds(_) => {
+            Reaction::Rebuilds(_) => {
                 // It exits if a second fault silences the other voters for long.
                 if world.nodes.ended(self.node)?.is_some() {
                     world.nodes.start(&world.lab, self.node)?;
@@ -374,7 +374,7 @@ mod tests {
     use rand::SeedableRng;
 
     #[test]
-    fn an_edit_changes_what_it_says_and_nothing_else() {
+    fn each_edit_damages_only_the_intended_bytes() {
         let temp = tempfile::tempdir().unwrap();
         let random = &mut StdRng::seed_from_u64(1);
         fs::write(temp.path().join("000007.log"), [0; 100]).unwrap();

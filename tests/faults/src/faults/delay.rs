@@ -14,13 +14,13 @@ use std::process::{Child, Stdio};
 /// How late packets come.
 #[derive(Debug, Clone, Copy)]
 pub struct Delay {
-    /// Milliseconds, at least.
+    /// The minimum delay in milliseconds.
     pub least: u64,
-    /// At most.
+    /// The maximum delay in milliseconds.
     pub most: u64,
-    /// In which order.
+    /// Which packets keep their order.
     pub order: Order,
-    /// Only packets that the node sends: what goes from node to node is late once then.
+    /// Delays only the node's outgoing packets, so that one between two nodes is delayed once.
     pub one_way: bool,
 }
 
@@ -36,7 +36,7 @@ pub enum Order {
     Any,
 }
 
-/// A node's cable, lengthened by a pump.
+/// A process that forwards the frames of a node's link after a delay.
 pub struct Pump {
     node: i32,
     process: Child,
@@ -99,13 +99,13 @@ pub fn kinds() -> Vec<Kind> {
 }
 
 impl Pump {
-    /// Take the node's cable from the bridge and put a pump between.
+    /// Detaches the node's link from the bridge, and starts a pump between the two.
     pub fn begin(lab: &Lab, programs: &Path, scratch: &Path, node: i32, delay: Delay) -> Result<Pump> {
         let (cable, inner, outer) = names(node);
         at_bridge(lab, &["link", "add", &inner, "type", "veth", "peer", "name", &outer])?;
         at_bridge(lab, &["link", "set", &inner, "up"])?;
         let file = scratch.join(format!("pump-{cable}"));
-        // What an earlier pump said is not this one's.
+        // Discard the statistics of an earlier pump.
         if file.exists() {
             fs::remove_file(&file)?;
         }
@@ -132,7 +132,7 @@ impl Pump {
         Ok(Pump { node, process, least: delay.least, file })
     }
 
-    /// How it was seen to work; nothing if it was not.
+    /// Evidence that frames were delayed, or `None`.
     pub fn effect(&mut self) -> Result<Option<String>> {
         if self.process.try_wait()?.is_some() {
             return Ok(None);
@@ -147,7 +147,7 @@ impl Pump {
             .then(|| format!("{carried} frames carried, the quickest took {quickest} ms, the slowest {slowest} ms")))
     }
 
-    /// The cable is as it was.
+    /// Reattaches the node's link to the bridge, and stops the pump.
     pub fn end(mut self, lab: &Lab) -> Result<()> {
         let (cable, inner, _) = names(self.node);
         at_bridge(lab, &["link", "set", &cable, "master", "br0"])?;
@@ -157,7 +157,7 @@ impl Pump {
     }
 }
 
-/// The node's cable, and the two ends of the piece behind the pump.
+/// The node's interface, and both ends of the veth pair between the pump and the bridge.
 fn names(node: i32) -> (String, String, String) {
     let (inner, outer) = Port::Node(node).extension();
     (Port::Node(node).interface(), inner, outer)

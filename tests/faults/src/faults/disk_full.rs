@@ -28,7 +28,7 @@ struct Full {
     detail: String,
 }
 
-/// Nearly full, full; one, all.
+/// A nearly full disk on one node, and full disks on one node or on all.
 pub fn kinds() -> Vec<Kind> {
     let of = |name, about, left: fn(&Disk) -> u64, choose: fn(&mut World) -> Result<Vec<i32>>| Kind {
         name,

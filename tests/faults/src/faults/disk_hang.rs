@@ -10,7 +10,7 @@ struct Hung {
     detail: String,
 }
 
-/// A leader's, a follower's, the controller's.
+/// A hung disk on a leader, a follower or the active controller.
 pub fn kinds() -> Vec<Kind> {
     let of = |name, about, target| Kind {
         name,
@@ -42,7 +42,7 @@ impl Active for Hung {
         let pid = world.nodes.pid(self.node)?.as_raw_nonzero();
         let mut waiting = 0;
         for task in fs::read_dir(format!("/proc/{pid}/task"))? {
-            // One that ends meanwhile does not wait.
+            // A thread that has exited meanwhile does not count.
             let stat = fs::read_to_string(task?.path().join("stat")).unwrap_or_default();
             waiting += usize::from(crate::nodes::state(&stat) == Some('D'));
         }

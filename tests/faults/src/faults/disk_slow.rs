@@ -19,7 +19,7 @@ use std::time::Instant;
 /// The number of test writes that confirm the throttle.
 const WRITES: u32 = 6;
 
-/// Where limits are made, and in which words.
+/// The cgroup root, and the file and syntax that set a write limit.
 pub struct Throttle {
     root: PathBuf,
     file: &'static str,
@@ -27,7 +27,7 @@ pub struct Throttle {
 }
 
 impl Throttle {
-    /// What this machine has.
+    /// Finds a cgroup hierarchy that can throttle writes.
     pub fn find() -> Option<Throttle> {
         let mounts = fs::read_to_string("/proc/self/mounts").ok()?;
         mounts.lines().find_map(|line| {
@@ -129,7 +129,7 @@ struct Slow {
     detail: String,
 }
 
-/// The leader's, the controller's.
+/// A slow disk on a leader or on the active controller.
 pub fn kinds() -> Vec<Kind> {
     let of = |name, about, target| Kind {
         name,
@@ -184,7 +184,7 @@ impl Active for Slow {
 
     fn effect(&mut self, _: &mut World) -> Result<Option<String>> {
         let took = try_writes(&self.group, &self.mount)?;
-        // The first may find the allowance of a moment ago.
+        // The first writes may pass at once, on unused allowance.
         let least = u128::from(1000 * (WRITES - 2) / self.limit);
         Ok((took >= least).then(|| format!("{WRITES} synced writes took {took} ms")))
     }

@@ -12,7 +12,7 @@ struct Killed {
     signals: Vec<Option<i32>>,
 }
 
-/// One, the leader, the controller, two, all.
+/// Kills of a leader, a follower, the active controller, two nodes or all nodes.
 pub fn kinds() -> Vec<Kind> {
     let one = |name, about, target| Kind {
         name,

@@ -63,15 +63,15 @@ use std::process::Command;
 
 /// What faults act on.
 pub struct World {
-    /// Namespaces and cables.
+    /// The network namespaces and their links.
     pub lab: Lab,
-    /// Processes.
+    /// The nodes' processes.
     pub nodes: Nodes,
-    /// Where all chance comes from.
+    /// The source of all random choices.
     pub random: StdRng,
-    /// Whether to go on.
+    /// Signals that the run must stop.
     pub stop: Stop,
-    /// File systems of the nodes' own; after the processes that use them, which end with the lab.
+    /// The nodes' own file systems. Dropped after `lab`, which ends the processes that use them.
     pub disks: Disks,
     /// Those of their second log directories.
     pub second_disks: Disks,
@@ -85,15 +85,15 @@ pub struct World {
     pub syncs: Shim,
     /// Sectors that can be made unreadable.
     pub sectors: Shim,
-    /// Where the programs are that faults need.
+    /// The directory of the helper programs.
     pub programs: PathBuf,
-    /// Where they may keep something.
+    /// The directory for the faults' files.
     pub scratch: PathBuf,
-    /// Nodes that some fault holds at the moment.
+    /// The nodes that an active fault has taken out of service.
     pub held: BTreeSet<i32>,
 }
 
-/// Which node a fault is for, as things are when it comes.
+/// Selects a fault's victim by its role at the time of the injection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Target {
     /// Leads the most partitions of those that are not the active controller.
@@ -119,7 +119,7 @@ pub enum Need {
     Sectors,
     /// [`World::disks`].
     Disks,
-    /// Those, and a kernel that limits what a process may write.
+    /// [`World::disks`], and cgroups that can throttle writes.
     Throttle,
     /// [`World::disks`] with enough free space for nodes to recycle and sort journal segments.
     LargeDisks,
@@ -214,7 +214,7 @@ impl World {
         self.nodes.ids().into_iter().filter(|id| !self.held.contains(id)).collect()
     }
 
-    /// The node that is meant; another one if a fault holds that one already.
+    /// The node with this role, or a random free node if no free one has it.
     pub fn target(&mut self, target: Target) -> Result<i32> {
         let view = self.nodes.view()?;
         let controller = view.quorum.controller.as_ref().map(|c| c.node_id);
@@ -229,7 +229,7 @@ impl World {
         meant.or_else(|| free.choose(&mut self.random).copied()).context("every node is broken already")
     }
 
-    /// What a node is at the moment, in words.
+    /// Describes a node's current role, for the report.
     pub fn role(&self, id: i32) -> String {
         let Ok(view) = self.nodes.view() else { return format!("node {id}") };
         let controller = view.quorum.controller.is_some_and(|c| c.node_id == id);
@@ -238,7 +238,7 @@ impl World {
     }
 }
 
-/// What breaks something.
+/// Injects a fault.
 type Inject = Box<dyn Fn(&mut World, &str) -> Result<Box<dyn Active>>>;
 
 /// A fault that can be injected.
@@ -249,14 +249,14 @@ pub struct Kind {
     pub group: &'static str,
     /// What it does.
     pub about: &'static str,
-    /// What has to be there for it.
+    /// The setup that it requires.
     pub need: Need,
-    /// Break it; the text names this injection among those that are active.
+    /// Injects it. The string is a tag that distinguishes this injection from other active ones.
     pub inject: Inject,
 }
 
 impl Kind {
-    /// Whether both may be at once, and everything that is promised still holds.
+    /// Whether all guarantees still hold while both faults are active.
     pub fn goes_with(&self, other: &Kind) -> bool {
         // Of two voters, one that loses its disk takes the quorum with it for ever.
         let costs_a_vote = |kind: &Kind| [damage::GROUP, voters::GROUP].contains(&kind.group);
@@ -305,7 +305,7 @@ pub trait Active {
     fn heal(self: Box<Self>, world: &mut World) -> Result<()>;
 }
 
-/// Everything that can be broken.
+/// All faults.
 pub fn catalogue() -> Vec<Kind> {
     [
         kill::kinds(),
@@ -361,7 +361,7 @@ mod tests {
     }
 
     #[test]
-    fn what_loses_a_disk_for_ever_is_of_one_group_so_that_no_mixture_loses_two() {
+    fn all_faults_that_lose_a_disk_share_one_group() {
         let all = catalogue();
         let group = |name: &str| all.iter().find(|k| k.name == name).unwrap().group;
         let losing = ["cut-log", "flip-log", "flip-table", "cut-metadata", "wiped-leader", "wiped-controller"];

@@ -10,7 +10,7 @@ use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-/// An operator asks again, also another node, until then.
+/// How long an operation is retried, over all nodes.
 const PATIENCE: Duration = Duration::from_secs(120);
 /// Between two tries, and between two changes.
 const PAUSE: Duration = Duration::from_millis(300);
@@ -20,11 +20,11 @@ const PAUSE: Duration = Duration::from_millis(300);
 pub enum Way {
     /// The node loses it.
     Away,
-    /// It has it again.
+    /// The node gets it back.
     Back,
 }
 
-/// One try through one node; it may be repeated. `Ok`: the change is made and over, in these words.
+/// One repeatable attempt through one node. Returns a description once the change is complete.
 type Change = Arc<dyn Fn(Way, i32) -> Result<String> + Send + Sync>;
 
 struct ToAndFro {
@@ -38,7 +38,7 @@ struct ToAndFro {
     thread: JoinHandle<()>,
 }
 
-/// Makes the first change, for which the cluster has to be well, and goes on beside the caller.
+/// Makes the first change, which needs a healthy cluster, and keeps alternating in a thread.
 pub fn to_and_fro(
     world: &World,
     node: i32,
@@ -60,7 +60,7 @@ pub fn to_and_fro(
     Ok(Box::new(ToAndFro { detail, seen, change, changes, go_on, thread }))
 }
 
-/// Asks these nodes in turn until one has done it.
+/// Calls `once` with each node in turn until it succeeds, for at most `PATIENCE`.
 pub fn insist<T>(nodes: &[i32], stop: &Stop, once: impl Fn(i32) -> Result<T>) -> Result<T> {
     let end = Instant::now() + PATIENCE;
     for ask in nodes.iter().cycle() {

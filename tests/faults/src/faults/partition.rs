@@ -1,4 +1,5 @@
-//! Cuts between the ends of cables. Seen by: the rules have dropped packets.
+//! Network partitions: firewall rules drop packets at the bridge. Seen by: the rules have dropped
+//! packets.
 
 use super::{Active, Kind, Need, Target, World};
 use crate::lab::{Loss, Port};
@@ -11,7 +12,7 @@ pub struct Cut {
 }
 
 impl Cut {
-    /// Begin to drop.
+    /// Starts to drop packets.
     pub fn begin(world: &mut World, name: &str, detail: String, losses: &[Loss]) -> Result<Box<dyn Active>> {
         world.lab.cut(name, losses)?;
         Ok(Box::new(Cut { name: name.to_owned(), detail }))

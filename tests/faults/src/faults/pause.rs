@@ -10,7 +10,7 @@ struct Paused {
     detail: String,
 }
 
-/// The leader, a follower, the controller, all.
+/// Pauses of a leader, a follower, the active controller or all nodes.
 pub fn kinds() -> Vec<Kind> {
     let one = |name, about, target| Kind {
         name,

@@ -17,14 +17,14 @@ use std::process::{Child, Command, Stdio};
 
 /// Nodes that have lost power: their disks are mounted again, their processes are gone.
 pub struct Off {
-    /// Which.
+    /// The node ids.
     pub nodes: Vec<i32>,
     detail: String,
     signals: Vec<Option<i32>>,
-    forgot: bool,
+    lost_unsynced: bool,
 }
 
-/// One, the controller, two, all.
+/// Power loss of a leader, the active controller, two nodes or all nodes.
 pub fn kinds() -> Vec<Kind> {
     let of = |name, about, choose: fn(&mut World) -> Result<Vec<i32>>| Kind {
         name,
@@ -52,7 +52,7 @@ pub fn kinds() -> Vec<Kind> {
     ]
 }
 
-/// Take away the power, and give it back to the disks: the nodes are held until they are started.
+/// Cuts the power and mounts the disks again. The nodes are held until they are started.
 pub fn off(world: &mut World, nodes: Vec<i32>) -> Result<Off> {
     Switch::new(world, nodes)?.off(world)
 }
@@ -91,28 +91,28 @@ impl Switch {
         if !done.status.success() || String::from_utf8_lossy(&done.stdout).lines().count() < nodes.len() {
             bail!("power.py: {}", String::from_utf8_lossy(&done.stderr).trim());
         }
-        let (mut signals, mut forgot) = (Vec::new(), true);
+        let (mut signals, mut lost_unsynced) = (Vec::new(), true);
         for id in &nodes {
             signals.push(world.nodes.wait(*id)?.signal());
             for disk in world.disks_of(*id)? {
                 disk.unmount()?;
                 disk.mount()?;
                 let unsynced = disk.mount.join("unsynced");
-                forgot &= !fs::read(&unsynced).is_ok_and(|found| found.contains(&b'x'));
+                lost_unsynced &= !fs::read(&unsynced).is_ok_and(|found| found.contains(&b'x'));
                 if unsynced.exists() {
                     fs::remove_file(unsynced)?;
                 }
             }
         }
-        Ok(Off { nodes, detail: roles.join(", "), signals, forgot })
+        Ok(Off { nodes, detail: roles.join(", "), signals, lost_unsynced })
     }
 }
 
 impl Off {
-    /// How it was seen.
+    /// Evidence of the power loss: the nodes were killed, and unsynced data is gone.
     pub fn seen(&self) -> Option<String> {
         let killed = self.signals.iter().all(|s| *s == Some(Signal::KILL.as_raw()));
-        (killed && self.forgot).then(|| format!("{} off, what was not synced is gone", self.nodes.len()))
+        (killed && self.lost_unsynced).then(|| format!("{} off, what was not synced is gone", self.nodes.len()))
     }
 }
 

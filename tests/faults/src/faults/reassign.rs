@@ -15,14 +15,14 @@ use std::time::{Duration, Instant};
 
 /// The name of these faults together.
 pub const GROUP: &str = "reassign";
-/// Longer than a fault lasts: what is asked is not left on its way.
+/// Longer than a fault lasts, so that no request is abandoned in flight.
 const ANSWER_MAX: Duration = Duration::from_secs(30);
 
 /// The API versions of the requests.
 const ALTER: i16 = 0;
 const LIST: i16 = 0;
 
-/// Away from a leader, from the controller.
+/// Reassignments away from a leader or from the active controller.
 pub fn kinds() -> Vec<Kind> {
     let of = |name, about, target| Kind {
         name,

@@ -32,7 +32,7 @@ const RECYCLES_WITHIN: Duration = Duration::from_secs(180);
 /// A segment may be sealed between the last check and the power loss.
 const ATTEMPTS: usize = 5;
 
-/// A leader, all nodes.
+/// Power loss of a leader or of all nodes.
 pub fn kinds() -> Vec<Kind> {
     let of = |name, about, choose: fn(&mut World) -> Result<Vec<i32>>| Kind {
         name,

@@ -44,7 +44,7 @@ pub fn kinds() -> Vec<Kind> {
     }]
 }
 
-/// An operator would go on at some time, too.
+/// Waits for a healthy cluster. A timeout is no error, because an operator would also continue.
 fn wait_until_well(world: &mut World) -> Result<()> {
     let end = Instant::now() + PATIENCE;
     while Instant::now() < end && !world.nodes.trouble().is_empty() {

@@ -53,7 +53,7 @@ impl Shim {
         Ok(Shim { files, missing: None })
     }
 
-    /// Why there is none.
+    /// The reason, if the library is not loaded.
     pub fn missing(&self) -> Option<String> {
         self.missing.clone()
     }
@@ -72,7 +72,7 @@ pub fn command(file: &Path, what: i64) -> Result<()> {
     Ok(())
 }
 
-/// How often it did.
+/// How often the library has carried out a command.
 pub fn count(file: &Path) -> Result<u64> {
     let bytes = fs::read(file)?;
     let count = bytes.get(8..16).and_then(|b| b.try_into().ok()).context("the file of a library is too short")?;

@@ -12,7 +12,7 @@ struct Failing {
     detail: String,
 }
 
-/// The leader's, the controller's.
+/// Failing syncs on a leader or on the active controller.
 pub fn kinds() -> Vec<Kind> {
     let of = |name, about, target| Kind {
         name,

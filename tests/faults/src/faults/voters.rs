@@ -10,7 +10,7 @@ use anyhow::bail;
 /// The name of these faults together.
 pub const GROUP: &str = "voters";
 
-/// A leader's vote, the controller's.
+/// Voter changes of a leader or of the active controller.
 pub fn kinds() -> Vec<Kind> {
     let of = |name, about, target| Kind {
         name,

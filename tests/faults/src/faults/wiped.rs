@@ -15,7 +15,7 @@ struct Wiped {
     old_directory: String,
 }
 
-/// A leader's, the controller's.
+/// A wiped disk on a leader or on the active controller.
 pub fn kinds() -> Vec<Kind> {
     let of = |name, about, target| Kind {
         name,

@@ -33,16 +33,16 @@ use std::time::{Duration, Instant};
 
 /// How many nodes.
 pub const NODES: i32 = 3;
-/// Of the topic.
+/// The partition count of [`TOPIC`] and of the transactional and compacted topics.
 pub const PARTITIONS: i32 = 6;
-/// What is written to.
+/// The topic of the plain workload.
 pub const TOPIC: &str = "faults";
-/// Steady before the first fault.
+/// The least time that the clients run before the first fault.
 const WARM: Duration = Duration::from_secs(5);
 /// How long healing, groups and clients may take before they count as stuck. It is long enough to
 /// reopen a store whose disk has failed several times.
 pub const PATIENCE: Duration = Duration::from_secs(120);
-/// A producer may keep what it holds for two minutes.
+/// How long a client may take to exit. A producer may retry its pending records for two minutes.
 const CLIENT_PATIENCE: Duration = Duration::from_secs(150);
 
 /// Up to this much of each progress check does not count toward the seconds of faults.
@@ -134,7 +134,7 @@ impl Place {
     }
 }
 
-/// Run it.
+/// Runs a fault test, prints its report, and returns the exit code of its verdict.
 pub fn run(arguments: &RunArguments, stop: Stop) -> Result<ExitCode> {
     let seed = arguments.seed.unwrap_or_else(|| u64::from(rand::random::<u32>()));
     let kinds = catalogue();
@@ -251,9 +251,9 @@ pub fn run(arguments: &RunArguments, stop: Stop) -> Result<ExitCode> {
     let images = [run.world.disks.images(), run.world.second_disks.images()].concat();
     drop(run);
     let code = report::again(&dir)?;
-    // What a run without anomaly leaves behind is of no use to anybody.
+    // The data of a run that passed is not needed for debugging.
     if code == ExitCode::SUCCESS && !arguments.place.keep {
-        // What lay on disks of its own went with them.
+        // Directories on loop devices disappeared when those were unmounted.
         data.iter().filter(|data| data.exists()).try_for_each(std::fs::remove_dir_all)?;
         crate::faults::remove_snapshots(&dir)?;
         images.iter().try_for_each(std::fs::remove_file)?;
@@ -374,7 +374,7 @@ impl Run {
                 if missing.len() >= chosen.len() {
                     bail!("none of the chosen faults is available here");
                 }
-                // Time must not stand still where only missing ones were chosen.
+                // Avoid a busy loop while the schedule deals only unavailable faults.
                 self.world.stop.sleep(Duration::from_millis(10))?;
                 continue;
             }
@@ -499,7 +499,7 @@ impl Run {
         .map(drop)
     }
 
-    /// Wait until every node says that all is well.
+    /// Waits until all nodes are ready and all ISRs are full. Returns `false` after a timeout.
     fn await_well(&mut self) -> Result<bool> {
         let mut trouble = Vec::new();
         self.wait_for("all nodes are ready and all ISRs full", PATIENCE, |run| {
@@ -511,7 +511,8 @@ impl Run {
         })
     }
 
-    /// Wait for something to be without trouble; a history says if it was in vain.
+    /// Polls `trouble` until it reports nothing or `patience` ends. Records in the history, and
+    /// returns, whether the condition was reached.
     fn wait_for(
         &mut self,
         what: &str,
@@ -577,7 +578,8 @@ impl Run {
         (900 * crate::history::WRITER_STEP + since * 1000)..
     }
 
-    /// All is healed: let clients finish, read everything, also from other leaders.
+    /// After the last fault: lets the clients finish, and reads everything, also from other
+    /// leaders.
     fn settle(&mut self, is_tiered: bool) -> Result<()> {
         self.journal.write(Op::Phase { name: Phase::Settle })?;
         report::say("all is healed; reading everything back");
@@ -650,7 +652,7 @@ impl Run {
         Ok(())
     }
 
-    /// Read every partition; where each ends.
+    /// Reads every partition into the history, and returns their end offsets.
     fn read_all(&mut self, pass: u32) -> Result<Vec<i64>> {
         let (nodes, topic) = (self.world.nodes.ids(), self.goal.topic.clone());
         let mut ends = Vec::new();
@@ -668,7 +670,7 @@ impl Run {
         Ok(ends)
     }
 
-    /// Returns the groups.
+    /// Waits until every group has committed `ends`, and returns the groups.
     fn groups_at_end(&mut self, ends: &[i64]) -> Result<Vec<String>> {
         let mut groups: Vec<String> = self.clients.iter().map(|c| c.plan.group.clone()).collect();
         groups.dedup();
@@ -691,7 +693,7 @@ impl Run {
     }
 }
 
-/// Create a topic as soon as the cluster lets us.
+/// Creates a topic, and retries until every partition has a leader and a full ISR.
 pub fn create_topic(nodes: &[i32], topic: &str, replicas: &[Vec<i32>], patience: Duration, stop: &Stop) -> Result<()> {
     let end = Instant::now() + patience;
     loop {
