@@ -4,6 +4,7 @@
 import argparse
 import json
 import os
+import re
 import subprocess
 import sys
 import urllib.request
@@ -62,11 +63,22 @@ def read_openapi(binary: Path) -> routes_page.Json:
     raise ValueError(f"the node did not start: {errors.strip()}")
 
 
+def check_schema_names() -> None:
+    """Two types with one name would silently share one schema in the OpenAPI document."""
+    files: dict[str, Path] = {}
+    derive = re.compile(r"#\[derive\([^)]*ToSchema[^)]*\)\]\n(?:#\[.*\n)*(?:pub\S* )?(?:struct|enum) (\w+)")
+    for path in sorted(ROOT.glob("src/**/*.rs")):
+        for name in derive.findall(path.read_text(encoding="utf-8")):
+            if files.setdefault(name, path) != path:
+                raise ValueError(f"{files[name]} and {path} both define the schema {name}")
+
+
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("binary", type=Path, metavar="BINARY", help="the path of the rookery binary")
     parser.add_argument("--check", action="store_true", help="write nothing, and exit with 1 if a page differs")
     arguments = parser.parse_args()
+    check_schema_names()
     binary = arguments.binary.resolve()
     pages = {
         "docs/reference/commands.md": commands_page.render(partial(read_help, binary)),

@@ -72,14 +72,14 @@ pub struct AccessDecision {
 #[derive(Serialize, Deserialize, ToSchema)]
 pub struct MemberPage {
     /// Sorted by name.
-    pub users: Vec<GroupMember>,
+    pub users: Vec<UserMemberships>,
     /// The `after` value for the next page; null on the last page.
     pub next: Option<String>,
 }
 
 /// A user with its stored groups. The groups of its tokens are not included.
 #[derive(Serialize, Deserialize, ToSchema)]
-pub struct GroupMember {
+pub struct UserMemberships {
     pub name: String,
     /// Sorted, and without `Group:`.
     pub groups: Vec<String>,

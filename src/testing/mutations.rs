@@ -160,7 +160,8 @@ pub fn check(folder: &str, simulations: &[(&str, Simulation)]) {
     let rows: Vec<Row> = body.lines().map(|line| Row::parse(line, simulations)).collect();
     let search = number("ROOKERY_SIM_SEARCH");
     let catches = every_seed(0..rows.len() as u64, |at| Ok((at, rows[at as usize].catching_seed(search))));
-    let catches: BTreeMap<u64, (u64, &str)> = catches.into_iter().filter_map(|(at, catch)| Some((at, catch?))).collect();
+    let catches: BTreeMap<u64, (u64, &str)> =
+        catches.into_iter().filter_map(|(at, catch)| Some((at, catch?))).collect();
     let updated = |(line, at): (&str, u64)| catches.get(&at).map_or(line.to_owned(), |catch| rewritten(line, *catch));
     let lines: Vec<String> = body.lines().zip(0..).map(updated).collect();
     let found = format!("{header}\n{}\n", lines.join("\n"));

@@ -199,7 +199,8 @@ fn records(api: &Api) {
         |id: &str, data: &str| json!({ "id": id, "partition_id": 2, "value": { "type": "BINARY", "data": data } });
     let entries =
         [entry("good", "AAE="), entry("no base64", "%"), entry("too large", &"A".repeat(4000)), entry("b", "")];
-    let (status, responses) = api.ask("POST", "/topics/orders/records:batch", &json!({ "entries": entries }).to_string());
+    let (status, responses) =
+        api.ask("POST", "/topics/orders/records:batch", &json!({ "entries": entries }).to_string());
     assert_eq!(status, 207, "{responses:?}");
     let field = |list: &str, field: &str| -> Vec<Value> {
         responses[0][list].as_array().unwrap().iter().map(|entry| entry[field].clone()).collect()
@@ -270,7 +271,10 @@ fn consumers(cluster: &Cluster, api: &Api) {
     let consumer = api.get(&path);
     assert_eq!(api.get("/consumer-groups/g/consumers")["data"], json!([consumer]));
     for resource in [consumer, api.get("/consumer-groups/g/lags/orders/partitions/0")] {
-        assert_eq!([&resource["consumer_id"], &resource["instance_id"], &resource["client_id"]], [id.as_str(), "first", "test"]);
+        assert_eq!(
+            [&resource["consumer_id"], &resource["instance_id"], &resource["client_id"]],
+            [id.as_str(), "first", "test"]
+        );
     }
     assert_eq!(api.all(&format!("{path}/assignments?page_size=1"), "partition_id"), [0, 2]);
     let assignment = api.get(&format!("{path}/assignments/orders/partitions/2"));

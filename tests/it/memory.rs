@@ -217,7 +217,8 @@ fn a_connection_above_the_budgets_limit_waits_until_another_closes() {
         stream.set_read_timeout(Some(Duration::from_secs(seconds))).unwrap();
         stream.read_exact(&mut [0; 4]).is_ok()
     };
-    let mut taken: Vec<TcpStream> = (0..CONNECTIONS_MAX).map(send_request).inspect(|stream| assert!(gets_response(stream, 60))).collect();
+    let mut taken: Vec<TcpStream> =
+        (0..CONNECTIONS_MAX).map(send_request).inspect(|stream| assert!(gets_response(stream, 60))).collect();
     let one_more = send_request(CONNECTIONS_MAX);
     assert!(!gets_response(&one_more, 1));
     taken.pop();

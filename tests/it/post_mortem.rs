@@ -41,7 +41,8 @@ fn another_node_says_why_a_partition_has_no_leader_when_its_only_replica_was_kil
     // Gossip only declares a node down that it has seen before.
     cluster.until("the other nodes know the victim through gossip", || {
         let is_victim = |node: &Value| node["node_id"] == id;
-        let knows_victim = |i| get(&cluster, i, "/admin/v1/cluster").1["gossip"].as_array().unwrap().iter().any(is_victim);
+        let knows_victim =
+            |i| get(&cluster, i, "/admin/v1/cluster").1["gossip"].as_array().unwrap().iter().any(is_victim);
         (0..3).filter(|i| *i != victim).all(knows_victim).then_some(())
     });
     cluster.kill(victim);
@@ -84,7 +85,8 @@ fn another_node_says_why_a_partition_has_no_leader_when_its_only_replica_was_kil
     // After the restart the partition is healthy, and every node has the same event log.
     cluster.launch(victim);
     cluster.wait_ready(victim);
-    cluster.until("the partition is healthy again", || (get(&cluster, victim, path).1["healthy"] == true).then_some(()));
+    cluster
+        .until("the partition is healthy again", || (get(&cluster, victim, path).1["healthy"] == true).then_some(()));
     let all = cluster.until("three nodes with one event log", || {
         let logs: Vec<Vec<Value>> = (0..3).map(|i| events(&cluster, i)).collect();
         (logs[0] == logs[1] && logs[1] == logs[2]).then(|| logs[0].clone())

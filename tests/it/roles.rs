@@ -10,7 +10,11 @@ fn assert_only_brokers(cluster: &Cluster, via: usize, brokers: &[i32]) {
     let mut ids: Vec<i32> = response.brokers.iter().map(|b| b.node_id).collect();
     ids.sort_unstable();
     assert_eq!(ids, brokers);
-    assert!(brokers.contains(&response.controller_id), "changes are asked of a broker, not of node {}", response.controller_id);
+    assert!(
+        brokers.contains(&response.controller_id),
+        "changes are asked of a broker, not of node {}",
+        response.controller_id
+    );
     for partition in response.topics.iter().flat_map(|t| &t.partitions) {
         assert!(partition.replica_nodes.iter().all(|id| brokers.contains(id)), "{partition:?}");
     }

@@ -34,7 +34,8 @@ fn a_killed_and_a_hanging_leader_are_replaced_without_gossip() {
             let view = cluster.get(witness, "/admin/v1/why/partitions/t/0")?;
             let leads = format!("leader {} ", victim + 1);
             let summary = view["summary"].as_str()?.to_owned();
-            (summary.contains("leader ") && !summary.contains(&leads) && !summary.starts_with("leader none")).then_some(())
+            (summary.contains("leader ") && !summary.contains(&leads) && !summary.starts_with("leader none"))
+                .then_some(())
         });
         let so_far = stream.written();
         cluster.until("it takes records", || (stream.written() > so_far + 100).then_some(()));

@@ -354,7 +354,11 @@ fn a_replica_that_may_have_lost_unsynced_records_leads_only_as_the_last_isr_memb
         Happening::PartitionsChanged { change, .. } => Some(*change),
         _ => None,
     });
-    assert_eq!(kinds.filter(|kind| *kind == PartitionChangeKind::UncleanLeader).count(), 1, "one unclean election event");
+    assert_eq!(
+        kinds.filter(|kind| *kind == PartitionChangeKind::UncleanLeader).count(),
+        1,
+        "one unclean election event"
+    );
     assert_eq!(cluster.partition(other).recovery_state, LeaderRecoveryState::Recovered);
 }
 

@@ -6,7 +6,7 @@ use crate::{Caller, Problem};
 use axum::Json;
 use axum::extract::rejection::{JsonRejection, PathRejection, QueryRejection};
 use axum::extract::{Path, Query};
-use rookery_api::{GroupMember, MemberPage};
+use rookery_api::{MemberPage, UserMemberships};
 use rookery_raft::controller::security_control::{MembershipChange, SecurityCommand, SecurityError, SecurityResponse};
 use rookery_raft::controller::{CommandResponse, ControllerCommand};
 use rookery_raft::record::UserGroups;
@@ -47,14 +47,14 @@ pub async fn list_memberships(
     post,
     path = "/admin/v1/users/{user}/groups",
     request_body = UserGroupChanges,
-    responses((status = 200, body = GroupMember))
+    responses((status = 200, body = UserMemberships))
 )]
 pub async fn alter_user_groups(
     caller: Caller,
     user: Result<Path<String>, PathRejection>,
     _: NoQuery,
     body: Result<Json<UserGroupChanges>, JsonRejection>,
-) -> Result<Json<GroupMember>, Problem> {
+) -> Result<Json<UserMemberships>, Problem> {
     let Path(user) = user?;
     let Json(UserGroupChanges { add, remove }) = body?;
     let user = user.strip_prefix("User:").unwrap_or(&user);
@@ -93,6 +93,6 @@ fn names(given: &[String]) -> Result<Vec<String>, Problem> {
     Ok(UserGroups::new(names).map_err(Problem::bad_request)?.names().map(str::to_owned).collect())
 }
 
-fn member(name: &str, groups: &UserGroups) -> GroupMember {
-    GroupMember { name: name.to_owned(), groups: groups.names().map(str::to_owned).collect() }
+fn member(name: &str, groups: &UserGroups) -> UserMemberships {
+    UserMemberships { name: name.to_owned(), groups: groups.names().map(str::to_owned).collect() }
 }

@@ -70,13 +70,14 @@ impl Signals {
         let (mut interrupt, mut terminate) = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
         let (stopping, abandoning) = (stop.clone(), abandon.clone());
         tokio::spawn(async move {
-            for token in [stopping, abandoning] {
+            let waiting = "waiting for in-flight requests; interrupt again to stop immediately";
+            for (token, message) in [(stopping, waiting), (abandoning, "stopping")] {
                 tokio::select! {
                     _ = interrupt.recv() => {}
                     _ = terminate.recv() => {}
                 }
                 token.cancel();
-                say("waiting for in-flight requests; interrupt again to stop immediately");
+                say(message);
             }
         });
         Ok(Self { stop, abandon })

@@ -4,7 +4,7 @@ use crate::http::{CHANGE_MAX, HttpAddress, Typed, segment};
 use crate::output::{OutputArgument, table};
 use anyhow::Result;
 use clap::Args;
-use rookery_api::GroupMember;
+use rookery_api::UserMemberships;
 use rookery_base::text::escape;
 use serde_json::json;
 
@@ -29,7 +29,7 @@ pub struct Memberships {
 pub fn list(http: &HttpAddress, selection: &Selection, output: OutputArgument) -> Result<()> {
     let name = selection.name.as_deref().map(|name| name.strip_prefix("User:").unwrap_or(name));
     let group = selection.group.as_deref().map(|group| group.strip_prefix("Group:").unwrap_or(group));
-    let (mut members, _) = http.pages::<GroupMember>("/admin/v1/memberships", "users")?;
+    let (mut members, _) = http.pages::<UserMemberships>("/admin/v1/memberships", "users")?;
     members.retain(|member| {
         name.is_none_or(|name| member.name == name)
             && group.is_none_or(|group| member.groups.iter().any(|own| own == group))
@@ -44,7 +44,7 @@ pub fn alter(http: &HttpAddress, action: &str, change: &Memberships, output: Out
     output.show(&member, || rows(std::slice::from_ref(&member)))
 }
 
-fn rows(members: &[Typed<GroupMember>]) -> String {
+fn rows(members: &[Typed<UserMemberships>]) -> String {
     let mut table = table(["user", "groups"]);
     for member in members {
         table.add_row([&member.name, &member.groups.join(", ")].map(|cell| escape(cell).into_owned()));

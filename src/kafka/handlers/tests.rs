@@ -792,7 +792,10 @@ async fn check_api(f: &Fixture, key: ApiKey, version: i16) {
             let asked = |name| wire::DescribeQuorumRequest { topics: vec![topic(name)] };
             let answer = f.ask_both(version, &asked("__cluster_metadata")).await;
             let reported = &answer.topics[0].partitions[0];
-            assert_eq!((answer.error_code, reported.error_code, reported.leader_id, reported.leader_epoch), (OK, OK, ME.0, 3));
+            assert_eq!(
+                (answer.error_code, reported.error_code, reported.leader_id, reported.leader_epoch),
+                (OK, OK, ME.0, 3)
+            );
             let ends = [&reported.current_voters, &reported.observers].map(|replicas| replicas[0].log_end_offset);
             assert_eq!((reported.high_watermark, ends), (9, [10, 6]), "Kafka reports exclusive end offsets");
             assert_eq!(answer.nodes.len(), usize::from(version >= 2));

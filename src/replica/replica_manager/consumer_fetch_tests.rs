@@ -337,7 +337,8 @@ impl World {
         for (name, offsets_or_error, end) in included(&all, &fetched) {
             let (_, last) = self.consumer.iter().find(|(topic, _)| named(topic) == name).expect("asked for").1;
             // A new log start is reported only with the partition's next change.
-            let high_watermark = |offsets_or_error: OffsetsOrError| offsets_or_error.map(|(high_watermark, _)| high_watermark);
+            let high_watermark =
+                |offsets_or_error: OffsetsOrError| offsets_or_error.map(|(high_watermark, _)| high_watermark);
             assert_eq!((Some(high_watermark(offsets_or_error)), end), (last.map(high_watermark), None), "{name:?}");
         }
     }
@@ -369,7 +370,8 @@ async fn a_full_response_reads_no_further_partitions() {
         let bounds = FetchBounds { max_bytes: 10_000, ..within(Duration::ZERO) };
         let fetched =
             manager.fetch(&once(&[(first, 0), ("larger", 0), ("last", 0)]), bounds, ReadUncommitted, None).await;
-        let have_records: Vec<bool> = fetched.reads.iter().map(|of| of.result.as_ref().unwrap().read.size > 0).collect();
+        let have_records: Vec<bool> =
+            fetched.reads.iter().map(|of| of.result.as_ref().unwrap().read.size > 0).collect();
         assert_eq!(have_records, expected, "behind a {first} batch");
     }
 }

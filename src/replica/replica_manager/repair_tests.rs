@@ -349,7 +349,11 @@ async fn a_batch_request_with_a_wrong_epoch_or_an_uncommitted_offset_is_refused(
     };
     assert_eq!(ask(valid.clone()).await, 0);
     assert_eq!(ask(BatchRequest { last_offset: 3, ..valid.clone() }).await, 78, "not committed");
-    assert_eq!(ask(BatchRequest { leader_epoch: LeaderEpoch(1), ..valid.clone() }).await, 75, "an unknown leader epoch");
+    assert_eq!(
+        ask(BatchRequest { leader_epoch: LeaderEpoch(1), ..valid.clone() }).await,
+        75,
+        "an unknown leader epoch"
+    );
     assert_eq!(ask(BatchRequest { broker_epoch: BrokerEpoch(4), ..valid.clone() }).await, 77, "a stale broker epoch");
     assert_eq!(ask(BatchRequest { broker: NodeId(3), ..valid.clone() }).await, 77, "no replica");
     assert_eq!(ask(BatchRequest { id: Q, ..valid.clone() }).await, 77);

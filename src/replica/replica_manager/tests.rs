@@ -419,12 +419,9 @@ async fn a_follower_in_its_disk_reserve_replicates_only_internal_topics() {
     log.tell(&manager, &topic("t", TOPIC, OTHER));
     log.tell(&manager, &topic("__consumer_offsets", OTHER_TOPIC, OTHER));
     let followed = || {
-        manager
-            .reconciler
-            .streams
-            .lock()
-            .get(&OTHER)
-            .map(|stream| [P, Q].map(|id| stream.fetcher().lock().has_space(id).expect("the partition is still fetched")))
+        manager.reconciler.streams.lock().get(&OTHER).map(|stream| {
+            [P, Q].map(|id| stream.fetcher().lock().has_space(id).expect("the partition is still fetched"))
+        })
     };
     assert_eq!(followed(), Some([true, true]));
     manager.set_disk_space(DiskSpace::Low);

@@ -109,7 +109,11 @@ fn a_progress_report_that_races_with_its_fetch_is_counted_or_must_be_repeated() 
         let fetch = leader.next_fetch(end, end - 1);
         let progress = leader.progress(end);
         let report_until_accepted = || while leader.node.service.progress(&progress).is_err() {};
-        race(round, || drop(leader.node.service.begin(&fetch, &Default::default()).expect("in turn")), report_until_accepted);
+        race(
+            round,
+            || drop(leader.node.service.begin(&fetch, &Default::default()).expect("in turn")),
+            report_until_accepted,
+        );
         assert_eq!(leader.node.partition.high_watermark(), end, "round {round}");
     }
 }

@@ -849,8 +849,9 @@ impl World {
         if !self.nodes[at].failed {
             self.nodes[at].disk = None;
         }
-        for (source, (event, state)) in
-            std::mem::take(&mut self.nodes[at].received).into_iter().flat_map(|(s, e)| e.into_iter().map(move |e| (s, e)))
+        for (source, (event, state)) in std::mem::take(&mut self.nodes[at].received)
+            .into_iter()
+            .flat_map(|(s, e)| e.into_iter().map(move |e| (s, e)))
         {
             self.orphan_call(at, &event, state);
             let node = &mut self.nodes[at];
@@ -1086,7 +1087,12 @@ impl World {
         let node = &mut self.nodes[at];
         if let Some(unreported) = node.unreported.take() {
             let disk = directory(node.id, node.disk_number);
-            self.controller.update_directory(node.id, node.broker_epoch, disk, unreported == UnreportedChange::Reopened);
+            self.controller.update_directory(
+                node.id,
+                node.broker_epoch,
+                disk,
+                unreported == UnreportedChange::Reopened,
+            );
         }
     }
 

@@ -120,7 +120,7 @@ const RELEASES: &[(&str, &[&str])] = &[
     ("interface.txt", WITHDRAWN),
     ("2dd6ccb2/interface.txt", &[]),
     ("717520e3/interface.txt", &[]),
-    ("607bdeed/interface.txt", &[]),
+    ("607bdeed/interface.txt", WRONG_SCHEMA),
 ];
 
 const WITHDRAWN: &[&str] = &[
@@ -130,6 +130,10 @@ const WITHDRAWN: &[&str] = &[
     "schema ProduceResponse: .message:null",
     "schema ProduceResponse: :null",
 ];
+
+/// These named the schema of a consumer group's member, but the responses had a user's groups.
+const WRONG_SCHEMA: &[&str] =
+    &["route /admin/v1/users/{user}/groups POST: 200:GroupMember", "schema MemberPage: .users[]:GroupMember"];
 
 /// Names by subject.
 #[derive(Default)]

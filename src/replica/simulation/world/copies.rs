@@ -12,7 +12,8 @@ pub(super) enum CopyInFlight {
 impl World {
     pub(super) fn advance_copies(&mut self, at: usize) {
         let node = &self.nodes[at];
-        let sources: Vec<_> = node.fetchers.keys().copied().filter(|source| !node.received.contains_key(source)).collect();
+        let sources: Vec<_> =
+            node.fetchers.keys().copied().filter(|source| !node.received.contains_key(source)).collect();
         for source in sources {
             while self.chance(70) {
                 self.advance_copy(at, source);

@@ -118,7 +118,11 @@ impl Rollback {
 
     fn elect(&mut self, at: usize) {
         let node = &self.world.nodes[at];
-        if !node.up || node.failed || node.unreported.is_some() || !self.world.controller.now().brokers[&node.id].eligible {
+        if !node.up
+            || node.failed
+            || node.unreported.is_some()
+            || !self.world.controller.now().brokers[&node.id].eligible
+        {
             return;
         }
         if self.has_hold() {

@@ -90,7 +90,9 @@ pub fn kinds() -> Vec<Kind> {
             let mut damaged = Damaged { node, off, edit, then, said: None };
             match then {
                 Reaction::Starts => {}
-                Reaction::Logs(what) | Reaction::Rebuilds(what) => damaged.said = await_log_line(world, node, before, what)?,
+                Reaction::Logs(what) | Reaction::Rebuilds(what) => {
+                    damaged.said = await_log_line(world, node, before, what)?
+                }
                 Reaction::NeedsReplacement => damaged.said = read_from(world, node, tag, before)?,
             }
             Ok(Box::new(damaged) as Box<dyn Active>)
