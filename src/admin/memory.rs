@@ -55,9 +55,9 @@ pub(super) struct FetchSource {
 
 /// Memory that is reserved for one request, and released on drop.
 pub struct Reservation {
-    bytes: memory::Held,
+    bytes: memory::MemoryReservation,
     /// The same bytes in the share of their client.
-    share: Option<(memory::Held, Arc<Pool>)>,
+    share: Option<(memory::MemoryReservation, Arc<Pool>)>,
 }
 
 /// A response, which holds its memory until it is sent.
@@ -115,12 +115,16 @@ impl Memory {
     }
 
     /// Waits for the memory of a fetch. The caller must not hold that of another.
-    pub async fn for_fetch(&self, bytes: usize) -> Option<memory::Held> {
+    pub async fn for_fetch(&self, bytes: usize) -> Option<memory::MemoryReservation> {
         timeout(FETCH_WAIT_MAX, self.fetches.take(bytes)).await.ok()
     }
 
     /// Waits until `source` may have another fetch of `bytes` in flight, and returns its guard.
-    pub(super) async fn fetch_turn(&self, source: FetchSource, bytes: usize) -> Option<(memory::Held, Arc<Pool>)> {
+    pub(super) async fn fetch_turn(
+        &self,
+        source: FetchSource,
+        bytes: usize,
+    ) -> Option<(memory::MemoryReservation, Arc<Pool>)> {
         let pool = self.sources.get_or(source, || Pool::new("http", self.fetches.total() / 2));
         let held = timeout(FETCH_WAIT_MAX, pool.take(bytes)).await.ok()?;
         Some((held, pool))

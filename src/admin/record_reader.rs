@@ -55,7 +55,7 @@ pub struct Fetched {
     pub offset: i64,
     pub data: PartitionData,
     /// Must be dropped before the next fetch, which may wait for it.
-    pub memory: memory::Held,
+    pub memory: memory::MemoryReservation,
 }
 
 /// The `max.message.bytes` of a topic.
@@ -103,7 +103,7 @@ async fn fetch_within_memory(
     leader: &Leader<'_>,
     request: &FetchRequest,
     mut expected: usize,
-) -> Result<Option<(PartitionData, memory::Held)>, ClientError> {
+) -> Result<Option<(PartitionData, memory::MemoryReservation)>, ClientError> {
     loop {
         let Some(_turn) = api.memory.fetch_turn(leader.fetch_source(), expected).await else { return Ok(None) };
         leader.await_quota().await?;

@@ -2,7 +2,8 @@
 //! defines the shares and their sizes.
 //!
 //! A [`Pool`] allocates nothing. A caller reserves the number of bytes that it is about to hold,
-//! and releases them by dropping the returned [`Held`]. Waiters are served in arrival order.
+//! and releases them by dropping the returned [`MemoryReservation`]. Waiters are served in arrival
+//! order.
 //!
 //! Two rules keep every wait finite, and each user of a pool documents how it follows them:
 //!
@@ -10,8 +11,8 @@
 //! - A caller that holds bytes of a pool never waits for a task that is waiting for that pool.
 //!
 //! So if a buffer turns out larger than its reservation, the caller
-//! [tries to grow](Held::try_grow_to) the reservation. If that fails, it drops the buffer,
-//! [waits for enough bytes](Held::wait_for) and builds the buffer again.
+//! [tries to grow](MemoryReservation::try_grow_to) the reservation. If that fails, it drops the
+//! buffer, [waits for enough bytes](MemoryReservation::wait_for) and builds the buffer again.
 //!
 //! A task can record which pools it holds bytes of (`track_holdings`) and check whether any of them
 //! has a waiter or was recently found full (`holdings_are_awaited`). A connection uses this to
@@ -44,14 +45,14 @@ struct Shared {
 
 /// A reservation of bytes in a [`Pool`]. Dropping it releases them.
 #[derive(Debug)]
-pub struct Held {
+pub struct MemoryReservation {
     pool: Pool,
     bytes: usize,
     /// Lists `pool` once while `bytes` is not zero, if the task that took them is tracked.
     listed_in: Option<Holdings>,
 }
 
-/// The pool of each non-empty [`Held`] that one task has taken.
+/// The pool of each non-empty [`MemoryReservation`] that one task has taken.
 type Holdings = Arc<Mutex<Vec<Pool>>>;
 
 tokio::task_local! {
@@ -132,13 +133,13 @@ impl Pool {
 
     /// Returns an empty reservation, which can grow later.
     #[inline]
-    pub fn nothing(&self) -> Held {
-        Held { pool: self.clone(), bytes: 0, listed_in: None }
+    pub fn nothing(&self) -> MemoryReservation {
+        MemoryReservation { pool: self.clone(), bytes: 0, listed_in: None }
     }
 
     /// Waits until `bytes` are free, and reserves them. A request for more than the pool's size
     /// reserves the whole pool, so it runs alone.
-    pub async fn take(&self, bytes: usize) -> Held {
+    pub async fn take(&self, bytes: usize) -> MemoryReservation {
         let mut held = self.nothing();
         if !held.try_grow_to(bytes) {
             let bytes = self.counted(bytes);
@@ -151,7 +152,7 @@ impl Pool {
 
     /// Reserves `bytes` if they are free. Never waits, and never overtakes a waiter.
     #[inline]
-    pub fn try_take(&self, bytes: usize) -> Option<Held> {
+    pub fn try_take(&self, bytes: usize) -> Option<MemoryReservation> {
         let mut held = self.nothing();
         held.try_grow_to(bytes).then_some(held)
     }
@@ -167,7 +168,7 @@ pub fn was_spent(part: &'static str) {
     metrics::counter!("rookery_memory_spent_total", "part" => part).increment(1);
 }
 
-impl Held {
+impl MemoryReservation {
     /// The number of reserved bytes.
     pub fn bytes(&self) -> usize {
         self.bytes
@@ -229,7 +230,7 @@ impl Held {
 
     /// Returns the same `bytes`, which keep this reservation until their last slice is dropped.
     pub fn attach(self, bytes: Bytes) -> Bytes {
-        struct Counted(Bytes, #[allow(dead_code, reason = "it is held")] Held);
+        struct Counted(Bytes, #[allow(dead_code, reason = "it is held")] MemoryReservation);
         impl AsRef<[u8]> for Counted {
             fn as_ref(&self) -> &[u8] {
                 &self.0
@@ -239,7 +240,7 @@ impl Held {
     }
 }
 
-impl Drop for Held {
+impl Drop for MemoryReservation {
     #[inline]
     fn drop(&mut self) {
         self.keep(0);

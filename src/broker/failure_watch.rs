@@ -249,10 +249,10 @@ impl FailureWatch {
             }
             return Vec::new();
         }
-        let stood_by = watching.paused_since.take();
+        let discount_standby_time = watching.paused_since.take();
         if let Some(watcher) = &mut watching.brokers {
-            if let Some(since) = stood_by {
-                watcher.stood_by(since, now);
+            if let Some(since) = discount_standby_time {
+                watcher.discount_standby_time(since, now);
             }
             return Vec::new();
         }

@@ -79,7 +79,7 @@ pub trait Metadata: Send + Sync + 'static {
     /// Reports that `node` is not the controller, or did not respond.
     fn controller_was_wrong(&self, node: NodeId);
     /// Reports that the image is stuck behind the controller's, so its source may be cut off.
-    fn stands_still(&self);
+    fn report_stalled_image(&self);
     /// The cluster's id once this node has joined or formed one.
     fn cluster_id(&self) -> Option<ClusterId>;
     /// Submits to this node's controller; [`ControllerError::NotController`] unless it is active.

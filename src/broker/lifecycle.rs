@@ -124,7 +124,7 @@ pub trait BrokerHooks: Send + Sync + 'static {
     /// The registration with the `reported` directories is committed, under `epoch`.
     fn registered(&self, epoch: BrokerEpoch, reported: &[Directory]);
     /// Completes when the broker has lost data, and so needs a new epoch.
-    fn is_void(&self) -> BoxFuture<'_, ()>;
+    fn needs_new_epoch(&self) -> BoxFuture<'_, ()>;
     /// The controller accepted the heartbeat **sent** at this time, and its metadata is applied
     /// here.
     fn confirmed(&self, sent: Instant);
@@ -363,7 +363,7 @@ impl Lifecycle {
         loop {
             tokio::select! {
                 biased;
-                () = self.hooks.is_void(), if leave_by.is_none() => {
+                () = self.hooks.needs_new_epoch(), if leave_by.is_none() => {
                     tracing::warn!(epoch = registration.epoch.0, "this broker needs a new broker epoch after losing data; registering again");
                     return false;
                 }
@@ -397,7 +397,7 @@ impl Lifecycle {
                             there = there.0,
                             "this node's metadata is behind the controller's and is not advancing"
                         );
-                        self.metadata.stands_still();
+                        self.metadata.report_stalled_image();
                     }
                     match (leave_by, reply) {
                         (Some(_), BrokerHeartbeatResponse { should_shut_down: true, .. }) => return true,

@@ -229,7 +229,7 @@ impl Metadata for MetadataCell {
         }
     }
 
-    fn stands_still(&self) {
+    fn report_stalled_image(&self) {
         match self.get() {
             Some(LocalMetadata::Observer { observer, .. }) => observer.switch_voter(),
             // This affects only the standby observer; a voter follows its leader.

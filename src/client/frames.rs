@@ -3,7 +3,7 @@
 use super::sasl::RoundTrip;
 use super::{ClientError, FRAME_BYTES_MAX};
 use bytes::{Buf, Bytes, BytesMut};
-use rookery_base::memory::{Held, Pool};
+use rookery_base::memory::{MemoryReservation, Pool};
 use rookery_base::outgoing::Outgoing;
 use rookery_protocol::codec::Segments;
 use rookery_protocol::messages::header::read_response;
@@ -52,7 +52,7 @@ pub(super) struct Framed<S> {
     pub buffer: BytesMut,
     pub memory: Option<FrameMemory>,
     /// The reservation for the frame that is being read.
-    pub held: Option<Held>,
+    pub held: Option<MemoryReservation>,
 }
 
 impl<S: AsyncRead + Unpin> Framed<S> {

@@ -101,7 +101,7 @@ impl<C: Coordinator> Elections<C> {
             *current = topic.map(|topic| (topic.id, Arc::new(ReplicaLog::new(self.replicas.clone(), topic.id))));
         }
         let Some((id, log)) = current else { return };
-        let led = self.replicas.led(*id);
+        let led = self.replicas.led_partitions(*id);
         // The replicas may have this metadata before the publisher does.
         runtime.advance_image(self.replicas.image());
         for partition in runtime.partitions().into_iter().filter(|partition| !led.contains_key(partition)) {

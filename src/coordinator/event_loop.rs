@@ -63,7 +63,7 @@ use super::{
     encode_batch,
 };
 use bytes::Bytes;
-use rookery_base::memory::{Held, Pool};
+use rookery_base::memory::{MemoryReservation, Pool};
 use rookery_base::planted::planted;
 use rookery_raft::image::MetadataImage;
 use std::collections::{BTreeSet, VecDeque};
@@ -159,7 +159,7 @@ pub struct EventLoop<S: CoordinatorShard> {
     in_flight: VecDeque<Batch<S::Change>>,
     uncommitted_bytes: usize,
     /// The pool memory for the uncommitted bytes beyond `OWN_BYTES`.
-    held: Held,
+    held: MemoryReservation,
     deferred: VecDeque<Deferred<S::Response>>,
     outstanding: BTreeSet<RequestId>,
     responses: Vec<Response<S::Response>>,

@@ -73,7 +73,7 @@ fn read_error(error: ReplicaError) -> ReadError {
 
 impl CoordinatorLog for ReplicaLog {
     fn is_leadership_confirmed(&self, partition: i32, leader_epoch: LeaderEpoch) -> bool {
-        self.partition(partition).is_some_and(|partition| partition.stands_in(leader_epoch))
+        self.partition(partition).is_some_and(|partition| partition.leads_with_lease(leader_epoch))
     }
 
     fn is_below_min_isr(&self, partition: i32) -> bool {

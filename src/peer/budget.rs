@@ -9,7 +9,7 @@
 //! permanently.
 
 use super::Lane;
-use rookery_base::memory::{Held, Pool};
+use rookery_base::memory::{MemoryReservation, Pool};
 
 /// A request or response of at most this size counts as tiny.
 const TINY_BYTES: usize = 4 << 10;
@@ -44,7 +44,7 @@ impl PeerBudget {
     }
 
     /// Reserves memory for a request of `bytes` bytes, waiting until it is available.
-    pub async fn take(&self, lane: Lane, bytes: usize) -> Held {
+    pub async fn take(&self, lane: Lane, bytes: usize) -> MemoryReservation {
         let Requests { tiny, large } = &self.lanes[lane as usize];
         let pool = if bytes <= TINY_BYTES { tiny } else { large };
         pool.take(bytes.min(pool.total() / 2)).await

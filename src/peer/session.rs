@@ -18,7 +18,7 @@ use super::writer::write_frames;
 use super::{ClosedReason, Lane, LaneLimits, PeerError, PeerIdentity, PeerService};
 use bytes::Bytes;
 use futures_util::future::{Either, poll_immediate};
-use rookery_base::memory::{Held, Pool};
+use rookery_base::memory::{MemoryReservation, Pool};
 use rookery_base::scheduling::{Gated, pipeline};
 use std::net::SocketAddr;
 use std::pin::pin;
@@ -224,7 +224,7 @@ enum Refused {
 struct ReservedBytes {
     gauge: ::metrics::Gauge,
     bytes: usize,
-    _held: Held,
+    _held: MemoryReservation,
 }
 
 impl Drop for ReservedBytes {

@@ -117,7 +117,7 @@ fn read(partition: &Partition, epoch: LeaderEpoch, from: Option<Cursor>) -> Resu
     // A read without batches has found a gap up to the end.
     let offset = batches.last().map_or(end.max(from.offset), RecordBatch::next_offset);
     let next = Cursor { offset, epoch: log.epoch_of(offset - 1).unwrap_or(LeaderEpoch::NONE), horizon };
-    if !partition.stands_in(epoch) {
+    if !partition.leads_with_lease(epoch) {
         return Err(refusal(MOVED));
     }
     let aborted = result.aborted.iter();

@@ -55,7 +55,7 @@ pub enum MessageError {
     UnknownVersion(u8),
     /// A count, length or offset is invalid.
     #[error("`{field}` has the invalid value {value}")]
-    Impossible {
+    InvalidField {
         /// The field's name.
         field: &'static str,
         /// The invalid value.
@@ -271,7 +271,7 @@ impl ReplicaFetchRequest {
             let last_fetched_epoch = LeaderEpoch(reader.i32()?);
             let log_start = reader.offset("log start offset")?;
             if synced > fetch_offset {
-                return Err(MessageError::Impossible { field: "synced offset", value: synced });
+                return Err(MessageError::InvalidField { field: "synced offset", value: synced });
             }
             let max_bytes = reader.u32()?;
             Ok(FetchPartition { id, leader_epoch, fetch_offset, synced, last_fetched_epoch, log_start, max_bytes })
@@ -329,7 +329,7 @@ impl ReplicaFetchResponse {
             let diverging = match reader.u8()? {
                 0 => None,
                 1 => Some(DivergingEpoch { epoch: LeaderEpoch(reader.i32()?), end_offset: reader.i64()? }),
-                flag => return Err(MessageError::Impossible { field: "diverging flag", value: i64::from(flag) }),
+                flag => return Err(MessageError::InvalidField { field: "diverging flag", value: i64::from(flag) }),
             };
             lengths.push(reader.u32()? as usize);
             Ok(FetchedPartition { id, error, leader_epoch, high_watermark, log_start, diverging, batches: Vec::new() })
@@ -470,14 +470,14 @@ impl Reader {
 
     fn offset(&mut self, field: &'static str) -> Result<i64, MessageError> {
         let value = self.i64()?;
-        if value < 0 { Err(MessageError::Impossible { field, value }) } else { Ok(value) }
+        if value < 0 { Err(MessageError::InvalidField { field, value }) } else { Ok(value) }
     }
 
     fn id(&mut self) -> Result<TopicIdPartition, MessageError> {
         let topic_id = TopicId(Uuid::from_u128(self.u128()?));
         let partition = self.i32()?;
         if partition < 0 {
-            return Err(MessageError::Impossible { field: "partition", value: i64::from(partition) });
+            return Err(MessageError::InvalidField { field: "partition", value: i64::from(partition) });
         }
         Ok(TopicIdPartition { topic_id, partition })
     }
@@ -497,7 +497,7 @@ impl Reader {
     ) -> Result<Vec<T>, MessageError> {
         let claimed = self.u32()? as usize;
         if claimed > self.bytes.remaining() / least {
-            return Err(MessageError::Impossible { field, value: claimed as i64 });
+            return Err(MessageError::InvalidField { field, value: claimed as i64 });
         }
         let mut list = Vec::with_capacity(claimed);
         for _ in 0..claimed {
@@ -596,7 +596,7 @@ mod tests {
         let mut bytes = request().encode().to_vec();
         let at = 1 + 16 + 24 + 8;
         bytes[at..at + 4].copy_from_slice(&u32::MAX.to_be_bytes());
-        assert!(matches!(ReplicaFetchRequest::decode(bytes.into()), Err(MessageError::Impossible { .. })));
+        assert!(matches!(ReplicaFetchRequest::decode(bytes.into()), Err(MessageError::InvalidField { .. })));
     }
 
     #[test]
@@ -605,7 +605,7 @@ mod tests {
         lie.changed[0].synced = 91;
         assert!(matches!(
             ReplicaFetchRequest::decode(lie.encode()),
-            Err(MessageError::Impossible { field: "synced offset", value: 91 })
+            Err(MessageError::InvalidField { field: "synced offset", value: 91 })
         ));
     }
 

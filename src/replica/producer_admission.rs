@@ -125,7 +125,7 @@ impl ProducerAdmission {
         let recent = &self.recent[(id % RECENT_SLOTS as u64) as usize];
         let is_recent = recent.load(Ordering::Relaxed) == producer_id;
         if !partition.log().knows_producer(producer_id) {
-            if !partition.stands_in(LeaderEpoch::NONE) {
+            if !partition.leads_with_lease(LeaderEpoch::NONE) {
                 return true;
             }
             let growth = if is_recent { Growth::Existing } else { self.budget.growth_of_new_id(principal) };
@@ -143,7 +143,7 @@ impl ProducerAdmission {
     /// Like [`admit`](Self::admit), for a marker from a transaction coordinator.
     pub fn admit_marker(&self, partition: &Partition, producer_id: i64) -> bool {
         partition.log().knows_producer(producer_id)
-            || !partition.stands_in(LeaderEpoch::NONE)
+            || !partition.leads_with_lease(LeaderEpoch::NONE)
             || self.ledger.lock().reserve(partition.id().topic_id, Growth::Member, producer_id)
     }
 

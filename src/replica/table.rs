@@ -80,7 +80,7 @@ impl PartitionTable {
     }
 
     /// The partitions of a topic that this broker leads, with their leader epochs.
-    pub fn led(&self, topic_id: TopicId) -> BTreeMap<i32, LeaderEpoch> {
+    pub fn led_partitions(&self, topic_id: TopicId) -> BTreeMap<i32, LeaderEpoch> {
         let table = self.load();
         let led = of_topic(&table, topic_id).filter_map(|partition| match partition.role() {
             (Role::Leader, epoch) => Some((partition.id().partition, epoch)),

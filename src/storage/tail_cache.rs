@@ -15,7 +15,7 @@
 
 mod reads;
 
-pub(crate) use reads::{KEPT, ReadVersion};
+pub(crate) use reads::{READ_TTL, ReadVersion};
 
 use crate::partition_log::LogRead;
 use bytes::Bytes;

@@ -15,7 +15,7 @@ use rookery_protocol::topics::{is_internal, is_legal_topic_name, is_reserved};
 use rookery_raft::controller::CommandResponse;
 use rookery_raft::controller::topic_rules::{self, RETENTION_RULES};
 use rookery_raft::ids::{MetadataOffset, TopicId, TopicIdPartition};
-use rookery_raft::image::events::Happening;
+use rookery_raft::image::events::EventDetail;
 use rookery_raft::image::{MetadataImage, TopicImage};
 use rookery_raft::record::ConfigResource;
 use rookery_raft::tiering::{RemotePointer, RestoredPartition, RestoredTopic, TieringCommand, TieringResponse};
@@ -214,7 +214,7 @@ async fn find_point(
 /// An offset from which, by the image's events, no topic has had this name.
 fn absent_since(image: &MetadataImage, topic: &str) -> Option<MetadataOffset> {
     let deletion = image.events.iter().rfind(|(_, event)| match &event.what {
-        Happening::TopicsDeleted(names) => names.more > 0 || names.listed.iter().any(|name| **name == *topic),
+        EventDetail::TopicsDeleted(names) => names.more > 0 || names.listed.iter().any(|name| **name == *topic),
         _ => false,
     });
     let (_, event) = deletion.or_else(|| image.events.iter().next())?;

@@ -4,7 +4,7 @@
 //! The cluster has a topic `orders` and a group `g`, and is unchanged afterwards: mutating
 //! operations receive only input that they must reject.
 
-use crate::harness::{Cluster, PATIENCE};
+use crate::harness::{Cluster, WAIT_TIMEOUT};
 use crate::http::Api;
 use serde_json::{Value, json};
 use std::io::{Read as _, Write as _};
@@ -313,7 +313,7 @@ fn answered(port: u16, method: &str, path: &str, kind: &str, body: &str) -> (u16
         "{method} {path} HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\ncontent-type: {kind}\r\ncontent-length: {length}\r\n\r\n"
     );
     let mut stream = TcpStream::connect(("127.0.0.1", port)).unwrap();
-    stream.set_read_timeout(Some(PATIENCE)).unwrap();
+    stream.set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
     stream.write_all((head + body).as_bytes()).unwrap_or_else(|error| panic!("{asked}: {error}"));
     let mut answer = Vec::new();
     stream.read_to_end(&mut answer).unwrap_or_else(|error| panic!("{asked}: {error}"));

@@ -59,16 +59,16 @@ fn a_saved_plan_runs_once_and_mode_full_fills_a_new_broker() {
     start(&mut cluster, 1);
     until_says(&cluster, &format!("balancer plan --save {path}"), true, "broker 2 is below its share of replicas");
     assert_eq!(brokers(&cluster, "replicas"), json!([6, 0]));
-    assert!(cluster.admin_well(&["balancer", "apply", path]).contains("queued 3 moves"));
+    assert!(cluster.admin_ok(&["balancer", "apply", path]).contains("queued 3 moves"));
     wait_for_replicas(&cluster, &[3, 3]);
     until_says(&cluster, "balancer status", true, "0 pending, 3 completed");
     let (succeeded, output) = cluster.admin(&["balancer", "apply", path]);
     assert!(!succeeded && output.contains("the plan is stale"), "{output}");
 
-    cluster.admin_well(&["balancer", "mode", "full"]);
+    cluster.admin_ok(&["balancer", "mode", "full"]);
     start(&mut cluster, 2);
     wait_for_replicas(&cluster, &[2, 2, 2]);
-    cluster.admin_well(&["broker", "drain", "2"]);
+    cluster.admin_ok(&["broker", "drain", "2"]);
     until_says(&cluster, "why balancer", true, "idle in mode full: no move is needed");
     until_says(&cluster, "balancer plan", true, "nothing to move");
     assert_eq!(brokers(&cluster, "replicas"), json!([3, 0, 3]));
@@ -82,7 +82,7 @@ fn healing_waits_for_the_end_of_maintenance_and_stalls_until_a_broker_joins() {
     until_says(&cluster, "broker can-stop 1", false, "quorum would lose its majority");
     until_says(&cluster, "broker maintenance 3 --for 10m", true, "broker 3 is in maintenance");
     assert_eq!(brokers(&cluster, "leads")[2], 0);
-    assert!(cluster.admin_well(&["broker", "list"]).contains("maintenance"));
+    assert!(cluster.admin_ok(&["broker", "list"]).contains("maintenance"));
     for command in ["can-stop", "maintenance"] {
         let (succeeded, output) = cluster.admin(&["broker", command, "2"]);
         assert!(!succeeded && output.contains("6 partitions, such as t-0, would be below"), "{output}");
@@ -95,7 +95,7 @@ fn healing_waits_for_the_end_of_maintenance_and_stalls_until_a_broker_joins() {
     // Without maintenance the balancer would count down to the rebuild, and then stall.
     let status = until_says(&cluster, "balancer status", true, "in mode heal");
     assert!(status.starts_with("idle") && !status.contains("rebuilt"), "{status}");
-    cluster.admin_well(&["broker", "maintenance", "3", "--end"]);
+    cluster.admin_ok(&["broker", "maintenance", "3", "--end"]);
     until_says(&cluster, "why balancer", true, "add a broker");
     until_says(&cluster, "health --cluster", false, "stalled in mode heal");
 

@@ -14,7 +14,7 @@ impl Cluster {
         (output.status.success(), String::from_utf8(said).unwrap())
     }
 
-    pub fn admin_well(&self, args: &[&str]) -> String {
+    pub fn admin_ok(&self, args: &[&str]) -> String {
         let (is_well, said) = self.admin(args);
         assert!(is_well, "{args:?}: {said}\n{}", self.tails());
         said
@@ -31,7 +31,7 @@ impl Cluster {
     fn wait_until_settled(&self, topic: &str) {
         self.until("nothing moves and no throttle is left", || {
             let configs = String::from_utf8(self.rookery(&["config", "get", "topic", topic], "").stdout).unwrap();
-            let status = self.admin_well(&["reassign", "status"]);
+            let status = self.admin_ok(&["reassign", "status"]);
             (configs.contains("no configs are set") && status.trim() == "no reassignments in progress").then_some(())
         });
     }
@@ -51,39 +51,39 @@ fn brokers_come_and_go_under_load() {
 
     cluster.launch(3);
     cluster.wait_ready(3);
-    assert!(cluster.admin_well(&["reassign", "balance", "--dry-run"]).contains("4"), "something for the new broker");
+    assert!(cluster.admin_ok(&["reassign", "balance", "--dry-run"]).contains("4"), "something for the new broker");
     assert_eq!(cluster.replicas()[3], (4, 0), "nothing has moved yet");
     reassign_manually(&cluster);
-    cluster.admin_well(&["reassign", "balance", "--throttle", "50MB"]);
+    cluster.admin_ok(&["reassign", "balance", "--throttle", "50MB"]);
     assert_eq!(cluster.replicas(), [(1, 9), (2, 9), (3, 9), (4, 9)]);
     cluster.wait_until_settled("t");
 
     // Broker 2 is drained, gets no replicas of a new topic, and is restored.
     let (is_done, said) = cluster.admin(&["broker", "remove", "2"]);
     assert!(!is_done && said.contains("drain it first"), "{said}");
-    let said = cluster.admin_well(&["broker", "drain", "2"]);
+    let said = cluster.admin_ok(&["broker", "drain", "2"]);
     // A leader that is removed under load can save records of `u` that it never acknowledged.
     for warning in said.lines().filter(|line| line.contains("warning")) {
         let saved = warning.split_once("has saved tails of ").and_then(|(_, rest)| rest.split_once(", which"));
         assert!(saved.is_some_and(|(names, _)| names.split(", ").all(|name| name.starts_with("u-"))), "{said}");
-        let why = cluster.admin_well(&["why", "broker", "2"]);
+        let why = cluster.admin_ok(&["why", "broker", "2"]);
         assert!(!why.contains("with committed records"), "{why}");
     }
     cluster.rookery(&["topic", "create", "v", "--partitions", "4"], "");
     assert_eq!(cluster.replicas()[1], (2, 0));
     let (is_done, said) = cluster.admin(&["broker", "remove", "2"]);
     assert!(!is_done && said.contains("broker 2 is still running"), "{said}");
-    assert!(cluster.admin_well(&["broker", "list"]).contains("drained"));
-    cluster.admin_well(&["broker", "restore", "2"]);
-    cluster.admin_well(&["reassign", "balance"]);
+    assert!(cluster.admin_ok(&["broker", "list"]).contains("drained"));
+    cluster.admin_ok(&["broker", "restore", "2"]);
+    cluster.admin_ok(&["reassign", "balance"]);
     assert_eq!(cluster.replicas(), [(1, 12), (2, 12), (3, 12), (4, 12)]);
 
     // One broker dies permanently. Its replicas are rebuilt from the others.
     cluster.kill(3);
-    cluster.until("it is fenced", || cluster.admin_well(&["broker", "list"]).contains("fenced").then_some(()));
-    let said = cluster.admin_well(&["broker", "drain", "4"]);
+    cluster.until("it is fenced", || cluster.admin_ok(&["broker", "list"]).contains("fenced").then_some(()));
+    let said = cluster.admin_ok(&["broker", "drain", "4"]);
     assert!(said.contains("warning: broker 4 does not respond"), "{said}");
-    let said = cluster.admin_well(&["broker", "remove", "4"]);
+    let said = cluster.admin_ok(&["broker", "remove", "4"]);
     assert!(said.contains("its disks are not checked"), "{said}");
     assert!(said.contains("deletes its registration and leaves 3 broker(s)"), "{said}");
     assert_eq!(cluster.replicas(), [(1, 16), (2, 16), (3, 16)]);
@@ -112,7 +112,7 @@ fn scaling_down_and_up_again_leaves_a_healthy_cluster() {
         });
     };
     for (removes, keeps_volume) in [(true, true), (true, false), (false, true), (false, false)] {
-        cluster.admin_well(&["broker", "drain", "4"]);
+        cluster.admin_ok(&["broker", "drain", "4"]);
         assert!(cluster.terminate(3).success());
         wait_healthy(&cluster, "3 of 3 in service; drained and down: 4 (`rookery broker remove 4`)");
         cluster.until("the broker counts as retired", || {
@@ -132,10 +132,10 @@ fn scaling_down_and_up_again_leaves_a_healthy_cluster() {
         cluster.wait_ready(3);
         if !removes {
             wait_healthy(&cluster, "4 of 4 in service; drained and running: 4 (`rookery broker restore 4`)");
-            cluster.admin_well(&["broker", "restore", "4"]);
+            cluster.admin_ok(&["broker", "restore", "4"]);
         }
         wait_healthy(&cluster, "4 of 4 in service");
-        cluster.admin_well(&["reassign", "balance"]);
+        cluster.admin_ok(&["reassign", "balance"]);
         assert_eq!(cluster.replicas(), [(1, 3), (2, 3), (3, 3), (4, 3)]);
     }
     assert_eq!(cluster.consume("t"), expected(100));
@@ -147,9 +147,9 @@ fn reassign_manually(cluster: &Cluster) {
     assert!(!is_done && said.contains("large-0: broker 9 is not registered"), "{said}");
     // More data than one fetch returns, so a throttle of 1 B/s keeps the reassignment unfinished.
     cluster.rookery(&["produce", "large"], &format!("{}\n", "x".repeat(999)).repeat(3000));
-    cluster.admin_well(&["reassign", "move", "large:0", "--to", "4,1,2", "--throttle", "1", "--no-wait"]);
+    cluster.admin_ok(&["reassign", "move", "large:0", "--to", "4,1,2", "--throttle", "1", "--no-wait"]);
     let said = cluster.until("some of it is copied", || {
-        Some(cluster.admin_well(&["reassign", "status"])).filter(|said| said.contains("iB of "))
+        Some(cluster.admin_ok(&["reassign", "status"])).filter(|said| said.contains("iB of "))
     });
     assert!(said.contains("large-0") && said.contains("throttled: 1 B per second"), "{said}");
     let api = Api::of(cluster, 0);
@@ -159,13 +159,13 @@ fn reassign_manually(cluster: &Cluster) {
     for (topic, listed) in [("-", json!([moving])), ("large", json!([moving])), ("t", json!([]))] {
         assert_eq!(api.get(&format!("/topics/{topic}/partitions/-/reassignment"))["data"], listed, "{topic}");
     }
-    cluster.admin_well(&["reassign", "throttle", "2KB"]);
+    cluster.admin_ok(&["reassign", "throttle", "2KB"]);
     cluster.until("it has another throttle", || {
-        cluster.admin_well(&["reassign", "status"]).contains("throttled: 2.00 kB per second").then_some(())
+        cluster.admin_ok(&["reassign", "status"]).contains("throttled: 2.00 kB per second").then_some(())
     });
     let (is_done, said) = cluster.admin(&["reassign", "move", "large", "--to", "1,2,3", "--yes"]);
     assert!(!is_done && said.contains("large-0 is already being reassigned"), "{said}");
-    cluster.admin_well(&["reassign", "cancel"]);
+    cluster.admin_ok(&["reassign", "cancel"]);
     cluster.wait_until_settled("large");
     assert_eq!(cluster.replicas()[3], (4, 0), "it is where it was");
     for (method, path, body, error) in [
@@ -177,7 +177,7 @@ fn reassign_manually(cluster: &Cluster) {
     }
     cluster.rookery(&["topic", "delete", "large"], "");
 
-    cluster.admin_well(&["reassign", "move", "t", "--to", "4,1,2", "--yes"]);
+    cluster.admin_ok(&["reassign", "move", "t", "--to", "4,1,2", "--yes"]);
     assert_eq!(cluster.replicas(), [(1, 12), (2, 12), (3, 4), (4, 8)]);
 }
 
@@ -204,11 +204,11 @@ fn racks_and_preferred_leaders_are_kept_while_brokers_come_and_go() {
     (3..5).for_each(|i| cluster.launch_with(i, &["--rack", RACKS[i]]));
     (3..5).for_each(|i| cluster.wait_ready(i));
     cluster.until("the first node knows all", || (metadata(cluster.nodes[0].kafka).brokers.len() == 5).then_some(()));
-    cluster.admin_well(&["reassign", "balance"]);
+    cluster.admin_ok(&["reassign", "balance"]);
     is_kept(&cluster);
     assert_eq!(cluster.replicas(), [(1, 5), (2, 5), (3, 10), (4, 5), (5, 5)], "racks come before even shares");
 
-    cluster.admin_well(&["broker", "drain", "4"]);
+    cluster.admin_ok(&["broker", "drain", "4"]);
     assert!(cluster.terminate(3).success());
     cluster.until("it is forgotten", || {
         cluster.admin(&["broker", "remove", "4"]);
@@ -225,9 +225,9 @@ fn removing_the_broker_with_the_longest_retention_default_states_the_loss() {
     cluster.launch(0);
     cluster.launch_with(1, &["--set=log.retention.ms=-1"]);
     (0..2).for_each(|i| cluster.wait_ready(i));
-    cluster.admin_well(&["broker", "drain", "2"]);
+    cluster.admin_ok(&["broker", "drain", "2"]);
     assert!(cluster.terminate(1).success());
-    cluster.until("it is fenced", || cluster.admin_well(&["broker", "list"]).contains("fenced").then_some(()));
-    let said = cluster.admin_well(&["broker", "remove", "2", "--yes"]);
+    cluster.until("it is fenced", || cluster.admin_ok(&["broker", "list"]).contains("fenced").then_some(()));
+    let said = cluster.admin_ok(&["broker", "remove", "2", "--yes"]);
     assert!(said.contains("-1 of broker 2") && said.contains("deletes older data"), "{said}");
 }

@@ -1,6 +1,6 @@
 //! Nodes with the memory, limits and environment of a small container.
 
-use crate::harness::{BINARY, Cluster, PATIENCE, Role, agent, ask, ask_on, free_ports, metadata};
+use crate::harness::{BINARY, Cluster, Role, WAIT_TIMEOUT, agent, ask, ask_on, free_ports, metadata};
 use crate::http::Api;
 use crate::skip::skip;
 use bytes::Bytes;
@@ -205,7 +205,7 @@ fn a_truncated_large_produce_request_ends_only_its_connection() {
     let length = i32::try_from(frame.len() - 4).unwrap();
     frame[..4].copy_from_slice(&length.to_be_bytes());
     let mut stream = TcpStream::connect(("127.0.0.1", cluster.nodes[0].kafka)).unwrap();
-    stream.set_read_timeout(Some(PATIENCE)).unwrap();
+    stream.set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
     // The node may close the connection before it has read everything.
     let _ = stream.write_all(&frame);
     assert!(!matches!(stream.read(&mut [0; 4]), Ok(1..)));

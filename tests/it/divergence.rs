@@ -64,7 +64,7 @@ fn with_rolled_back_leader() -> Cluster {
 fn a_drain_fails_while_the_broker_holds_records_and_then_names_their_saved_tails() {
     let mut cluster = with_rolled_back_leader();
     for topic in TOPICS {
-        cluster.admin_well(&["reassign", "replication-factor", "1", "--topic", topic, "--yes"]);
+        cluster.admin_ok(&["reassign", "replication-factor", "1", "--topic", topic, "--yes"]);
     }
     start(&mut cluster, COMPLETE);
     let drain = ["broker", "drain", "3"];
@@ -140,6 +140,6 @@ fn a_salvage_keeps_the_old_store_of_a_held_log() {
 #[test]
 fn a_salvage_keeps_the_old_store_of_an_unassigned_log() {
     let cluster = with_rolled_back_leader();
-    cluster.admin_well(&["reassign", "replication-factor", "1", "--topic", "held", "--yes"]);
+    cluster.admin_ok(&["reassign", "replication-factor", "1", "--topic", "held", "--yes"]);
     check_old_store_stays_until_a_side_is_chosen(cluster);
 }

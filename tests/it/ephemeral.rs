@@ -1,6 +1,6 @@
 //! `rookery server --ephemeral`: it serves once it has printed its line, and leaves nothing behind.
 
-use crate::harness::{BINARY, PATIENCE, agent, ask, rookery};
+use crate::harness::{BINARY, WAIT_TIMEOUT, agent, ask, rookery};
 use crate::small_disk::SmallDisk;
 use rookery_protocol::messages::{FindCoordinatorRequest, InitProducerIdRequest};
 use rustix::process::{Pid, Signal, kill_process};
@@ -70,7 +70,7 @@ fn entries(directory: &Path) -> usize {
 fn until(what: &str, condition: impl Fn() -> bool) {
     let began = Instant::now();
     while !condition() {
-        assert!(began.elapsed() < PATIENCE, "timed out waiting until {what}");
+        assert!(began.elapsed() < WAIT_TIMEOUT, "timed out waiting until {what}");
         std::thread::sleep(Duration::from_millis(20));
     }
 }

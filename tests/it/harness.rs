@@ -29,7 +29,7 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 /// The timeout of every wait. It is long enough that only a broken cluster exceeds it.
-pub const PATIENCE: Duration = Duration::from_secs(120);
+pub const WAIT_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The binary under test.
 pub const BINARY: &str = env!("CARGO_BIN_EXE_rookery");
@@ -244,15 +244,15 @@ impl Cluster {
         tail(&self.log(i))
     }
 
-    /// Polls `condition` until it returns a value. After [`PATIENCE`], panics with `what` and the
-    /// end of every node's log.
+    /// Polls `condition` until it returns a value. After [`WAIT_TIMEOUT`], panics with `what` and
+    /// the end of every node's log.
     pub fn until<T>(&self, what: &str, mut condition: impl FnMut() -> Option<T>) -> T {
         let began = Instant::now();
         loop {
             if let Some(value) = condition() {
                 return value;
             }
-            assert!(began.elapsed() < PATIENCE, "never: {what}\n{}", self.tails());
+            assert!(began.elapsed() < WAIT_TIMEOUT, "never: {what}\n{}", self.tails());
             std::thread::sleep(Duration::from_millis(20));
         }
     }
@@ -573,7 +573,7 @@ impl Stream {
 
 /// An HTTP client with a timeout, so that a node that hangs fails the test.
 pub fn agent() -> ureq::Agent {
-    ureq::Agent::config_builder().timeout_global(Some(PATIENCE)).build().into()
+    ureq::Agent::config_builder().timeout_global(Some(WAIT_TIMEOUT)).build().into()
 }
 
 /// The command line of a server.
@@ -622,7 +622,7 @@ pub fn ask_on<R: Request>(stream: &mut impl Socket, version: i16, request: &R) -
 
 /// Like [`ask_on`], without decoding the response.
 pub fn response_bytes<R: Request>(stream: &mut impl Socket, version: i16, request: &R) -> Vec<u8> {
-    stream.tcp().set_read_timeout(Some(PATIENCE)).unwrap();
+    stream.tcp().set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
     for piece in request_frame(request, version, 1, Some("test")).unwrap().parts() {
         stream.write_all(piece).unwrap();
     }
@@ -649,7 +649,7 @@ pub fn refused_by(binary: &Path, args: &[impl AsRef<str>]) -> (String, Option<i3
     let status = loop {
         match process.try_wait().unwrap() {
             Some(status) => break status,
-            None if began.elapsed() > PATIENCE => {
+            None if began.elapsed() > WAIT_TIMEOUT => {
                 process.kill().unwrap();
                 panic!("it was not refused: {}", reader.join().unwrap());
             }
@@ -676,7 +676,7 @@ pub fn run(binary: &Path, args: &[&str], input: &str) -> Output {
 pub fn run_as(config: Option<&Path>, binary: &Path, args: &[&str], input: &str) -> Output {
     let mut command = Command::new("timeout")
         .envs(config.map(|file| (COMMAND_CONFIG, file)))
-        .args(["--foreground", "--verbose", "--kill-after=5", &(3 * PATIENCE.as_secs()).to_string()])
+        .args(["--foreground", "--verbose", "--kill-after=5", &(3 * WAIT_TIMEOUT.as_secs()).to_string()])
         .arg(binary)
         .args(args)
         .stdin(Stdio::piped())

@@ -1,6 +1,6 @@
 //! Less common requests that Kafka accepts, sent to a real node.
 
-use crate::harness::{Cluster, PATIENCE, Role, ask, metadata};
+use crate::harness::{Cluster, Role, WAIT_TIMEOUT, ask, metadata};
 use crate::settings::described;
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::create_topics::CreatableTopic;
@@ -147,7 +147,7 @@ fn invalid_utf8_is_replaced_and_metadata_that_no_string_holds_is_refused() {
         // Each tilde becomes a Latin-1 letter.
         frame[4..].iter_mut().filter(|byte| **byte == b'~').for_each(|byte| *byte = 0xfc);
         let mut stream = TcpStream::connect(("127.0.0.1", port)).unwrap();
-        stream.set_read_timeout(Some(PATIENCE)).unwrap();
+        stream.set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
         cluster.until("the coordinator handles the commit", || {
             stream.write_all(&frame).unwrap();
             let mut length = [0; 4];

@@ -379,6 +379,6 @@ fn a_recovery_is_finished_only_with_a_current_listing_of_all_directories() {
         let response = cluster.agent().post(&url).header("content-type", "application/json").send(body);
         assert!(matches!(response, Err(ureq::Error::StatusCode(409))), "{body}: {response:?}");
     }
-    let printed = cluster.admin_well(&["quorum", "recover", "--finish", "--without-brokers=1", "--yes"]);
+    let printed = cluster.admin_ok(&["quorum", "recover", "--finish", "--without-brokers=1", "--yes"]);
     assert!(printed.contains("are not listed"), "{printed}");
 }

@@ -59,14 +59,14 @@ fn one_node_becomes_three_that_keep_records_and_offsets_without_the_first() {
         has(&cluster, 0, GROUP_METADATA_TOPIC, 3, 3).then_some(())
     });
     (1..3).for_each(|i| cluster.wait_ready(i));
-    cluster.admin_well(&["quorum", "add", "2"]);
-    cluster.admin_well(&["quorum", "add", "3"]);
+    cluster.admin_ok(&["quorum", "add", "2"]);
+    cluster.admin_ok(&["quorum", "add", "3"]);
     wait_for(&cluster, 0, "capped", 3, 3);
-    assert!(cluster.admin_well(&["reassign", "replication-factor", "3", "--dry-run"]).contains("t-2"));
+    assert!(cluster.admin_ok(&["reassign", "replication-factor", "3", "--dry-run"]).contains("t-2"));
     wait_for(&cluster, 0, "t", 1, 1);
-    cluster.admin_well(&["reassign", "replication-factor", "3", "--throttle", "50MB"]);
+    cluster.admin_ok(&["reassign", "replication-factor", "3", "--throttle", "50MB"]);
     assert_eq!(cluster.get(0, "/admin/v1/reassignments").unwrap()["moves"], json!([]), "the command waits");
-    cluster.admin_well(&["reassign", "balance"]);
+    cluster.admin_ok(&["reassign", "balance"]);
     cluster.rookery(&["topic", "create", "later"], "");
     wait_for(&cluster, 0, "later", 3, 3);
 
@@ -94,7 +94,7 @@ fn a_capped_topic_grows_at_the_balancers_rate() {
     wait_for(&cluster, 0, GROUP_METADATA_TOPIC, 3, 3);
     // A larger copy that begins later and has no throttle ends first.
     cluster.rookery(&["produce", "t"], &format!("{}\n", "x".repeat(100_000)).repeat(400));
-    cluster.admin_well(&["reassign", "replication-factor", "3", "--topic", "t", "--no-wait"]);
+    cluster.admin_ok(&["reassign", "replication-factor", "3", "--topic", "t", "--no-wait"]);
     wait_for(&cluster, 0, "t", 3, 3);
     assert!(has(&cluster, 0, "capped", 3, 1));
     cluster.produce("capped", 0..1);
@@ -168,7 +168,7 @@ fn kafka_plans_raise_and_lower_a_topic(cluster: &Cluster) {
     assert_eq!(status, 200, "{response:?}");
     wait_for(cluster, 0, "t", 3, 3);
 
-    let printed = cluster.admin_well(&["reassign", "replication-factor", "2", "--topic", "t", "--yes"]);
+    let printed = cluster.admin_ok(&["reassign", "replication-factor", "2", "--topic", "t", "--yes"]);
     assert!(printed.contains("t: lowering 3 partition(s) from 3 replicas to 2"), "{printed}");
     wait_for(cluster, 0, "t", 2, 2);
 

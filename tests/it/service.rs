@@ -1,6 +1,6 @@
 //! What a service manager relies on: notifications, SIGHUP, and readiness for rolling restarts.
 
-use crate::harness::{Cluster, PATIENCE, Role, expected, metadata, rookery};
+use crate::harness::{Cluster, Role, WAIT_TIMEOUT, expected, metadata, rookery};
 use std::os::unix::net::UnixDatagram;
 use std::process::{Command, Output};
 
@@ -22,7 +22,7 @@ fn systemd_is_notified_before_the_quorum_forms_and_at_shutdown() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("notify");
     let socket = UnixDatagram::bind(&path).unwrap();
-    socket.set_read_timeout(Some(PATIENCE)).unwrap();
+    socket.set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
     let receive = || {
         let mut message = [0; 64];
         let length = socket.recv(&mut message).unwrap();
@@ -85,10 +85,10 @@ fn a_whole_cluster_restart_waits_neither_for_a_later_node_nor_for_a_reassignment
     let mut cluster = Cluster::start_with_slow_failover(3);
     for (topic, replicas) in [("moving", "1"), ("leaderless", "3,2")] {
         cluster.rookery(&["topic", "create", topic, "--config", "min.insync.replicas=1"], "");
-        cluster.admin_well(&["reassign", "move", &format!("{topic}:0"), "--to", replicas, "--yes"]);
+        cluster.admin_ok(&["reassign", "move", &format!("{topic}:0"), "--to", replicas, "--yes"]);
     }
     fill(&cluster, "moving");
-    cluster.admin_well(&["reassign", "move", "moving:0", "--to", "1,2", "--throttle", "1", "--no-wait"]);
+    cluster.admin_ok(&["reassign", "move", "moving:0", "--to", "1,2", "--throttle", "1", "--no-wait"]);
     // Node 2 leaves the ISR first, so only node 3 can lead "leaderless".
     assert!(cluster.terminate(1).success());
     cluster.produce("leaderless", 0..10);
@@ -106,6 +106,6 @@ fn a_whole_cluster_restart_waits_neither_for_a_later_node_nor_for_a_reassignment
         .until("only one partition is offline", || cluster.view(1).filter(|view| view["partitions"]["offline"] == 1));
     cluster.launch(2);
     (0..3).for_each(|i| wait_for_check(&cluster, i));
-    assert!(cluster.admin_well(&["reassign", "status"]).contains("moving-0"));
+    assert!(cluster.admin_ok(&["reassign", "status"]).contains("moving-0"));
     assert_eq!(cluster.consume("leaderless"), expected(10));
 }

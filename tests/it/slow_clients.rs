@@ -1,6 +1,6 @@
 //! Slow readers and idle connections do not stall other clients or the store.
 
-use crate::harness::{Cluster, PATIENCE, Role, ask, ask_on};
+use crate::harness::{Cluster, Role, WAIT_TIMEOUT, ask, ask_on};
 use crate::memory::unread;
 use rookery_base::clock;
 use rookery_protocol::batch::RecordBatchBuilder;
@@ -56,7 +56,7 @@ fn slow_readers_of_large_records_do_not_delay_smaller_fetches() {
     }
 
     let mut first = unread(port, 12, &fetch_request("large", 1), 1);
-    first.set_read_timeout(Some(PATIENCE)).unwrap();
+    first.set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
     let mut length = [0; 4];
     first.read_exact(&mut length).unwrap();
     let length = u32::from_be_bytes(length) as usize;

@@ -1,6 +1,6 @@
 //! Small real file systems, for tests of full, failing and slow disks. Mounting them needs root.
 
-use crate::harness::PATIENCE;
+use crate::harness::WAIT_TIMEOUT;
 use crate::skip::skip;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -160,7 +160,7 @@ impl SmallDisk {
         let is_attached = || !Command::new("losetup").arg("-j").arg(&image).output().unwrap().stdout.is_empty();
         let began = Instant::now();
         while is_attached() {
-            assert!(began.elapsed() < PATIENCE, "{} is still attached", image.display());
+            assert!(began.elapsed() < WAIT_TIMEOUT, "{} is still attached", image.display());
             std::thread::sleep(Duration::from_millis(20));
         }
         // The first run may exit with an error because it repairs something. The second must

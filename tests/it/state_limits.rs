@@ -230,7 +230,7 @@ fn a_moved_replica_knows_only_the_producers_that_have_not_expired() {
     cluster.wait_ready(1);
     let plan = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&plan, r#"{"version":1,"partitions":[{"topic":"t","partition":0,"replicas":[2]}]}"#).unwrap();
-    cluster.admin_well(&["reassign", "apply", plan.path().to_str().unwrap(), "--yes"]);
+    cluster.admin_ok(&["reassign", "apply", plan.path().to_str().unwrap(), "--yes"]);
     let retry = || produce(cluster.nodes[1].kafka, 0, 301..302, 0).pop().filter(|response| response.error_code == 0);
     assert_eq!(cluster.until("node 2 leads", retry).base_offset, live[1].base_offset, "recognised as a duplicate");
     wait_for_metric(&cluster, 1, IDS, 2);

@@ -1,6 +1,6 @@
 //! Runs a command on a real pseudo-terminal, provided by `script` from util-linux.
 
-use crate::harness::PATIENCE;
+use crate::harness::WAIT_TIMEOUT;
 use std::io::{BufReader, Read, Write};
 use std::process::{Command, Stdio};
 
@@ -17,7 +17,7 @@ pub fn in_background(arguments: &str) -> (i32, String) {
 
 fn run_shell(command: &str, mut reply: Option<&str>) -> (i32, String) {
     let mut process = Command::new("timeout")
-        .args([&PATIENCE.as_secs().to_string(), "script", "--quiet", "--return", "--command"])
+        .args([&WAIT_TIMEOUT.as_secs().to_string(), "script", "--quiet", "--return", "--command"])
         .args([command, "/dev/null"])
         .envs([("PROGRAM", env!("CARGO_BIN_EXE_rookery")), ("SHELL", "/bin/sh")])
         .stdin(Stdio::piped())

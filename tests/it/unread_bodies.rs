@@ -1,6 +1,6 @@
 //! HTTP connections whose request is refused before its body has arrived.
 
-use crate::harness::{Cluster, PATIENCE};
+use crate::harness::{Cluster, WAIT_TIMEOUT};
 use crate::http::Api;
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpStream;
@@ -25,7 +25,7 @@ fn is_kept(cluster: &Cluster, path: &str, framing: &str, body: Option<&str>) -> 
     // A node that does not wait for the body responds in this time.
     stream.set_read_timeout(Some(Duration::from_millis(200))).unwrap();
     drop(stream.peek(&mut [0]));
-    stream.set_read_timeout(Some(PATIENCE)).unwrap();
+    stream.set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
     stream.write_all(body.unwrap_or_default().as_bytes()).unwrap();
     let mut reader = BufReader::new(&stream);
     let (response, _) = read_message(&mut reader);

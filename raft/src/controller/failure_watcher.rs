@@ -33,7 +33,7 @@
 //!   heartbeats, so it drops all suspicions. Only [`FailureWatcher::tick`] can detect such a pause,
 //!   so only it evaluates silence. A new watcher measures silence from its own start.
 //! - **Lease lapsed.** A controller without its lease refuses heartbeats, so that time does not
-//!   count as silence ([`FailureWatcher::stood_by`]).
+//!   count as silence ([`FailureWatcher::discount_standby_time`]).
 //! - **Controller isolated.** If more than half of the unfenced brokers are silent, this
 //!   node is more likely the one that is cut off, and silence alone fences no broker. A refused
 //!   ping or another incarnation still does, because the remote host has responded. Brokers that
@@ -323,7 +323,7 @@ impl FailureWatcher {
 
     /// Excludes `since..now` from all timers. The controller had no lease then, so it refused
     /// heartbeats and did not call [`Self::tick`].
-    pub fn stood_by(&mut self, since: Duration, now: Duration) {
+    pub fn discount_standby_time(&mut self, since: Duration, now: Duration) {
         let gap = now.saturating_sub(since);
         let later = |at: Duration| (at + gap).min(now);
         self.last_tick = later(self.last_tick);
@@ -607,7 +607,7 @@ mod tests {
         let mut found = Vec::new();
         for turn in 0..40 {
             let lapsed = 1000 + turn * 440;
-            w.stood_by(ms(lapsed), ms(lapsed + 320));
+            w.discount_standby_time(ms(lapsed), ms(lapsed + 320));
             found.extend(fences(&run(&mut w, lapsed + 320, lapsed + 440, 3, &[3])));
         }
         assert_eq!(found, [NodeId(3)], "and of the others' silence meanwhile nothing was made");

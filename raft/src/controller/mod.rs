@@ -16,7 +16,7 @@
 //! offsets, disk conditions) exists only while active. The previous controller's heartbeat times
 //! are unknown, so activation gives every broker a fresh session, and a failover expires none. A
 //! leader whose lease lapses briefly handles no requests meanwhile. It keeps its soft state, and
-//! that time does not count towards session timeouts ([`Controller::stood_by`]).
+//! that time does not count towards session timeouts ([`Controller::discount_standby_time`]).
 //!
 //! # Batches
 //!
@@ -172,8 +172,8 @@ impl Controller {
 
     /// Resumes in the same term after the lease lapsed from `since` to `now`. The soft state stays,
     /// and that time does not count towards session timeouts.
-    pub fn stood_by(&mut self, since: Duration, now: Duration) {
-        self.cluster.stood_by(since, now);
+    pub fn discount_standby_time(&mut self, since: Duration, now: Duration) {
+        self.cluster.discount_standby_time(since, now);
     }
 
     /// Returns to standby and drops the soft state.

@@ -30,7 +30,7 @@ use crate::ids::{
     TopicIdPartition, TopicPartition,
 };
 use crate::image::config_def::{DURABILITY, DURABILITY_OS, MIN_INSYNC_REPLICAS, UNCLEAN_LEADER_ELECTION_ENABLE};
-use crate::image::events::{Happening, PartitionChangeKind};
+use crate::image::events::{EventDetail, PartitionChangeKind};
 use crate::image::supported_features;
 use crate::record::{
     Address, ConfigResource, Directory, DirectoryState, FeatureLevel, FeatureRange, FenceReason, LeaderRecoveryState,
@@ -351,7 +351,7 @@ fn a_replica_that_may_have_lost_unsynced_records_leads_only_as_the_last_isr_memb
     assert_eq!(restart_after_power_loss(&mut cluster, 3), (NodeId(3), list(&[3]), list(&[])));
     assert_eq!(cluster.partition(id).recovery_state, LeaderRecoveryState::Recovering, "records may be missing");
     let kinds = cluster.image.events.range(0..).filter_map(|(_, event)| match &event.what {
-        Happening::PartitionsChanged { change, .. } => Some(*change),
+        EventDetail::PartitionsChanged { change, .. } => Some(*change),
         _ => None,
     });
     assert_eq!(
@@ -554,7 +554,7 @@ fn sessions_do_not_age_while_the_controller_has_no_lease() {
     while fenced.is_empty() && turns < 100 {
         let since = cluster.now;
         cluster.now += Duration::from_millis(400);
-        cluster.controller.stood_by(since, cluster.now);
+        cluster.controller.discount_standby_time(since, cluster.now);
         cluster.now += Duration::from_millis(100);
         // Most heartbeats arrive while the controller has no lease.
         if turns % 10 == 9 {

@@ -1,6 +1,6 @@
 //! Brokers and voters that changed.
 
-use super::Impossible;
+use super::InvalidRecordReason;
 use crate::history::History;
 use crate::ids::{BrokerEpoch, MetadataOffset, NodeId};
 use crate::image::{BrokerRegistration, ClusterImage};
@@ -87,19 +87,27 @@ impl ClusterDelta {
         }
     }
 
-    pub(super) fn form(&mut self, formation: &Formation) -> Result<(), Impossible> {
+    pub(super) fn form(&mut self, formation: &Formation) -> Result<(), InvalidRecordReason> {
         if self.image.formation.is_some() {
-            return Err(Impossible::SecondFormation);
+            return Err(InvalidRecordReason::SecondFormation);
         }
         self.image.formation = Some(Arc::new(formation.clone()));
         Ok(())
     }
 
-    pub(super) fn register(&mut self, index: MetadataOffset, record: &RegisterBroker) -> Result<(), Impossible> {
+    pub(super) fn register(
+        &mut self,
+        index: MetadataOffset,
+        record: &RegisterBroker,
+    ) -> Result<(), InvalidRecordReason> {
         if let Some(old) = self.image.broker(record.id)
             && record.epoch <= old.epoch()
         {
-            return Err(Impossible::EpochNotAbove { id: record.id, current: old.epoch(), given: record.epoch });
+            return Err(InvalidRecordReason::EpochNotAbove {
+                id: record.id,
+                current: old.epoch(),
+                given: record.epoch,
+            });
         }
         let registration =
             BrokerRegistration { record: record.clone(), registered_at: index, fenced: true, shutting_down: false };
@@ -114,7 +122,7 @@ impl ClusterDelta {
         id: NodeId,
         epoch: BrokerEpoch,
         change: impl FnOnce(&mut BrokerRegistration),
-    ) -> Result<(), Impossible> {
+    ) -> Result<(), InvalidRecordReason> {
         let mut broker = self.checked(id, epoch)?.as_ref().clone();
         change(&mut broker);
         self.image.brokers.insert_mut(id, Arc::new(broker));
@@ -122,7 +130,7 @@ impl ClusterDelta {
         Ok(())
     }
 
-    pub(super) fn unregister(&mut self, id: NodeId, epoch: BrokerEpoch) -> Result<(), Impossible> {
+    pub(super) fn unregister(&mut self, id: NodeId, epoch: BrokerEpoch) -> Result<(), InvalidRecordReason> {
         self.checked(id, epoch)?;
         self.image.brokers.remove_mut(&id);
         self.image.slow_disks.remove_mut(&id);
@@ -130,10 +138,10 @@ impl ClusterDelta {
         Ok(())
     }
 
-    fn checked(&self, id: NodeId, epoch: BrokerEpoch) -> Result<&Arc<BrokerRegistration>, Impossible> {
-        let broker = self.image.broker(id).ok_or(Impossible::UnknownBroker(id))?;
+    fn checked(&self, id: NodeId, epoch: BrokerEpoch) -> Result<&Arc<BrokerRegistration>, InvalidRecordReason> {
+        let broker = self.image.broker(id).ok_or(InvalidRecordReason::UnknownBroker(id))?;
         if broker.epoch() != epoch {
-            return Err(Impossible::WrongBrokerEpoch { id, current: broker.epoch(), given: epoch });
+            return Err(InvalidRecordReason::WrongBrokerEpoch { id, current: broker.epoch(), given: epoch });
         }
         Ok(broker)
     }

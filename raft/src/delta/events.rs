@@ -5,8 +5,8 @@
 
 use crate::ids::{BrokerEpoch, MetadataOffset, NodeId, TopicId, TopicName};
 use crate::image::events::{
-    Bounded, ConfigTransition, ConfigValue, DirectoryTransition, Event, Happening, MIRROR_PREFIX, PartitionChangeKind,
-    PartitionTransition, TopicSize, cut,
+    Bounded, ConfigTransition, ConfigValue, DirectoryTransition, Event, EventDetail, MIRROR_PREFIX,
+    PartitionChangeKind, PartitionTransition, TopicSize, cut,
 };
 use crate::image::{BrokerRegistration, ConfigsImage, EventsImage};
 use crate::record::{
@@ -27,7 +27,7 @@ pub(super) struct EventsDelta {
 struct DecisionEvents {
     offset: MetadataOffset,
     provenance: Provenance,
-    single: Vec<Happening>,
+    single: Vec<EventDetail>,
     created: Bounded<TopicSize>,
     /// The new topic whose partition records follow.
     new_topic: Option<TopicId>,
@@ -98,18 +98,18 @@ impl DecisionEvents {
     fn finish(self, image: &mut EventsImage) {
         let mut happenings = self.single;
         let lists = [
-            (!self.deleted.is_empty()).then_some(Happening::TopicsDeleted(self.deleted)),
-            (!self.created.is_empty()).then_some(Happening::TopicsCreated(self.created)),
-            (!self.grown.is_empty()).then_some(Happening::PartitionsAdded(self.grown)),
-            (!self.configs.is_empty()).then_some(Happening::ConfigsChanged(self.configs)),
+            (!self.deleted.is_empty()).then_some(EventDetail::TopicsDeleted(self.deleted)),
+            (!self.created.is_empty()).then_some(EventDetail::TopicsCreated(self.created)),
+            (!self.grown.is_empty()).then_some(EventDetail::PartitionsAdded(self.grown)),
+            (!self.configs.is_empty()).then_some(EventDetail::ConfigsChanged(self.configs)),
         ];
         happenings.extend(lists.into_iter().flatten());
-        happenings.extend(self.mirrors.into_values().map(Happening::ConfigsChanged));
+        happenings.extend(self.mirrors.into_values().map(EventDetail::ConfigsChanged));
         let (rules, quotas, credentials) = (self.rules, self.quotas, self.credentials);
         if [rules, quotas, credentials] != [0; 3] {
-            happenings.push(Happening::SecurityChanged { rules, quotas, credentials });
+            happenings.push(EventDetail::SecurityChanged { rules, quotas, credentials });
         }
-        let of_kind = |(change, partitions)| Happening::PartitionsChanged { change, partitions };
+        let of_kind = |(change, partitions)| EventDetail::PartitionsChanged { change, partitions };
         happenings.extend(self.partitions.into_iter().map(of_kind));
         for what in happenings {
             image.push(Event { offset: self.offset, provenance: self.provenance, what });
@@ -118,7 +118,7 @@ impl DecisionEvents {
 }
 
 impl EventCollector<'_> {
-    pub(super) fn happened(&mut self, what: impl FnOnce() -> Happening) {
+    pub(super) fn happened(&mut self, what: impl FnOnce() -> EventDetail) {
         if let Some(decision) = &mut self.0 {
             decision.single.push(what());
         }
@@ -128,7 +128,7 @@ impl EventCollector<'_> {
         self.happened(|| {
             let mut voters = Bounded::default();
             formation.voters.iter().for_each(|voter| voters.push_with(|| voter.node_id));
-            Happening::ClusterFormed { cluster_id: formation.cluster_id, voters }
+            EventDetail::ClusterFormed { cluster_id: formation.cluster_id, voters }
         });
     }
 
@@ -144,7 +144,7 @@ impl EventCollector<'_> {
                 directories.push_with(|| DirectoryTransition { id: directory.id, before: state, after: state });
             }
             let (id, epoch, incarnation) = (now.id, now.epoch, now.incarnation);
-            Happening::BrokerRegistered { id, epoch, incarnation, directories }
+            EventDetail::BrokerRegistered { id, epoch, incarnation, directories }
         });
     }
 
@@ -158,7 +158,7 @@ impl EventCollector<'_> {
         self.happened(|| {
             let mut directories = Bounded::default();
             compare_directories(before.map_or(&[][..], |b| &b.record.directories), now, &mut directories);
-            Happening::DirectoriesChanged { id, epoch, directories }
+            EventDetail::DirectoriesChanged { id, epoch, directories }
         });
     }
 
@@ -220,14 +220,14 @@ impl EventCollector<'_> {
         let transition = ConfigTransition { resource: of, name, before: value(old), after: value(new) };
         if transition.resource == ConfigResource::cluster() {
             // Its own event, so that a long list of topics cannot hide it.
-            decision.single.push(Happening::ConfigsChanged(Bounded { listed: vec![transition], more: 0 }));
+            decision.single.push(EventDetail::ConfigsChanged(Bounded { listed: vec![transition], more: 0 }));
         } else {
             decision.mirrors.entry(mirror.to_owned()).or_default().push_with(|| transition);
         }
     }
 
     /// Records a change of the bucket claim. It is shown like a config of the cluster, because
-    /// [`Happening`] is exhaustive.
+    /// [`EventDetail`] is exhaustive.
     pub(super) fn claim_changed(&mut self, before: &str, after: &str) {
         let Some(decision) = self.0.as_mut().filter(|_| before != after) else { return };
         decision.configs.push_with(|| ConfigTransition {

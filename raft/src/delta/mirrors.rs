@@ -1,6 +1,6 @@
 //! Replays the records of mirrors, and tracks the topics whose replicas they affect.
 
-use super::{Impossible, MetadataDelta};
+use super::{InvalidRecordReason, MetadataDelta};
 use crate::ids::{TopicId, TopicIdPartition};
 use crate::image::MetadataImage;
 use crate::record::ConfigResource;
@@ -14,7 +14,7 @@ impl MetadataDelta {
         self.mirror_changes.iter().copied().filter(|id| self.topics.name_of(*id).is_some())
     }
 
-    pub(super) fn replay_mirror(&mut self, record: &MirrorRecord) -> Result<(), Impossible> {
+    pub(super) fn replay_mirror(&mut self, record: &MirrorRecord) -> Result<(), InvalidRecordReason> {
         self.note_mirror_change(record)?;
         if let MirrorRecord::Topic { id, topic } = record
             && topic.state.is_mirrored()
@@ -27,7 +27,7 @@ impl MetadataDelta {
         Ok(())
     }
 
-    fn note_mirror_change(&mut self, record: &MirrorRecord) -> Result<(), Impossible> {
+    fn note_mirror_change(&mut self, record: &MirrorRecord) -> Result<(), InvalidRecordReason> {
         let before = &self.topics.mirrors;
         let mut events = self.events.collector();
         match record {
@@ -52,7 +52,7 @@ impl MetadataDelta {
                 );
             }
             MirrorRecord::Topic { id, topic } => {
-                let name = self.topics.name_of(*id).ok_or(Impossible::UnknownTopic(*id))?;
+                let name = self.topics.name_of(*id).ok_or(InvalidRecordReason::UnknownTopic(*id))?;
                 let old = before.topic(*id).map(|old| &old.state);
                 if old != Some(&topic.state)
                     || before.topic(*id).is_some_and(|old| old.read_limits != topic.read_limits)
@@ -69,7 +69,7 @@ impl MetadataDelta {
                 }
             }
             MirrorRecord::History { id, history } => {
-                self.topics.partition(*id).ok_or(Impossible::UnknownPartition(id.topic_id, id.partition))?;
+                self.topics.partition(*id).ok_or(InvalidRecordReason::UnknownPartition(id.topic_id, id.partition))?;
                 self.mirror_changes.insert(id.topic_id);
                 // Followers give up committed records only after an unclean epoch.
                 if let Some(last) = history.truncations.last()

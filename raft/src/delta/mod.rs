@@ -31,7 +31,7 @@ use tiering::TieringChanges;
 
 use crate::history::Stamp;
 use crate::ids::{BrokerEpoch, MetadataOffset, NodeId, TermId, TopicId, TopicIdPartition};
-use crate::image::events::{Happening, cut};
+use crate::image::events::{EventDetail, cut};
 use crate::image::mirrors::READ_ONLY;
 use crate::image::schemas::SCHEMAS_TOPIC;
 use crate::image::tiering_configs::REMOTE_STORAGE_ENABLE;
@@ -50,12 +50,12 @@ pub struct ReplayError {
     /// The entry.
     pub index: MetadataOffset,
     /// What is wrong with it.
-    pub why: Impossible,
+    pub why: InvalidRecordReason,
 }
 
 /// Why a record is invalid.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum Impossible {
+pub enum InvalidRecordReason {
     /// An entry at or below one that was applied already.
     #[error("entry {0} was already applied")]
     OutOfOrder(MetadataOffset),
@@ -203,7 +203,7 @@ impl MetadataDelta {
     /// Advances the offset to `index`, also for blank and membership entries.
     pub fn advance(&mut self, index: MetadataOffset) -> Result<(), ReplayError> {
         if index < self.offset {
-            return Err(ReplayError { index, why: Impossible::OutOfOrder(index) });
+            return Err(ReplayError { index, why: InvalidRecordReason::OutOfOrder(index) });
         }
         if index > self.offset {
             self.events.end_entry();
@@ -215,7 +215,7 @@ impl MetadataDelta {
     /// Replays one record of the entry at `index`. After an error, discard the delta.
     pub fn replay(&mut self, index: MetadataOffset, record: &MetadataRecord) -> Result<(), ReplayError> {
         if index <= self.base.offset {
-            return Err(ReplayError { index, why: Impossible::OutOfOrder(index) });
+            return Err(ReplayError { index, why: InvalidRecordReason::OutOfOrder(index) });
         }
         self.advance(index)?;
         self.take(index, record).map_err(|why| ReplayError { index, why })
@@ -229,7 +229,7 @@ impl MetadataDelta {
         }
     }
 
-    fn take(&mut self, index: MetadataOffset, record: &MetadataRecord) -> Result<(), Impossible> {
+    fn take(&mut self, index: MetadataOffset, record: &MetadataRecord) -> Result<(), InvalidRecordReason> {
         let mut events = self.events.collector();
         match record {
             MetadataRecord::Formation(formation) => {
@@ -249,18 +249,18 @@ impl MetadataDelta {
             }
             MetadataRecord::FenceBroker { id, epoch } => {
                 self.cluster.change(*id, *epoch, |b| b.fenced = true)?;
-                events.happened(|| Happening::BrokerFenced { id: *id, epoch: *epoch });
+                events.happened(|| EventDetail::BrokerFenced { id: *id, epoch: *epoch });
             }
             MetadataRecord::UnfenceBroker { id, epoch } => {
                 self.cluster.change(*id, *epoch, |b| {
                     b.fenced = false;
                     b.shutting_down = false;
                 })?;
-                events.happened(|| Happening::BrokerUnfenced { id: *id, epoch: *epoch });
+                events.happened(|| EventDetail::BrokerUnfenced { id: *id, epoch: *epoch });
             }
             MetadataRecord::BrokerShuttingDown { id, epoch } => {
                 self.cluster.change(*id, *epoch, |b| b.shutting_down = true)?;
-                events.happened(|| Happening::BrokerShuttingDown { id: *id, epoch: *epoch });
+                events.happened(|| EventDetail::BrokerShuttingDown { id: *id, epoch: *epoch });
             }
             MetadataRecord::BrokerDirectories { id, epoch, directories } => {
                 let before = self.cluster.image().broker(*id).cloned();
@@ -270,7 +270,7 @@ impl MetadataDelta {
             MetadataRecord::UnregisterBroker { id, epoch } => {
                 self.cluster.unregister(*id, *epoch)?;
                 self.cluster.history().forget_broker(*id);
-                events.happened(|| Happening::BrokerUnregistered { id: *id, epoch: *epoch });
+                events.happened(|| EventDetail::BrokerUnregistered { id: *id, epoch: *epoch });
             }
             MetadataRecord::Topic { name, id } => {
                 self.topics.create(name, *id)?;
@@ -323,13 +323,13 @@ impl MetadataDelta {
             }
             MetadataRecord::ProducerIds { next } => {
                 if *next < self.next_producer_id {
-                    return Err(Impossible::ProducerIdsGoBack(*next));
+                    return Err(InvalidRecordReason::ProducerIdsGoBack(*next));
                 }
                 self.next_producer_id = *next;
             }
             MetadataRecord::FeatureLevel { name, level } => {
                 self.set_feature(name, *level)?;
-                self.events.collector().happened(|| Happening::FeatureChanged { name: cut(name), level: *level });
+                self.events.collector().happened(|| EventDetail::FeatureChanged { name: cut(name), level: *level });
             }
             MetadataRecord::ClientQuota { .. }
             | MetadataRecord::AccessControlEntry(_)
@@ -344,7 +344,7 @@ impl MetadataDelta {
                 self.cluster.history().advance(index);
                 self.events.begin(index, *provenance);
             }
-            MetadataRecord::Observation(observation) => events.happened(|| Happening::Observed(*observation)),
+            MetadataRecord::Observation(observation) => events.happened(|| EventDetail::Observed(*observation)),
             MetadataRecord::Voters(voters) => self.cluster.set_voters(voters),
             MetadataRecord::TermStarted(id) => self.cluster.history().begin_term(*id, index),
             MetadataRecord::RecoveryFinished => self.cluster.history().set_recovery_finished(true),
@@ -360,7 +360,7 @@ impl MetadataDelta {
             MetadataRecord::Tiering(record) => self.replay_tiering(record)?,
             MetadataRecord::SchemaRegistry { topic, skips_ids } => {
                 if let Some(unknown) = topic.filter(|id| self.topics.name_of(*id).is_none()) {
-                    return Err(Impossible::UnknownTopic(unknown));
+                    return Err(InvalidRecordReason::UnknownTopic(unknown));
                 }
                 self.topics.registry.set_claim(*topic);
                 self.update_tiering_of(SCHEMAS_TOPIC);
@@ -376,9 +376,9 @@ impl MetadataDelta {
         Ok(())
     }
 
-    fn set_feature(&mut self, name: &str, level: i16) -> Result<(), Impossible> {
+    fn set_feature(&mut self, name: &str, level: i16) -> Result<(), InvalidRecordReason> {
         if name == METADATA_VERSION_FEATURE && !FeatureLevel::exists(name, level) {
-            return Err(Impossible::UnknownMetadataVersion(level));
+            return Err(InvalidRecordReason::UnknownMetadataVersion(level));
         }
         let had_unclean_epochs = self.features.is_finalized(FeatureLevel::METADATA_7);
         if level == 0 {
@@ -393,7 +393,7 @@ impl MetadataDelta {
         Ok(())
     }
 
-    fn replay_security(&mut self, record: &MetadataRecord) -> Result<(), Impossible> {
+    fn replay_security(&mut self, record: &MetadataRecord) -> Result<(), InvalidRecordReason> {
         match record {
             MetadataRecord::ClientQuota { entity, key, value } => {
                 let mut quotas = self.quotas.of(entity).cloned().unwrap_or_default();
@@ -412,7 +412,7 @@ impl MetadataDelta {
             }
             MetadataRecord::RemoveAccessControlEntry { id } => {
                 if !self.acls.remove(id) {
-                    return Err(Impossible::UnknownRule);
+                    return Err(InvalidRecordReason::UnknownRule);
                 }
             }
             MetadataRecord::UserScramCredential(credential) => {
@@ -422,7 +422,7 @@ impl MetadataDelta {
             }
             MetadataRecord::RemoveUserScramCredential { user, mechanism } => {
                 if !self.scram.credentials.remove_mut(&(user.clone(), *mechanism)) {
-                    return Err(Impossible::UnknownRule);
+                    return Err(InvalidRecordReason::UnknownRule);
                 }
                 self.topics.mirrors.disown_user(user);
                 // The controller follows this record with the memberships that stay.

@@ -104,25 +104,25 @@ fn a_record_that_contradicts_the_image_fails_the_replay() {
     let change = |epoch: i32| PartitionChange::new(topic_id(1), 0, PartitionEpoch(epoch));
     assert_eq!(
         replay(MetadataRecord::PartitionChange(change(2))),
-        Err(Impossible::EpochGap(topic_id(1), 0)),
+        Err(InvalidRecordReason::EpochGap(topic_id(1), 0)),
         "a partition epoch was jumped over"
     );
     let mut same_epoch = change(1);
     same_epoch.leader = Some(NodeId(2));
     assert_eq!(
         replay(MetadataRecord::PartitionChange(same_epoch)),
-        Err(Impossible::EpochGap(topic_id(1), 0)),
+        Err(InvalidRecordReason::EpochGap(topic_id(1), 0)),
         "two leaders share an epoch"
     );
     let mut outside = change(1);
     outside.isr = Some([NodeId(2)].into_iter().collect());
     assert_eq!(
         replay(MetadataRecord::PartitionChange(outside)),
-        Err(Impossible::BrokenPartition(topic_id(1), 0, "the leader is outside the ISR"))
+        Err(InvalidRecordReason::BrokenPartition(topic_id(1), 0, "the leader is outside the ISR"))
     );
     assert_eq!(
         replay(MetadataRecord::FenceBroker { id: NodeId(1), epoch: BrokerEpoch(4) }),
-        Err(Impossible::WrongBrokerEpoch { id: NodeId(1), current: BrokerEpoch(5), given: BrokerEpoch(4) })
+        Err(InvalidRecordReason::WrongBrokerEpoch { id: NodeId(1), current: BrokerEpoch(5), given: BrokerEpoch(4) })
     );
     assert!(replay(register(1, 5)).is_err(), "an epoch was given twice");
     assert!(replay(topic(2, "t", 0).remove(0)).is_err(), "a name was given twice");

@@ -2,7 +2,7 @@
 //!
 //! A pointer change is no change of a topic or config, and makes no event.
 
-use super::{Impossible, MetadataDelta};
+use super::{InvalidRecordReason, MetadataDelta};
 use crate::ids::{TopicId, TopicIdPartition};
 use crate::image::MetadataImage;
 use crate::image::schemas::SCHEMAS_TOPIC;
@@ -38,10 +38,10 @@ impl MetadataDelta {
         self.tiering.topics.iter().copied()
     }
 
-    pub(super) fn replay_tiering(&mut self, record: &TieringRecord) -> Result<(), Impossible> {
+    pub(super) fn replay_tiering(&mut self, record: &TieringRecord) -> Result<(), InvalidRecordReason> {
         if let TieringRecord::Pointer { id, .. } = *record {
             if self.topics.partition(id).is_none() || self.topics.tiering.since(id.topic_id).is_none() {
-                return Err(Impossible::BrokenPartition(
+                return Err(InvalidRecordReason::BrokenPartition(
                     id.topic_id,
                     id.partition,
                     "a pointer needs a tiered partition",

@@ -1,6 +1,6 @@
 //! Topics and partitions that changed.
 
-use super::Impossible;
+use super::InvalidRecordReason;
 use crate::ids::{LeaderEpoch, TopicId, TopicIdPartition, TopicName};
 use crate::image::mirrors::MirrorsImage;
 use crate::image::schemas::RegistryImage;
@@ -163,9 +163,9 @@ impl TopicsDelta {
         created.or_else(|| self.base.id_of(name).filter(|old| !self.deleted.contains_key(old)))
     }
 
-    pub(super) fn create(&mut self, name: &TopicName, id: TopicId) -> Result<(), Impossible> {
+    pub(super) fn create(&mut self, name: &TopicName, id: TopicId) -> Result<(), InvalidRecordReason> {
         if self.id_of(name).is_some() || self.base.by_id(id).is_some() || self.changed.contains_key(&id) {
-            return Err(Impossible::DuplicateTopic(name.to_string()));
+            return Err(InvalidRecordReason::DuplicateTopic(name.to_string()));
         }
         self.created_names.insert(name.clone(), id);
         self.changed.insert(id, TopicDelta { base: None, name: name.clone(), id, changes: BTreeMap::new() });
@@ -177,13 +177,13 @@ impl TopicsDelta {
         id: TopicId,
         partition: i32,
         registration: &PartitionRegistration,
-    ) -> Result<&TopicName, Impossible> {
+    ) -> Result<&TopicName, InvalidRecordReason> {
         let topic = self.topic(id)?;
         if partition != topic.next_partition() {
-            return Err(Impossible::PartitionGap(id, partition));
+            return Err(InvalidRecordReason::PartitionGap(id, partition));
         }
         if let Some(broken) = registration.broken_invariant() {
-            return Err(Impossible::BrokenPartition(id, partition, broken));
+            return Err(InvalidRecordReason::BrokenPartition(id, partition, broken));
         }
         topic.changes.insert(partition, Arc::new(registration.clone()));
         Ok(&topic.name)
@@ -193,10 +193,10 @@ impl TopicsDelta {
     pub(super) fn change_partition(
         &mut self,
         change: &PartitionChange,
-    ) -> Result<(&TopicName, Arc<PartitionRegistration>, Arc<PartitionRegistration>), Impossible> {
+    ) -> Result<(&TopicName, Arc<PartitionRegistration>, Arc<PartitionRegistration>), InvalidRecordReason> {
         let (id, partition) = (change.topic_id, change.partition);
         let topic = self.topic(id)?;
-        let old = topic.now(partition).ok_or(Impossible::UnknownPartition(id, partition))?.clone();
+        let old = topic.now(partition).ok_or(InvalidRecordReason::UnknownPartition(id, partition))?.clone();
         let new = change.applied_to(&old);
         // A leader epoch has only one leader.
         let new_leader = new.leader != old.leader;
@@ -204,10 +204,10 @@ impl TopicsDelta {
             && new.leader_epoch >= old.leader_epoch
             && (!new_leader || new.leader_epoch > old.leader_epoch);
         if !epochs_follow {
-            return Err(Impossible::EpochGap(id, partition));
+            return Err(InvalidRecordReason::EpochGap(id, partition));
         }
         if let Some(broken) = new.broken_invariant() {
-            return Err(Impossible::BrokenPartition(id, partition, broken));
+            return Err(InvalidRecordReason::BrokenPartition(id, partition, broken));
         }
         let new = Arc::new(new);
         topic.changes.insert(partition, new.clone());
@@ -215,7 +215,7 @@ impl TopicsDelta {
     }
 
     /// Makes later topics of the same name start above this topic's leader epochs.
-    pub(super) fn raise_epoch_floor(&mut self, id: TopicId) -> Result<(), Impossible> {
+    pub(super) fn raise_epoch_floor(&mut self, id: TopicId) -> Result<(), InvalidRecordReason> {
         let topic = self.topic(id)?.apply();
         if let Some(used) = topic.partitions.iter().map(|partition| partition.leader_epoch).max() {
             self.epoch_floors.raise_above(&topic.name, used);
@@ -233,7 +233,7 @@ impl TopicsDelta {
     }
 
     /// Returns the name of the topic that is gone.
-    pub(super) fn remove(&mut self, id: TopicId) -> Result<TopicName, Impossible> {
+    pub(super) fn remove(&mut self, id: TopicId) -> Result<TopicName, InvalidRecordReason> {
         let topic = self.topic(id)?;
         let (name, base) = (topic.name.clone(), topic.base.clone());
         for partition in 0..topic.next_partition() {
@@ -250,10 +250,10 @@ impl TopicsDelta {
         Ok(name)
     }
 
-    fn topic(&mut self, id: TopicId) -> Result<&mut TopicDelta, Impossible> {
+    fn topic(&mut self, id: TopicId) -> Result<&mut TopicDelta, InvalidRecordReason> {
         if !self.changed.contains_key(&id) {
             let alive = self.base.by_id(id).filter(|_| !self.deleted.contains_key(&id));
-            let base = alive.cloned().ok_or(Impossible::UnknownTopic(id))?;
+            let base = alive.cloned().ok_or(InvalidRecordReason::UnknownTopic(id))?;
             let delta = TopicDelta { name: base.name.clone(), id, changes: BTreeMap::new(), base: Some(base) };
             self.changed.insert(id, delta);
         }

@@ -269,7 +269,7 @@ impl<Rt: AsyncRuntime> ControllerTask<Rt> {
         self.state = match self.state {
             ControllerState::Active | ControllerState::Paused { .. } if !is_controller => ControllerState::Lost,
             ControllerState::Paused { since } if active => {
-                self.controller.stood_by(since, now);
+                self.controller.discount_standby_time(since, now);
                 ControllerState::Active
             }
             ControllerState::Active if !active => ControllerState::Paused { since: now },

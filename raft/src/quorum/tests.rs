@@ -41,7 +41,7 @@ type Rt = DeterministicRng<SeededRuntime>;
 type Voter = MetadataQuorum<Rt>;
 
 /// The virtual time allowed for a condition. Far above every timeout, so only a hang fails.
-const PATIENCE: Duration = Duration::from_secs(60);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Runs a scenario on virtual time for several seeds.
 fn simulate<F: Future<Output = ()>>(scenario: impl Fn() -> F) {
@@ -313,7 +313,7 @@ impl Cluster {
                 return value;
             }
             assert!(
-                waited < PATIENCE,
+                waited < WAIT_TIMEOUT,
                 "never: {what}\n{:#?}",
                 self.running().iter().map(Voter::status).collect::<Vec<_>>()
             );
@@ -1315,7 +1315,7 @@ fn a_request_queued_before_a_long_pause_is_refused_although_it_writes_nothing() 
         let mut request = Box::pin(voter.submit(ControllerRequest::ExpireSessions));
         assert!(request.as_mut().now_or_never().is_none());
         tokio::time::advance(Duration::from_secs(1)).await;
-        let response = Rt::timeout(PATIENCE, request).await.expect("it responds");
+        let response = Rt::timeout(WAIT_TIMEOUT, request).await.expect("it responds");
         assert!(matches!(response, Err(QuorumError::NotController(_))), "without a lease: {response:?}");
     });
 }

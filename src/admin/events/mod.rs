@@ -13,7 +13,7 @@ use axum::http::StatusCode;
 use rookery_api::rfc3339;
 use rookery_raft::ids::NodeId;
 use rookery_raft::image::EventsImage;
-use rookery_raft::image::events::{ConfigValue, DirectoryTransition, Event, Happening, kinds};
+use rookery_raft::image::events::{ConfigValue, DirectoryTransition, Event, EventDetail, kinds};
 use serde::Deserialize;
 use utoipa::IntoParams;
 
@@ -116,28 +116,28 @@ pub fn view(number: u64, event: &Event) -> EventView {
     view
 }
 
-fn add_details(view: &mut EventView, happening: &Happening) {
+fn add_details(view: &mut EventView, happening: &EventDetail) {
     let broker = |id: &NodeId, epoch: i64| {
         Some(BrokerPart { id: id.0, epoch: (epoch >= 0).then_some(epoch), incarnation: None })
     };
     match happening {
-        Happening::BrokerRegistered { id, epoch, incarnation, directories } => {
+        EventDetail::BrokerRegistered { id, epoch, incarnation, directories } => {
             view.broker =
                 broker(id, epoch.0).map(|part| BrokerPart { incarnation: Some(incarnation.to_string()), ..part });
             view.directories = directories.listed.iter().map(directory).collect();
             view.more = directories.more;
         }
-        Happening::BrokerFenced { id, epoch }
-        | Happening::BrokerUnfenced { id, epoch }
-        | Happening::BrokerShuttingDown { id, epoch }
-        | Happening::BrokerUnregistered { id, epoch } => view.broker = broker(id, epoch.0),
-        Happening::DirectoriesChanged { id, epoch, directories } => {
+        EventDetail::BrokerFenced { id, epoch }
+        | EventDetail::BrokerUnfenced { id, epoch }
+        | EventDetail::BrokerShuttingDown { id, epoch }
+        | EventDetail::BrokerUnregistered { id, epoch } => view.broker = broker(id, epoch.0),
+        EventDetail::DirectoriesChanged { id, epoch, directories } => {
             view.broker = broker(id, epoch.0);
             view.directories = directories.listed.iter().map(directory).collect();
             view.more = directories.more;
         }
-        Happening::Observed(seen) => view.broker = broker(&seen.broker, seen.epoch.0),
-        Happening::PartitionsChanged { partitions, .. } => {
+        EventDetail::Observed(seen) => view.broker = broker(&seen.broker, seen.epoch.0),
+        EventDetail::PartitionsChanged { partitions, .. } => {
             let numbers = |ids: &[NodeId]| ids.iter().map(|id| id.0).collect();
             let leader = |id: NodeId| (id != NodeId::NONE).then_some(id.0);
             let part = |p: &rookery_raft::image::events::PartitionTransition| PartitionPart {
@@ -153,20 +153,20 @@ fn add_details(view: &mut EventView, happening: &Happening) {
             view.partitions = partitions.listed.iter().map(part).collect();
             view.more = partitions.more;
         }
-        Happening::TopicsCreated(topics) | Happening::PartitionsAdded(topics) => {
+        EventDetail::TopicsCreated(topics) | EventDetail::PartitionsAdded(topics) => {
             view.topics = topics.listed.iter().map(|topic| topic.topic.to_string()).collect();
             view.more = topics.more;
         }
-        Happening::TopicsDeleted(topics) => {
+        EventDetail::TopicsDeleted(topics) => {
             view.topics = topics.listed.iter().map(ToString::to_string).collect();
             view.more = topics.more;
         }
-        Happening::ConfigsChanged(changes) if happening.mirror().is_some() => {
+        EventDetail::ConfigsChanged(changes) if happening.mirror().is_some() => {
             let names = changes.listed.iter().map(|change| &change.resource.name);
             view.topics = names.filter(|name| !name.is_empty()).cloned().collect();
             view.more = changes.more;
         }
-        Happening::ConfigsChanged(configs) => {
+        EventDetail::ConfigsChanged(configs) => {
             let part = |c: &rookery_raft::image::events::ConfigTransition| ConfigPart {
                 of: words::resource(&c.resource),
                 name: c.name.clone(),
@@ -176,7 +176,9 @@ fn add_details(view: &mut EventView, happening: &Happening) {
             view.configs = configs.listed.iter().map(part).collect();
             view.more = configs.more;
         }
-        Happening::ClusterFormed { .. } | Happening::FeatureChanged { .. } | Happening::SecurityChanged { .. } => {}
+        EventDetail::ClusterFormed { .. }
+        | EventDetail::FeatureChanged { .. }
+        | EventDetail::SecurityChanged { .. } => {}
     }
 }
 
@@ -194,12 +196,12 @@ fn directory(directory: &DirectoryTransition) -> DirectoryPart {
 }
 
 /// Whether an event is about a broker, or changed its leadership or ISR membership.
-pub fn concerns_broker(what: &Happening, id: NodeId) -> bool {
+pub fn concerns_broker(what: &EventDetail, id: NodeId) -> bool {
     let moved = |p: &rookery_raft::image::events::PartitionTransition| {
         (p.leader_before == id) != (p.leader == id) || p.isr_before.contains(&id) != p.isr.contains(&id)
     };
     match what {
-        Happening::PartitionsChanged { partitions, .. } => partitions.listed.iter().any(moved),
+        EventDetail::PartitionsChanged { partitions, .. } => partitions.listed.iter().any(moved),
         _ => what.broker() == Some(id),
     }
 }

@@ -3,7 +3,7 @@
 use rookery_base::text::escape;
 use rookery_raft::ids::NodeId;
 use rookery_raft::image::events::{
-    Bounded, ConfigTransition, ConfigValue, DirectoryTransition, Event, Happening, PartitionChangeKind,
+    Bounded, ConfigTransition, ConfigValue, DirectoryTransition, Event, EventDetail, PartitionChangeKind,
     PartitionTransition, TopicSize,
 };
 use rookery_raft::record::{Cause, ConfigResource, ConfigResourceType, DirectoryState, Finding};
@@ -13,52 +13,52 @@ use std::fmt::Write;
 const LISTED_MAX: usize = 4;
 
 /// Describes the event.
-pub fn what(happening: &Happening) -> String {
+pub fn what(happening: &EventDetail) -> String {
     match happening {
-        Happening::ClusterFormed { cluster_id, voters } => {
+        EventDetail::ClusterFormed { cluster_id, voters } => {
             format!("cluster {cluster_id} formed by voters {}", set(&voters.listed))
         }
-        Happening::BrokerRegistered { id, epoch, directories, .. } => {
+        EventDetail::BrokerRegistered { id, epoch, directories, .. } => {
             let mut text = format!("broker {id} registered (epoch {epoch}); it is fenced until it has caught up");
             for directory in &directories.listed {
                 let _ = write!(text, "; {}", of_directory(directory));
             }
             text
         }
-        Happening::BrokerFenced { id, epoch } => format!("broker {id} fenced (epoch {epoch})"),
-        Happening::BrokerUnfenced { id, epoch } => format!("broker {id} unfenced (epoch {epoch}): in service"),
-        Happening::BrokerShuttingDown { id, epoch } => {
+        EventDetail::BrokerFenced { id, epoch } => format!("broker {id} fenced (epoch {epoch})"),
+        EventDetail::BrokerUnfenced { id, epoch } => format!("broker {id} unfenced (epoch {epoch}): in service"),
+        EventDetail::BrokerShuttingDown { id, epoch } => {
             format!("broker {id} began a controlled shutdown (epoch {epoch})")
         }
-        Happening::BrokerUnregistered { id, epoch } => format!("broker {id} unregistered (epoch {epoch})"),
-        Happening::DirectoriesChanged { id, directories, .. } => {
+        EventDetail::BrokerUnregistered { id, epoch } => format!("broker {id} unregistered (epoch {epoch})"),
+        EventDetail::DirectoriesChanged { id, directories, .. } => {
             format!("broker {id}: {}", list(directories, of_directory))
         }
-        Happening::PartitionsChanged { change, partitions } => partitions_changed(*change, partitions),
-        Happening::TopicsCreated(topics) => {
+        EventDetail::PartitionsChanged { change, partitions } => partitions_changed(*change, partitions),
+        EventDetail::TopicsCreated(topics) => {
             let size = |topic: &TopicSize| format!("{} ({})", topic.topic, count(topic.partitions, "partition"));
             format!("created {}", list(topics, size))
         }
-        Happening::PartitionsAdded(topics) => {
+        EventDetail::PartitionsAdded(topics) => {
             let size = |topic: &TopicSize| format!("{} to {}", count(topic.partitions, "partition"), topic.topic);
             format!("added {}", list(topics, size))
         }
-        Happening::TopicsDeleted(topics) => format!("deleted {}", list(topics, ToString::to_string)),
-        Happening::ConfigsChanged(changes) if happening.mirror().is_some() => {
+        EventDetail::TopicsDeleted(topics) => format!("deleted {}", list(topics, ToString::to_string)),
+        EventDetail::ConfigsChanged(changes) if happening.mirror().is_some() => {
             let mirror = happening.mirror().unwrap_or_default();
             escape(&format!("mirror {mirror}: {}", list(changes, mirror_change))).into_owned()
         }
-        Happening::ConfigsChanged(configs) => list(configs, |config| {
+        EventDetail::ConfigsChanged(configs) => list(configs, |config| {
             let (before, after) = (value(&config.before), value(&config.after));
             escape(&format!("{} of {}: {before} → {after}", config.name, resource(&config.resource))).into_owned()
         }),
-        Happening::FeatureChanged { name, level } => format!("feature {name} is at level {level}"),
-        Happening::SecurityChanged { rules, quotas, credentials } => {
+        EventDetail::FeatureChanged { name, level } => format!("feature {name} is at level {level}"),
+        EventDetail::SecurityChanged { rules, quotas, credentials } => {
             let parts = [(rules, "ACL"), (quotas, "quota"), (credentials, "credential")];
             let counts = parts.iter().filter(|(n, _)| **n > 0).map(|(n, what)| count(**n, what));
             format!("changed {}", counts.collect::<Vec<_>>().join(", "))
         }
-        Happening::Observed(seen) => {
+        EventDetail::Observed(seen) => {
             let times = if seen.count > 1 { format!(" ({} times)", seen.count) } else { String::new() };
             // A controller need not be a broker.
             let of_node = matches!(seen.finding, Finding::ControllerActivated | Finding::WatcherLagged);
@@ -70,7 +70,7 @@ pub fn what(happening: &Happening) -> String {
 /// Describes the event's cause; empty for an observation.
 pub fn because(event: &Event) -> String {
     let cause = event.provenance.cause;
-    let about_partitions = matches!(event.what, Happening::PartitionsChanged { .. });
+    let about_partitions = matches!(event.what, EventDetail::PartitionsChanged { .. });
     // A cause's own text calls the broker "it", which in a partition event would mean the
     // partition.
     let text = match cause {

@@ -9,7 +9,7 @@ use rookery_broker::VoterState;
 use rookery_raft::controller::balancer_control::maintenance_deadline;
 use rookery_raft::ids::NodeId;
 use rookery_raft::image::BrokerRegistration;
-use rookery_raft::image::events::{Event, Happening};
+use rookery_raft::image::events::{Event, EventDetail};
 use rookery_raft::record::{DirectoryState, PartitionRegistration};
 
 /// Counts of one broker's partitions.
@@ -103,7 +103,7 @@ pub fn broker_troubles(scene: &Scene, id: NodeId) -> Vec<String> {
 
 fn unknown(scene: &Scene, id: NodeId) -> Problem {
     let is_unregistration =
-        |event: &Event| matches!(event.what, Happening::BrokerUnregistered { id: of, .. } if of == id);
+        |event: &Event| matches!(event.what, EventDetail::BrokerUnregistered { id: of, .. } if of == id);
     let removal = scene.newest(is_unregistration).map(|(_, event)| {
         let time = rfc3339(event.provenance.unix_ms);
         format!(": {time} {}, because {}", what(&event.what), because(event))
@@ -112,12 +112,12 @@ fn unknown(scene: &Scene, id: NodeId) -> Problem {
 }
 
 fn is_about(event: &Event, id: NodeId) -> bool {
-    !matches!(event.what, Happening::PartitionsChanged { .. }) && concerns_broker(&event.what, id)
+    !matches!(event.what, EventDetail::PartitionsChanged { .. }) && concerns_broker(&event.what, id)
 }
 
 fn has_just_registered(scene: &Scene, id: NodeId) -> bool {
     let by: Option<Found<'_>> = scene.fenced_by(id);
-    by.is_some_and(|(_, event)| matches!(event.what, Happening::BrokerRegistered { .. }))
+    by.is_some_and(|(_, event)| matches!(event.what, EventDetail::BrokerRegistered { .. }))
 }
 
 /// Returns one clause for each of a broker's problems, and adds their causes to `chain`.
@@ -131,7 +131,7 @@ pub(super) fn troubles(scene: &Scene, broker: &BrokerRegistration, chain: &mut C
         return troubles;
     }
     if broker.shutting_down {
-        let is_shutdown = |event: &Event| matches!(event.what, Happening::BrokerShuttingDown { id: of, epoch } if (of, epoch) == (id, broker.epoch()));
+        let is_shutdown = |event: &Event| matches!(event.what, EventDetail::BrokerShuttingDown { id: of, epoch } if (of, epoch) == (id, broker.epoch()));
         if let Some(found) = scene.newest(is_shutdown) {
             chain.event(found);
         }
@@ -142,8 +142,8 @@ pub(super) fn troubles(scene: &Scene, broker: &BrokerRegistration, chain: &mut C
     }
     for directory in broker.record.directories.iter().filter(|d| d.state != DirectoryState::Online) {
         let is_relevant = |event: &Event| match &event.what {
-            Happening::BrokerRegistered { id: of, directories, .. }
-            | Happening::DirectoriesChanged { id: of, directories, .. } => {
+            EventDetail::BrokerRegistered { id: of, directories, .. }
+            | EventDetail::DirectoriesChanged { id: of, directories, .. } => {
                 *of == id && directories.listed.iter().any(|d| d.id == directory.id)
             }
             _ => false,

@@ -4,7 +4,7 @@ use super::{Reason, Scene, Why};
 use crate::events::{because, view, what};
 use rookery_api::rfc3339;
 use rookery_raft::ids::NodeId;
-use rookery_raft::image::events::{Event, Happening};
+use rookery_raft::image::events::{Event, EventDetail};
 use rookery_raft::record::{Cause, Finding};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -33,7 +33,7 @@ impl Scene {
     pub(super) fn fenced_by(&self, id: NodeId) -> Option<Found<'_>> {
         let current = self.image.cluster.broker(id)?.epoch();
         self.newest(|event| match &event.what {
-            Happening::BrokerFenced { id: of, epoch } | Happening::BrokerRegistered { id: of, epoch, .. } => {
+            EventDetail::BrokerFenced { id: of, epoch } | EventDetail::BrokerRegistered { id: of, epoch, .. } => {
                 (*of, *epoch) == (id, current)
             }
             _ => false,
@@ -44,9 +44,11 @@ impl Scene {
     /// because that controller reports the current faults again.
     pub(crate) fn bad_disk(&self, id: NodeId) -> Option<(Found<'_>, Finding)> {
         let disk = |event: &Event| match &event.what {
-            Happening::Observed(seen) if seen.finding == Finding::ControllerActivated => Some(Finding::DiskInOrder),
-            Happening::Observed(seen) if seen.broker == id => Some(seen.finding).filter(|finding| is_of_disk(*finding)),
-            Happening::BrokerRegistered { id: of, .. } if *of == id => Some(Finding::DiskInOrder),
+            EventDetail::Observed(seen) if seen.finding == Finding::ControllerActivated => Some(Finding::DiskInOrder),
+            EventDetail::Observed(seen) if seen.broker == id => {
+                Some(seen.finding).filter(|finding| is_of_disk(*finding))
+            }
+            EventDetail::BrokerRegistered { id: of, .. } if *of == id => Some(Finding::DiskInOrder),
             _ => None,
         };
         let found = self.newest(|event| disk(event).is_some())?;
@@ -64,8 +66,8 @@ pub(super) fn clause(event: &Event) -> String {
     let time = rfc3339(event.provenance.unix_ms);
     let clock = &time[11..19];
     match (&event.what, event.provenance.cause) {
-        (Happening::BrokerFenced { id, .. }, cause) => format!("broker {id} fenced at {clock} because {cause}"),
-        (Happening::BrokerRegistered { id, .. }, _) => {
+        (EventDetail::BrokerFenced { id, .. }, cause) => format!("broker {id} fenced at {clock} because {cause}"),
+        (EventDetail::BrokerRegistered { id, .. }, _) => {
             format!("broker {id} registered at {clock} and has not caught up yet")
         }
         (happening, Cause::Observed) => format!("{} at {clock}", what(happening)),
@@ -103,7 +105,7 @@ impl Chain {
         };
         self.event(fence);
         let before = scene.image.events.range(..fence.0).rev().filter(|(_, e)| e.what.broker() == Some(id));
-        let suspicions = before.take_while(|(_, e)| matches!(e.what, Happening::Observed(_)));
+        let suspicions = before.take_while(|(_, e)| matches!(e.what, EventDetail::Observed(_)));
         suspicions.take(SUSPICIONS_MAX).for_each(|suspicion| self.event(suspicion));
     }
 

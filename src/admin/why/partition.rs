@@ -9,7 +9,7 @@ use crate::stalls::ClusterStalls;
 use rookery_raft::controller::balancer_control::maintenance_deadline;
 use rookery_raft::controller::log_election::{WAIT_FOR_ABSENT, WAIT_FOR_RUNNING};
 use rookery_raft::ids::{DirectoryId, NodeId, TopicIdPartition};
-use rookery_raft::image::events::{Event, Happening, PartitionChangeKind};
+use rookery_raft::image::events::{Event, EventDetail, PartitionChangeKind};
 use rookery_raft::record::{FeatureLevel, Finding, LeaderRecoveryState, PartitionRegistration};
 use rookery_raft::shell;
 
@@ -57,7 +57,7 @@ impl Diagnosis<'_> {
         let lists = |event: &Event| event.what.partition(topic, number).is_some_and(|(kind, _)| test(kind, event));
         // Events before the creation concern an earlier topic of the same name.
         let creates =
-            |event: &Event| matches!(event.what, Happening::TopicsCreated(_)) && event.what.concerns_topic(topic);
+            |event: &Event| matches!(event.what, EventDetail::TopicsCreated(_)) && event.what.concerns_topic(topic);
         self.scene.newest(|event| lists(event) || creates(event)).filter(|(_, event)| lists(event))
     }
 
@@ -76,7 +76,7 @@ impl Diagnosis<'_> {
     fn last(&self) -> Option<Found<'_>> {
         let (topic, number) = (self.topic, self.number);
         self.scene.newest(|event| match &event.what {
-            Happening::PartitionsChanged { .. } => event.what.partition(topic, number).is_some(),
+            EventDetail::PartitionsChanged { .. } => event.what.partition(topic, number).is_some(),
             what => what.concerns_topic(topic),
         })
     }

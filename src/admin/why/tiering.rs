@@ -6,7 +6,7 @@ use crate::Caller;
 use crate::health::tiering::{combine, figures, findings, missing_bucket};
 use crate::tiering::problem_lists;
 use rookery_api::TieringStatus;
-use rookery_raft::image::events::{Event, Happening};
+use rookery_raft::image::events::{Event, EventDetail};
 use rookery_raft::record::Cause;
 use rookery_raft::tiering::BucketClaim;
 
@@ -15,7 +15,7 @@ const CONFIG_PREFIXES: [&str; 2] = ["remote.", "local.retention."];
 
 fn concerns_tiering(event: &Event) -> bool {
     match &event.what {
-        Happening::ConfigsChanged(changes) => {
+        EventDetail::ConfigsChanged(changes) => {
             changes.listed.iter().any(|change| CONFIG_PREFIXES.iter().any(|prefix| change.name.starts_with(prefix)))
         }
         _ => event.provenance.cause == Cause::TieringChanged,

@@ -37,7 +37,7 @@ use std::time::Duration;
 const PEER_SETTINGS: [&str; 4] =
     ["controller.quorum.voters", "controller.listener.names", "peer.listener", "advertised.peer.listener"];
 /// How long one request is repeated.
-const PATIENCE: Duration = Duration::from_secs(120);
+const RETRY_TIMEOUT: Duration = Duration::from_secs(120);
 
 struct FirstVoter {
     data_dir: PathBuf,
@@ -60,7 +60,8 @@ pub async fn restore(arguments: &RestoreArguments, url: &str) -> Result<()> {
     }
     // Only now, so that a wrong URL fails at once.
     let reported = Once::new();
-    let bucket = bucket.retrying(PATIENCE, move |error| reported.call_once(|| say(format_args!("{error}; retrying"))));
+    let bucket =
+        bucket.retrying(RETRY_TIMEOUT, move |error| reported.call_once(|| say(format_args!("{error}; retrying"))));
     let names = point::kept(&bucket).await?;
     let name = choose(arguments, &names)?;
     let newest = *names.last().unwrap_or(&name);

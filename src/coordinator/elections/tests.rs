@@ -216,7 +216,7 @@ async fn a_shard_that_is_elected_before_its_publisher_runs_keeps_the_offsets_of_
     f.publish(&[change_of(1, NodeId::NONE)]);
     f.until(Err(CoordinatorError::NotCoordinator)).await;
     f.groups.runtime().set_image(&older);
-    f.log.tell(&f.replicas, &[change_of(2, ME)]);
+    f.log.append_and_publish(&f.replicas, &[change_of(2, ME)]);
     f.until(Ok(3)).await;
     let barrier = f.groups.delete_groups(vec!["other".into()]);
     tokio::pin!(barrier);

@@ -22,7 +22,7 @@ use crate::net::{ConnectionInfo, Handled, Reply, RequestHandler, Session, encode
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
-use rookery_base::memory::Held;
+use rookery_base::memory::MemoryReservation;
 use rookery_protocol::codec::{DecodeError, DecodeLimits, Decoder, Segments};
 use rookery_protocol::messages::{ApiKey, RequestHeader, RequestKind, ResponseKind};
 use rookery_protocol::versions;
@@ -32,7 +32,12 @@ use std::sync::Arc;
 
 impl RequestHandler for Handlers {
     /// Handles the frame in a new anonymous session.
-    fn handle<'a>(&'a self, connection: &'a Arc<ConnectionInfo>, frame: Bytes, held: Held) -> BoxFuture<'a, Handled> {
+    fn handle<'a>(
+        &'a self,
+        connection: &'a Arc<ConnectionInfo>,
+        frame: Bytes,
+        held: MemoryReservation,
+    ) -> BoxFuture<'a, Handled> {
         async move { dispatch(self, connection, &mut Arc::default(), frame, held).await }.boxed()
     }
 
@@ -41,7 +46,7 @@ impl RequestHandler for Handlers {
         connection: &'a Arc<ConnectionInfo>,
         session: &'a mut Arc<Session>,
         frame: Bytes,
-        held: Held,
+        held: MemoryReservation,
     ) -> BoxFuture<'a, Handled> {
         dispatch(self, connection, session, frame, held).boxed()
     }
@@ -65,7 +70,7 @@ async fn dispatch(
     connection: &Arc<ConnectionInfo>,
     session: &mut Arc<Session>,
     frame: Bytes,
-    held: Held,
+    held: MemoryReservation,
 ) -> Handled {
     let header = RequestHeader::peek(&frame);
     let version = header.as_ref().map_or(-1, |header| header.api_version);

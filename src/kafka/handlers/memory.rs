@@ -29,7 +29,7 @@
 //! that long.
 
 use rookery_base::config::memory::MemoryShares;
-use rookery_base::memory::{Held, Pool};
+use rookery_base::memory::{MemoryReservation, Pool};
 use rookery_protocol::messages::{ApiKey, RequestKind};
 
 /// The memory of one partition's append until it is acknowledged: its purgatory entry, its timer
@@ -68,7 +68,7 @@ impl Memory {
     }
 
     /// The memory of a request that has just been read. `frame` is the reservation for its frame.
-    pub fn for_request(&self, key: Option<ApiKey>, frame: Held) -> RequestMemory {
+    pub fn for_request(&self, key: Option<ApiKey>, frame: MemoryReservation) -> RequestMemory {
         let entries = key.map_or(&self.others, |key| self.pool(key)).nothing();
         RequestMemory { frame, entries, records: None, record_bytes: 0 }
     }
@@ -91,7 +91,7 @@ impl Memory {
 
     /// How long a fetch may wait for records, given its reservation `held` and its `max_wait_ms`,
     /// `requested_ms`.
-    pub fn wait_ms(&self, held: &Held, requested_ms: i32) -> i32 {
+    pub fn wait_ms(&self, held: &MemoryReservation, requested_ms: i32) -> i32 {
         let is_crowded = held.bytes() > 0 && self.fetches.in_use() > self.fetches.total() / 2;
         if is_crowded { requested_ms.min(CROWDED_WAIT_MS) } else { requested_ms }
     }
@@ -100,10 +100,10 @@ impl Memory {
 /// The reservations of one request. Dropping it releases them.
 pub struct RequestMemory {
     /// For the frame, from the listeners' request budget.
-    pub frame: Held,
+    pub frame: MemoryReservation,
     /// For the decoded request and then for its response, from the API's pool.
-    pub entries: Held,
-    records: Option<Held>,
+    pub entries: MemoryReservation,
+    records: Option<MemoryReservation>,
     record_bytes: usize,
 }
 
@@ -127,7 +127,7 @@ impl RequestMemory {
     }
 
     /// Keeps `held`, the reservation for `bytes` of records, until the response is written.
-    pub fn hold_records(&mut self, held: Held, bytes: usize) {
+    pub fn hold_records(&mut self, held: MemoryReservation, bytes: usize) {
         self.records = Some(held);
         self.record_bytes = bytes;
     }

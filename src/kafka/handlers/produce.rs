@@ -425,7 +425,7 @@ async fn validate_schemas(
     };
     let header = *batch.header();
     // Only the leader knows whether the batch is already stored.
-    if !partition.stands_in(LeaderEpoch::NONE) {
+    if !partition.leads_with_lease(LeaderEpoch::NONE) {
         partition.note_unverified(&header, &ReplicaError::NotLeaderOrFollower);
         return Err(ReplicaError::NotLeaderOrFollower.into());
     }

@@ -98,7 +98,7 @@ impl Metadata for FixedMetadata {
         pending().boxed()
     }
     fn controller_was_wrong(&self, _: NodeId) {}
-    fn stands_still(&self) {}
+    fn report_stalled_image(&self) {}
     fn cluster_id(&self) -> Option<ClusterId> {
         self.image().cluster.cluster_id()
     }

@@ -3,7 +3,7 @@
 use super::{Handlers, member_export, user_export};
 use crate::net::{ConnectionInfo, Handled, LoginKind, Reply, Session};
 use bytes::Bytes;
-use rookery_base::memory::Held;
+use rookery_base::memory::MemoryReservation;
 use rookery_raft::record::AclOperation::Alter;
 use rookery_security::acl::{Action, Decision};
 use rookery_security::tunnel::{PREVIEW_TARGET, TunnelRequest, TunnelResponse};
@@ -13,7 +13,7 @@ pub fn handle(
     connection: &ConnectionInfo,
     session: &Session,
     frame: Bytes,
-    held: Held,
+    held: MemoryReservation,
 ) -> Handled {
     let Some((correlation_id, request)) = TunnelRequest::decode(frame) else {
         return Handled::Close("invalid request for the admin API".to_owned());

@@ -15,7 +15,7 @@
 //! Every frame in memory is counted. The pools cannot deadlock: a reader holds only the first step
 //! while it waits to reserve a whole large frame, and once it has that it waits for no other pool.
 
-use rookery_base::memory::{Held, Pool};
+use rookery_base::memory::{MemoryReservation, Pool};
 
 /// A frame above this size is large. This many of its bytes must arrive before the rest is
 /// reserved.
@@ -78,12 +78,12 @@ impl RequestBudget {
     }
 
     /// Like [`take`](Self::take), but never from the memory of small frames.
-    pub(super) async fn take_large(&self, bytes: usize) -> Held {
+    pub(super) async fn take_large(&self, bytes: usize) -> MemoryReservation {
         self.large.take(bytes).await
     }
 
     /// Reserves memory for a whole frame of `bytes` bytes. Waits in FIFO order if there is none.
-    pub async fn take(&self, bytes: usize) -> Held {
+    pub async fn take(&self, bytes: usize) -> MemoryReservation {
         let part = if bytes <= FRAME_STEP_BYTES { &self.small } else { &self.large };
         tokio::select! {
             biased;
@@ -93,7 +93,7 @@ impl RequestBudget {
     }
 
     /// Reserves memory for the first step of a large frame. Waits if there is none.
-    pub(super) async fn take_first_step(&self) -> Held {
+    pub(super) async fn take_first_step(&self) -> MemoryReservation {
         self.first_steps.take(FRAME_STEP_BYTES).await
     }
 
@@ -116,7 +116,7 @@ mod tests {
 
     const MIB: usize = 1 << 20;
 
-    fn now(budget: &RequestBudget, bytes: usize) -> Option<Held> {
+    fn now(budget: &RequestBudget, bytes: usize) -> Option<MemoryReservation> {
         Box::pin(budget.take(bytes)).now_or_never()
     }
 

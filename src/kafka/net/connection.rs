@@ -13,7 +13,7 @@ use super::{ConnectionInfo, Handled, ReadPause, Reply, RequestHandler, Session, 
 use bytes::{Buf, Bytes};
 use futures_util::future::{Either, OptionFuture, poll_immediate};
 use rookery_base::buffer::{Buffer, POOLED_BYTES_MIN};
-use rookery_base::memory::{self, Held};
+use rookery_base::memory::{self, MemoryReservation};
 use rookery_base::outgoing::Outgoing;
 use rookery_base::scheduling::{Gated, pipeline};
 use rookery_base::stalls::{Kind, Stalls, Work};
@@ -394,7 +394,7 @@ async fn read_body(
     length: usize,
     budget: &RequestBudget,
     mut pace: Pace,
-) -> Result<(Bytes, Held), Ended> {
+) -> Result<(Bytes, MemoryReservation), Ended> {
     let mut held = match length {
         0..=FRAME_STEP_BYTES => wait_for_memory(budget.take(length), length, &mut pace).await?,
         _ => wait_for_memory(budget.take_first_step(), FRAME_STEP_BYTES, &mut pace).await?,
@@ -437,10 +437,10 @@ async fn fill(
 /// Waits for the reservation `taken`, up to [`MEMORY_WAIT_MAX`]. The wait does not count against
 /// the client's pace.
 pub(super) async fn wait_for_memory(
-    taken: impl Future<Output = Held>,
+    taken: impl Future<Output = MemoryReservation>,
     bytes: usize,
     pace: &mut Pace,
-) -> Result<Held, Ended> {
+) -> Result<MemoryReservation, Ended> {
     let mut taken = pin!(taken);
     if let Some(held) = poll_immediate(&mut taken).await {
         record_memory_wait(Duration::ZERO);

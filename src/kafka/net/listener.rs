@@ -263,12 +263,17 @@ mod tests {
     use super::*;
     use crate::net::Handled;
     use futures_util::future::BoxFuture;
-    use rookery_base::memory::Held;
+    use rookery_base::memory::MemoryReservation;
 
     struct Unused;
 
     impl RequestHandler for Unused {
-        fn handle<'a>(&'a self, _: &'a Arc<ConnectionInfo>, _: bytes::Bytes, _: Held) -> BoxFuture<'a, Handled> {
+        fn handle<'a>(
+            &'a self,
+            _: &'a Arc<ConnectionInfo>,
+            _: bytes::Bytes,
+            _: MemoryReservation,
+        ) -> BoxFuture<'a, Handled> {
             unreachable!("no connection is accepted")
         }
     }

@@ -78,7 +78,7 @@ pub use session::{LoginKind, Session};
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use rookery_base::memory::Held;
+use rookery_base::memory::MemoryReservation;
 use rookery_protocol::codec::Segments;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -119,7 +119,12 @@ pub trait RequestHandler: Send + Sync + 'static {
     /// Handles one frame, without its length prefix. `held` is the frame's reservation from the
     /// request budget. Drop it once neither the frame's bytes nor data decoded from them are in
     /// use.
-    fn handle<'a>(&'a self, connection: &'a Arc<ConnectionInfo>, frame: Bytes, held: Held) -> BoxFuture<'a, Handled>;
+    fn handle<'a>(
+        &'a self,
+        connection: &'a Arc<ConnectionInfo>,
+        frame: Bytes,
+        held: MemoryReservation,
+    ) -> BoxFuture<'a, Handled>;
 
     /// Like [`handle`](Self::handle), with the connection's session, which the handler may replace.
     /// Listeners call this method. The default ignores the session.
@@ -128,7 +133,7 @@ pub trait RequestHandler: Send + Sync + 'static {
         connection: &'a Arc<ConnectionInfo>,
         _session: &'a mut Arc<Session>,
         frame: Bytes,
-        held: Held,
+        held: MemoryReservation,
     ) -> BoxFuture<'a, Handled> {
         self.handle(connection, frame, held)
     }

@@ -13,7 +13,7 @@ use super::refusal::{self, PREFIX_BYTES};
 use super::request_clock::RequestClock;
 use super::{Handled, Reply, RequestHandler, encode_response};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use rookery_base::memory::Held;
+use rookery_base::memory::MemoryReservation;
 use rookery_protocol::codec::{Decoder, SmolStr};
 use rookery_protocol::messages::{ApiKey, RequestHeader};
 use rookery_protocol::versions;
@@ -87,7 +87,11 @@ impl<'a, R: AsyncBufRead + Unpin> FrameStream<'a, R> {
     }
 
     /// Waits for memory. That time does not count against the client's pace.
-    pub async fn reserve(&mut self, taken: impl Future<Output = Held>, bytes: usize) -> Result<Held, Ended> {
+    pub async fn reserve(
+        &mut self,
+        taken: impl Future<Output = MemoryReservation>,
+        bytes: usize,
+    ) -> Result<MemoryReservation, Ended> {
         wait_for_memory(taken, bytes, &mut self.pace).await
     }
 

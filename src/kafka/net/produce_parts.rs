@@ -26,7 +26,7 @@ use super::connection::{Client, ConnectionLimits, Ended};
 use super::oversized::FrameStream;
 use super::{Handled, Reply, RequestBudget, RequestHandler, Session, count_errors, encode_response, refusal};
 use bytes::Buf;
-use rookery_base::memory::Held;
+use rookery_base::memory::MemoryReservation;
 use rookery_protocol::batch::RECORD_ERRORS_MAX;
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::error::ErrorCode;
@@ -58,7 +58,7 @@ type Topic = (SmolStr, Uuid);
 struct Part {
     topics: Vec<TopicProduceData>,
     free_bytes: usize,
-    memory: Held,
+    memory: MemoryReservation,
 }
 
 impl Part {
@@ -126,7 +126,7 @@ pub(super) struct PartWriter<'a, 'c> {
     replicating: JoinSet<Result<ProduceResponse, String>>,
     results: Results,
     result_bytes: usize,
-    result_memory: Held,
+    result_memory: MemoryReservation,
 }
 
 impl<'a, 'c> PartWriter<'a, 'c> {

@@ -8,7 +8,7 @@ use crate::remote::{OffsetKind, Remote};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
-use rookery_base::memory::Held;
+use rookery_base::memory::MemoryReservation;
 use rookery_client::{IsolationLevel, check};
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::fetch::PartitionData;
@@ -35,7 +35,7 @@ pub(crate) struct Readers {
 }
 
 pub(crate) struct Reservation<'a> {
-    memory: Held,
+    memory: MemoryReservation,
     _slots: SemaphorePermit<'a>,
 }
 

@@ -20,7 +20,7 @@ use super::{BACKOFF_MIN, IDLE};
 use crate::RemoteError;
 use crate::reader::Download;
 use rookery_base::backoff::Backoff;
-use rookery_base::memory::Held;
+use rookery_base::memory::MemoryReservation;
 use rookery_raft::ids::{LeaderEpoch, TopicIdPartition};
 use rookery_raft::tiering::ObjectId;
 use std::collections::BTreeMap;
@@ -74,7 +74,7 @@ enum Progress {
 enum Content {
     Locating(Download),
     Loading(Download),
-    Ready(Arc<Chunk>, Held),
+    Ready(Arc<Chunk>, MemoryReservation),
     Failed { error: RemoteError, retry_at: Instant },
 }
 
@@ -240,7 +240,7 @@ impl Ranges {
     }
 
     /// Stores the outcome of a claim. `Ok(None)` withdraws it.
-    pub fn finish(&mut self, claim: &Claim, outcome: Result<Option<(Chunk, Held)>, RemoteError>) {
+    pub fn finish(&mut self, claim: &Claim, outcome: Result<Option<(Chunk, MemoryReservation)>, RemoteError>) {
         self.downloads -= 1;
         let slots = &mut self.logs.entry(claim.key).or_default().slots;
         let Some(slot) = slots.remove(&claim.start) else { return };

@@ -11,7 +11,7 @@ use crate::cache::ranges::{Claim, Pressure, RANGE_MIN};
 use crate::segment::index::Index;
 use crate::segment::{SegmentEntry, verify};
 use bytes::Bytes;
-use rookery_base::memory::Held;
+use rookery_base::memory::MemoryReservation;
 use std::ops::Range;
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
@@ -23,7 +23,7 @@ const MEMORY_TIMEOUT: Duration = Duration::from_secs(60);
 const RANGE_OVERHEAD: usize = 1 << 10;
 
 /// `None` if a prefetch found no memory.
-type Outcome = Result<Option<(Chunk, Held)>, RemoteError>;
+type Outcome = Result<Option<(Chunk, MemoryReservation)>, RemoteError>;
 
 /// Finishes its claim when dropped, so that not even a panic leaves readers waiting.
 struct Task {
@@ -83,7 +83,7 @@ impl Task {
     }
 
     /// Reads the batches and the index of a small segment with one request.
-    async fn load_whole(&self, segment: SegmentEntry, memory: Held) -> Outcome {
+    async fn load_whole(&self, segment: SegmentEntry, memory: MemoryReservation) -> Outcome {
         let offsets = self.claim.start..self.extend(segment.end, memory.bytes());
         let decode = move |data: Bytes| {
             let index = Index::decode(&segment, &data[segment.bytes as usize..])?;
@@ -92,7 +92,7 @@ impl Task {
         Ok(Some((self.fetch(segment, 0..segment.index_range().end, decode).await?, memory)))
     }
 
-    async fn load_part(&self, segment: SegmentEntry, mut memory: Held) -> Outcome {
+    async fn load_part(&self, segment: SegmentEntry, mut memory: MemoryReservation) -> Outcome {
         let span = {
             let index = self.log.index(segment).await?;
             let max_bytes = memory.bytes().saturating_sub(RANGE_OVERHEAD) as u64;
@@ -144,7 +144,7 @@ impl Task {
     }
 
     /// Memory for `most` bytes. A reader that waits accepts as few as `least`.
-    async fn reserve(&self, least: usize, most: usize) -> Result<Option<Held>, RemoteError> {
+    async fn reserve(&self, least: usize, most: usize) -> Result<Option<MemoryReservation>, RemoteError> {
         let shared = &self.log.shared;
         let least = least + RANGE_OVERHEAD;
         let most = most + RANGE_OVERHEAD;
@@ -175,7 +175,7 @@ impl Shared {
         total - self.memory.in_use()
     }
 
-    async fn wait_for_memory(&self, least: usize, most: usize) -> Held {
+    async fn wait_for_memory(&self, least: usize, most: usize) -> MemoryReservation {
         let _turn = self.memory_queue.lock().await;
         let began = Instant::now();
         loop {

@@ -24,7 +24,7 @@ use aws_lc_rs::digest::{SHA256, digest};
 use bytes::{Buf, Bytes};
 use futures_util::{StreamExt, stream};
 use index::Index;
-use rookery_base::memory::Held;
+use rookery_base::memory::MemoryReservation;
 use rookery_raft::ids::{LeaderEpoch, TopicIdPartition};
 use rookery_raft::tiering::ObjectId;
 use rookery_storage::tiered::{ExportedRange, LogCheckpoint};
@@ -132,7 +132,7 @@ pub async fn write(
     partition: TopicIdPartition,
     generation: u64,
     range: ExportedRange,
-    memory: Vec<Held>,
+    memory: Vec<MemoryReservation>,
 ) -> Result<SegmentEntry, RemoteError> {
     let id = ObjectId { generation, unique: bucket.unique() };
     let key = keys::object(partition, id, ObjectKind::Segment);
@@ -142,7 +142,11 @@ pub async fn write(
     Ok(entry)
 }
 
-fn encode(id: ObjectId, range: ExportedRange, memory: Vec<Held>) -> Result<(SegmentEntry, Vec<Bytes>), String> {
+fn encode(
+    id: ObjectId,
+    range: ExportedRange,
+    memory: Vec<MemoryReservation>,
+) -> Result<(SegmentEntry, Vec<Bytes>), String> {
     let mut entry = SegmentEntry {
         id,
         start: range.offsets.start,
@@ -232,7 +236,7 @@ pub async fn without_idle_producers(
     partition: TopicIdPartition,
     generation: u64,
     entry: &SegmentEntry,
-    memory: Vec<Held>,
+    memory: Vec<MemoryReservation>,
 ) -> Result<Option<SegmentEntry>, RemoteError> {
     let mut range = read(bucket, partition, entry).await?;
     let bytes_max = entry.checkpoint.bytes / 2;
@@ -251,7 +255,7 @@ pub async fn merge(
     partition: TopicIdPartition,
     generation: u64,
     entries: &[SegmentEntry],
-    memory: Vec<Held>,
+    memory: Vec<MemoryReservation>,
 ) -> Result<SegmentEntry, RemoteError> {
     let refused = || RemoteError::Refused(format!("{partition}: only consecutive segments can be merged"));
     let reads: Vec<_> = entries.iter().map(|entry| read(bucket, partition, entry)).collect();

@@ -20,7 +20,7 @@ use crate::partition::Partition;
 use crate::partition::consumer_read::{ConsumerRead, DiskRead, IsolatedRead, IsolationLevel, ReadFrom, ReadOutcome};
 use crate::table::PartitionTable;
 use crate::traffic::TopicTraffic;
-use rookery_base::memory::Held;
+use rookery_base::memory::MemoryReservation;
 use rookery_protocol::batch::RecordBatchHeader;
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::topics::is_internal;
@@ -76,7 +76,7 @@ pub struct FetchResult {
     /// The partitions, in the order in which they were read.
     pub reads: Vec<PartitionResult>,
     /// The memory reservation. Keep it until the records have been sent.
-    pub memory: Held,
+    pub memory: MemoryReservation,
 }
 
 /// What all partitions share in one pass over them.

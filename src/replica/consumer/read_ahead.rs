@@ -9,7 +9,7 @@
 //! | state | becomes | when |
 //! |---|---|---|
 //! | planned | done | its job reads it, or a blocking read that needs it does so first |
-//! | planned, done | removed | a response has used it, it is too short for a fetch, or it stays unused for [`KEPT`] |
+//! | planned, done | removed | a response has used it, it is too short for a fetch, or it stays unused for [`UNUSED_TTL`] |
 //!
 //! The read-aheads of one response form a job, which starts before the response is written. A fetch
 //! that arrives early awaits the job and takes no thread. One task expires all read-aheads, and it
@@ -29,7 +29,7 @@
 
 use super::response_budget::ResponseBudget;
 use parking_lot::Mutex;
-use rookery_base::memory::Held;
+use rookery_base::memory::MemoryReservation;
 use rookery_raft::ids::{LeaderEpoch, TopicIdPartition};
 use rookery_storage::{self as storage, LogRead, PartitionLog, ReadLimit, StorageError};
 use std::collections::BTreeMap;
@@ -40,7 +40,7 @@ use tokio::sync::SetOnce;
 use tokio::time::Instant;
 
 /// How long an unused read-ahead is kept. For a slower consumer, the disk is not the bottleneck.
-pub const KEPT: Duration = Duration::from_secs(2);
+pub const UNUSED_TTL: Duration = Duration::from_secs(2);
 
 /// Where a read begins.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -91,7 +91,7 @@ struct Table {
 impl Table {
     /// Removes expired read-aheads. Returns when to check again, or `None` to end the expiry task.
     fn expire(&mut self, now: Instant) -> Option<Instant> {
-        let deadline = |ahead: &Arc<Prefetch>| ahead.job.ended.get().copied().unwrap_or(now) + KEPT;
+        let deadline = |ahead: &Arc<Prefetch>| ahead.job.ended.get().copied().unwrap_or(now) + UNUSED_TTL;
         self.reads.retain(|_, ahead| deadline(ahead) > now);
         self.has_expiry_task = !self.reads.is_empty();
         self.reads.values().map(deadline).min()
@@ -133,7 +133,7 @@ struct Prefetch {
     high_watermark: i64,
     aborted_index_version: u64,
     cleaner_rewrites: u64,
-    memory: Held,
+    memory: MemoryReservation,
     job: ReadAheadJob,
     /// Empty after an error, or if the first batch is too large.
     read: OnceLock<LogRead>,

@@ -45,7 +45,7 @@ impl Leader {
         let manager = Wire::default().start(ME, &store, Arc::default());
         let mut metadata = Log::new();
         metadata.register(&manager, 1);
-        metadata.tell(&manager, &[alone("t", TOPIC), alone("u", OTHER_TOPIC)].concat());
+        metadata.append_and_publish(&manager, &[alone("t", TOPIC), alone("u", OTHER_TOPIC)].concat());
         let partition = manager.partition(P).unwrap();
         for records in [batch(&[2000, 9000, 3000]), transactional_batch(1, 0, 0)] {
             partition.append_as_leader(records, acks_of_leader(ANY)).unwrap();

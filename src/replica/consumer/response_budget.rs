@@ -22,7 +22,7 @@
 //! waiter. [Read-ahead](super::read_ahead) uses only spare capacity, for a few seconds.
 
 use futures_util::future::select_all;
-use rookery_base::memory::{Held, Pool};
+use rookery_base::memory::{MemoryReservation, Pool};
 
 /// The smallest limit on a response while the general or the medium pool has capacity.
 pub const LEAST: usize = 1 << 20;
@@ -72,7 +72,7 @@ impl ResponseBudget {
 
     /// Reserves up to `desired` bytes, and at least `least` bytes or a whole pool. Waits if no pool
     /// that accepts `least` bytes has capacity.
-    pub async fn reserve(&self, least: usize, desired: usize) -> Held {
+    pub async fn reserve(&self, least: usize, desired: usize) -> MemoryReservation {
         let share = (self.total() - self.in_use()) / SHARE;
         let pools = [
             (&self.general, usize::MAX, share.max(LEAST)),
@@ -100,7 +100,7 @@ impl ResponseBudget {
     }
 
     /// Reserves `bytes` only if most of the budget stays free. Never waits or overtakes a waiter.
-    pub fn spare(&self, bytes: usize) -> Option<Held> {
+    pub fn spare(&self, bytes: usize) -> Option<MemoryReservation> {
         (self.in_use().saturating_add(bytes) <= self.total() / SPARE_DIVISOR).then(|| self.general.try_take(bytes))?
     }
 
@@ -117,7 +117,7 @@ mod tests {
 
     const MIB: usize = 1 << 20;
 
-    fn now(budget: &ResponseBudget, least: usize, desired: usize) -> Option<Held> {
+    fn now(budget: &ResponseBudget, least: usize, desired: usize) -> Option<MemoryReservation> {
         Box::pin(budget.reserve(least, desired)).now_or_never()
     }
 
@@ -160,7 +160,8 @@ mod tests {
     #[test]
     fn larger_batches_cannot_take_the_capacity_of_smaller_ones() {
         let budget = ResponseBudget::new(64 * MIB);
-        let exhaust = |least| -> Vec<Held> { std::iter::from_fn(|| now(&budget, least, 50 * MIB)).collect() };
+        let exhaust =
+            |least| -> Vec<MemoryReservation> { std::iter::from_fn(|| now(&budget, least, 50 * MIB)).collect() };
         let large = exhaust(8 * MIB);
         let medium = exhaust(1_048_588);
         let mut small = exhaust(SMALL);

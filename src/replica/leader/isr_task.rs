@@ -114,7 +114,7 @@ impl IsrQueue {
                                 stall.failed(error);
                                 again.push(partition.id());
                             }
-                            Consequence::TakeBack => {
+                            Consequence::RollBack => {
                                 self.stalls.failed(refused(partition.id()), error);
                                 partition.proposal_refused(change.leader_epoch, change.partition_epoch);
                             }
@@ -153,19 +153,19 @@ pub(crate) enum Consequence {
     /// Send it again after a backoff.
     Retry,
     /// Roll it back, because it can no longer be committed.
-    TakeBack,
+    RollBack,
 }
 
 pub(crate) fn consequence(error: &ControllerError) -> Consequence {
     use ControllerError::*;
     match error {
-        InvalidUpdateVersion | FencedLeaderEpoch if planted!(TakeBackStaleProposal) => Consequence::TakeBack,
+        InvalidUpdateVersion | FencedLeaderEpoch if planted!(TakeBackStaleProposal) => Consequence::RollBack,
         InvalidUpdateVersion
         | FencedLeaderEpoch
         | StaleBrokerEpoch { .. }
         | UnknownTopicOrPartition
         | UnknownTopicId => Consequence::Wait,
-        IneligibleReplica(..) | InvalidRequest(_) => Consequence::TakeBack,
+        IneligibleReplica(..) | InvalidRequest(_) => Consequence::RollBack,
         // Mainly NotController, NotReady and UnknownLeaderEpoch (the controller is behind).
         _ => Consequence::Retry,
     }
@@ -184,7 +184,7 @@ mod tests {
             assert_eq!(consequence(&error), Consequence::Wait, "{error}");
         }
         let ineligible = ControllerError::IneligibleReplica(NodeId(3), "fenced".into());
-        assert_eq!(consequence(&ineligible), Consequence::TakeBack);
+        assert_eq!(consequence(&ineligible), Consequence::RollBack);
         for error in [ControllerError::NotController, ControllerError::NotReady("loading".into())] {
             assert_eq!(consequence(&error), Consequence::Retry, "{error}");
         }

@@ -42,7 +42,7 @@ impl FetchedTimes {
         let partitions = reader.list("partitions with append times", PARTITION_LEN + 8 + 1, |reader| {
             let id = reader.id()?;
             let from_offset = reader.offset("first offset with an append time")?;
-            let malformed = MessageError::Impossible { field: "append times from offset", value: from_offset };
+            let malformed = MessageError::InvalidField { field: "append times from offset", value: from_offset };
             Ok((id, CopiedTimes { from_offset, times: AppendTimes::decode(&mut reader.bytes).ok_or(malformed)? }))
         })?;
         Ok((Self(partitions.into_iter().collect()), reader.bytes))

@@ -59,7 +59,7 @@ impl RunRequest {
         let offsets = &request.last_offsets;
         let is_ascending = offsets.first().is_some_and(|first| *first >= 0) && offsets.is_sorted_by(|a, b| a < b);
         if !is_ascending || offsets.len() > RUN_BATCHES_MAX {
-            return Err(MessageError::Impossible { field: "last offsets", value: offsets.len() as i64 });
+            return Err(MessageError::InvalidField { field: "last offsets", value: offsets.len() as i64 });
         }
         Ok(request)
     }
@@ -81,7 +81,7 @@ impl RunResponse {
         let ResponseHead { error, lengths } = decode_head(&mut reader)?;
         let has_several = lengths.iter().flatten().flatten().count() > 1;
         if lengths.len() > RUN_BATCHES_MAX || (has_several && reader.bytes.len() > RUN_BYTES_MAX) {
-            return Err(MessageError::Impossible { field: "batches", value: lengths.len() as i64 });
+            return Err(MessageError::InvalidField { field: "batches", value: lengths.len() as i64 });
         }
         let take = |length: Result<Option<u32>, i16>| match length {
             Ok(Some(length)) => reader.take(length as usize).map(|batch| Ok(Some(batch))),
@@ -104,7 +104,7 @@ fn encode_head(head: &impl Serialize) -> Bytes {
 
 fn decode_head<H: DeserializeOwned>(reader: &mut Reader) -> Result<H, MessageError> {
     let length = reader.u32()? as usize;
-    let invalid = MessageError::Impossible { field: "head", value: length as i64 };
+    let invalid = MessageError::InvalidField { field: "head", value: length as i64 };
     if length > HEAD_BYTES_MAX {
         return Err(invalid);
     }

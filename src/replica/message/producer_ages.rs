@@ -48,7 +48,7 @@ impl FetchedProducers {
             let ages = reader.list("producers", 8 + 8, |reader| match (reader.i64()?, reader.i64()?) {
                 (producer_id, EXPIRED) => Ok((producer_id, None)),
                 (producer_id, idle_ms @ 0..) => Ok((producer_id, Some(idle_ms))),
-                (_, value) => Err(MessageError::Impossible { field: "idle time", value }),
+                (_, value) => Err(MessageError::InvalidField { field: "idle time", value }),
             })?;
             Ok((id, ProducerAges::from_iter(ages)))
         })?;

@@ -77,7 +77,7 @@ mod tests {
         let manager = start(&store);
         let mut log = Log::new();
         log.register(&manager, 1);
-        log.tell(&manager, &topic("t", TOPIC, OTHER));
+        log.append_and_publish(&manager, &topic("t", TOPIC, OTHER));
         let partition = manager.partition(P).unwrap();
         copy(&partition);
         store.commit();

@@ -298,7 +298,7 @@ impl Partition {
     }
 
     /// Whether this replica leads in `leader_epoch` and holds its lease.
-    pub fn stands_in(&self, leader_epoch: LeaderEpoch) -> bool {
+    pub fn leads_with_lease(&self, leader_epoch: LeaderEpoch) -> bool {
         self.check_leads(&self.role.read(), leader_epoch, self.context.clock.now()).is_ok()
     }
 

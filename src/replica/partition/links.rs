@@ -21,7 +21,7 @@ impl Partition {
 
     /// The failed records stay in the log and may still be committed, as after a leader change.
     pub(crate) fn fail_requests_without_lease(&self) {
-        if !self.stands_in(LeaderEpoch::NONE) && !planted!(KeepWaitersWithoutLease) {
+        if !self.leads_with_lease(LeaderEpoch::NONE) && !planted!(KeepWaitersWithoutLease) {
             let waiting = self.produces.lock().drain();
             self.fail_and_wake_requests(waiting);
         }

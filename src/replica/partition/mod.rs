@@ -162,7 +162,7 @@ pub enum Applied {
         position: FetchPosition,
     },
     /// The replica stays offline: it has resigned this leader epoch, or its log is unavailable.
-    Waits,
+    StaysOffline,
 }
 
 pub(super) struct RoleState {
@@ -404,7 +404,7 @@ impl Partition {
             role.log.store_append_times();
         }
         if role.closed {
-            return Ok(Applied::Waits);
+            return Ok(Applied::StaysOffline);
         }
         if matches!(role.log.failure(), Some(StorageError::Corrupt(_))) {
             self.resign(&mut role);
@@ -413,7 +413,7 @@ impl Partition {
             drop(role);
             self.fail_and_wake_requests(waiting);
             self.context.events.log_damaged(self.id);
-            return Ok(Applied::Waits);
+            return Ok(Applied::StaysOffline);
         }
         let history = image.mirrors().history(self.id);
         if history.is_none() {
@@ -425,7 +425,7 @@ impl Partition {
             drop(role);
             self.fail_and_wake_requests(waiting);
             self.context.diverged.add(self.id);
-            return Ok(Applied::Waits);
+            return Ok(Applied::StaysOffline);
         }
         if state.leader == self.context.node {
             let continues = same_epoch && role.role == Role::Leader;
@@ -435,7 +435,7 @@ impl Partition {
                 let waiting = self.stop_leading(None);
                 drop(role);
                 self.fail_and_wake_requests(waiting);
-                return Ok(Applied::Waits);
+                return Ok(Applied::StaysOffline);
             }
             let applied = if continues {
                 self.update_leader_state(state, brokers, now);
@@ -483,7 +483,7 @@ impl Partition {
         let resigned = role.resigned.is_some_and(|resigned| state.leader_epoch <= resigned);
         if resigned && !planted!(LeadAgainAfterLostTail) {
             role.role = Role::Offline;
-            return Ok(Applied::Waits);
+            return Ok(Applied::StaysOffline);
         }
         if let Err(error) = role.log.assign_leader_epoch(state.leader_epoch) {
             role.role = Role::Offline;

@@ -171,7 +171,7 @@ mod tests {
         let (store, mut log) = (store(), Log::new());
         let manager = start(&store);
         log.register(&manager, 1);
-        log.tell(&manager, &alone("t", TOPIC));
+        log.append_and_publish(&manager, &alone("t", TOPIC));
         append_at(&manager, &[1000, 3000, 2000]);
         append_at(&manager, &[4000, 2500]);
         store.commit();
@@ -257,10 +257,10 @@ mod tests {
         let (store, mut log) = (store(), Log::new());
         let manager = start(&store);
         log.register(&manager, 1);
-        log.tell(&manager, &topic("t", TOPIC, ME));
+        log.append_and_publish(&manager, &topic("t", TOPIC, ME));
         append_at(&manager, &[1000]);
         store.commit();
-        log.tell(&manager, &[change_of(1, ME)]);
+        log.append_and_publish(&manager, &[change_of(1, ME)]);
         let find = |spec| manager.find_offset(P, ANY, spec, ReadUncommitted);
         // Its only record may be uncommitted.
         for spec in [OffsetSpec::Latest, OffsetSpec::Timestamp(0), OffsetSpec::MaxTimestamp] {
@@ -279,12 +279,12 @@ mod tests {
             let (store, mut log) = (store(), Log::new());
             let manager = start(&store);
             log.register(&manager, 1);
-            log.tell(&manager, &topic("t", TOPIC, ME));
+            log.append_and_publish(&manager, &topic("t", TOPIC, ME));
             append_at(&manager, &[1000, 3000]);
             append_at(&manager, &[uncommitted]);
             store.commit();
             manager.partition(P).unwrap().follower_fetch(OTHER, BrokerEpoch(2), &follower_at(2, 0)).unwrap();
-            log.tell(&manager, &[change_of(1, ME)]);
+            log.append_and_publish(&manager, &[change_of(1, ME)]);
             let find = |spec| manager.find_offset(P, ANY, spec, ReadUncommitted);
             assert_eq!(find(OffsetSpec::Timestamp(1500)).await, found(1, 3000, 0));
             assert_eq!(find(OffsetSpec::Timestamp(3500)).await, Err(ReplicaError::OffsetNotAvailable));
@@ -297,7 +297,7 @@ mod tests {
     #[tokio::test]
     async fn no_epoch_ends_below_the_log_start_for_a_consumer() {
         let (store, mut log, manager) = five_records();
-        log.tell(&manager, &[change_of(1, ME)]);
+        log.append_and_publish(&manager, &[change_of(1, ME)]);
         append_at(&manager, &[5000, 6000, 7000]);
         store.commit();
         let partition = manager.partition(P).unwrap();
@@ -317,12 +317,12 @@ mod tests {
     #[tokio::test]
     async fn list_offsets_holds_the_leader_epoch_that_it_is_asked_with() {
         let (_store, mut log, manager) = five_records();
-        log.tell(&manager, &[change_of(1, ME)]);
+        log.append_and_publish(&manager, &[change_of(1, ME)]);
         let find = |epoch| manager.find_offset(P, LeaderEpoch(epoch), OffsetSpec::Earliest, ReadUncommitted);
         assert_eq!(find(1).await, found(0, -1, 0));
         assert_eq!(find(0).await, Err(ReplicaError::FencedLeaderEpoch));
         assert_eq!(find(2).await, Err(ReplicaError::UnknownLeaderEpoch));
-        log.tell(&manager, &[change_of(2, rookery_raft::ids::NodeId::NONE)]);
+        log.append_and_publish(&manager, &[change_of(2, rookery_raft::ids::NodeId::NONE)]);
         assert_eq!(find(2).await, Err(ReplicaError::NotLeaderOrFollower));
         let nowhere = manager.find_offset(Q, ANY, OffsetSpec::Earliest, ReadUncommitted);
         assert_eq!(nowhere.await, Err(ReplicaError::NotLeaderOrFollower));

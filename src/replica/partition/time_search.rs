@@ -108,7 +108,7 @@ mod tests {
         clock.advance(Duration::from_secs(10));
         let manager = start_with_clock(&store, clock);
         log.register(&manager, 1);
-        log.tell(&manager, &alone("t", TOPIC));
+        log.append_and_publish(&manager, &alone("t", TOPIC));
         for batch in batches {
             manager.partition(P).unwrap().append_as_leader(batch, acks_of_leader(LeaderEpoch::NONE)).unwrap();
         }

@@ -56,7 +56,7 @@ impl Partition {
     /// has followed the bootstrap name here, and waits for the promotion or failover.
     pub fn write_refusal_for(&self, producer_id: i64) -> Option<WriteRefusal> {
         let mode = self.role.read().write_mode;
-        if mode == WriteMode::Writable || !self.stands_in(LeaderEpoch::NONE) {
+        if mode == WriteMode::Writable || !self.leads_with_lease(LeaderEpoch::NONE) {
             return None;
         }
         let image = self.context.image.load();

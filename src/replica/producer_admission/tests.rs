@@ -31,7 +31,7 @@ impl Broker {
         let mut metadata = Log::new();
         metadata.register(&manager, 1);
         for (name, id) in [("sink", SINK), ("leak", LEAK), ("other", OTHER)] {
-            metadata.tell(&manager, &alone(name, id));
+            metadata.append_and_publish(&manager, &alone(name, id));
         }
         let store = store();
         let directory = open(&store);

@@ -70,7 +70,7 @@ async fn an_idle_session_receives_a_new_log_start() {
     let manager = start(&store);
     let mut log = Log::new();
     log.register(&manager, 1);
-    log.tell(&manager, &alone("t", TOPIC));
+    log.append_and_publish(&manager, &alone("t", TOPIC));
     append(&manager, P, 0).unwrap();
     store.commit();
     let mut cache = sessions();
@@ -89,7 +89,7 @@ async fn responses_wait_for_memory_and_a_fetch_that_waits_for_records_holds_none
     let (store, mut log) = (store(), Log::new());
     let manager = start(&store);
     log.register(&manager, 1);
-    log.tell(&manager, &alone("t", TOPIC));
+    log.append_and_publish(&manager, &alone("t", TOPIC));
     let budget = manager.context.config.response_budget.clone();
     let fetch = |offset, max_wait| {
         let context = once(&[("t", offset)]);
@@ -142,8 +142,8 @@ async fn a_fetch_waits_for_min_bytes_only_at_the_end_of_its_partitions() {
     let (store, mut log) = (store(), Log::new());
     let manager = start(&store);
     log.register(&manager, 1);
-    log.tell(&manager, &alone("t", TOPIC));
-    log.tell(&manager, &alone("u", OTHER_TOPIC));
+    log.append_and_publish(&manager, &alone("t", TOPIC));
+    log.append_and_publish(&manager, &alone("u", OTHER_TOPIC));
     for _ in 0..5 {
         manager.partition(P).unwrap().append_as_leader(batch(&[1000]), acks_of_leader(LeaderEpoch::NONE)).unwrap();
     }
@@ -173,8 +173,8 @@ async fn an_idle_session_reads_nothing_until_a_partition_changes() {
     let (store, mut log) = (store(), Log::new());
     let manager = start(&store);
     log.register(&manager, 1);
-    log.tell(&manager, &alone("t", TOPIC));
-    log.tell(&manager, &alone("u", OTHER_TOPIC));
+    log.append_and_publish(&manager, &alone("t", TOPIC));
+    log.append_and_publish(&manager, &alone("u", OTHER_TOPIC));
     let mut cache = sessions();
     let first = begin(&mut cache, (0, INITIAL_EPOCH), &[("t", 0), ("u", 0)]);
     let fetched = manager.fetch(&first, within(Duration::ZERO), ReadUncommitted, None).await;
@@ -201,7 +201,7 @@ async fn a_leader_with_an_expired_lease_returns_an_error_for_unchanged_partition
     let (store, mut log, clock) = (store(), Log::new(), Arc::new(TestClock::default()));
     let manager = start_with_clock(&store, clock.clone());
     log.register(&manager, 1);
-    log.tell(&manager, &topic("t", TOPIC, ME));
+    log.append_and_publish(&manager, &topic("t", TOPIC, ME));
     let mut cache = sessions();
     let mut turn = (0, INITIAL_EPOCH);
     let mut next = async |requested: &[(&str, i64)]| {
@@ -264,7 +264,7 @@ impl World {
     fn create(&mut self, at: usize) {
         self.ids += 1;
         self.topics[at] = (TopicId(uuid::Uuid::from_u128(self.ids)), 0);
-        self.log.tell(&self.manager, &alone(TOPICS[at], self.topics[at].0));
+        self.log.append_and_publish(&self.manager, &alone(TOPICS[at], self.topics[at].0));
     }
 
     fn random_event(&mut self) {
@@ -285,10 +285,10 @@ impl World {
                 let leader = if self.random.random_bool(0.7) { ME } else { NodeId::NONE };
                 let change = PartitionChange::new(topic_id, 0, PartitionEpoch(epoch));
                 let change = PartitionChange { leader: Some(leader), leader_epoch: Some(LeaderEpoch(epoch)), ..change };
-                self.log.tell(&self.manager, &[MetadataRecord::PartitionChange(change)]);
+                self.log.append_and_publish(&self.manager, &[MetadataRecord::PartitionChange(change)]);
             }
             _ => {
-                self.log.tell(&self.manager, &[MetadataRecord::RemoveTopic { topic_id }]);
+                self.log.append_and_publish(&self.manager, &[MetadataRecord::RemoveTopic { topic_id }]);
                 self.create(at);
             }
         }
@@ -359,7 +359,7 @@ async fn a_full_response_reads_no_further_partitions() {
     log.register(&manager, 1);
     for (n, (name, bytes)) in (1..).zip([("small", 10), ("large", 6000), ("larger", 11_000), ("last", 10)]) {
         let id = TopicIdPartition { topic_id: TopicId(uuid::Uuid::from_u128(n)), partition: 0 };
-        log.tell(&manager, &alone(name, id.topic_id));
+        log.append_and_publish(&manager, &alone(name, id.topic_id));
         let mut batch = RecordBatchBuilder::new();
         batch.push(1000, None, Some(&vec![0; bytes]), &[]);
         let options = acks_of_leader(LeaderEpoch::NONE);
@@ -382,7 +382,7 @@ async fn a_load_poll_reports_each_produced_and_consumed_byte_once() {
     let mut log = Log::new();
     let manager = start(&store);
     log.register(&manager, 1);
-    log.tell(&manager, &alone("t", TOPIC));
+    log.append_and_publish(&manager, &alone("t", TOPIC));
     append(&manager, P, 0).unwrap();
     store.commit();
     for _ in 0..2 {
@@ -403,7 +403,7 @@ async fn only_a_reader_of_a_coordinator_topic_continues_at_the_log_start() {
         let (store, mut log) = (store(), Log::new());
         let manager = start(&store);
         log.register(&manager, 1);
-        log.tell(&manager, &alone(name, TOPIC));
+        log.append_and_publish(&manager, &alone(name, TOPIC));
         for _ in 0..4 {
             append(&manager, P, 0).unwrap();
         }

@@ -87,7 +87,7 @@ impl RecordDeleter {
     }
 
     fn deletable(&self, id: TopicIdPartition) -> Result<Arc<Partition>, ReplicaError> {
-        let leads = |partition: &Arc<Partition>| partition.stands_in(LeaderEpoch::NONE);
+        let leads = |partition: &Arc<Partition>| partition.leads_with_lease(LeaderEpoch::NONE);
         let partition = self.table.get(id).filter(leads).ok_or(ReplicaError::NotLeaderOrFollower)?;
         let image = self.table.image.load();
         let topic = image.topics.by_id(id.topic_id).ok_or(ReplicaError::UnknownTopicOrPartition)?;
@@ -148,8 +148,11 @@ mod tests {
         let (store, mut log) = (store(), Log::new());
         let manager = start(&store);
         log.register(&manager, 1);
-        log.tell(&manager, &[registration(OTHER, LIFE.0), MetadataRecord::UnfenceBroker { id: OTHER, epoch: LIFE }]);
-        log.tell(&manager, &topic("t", TOPIC, ME));
+        log.append_and_publish(
+            &manager,
+            &[registration(OTHER, LIFE.0), MetadataRecord::UnfenceBroker { id: OTHER, epoch: LIFE }],
+        );
+        log.append_and_publish(&manager, &topic("t", TOPIC, ME));
         for _ in 0..3 {
             append(&manager, P, 0).unwrap();
         }
@@ -182,7 +185,7 @@ mod tests {
         let late = vec![RecordsDeleted { low_watermark: 2, error: Some(ReplicaError::RequestTimedOut) }];
         assert_eq!(manager.delete_records(vec![(P, -1)], TIMEOUT).await, late);
         assert_eq!(manager.partition(P).unwrap().log().offsets().log_start, 3);
-        log.tell(&manager, &[MetadataRecord::FenceBroker { id: OTHER, epoch: LIFE }]);
+        log.append_and_publish(&manager, &[MetadataRecord::FenceBroker { id: OTHER, epoch: LIFE }]);
         assert_eq!(manager.delete_records(vec![(P, -1)], TIMEOUT).await, gone(3), "it is not waited for any more");
     }
 }

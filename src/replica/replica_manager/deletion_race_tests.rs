@@ -19,7 +19,7 @@ fn overtaken_leader() -> Arc<ReplicaManager> {
         name: "min.insync.replicas".to_owned(),
         value: Some("1".to_owned()),
     });
-    log.tell(&manager, &records);
+    log.append_and_publish(&manager, &records);
     for _ in 0..9 {
         append(&manager, P, 0).unwrap();
         store.commit();

@@ -15,7 +15,7 @@ fn leader_batches() -> Vec<Bytes> {
     let manager = start(&store());
     let mut metadata = Log::new();
     metadata.register(&manager, 1);
-    metadata.tell(&manager, &alone("t", TOPIC));
+    metadata.append_and_publish(&manager, &alone("t", TOPIC));
     let leader = manager.partition(P).unwrap();
     for records in [batch(&[1]), transactional_batch(1, 0, 0)] {
         leader.append_as_leader(records, acks_of_leader(LeaderEpoch(0))).unwrap();
@@ -37,7 +37,7 @@ impl Follower {
         let manager = start_with_clock(&store(), clock.clone());
         let mut metadata = Log::new();
         metadata.register(&manager, 1);
-        metadata.tell(&manager, &topic("t", TOPIC, OTHER));
+        metadata.append_and_publish(&manager, &topic("t", TOPIC, OTHER));
         let follower = Self { clock, metadata, partition: manager.partition(P).unwrap(), manager };
         follower.receive(&leader_batches(), high_watermark);
         follower
@@ -111,7 +111,7 @@ async fn a_follower_returns_kafkas_errors() {
     use rookery_protocol::error::ErrorCode as E;
     let mut follower = Follower::start(3);
     let not_leader = Err(E::NotLeaderOrFollower.code());
-    follower.metadata.tell(&follower.manager, &[change_of(1, OTHER)]);
+    follower.metadata.append_and_publish(&follower.manager, &[change_of(1, OTHER)]);
     assert_eq!(follower.read(at(0), ReadUncommitted).await, not_leader, "its log may diverge from the new leader's");
     follower.receive(&[], 5);
     assert_eq!(follower.read(at(0), ReadUncommitted).await, Ok(3));

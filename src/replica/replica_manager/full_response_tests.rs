@@ -30,10 +30,10 @@ impl Leader {
         let (store, mut log) = (store(), Log::new());
         let manager = start(&store);
         log.register(&manager, 1);
-        log.tell(&manager, &[registration(OTHER, 1)]);
-        log.tell(&manager, &[topic("p", TOPIC, ME), topic("q", OTHER_TOPIC, ME)].concat());
+        log.append_and_publish(&manager, &[registration(OTHER, 1)]);
+        log.append_and_publish(&manager, &[topic("p", TOPIC, ME), topic("q", OTHER_TOPIC, ME)].concat());
         append(&manager, P, 0).unwrap();
-        log.tell(&manager, &[change_of(1, ME)]);
+        log.append_and_publish(&manager, &[change_of(1, ME)]);
         append(&manager, P, 1).unwrap();
         store.commit();
         Self { log, manager }

@@ -23,8 +23,8 @@ impl Broker {
         let manager = start_with_clock(&store, clock.clone());
         let mut metadata = Log::new();
         metadata.register(&manager, 1);
-        metadata.tell(&manager, &[registration(OTHER, 2)]);
-        metadata.tell(&manager, topic);
+        metadata.append_and_publish(&manager, &[registration(OTHER, 2)]);
+        metadata.append_and_publish(&manager, topic);
         Self { store, clock, metadata, partition: manager.partition(P).unwrap(), manager }
     }
 
@@ -77,7 +77,7 @@ async fn an_idle_leader_removes_a_follower_that_left_or_restarted() {
     assert!(broker.shrinks_after(BEYOND_LAG_MAX).await);
 
     let mut broker = Broker::idle_leader();
-    broker.metadata.tell(&broker.manager, &[registration(OTHER, 9)]);
+    broker.metadata.append_and_publish(&broker.manager, &[registration(OTHER, 9)]);
     assert!(broker.shrinks_after(BEYOND_LAG_MAX).await);
 }
 
@@ -125,7 +125,7 @@ async fn counts_include_idle_replicas_and_follow_their_changes() {
     let mut broker = Broker::idle_leader();
     let one = ReplicaCounts { replicas: 1, ..ReplicaCounts::default() };
     assert_eq!(broker.manager.counts(), ReplicaCounts { leaders: 1, ..one });
-    broker.metadata.tell(&broker.manager, &[change_of(1, OTHER)]);
+    broker.metadata.append_and_publish(&broker.manager, &[change_of(1, OTHER)]);
     assert!(broker.becomes_idle());
     assert_eq!(broker.manager.counts(), one);
     broker.partition.store_failed();
@@ -133,7 +133,7 @@ async fn counts_include_idle_replicas_and_follow_their_changes() {
     assert_eq!(broker.manager.counts(), ReplicaCounts { offline: 1, ..one });
 
     let mut broker = Broker::idle_leader();
-    broker.metadata.tell(&broker.manager, &[MetadataRecord::RemoveTopic { topic_id: TOPIC }]);
+    broker.metadata.append_and_publish(&broker.manager, &[MetadataRecord::RemoveTopic { topic_id: TOPIC }]);
     assert_eq!(broker.manager.context.activity.snapshot(), (vec![], ReplicaCounts::default()));
 }
 
@@ -166,7 +166,7 @@ async fn retention_takes_idle_replicas_in_turn_unless_they_are_written_or_the_me
         broker.clock.advance(Duration::from_hours(8 * 24));
         match event {
             "append" => _ = append_to_both(),
-            "metadata" => broker.metadata.tell(&manager, &[registration(OTHER, 9)]),
+            "metadata" => broker.metadata.append_and_publish(&manager, &[registration(OTHER, 9)]),
             _ => {}
         }
         retention.retain();

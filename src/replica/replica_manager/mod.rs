@@ -354,11 +354,11 @@ impl ReplicaManager {
     }
 
     /// The partitions of a topic that this broker leads, with their leader epochs.
-    pub fn led(&self, topic_id: TopicId) -> BTreeMap<i32, LeaderEpoch> {
-        self.table.led(topic_id)
+    pub fn led_partitions(&self, topic_id: TopicId) -> BTreeMap<i32, LeaderEpoch> {
+        self.table.led_partitions(topic_id)
     }
 
-    /// Marked after every change of what this broker leads; read [`led`](Self::led) then.
+    /// Marked after every change of what this broker leads; then read [`Self::led_partitions`].
     pub fn leaderships(&self) -> watch::Receiver<()> {
         self.events.signals.leaderships()
     }

@@ -47,7 +47,7 @@ impl Broker {
         let epoch = BrokerEpoch(metadata.0.offset.0 + 1);
         metadata.register(&manager, epoch.0);
         let directories = [A, B].map(|id| Directory { id, state: DirectoryState::Online }).to_vec();
-        metadata.tell(&manager, &[MetadataRecord::BrokerDirectories { id: ME, epoch, directories }]);
+        metadata.append_and_publish(&manager, &[MetadataRecord::BrokerDirectories { id: ME, epoch, directories }]);
         Self { stores, clock, metadata, manager }
     }
 
@@ -58,7 +58,7 @@ impl Broker {
     fn create(&mut self, mut records: Vec<MetadataRecord>) {
         let MetadataRecord::Partition { registration, .. } = &mut records[1] else { unreachable!() };
         registration.directories[0] = A;
-        self.metadata.tell(&self.manager, &records);
+        self.metadata.append_and_publish(&self.manager, &records);
     }
 
     fn change(&mut self, id: TopicIdPartition, edit: impl FnOnce(&mut PartitionChange)) {
@@ -67,7 +67,7 @@ impl Broker {
         change.leader_epoch = Some(old.leader_epoch.next());
         change.directories = Some(old.directories.clone());
         edit(&mut change);
-        self.metadata.tell(&self.manager, &[MetadataRecord::PartitionChange(change)]);
+        self.metadata.append_and_publish(&self.manager, &[MetadataRecord::PartitionChange(change)]);
     }
 
     /// Grants the pending assignments, as the controller does.

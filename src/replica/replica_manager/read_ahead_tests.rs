@@ -5,7 +5,7 @@ use super::*;
 use crate::IsolationLevel::ReadUncommitted;
 use crate::consumer::fetch::FetchBounds;
 use crate::consumer::fetch_session::{ConsumerFetch, FINAL_EPOCH, FetchSessionCache};
-use crate::consumer::read_ahead::KEPT;
+use crate::consumer::read_ahead::UNUSED_TTL;
 use crate::testing::*;
 use futures_util::FutureExt;
 use rookery_protocol::batch::RecordBatchHeader;
@@ -26,7 +26,7 @@ impl CatchUp {
         let (store, mut log) = (store(), Log::new());
         let manager = Wire::default().start(ME, &store, Arc::default());
         log.register(&manager, 1);
-        log.tell(&manager, &alone("t", TOPIC));
+        log.append_and_publish(&manager, &alone("t", TOPIC));
         for _ in 0..9 {
             manager.partition(P).unwrap().append_as_leader(batch(&[1000]), acks_of_leader(LeaderEpoch::NONE)).unwrap();
             store.commit();
@@ -45,7 +45,7 @@ impl CatchUp {
         let requested = vec![(named("t"), requested)];
         let mut sessions = FetchSessionCache::new(1, usize::MAX, Duration::ZERO);
         let fetch = sessions.begin(anonymous_client(), (0, FINAL_EPOCH), requested, &[], Duration::ZERO, || 7).unwrap();
-        let bounds = FetchBounds { max_wait: KEPT / 2, min_bytes, max_bytes: 1 << 20 };
+        let bounds = FetchBounds { max_wait: UNUSED_TTL / 2, min_bytes, max_bytes: 1 << 20 };
         let read = self
             .manager
             .fetch(&fetch, bounds, ReadUncommitted, None)
@@ -93,7 +93,7 @@ async fn a_short_read_ahead_does_not_make_a_fetch_wait() {
     catch_up.store.set_reads_left(None);
     let begin = tokio::time::Instant::now();
     assert_eq!(catch_up.fetch_at_least(2, 4, 3).await, Ok(vec![2, 3, 4, 5]));
-    assert!(begin.elapsed() < KEPT / 2, "by the paused clock, it has not waited");
+    assert!(begin.elapsed() < UNUSED_TTL / 2, "by the paused clock, it has not waited");
 }
 
 #[tokio::test(start_paused = true)]
@@ -101,7 +101,7 @@ async fn a_backlog_is_served_from_the_read_ahead_when_min_bytes_exceeds_the_part
     let catch_up = CatchUp::read_ahead().await;
     let begin = tokio::time::Instant::now();
     assert_eq!(catch_up.fetch_at_least(2, 2, 3).await, Ok(vec![2, 3]));
-    assert!(begin.elapsed() < KEPT / 2);
+    assert!(begin.elapsed() < UNUSED_TTL / 2);
 }
 
 #[tokio::test(start_paused = true)]
@@ -116,7 +116,7 @@ async fn records_deleted_after_the_read_ahead_are_not_served() {
 async fn a_read_ahead_from_an_earlier_leader_epoch_is_not_served() {
     let mut catch_up = CatchUp::read_ahead().await;
     catch_up.store.set_reads_left(None);
-    catch_up.log.tell(&catch_up.manager, &[change_of(1, ME)]);
+    catch_up.log.append_and_publish(&catch_up.manager, &[change_of(1, ME)]);
     catch_up.store.commit();
     assert_eq!(catch_up.fetch(2, 3).await, Ok(vec![2, 3, 4]), "more than was read ahead");
 }
@@ -124,7 +124,7 @@ async fn a_read_ahead_from_an_earlier_leader_epoch_is_not_served() {
 #[tokio::test(start_paused = true)]
 async fn an_unused_read_ahead_expires_and_releases_its_memory() {
     let catch_up = CatchUp::read_ahead().await;
-    tokio::time::sleep(KEPT).await;
+    tokio::time::sleep(UNUSED_TTL).await;
     assert_eq!(catch_up.memory_in_use(), 0);
 }
 
@@ -133,11 +133,11 @@ async fn read_aheads_expire_one_by_one_and_again_after_an_idle_period() {
     let catch_up = CatchUp::new();
     for _ in 0..2 {
         catch_up.fetch(0, 2).await.unwrap();
-        tokio::time::sleep(KEPT / 2).await;
+        tokio::time::sleep(UNUSED_TTL / 2).await;
         catch_up.fetch(5, 1).await.unwrap();
-        tokio::time::sleep(KEPT / 2).await;
+        tokio::time::sleep(UNUSED_TTL / 2).await;
         assert_eq!(catch_up.memory_in_use(), catch_up.batch_bytes);
-        tokio::time::sleep(KEPT / 2).await;
+        tokio::time::sleep(UNUSED_TTL / 2).await;
         assert_eq!(catch_up.memory_in_use(), 0);
     }
 }
@@ -161,7 +161,7 @@ async fn stalled_read_ahead() -> (CatchUp, mpsc::Sender<()>) {
 #[tokio::test(start_paused = true)]
 async fn a_fetch_waits_for_a_slow_read_ahead_and_does_not_read_again() {
     let (catch_up, resume) = stalled_read_ahead().await;
-    tokio::time::advance(2 * KEPT).await;
+    tokio::time::advance(2 * UNUSED_TTL).await;
     tokio::task::yield_now().await;
     assert_eq!(catch_up.memory_in_use(), 2 * catch_up.batch_bytes);
     let (offsets, ()) = tokio::join!(biased; catch_up.fetch(4, 3), async { resume.send(()).unwrap() });

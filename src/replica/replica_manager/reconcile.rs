@@ -428,8 +428,8 @@ impl Reconciler {
                 self.streams.unfollow(id, Some(leader));
                 self.streams.follow(id, leader, leader_epoch, position);
             }
-            Ok(Applied::Waits) if partition.is_rebuilding() => self.streams.unfollow(id, None),
-            Ok(Applied::Waits) => {
+            Ok(Applied::StaysOffline) if partition.is_rebuilding() => self.streams.unfollow(id, None),
+            Ok(Applied::StaysOffline) => {
                 self.streams.unfollow(id, None);
                 tracing::info!(partition = %id, epoch = state.leader_epoch.0, "replica is waiting for the next leader epoch");
             }

@@ -97,7 +97,7 @@ impl Pair {
         log.entry(&[registration(ME, EPOCHS[0]), registration(OTHER, EPOCHS[1])]);
         let mut pair = Pair { wire, log, leader, follower };
         pair.register();
-        pair.tell(&topic("t", TOPIC, ME));
+        pair.append_and_publish(&topic("t", TOPIC, ME));
         for n in 0..count {
             append(&pair.leader.manager, P, 0).unwrap();
             pair.leader.store.commit();
@@ -116,10 +116,10 @@ impl Pair {
             broker.manager.registered(BrokerEpoch(epoch));
             broker.manager.heartbeat_acknowledged(Duration::ZERO);
         }
-        self.tell(&[]);
+        self.append_and_publish(&[]);
     }
 
-    fn tell(&mut self, records: &[MetadataRecord]) {
+    fn append_and_publish(&mut self, records: &[MetadataRecord]) {
         let delta = self.log.entry(records);
         for broker in [&self.leader, &self.follower] {
             broker.manager.on_metadata_update(&delta, &self.log.0);
@@ -357,7 +357,7 @@ async fn a_batch_request_with_a_wrong_epoch_or_an_uncommitted_offset_is_refused(
     assert_eq!(ask(BatchRequest { broker_epoch: BrokerEpoch(4), ..valid.clone() }).await, 77, "a stale broker epoch");
     assert_eq!(ask(BatchRequest { broker: NodeId(3), ..valid.clone() }).await, 77, "no replica");
     assert_eq!(ask(BatchRequest { id: Q, ..valid.clone() }).await, 77);
-    pair.tell(&[change_of(1, ME)]);
+    pair.append_and_publish(&[change_of(1, ME)]);
     let ask = pair.leader.manager.batch_for(valid.clone(), CompactionStates::default()).await.0;
     assert_eq!(ask.error, 74, "a fenced leader epoch");
 }
@@ -370,7 +370,7 @@ async fn a_copy_that_comes_after_a_change_of_leaders_is_not_written() {
     pair.follower.scrub().await;
     let copy = pair.leader.partition().committed_batch(LeaderEpoch(0), 1).unwrap();
     let partition = pair.follower.partition();
-    pair.tell(&[change_of(1, ME)]);
+    pair.append_and_publish(&[change_of(1, ME)]);
     let copies = [(1, Some(copy))].into();
     assert!(partition.repair_run(LeaderEpoch(0), &copies, None).is_err());
     assert_eq!(pair.follower.store.queued(), 0);
@@ -425,12 +425,12 @@ async fn a_log_that_cannot_be_opened_is_reported_and_copied_again() {
     let held = stored(&pair.follower.store);
     pair.follower.run_round().await;
     assert_eq!(stored(&pair.follower.store), held, "it is in the ISR still");
-    pair.tell(&[isr(1, NodeId::NONE, &[ME])]);
+    pair.append_and_publish(&[isr(1, NodeId::NONE, &[ME])]);
     pair.follower.run_round().await;
     assert_eq!(stored(&pair.follower.store), held, "nobody leads: it may be the last copy");
     assert_eq!(manager.damage().failed_logs, 1);
 
-    pair.tell(&[isr(2, ME, &[ME])]);
+    pair.append_and_publish(&[isr(2, ME, &[ME])]);
     assert_eq!(manager.unreported_logs(), UnreportedLogs::default());
     pair.follower.run_round().await;
     assert_eq!(stored(&pair.follower.store), Vec::<Bytes>::new());
@@ -462,13 +462,13 @@ async fn a_log_with_an_unreadable_key_is_replaced() {
     pair.follower.run_round().await;
     assert_eq!(pair.follower.manager.unreported_logs().lost, [P]);
     assert_eq!(pair.follower.manager.damage().failed_logs, 1);
-    pair.tell(&[isr(1, ME, &[ME])]);
+    pair.append_and_publish(&[isr(1, ME, &[ME])]);
     pair.follower.run_round().await;
     assert!(stored(&pair.follower.store).is_empty(), "an empty log replaces it");
     assert_eq!(pair.follower.manager.damage(), DamageCounts::default());
 
     // A leader's log fails too, so that another replica takes over.
-    pair.tell(&[isr(2, ME, &[ME, OTHER])]);
+    pair.append_and_publish(&[isr(2, ME, &[ME, OTHER])]);
     pair.leader.store.corrupt_key(LocalPartitionId(0), LogClass::Hours256, 2);
     pair.leader.scrub().await;
     pair.leader.run_round().await;
@@ -480,7 +480,7 @@ async fn a_log_with_an_unreadable_key_is_replaced() {
 async fn the_only_complete_copy_is_never_marked_failed() {
     let mut pair = Pair::new();
     let (isr, adding) = (Some([ME].into_iter().collect()), Some([OTHER].into_iter().collect()));
-    pair.tell(&[MetadataRecord::PartitionChange(PartitionChange { isr, adding, ..change(1) })]);
+    pair.append_and_publish(&[MetadataRecord::PartitionChange(PartitionChange { isr, adding, ..change(1) })]);
     pair.leader.store.corrupt_key(LocalPartitionId(0), LogClass::Hours256, 2);
     pair.leader.scrub().await;
     pair.leader.run_round().await;
@@ -499,9 +499,9 @@ fn lost(n: i32, leader: NodeId, of: NodeId) -> MetadataRecord {
 async fn the_new_log_of_a_lost_replica_is_reported_to_the_controller() {
     let mut pair = Pair::new();
     pair.follower.partition().mark_failed("as told");
-    pair.tell(&[lost(1, NodeId::NONE, OTHER)]);
+    pair.append_and_publish(&[lost(1, NodeId::NONE, OTHER)]);
     assert_eq!(pair.follower.manager.unreported_logs(), UnreportedLogs::default(), "the controller already knows");
-    pair.tell(&[lost(2, ME, OTHER)]);
+    pair.append_and_publish(&[lost(2, ME, OTHER)]);
     pair.follower.run_round().await;
     assert!(stored(&pair.follower.store).is_empty());
     assert_eq!(pair.follower.manager.unreported_logs(), UnreportedLogs { lost: vec![], renewed: vec![P] });
@@ -514,12 +514,12 @@ async fn the_new_log_of_a_lost_replica_is_reported_to_the_controller() {
 #[tokio::test]
 async fn a_log_is_not_replaced_in_the_leader_epoch_in_which_it_failed() {
     let mut pair = Pair::new();
-    pair.tell(&[isr(1, ME, &[ME])]);
+    pair.append_and_publish(&[isr(1, ME, &[ME])]);
     pair.follower.partition().mark_failed("as told");
     assert_eq!(pair.follower.manager.unreported_logs().lost, [P], "reported even outside the ISR");
     pair.follower.run_round().await;
     assert!(!stored(&pair.follower.store).is_empty());
-    pair.tell(&[isr(2, ME, &[ME])]);
+    pair.append_and_publish(&[isr(2, ME, &[ME])]);
     pair.follower.run_round().await;
     assert!(stored(&pair.follower.store).is_empty());
 }
@@ -528,10 +528,10 @@ async fn a_log_is_not_replaced_in_the_leader_epoch_in_which_it_failed() {
 async fn a_failed_log_waits_for_a_comparison_with_the_leader_from_level_7() {
     for (level, is_kept) in [(FeatureLevel::METADATA_6, false), (FeatureLevel::METADATA_7, true)] {
         let mut pair = Pair::new();
-        pair.tell(&level.as_newest());
+        pair.append_and_publish(&level.as_newest());
         pair.wire.cut(ME);
         pair.follower.partition().mark_failed("as told");
-        pair.tell(&[lost(1, ME, OTHER)]);
+        pair.append_and_publish(&[lost(1, ME, OTHER)]);
         pair.follower.run_round().await;
         assert_eq!(!stored(&pair.follower.store).is_empty(), is_kept, "{level}");
     }
@@ -566,7 +566,7 @@ async fn a_replica_recovers_from_read_errors_in_a_truncation_without_a_restart()
         pair.follower.apply_fetch(LeaderEpoch(0), &stored(&pair.leader.store)[offset..], 3);
         store.commit();
     }
-    pair.tell(&[isr(1, ME, &[ME, OTHER])]);
+    pair.append_and_publish(&[isr(1, ME, &[ME, OTHER])]);
     let truncate = |partition: &Partition, epoch: i32, end_offset: i64| {
         let diverging = DivergingEpoch { epoch: LeaderEpoch(0), end_offset };
         partition.truncate(LeaderEpoch(epoch), partition.log().end(), diverging)
@@ -578,9 +578,9 @@ async fn a_replica_recovers_from_read_errors_in_a_truncation_without_a_restart()
     assert_eq!(partition.follower_position(LeaderEpoch(1)).unwrap().fetch_offset, 5);
 
     // If it is elected meanwhile, it still has every record that it has reported.
-    pair.tell(&[isr(2, OTHER, &[ME, OTHER])]);
+    pair.append_and_publish(&[isr(2, OTHER, &[ME, OTHER])]);
     assert_eq!(partition.role(), (Role::Leader, LeaderEpoch(2)));
-    pair.tell(&[isr(3, ME, &[ME, OTHER])]);
+    pair.append_and_publish(&[isr(3, ME, &[ME, OTHER])]);
     store.set_reads_left(None);
     assert_eq!(truncate(&partition, 3, 4).unwrap().fetch_offset, 4, "the retry succeeds");
 
@@ -590,7 +590,7 @@ async fn a_replica_recovers_from_read_errors_in_a_truncation_without_a_restart()
     assert!(!partition.fail_if_unreadable(&StorageError::QueueFull { queued_bytes: 1 }.into(), long), "a busy disk");
     assert!(partition.fail_if_unreadable(&error, long));
     assert_eq!(pair.follower.manager.unreported_logs().lost, [P]);
-    pair.tell(&[lost(4, ME, OTHER)]);
+    pair.append_and_publish(&[lost(4, ME, OTHER)]);
     pair.follower.run_round().await;
     store.set_reads_left(None);
     assert!(stored(&store).is_empty(), "an empty log replaces it");

@@ -46,9 +46,9 @@ fn lone_leader() -> (Arc<ReplicaManager>, Log) {
     let clock = Arc::new(TokioClock(tokio::time::Instant::now()));
     let manager = start_with_clock(&store, clock);
     log.register(&manager, 1);
-    log.tell(&manager, &[registration(OTHER, 2)]);
-    log.tell(&manager, &[MetadataRecord::UnfenceBroker { id: OTHER, epoch: BrokerEpoch(2) }]);
-    log.tell(&manager, &alone_of_two("t", TOPIC));
+    log.append_and_publish(&manager, &[registration(OTHER, 2)]);
+    log.append_and_publish(&manager, &[MetadataRecord::UnfenceBroker { id: OTHER, epoch: BrokerEpoch(2) }]);
+    log.append_and_publish(&manager, &alone_of_two("t", TOPIC));
     (0..100).for_each(|_| assert!(append(&manager, P, 0).is_ok()));
     store.commit();
     (manager, log)
@@ -92,8 +92,8 @@ async fn a_follower_reports_why_it_cannot_replicate_until_it_can() {
     let manager = start_as(ME, open(&store()), Arc::new(TokioClock(tokio::time::Instant::now())), pool);
     let mut log = Log::new();
     log.register(&manager, 1);
-    log.tell(&manager, &[registration(OTHER, 2)]);
-    log.tell(&manager, &topic("t", TOPIC, OTHER));
+    log.append_and_publish(&manager, &[registration(OTHER, 2)]);
+    log.append_and_publish(&manager, &topic("t", TOPIC, OTHER));
     let response = |error, high_watermark, batches| FetchedPartition {
         id: P,
         error,
@@ -117,7 +117,7 @@ async fn a_follower_reports_why_it_cannot_replicate_until_it_can() {
         assert_eq!(causes.len(), expected.iter().len(), "{causes:?}");
         assert!(expected.is_none_or(|expected| causes[0].contains(&expected)), "{causes:?}");
     }
-    log.tell(&manager, &[MetadataRecord::RemoveTopic { topic_id: TOPIC }]);
+    log.append_and_publish(&manager, &[MetadataRecord::RemoveTopic { topic_id: TOPIC }]);
     assert_eq!(manager.stalls().list(), []);
 }
 
@@ -141,11 +141,11 @@ async fn a_leader_reports_a_replica_without_progress_unless_it_is_throttled() {
     assert_eq!(observe(|tick| Some(1 + tick / 10)).await, "");
     assert_eq!(observe(|_| Some(3)).await, stalled("it stays at offset 3 of 100"));
 
-    log.tell(&manager, &[config(ConfigResource::topic("t"), FOLLOWER_THROTTLED_REPLICAS, "*")]);
+    log.append_and_publish(&manager, &[config(ConfigResource::topic("t"), FOLLOWER_THROTTLED_REPLICAS, "*")]);
     assert_eq!(observe(|_| Some(3)).await, stalled("it stays at offset 3 of 100"), "no rate is set");
-    log.tell(&manager, &[config(ConfigResource::broker(OTHER), FOLLOWER_THROTTLED_RATE, "0")]);
+    log.append_and_publish(&manager, &[config(ConfigResource::broker(OTHER), FOLLOWER_THROTTLED_RATE, "0")]);
     assert_eq!(observe(|_| Some(3)).await, stalled("its follower.replication.throttled.rate is 0"));
-    log.tell(&manager, &[config(ConfigResource::broker(OTHER), FOLLOWER_THROTTLED_RATE, "1")]);
+    log.append_and_publish(&manager, &[config(ConfigResource::broker(OTHER), FOLLOWER_THROTTLED_RATE, "1")]);
     assert_eq!(observe(|_| Some(3)).await, "");
 }
 
@@ -186,12 +186,12 @@ async fn failing_retention_and_log_deletion_are_reported_until_the_store_accepts
     let clock = Arc::new(TestClock::default());
     let manager = start_with_clock(&store, clock.clone());
     log.register(&manager, 1);
-    log.tell(&manager, &[alone("t", TOPIC), alone("deleted", OTHER_TOPIC)].concat());
-    log.tell(&manager, &[config(ConfigResource::topic("t"), "retention.ms", "1")]);
+    log.append_and_publish(&manager, &[alone("t", TOPIC), alone("deleted", OTHER_TOPIC)].concat());
+    log.append_and_publish(&manager, &[config(ConfigResource::topic("t"), "retention.ms", "1")]);
     append(&manager, P, 0).unwrap();
     store.commit();
     store.set_queued_bytes_max(0);
-    log.tell(&manager, &[MetadataRecord::RemoveTopic { topic_id: OTHER_TOPIC }]);
+    log.append_and_publish(&manager, &[MetadataRecord::RemoveTopic { topic_id: OTHER_TOPIC }]);
     let retry = async || {
         clock.advance(TICK);
         manager.maintenance.retention.retain();

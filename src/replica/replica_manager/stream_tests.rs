@@ -67,12 +67,12 @@ impl Pair {
         for manager in [&leader, &follower] {
             let mut log = Log::new();
             log.register(manager, 1);
-            log.tell(
+            log.append_and_publish(
                 manager,
                 &[registration(OTHER, 1), MetadataRecord::UnfenceBroker { id: OTHER, epoch: BrokerEpoch(1) }],
             );
-            log.tell(manager, &topic_of_p);
-            log.tell(manager, &topic("q", OTHER_TOPIC, ME));
+            log.append_and_publish(manager, &topic_of_p);
+            log.append_and_publish(manager, &topic("q", OTHER_TOPIC, ME));
         }
         (0..3).for_each(|offset| assert_eq!(append(&leader, P, 0), Ok(offset)));
         stores[0].commit();

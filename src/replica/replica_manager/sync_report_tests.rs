@@ -24,7 +24,7 @@ impl Follower {
         let (store, mut log) = (store(), Log::new());
         let manager = start(&store);
         log.register(&manager, 1);
-        log.tell(&manager, &topic("t", TOPIC, OTHER));
+        log.append_and_publish(&manager, &topic("t", TOPIC, OTHER));
         store.commit();
         let partition = manager.partition(P).unwrap();
         let fetcher = manager.reconciler.streams.lock()[&OTHER].fetcher();
@@ -77,7 +77,7 @@ async fn a_commit_of_a_replaced_log_does_not_cover_the_records_of_its_successor(
     let _replaced = follower.partition.log();
     let other = store();
     follower.partition.store_reopened(open(&other).get_or_create(P, LogClass::of(false, -1, -1)).unwrap());
-    follower.log.tell(&follower.manager, &[MetadataRecord::PartitionChange(change(1))]);
+    follower.log.append_and_publish(&follower.manager, &[MetadataRecord::PartitionChange(change(1))]);
     follower.append(2);
     follower.manager.reconciler.streams.follow_from_end(&follower.partition);
     follower.store.commit();

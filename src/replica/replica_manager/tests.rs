@@ -21,8 +21,8 @@ async fn the_log_of_a_topic_deleted_during_downtime_is_removed() {
     let (store, mut log) = (store(), Log::new());
     let before_restart = start(&store);
     log.register(&before_restart, 1);
-    log.tell(&before_restart, &topic("t", TOPIC, ME));
-    log.tell(&before_restart, &topic("u", OTHER_TOPIC, ME));
+    log.append_and_publish(&before_restart, &topic("t", TOPIC, ME));
+    log.append_and_publish(&before_restart, &topic("u", OTHER_TOPIC, ME));
     append(&before_restart, P, 0).unwrap();
     assert_eq!(on_disk(&store), [P, Q]);
     drop(before_restart);
@@ -39,7 +39,7 @@ async fn the_log_of_a_replica_reassigned_during_downtime_is_removed() {
     let (store, mut log) = (store(), Log::new());
     let before_restart = start(&store);
     log.register(&before_restart, 1);
-    log.tell(&before_restart, &topic("t", TOPIC, OTHER));
+    log.append_and_publish(&before_restart, &topic("t", TOPIC, OTHER));
     assert_eq!(on_disk(&store), [P]);
     drop(before_restart);
 
@@ -57,9 +57,9 @@ async fn before_level_7_the_log_of_a_reassigned_replica_is_removed_without_a_com
     log.entry(&rookery_raft::record::FeatureLevel::METADATA_6.as_newest());
     let manager = start(&store);
     log.register(&manager, 1);
-    log.tell(&manager, &topic("t", TOPIC, ME));
+    log.append_and_publish(&manager, &topic("t", TOPIC, ME));
     assert_eq!((append(&manager, P, 0), on_disk(&store)), (Ok(0), vec![P]));
-    log.tell(&manager, &[moved_away(1)]);
+    log.append_and_publish(&manager, &[moved_away(1)]);
     assert_eq!(on_disk(&store), []);
 }
 
@@ -81,7 +81,7 @@ async fn an_image_that_is_behind_deletes_nothing() {
     let before_restart = start(&store);
     log.register(&before_restart, 1);
     let before_the_topic = log.0.clone();
-    log.tell(&before_restart, &topic("t", TOPIC, ME));
+    log.append_and_publish(&before_restart, &topic("t", TOPIC, ME));
     assert_eq!(on_disk(&store), [P]);
     drop(before_restart);
 
@@ -94,7 +94,7 @@ async fn an_image_that_is_behind_deletes_nothing() {
     assert_eq!(on_disk(&store), [P], "the image has an earlier broker epoch");
     let missed = MetadataDelta::between(before_the_topic, &log.0);
     after_restart.on_metadata_update(&missed, &log.0);
-    log.tell(&after_restart, &[registration(ME, 5)]);
+    log.append_and_publish(&after_restart, &[registration(ME, 5)]);
     assert_eq!(on_disk(&store), [P], "the topic is there");
 
     // The broker re-registers. Until the image has the new epoch, it may be out of date.
@@ -103,7 +103,7 @@ async fn an_image_that_is_behind_deletes_nothing() {
     after_restart.directory().get_or_create(Q, LogClass::of(false, -1, -1)).unwrap();
     after_restart.retry_unfinished();
     assert_eq!(on_disk(&store), [P, Q]);
-    log.tell(&after_restart, &[registration(ME, 9)]);
+    log.append_and_publish(&after_restart, &[registration(ME, 9)]);
     assert_eq!(on_disk(&store), [P]);
 }
 
@@ -132,15 +132,15 @@ async fn a_batch_refused_before_its_replica_exists_is_not_overtaken() {
     refuse(NamedTopic::Name("x".repeat(250).into()));
     refuse(NamedTopic::Id(OTHER_TOPIC));
     assert_eq!(manager.reconciler.early_refusals.len(), 2);
-    log.tell(&manager, &alone("t", TOPIC));
-    log.tell(&manager, &alone("u", OTHER_TOPIC));
+    log.append_and_publish(&manager, &alone("t", TOPIC));
+    log.append_and_publish(&manager, &alone("u", OTHER_TOPIC));
     for id in [P, Q] {
         assert_eq!(append(id, 1), Err(ReplicaError::UnknownTopicOrPartition), "it waits for the first");
         assert_eq!((append(id, 0), append(id, 1)), (Ok(0), Ok(1)));
     }
     // The replica is created after the handler's lookup, but before the rejection is recorded.
-    log.tell(&manager, &[MetadataRecord::RemoveTopic { topic_id: TOPIC }]);
-    log.tell(&manager, &alone("t", THIRD_TOPIC));
+    log.append_and_publish(&manager, &[MetadataRecord::RemoveTopic { topic_id: TOPIC }]);
+    log.append_and_publish(&manager, &alone("t", THIRD_TOPIC));
     refuse(NamedTopic::Name("t".into()));
     let id = TopicIdPartition { topic_id: THIRD_TOPIC, partition: 0 };
     assert_eq!(append(id, 1), Err(ReplicaError::UnknownTopicOrPartition));
@@ -158,8 +158,8 @@ async fn raising_min_insync_replicas_fails_waiting_produces() {
         name: "min.insync.replicas".into(),
         value: Some(value.into()),
     };
-    log.tell(&manager, &[min("1")]);
-    log.tell(&manager, &alone_of_two("t", TOPIC));
+    log.append_and_publish(&manager, &[min("1")]);
+    log.append_and_publish(&manager, &alone_of_two("t", TOPIC));
     let partition = manager.partition(P).unwrap();
     let append = || {
         let options = AppendRequest { acks: RequiredAcks::All, ..acks_of_leader(LeaderEpoch::NONE) };
@@ -167,7 +167,7 @@ async fn raising_min_insync_replicas_fails_waiting_produces() {
     };
     let AckWait::Committed(mut waits) = append().unwrap().wait else { panic!("acks=all waits for the high watermark") };
     assert_eq!(waits.try_result(), None, "the leader has not synced it");
-    log.tell(&manager, &[min("2")]);
+    log.append_and_publish(&manager, &[min("2")]);
     assert_eq!(waits.try_result(), Some(Err(ReplicaError::NotEnoughReplicasAfterAppend)));
     assert_eq!(append().unwrap_err(), ReplicaError::NotEnoughReplicas);
 }
@@ -177,10 +177,10 @@ async fn a_deletion_that_the_store_refuses_is_retried() {
     let (store, mut log) = (store(), Log::new());
     let manager = start(&store);
     log.register(&manager, 1);
-    log.tell(&manager, &topic("t", TOPIC, ME));
+    log.append_and_publish(&manager, &topic("t", TOPIC, ME));
     store.commit();
     store.set_queued_bytes_max(0);
-    log.tell(&manager, &[MetadataRecord::RemoveTopic { topic_id: TOPIC }]);
+    log.append_and_publish(&manager, &[MetadataRecord::RemoveTopic { topic_id: TOPIC }]);
     store.set_queued_bytes_max(usize::MAX);
     assert_eq!(on_disk(&store), [P]);
     manager.retry_unfinished();
@@ -194,33 +194,33 @@ async fn a_replica_follows_the_metadata_from_its_first_registration_to_its_end()
     log.register(&manager, 1);
     let role = || manager.partition(P).map(|partition| partition.role());
     assert_eq!(role(), None);
-    log.tell(&manager, &topic("t", TOPIC, ME));
+    log.append_and_publish(&manager, &topic("t", TOPIC, ME));
     assert_eq!(role(), Some((Role::Leader, LeaderEpoch(0))));
-    assert_eq!(manager.led(TOPIC), BTreeMap::from([(0, LeaderEpoch(0))]));
+    assert_eq!(manager.led_partitions(TOPIC), BTreeMap::from([(0, LeaderEpoch(0))]));
     assert_eq!(append(&manager, P, 0), Ok(0));
     assert_eq!(manager.counts(), ReplicaCounts { replicas: 1, leaders: 1, ..ReplicaCounts::default() });
 
-    log.tell(&manager, &[change_of(1, OTHER)]);
+    log.append_and_publish(&manager, &[change_of(1, OTHER)]);
     assert_eq!(role(), Some((Role::Follower(FollowerState { leader: OTHER }), LeaderEpoch(1))));
     assert_eq!(append(&manager, P, 1), Err(ReplicaError::NotLeaderOrFollower));
     assert!(manager.reconciler.streams.lock().contains_key(&OTHER), "it fetches");
 
-    log.tell(&manager, &[change_of(2, ME)]);
+    log.append_and_publish(&manager, &[change_of(2, ME)]);
     assert_eq!(role(), Some((Role::Leader, LeaderEpoch(2))));
     assert!(manager.reconciler.streams.lock().is_empty(), "no follower stream is left");
     assert_eq!(append(&manager, P, 2), Ok(1), "it appends after its earlier record");
     assert_eq!(append(&manager, P, 1), Err(ReplicaError::FencedLeaderEpoch));
 
     let removed = manager.partition(P).unwrap().log();
-    log.tell(&manager, &[moved_away(3)]);
-    assert_eq!((role(), manager.led(TOPIC)), (None, BTreeMap::new()));
+    log.append_and_publish(&manager, &[moved_away(3)]);
+    assert_eq!((role(), manager.led_partitions(TOPIC)), (None, BTreeMap::new()));
     assert_eq!(on_disk(&store), [P], "it has not been compared yet");
     assert_eq!(manager.reconciler.delete_retired(&removed, retired::Proof::Replicated(removed.end())), Ok(true));
     assert_eq!(on_disk(&store), []);
 
-    log.tell(&manager, &topic("u", OTHER_TOPIC, ME));
+    log.append_and_publish(&manager, &topic("u", OTHER_TOPIC, ME));
     assert_eq!(on_disk(&store), [Q]);
-    log.tell(&manager, &[MetadataRecord::RemoveTopic { topic_id: OTHER_TOPIC }]);
+    log.append_and_publish(&manager, &[MetadataRecord::RemoveTopic { topic_id: OTHER_TOPIC }]);
     assert_eq!(on_disk(&store), []);
     assert_eq!(manager.counts(), ReplicaCounts::default());
 }
@@ -230,7 +230,7 @@ async fn a_store_that_failed_and_reopened_leads_only_in_the_next_leader_epoch() 
     let (store, mut log) = (store(), Log::new());
     let manager = start(&store);
     log.register(&manager, 1);
-    log.tell(&manager, &alone("t", TOPIC));
+    log.append_and_publish(&manager, &alone("t", TOPIC));
     assert_eq!(append(&manager, P, 0), Ok(0));
     store.commit();
     assert_eq!(append(&manager, P, 0), Ok(1));
@@ -244,7 +244,7 @@ async fn a_store_that_failed_and_reopened_leads_only_in_the_next_leader_epoch() 
     manager.store_reopened(open(&store)).unwrap();
     assert!(manager.store_failure().borrow().is_none());
     assert_eq!(append(&manager, P, 0), Err(ReplicaError::NotLeaderOrFollower), "it resigned this leader epoch");
-    log.tell(&manager, &[change_of(1, ME)]);
+    log.append_and_publish(&manager, &[change_of(1, ME)]);
     assert_eq!(append(&manager, P, 1), Ok(1), "what was not synced is gone");
     assert_eq!(manager.counts().offline, 0);
 }
@@ -255,11 +255,11 @@ async fn a_store_failure_under_a_deleted_replica_is_detected() {
     let (store, mut log) = (store(), Log::new());
     let manager = start(&store);
     log.register(&manager, 1);
-    log.tell(&manager, &alone("t", TOPIC));
-    log.tell(&manager, &alone("u", OTHER_TOPIC));
+    log.append_and_publish(&manager, &alone("t", TOPIC));
+    log.append_and_publish(&manager, &alone("u", OTHER_TOPIC));
     store.commit();
     store.inject(Fault::FsyncFails { kept: 0 });
-    log.tell(&manager, &[MetadataRecord::RemoveTopic { topic_id: OTHER_TOPIC }]);
+    log.append_and_publish(&manager, &[MetadataRecord::RemoveTopic { topic_id: OTHER_TOPIC }]);
     store.commit();
     assert!(manager.store_failure().borrow().is_none(), "no partition reports the failure");
     manager.reconciler.check_store();
@@ -280,7 +280,7 @@ async fn retention_applies_to_a_topic_with_both_cleanup_policies() {
         };
         let mut records = alone("t", TOPIC);
         records.extend([config("cleanup.policy", policy), config("retention.ms", "5000")]);
-        log.tell(&manager, &records);
+        log.append_and_publish(&manager, &records);
         append(&manager, P, 0).unwrap(); // its timestamp is 1,000 ms
         store.commit();
         manager.maintenance.retention.retain();
@@ -328,8 +328,8 @@ async fn inherited_retention_deletes_only_what_the_queue_reports_as_finished() {
         let progress = Arc::new(Reported(report.map(|start| [start].into())));
         manager.set_queue_progress(Arc::<Reported>::downgrade(&progress));
         log.register(&manager, 1);
-        log.tell(&manager, &alone("t", TOPIC));
-        log.tell(&manager, &configs);
+        log.append_and_publish(&manager, &alone("t", TOPIC));
+        log.append_and_publish(&manager, &configs);
         for _ in 0..3 {
             append(&manager, P, 0).unwrap();
         }
@@ -350,8 +350,8 @@ async fn retention_never_deletes_committed_offsets() {
     let manager = start_with_clock(&store, clock.clone());
     log.register(&manager, 1);
     // Both topics have the defaults: cleanup.policy=delete, and a retention of seven days.
-    log.tell(&manager, &alone("t", TOPIC));
-    log.tell(&manager, &alone("__consumer_offsets", OTHER_TOPIC));
+    log.append_and_publish(&manager, &alone("t", TOPIC));
+    log.append_and_publish(&manager, &alone("__consumer_offsets", OTHER_TOPIC));
     append(&manager, P, 0).unwrap();
     append(&manager, Q, 0).unwrap();
     store.commit();
@@ -367,7 +367,7 @@ async fn a_transient_refusal_causes_no_sequence_error_for_the_next_batch() {
     let (store, mut log, clock) = (store(), Log::new(), Arc::new(TestClock::default()));
     let manager = start_with_clock(&store, clock.clone());
     log.register(&manager, 1);
-    log.tell(&manager, &topic("t", TOPIC, ME));
+    log.append_and_publish(&manager, &topic("t", TOPIC, ME));
     let partition = manager.partition(P).unwrap();
     let send = |sequence| {
         let mut batch = RecordBatchBuilder::new().producer(9, 0, sequence);
@@ -388,7 +388,7 @@ async fn a_disk_short_of_space_refuses_only_the_records_of_clients() {
     let (store, mut log) = (store(), Log::new());
     let manager = start(&store);
     log.register(&manager, 1);
-    log.tell(&manager, &alone("t", TOPIC));
+    log.append_and_publish(&manager, &alone("t", TOPIC));
     assert_eq!(append(&manager, P, 0), Ok(0));
     store.commit();
     for space in [DiskSpace::Low, DiskSpace::Reserve] {
@@ -416,8 +416,8 @@ async fn a_follower_in_its_disk_reserve_replicates_only_internal_topics() {
     let (store, mut log) = (store(), Log::new());
     let manager = start(&store);
     log.register(&manager, 1);
-    log.tell(&manager, &topic("t", TOPIC, OTHER));
-    log.tell(&manager, &topic("__consumer_offsets", OTHER_TOPIC, OTHER));
+    log.append_and_publish(&manager, &topic("t", TOPIC, OTHER));
+    log.append_and_publish(&manager, &topic("__consumer_offsets", OTHER_TOPIC, OTHER));
     let followed = || {
         manager.reconciler.streams.lock().get(&OTHER).map(|stream| {
             [P, Q].map(|id| stream.fetcher().lock().has_space(id).expect("the partition is still fetched"))
@@ -428,8 +428,8 @@ async fn a_follower_in_its_disk_reserve_replicates_only_internal_topics() {
     assert_eq!(followed(), Some([true, true]), "what others have acknowledged is still copied");
     manager.set_disk_space(DiskSpace::Reserve);
     assert_eq!(followed(), Some([false, true]));
-    log.tell(&manager, &[change_of(1, ME)]);
-    log.tell(&manager, &[change_of(2, OTHER)]);
+    log.append_and_publish(&manager, &[change_of(1, ME)]);
+    log.append_and_publish(&manager, &[change_of(2, OTHER)]);
     assert_eq!(followed(), Some([false, true]), "whatever the metadata says");
     manager.set_disk_space(DiskSpace::Low);
     assert_eq!(followed(), Some([true, true]));
@@ -440,7 +440,7 @@ async fn a_partly_reopened_store_stays_offline() {
     let (store, mut log) = (store(), Log::new());
     let manager = start(&store);
     log.register(&manager, 1);
-    log.tell(&manager, &alone("t", TOPIC));
+    log.append_and_publish(&manager, &alone("t", TOPIC));
     assert_eq!(append(&manager, P, 0), Ok(0));
     store.inject(Fault::DiskFull);
     store.commit();
@@ -450,13 +450,13 @@ async fn a_partly_reopened_store_stays_offline() {
     store.set_queued_bytes_max(0);
     assert!(manager.store_reopened(directory).is_err());
     assert!(matches!(*manager.store_failure().borrow(), Some(StorageError::DiskFull(_))), "the first error is kept");
-    log.tell(&manager, &[change_of(1, ME)]);
+    log.append_and_publish(&manager, &[change_of(1, ME)]);
     assert_eq!(append(&manager, P, 1), Err(ReplicaError::NotLeaderOrFollower));
 
     store.set_queued_bytes_max(usize::MAX);
     store.reopen().unwrap();
     manager.store_reopened(open(&store)).unwrap();
-    log.tell(&manager, &[change_of(2, ME)]);
+    log.append_and_publish(&manager, &[change_of(2, ME)]);
     assert_eq!(append(&manager, P, 2), Ok(0));
 }
 
@@ -477,9 +477,9 @@ fn two_responses(topic_of_p: Vec<MetadataRecord>, brokers: i32, max_bytes: u32) 
     let (store, mut log) = (store(), Log::new());
     let manager = start(&store);
     log.register(&manager, 1);
-    log.tell(&manager, &topic_of_p);
-    log.tell(&manager, &topic("in-sync", OTHER_TOPIC, ME));
-    log.tell(&manager, &(2..brokers).map(|n| registration(NodeId(100 + n), 2)).collect::<Vec<_>>());
+    log.append_and_publish(&manager, &topic_of_p);
+    log.append_and_publish(&manager, &topic("in-sync", OTHER_TOPIC, ME));
+    log.append_and_publish(&manager, &(2..brokers).map(|n| registration(NodeId(100 + n), 2)).collect::<Vec<_>>());
     for id in [P, Q] {
         manager.partition(id).unwrap().append_as_leader(batch(&[1000; 5_500]), acks_of_leader(LeaderEpoch(0))).unwrap();
     }
@@ -495,7 +495,7 @@ async fn a_full_response_to_a_follower_reads_no_further_partitions() {
         log.register(&manager, 1);
         let ids = [1, 2, 3].map(|n| TopicIdPartition { topic_id: TopicId(uuid::Uuid::from_u128(n)), partition: 0 });
         for (id, (name, bytes)) in ids.into_iter().zip([("first", first), ("too-large", 11_000), ("last", 10)]) {
-            log.tell(&manager, &topic(name, id.topic_id, ME));
+            log.append_and_publish(&manager, &topic(name, id.topic_id, ME));
             let mut batch = RecordBatchBuilder::new();
             batch.push(1000, None, Some(&vec![0; bytes]), &[]);
             let (batch, options) = (batch.build().unwrap().into_bytes(), acks_of_leader(LeaderEpoch(0)));
@@ -549,8 +549,8 @@ async fn dropping_a_stopped_manager_frees_its_partitions() {
     let (store, mut log) = (store(), Log::new());
     let manager = start(&store);
     log.register(&manager, 1);
-    log.tell(&manager, &topic("led", TOPIC, ME));
-    log.tell(&manager, &topic("followed", OTHER_TOPIC, OTHER));
+    log.append_and_publish(&manager, &topic("led", TOPIC, ME));
+    log.append_and_publish(&manager, &topic("followed", OTHER_TOPIC, OTHER));
     let partitions = [P, Q].map(|id| Arc::downgrade(&manager.partition(id).unwrap()));
     manager.stop_fetching();
     drop(manager);
@@ -577,8 +577,8 @@ async fn a_replica_is_throttled_while_it_is_listed_and_out_of_sync() {
             ..change(epoch)
         })
     };
-    log.tell(&manager, &topic("t", TOPIC, OTHER));
-    log.tell(&manager, &[config(ConfigResource::broker(ME), FOLLOWER_THROTTLED_RATE, "1000")]);
+    log.append_and_publish(&manager, &topic("t", TOPIC, OTHER));
+    log.append_and_publish(&manager, &[config(ConfigResource::broker(ME), FOLLOWER_THROTTLED_RATE, "1000")]);
     for (step, record, is_throttled) in [
         ("listed, but in sync", list("0:1"), false),
         ("out of sync", assign(1, &[ME, OTHER]), true),
@@ -587,7 +587,7 @@ async fn a_replica_is_throttled_while_it_is_listed_and_out_of_sync() {
         ("another broker is listed", list("0:2"), false),
         ("all are listed", list("*"), true),
     ] {
-        log.tell(&manager, &[record]);
+        log.append_and_publish(&manager, &[record]);
         assert_eq!(!manager.pause_after_copying(P, 1 << 20, Duration::ZERO).is_zero(), is_throttled, "{step}");
     }
 }

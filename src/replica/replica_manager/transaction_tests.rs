@@ -27,7 +27,7 @@ impl Leader {
         let manager = Wire::default().start(ME, &store, clock.clone());
         let mut metadata = Log::new();
         metadata.register(&manager, 1);
-        metadata.tell(&manager, &alone("t", TOPIC));
+        metadata.append_and_publish(&manager, &alone("t", TOPIC));
         Self { store, clock, metadata, partition: manager.partition(P).unwrap(), manager }
     }
 
@@ -170,7 +170,7 @@ async fn list_offsets_ends_at_the_last_stable_offset() {
 #[tokio::test]
 async fn a_marker_for_an_earlier_leader_epoch_is_refused() {
     let mut leader = Leader::start();
-    leader.metadata.tell(&leader.manager, &[change_of(1, ME)]);
+    leader.metadata.append_and_publish(&leader.manager, &[change_of(1, ME)]);
     assert_eq!(leader.end(1, true).unwrap_err(), ReplicaError::FencedLeaderEpoch);
 }
 
@@ -215,7 +215,7 @@ async fn a_transaction_whose_marker_may_be_lost_does_not_join_the_next_one() {
         let mut leader = Leader::start();
         leader.write(1, 0);
         let elected = PartitionChange { leader: Some(ME), recovery_state: Some(election), ..change(1) };
-        leader.metadata.tell(&leader.manager, &[MetadataRecord::PartitionChange(elected)]);
+        leader.metadata.append_and_publish(&leader.manager, &[MetadataRecord::PartitionChange(elected)]);
         let partition = &leader.partition;
         let write = |epoch, sequence| {
             let verification = partition.begin_verification(1, epoch).unwrap().map(|guard| guard.verified(0, true));

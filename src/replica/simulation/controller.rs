@@ -263,7 +263,7 @@ impl Controller {
             Ok(other) => panic!("an ISR change was answered with {other:?}"),
             Err(error) => Err(error),
         };
-        result.map_err(|error| consequence(&error) == Consequence::TakeBack)
+        result.map_err(|error| consequence(&error) == Consequence::RollBack)
     }
 }
 

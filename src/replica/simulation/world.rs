@@ -966,7 +966,7 @@ impl World {
                     node.fetchers.entry(leader).or_insert_with(new).start(PARTITION, leader_epoch, position);
                 }
             }
-            Ok(Applied::Waits) => node.fetchers.values_mut().for_each(|fetcher| fetcher.stop(PARTITION)),
+            Ok(Applied::StaysOffline) => node.fetchers.values_mut().for_each(|fetcher| fetcher.stop(PARTITION)),
             Ok(Applied::Nothing | Applied::StillLeader) => {}
             Err(error) => {
                 let what = format!("{} cannot apply {entry:?}: {error}", self.nodes[at].id);

@@ -249,7 +249,7 @@ impl Log {
     }
 
     /// Appends one entry and publishes it to `manager`.
-    pub fn tell(&mut self, manager: &ReplicaManager, records: &[MetadataRecord]) {
+    pub fn append_and_publish(&mut self, manager: &ReplicaManager, records: &[MetadataRecord]) {
         let delta = self.entry(records);
         manager.on_metadata_update(&delta, &self.0);
     }
@@ -258,7 +258,7 @@ impl Log {
     pub fn register(&mut self, manager: &ReplicaManager, epoch: i64) {
         manager.registered(BrokerEpoch(epoch));
         manager.heartbeat_acknowledged(Duration::ZERO);
-        self.tell(manager, &[registration(ME, epoch)]);
+        self.append_and_publish(manager, &[registration(ME, epoch)]);
     }
 }
 

@@ -18,7 +18,7 @@ pub async fn offload(manager: &ReplicaManager, metadata: &mut Log, local_start: 
     manager.set_remote(Arc::new(RemoteLogs::new(bucket.clone(), rookery_base::memory::Pool::new("test", 64 << 20))));
     let resource = ConfigResource { kind: ConfigResourceType::Topic, name: "t".into() };
     let enable = MetadataRecord::Config { resource, name: "remote.storage.enable".into(), value: Some("true".into()) };
-    metadata.tell(manager, &[enable]);
+    metadata.append_and_publish(manager, &[enable]);
 
     let log = manager.partition(P).unwrap().log();
     let range = log.export(0, end, 1 << 20, None).unwrap().unwrap();

@@ -197,7 +197,7 @@ impl BrokerHooks for Hooks {
         self.replicas.stores().iter().map(|store| store.as_ref().ok()?.logs().stamp().synced()).collect()
     }
 
-    fn is_void(&self) -> BoxFuture<'_, ()> {
+    fn needs_new_epoch(&self) -> BoxFuture<'_, ()> {
         Box::pin(self.directories.new_epoch_requested.notified())
     }
 

@@ -72,7 +72,7 @@ impl Metadata for BusyController {
         pending().boxed()
     }
     fn controller_was_wrong(&self, _: NodeId) {}
-    fn stands_still(&self) {}
+    fn report_stalled_image(&self) {}
     fn cluster_id(&self) -> Option<ClusterId> {
         None
     }
@@ -111,7 +111,7 @@ impl BrokerHooks for NoDisks {
         Vec::new()
     }
     fn registered(&self, _: BrokerEpoch, _: &[Directory]) {}
-    fn is_void(&self) -> BoxFuture<'_, ()> {
+    fn needs_new_epoch(&self) -> BoxFuture<'_, ()> {
         pending().boxed()
     }
     fn confirmed(&self, _: Instant) {}

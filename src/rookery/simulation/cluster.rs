@@ -68,7 +68,7 @@ use super::process::{Process, Start};
 use cloning::CLONE_HOST;
 use faults::Fault;
 use machine::{Machine, Rot, durable};
-use operator::Wishes;
+use operator::DesiredState;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use rookery_base::clock::SIMULATED_UNIX_MS;
@@ -150,11 +150,11 @@ struct World {
     next_incarnation: u64,
     next_fault: u64,
     /// The kinds of fault that this run draws from.
-    climate: Vec<Fault>,
+    fault_kinds: Vec<Fault>,
     /// The controlled shutdowns of a rolling restart: the time and the machine's index.
     rolling: Vec<(u64, usize)>,
     rotten: Vec<Rot>,
-    wishes: Wishes,
+    desired_state: DesiredState,
     /// The next event to check.
     events: u64,
     gossip: bool,
@@ -228,10 +228,10 @@ impl World {
             next_value: PRODUCERS as u64,
             next_incarnation: 0,
             next_fault: 0,
-            climate: Vec::new(),
+            fault_kinds: Vec::new(),
             rolling: Vec::new(),
             rotten: Vec::new(),
-            wishes: Wishes::default(),
+            desired_state: DesiredState::default(),
             events: 0,
             gossip,
             settings: Vec::new(),
@@ -334,7 +334,7 @@ impl World {
             ));
         }
         let producers: Vec<_> = self.producers.iter().map(|p| (p.id, p.sequence, p.value)).collect();
-        out.push_str(&format!("{producers:?} {:?} {:?}", self.rotten, self.climate));
+        out.push_str(&format!("{producers:?} {:?} {:?}", self.rotten, self.fault_kinds));
         out
     }
 
@@ -454,7 +454,7 @@ impl World {
     /// Runs one millisecond of a machine's disk and process.
     fn live(&mut self, at: usize) -> Result<(), Violation> {
         // Sync occasionally even when no request is waiting for a sync.
-        let unwaited = self.wishes.unsynced_counted && self.machines[at].store.unsynced() > 0;
+        let unwaited = self.desired_state.unsynced_counted && self.machines[at].store.unsynced() > 0;
         let is_written = unwaited && self.chance(50);
         let commits = {
             let machine = &self.machines[at];

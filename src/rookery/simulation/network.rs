@@ -175,7 +175,7 @@ struct Connection {
 
 /// The faults in one direction of the link between two nodes.
 #[derive(Clone, Copy, Default)]
-pub(super) struct Way {
+pub(super) struct LinkFaults {
     pub cut: bool,
     /// Cuts only the control lane, which carries the quorum's traffic.
     pub votes_cut: bool,
@@ -188,7 +188,7 @@ pub(super) struct Way {
 pub(super) struct Network {
     rng: StdRng,
     now: u64,
-    ways: BTreeMap<(NodeId, NodeId), Way>,
+    ways: BTreeMap<(NodeId, NodeId), LinkFaults>,
     connections: BTreeMap<u64, Connection>,
     current: BTreeMap<(NodeId, NodeId, Lane), u64>,
     numbers: u64,
@@ -238,7 +238,7 @@ impl Network {
         }
     }
 
-    pub fn way(&mut self, from: NodeId, to: NodeId) -> &mut Way {
+    pub fn way(&mut self, from: NodeId, to: NodeId) -> &mut LinkFaults {
         self.ways.entry((from, to)).or_default()
     }
 

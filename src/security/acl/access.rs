@@ -9,7 +9,7 @@ use super::policy::{Action, Decision, bit};
 use crate::audit::Actor;
 use parking_lot::Mutex;
 use rookery_base::fairness::Tenant;
-use rookery_base::memory::Held;
+use rookery_base::memory::MemoryReservation;
 use rookery_base::principal::Principal;
 use rookery_raft::image::{AclsImage, AclsRevision};
 use rookery_raft::record::{AclOperation, ResourceType};
@@ -37,7 +37,7 @@ struct Cache {
     revision: AclsRevision,
     /// By name. A topic and a group may have the same one.
     resources: HashMap<Box<str>, Vec<Operations>>,
-    memory: Held,
+    memory: MemoryReservation,
 }
 
 struct Operations {

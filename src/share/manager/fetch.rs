@@ -8,7 +8,7 @@ use super::slot::{Slot, isolation};
 use crate::partition::{AcquiredRange, Holder};
 use crate::rpc::RpcError;
 use bytes::Bytes;
-use rookery_base::memory::Held;
+use rookery_base::memory::MemoryReservation;
 use rookery_coordinator::group::share::FencingToken;
 use rookery_raft::ids::TopicIdPartition;
 use rookery_replica::consumer::response_budget;
@@ -39,7 +39,7 @@ pub struct Fetched {
     /// The partitions that have records or an error.
     pub partitions: Vec<(TopicIdPartition, Result<Acquired, RpcError>)>,
     /// To be kept until the records are sent.
-    pub memory: Option<Held>,
+    pub memory: Option<MemoryReservation>,
 }
 
 /// The records that one fetch has locked on one partition.

@@ -12,7 +12,7 @@ use super::batches::Decoded;
 use super::slot::Slot;
 use crate::rpc::RpcError;
 use parking_lot::Mutex;
-use rookery_base::memory::Held;
+use rookery_base::memory::MemoryReservation;
 use rookery_base::planted::planted;
 use rookery_protocol::batch::RecordBatch;
 use rookery_replica::partition::consumer_read::ReadOutcome;
@@ -43,7 +43,7 @@ pub(super) struct Reader {
 
 #[derive(Default)]
 struct Cache {
-    chunks: VecDeque<(Arc<Chunk>, Held)>,
+    chunks: VecDeque<(Arc<Chunk>, MemoryReservation)>,
     /// The end offsets and sizes of the latest reads from disk.
     reads: VecDeque<(i64, usize)>,
 }
@@ -51,7 +51,7 @@ struct Cache {
 #[derive(Default)]
 struct DecodedCache {
     /// By last offset, with the isolation level under which the batch is visible.
-    batches: BTreeMap<i64, (Arc<Decoded>, IsolationLevel, Held)>,
+    batches: BTreeMap<i64, (Arc<Decoded>, IsolationLevel, MemoryReservation)>,
     bytes: usize,
     ticks: u32,
     #[cfg(test)]

@@ -275,7 +275,7 @@ mod tests {
             let replicas = Wire::default().start(ME, &store, clock.clone());
             let mut metadata = Log::new();
             metadata.register(&replicas, 1);
-            metadata.tell(&replicas, &alone("t", TOPIC));
+            metadata.append_and_publish(&replicas, &alone("t", TOPIC));
             Self { store, clock, metadata, replicas }
         }
 
@@ -350,9 +350,9 @@ mod tests {
         for (offset, expected) in (1..).zip(expected) {
             assert_eq!(leader.appended_ms(offset).await, expected, "offset {offset}");
         }
-        leader.metadata.tell(&leader.replicas, &[testing::change_of(1, NodeId::NONE)]);
+        leader.metadata.append_and_publish(&leader.replicas, &[testing::change_of(1, NodeId::NONE)]);
         assert!(Search::begin(leader.replica(), 0, Group, None, false).is_none());
-        leader.metadata.tell(&leader.replicas, &[testing::change_of(2, ME)]);
+        leader.metadata.append_and_publish(&leader.replicas, &[testing::change_of(2, ME)]);
         leader.store.commit();
         for (offset, expected) in (1..).zip(expected) {
             assert_eq!(leader.appended_ms(offset).await, expected, "offset {offset}");

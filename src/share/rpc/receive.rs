@@ -15,7 +15,7 @@ use crate::partition::{AcquiredRange, Holder};
 use bytes::Bytes;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
-use rookery_base::memory::Held;
+use rookery_base::memory::MemoryReservation;
 use rookery_client::envelope::Origin;
 use rookery_coordinator::group::share::FencingToken;
 use rookery_protocol::batch::{HEADER_BYTES, RecordBatch};
@@ -69,7 +69,7 @@ pub struct Received {
     pub delivery_count: i16,
     pub lock: Duration,
     pub record: OwnedRecord,
-    _memory: Arc<Held>,
+    _memory: Arc<MemoryReservation>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -251,7 +251,7 @@ fn decoded_bytes(Blob(bytes): &Blob) -> usize {
 }
 
 impl Delivery {
-    fn decode(self, memory: &Arc<Held>, received: &mut Vec<Received>) -> Result<(), RpcError> {
+    fn decode(self, memory: &Arc<MemoryReservation>, received: &mut Vec<Received>) -> Result<(), RpcError> {
         let Self { partition, batches, ranges, token, acquisition, lock } = self;
         for Blob(bytes) in batches {
             let batch = RecordBatch::parse(bytes.clone())?;

@@ -20,7 +20,7 @@
 
 use super::{LogRead, LogState, PartitionLog, ReadLimit};
 use crate::error::StorageError;
-use crate::tail_cache::{KEPT, ReadVersion};
+use crate::tail_cache::{READ_TTL, ReadVersion};
 use rookery_base::planted::planted;
 use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -35,7 +35,7 @@ const BULK_FETCH_BYTES: usize = 256 << 10;
 pub(super) struct DiskConsumers {
     /// Names the log in the cache. Unique in the process.
     log: u64,
-    /// Spans all offsets that have been served since the last pause of [`KEPT`].
+    /// Spans all offsets that have been served since the last pause of [`READ_TTL`].
     served: Range<i64>,
     served_at: Option<Instant>,
     /// The log is shared while this is above zero.
@@ -49,7 +49,7 @@ impl DiskConsumers {
     }
 
     fn is_recent(&self) -> bool {
-        self.served_at.is_some_and(|at| at.elapsed() < KEPT)
+        self.served_at.is_some_and(|at| at.elapsed() < READ_TTL)
     }
 
     fn is_shared_at(&self, offset: i64) -> bool {
@@ -215,7 +215,7 @@ mod tests {
         append_to_disk(&rig, 32, BATCH);
         rig.log.read_for_consumer(0, i64::MAX, FETCH, true).unwrap();
         for is_old in [false, true] {
-            tokio::time::advance(KEPT / 2).await;
+            tokio::time::advance(READ_TTL / 2).await;
             rig.log.read_for_consumer(16, i64::MAX, FETCH, true).unwrap();
             let is_cached = |offset| rig.log.try_read_again(offset, i64::MAX, FETCH).unwrap().is_some();
             assert_eq!([0, 31].map(is_cached), [!is_old, is_old]);

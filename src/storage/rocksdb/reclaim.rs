@@ -261,7 +261,7 @@ impl Reclaimer {
         let pressure = space.pressure;
         let mut pass = Pass::new(self, &mut history, damaged, pressure);
         if let Err(error) = pass.recover().and_then(|()| pass.relist_if_due()) {
-            pass.go_on()?;
+            pass.check_running()?;
             tracing::warn!(%error, "failed to begin the recovery of a damaged index");
         }
         pass.begins_flush = self.sort_schedule(SortSchedule::begin_pass);
@@ -304,7 +304,7 @@ impl Reclaimer {
             Ok(_) => Some(format!("{postponed} segments are unreadable, or there is too little space to copy them")),
         };
         let next = outcome.or_else(|error| {
-            pass.go_on()?;
+            pass.check_running()?;
             tracing::warn!(%error, "cannot reclaim the space of deleted records yet");
             pass.checkpoint().map(|()| Some(AGE_MIN))
         })?;
@@ -436,12 +436,12 @@ impl<'a> Pass<'a> {
     }
 
     /// An error if the store is being closed, or has failed.
-    fn go_on(&self) -> Result<(), StorageError> {
+    fn check_running(&self) -> Result<(), StorageError> {
         self.reclaimer.queue.failure().map_or(Ok(()), Err)
     }
 
     fn remove(&self, id: SegmentId) -> Result<(), StorageError> {
-        self.go_on()?;
+        self.check_running()?;
         self.engine.segments.remove(id).map_err(io_error)?;
         reach(Step::Removed);
         Ok(())

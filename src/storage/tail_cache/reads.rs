@@ -13,7 +13,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// How long a read keeps its space.
-pub(crate) const KEPT: Duration = Duration::from_secs(30);
+pub(crate) const READ_TTL: Duration = Duration::from_secs(30);
 /// The memory of an entry, and of each batch in it, besides the batches' bytes.
 const ENTRY_BYTES: usize = 512;
 const BATCH_BYTES: usize = size_of::<(i64, Bytes)>();
@@ -101,9 +101,9 @@ impl CachedReads {
         }
     }
 
-    /// Evicts the entries that are older than [`KEPT`].
+    /// Evicts the entries that are older than [`READ_TTL`].
     pub fn expire(&mut self) {
-        while self.oldest_first.first_key_value().is_some_and(|(_, (_, added_at))| added_at.elapsed() >= KEPT) {
+        while self.oldest_first.first_key_value().is_some_and(|(_, (_, added_at))| added_at.elapsed() >= READ_TTL) {
             self.evict_oldest();
         }
     }

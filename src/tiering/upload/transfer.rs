@@ -5,7 +5,7 @@
 
 use super::{on_disk, stopping};
 use crate::error::TieringError;
-use rookery_base::memory::{Held, Pool};
+use rookery_base::memory::{MemoryReservation, Pool};
 use rookery_base::throttle::Throttle;
 use rookery_raft::ids::TopicIdPartition;
 use rookery_remote::segment::{self, SegmentEntry};
@@ -36,7 +36,7 @@ pub struct Transfer {
     created: Instant,
 }
 
-pub type Reservation = Vec<Held>;
+pub type Reservation = Vec<MemoryReservation>;
 
 /// A running PUT. Dropping it cancels the request.
 pub struct Put(AbortOnDropHandle<Result<SegmentEntry, RemoteError>>);

@@ -4,7 +4,7 @@ use crate::http;
 use crate::lab::{Lab, Port, Stop};
 use crate::nodes::admin;
 use crate::processes::Processes;
-use crate::run::PATIENCE;
+use crate::run::WAIT_TIMEOUT;
 use anyhow::{Context, Result, ensure};
 use rustix::process::Signal;
 use serde_json::Value;
@@ -68,7 +68,7 @@ impl Bucket {
         let mut command = lab.command(HOST, SCRIPT);
         command.env("S3_HOST", HOST.address().to_string()).arg("run").arg(&self.dir).arg(port().to_string());
         self.process.spawn(SERVER, command)?;
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + WAIT_TIMEOUT;
         let mut create = lab.command(HOST, SCRIPT);
         create.args(["create", "faults", &port().to_string()]).stderr(Stdio::null());
         while !create.status()?.success() {
@@ -126,7 +126,7 @@ fn request(lab: &Lab, method: &str, path: &str) -> Result<String> {
 
 /// The status of tiered storage, with the partitions of `topic`.
 pub fn status(node: i32, topic: &str) -> Result<Value> {
-    json(http::get(admin(node), &format!("/admin/v1/tiering?topic={topic}"), PATIENCE)?)
+    json(http::get(admin(node), &format!("/admin/v1/tiering?topic={topic}"), WAIT_TIMEOUT)?)
 }
 
 /// The sum of an integer field, given as a JSON pointer, over an array.
@@ -136,7 +136,7 @@ pub fn sum(array: &Value, field: &str) -> u64 {
 
 /// Publishes a restore point, and fails unless it has every record.
 pub fn flush(node: i32) -> Result<()> {
-    let point = json(http::post(admin(node), "/admin/v1/tiering/points", "{}", PATIENCE)?)?;
+    let point = json(http::post(admin(node), "/admin/v1/tiering/points", "{}", WAIT_TIMEOUT)?)?;
     ensure!(point["incomplete"] == 0, "the restore point is incomplete: {point}");
     Ok(())
 }

@@ -115,7 +115,7 @@ fn stretch(
     conditions: &[Condition],
     arguments: &CalmArguments,
 ) -> Result<()> {
-    nodes.await_well(&bench.stop)?;
+    nodes.await_healthy(&bench.stop)?;
     let target = bench.topic(nodes, "calm", &[1, 2, 3, 1, 2, 3])?;
     let share = arguments.rate / arguments.clients.len() as f64;
     let mut clients = Vec::new();
@@ -137,7 +137,7 @@ fn stretch(
     while Instant::now() < end {
         bench.stop.sleep(POLL_INTERVAL.min(end.saturating_duration_since(Instant::now())))?;
         seen.look(bench, nodes)?;
-        let gone = [nodes.deserters(), clients.iter_mut().filter_map(Client::deserted).collect()].concat();
+        let gone = [nodes.unexpected_exits(), clients.iter_mut().filter_map(Client::deserted).collect()].concat();
         if !gone.is_empty() {
             bail!("{}", gone.join("; "));
         }
@@ -155,7 +155,7 @@ fn stretch(
         ));
     }
     bench.stop.sleep(AFTER)?;
-    nodes.await_well(&bench.stop)?;
+    nodes.await_healthy(&bench.stop)?;
     seen.look(bench, nodes)?;
     let mut history = History::default();
     let (producers, readers): (Vec<_>, Vec<_>) = clients.into_iter().partition(|c| c.plan.role == Role::Producer);

@@ -69,14 +69,14 @@ pub trait Cluster: DerefMut<Target = Processes> {
     }
 
     /// Waits until the cluster is healthy, and returns that time.
-    fn await_well(&mut self, stop: &Stop) -> Result<crate::history::Time> {
+    fn await_healthy(&mut self, stop: &Stop) -> Result<crate::history::Time> {
         let (patience, end) = (self.patience(), Instant::now() + self.patience());
         loop {
             let trouble = self.trouble();
             if trouble.is_empty() {
                 return Ok(Clock::now());
             }
-            let gone = self.deserters();
+            let gone = self.unexpected_exits();
             if Instant::now() > end || !gone.is_empty() {
                 bail!("not well after {} s: {}", patience.as_secs(), [gone, trouble].concat().join("; "));
             }
@@ -93,9 +93,9 @@ pub trait Cluster: DerefMut<Target = Processes> {
             self.wait_ready(id, self.patience(), stop)?;
         }
         if let Some(credentials) = crate::security::credentials() {
-            crate::faults::insist(&self.brokers(), stop, |broker| credentials.create_user(broker))?;
+            crate::faults::retry_on_nodes(&self.brokers(), stop, |broker| credentials.create_user(broker))?;
         }
-        self.await_well(stop).map(drop)
+        self.await_healthy(stop).map(drop)
     }
 
     /// Sends SIGTERM to all running nodes, and waits until they exit.

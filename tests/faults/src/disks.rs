@@ -18,7 +18,7 @@ pub const SMALL: u64 = 1 << 30;
 /// Bytes of a disk on which a node recycles journal segments: that takes 4 GiB of free space.
 pub const LARGE: u64 = 12 << 30;
 /// How long to wait for a file system to be released after its processes were killed.
-const PATIENCE: Duration = Duration::from_secs(30);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 /// The interval between retries.
 const PAUSE: Duration = Duration::from_millis(20);
 
@@ -176,7 +176,7 @@ impl Disk {
     /// Unmounts the file system once no process has it open. The kernel drops its state, including
     /// unwritten data.
     pub fn unmount(&self) -> Result<()> {
-        let end = Instant::now() + PATIENCE;
+        let end = Instant::now() + WAIT_TIMEOUT;
         // Processes that were killed a moment ago may still be going.
         while let Err(error) = run("umount", &[&text(&self.mount)]) {
             if Instant::now() > end {
@@ -204,7 +204,7 @@ impl Disk {
 
 /// Thaw, unmount, detach: in whatever state the disk is.
 fn take_away(device: &str) -> Result<()> {
-    let end = Instant::now() + PATIENCE;
+    let end = Instant::now() + WAIT_TIMEOUT;
     loop {
         let mounts = mounts_of(device)?;
         for mount in &mounts {

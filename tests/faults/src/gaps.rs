@@ -173,7 +173,7 @@ fn once(
 ) -> Result<()> {
     let Subject { cluster, healed_at } = subject;
     let cluster = &mut **cluster;
-    cluster.await_well(&bench.stop)?;
+    cluster.await_healthy(&bench.stop)?;
     let controller = cluster.controller()?;
     let mut others = [controller % NODES + 1, (controller + 1) % NODES + 1];
     // The one that was broken longest ago.
@@ -229,7 +229,7 @@ fn once(
         target.topic,
         acked - before
     ))?;
-    cluster.await_well(&bench.stop)?;
+    cluster.await_healthy(&bench.stop)?;
     let mine = bench.lines_of(&name)?;
     let facts = facts::Facts::of(&mine);
     let Some(gap) = report::longest_gap(&facts, before, after) else {

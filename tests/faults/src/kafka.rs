@@ -24,7 +24,7 @@ const DESCRIBE_QUORUM: i16 = 1;
 const METADATA_TOPIC: &str = "__cluster_metadata";
 const CLUSTER_ID: &str = "faultsKafkaCluster001A";
 /// A broker is fenced after nine seconds of silence, and a replica may be behind for thirty.
-const PATIENCE: Duration = Duration::from_secs(180);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(180);
 /// The timeout of one request. It allows for a garbage collection pause.
 const ANSWER_MAX: Duration = Duration::from_secs(3);
 
@@ -176,7 +176,7 @@ impl Cluster for KafkaNodes {
     }
 
     fn patience(&self) -> Duration {
-        PATIENCE
+        WAIT_TIMEOUT
     }
 
     fn start(&mut self, lab: &Lab, id: i32) -> Result<()> {

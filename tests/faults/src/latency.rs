@@ -122,7 +122,7 @@ fn measure(bench: &mut Bench, nodes: &mut Nodes, change: Change, arguments: &Lat
     let length = Duration::from_secs_f64(arguments.window);
     let mut windows = Vec::new();
     for n in 1..=arguments.times {
-        nodes.await_well(&bench.stop)?;
+        nodes.await_healthy(&bench.stop)?;
         bench.stop.sleep(SETTLE)?;
         let steady = Clock::now();
         bench.stop.sleep(length)?;
@@ -147,7 +147,7 @@ fn measure(bench: &mut Bench, nodes: &mut Nodes, change: Change, arguments: &Lat
             nodes.start(&bench.lab, before)?;
         }
     }
-    nodes.await_well(&bench.stop)?;
+    nodes.await_healthy(&bench.stop)?;
     let (sent_by, read_by) = (producer.plan.name.clone(), consumer.plan.name.clone());
     producer.wait(CLIENT_PATIENCE, &bench.stop)?;
     consumer.wait(CLIENT_PATIENCE, &bench.stop)?;

@@ -17,7 +17,7 @@ use std::time::Duration;
 const PEER_PORT: u16 = 9192;
 const HTTP_PORT: u16 = 8090;
 /// The timeout of a measurement's waits.
-const PATIENCE: Duration = Duration::from_secs(60);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The timeout of a health check, which a node responds to without waiting.
 const HEALTH_MAX: Duration = Duration::from_millis(500);
@@ -284,7 +284,7 @@ impl Cluster for Nodes {
     }
 
     fn patience(&self) -> Duration {
-        PATIENCE
+        WAIT_TIMEOUT
     }
 
     fn brokers(&self) -> Vec<i32> {

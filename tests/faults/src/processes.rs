@@ -101,7 +101,7 @@ impl Processes {
     }
 
     /// Describes each node that exited unexpectedly, with its exit status and last log line.
-    pub fn deserters(&mut self) -> Vec<String> {
+    pub fn unexpected_exits(&mut self) -> Vec<String> {
         let mut gone = Vec::new();
         for id in self.ids() {
             if self.runs(id)

@@ -73,7 +73,7 @@ pub fn run(arguments: &RollingArguments, stop: Stop) -> Result<ExitCode> {
 
 /// One repetition: restarts each of the three nodes.
 fn once(bench: &mut Bench, nodes: &mut Nodes, arguments: &RollingArguments, n: usize) -> Result<()> {
-    nodes.await_well(&bench.stop)?;
+    nodes.await_healthy(&bench.stop)?;
     // Each node leads a partition of both topics until its turn comes. Later leaders do not matter.
     let target = bench.topic(nodes, "rolling", &[1, 2, 3, 1, 2, 3])?;
     let probed = bench.topic(nodes, "handover", &[1, 2, 3])?;
@@ -122,7 +122,7 @@ fn restart(bench: &Bench, nodes: &mut Nodes, node: i32, probed: &Target) -> Resu
         bail!("node {node} was asked to leave and ended with {status}");
     }
     nodes.start(&bench.lab, node)?;
-    let well = nodes.await_well(&bench.stop)?;
+    let well = nodes.await_healthy(&bench.stop)?;
     let hand_over = hand_over(&writers.stop(), node, began);
     Ok(Restart { node, began, well, hand_over, left })
 }

@@ -1,6 +1,6 @@
 //! Clusters that run on the files of `rookery security init`, and clients for them.
 
-use super::{Cluster, PATIENCE, Role, Socket, ask_on, rookery, run_as};
+use super::{Cluster, Role, Socket, WAIT_TIMEOUT, ask_on, rookery, run_as};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use rookery_protocol::messages::{SaslAuthenticateRequest, SaslHandshakeRequest};
@@ -106,7 +106,7 @@ impl Cluster {
             }
             next.handle(request)
         };
-        let config = ureq::Agent::config_builder().timeout_global(Some(PATIENCE));
+        let config = ureq::Agent::config_builder().timeout_global(Some(WAIT_TIMEOUT));
         config.tls_config(tls.build()).middleware(log_in).build().into()
     }
 
@@ -128,7 +128,7 @@ impl Cluster {
         let connection = ClientConnection::new(Arc::new(config), "localhost".try_into().unwrap()).unwrap();
         let tcp = TcpStream::connect(("127.0.0.1", port)).unwrap();
         tcp.set_nodelay(true).unwrap();
-        tcp.set_read_timeout(Some(PATIENCE)).unwrap();
+        tcp.set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
         StreamOwned::new(connection, tcp)
     }
 

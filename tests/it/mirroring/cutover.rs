@@ -1,7 +1,7 @@
 //! Promotion: no record is lost, and groups resume where they stopped.
 
 use super::*;
-use crate::harness::{BINARY, PATIENCE, expected};
+use crate::harness::{BINARY, WAIT_TIMEOUT, expected};
 use crate::raw_clients::Producer;
 use crate::raw_clients::share::{ACCEPT, ShareConsumer, configure_group};
 use rookery_protocol::ErrorCode;
@@ -79,7 +79,7 @@ fn a_promotion_waits_for_an_open_transaction_and_can_be_cancelled_or_outlast_a_r
     run(&target, "mirror resume old");
 
     let mut promotion = Command::new("timeout")
-        .arg(PATIENCE.as_secs().to_string())
+        .arg(WAIT_TIMEOUT.as_secs().to_string())
         .args([BINARY, "mirror", "promote", "old", "--http", &target.url(0, "")])
         .stdin(Stdio::null())
         .stdout(Stdio::null())

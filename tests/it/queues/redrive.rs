@@ -131,7 +131,7 @@ fn dead_letters_that_reuse_truncated_offsets_are_redriven() {
     let plan = queues.cluster.data_dir(0).with_extension("json");
     let moves = json!({ "version": 1, "partitions": [{ "topic": "dlq.q", "partition": 0, "replicas": [2] }] });
     std::fs::write(&plan, moves.to_string()).unwrap();
-    queues.cluster.admin_well(&["reassign", "apply", plan.to_str().unwrap(), "--yes"]);
+    queues.cluster.admin_ok(&["reassign", "apply", plan.to_str().unwrap(), "--yes"]);
     queues.run("config set topic dlq.q unclean.leader.election.enable=true");
     queues.run("queue send q a b");
     queues.reject_all("q", 2);

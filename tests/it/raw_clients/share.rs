@@ -1,6 +1,6 @@
 //! A share consumer (KIP-932) of partition 0 of one topic. It sends no heartbeat after it joins.
 
-use crate::harness::{Cluster, PATIENCE, ask, ask_on, metadata};
+use crate::harness::{Cluster, WAIT_TIMEOUT, ask, ask_on, metadata};
 use rookery_protocol::ErrorCode;
 use rookery_protocol::batch::{Record, RecordBatches};
 use rookery_protocol::messages::incremental_alter_configs::{AlterConfigsResource, AlterableConfig};
@@ -131,7 +131,7 @@ impl ShareConsumer {
             let data = self.send_fetch(&request);
             let error = ErrorCode::from_code(data.error_code).unwrap();
             assert!(error.is_none() || error.is_retriable(), "{data:?}");
-            assert!(started.elapsed() < PATIENCE, "got only {deliveries:?}, then {data:?}");
+            assert!(started.elapsed() < WAIT_TIMEOUT, "got only {deliveries:?}, then {data:?}");
             deliveries.extend(self.deliveries(data));
         }
         deliveries

@@ -1,7 +1,7 @@
 //! A real S3 server: SeaweedFS on loopback, with static keys.
 
 use super::*;
-use crate::harness::{PATIENCE, free_ports};
+use crate::harness::{WAIT_TIMEOUT, free_ports};
 use crate::skip::skip;
 use bytes::Bytes;
 use futures_util::future::join_all;
@@ -47,7 +47,7 @@ impl Server {
         command.env_remove("S3_HOST").arg("run").arg(self.bucket.path()).arg(self.port.to_string());
         command.stdout(Stdio::null()).stderr(fs::File::create(&log).unwrap());
         let process = self.process.insert(command.spawn().unwrap());
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + WAIT_TIMEOUT;
         while !Command::new(SCRIPT).args(["create", "tests", &self.port.to_string()]).output().unwrap().status.success()
         {
             let is_starting = process.try_wait().unwrap().is_none() && Instant::now() < deadline;
@@ -117,7 +117,7 @@ fn records_survive_an_outage_and_wrong_credentials() {
 /// SeaweedFS locks the key, and a writer that misses the lock sleeps before its next try. So the
 /// last writers of a race can time out. That outcome is unknown, and a repetition resolves it.
 async fn create_until_decided(bucket: &Bucket, key: &str, writer: u8) -> Result<(), RemoteError> {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + WAIT_TIMEOUT;
     loop {
         match bucket.create(key, vec![writer].into()).await {
             Err(RemoteError::Unavailable(_)) if Instant::now() < deadline => {}

@@ -143,7 +143,7 @@ impl ClusterControl {
     }
 
     /// Excludes `since..now` from all timers, because the controller refused heartbeats then.
-    pub(super) fn stood_by(&mut self, since: Duration, now: Duration) {
+    pub(super) fn discount_standby_time(&mut self, since: Duration, now: Duration) {
         let gap = now.saturating_sub(since);
         self.log_reports.pause(gap);
         self.last_expiry_check = (self.last_expiry_check + gap).min(now);

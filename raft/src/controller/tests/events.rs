@@ -2,12 +2,12 @@
 
 use super::*;
 use crate::image::events::{
-    ConfigValue, Event, Happening, LISTED_MAX, PartitionChangeKind as Kind, PartitionTransition,
+    ConfigValue, Event, EventDetail, LISTED_MAX, PartitionChangeKind as Kind, PartitionTransition,
 };
 use crate::record::{Cause, DiskReport, Finding, Observation};
 
 /// The events of the last entry, with their causes.
-fn last(cluster: &Cluster) -> Vec<(Cause, Happening)> {
+fn last(cluster: &Cluster) -> Vec<(Cause, EventDetail)> {
     let offset = cluster.image.offset;
     let of_entry =
         |(_, event): (u64, &Arc<Event>)| (event.offset == offset).then(|| (event.provenance.cause, event.what.clone()));
@@ -19,9 +19,9 @@ fn kinds(cluster: &Cluster) -> Vec<(Cause, &'static str)> {
     last(cluster).into_iter().map(|(cause, what)| (cause, what.kind())).collect()
 }
 
-fn transition(happening: &Happening) -> (Kind, &PartitionTransition) {
+fn transition(happening: &EventDetail) -> (Kind, &PartitionTransition) {
     match happening {
-        Happening::PartitionsChanged { change, partitions } => (*change, &partitions.listed[0]),
+        EventDetail::PartitionsChanged { change, partitions } => (*change, &partitions.listed[0]),
         other => panic!("{other:?}"),
     }
 }
@@ -41,7 +41,7 @@ fn each_broker_state_change_produces_an_event_with_its_cause() {
     cluster.fence(1);
     let cause = Cause::DeclaredDead(FenceReason::ConnectionClosedAndRefused);
     let happened = last(&cluster);
-    assert_eq!(happened[0], (cause, Happening::BrokerFenced { id, epoch }));
+    assert_eq!(happened[0], (cause, EventDetail::BrokerFenced { id, epoch }));
     let (kind, moved) = transition(&happened[1].1);
     assert_eq!((kind, &*moved.topic, moved.partition), (Kind::LeaderElected, "t", 0));
     assert_eq!((moved.leader_before, moved.leader, moved.leader_epoch), (NodeId(1), NodeId(2), LeaderEpoch(1)));
@@ -78,7 +78,7 @@ fn directory_disk_and_isr_changes_produce_events_with_their_causes() {
     cluster.controller.heartbeat_connection_closed(NodeId(2), cluster.epochs[&NodeId(2)]);
     cluster.register(2, &[(directory(2, 1), DirectoryState::LogLost)]).expect("registered");
     let happened = last(&cluster);
-    let Happening::BrokerRegistered { directories, .. } = &happened[0].1 else { panic!("{happened:?}") };
+    let EventDetail::BrokerRegistered { directories, .. } = &happened[0].1 else { panic!("{happened:?}") };
     let said: Vec<_> = directories.listed.iter().map(|d| (d.id, d.before, d.after)).collect();
     let (online, lost) = (Some(DirectoryState::Online), Some(DirectoryState::LogLost));
     assert_eq!(said, [(directory(2, 0), online, None), (directory(2, 1), None, lost)]);
@@ -173,17 +173,17 @@ fn topic_and_config_changes_produce_events_with_their_causes() {
     topic.configs.insert("retention.ms".into(), Some("5".into()));
     cluster.create(topic).expect("created");
     let happened = last(&cluster);
-    let Happening::TopicsCreated(topics) = &happened[0].1 else { panic!("{happened:?}") };
+    let EventDetail::TopicsCreated(topics) = &happened[0].1 else { panic!("{happened:?}") };
     assert_eq!((&*topics.listed[0].topic, topics.listed[0].partitions, happened.len()), ("t", 3, 1));
     let topics = vec![NewPartitions { topic: "t".into(), count: 5, assignments: None }];
     let request = CreatePartitionsRequest { topics, validate_only: false };
     cluster.ask(ControllerRequest::CreatePartitions(request)).expect("grown");
     let happened = last(&cluster);
-    let Happening::PartitionsAdded(topics) = &happened[0].1 else { panic!("{happened:?}") };
+    let EventDetail::PartitionsAdded(topics) = &happened[0].1 else { panic!("{happened:?}") };
     assert_eq!((happened[0].0, topics.listed[0].partitions), (Cause::PartitionsRequested, 2));
     cluster.set_config(ConfigResource::topic("t"), "retention.ms", ConfigOp::Set("7".into())).expect("set");
     let happened = last(&cluster);
-    let Happening::ConfigsChanged(configs) = &happened[0].1 else { panic!("{happened:?}") };
+    let EventDetail::ConfigsChanged(configs) = &happened[0].1 else { panic!("{happened:?}") };
     let (before, after) = (ConfigValue::Set("5".into()), ConfigValue::Set("7".into()));
     assert_eq!((&configs.listed[0].before, &configs.listed[0].after), (&before, &after));
     let request = EnsureInternalTopicRequest {
@@ -212,7 +212,7 @@ fn a_broker_of_many_partitions_is_fenced_in_a_handful_of_events() {
     assert_eq!(happened.len(), 3, "the fence, elections, ISRs: {happened:?}");
     let mut total = 0;
     for (_, what) in &happened[1..] {
-        let Happening::PartitionsChanged { partitions, .. } = what else { panic!("{what:?}") };
+        let EventDetail::PartitionsChanged { partitions, .. } = what else { panic!("{what:?}") };
         assert_eq!(partitions.listed.len(), LISTED_MAX);
         total += partitions.total();
     }

@@ -146,7 +146,7 @@ fn an_absent_replica_delays_the_election_from_the_first_members_report() {
     assert_eq!(fixture.report(2, log(9, 9)), None);
     let since = fixture.cluster.now;
     fixture.cluster.now += WAIT_FOR_ABSENT;
-    fixture.cluster.controller.stood_by(since, fixture.cluster.now);
+    fixture.cluster.controller.discount_standby_time(since, fixture.cluster.now);
     assert_eq!(fixture.report(2, log(9, 9)), None, "broker 3 could not register meanwhile");
     fixture.cluster.now += WAIT_FOR_ABSENT;
     assert_eq!(fixture.report(2, log(9, 9)), Some(2));

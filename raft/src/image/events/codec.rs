@@ -1,7 +1,7 @@
 //! The encoding of events in a snapshot. As for records, an unknown value is an error.
 
 use super::{
-    Bounded, ConfigTransition, ConfigValue, DirectoryTransition, Event, Happening, LISTED_MAX, PartitionChangeKind,
+    Bounded, ConfigTransition, ConfigValue, DirectoryTransition, Event, EventDetail, LISTED_MAX, PartitionChangeKind,
     PartitionTransition, TopicSize,
 };
 use crate::ids::{BrokerEpoch, ClusterId, DirectoryId, IncarnationId, LeaderEpoch, MetadataOffset, NodeId, TopicId};
@@ -21,12 +21,12 @@ impl Event {
         Ok(Self {
             offset: MetadataOffset(input.i64()?),
             provenance: Provenance::decode(input)?,
-            what: Happening::decode(input)?,
+            what: EventDetail::decode(input)?,
         })
     }
 }
 
-impl Happening {
+impl EventDetail {
     fn encode(&self, out: &mut Encoder) {
         let broker = |out: &mut Encoder, tag: u8, id: &NodeId, epoch: &BrokerEpoch| {
             out.u8(tag);

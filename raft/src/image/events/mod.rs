@@ -4,8 +4,8 @@
 //! So every node has the same events, and they survive restarts with the image. The mapping is part
 //! of replay: changing it needs a new `metadata.version`.
 //!
-//! **No decision may read the events.** Only the last [`EventsImage::KEPT`] remain, and their times
-//! come from the wall clocks of different nodes.
+//! **No decision may read the events.** Only the last [`EventsImage::MAX_EVENTS`] remain, and their
+//! times come from the wall clocks of different nodes.
 //!
 //! Events hold typed data, which their readers format. Lists and texts are limited ([`Bounded`],
 //! [`TEXT_BYTES_MAX`]), and secrets are omitted ([`ConfigTransition`]).
@@ -38,7 +38,7 @@ pub struct EventsImage {
 
 impl EventsImage {
     /// The number of events that are kept.
-    pub const KEPT: usize = 4096;
+    pub const MAX_EVENTS: usize = 4096;
 
     /// The number the next event gets; the first ever has 0.
     pub fn next_number(&self) -> u64 {
@@ -67,7 +67,7 @@ impl EventsImage {
     pub fn with_configs_of(&self, is_visible: impl Fn(&ConfigResource) -> bool) -> Self {
         let mut events = self.events.clone();
         for (number, event) in self.iter() {
-            let Happening::ConfigsChanged(configs) = &event.what else { continue };
+            let EventDetail::ConfigsChanged(configs) = &event.what else { continue };
             if configs.listed.iter().all(|config| is_visible(&config.resource)) {
                 continue;
             }
@@ -78,7 +78,7 @@ impl EventsImage {
             }
             events.insert_mut(
                 number,
-                Arc::new(Event { what: Happening::ConfigsChanged(configs), ..Event::clone(event) }),
+                Arc::new(Event { what: EventDetail::ConfigsChanged(configs), ..Event::clone(event) }),
             );
         }
         Self { events }
@@ -86,7 +86,7 @@ impl EventsImage {
 
     pub(crate) fn push(&mut self, event: Event) {
         self.events.insert_mut(self.next_number(), Arc::new(event));
-        while self.len() > Self::KEPT {
+        while self.len() > Self::MAX_EVENTS {
             let Some(oldest) = self.events.first().map(|(number, _)| *number) else { break };
             self.events.remove_mut(&oldest);
         }
@@ -110,7 +110,7 @@ pub struct Event {
     /// Who decided, when, and why.
     pub provenance: Provenance,
     /// What happened.
-    pub what: Happening,
+    pub what: EventDetail,
 }
 
 /// The first few of a list, and how many more there were.
@@ -148,7 +148,7 @@ impl<T> Bounded<T> {
 
 /// What happened.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Happening {
+pub enum EventDetail {
     /// The cluster was formed.
     ClusterFormed {
         /// Its id.
@@ -379,7 +379,7 @@ pub struct ConfigTransition {
 }
 
 impl ConfigTransition {
-    /// The mirror, if this is a change of its state rather than of a config. [`Happening`] was
+    /// The mirror, if this is a change of its state rather than of a config. [`EventDetail`] was
     /// released as an exhaustive enum, so it has no variant for that. The values are the states of
     /// a topic, or the mirror's phases if the resource is the cluster.
     pub fn mirror(&self) -> Option<&str> {
@@ -415,7 +415,7 @@ pub(crate) fn cut(text: &str) -> String {
     text[..text.floor_char_boundary(TEXT_BYTES_MAX)].to_owned()
 }
 
-/// Every kind there can be ([`Happening::kind`]).
+/// Every kind there can be ([`EventDetail::kind`]).
 pub fn kinds() -> impl Iterator<Item = &'static str> {
     let plain = [
         "cluster_formed",
@@ -437,7 +437,7 @@ pub fn kinds() -> impl Iterator<Item = &'static str> {
     plain.into_iter().chain(of_partitions).chain(Finding::ALL.into_iter().map(Finding::name))
 }
 
-impl Happening {
+impl EventDetail {
     /// What it is, for filters and programs: one of [`kinds`].
     pub fn kind(&self) -> &'static str {
         match self {

@@ -34,12 +34,12 @@ fn through_snapshot(image: &MetadataImage) -> MetadataImage {
 #[test]
 fn the_oldest_events_are_dropped_and_numbering_continues() {
     let mut image = MetadataImage::default();
-    for n in 0..EventsImage::KEPT as i64 + 10 {
+    for n in 0..EventsImage::MAX_EVENTS as i64 + 10 {
         image = replay(image, &[MetadataRecord::Provenance(provenance(n)), set("a", &n.to_string())]);
     }
     let events = &image.events;
-    assert_eq!((events.len(), events.iter().next().map(|(n, _)| n)), (EventsImage::KEPT, Some(10)));
-    assert_eq!(events.next_number(), EventsImage::KEPT as u64 + 10);
+    assert_eq!((events.len(), events.iter().next().map(|(n, _)| n)), (EventsImage::MAX_EVENTS, Some(10)));
+    assert_eq!(events.next_number(), EventsImage::MAX_EVENTS as u64 + 10);
     assert_eq!(events.range(20..25).map(|(n, event)| (n, event.provenance.unix_ms)).next_back(), Some((24, 24)));
     assert_eq!(through_snapshot(&image), image);
     assert_eq!(replay(through_snapshot(&image), &[]).events.next_number(), events.next_number());
@@ -55,7 +55,7 @@ fn records_without_provenance_and_of_other_entries_make_no_event() {
     delta.replay(MetadataOffset(6), &set("a", "3")).expect("valid");
     let events = delta.apply().events;
     let Some((_, event)) = events.iter().next() else { panic!("one event") };
-    let Happening::ConfigsChanged(configs) = &event.what else { panic!("{event:?}") };
+    let EventDetail::ConfigsChanged(configs) = &event.what else { panic!("{event:?}") };
     assert_eq!((events.len(), configs.total()), (1, 1));
 }
 
@@ -68,8 +68,8 @@ fn config_events_hide_secrets() {
     assert!(!format!("{:?}", image.events).contains("hunter2"));
     let image = replay(image, &[MetadataRecord::Provenance(provenance(2)), set("ssl.keystore.password", "other")]);
     let told: Vec<_> = image.events.iter().map(|(_, event)| event.what.clone()).collect();
-    let Happening::ConfigsChanged(first) = &told[0] else { panic!("{told:?}") };
-    let Happening::ConfigsChanged(second) = &told[1] else { panic!("{told:?}") };
+    let EventDetail::ConfigsChanged(first) = &told[0] else { panic!("{told:?}") };
+    let EventDetail::ConfigsChanged(second) = &told[1] else { panic!("{told:?}") };
     assert_eq!((&first.listed[0].before, &first.listed[0].after), (&ConfigValue::Default, &ConfigValue::Hidden));
     assert_eq!((&second.listed[0].before, &second.listed[0].after), (&ConfigValue::Hidden, &ConfigValue::Hidden));
     assert_eq!(first.listed[1].after, ConfigValue::Set("x".repeat(TEXT_BYTES_MAX)), "cut");
@@ -82,7 +82,7 @@ fn lists_are_bounded_and_counted() {
         .collect();
     let image = replay(MetadataImage::default(), &many);
     let (_, event) = image.events.iter().next().expect("an event");
-    let Happening::ConfigsChanged(configs) = &event.what else { panic!("{event:?}") };
+    let EventDetail::ConfigsChanged(configs) = &event.what else { panic!("{event:?}") };
     assert_eq!((image.events.len(), configs.listed.len(), configs.total()), (1, LISTED_MAX, 1000));
 }
 
@@ -90,8 +90,12 @@ fn lists_are_bounded_and_counted() {
 fn an_event_of_a_newer_build_and_a_gap_are_refused() {
     let mut bytes = Vec::new();
     let mut event = crate::record::Encoder::new();
-    Event { offset: MetadataOffset(1), provenance: provenance(1), what: Happening::TopicsDeleted(Bounded::default()) }
-        .encode(&mut event);
+    Event {
+        offset: MetadataOffset(1),
+        provenance: provenance(1),
+        what: EventDetail::TopicsDeleted(Bounded::default()),
+    }
+    .encode(&mut event);
     let event = event.into_inner();
     bytes.extend(&event);
     let tag = bytes.len() - 3;

@@ -43,7 +43,7 @@ fn a_request_larger_than_a_frame_reaches_voters_and_observers_of_earlier_release
         cluster.hub.frame_bytes.lock().extend([1, 2, 3, 9].map(|id| (NodeId(id), RELEASED_FRAME_BYTES)));
         cluster.write(1).await;
         let observer = cluster.observer(None);
-        let response = Rt::timeout(PATIENCE, cluster.ask(set_large_values(VALUES))).await.expect("a response");
+        let response = Rt::timeout(WAIT_TIMEOUT, cluster.ask(set_large_values(VALUES))).await.expect("a response");
         assert_eq!(response, ControllerResponse::AlterConfigs(vec![Ok::<_, ControllerError>(()); VALUES]));
         cluster.write(2).await;
         cluster.agree(2).await;
@@ -69,7 +69,7 @@ fn an_oversized_entry_in_an_existing_log_reaches_observers_and_new_voters() {
         assert!(has_all_values(&observer.image()));
 
         cluster.start(2).await;
-        Rt::timeout(PATIENCE, cluster.add_voter(cluster.id(2))).await.expect("it becomes a voter");
+        Rt::timeout(WAIT_TIMEOUT, cluster.add_voter(cluster.id(2))).await.expect("it becomes a voter");
         cluster.write(3).await;
         cluster.agree(3).await;
     });

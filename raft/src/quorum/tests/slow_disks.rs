@@ -68,7 +68,7 @@ async fn a_purge_does_not_wait_for_the_disk() {
         Ok(())
     })));
     let purge = log.purge(LogIndexId { leader_id: CommittedLeader::new(1), index: 5 });
-    tokio::time::timeout(PATIENCE, purge).await.expect("openraft can go on").expect("queued");
+    tokio::time::timeout(WAIT_TIMEOUT, purge).await.expect("openraft can go on").expect("queued");
     drop(thaw);
     log.close().await;
     disk.crash();

@@ -32,7 +32,7 @@ use inspectors::{Findings, PARTS, RecordCheck, Resolution, Resolutions, UsedIds}
 use outage::Outage;
 use parking_lot::Mutex;
 use rookery_base::fairness::PerClient;
-use rookery_base::memory::{Held, Pool};
+use rookery_base::memory::{MemoryReservation, Pool};
 use rookery_protocol::batch::{BatchError, InvalidRecords, RecordBatch};
 use rookery_protocol::compression::DecompressionLimits;
 use rookery_raft::ids::TopicId;
@@ -135,7 +135,7 @@ impl SchemaValidator {
         });
         let validation_bytes = needs.max().unwrap_or(0);
         // The work owns its permits, because it continues if the connection closes.
-        let work = |permit: OwnedSemaphorePermit, memory: Held| {
+        let work = |permit: OwnedSemaphorePermit, memory: MemoryReservation| {
             let permits = (topic_permit.clone(), Arc::new((permit, memory)));
             let batch = batch.clone();
             let resolutions = resolutions.clone();

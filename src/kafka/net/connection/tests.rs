@@ -44,7 +44,12 @@ fn reply(body: &Bytes) -> Handled {
 }
 
 impl RequestHandler for Echo {
-    fn handle<'a>(&'a self, _: &'a Arc<ConnectionInfo>, frame: Bytes, held: Held) -> BoxFuture<'a, Handled> {
+    fn handle<'a>(
+        &'a self,
+        _: &'a Arc<ConnectionInfo>,
+        frame: Bytes,
+        held: MemoryReservation,
+    ) -> BoxFuture<'a, Handled> {
         self.order.lock().push(frame.clone());
         async move {
             match frame.first() {

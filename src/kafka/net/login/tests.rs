@@ -6,7 +6,7 @@ use super::*;
 use futures_util::future::BoxFuture;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
-use rookery_base::memory::Held;
+use rookery_base::memory::MemoryReservation;
 use rookery_protocol::codec::Encoder;
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::header::read_response;
@@ -28,7 +28,7 @@ const REAUTH: (&str, &str) = ("connections.max.reauth.ms", "60000");
 struct WhoAmI;
 
 impl RequestHandler for WhoAmI {
-    fn handle<'a>(&'a self, _: &'a Arc<ConnectionInfo>, _: Bytes, _: Held) -> BoxFuture<'a, Handled> {
+    fn handle<'a>(&'a self, _: &'a Arc<ConnectionInfo>, _: Bytes, _: MemoryReservation) -> BoxFuture<'a, Handled> {
         unreachable!("connections have a session")
     }
 
@@ -37,7 +37,7 @@ impl RequestHandler for WhoAmI {
         _: &'a Arc<ConnectionInfo>,
         session: &'a mut Arc<Session>,
         frame: Bytes,
-        _: Held,
+        _: MemoryReservation,
     ) -> BoxFuture<'a, Handled> {
         let is = move |key: ApiKey| frame.starts_with(&(key as i16).to_be_bytes());
         assert!(session.login == LoginKind::Sasl || is(ApiKey::ApiVersions));

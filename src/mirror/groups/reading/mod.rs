@@ -11,7 +11,7 @@ use crate::remote::Remote;
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 use rookery_api::MirrorFinding;
-use rookery_base::memory::{Held, Pool};
+use rookery_base::memory::{MemoryReservation, Pool};
 use rookery_client::ClientError;
 use rookery_coordinator::group::mirrored::{CopiedOffset, Selection};
 use rookery_protocol::codec::SmolStr;
@@ -143,7 +143,7 @@ pub enum ReadMode {
 /// The bytes that one read has kept.
 #[derive(Debug)]
 pub struct ReadBudget {
-    held: Mutex<Held>,
+    held: Mutex<MemoryReservation>,
     bytes_max: usize,
 }
 

@@ -47,7 +47,7 @@ impl Broker {
     }
 
     fn apply(&mut self, records: &[MetadataRecord]) {
-        self.metadata.tell(&self.manager, records);
+        self.metadata.append_and_publish(&self.manager, records);
     }
 
     fn set(&mut self, name: &str, value: &str) {

@@ -94,11 +94,11 @@ impl World {
         self.producers.clear();
         self.settings.push(("log.retention.check.interval.ms", "100"));
         // These act on the topic of the plain producers.
-        self.climate.retain(|fault| !matches!(fault, Fault::Rot | Fault::Unclean | Fault::MinInsync));
-        self.climate.extend([Fault::Crash, Fault::Pause]);
+        self.fault_kinds.retain(|fault| !matches!(fault, Fault::Rot | Fault::Unclean | Fault::MinInsync));
+        self.fault_kinds.extend([Fault::Crash, Fault::Pause]);
         if is_unclean {
-            self.wishes.unclean_was_allowed = true;
-            self.wishes.least_insync = 1;
+            self.desired_state.unclean_was_allowed = true;
+            self.desired_state.least_insync = 1;
         }
         self.create_administered_topics(is_unclean)?;
         let mut workload = self.start_workload(|shared| applications(shared, is_unclean));

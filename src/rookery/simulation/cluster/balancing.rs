@@ -59,8 +59,8 @@ impl World {
     }
 
     fn run_healing_under_faults(&mut self) -> Result<Seen, Violation> {
-        self.climate.retain(|fault| !matches!(fault, Fault::Rot | Fault::Unclean));
-        self.climate.extend([Fault::Crash, Fault::Isolate, Fault::Move]);
+        self.fault_kinds.retain(|fault| !matches!(fault, Fault::Rot | Fault::Unclean));
+        self.fault_kinds.extend([Fault::Crash, Fault::Isolate, Fault::Move]);
         self.settings.push(("balancer.stuck.timeout.ms", "1000"));
         self.start_with_spare_broker([0, 1])?;
         self.crash(0, 3_000);

@@ -142,6 +142,6 @@ impl World {
         producer.value = self.next_value;
         self.next_value += 1;
         let invariants = self.partitions.get_mut(&id).expect("it was created");
-        invariants.acknowledged(epoch, (value, offset), copies, self.wishes.least_insync)
+        invariants.acknowledged(epoch, (value, offset), copies, self.desired_state.least_insync)
     }
 }

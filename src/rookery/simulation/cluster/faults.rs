@@ -98,12 +98,12 @@ impl World {
             None if *fault == Fault::Unclean => self.rng.random_range(0..6) == 0,
             None => all || self.rng.random_range(0..3) == 0,
         };
-        self.climate = Fault::ALL.into_iter().filter(is_enabled).collect();
+        self.fault_kinds = Fault::ALL.into_iter().filter(is_enabled).collect();
     }
 
     pub(super) fn fault(&mut self) {
         self.tiered.iter_mut().for_each(|tiered| tiered.faults.begin());
-        let Some(fault) = self.climate.choose(&mut self.rng).copied() else { return };
+        let Some(fault) = self.fault_kinds.choose(&mut self.rng).copied() else { return };
         let at = self.rng.random_range(0..self.machines.len());
         let duration_ms = self.rng.random_range(50..3000);
         let until = self.now + duration_ms;
@@ -175,12 +175,12 @@ impl World {
         machine.store.crash(kept);
         // Records that counted before they were synced may be gone. The flag stays set until the
         // broker has reported the loss.
-        machine.lost |= self.wishes.unsynced_counted;
+        machine.lost |= self.desired_state.unsynced_counted;
         machine.store.reopen().expect("reopens");
         machine.quorum_disk.crash();
         self.network.trace.note(|| format!("{} crash {} kept {kept}", self.now, machine.id));
         self.ended(at, down_for);
-        if self.wishes.unsynced_counted {
+        if self.desired_state.unsynced_counted {
             self.machines[at].lose_unsynced();
         }
     }
@@ -305,7 +305,7 @@ impl World {
     fn rot(&mut self, at: usize) {
         let elsewhere = self.rotten.iter().any(|rot| rot.at != at);
         let lost = self.machines.iter().any(|machine| machine.lost || !machine.voting.is_settled());
-        let few = self.wishes.least_insync < MIN_INSYNC;
+        let few = self.desired_state.least_insync < MIN_INSYNC;
         if elsewhere || lost || few || self.machines[at].process.is_none() || self.partitions.is_empty() {
             return;
         }
@@ -387,7 +387,7 @@ impl World {
         let spared = self.all_partitions(|p| has_other_candidate(p, id));
         let others_are_intact = self.machines.iter().all(|m| m.id == id || (!m.lost && m.voting.is_settled()));
         // The only in-sync or intact copy must not be lost.
-        let needed = self.wishes.least_insync < MIN_INSYNC || self.rotten.iter().any(|rot| rot.at != at);
+        let needed = self.desired_state.least_insync < MIN_INSYNC || self.rotten.iter().any(|rot| rot.at != at);
         !needed && spared && others_are_intact && self.machines[at].voting.is_settled() && !self.machines[at].lost
     }
 
@@ -451,7 +451,7 @@ impl World {
         self.network.repair();
         self.link_fault_ends.clear();
         self.rolling.clear();
-        self.wishes.heal();
+        self.desired_state.heal();
         self.tiered.iter_mut().for_each(|tiered| tiered.faults.end());
         for machine in &mut self.machines {
             machine.quorum_disk.set_fault(None);

@@ -6,7 +6,7 @@
 mod ledger;
 
 use super::machine::Machine;
-use super::tests::these_see;
+use super::tests::assert_seeds_cover;
 use super::{HEALED_WITHIN, Seen, Violation, World, run_world, tiering};
 use ledger::Ledger;
 use rand::RngExt;
@@ -212,25 +212,25 @@ fn objects(bucket: &FaultyBucket, ledger: &Ledger, kind: ObjectKind) -> Vec<Stri
 
 #[test]
 fn a_node_that_was_replaced_during_a_pause_saves_the_records_that_only_it_has() {
-    these_see(seeds(2, 10), replaced_node, &["saved_records"]);
+    assert_seeds_cover(seeds(2, 10), replaced_node, &["saved_records"]);
 }
 
 #[test]
 fn a_damaged_last_copy_serves_its_intact_records() {
-    these_see(seeds(1, 20), damaged_last_copy, &["reported_records"]);
+    assert_seeds_cover(seeds(1, 20), damaged_last_copy, &["reported_records"]);
 }
 
 #[test]
 fn a_rollback_beyond_the_restore_window_keeps_older_and_new_records() {
-    these_see(seeds(3, 10), old_snapshots, &["readable_records"]);
+    assert_seeds_cover(seeds(3, 10), old_snapshots, &["readable_records"]);
 }
 
 #[test]
 fn a_lost_object_is_uploaded_again_before_its_local_copy_is_deleted() {
-    these_see(seeds(2, 20), lost_object, &["readable_records"]);
+    assert_seeds_cover(seeds(2, 20), lost_object, &["readable_records"]);
 }
 
 #[test]
 fn one_wrong_clock_expires_nothing_early() {
-    these_see(seeds(2, 20), wrong_clock, &["expired_records"]);
+    assert_seeds_cover(seeds(2, 20), wrong_clock, &["expired_records"]);
 }

@@ -12,7 +12,7 @@ mod checks;
 mod pair;
 mod way_back;
 
-use super::tests::{assert_deterministic, these_see};
+use super::tests::{assert_deterministic, assert_seeds_cover};
 use super::workload::TOPIC;
 use super::{NODES, Seen, Violation, World, run_world};
 use crate::simulation::network::address;
@@ -199,13 +199,13 @@ fn kafka_address(id: NodeId) -> String {
 #[test]
 fn a_promotion_and_a_return_lose_nothing_under_faults() {
     let states = ["mirroring", "paused", "promoting", "switching", "promoted", "returning", "finishing_return"];
-    these_see(seeds(1, 20), |seed| run_world(seed, false, promotion_and_return).0, &states);
+    assert_seeds_cover(seeds(1, 20), |seed| run_world(seed, false, promotion_and_return).0, &states);
 }
 
 #[test]
 fn a_failover_aborts_open_transactions_and_its_reversal_drops_the_divergent_tail() {
     let expected = ["switching", "failed_over", "divergent_tails", "resyncing", "promoting", "promoted"];
-    these_see(seeds(1, 20), |seed| run_world(seed, false, failover_and_reversal).0, &expected);
+    assert_seeds_cover(seeds(1, 20), |seed| run_world(seed, false, failover_and_reversal).0, &expected);
 }
 
 #[test]

@@ -27,7 +27,7 @@ pub(super) const TOPIC: &str = "topic";
 const LEADERLESS_MAX: u64 = 5_000;
 
 /// The operator's desired state. It sends requests until the metadata matches.
-pub(super) struct Wishes {
+pub(super) struct DesiredState {
     min_insync: usize,
     /// The lowest `min_insync` so far: that number of replicas may have been enough for a commit.
     pub least_insync: usize,
@@ -49,7 +49,7 @@ pub(super) struct Wishes {
     pending_request: Option<JoinHandle<()>>,
 }
 
-impl Default for Wishes {
+impl Default for DesiredState {
     fn default() -> Self {
         Self {
             min_insync: MIN_INSYNC,
@@ -67,7 +67,7 @@ impl Default for Wishes {
     }
 }
 
-impl Wishes {
+impl DesiredState {
     pub(super) fn heal(&mut self) {
         (self.min_insync, self.unclean_until, self.healing) = (MIN_INSYNC, 0, true);
     }
@@ -136,16 +136,16 @@ impl World {
         // is about to discard a corrupt log, no candidate would remain.
         let in_danger = self.machines.iter().any(|machine| machine.lost) || !self.rotten.is_empty();
         let least = if in_danger { MIN_INSYNC } else { 1 };
-        self.wishes.min_insync = self.rng.random_range(least..=NODES as usize);
-        self.wishes.least_insync = self.wishes.least_insync.min(self.wishes.min_insync);
+        self.desired_state.min_insync = self.rng.random_range(least..=NODES as usize);
+        self.desired_state.least_insync = self.desired_state.least_insync.min(self.desired_state.min_insync);
     }
 
     pub(super) fn request_unclean_elections(&mut self, until: u64) {
         self.seen.add("unclean_asked");
-        self.wishes.unclean_was_allowed = true;
+        self.desired_state.unclean_was_allowed = true;
         match self.chance(50) {
-            true => self.wishes.unclean_until = until,
-            false => self.wishes.election = true,
+            true => self.desired_state.unclean_until = until,
+            false => self.desired_state.election = true,
         }
         // With `min.insync.replicas=1`, the other replicas soon lack committed records.
         if self.chance(50) && !self.machines.iter().any(|machine| machine.lost) {
@@ -155,7 +155,7 @@ impl World {
 
     /// Requests `min.insync.replicas=1`.
     pub(super) fn let_one_replica_do(&mut self) {
-        (self.wishes.min_insync, self.wishes.least_insync) = (1, 1);
+        (self.desired_state.min_insync, self.desired_state.least_insync) = (1, 1);
     }
 
     /// Usually lets records count before they are synced. If every replica that had them then loses
@@ -167,9 +167,9 @@ impl World {
     }
 
     pub(super) fn set_os_durability(&mut self, os: bool) {
-        self.wishes.os = os;
-        self.wishes.unsynced_counted |= self.wishes.os;
-        self.wishes.unclean_was_allowed |= self.wishes.os;
+        self.desired_state.os = os;
+        self.desired_state.unsynced_counted |= self.desired_state.os;
+        self.desired_state.unclean_was_allowed |= self.desired_state.os;
     }
 
     /// Reassigns a random partition to random brokers, or cancels its reassignment.
@@ -181,17 +181,17 @@ impl World {
         // Usually keep enough replicas to survive the loss of one disk.
         brokers.truncate(if self.chance(10) { 1 } else { self.rng.random_range(2..=brokers.len()) });
         if brokers.len() < MIN_INSYNC {
-            self.wishes.least_insync = 1;
+            self.desired_state.least_insync = 1;
         }
         let replicas = (!self.chance(20)).then_some(brokers);
-        self.wishes.moves.push(PartitionReassignment { partition, replicas });
+        self.desired_state.moves.push(PartitionReassignment { partition, replicas });
     }
 
     /// Moves a partition to the machines with these indexes.
     pub(super) fn reassign(&mut self, partition: i32, machines: &[usize]) {
         let partition = TopicPartition { topic: TOPIC.into(), partition };
         let replicas = Some(machines.iter().map(|at| self.machines[*at].id).collect());
-        self.wishes.moves.push(PartitionReassignment { partition, replicas });
+        self.desired_state.moves.push(PartitionReassignment { partition, replicas });
     }
 
     /// Fences a running broker sooner than the failure watcher would.
@@ -203,8 +203,8 @@ impl World {
 
     /// The reassignments to request now. After the faults, they put each partition on all brokers.
     fn moves(&mut self, image: &MetadataImage) -> Vec<PartitionReassignment> {
-        if !self.wishes.healing {
-            return std::mem::take(&mut self.wishes.moves);
+        if !self.desired_state.healing {
+            return std::mem::take(&mut self.desired_state.moves);
         }
         let Some(topic) = image.topics.by_name(TOPIC) else { return Vec::new() };
         let everywhere = |(partition, _)| PartitionReassignment {
@@ -216,22 +216,22 @@ impl World {
     }
 
     fn follow_wishes(&mut self) {
-        if self.wishes.pending_request.as_ref().is_some_and(|task| !task.is_finished()) {
+        if self.desired_state.pending_request.as_ref().is_some_and(|task| !task.is_finished()) {
             return;
         }
         let Some(image) = self.history.newest().cloned() else { return };
         let leaderless = image.topics.partitions().any(|(_, partition)| !partition.has_leader());
-        self.wishes.leaderless_since =
-            self.wishes.leaderless_since.filter(|_| leaderless).or(leaderless.then_some(self.now));
+        self.desired_state.leaderless_since =
+            self.desired_state.leaderless_since.filter(|_| leaderless).or(leaderless.then_some(self.now));
         // An earlier unclean election may have left a partition without any complete replica.
-        let is_election_overdue = self.wishes.healing
-            && self.wishes.unclean_was_allowed
-            && self.wishes.leaderless_since.is_some_and(|since| self.now > since + LEADERLESS_MAX);
+        let is_election_overdue = self.desired_state.healing
+            && self.desired_state.unclean_was_allowed
+            && self.desired_state.leaderless_since.is_some_and(|since| self.now > since + LEADERLESS_MAX);
         let request = if let Some(change) = self.config_change(&image) {
             let resources = vec![(ConfigResource::topic(TOPIC), vec![change])];
             IncrementalAlterConfigs(IncrementalAlterConfigsRequest { resources, validate_only: false })
-        } else if leaderless && (self.wishes.election || is_election_overdue) {
-            self.wishes.election = false;
+        } else if leaderless && (self.desired_state.election || is_election_overdue) {
+            self.desired_state.election = false;
             ElectLeaders(ElectLeadersRequest { election: ElectionRequest::Unclean, partitions: None })
         } else {
             let partitions = self.moves(&image);
@@ -244,18 +244,18 @@ impl World {
                 allow_replication_factor_change,
             })
         };
-        self.wishes.pending_request = self.submit(request);
+        self.desired_state.pending_request = self.submit(request);
     }
 
     /// The change for the first topic config that differs from the desired state.
     fn config_change(&self, image: &MetadataImage) -> Option<ConfigChange> {
-        let unclean = self.now < self.wishes.unclean_until;
+        let unclean = self.now < self.desired_state.unclean_until;
         let is_unclean = image.topic_config(TOPIC, UNCLEAN_LEADER_ELECTION_ENABLE) == Some("true");
         let change = |name: &str, value: String| ConfigChange { name: name.to_owned(), op: ConfigOp::Set(value) };
-        if image.min_isr(TOPIC, usize::MAX) != self.wishes.min_insync {
-            return Some(change(MIN_INSYNC_REPLICAS, self.wishes.min_insync.to_string()));
+        if image.min_isr(TOPIC, usize::MAX) != self.desired_state.min_insync {
+            return Some(change(MIN_INSYNC_REPLICAS, self.desired_state.min_insync.to_string()));
         }
-        let durability = if self.wishes.os { DURABILITY_OS } else { DURABILITY_FSYNC };
+        let durability = if self.desired_state.os { DURABILITY_OS } else { DURABILITY_FSYNC };
         if image.durability(TOPIC) != durability {
             return Some(change(DURABILITY, durability.to_owned()));
         }

@@ -70,7 +70,7 @@ impl World {
                 self.seen.add("holds");
                 self.pass(500)?;
                 owed.push((partition, self.partitions[&partition].acked.clone()));
-                self.wishes.unclean_was_allowed = true;
+                self.desired_state.unclean_was_allowed = true;
                 let leader = self.machines[if seed.is_multiple_of(2) { complete } else { rolled_back }].id;
                 self.command(&ControllerCommand::Election(ElectionCommand::Choose { partition, leader }))?;
             }
@@ -226,7 +226,7 @@ impl World {
 
 #[test]
 fn a_complete_replica_that_returns_too_late_holds_or_saves_its_records() {
-    super::tests::these_see(seeds(3, 10), late_replica, &["holds"]);
+    super::tests::assert_seeds_cover(seeds(3, 10), late_replica, &["holds"]);
 }
 
 #[test]

@@ -76,7 +76,7 @@ impl World {
     /// Injects random faults that lose no synced data and permit no unclean election.
     pub(super) fn lossless_faults(&mut self, millis: u64) -> Result<(), Violation> {
         use Fault::{FailSync, LoseDisk, MinInsync, Rot, Unclean};
-        self.climate.retain(|fault| !matches!(fault, FailSync | LoseDisk | MinInsync | Rot | Unclean));
+        self.fault_kinds.retain(|fault| !matches!(fault, FailSync | LoseDisk | MinInsync | Rot | Unclean));
         self.next_fault = self.now + 300;
         (0..millis).try_for_each(|_| self.tick(true))
     }
@@ -160,17 +160,17 @@ impl World {
 
 #[test]
 fn a_disk_that_is_rolled_back_while_the_others_run_loses_nothing() {
-    super::tests::these_see(seeds(3, 4), alone, &["rollbacks"]);
+    super::tests::assert_seeds_cover(seeds(3, 4), alone, &["rollbacks"]);
 }
 
 #[test]
 fn a_disk_that_is_rolled_back_while_all_nodes_are_down_loses_nothing() {
-    super::tests::these_see(seeds(4, 2), outage, &["rollbacks"]);
+    super::tests::assert_seeds_cover(seeds(4, 2), outage, &["rollbacks"]);
 }
 
 #[test]
 fn the_newest_of_three_disks_of_different_ages_wins() {
-    super::tests::these_see(seeds(3, 10), different_ages, &["rollbacks"]);
+    super::tests::assert_seeds_cover(seeds(3, 10), different_ages, &["rollbacks"]);
 }
 
 #[test]

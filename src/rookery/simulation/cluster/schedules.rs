@@ -10,7 +10,8 @@ pub(crate) fn without_majority(seed: u64) -> Result<Seen, Violation> {
     run_world(seed, false, World::run_without_majority).0
 }
 
-/// The metadata quorum's messages are dropped. Healthy partitions must keep accepting writes.
+/// All messages between the metadata quorum's voters are dropped, so there is no controller.
+/// Producers must keep getting acknowledgements from the partition leaders.
 pub(crate) fn without_quorum(seed: u64) -> Result<Seen, Violation> {
     run_world(seed, false, World::run_without_quorum).0
 }
@@ -35,7 +36,8 @@ pub(crate) fn voting(seed: u64) -> Result<Seen, Violation> {
     run_world(seed, false, World::run_voting).0
 }
 
-/// Random faults with `durability=os` most of the time, so records count before they are synced.
+/// Random faults, mostly with `durability=os`, under which a record can be committed while it is
+/// only in the page cache.
 pub(crate) fn caching(seed: u64) -> Result<Seen, Violation> {
     run_world(seed, false, World::run_caching).0
 }
@@ -114,7 +116,7 @@ impl World {
 
     fn run_forming(&mut self) -> Result<Seen, Violation> {
         use Fault::{Crash, Isolate, OneWay, Part, Pause, PowerCut, SpoilLinks};
-        self.climate = vec![Crash, Pause, Isolate, OneWay, Part, SpoilLinks, PowerCut];
+        self.fault_kinds = vec![Crash, Pause, Isolate, OneWay, Part, SpoilLinks, PowerCut];
         for _ in 0..4 {
             let calm = self.rng.random_range(0..300);
             self.pass(calm)?;
@@ -139,23 +141,23 @@ impl World {
     /// Uses every fault except corruption and unclean elections: the invariants need not hold if
     /// the only intact copy is reassigned away, or if losing records is allowed.
     fn run_moving(&mut self) -> Result<Seen, Violation> {
-        self.climate.retain(|fault| !matches!(fault, Fault::Rot | Fault::Unclean));
-        let moves = self.climate.len().max(1);
-        self.climate.extend(std::iter::repeat_n(Fault::Move, moves));
+        self.fault_kinds.retain(|fault| !matches!(fault, Fault::Rot | Fault::Unclean));
+        let moves = self.fault_kinds.len().max(1);
+        self.fault_kinds.extend(std::iter::repeat_n(Fault::Move, moves));
         self.run()
     }
 
     fn run_voting(&mut self) -> Result<Seen, Violation> {
-        let removals = self.climate.len().max(1);
-        self.climate.extend(std::iter::repeat_n(Fault::Vote, removals));
+        let removals = self.fault_kinds.len().max(1);
+        self.fault_kinds.extend(std::iter::repeat_n(Fault::Vote, removals));
         self.run()
     }
 
     /// Uses every fault except corruption and lost disks: once another machine has lost power,
     /// those could destroy the last copy.
     fn run_caching(&mut self) -> Result<Seen, Violation> {
-        self.climate.retain(|fault| !matches!(fault, Fault::Rot | Fault::LoseDisk));
-        self.climate.extend([Fault::Durability, Fault::Crash, Fault::PowerCut]);
+        self.fault_kinds.retain(|fault| !matches!(fault, Fault::Rot | Fault::LoseDisk));
+        self.fault_kinds.extend([Fault::Durability, Fault::Crash, Fault::PowerCut]);
         self.request_durability();
         self.run()
     }

@@ -72,7 +72,7 @@ impl<'a> Run<'a> {
     fn faults(mut self) -> Result<Seen, Violation> {
         use Fault::{Crash, Isolate, Leave, NoQuorum, OneWay, Part, Pause, PowerCut, SlowDisk, SpoilLinks};
         if std::env::var_os("ROOKERY_SIM_FAULTS").is_none() {
-            self.world.climate =
+            self.world.fault_kinds =
                 vec![Crash, Isolate, Leave, NoQuorum, OneWay, Part, Pause, PowerCut, SlowDisk, SpoilLinks];
         }
         // The clients race to create the topic.
@@ -104,7 +104,7 @@ impl<'a> Run<'a> {
     }
 
     fn losses(mut self) -> Result<Seen, Violation> {
-        self.world.wishes.unclean_was_allowed = true;
+        self.world.desired_state.unclean_was_allowed = true;
         self.write(0, Stage::Live)?;
         self.world.until_whole()?;
         let kept = self.model.lock().acknowledged.clone();
@@ -248,7 +248,7 @@ pub(super) fn output<T>(task: JoinHandle<T>) -> Option<T> {
 #[test]
 fn the_registry_keeps_every_acknowledged_change_under_faults() {
     let expected = ["soft_deletions", "hard_deletions", "writer_failovers", "compacted_logs"];
-    super::tests::these_see(seeds(4, 4), |seed| run_world(seed, false, under_faults).0, &expected);
+    super::tests::assert_seeds_cover(seeds(4, 4), |seed| run_world(seed, false, under_faults).0, &expected);
 }
 
 #[test]
@@ -258,7 +258,7 @@ fn a_registration_succeeds_within_a_second_of_the_writers_crash() {
 
 #[test]
 fn no_id_is_reused_after_an_unclean_election_or_two_restores() {
-    super::tests::these_see(seeds(1, 20), losses, &["unclean_elections"]);
+    super::tests::assert_seeds_cover(seeds(1, 20), losses, &["unclean_elections"]);
 }
 
 #[test]

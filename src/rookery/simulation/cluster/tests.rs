@@ -66,7 +66,7 @@ fn gap(seed: u64, silence: Silence, of_controller: bool) -> u64 {
     inline::turn_on();
     seed_thread(Some(seed));
     let mut world = World::new(seed);
-    world.climate.clear();
+    world.fault_kinds.clear();
     world.until_whole().expect("no faults yet");
     let settle = world.rng.random_range(300..800);
     world.pass(settle).expect("no faults yet");
@@ -129,10 +129,14 @@ fn a_leader_that_is_cut_off_stops_serving() {
 
 /// Runs the default seeds. Each event in `expected` must occur in at least one of them.
 fn assert_covers(schedule: fn(u64) -> Result<Seen, Violation>, expected: &[&str]) {
-    these_see(seeds(8, 2), schedule, expected);
+    assert_seeds_cover(seeds(8, 2), schedule, expected);
 }
 
-pub(super) fn these_see(seeds: std::ops::Range<u64>, schedule: fn(u64) -> Result<Seen, Violation>, expected: &[&str]) {
+pub(super) fn assert_seeds_cover(
+    seeds: std::ops::Range<u64>,
+    schedule: fn(u64) -> Result<Seen, Violation>,
+    expected: &[&str],
+) {
     let mut total = Seen::default();
     for seen in every_seed(seeds, schedule) {
         seen.0.into_iter().for_each(|(what, count)| total.add_some(what, count));
@@ -182,7 +186,7 @@ fn transactions_are_atomic_and_every_input_is_processed_once_under_faults() {
         "FENCED_INSTANCE_ID",
         "UNSTABLE_OFFSET_COMMIT",
     ];
-    these_see(seeds(4, 4), schedules::transactions, &expected);
+    assert_seeds_cover(seeds(4, 4), schedules::transactions, &expected);
 }
 
 #[test]
@@ -199,7 +203,7 @@ fn a_queue_finishes_every_record_once_and_in_order_under_faults() {
         "failed_coordinators",
         "failed_dead_letter_leaders",
     ];
-    these_see(seeds(4, 4), schedules::queues, &expected);
+    assert_seeds_cover(seeds(4, 4), schedules::queues, &expected);
 }
 
 #[test]
@@ -222,7 +226,7 @@ fn administration_under_faults_stalls_no_replica_and_no_consumer() {
         "unclean_elections",
         "retained_records",
     ];
-    these_see(seeds(12, 4), schedules::administration, &expected);
+    assert_seeds_cover(seeds(12, 4), schedules::administration, &expected);
 }
 
 #[test]

@@ -20,7 +20,7 @@ mod faults;
 mod losses;
 
 use super::faults::Fault;
-use super::tests::{assert_deterministic, these_see};
+use super::tests::{assert_deterministic, assert_seeds_cover};
 use super::{Seen, Violation, World, run_world};
 use audit::Audit;
 use clients::PendingFetch;
@@ -77,9 +77,9 @@ impl World {
             self.settings.push(("remote.storage.segment.bytes", "1024"));
         }
         // The audit must be able to read every batch from its leader.
-        self.climate.retain(|fault| *fault != Fault::Rot);
+        self.fault_kinds.retain(|fault| *fault != Fault::Rot);
         if std::env::var_os("ROOKERY_SIM_FAULTS").is_none() {
-            self.climate.push(Fault::LoseDisk);
+            self.fault_kinds.push(Fault::LoseDisk);
         }
         let bucket = FaultyBucket::new(self.rng.random());
         let faults = BucketFaults::new(self.machines.iter().map(|m| (m.id, bucket.view(self.rng.random()))).collect());
@@ -187,7 +187,7 @@ fn tiered_partitions(image: &MetadataImage) -> Vec<TopicIdPartition> {
 
 #[test]
 fn writes_continue_through_an_outage_and_uploads_catch_up() {
-    these_see(seeds(1, 20), outage, &["merges", "trims", "deleted_objects", "remote_reads"]);
+    assert_seeds_cover(seeds(1, 20), outage, &["merges", "trims", "deleted_objects", "remote_reads"]);
 }
 
 #[test]
@@ -202,18 +202,22 @@ fn the_bucket_has_every_acknowledged_record_under_faults() {
     }
     let expected = ["bucket_outages", "lossy_buckets", "crashes_at_requests", "trims", "remote_reads"];
     // Few seeds write enough for retention to trim the bucket.
-    these_see(seeds(9, 2), run, &expected);
+    assert_seeds_cover(seeds(9, 2), run, &expected);
 }
 
 #[test]
 fn transactions_are_atomic_across_both_tiers() {
-    these_see(seeds(1, 6), |seed| tiered(seed, World::run_transactions), &["aborts", "remote_reads", "saved_offsets"]);
+    assert_seeds_cover(
+        seeds(1, 6),
+        |seed| tiered(seed, World::run_transactions),
+        &["aborts", "remote_reads", "saved_offsets"],
+    );
 }
 
 #[test]
 fn a_tiered_queue_finishes_every_record_once() {
     let expected = ["accepted", "remote_reads", "saved_offsets"];
-    these_see(seeds(1, 6), |seed| tiered(seed, |world| world.run_queue(seed)), &expected);
+    assert_seeds_cover(seeds(1, 6), |seed| tiered(seed, |world| world.run_queue(seed)), &expected);
 }
 
 #[test]

@@ -34,7 +34,7 @@ impl World {
         REWRITE_EAGERLY.set(true);
         self.producers.clear();
         // These act on the topic of the plain producers.
-        self.climate.retain(|fault| !matches!(fault, Fault::Rot | Fault::Unclean | Fault::MinInsync));
+        self.fault_kinds.retain(|fault| !matches!(fault, Fault::Rot | Fault::Unclean | Fault::MinInsync));
         self.create_topics()?;
         if self.chance(50) {
             self.start_with_high_epochs()?;

@@ -3,7 +3,7 @@
 use super::machine::{Machine, both_tiers, durable};
 use super::{NODES, PARTITIONS, ProducerState, World};
 use rookery_raft::ids::{NodeId, TopicIdPartition};
-use rookery_raft::image::events::{Happening, PartitionChangeKind, PartitionTransition};
+use rookery_raft::image::events::{EventDetail, PartitionChangeKind, PartitionTransition};
 use rookery_raft::image::{MetadataImage, PartitionRegistration};
 use rookery_replica::partition::{Partition, Role};
 use rookery_replica::testing::batches::read;
@@ -124,7 +124,8 @@ impl World {
         }
         self.network.trace.note(|| format!("{} metadata {}", self.now, image.offset));
         for (_, event) in image.events.range(self.events..) {
-            if let Happening::PartitionsChanged { change: PartitionChangeKind::UncleanLeader, partitions } = &event.what
+            if let EventDetail::PartitionsChanged { change: PartitionChangeKind::UncleanLeader, partitions } =
+                &event.what
             {
                 self.elected_uncleanly(image, &partitions.listed)?;
             }
@@ -139,7 +140,7 @@ impl World {
         partitions: &[PartitionTransition],
     ) -> Result<(), Violation> {
         self.seen.add("unclean_elections");
-        if !self.wishes.unclean_was_allowed && !image.cluster.history().is_recovering() {
+        if !self.desired_state.unclean_was_allowed && !image.cluster.history().is_recovering() {
             return Err(Violation::new("unclean", "an unclean election that no operator has allowed".to_owned()));
         }
         for transition in partitions {

@@ -66,7 +66,7 @@ impl Leader {
         let replicas = Wire::default().start(ME, &store, clock.clone());
         let mut metadata = Log::new();
         metadata.register(&replicas, 1);
-        metadata.tell(&replicas, &[alone("t", TOPIC), alone("u", OTHER_TOPIC)].concat());
+        metadata.append_and_publish(&replicas, &[alone("t", TOPIC), alone("u", OTHER_TOPIC)].concat());
         let budget = StateBudget::new(StateKind::SharePartitions, memory_bytes);
         let manager = ShareManager::new(ShareManagerParts {
             replicas: replicas.clone(),
@@ -82,7 +82,7 @@ impl Leader {
     }
 
     fn apply(&self, record: MetadataRecord) {
-        self.metadata.lock().tell(&self.replicas, &[record]);
+        self.metadata.lock().append_and_publish(&self.replicas, &[record]);
     }
 
     /// Loses and regains the leadership of [`P`], for the `n`th time.

@@ -175,7 +175,7 @@ pub(super) struct Job {
 
 impl Job {
     /// An error if the store is being closed, or has failed.
-    pub fn go_on(&self) -> Result<(), StorageError> {
+    pub fn check_running(&self) -> Result<(), StorageError> {
         self.queue.failure().map_or(Ok(()), Err)
     }
 
@@ -195,8 +195,8 @@ impl Job {
         loop {
             match result.recv_timeout(POLL_EVERY) {
                 Ok(value) => return Ok(value),
-                Err(RecvTimeoutError::Timeout) => self.go_on()?,
-                Err(RecvTimeoutError::Disconnected) => return self.go_on().and(Err(StorageError::Closed)),
+                Err(RecvTimeoutError::Timeout) => self.check_running()?,
+                Err(RecvTimeoutError::Disconnected) => return self.check_running().and(Err(StorageError::Closed)),
             }
         }
     }
@@ -219,7 +219,7 @@ impl Job {
         let family = self.engine.index.family(self.family);
         let mut skipped = Vec::new();
         while keys.start < keys.end {
-            self.go_on()?;
+            self.check_running()?;
             let scope = Scope { tables: TableFilter::Except(&skipped), end: Some(&keys.end), includes_deleted };
             let mut cursor = Cursor::at(self.engine.index.current()?, &family, &scope, &keys.start);
             let mut damage = None;
@@ -283,6 +283,6 @@ impl Job {
         // An error takes the store offline, and is logged then.
         db.compact_range_cf_opt(&self.engine.index.family(self.family), None::<&[u8]>, None::<&[u8]>, &options);
         *self.engine.compaction_hook.lock() = None;
-        self.go_on()
+        self.check_running()
     }
 }

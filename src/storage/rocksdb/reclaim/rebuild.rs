@@ -162,7 +162,7 @@ impl Base<'_> {
         }
         reach(Step::Counted);
         std::thread::sleep(budget.pause(IoClass::Reclaim));
-        self.job.go_on().map(|()| true)
+        self.job.check_running().map(|()| true)
     }
 
     fn finish(mut self) -> Result<NewFiles, StorageError> {

@@ -294,7 +294,7 @@ impl Pass<'_> {
     }
 
     fn wait_for_turn(&self, rewrite: &Rewrite) -> Result<(), StorageError> {
-        self.go_on()?;
+        self.check_running()?;
         let free = self.free()?;
         if free < rewrite.free_min {
             return Err(StorageError::DiskFull("the disk filled up while records were rewritten".into()));

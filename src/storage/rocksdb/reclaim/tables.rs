@@ -280,7 +280,7 @@ impl Pass<'_> {
         run: &TableRun,
         drop_key: Option<DropKey>,
     ) -> Result<bool, StorageError> {
-        self.go_on()?;
+        self.check_running()?;
         if self.read_tables(family, run, true)?.is_none() {
             return Ok(false);
         }

@@ -82,7 +82,7 @@ impl Pass<'_> {
             std::thread::sleep(PAUSE);
             self.pauses.taken += begin.elapsed();
         }
-        self.go_on()
+        self.check_running()
     }
 
     /// Pins the segments that a count since the last [`watch`](Self::watch) may have missed.

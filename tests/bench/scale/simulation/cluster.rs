@@ -11,7 +11,7 @@ use rookery_raft::controller::{
     DiskSpace, NewTopic, RegisterBrokerRequest,
 };
 use rookery_raft::ids::{BrokerEpoch, ClusterId, DirectoryId, NodeId, QuorumNodeId};
-use rookery_raft::image::events::Happening;
+use rookery_raft::image::events::EventDetail;
 use rookery_raft::image::{MetadataImage, supported_features};
 use rookery_raft::quorum::{
     MemoryDisk, MemorySnapshots, MetadataQuorum, QuorumConfig, QuorumNode, QuorumParts, QuorumTransport, TransportError,
@@ -113,7 +113,7 @@ impl Cluster {
     pub fn false_fences(&self) -> usize {
         let image = self.quorum.image();
         let events = image.events.iter();
-        events.filter(|(_, event)| matches!(event.what, Happening::BrokerFenced { id, .. } if !fails(id))).count()
+        events.filter(|(_, event)| matches!(event.what, EventDetail::BrokerFenced { id, .. } if !fails(id))).count()
     }
 
     fn brokers(&self) -> impl Iterator<Item = NodeId> {

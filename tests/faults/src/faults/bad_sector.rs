@@ -16,7 +16,7 @@ const SECTOR: u64 = 4096;
 /// Such a record contains the whole sector after the one in which it begins.
 const RECORD_BYTES: usize = 2 * SECTOR as usize;
 /// The wait for the repair.
-const PATIENCE: Duration = Duration::from_secs(60);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 const UNREADABLE: &str = "rookery_storage_unreadable_sectors_total";
 const REPAIRED: &str = "rookery_storage_damage_mended_total";
@@ -59,7 +59,7 @@ fn inject(world: &mut World, tag: &str) -> Result<Box<dyn Active>> {
     world.nodes.mark(node, "bad-sector");
     shim::command(&control, 1)?;
     // Consumers may never read the batch from disk.
-    http::post(nodes::admin(node), "/admin/v1/scrub", "{}", PATIENCE)?;
+    http::post(nodes::admin(node), "/admin/v1/scrub", "{}", WAIT_TIMEOUT)?;
     let detail = format!("{}: sector {sector} of {}", world.role(node), damage::named(&segment));
     Ok(Box::new(BadSector { node, control, ledger, before, detail }))
 }
@@ -78,7 +78,7 @@ impl Active for BadSector {
     }
 
     fn effect(&mut self, world: &mut World) -> Result<Option<String>> {
-        let end = Instant::now() + PATIENCE;
+        let end = Instant::now() + WAIT_TIMEOUT;
         while Instant::now() < end {
             // In a mixture, the node may be down.
             if let Ok((unreadable, repaired)) = counts(self.node)

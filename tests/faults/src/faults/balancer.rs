@@ -3,7 +3,7 @@
 //! Seen by: the node has replicas again.
 
 use super::reassign::{movable_topics, move_to};
-use super::{Active, Kind, Need, Target, World, insist};
+use super::{Active, Kind, Need, Target, World, retry_on_nodes};
 use crate::cluster::address;
 use crate::nodes::operate;
 use crate::reader;
@@ -43,9 +43,9 @@ fn inject(world: &mut World, _: &str) -> Result<Box<dyn Active>> {
     let detail = world.role(node);
     let all = world.nodes.ids();
     let others: Vec<i32> = all.iter().copied().filter(|id| *id != node).collect();
-    insist(&all, &world.stop, |ask| move_to(&others, ask))?;
+    retry_on_nodes(&all, &world.stop, |ask| move_to(&others, ask))?;
     configure(world, "set", &CONFIGS.map(|(name, value)| format!("{name}={value}")))?;
-    let seen = insist(&all, &world.stop, |ask| {
+    let seen = retry_on_nodes(&all, &world.stop, |ask| {
         let topics = reader::any(&[ask], movable_topics)?;
         // The topics that clients create meanwhile have one partition.
         let partitions = topics.iter().filter(|topic| topic.partitions.len() > 1).flat_map(|topic| &topic.partitions);
@@ -57,7 +57,7 @@ fn inject(world: &mut World, _: &str) -> Result<Box<dyn Active>> {
 }
 
 fn configure(world: &World, verb: &str, configs: &[String]) -> Result<()> {
-    insist(&world.nodes.ids(), &world.stop, |ask| {
+    retry_on_nodes(&world.nodes.ids(), &world.stop, |ask| {
         let bootstrap = address(ask).to_string();
         let mut arguments = vec!["config", verb, "broker", "all", "--bootstrap", &bootstrap];
         arguments.extend(configs.iter().map(String::as_str));
@@ -82,6 +82,6 @@ impl Active for Balancing {
     fn heal(self: Box<Self>, world: &mut World) -> Result<()> {
         configure(world, "unset", &CONFIGS.map(|(name, _)| name.to_owned()))?;
         let all = world.nodes.ids();
-        insist(&all, &world.stop, |ask| move_to(&all, ask)).map(drop)
+        retry_on_nodes(&all, &world.stop, |ask| move_to(&all, ask)).map(drop)
     }
 }

@@ -7,7 +7,7 @@ use crate::history::{Clock, Journal, Op, Time};
 use crate::lab::Port;
 use crate::nodes::{peer, readiness};
 use crate::processes::Processes;
-use crate::run::{NODES, PATIENCE};
+use crate::run::{NODES, WAIT_TIMEOUT};
 use anyhow::Result;
 use rustix::process::Signal;
 use std::time::{Duration, Instant};
@@ -58,7 +58,7 @@ impl Active for Cloned {
     }
 
     fn effect(&mut self, world: &mut World) -> Result<Option<String>> {
-        let end = Instant::now() + PATIENCE;
+        let end = Instant::now() + WAIT_TIMEOUT;
         while Instant::now() < end {
             if self.process.ended(self.node)?.is_some() {
                 let names_remedy = self.process.log_since(self.node, 0)?.contains("--new-cluster");

@@ -11,10 +11,10 @@
 
 use super::filler::{self, Filler};
 use super::sorting::{SORTED, while_filling};
-use super::{Active, Kind, Need, World, damage, insist, journal, power, wiped};
+use super::{Active, Kind, Need, World, damage, journal, power, retry_on_nodes, wiped};
 use crate::cluster::Cluster;
 use crate::nodes::{admin_url, counter, operate};
-use crate::run::PATIENCE;
+use crate::run::WAIT_TIMEOUT;
 use anyhow::{Result, ensure};
 use std::collections::HashMap;
 use std::fs::File;
@@ -71,10 +71,10 @@ fn inject(world: &mut World, mut fillers: Vec<Filler>) -> Result<Box<dyn Active>
     let switch = power::Switch::new(world, nodes.clone())?;
     let mut stores = read_stores(world)?;
     ensure!(stores.iter().all(|store| !store.has_begun), "ROOKERY_OLD must be below metadata.version 7");
-    insist(&nodes, &world.stop, |node| {
+    retry_on_nodes(&nodes, &world.stop, |node| {
         operate(&world.nodes.binary, &["cluster", "finalize-upgrade", "--yes", "--http", &admin_url(node)])
     })?;
-    let end = Instant::now() + PATIENCE;
+    let end = Instant::now() + WAIT_TIMEOUT;
     while !is_due(&stores) && Instant::now() < end {
         world.stop.sleep(POLL_INTERVAL)?;
         stores.iter_mut().try_for_each(Store::update)?;
@@ -150,12 +150,12 @@ impl Active for Interrupted {
     fn heal(self: Box<Self>, world: &mut World) -> Result<()> {
         let Self { off, mut fillers, .. } = *self;
         Box::new(off).heal(world)?;
-        world.nodes.await_well(&world.stop)?;
+        world.nodes.await_healthy(&world.stop)?;
         let nodes = world.nodes.ids();
         // The old batches may become extents in place or by relocation, which the metric omits.
         // The next step reports a timeout as an anomaly.
         let _ = while_filling(&mut fillers, || {
-            insist(&nodes, &world.stop, |_| nodes.iter().copied().try_for_each(check_sorted))
+            retry_on_nodes(&nodes, &world.stop, |_| nodes.iter().copied().try_for_each(check_sorted))
         });
         filler::check_and_delete(world, &fillers, check_sorted)?;
         // Only now can a broker register with two directories.

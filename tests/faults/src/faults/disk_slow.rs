@@ -6,7 +6,7 @@
 //! Only a node's first slow-disk mark has to end by itself. The harness ends later ones, which can
 //! last 16 minutes.
 
-use super::{Active, Kind, Need, Target, World, insist};
+use super::{Active, Kind, Need, Target, World, retry_on_nodes};
 use crate::cluster::Cluster;
 use crate::nodes::{counter, operate};
 use anyhow::{Context, Result, bail, ensure};
@@ -75,10 +75,10 @@ pub fn end_repeated_marks(world: &mut World) -> Result<()> {
         let bootstrap = world.nodes.bootstrap();
         let configure = |verb, config| {
             let arguments = ["config", verb, "broker", "all", config, "--bootstrap", &bootstrap];
-            insist(&[node], &world.stop, |_| operate(&world.nodes.binary, &arguments))
+            retry_on_nodes(&[node], &world.stop, |_| operate(&world.nodes.binary, &arguments))
         };
         configure("set", "slow.disk.threshold.ms=0")?;
-        let ended = insist(&[node], &world.stop, |node| {
+        let ended = retry_on_nodes(&[node], &world.stop, |node| {
             ensure!(!is_marked(node)?, "the disk is still marked as slow");
             Ok(())
         });

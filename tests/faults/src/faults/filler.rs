@@ -2,7 +2,7 @@
 //! replica can hide a loss, so every acknowledged record must still be there after the fault.
 
 use super::World;
-use super::operator::insist;
+use super::operator::retry_on_nodes;
 use crate::cluster::address;
 use crate::history::{Clock, Journal, Offset, Op, Value};
 use crate::reader;
@@ -119,7 +119,8 @@ impl Filler {
 
     fn read_back(&self, world: &World) -> Result<()> {
         for (partition, acked) in &self.acked {
-            let whole = insist(&[self.node], &world.stop, |node| reader::whole(&[node], &self.topic, *partition))?;
+            let whole =
+                retry_on_nodes(&[self.node], &world.stop, |node| reader::whole(&[node], &self.topic, *partition))?;
             if let Some((offset, _)) = acked.iter().find(|record| !whole.rows.contains(record)) {
                 bail!("offset {offset} of partition {partition} is lost");
             }
@@ -141,7 +142,7 @@ pub fn check_and_delete(world: &World, fillers: &[Filler], wait: impl Fn(i32) ->
         let what = format!("node {} has its {count} acknowledged records of {topic}", filler.node);
         journal.write(Op::Awaited { what, since, reached: detail.is_none(), detail: detail.unwrap_or_default() })?;
     }
-    insist(&world.nodes.ids(), &world.stop, |node| delete_topic(&[node], topic))?;
+    retry_on_nodes(&world.nodes.ids(), &world.stop, |node| delete_topic(&[node], topic))?;
     // The freed blocks would add up to the full size of the images.
     fillers.iter().try_for_each(|filler| world.disks.of(filler.node)?.trim())
 }

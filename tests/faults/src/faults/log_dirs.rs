@@ -6,12 +6,12 @@
 //!
 //! Seen by: DescribeLogDirs shows the failed directory, or the moves.
 
-use super::operator::{Way, insist, to_and_fro};
+use super::operator::{ChangeDirection, retry_on_nodes, to_and_fro};
 use super::{Active, Kind, Need, Target, World, kill, power, reassign, shim, wiped};
 use crate::administration::PREFIX;
 use crate::cluster::Cluster;
 use crate::reader;
-use crate::run::{PARTITIONS, PATIENCE, TOPIC};
+use crate::run::{PARTITIONS, TOPIC, WAIT_TIMEOUT};
 use crate::wire::explain;
 use anyhow::{Result, bail, ensure};
 use rand::RngExt;
@@ -91,16 +91,16 @@ fn logs(directories: &[DescribeLogDirsResult]) -> Vec<(&str, &DescribeLogDirsPar
     topics.flat_map(|topic| topic.partitions.iter().map(move |log| (topic.name.as_str(), log))).collect()
 }
 
-/// Requests the usual layout, or its opposite for [`Way::Away`]. Returns the topic of each log
-/// that is in the wrong directory, future ones included.
-fn request_layout(node: i32, way: Way) -> Result<Vec<String>> {
+/// Requests the usual layout, or its opposite for [`ChangeDirection::Away`]. Returns the topic of
+/// each log that is in the wrong directory, future ones included.
+fn request_layout(node: i32, way: ChangeDirection) -> Result<Vec<String>> {
     let directories = describe(node)?;
     let open = logs(&directories).iter().filter(|(topic, log)| *topic == TOPIC && !log.is_future_key).count();
     ensure!(open == usize::try_from(PARTITIONS)?, "node {node} has {open} replicas of {TOPIC} online");
     let mut dirs = Vec::new();
     for (index, directory) in directories.iter().enumerate() {
         for (topic, log) in logs(std::slice::from_ref(directory)) {
-            let target = usize::try_from(log.partition_index + i32::from(way == Way::Away))? % 2;
+            let target = usize::try_from(log.partition_index + i32::from(way == ChangeDirection::Away))? % 2;
             if target != index {
                 let topics =
                     vec![AlterReplicaLogDirTopic { name: topic.into(), partitions: vec![log.partition_index] }];
@@ -118,11 +118,11 @@ fn request_layout(node: i32, way: Way) -> Result<Vec<String>> {
 
 /// A client keeps creating topics, so a wait that included later ones might never end.
 fn existing_topics(world: &World) -> Result<Vec<String>> {
-    insist(&world.nodes.ids(), &world.stop, |node| reader::topics(&[node]))
+    retry_on_nodes(&world.nodes.ids(), &world.stop, |node| reader::topics(&[node]))
 }
 
 /// Requests a layout, and fails until the node has it for `topics`.
-fn check_layout(node: i32, way: Way, topics: &[String]) -> Result<String> {
+fn check_layout(node: i32, way: ChangeDirection, topics: &[String]) -> Result<String> {
     let mut misplaced = request_layout(node, way)?;
     misplaced.retain(|topic| topics.contains(topic));
     ensure!(misplaced.is_empty(), "replicas of {misplaced:?} on node {node} have not moved to their directory");
@@ -131,7 +131,7 @@ fn check_layout(node: i32, way: Way, topics: &[String]) -> Result<String> {
 
 fn restore_layout(world: &World, node: i32) -> Result<()> {
     let topics = existing_topics(world)?;
-    insist(&[node], &world.stop, |node| check_layout(node, Way::Back, &topics)).map(drop)
+    retry_on_nodes(&[node], &world.stop, |node| check_layout(node, ChangeDirection::Back, &topics)).map(drop)
 }
 
 /// Spreads the replicas of every node that has two directories over both.
@@ -141,9 +141,9 @@ pub fn restore_layouts(world: &World) -> Result<()> {
 
 /// Moves replicas until some moves are complete, and another has copied records.
 fn await_move(world: &mut World, node: i32) -> Result<String> {
-    let end = Instant::now() + PATIENCE;
-    for way in [Way::Away, Way::Back].into_iter().cycle().take_while(|_| Instant::now() < end) {
-        let requested = insist(&[node], &world.stop, |node| request_layout(node, way))?.len();
+    let end = Instant::now() + WAIT_TIMEOUT;
+    for way in [ChangeDirection::Away, ChangeDirection::Back].into_iter().cycle().take_while(|_| Instant::now() < end) {
+        let requested = retry_on_nodes(&[node], &world.stop, |node| request_layout(node, way))?.len();
         let below = world.random.random_range(requested / 2..=requested);
         while Instant::now() < end {
             world.stop.sleep(POLL_INTERVAL)?;
@@ -160,7 +160,7 @@ fn await_move(world: &mut World, node: i32) -> Result<String> {
             }
         }
     }
-    bail!("node {node} showed no move in progress within {} s", PATIENCE.as_secs())
+    bail!("node {node} showed no move in progress within {} s", WAIT_TIMEOUT.as_secs())
 }
 
 struct Interrupted {
@@ -228,7 +228,8 @@ impl Active for Failed {
     }
 
     fn effect(&mut self, world: &mut World) -> Result<Option<String>> {
-        insist(&[self.node], &world.stop, |node| world.nodes.ready(node).and_then(|()| check_rebuilt(node))).map(Some)
+        retry_on_nodes(&[self.node], &world.stop, |node| world.nodes.ready(node).and_then(|()| check_rebuilt(node)))
+            .map(Some)
     }
 
     fn heal(self: Box<Self>, world: &mut World) -> Result<()> {

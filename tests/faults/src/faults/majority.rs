@@ -4,7 +4,7 @@
 //! The survivor is the active controller, and every partition keeps an in-sync replica. So nothing
 //! acknowledged may be lost.
 
-use super::{Active, Kind, Need, Target, World, insist, rollback, wiped};
+use super::{Active, Kind, Need, Target, World, retry_on_nodes, rollback, wiped};
 use crate::cluster::Cluster;
 use crate::nodes::{admin_url, change_voters, complaint, operate};
 use crate::run::NODES;
@@ -38,7 +38,9 @@ impl Active for MajorityLost {
 
     fn effect(&mut self, world: &mut World) -> Result<Option<String>> {
         let is_not_ready = |node| complaint(&world.lab, node)?.context("the survivor is ready");
-        Ok(insist(&[self.survivor], &world.stop, is_not_ready).ok().map(|_| "the survivor is not ready".to_owned()))
+        Ok(retry_on_nodes(&[self.survivor], &world.stop, is_not_ready)
+            .ok()
+            .map(|_| "the survivor is not ready".to_owned()))
     }
 
     fn heal(self: Box<Self>, world: &mut World) -> Result<()> {
@@ -57,11 +59,11 @@ impl Active for MajorityLost {
         world.nodes.start(&world.lab, joining)?;
         wiped::start_empty(world, emptied)?;
         for node in [joining, emptied] {
-            insist(&[survivor], &world.stop, |via| change_voters(&binary, "add", node, via))?;
+            retry_on_nodes(&[survivor], &world.stop, |via| change_voters(&binary, "add", node, via))?;
         }
         // Finishing ends the automatic elections.
-        world.nodes.await_well(&world.stop)?;
-        insist(&[survivor], &world.stop, |via| {
+        world.nodes.await_healthy(&world.stop)?;
+        retry_on_nodes(&[survivor], &world.stop, |via| {
             operate(&binary, &["quorum", "recover", "--finish", "--yes", "--http", &admin_url(via)])
         })
     }

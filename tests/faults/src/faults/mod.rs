@@ -47,7 +47,7 @@ pub use rollback::remove_snapshots;
 pub use shim::Shim;
 pub use tiering::restore_cluster;
 
-pub use operator::insist;
+pub use operator::retry_on_nodes;
 pub use partition::between;
 
 use crate::bucket::Bucket;

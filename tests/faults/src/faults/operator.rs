@@ -11,13 +11,13 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 /// How long an operation is retried, over all nodes.
-const PATIENCE: Duration = Duration::from_secs(120);
+const RETRY_TIMEOUT: Duration = Duration::from_secs(120);
 /// Between two tries, and between two changes.
 const PAUSE: Duration = Duration::from_millis(300);
 
 /// Which way a change goes.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Way {
+pub enum ChangeDirection {
     /// The node loses it.
     Away,
     /// The node gets it back.
@@ -25,7 +25,7 @@ pub enum Way {
 }
 
 /// One repeatable attempt through one node. Returns a description once the change is complete.
-type Change = Arc<dyn Fn(Way, i32) -> Result<String> + Send + Sync>;
+type Change = Arc<dyn Fn(ChangeDirection, i32) -> Result<String> + Send + Sync>;
 
 struct ToAndFro {
     detail: String,
@@ -42,32 +42,32 @@ struct ToAndFro {
 pub fn to_and_fro(
     world: &World,
     node: i32,
-    change: impl Fn(Way, i32) -> Result<String> + Send + Sync + 'static,
+    change: impl Fn(ChangeDirection, i32) -> Result<String> + Send + Sync + 'static,
 ) -> Result<Box<dyn Active>> {
     let (detail, nodes, change): (_, _, Change) = (world.role(node), world.nodes.ids(), Arc::new(change));
-    let seen = insist(&nodes, &world.stop, |ask| change(Way::Away, ask))?;
+    let seen = retry_on_nodes(&nodes, &world.stop, |ask| change(ChangeDirection::Away, ask))?;
     let ((go_on, goes_on), (changed, changes)) = (mpsc::channel(), mpsc::channel());
     let again = Arc::clone(&change);
     let thread = std::thread::spawn(move || {
-        let mut way = Way::Back;
+        let mut way = ChangeDirection::Back;
         let paused = |_: &i32| goes_on.recv_timeout(PAUSE) == Err(RecvTimeoutError::Timeout);
         for ask in nodes.into_iter().cycle().take_while(paused) {
             if again(way, ask).is_ok() && changed.send(()).is_ok() {
-                way = if way == Way::Back { Way::Away } else { Way::Back };
+                way = if way == ChangeDirection::Back { ChangeDirection::Away } else { ChangeDirection::Back };
             }
         }
     });
     Ok(Box::new(ToAndFro { detail, seen, change, changes, go_on, thread }))
 }
 
-/// Calls `once` with each node in turn until it succeeds, for at most `PATIENCE`.
-pub fn insist<T>(nodes: &[i32], stop: &Stop, once: impl Fn(i32) -> Result<T>) -> Result<T> {
-    let end = Instant::now() + PATIENCE;
+/// Calls `once` with each node in turn until it succeeds, for at most `RETRY_TIMEOUT`.
+pub fn retry_on_nodes<T>(nodes: &[i32], stop: &Stop, once: impl Fn(i32) -> Result<T>) -> Result<T> {
+    let end = Instant::now() + RETRY_TIMEOUT;
     for ask in nodes.iter().cycle() {
         match once(*ask) {
             Ok(done) => return Ok(done),
             Err(error) if Instant::now() > end => {
-                return Err(error.context(format!("in vain for {} s, at last at node {ask}", PATIENCE.as_secs())));
+                return Err(error.context(format!("in vain for {} s, at last at node {ask}", RETRY_TIMEOUT.as_secs())));
             }
             Err(_) => stop.sleep(PAUSE)?,
         }
@@ -78,7 +78,7 @@ pub fn insist<T>(nodes: &[i32], stop: &Stop, once: impl Fn(i32) -> Result<T>) ->
 /// Records in the history whether `check` succeeds in time.
 pub fn require(world: &World, journal: &Journal, what: &str, check: impl Fn(i32) -> Result<()>) -> Result<()> {
     let since = Clock::now();
-    let error = insist(&world.free(), &world.stop, check).err();
+    let error = retry_on_nodes(&world.free(), &world.stop, check).err();
     world.stop.check()?;
     let detail = error.as_ref().map(|error| format!("{error:#}")).unwrap_or_default();
     journal.write(Op::Awaited { what: what.to_owned(), since, reached: error.is_none(), detail })?;
@@ -101,6 +101,6 @@ impl Active for ToAndFro {
     fn heal(self: Box<Self>, world: &mut World) -> Result<()> {
         drop(self.go_on);
         self.thread.join().map_err(|_| anyhow!("the operator's thread panicked"))?;
-        insist(&world.nodes.ids(), &world.stop, |ask| (self.change)(Way::Back, ask)).map(drop)
+        retry_on_nodes(&world.nodes.ids(), &world.stop, |ask| (self.change)(ChangeDirection::Back, ask)).map(drop)
     }
 }

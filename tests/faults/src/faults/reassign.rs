@@ -2,7 +2,7 @@
 //! so the node deletes its logs and copies everything again. Seen by: no partition has a replica on
 //! the node.
 
-use super::operator::{Way, to_and_fro};
+use super::operator::{ChangeDirection, to_and_fro};
 use super::{Kind, Need, Target, World};
 use crate::administration::PREFIX;
 use crate::cluster::address;
@@ -33,7 +33,9 @@ pub fn kinds() -> Vec<Kind> {
             let (node, all) = (world.target(target)?, world.nodes.ids());
             world.nodes.mark(node, "its replicas go and come");
             let others: Vec<i32> = all.iter().copied().filter(|id| *id != node).collect();
-            to_and_fro(world, node, move |way, ask| move_to(if way == Way::Back { &all } else { &others }, ask))
+            to_and_fro(world, node, move |way, ask| {
+                move_to(if way == ChangeDirection::Back { &all } else { &others }, ask)
+            })
         }),
     };
     vec![

@@ -78,7 +78,7 @@ fn replace(from: &Path, to: &Path) -> Result<()> {
 }
 
 fn count_records(world: &World) -> Result<usize> {
-    super::insist(&world.nodes.ids(), &world.stop, |node| Ok(reader::whole(&[node], TOPIC, 0)?.rows.len()))
+    super::retry_on_nodes(&world.nodes.ids(), &world.stop, |node| Ok(reader::whole(&[node], TOPIC, 0)?.rows.len()))
 }
 
 fn roll_back(world: &mut World, target: Target, with_outage: bool) -> Result<Box<dyn Active>> {
@@ -88,7 +88,7 @@ fn roll_back(world: &mut World, target: Target, with_outage: bool) -> Result<Box
     let records = count_records(world)?;
     // Sometimes shorter and sometimes longer than the interval of the stored high watermarks.
     world.stop.sleep(Duration::from_millis(world.random.random_range(3000..8000)))?;
-    world.nodes.await_well(&world.stop)?;
+    world.nodes.await_healthy(&world.stop)?;
     let newer_records = count_records(world)?.saturating_sub(records);
 
     let others = world.free().into_iter().filter(|id| with_outage && *id != node);

@@ -8,7 +8,7 @@ use rustix::process::Signal;
 use std::time::{Duration, Instant};
 
 /// What an operator's script would wait for at most.
-const PATIENCE: Duration = Duration::from_secs(60);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 struct Restarted {
     left: Vec<String>,
@@ -46,7 +46,7 @@ pub fn kinds() -> Vec<Kind> {
 
 /// Waits for a healthy cluster. A timeout is no error, because an operator would also continue.
 fn wait_until_well(world: &mut World) -> Result<()> {
-    let end = Instant::now() + PATIENCE;
+    let end = Instant::now() + WAIT_TIMEOUT;
     while Instant::now() < end && !world.nodes.trouble().is_empty() {
         world.stop.sleep(Duration::from_millis(50))?;
     }

@@ -8,7 +8,7 @@
 //! A disk also has to be full before the node counts that chunk as sorted.
 
 use super::filler::{self, Filler};
-use super::operator::insist;
+use super::operator::retry_on_nodes;
 use super::{Active, Kind, Need, Target, World, damage, disk_full, power};
 use crate::nodes::{counter, metrics};
 use anyhow::{Result, bail, ensure};
@@ -183,7 +183,7 @@ impl Active for Interrupted {
         let Self { fault, sort, fillers } = *self;
         fault.heal(world)?;
         filler::check_and_delete(world, &fillers, |node| match node == sort.node {
-            true => insist(&[node], &world.stop, |_| sort.check_resumed()),
+            true => retry_on_nodes(&[node], &world.stop, |_| sort.check_resumed()),
             false => Ok(()),
         })
     }

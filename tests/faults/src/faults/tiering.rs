@@ -4,7 +4,7 @@
 //! Every partition must grow during an outage, and a complete restore point must follow it.
 
 use super::operator::require;
-use super::{Active, Kind, Need, Target, World, insist, kill, log_dirs, wiped};
+use super::{Active, Kind, Need, Target, World, kill, log_dirs, retry_on_nodes, wiped};
 use crate::bucket::{self, URL};
 use crate::cluster::Cluster;
 use crate::history::Journal;
@@ -44,7 +44,7 @@ pub fn kinds() -> Vec<Kind> {
 fn kill_uploader(world: &mut World, target: Target) -> Result<Box<dyn Active>> {
     let nodes = world.free();
     // After an earlier fault, the nodes may still lack write access.
-    insist(&nodes, &world.stop, bucket::flush)?;
+    retry_on_nodes(&nodes, &world.stop, bucket::flush)?;
     let wanted = world.target(target)?;
     let started = Instant::now();
     // An upload reads the manifest before it writes, so the server runs for a moment at a time.
@@ -71,7 +71,7 @@ struct Outage {
 }
 
 fn outage(world: &mut World, tag: &str, is_paused: bool) -> Result<Box<dyn Active>> {
-    let failed_before = insist(&world.free(), &world.stop, failed_requests)?;
+    let failed_before = retry_on_nodes(&world.free(), &world.stop, failed_requests)?;
     match is_paused {
         true => world.bucket.signal(Signal::STOP)?,
         false => world.bucket.kill()?,
@@ -95,7 +95,7 @@ impl Active for Outage {
 
     /// Prolongs a pause until requests time out.
     fn effect(&mut self, world: &mut World) -> Result<Option<String>> {
-        let seen = insist(&world.free(), &world.stop, |node| {
+        let seen = retry_on_nodes(&world.free(), &world.stop, |node| {
             let failed = failed_requests(node)?.saturating_sub(self.failed_before);
             ensure!(failed > 0, "no request has failed");
             Ok(format!("{failed} requests to the bucket failed"))
@@ -104,7 +104,7 @@ impl Active for Outage {
     }
 
     fn heal(self: Box<Self>, world: &mut World) -> Result<()> {
-        let before = insist(&world.free(), &world.stop, high_watermarks)?;
+        let before = retry_on_nodes(&world.free(), &world.stop, high_watermarks)?;
         require(world, &self.journal, "every partition grows without the bucket", |node| {
             let now = high_watermarks(node)?;
             ensure!(before.iter().zip(&now).all(|(before, now)| before < now), "from {before:?} to {now:?}");
@@ -146,11 +146,11 @@ pub fn restore_cluster(world: &mut World) -> Result<()> {
     world.nodes.start(&world.lab, first)?;
     others.iter().try_for_each(|node| wiped::start_empty(world, *node))?;
     for node in others {
-        insist(&[first], &world.stop, |via| change_voters(&binary, "add", *node, via))?;
+        retry_on_nodes(&[first], &world.stop, |via| change_voters(&binary, "add", *node, via))?;
     }
     // Finishing ends the automatic elections.
-    world.nodes.await_well(&world.stop)?;
-    insist(&[first], &world.stop, |via| {
+    world.nodes.await_healthy(&world.stop)?;
+    retry_on_nodes(&[first], &world.stop, |via| {
         operate(&binary, &["quorum", "recover", "--finish", "--yes", "--http", &admin_url(via)])
     })?;
     log_dirs::restore_layouts(world)

@@ -2,7 +2,7 @@
 //! back (`rookery quorum remove`, `add`). Seen by: the active controller's voter list shows the
 //! change.
 
-use super::operator::{Way, to_and_fro};
+use super::operator::{ChangeDirection, to_and_fro};
 use super::{Kind, Need, Target, World};
 use crate::nodes::{change_voters, voters};
 use anyhow::bail;
@@ -22,11 +22,11 @@ pub fn kinds() -> Vec<Kind> {
             world.nodes.mark(node, "its vote goes and comes");
             to_and_fro(world, node, move |way, ask| {
                 // Removing one who is no voter is an error, and an earlier try may have done it.
-                if way == Way::Back || voters(ask)?.contains(&node) {
-                    change_voters(&binary, if way == Way::Back { "add" } else { "remove" }, node, ask)?;
+                if way == ChangeDirection::Back || voters(ask)?.contains(&node) {
+                    change_voters(&binary, if way == ChangeDirection::Back { "add" } else { "remove" }, node, ask)?;
                 }
                 let voters = voters(ask)?;
-                if voters.contains(&node) != (way == Way::Back) {
+                if voters.contains(&node) != (way == ChangeDirection::Back) {
                     bail!("the voters are still {voters:?}");
                 }
                 Ok(format!("the voters were {voters:?}"))

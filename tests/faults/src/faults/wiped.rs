@@ -4,7 +4,7 @@
 use super::{Active, Kind, Need, Target, World};
 use crate::cluster::Cluster;
 use crate::disks::Disk;
-use crate::run::PATIENCE;
+use crate::run::WAIT_TIMEOUT;
 use anyhow::{Context, Result};
 use rustix::process::Signal;
 use std::fs;
@@ -87,7 +87,7 @@ pub fn replace(world: &mut World, node: i32) -> Result<()> {
 
 /// Waits until a node with a new metadata log votes again. It is not ready before.
 pub fn await_vote(world: &mut World, node: i32) -> Result<()> {
-    world.nodes.wait_ready(node, PATIENCE, &world.stop)?;
+    world.nodes.wait_ready(node, WAIT_TIMEOUT, &world.stop)?;
     world.held.remove(&node);
     Ok(())
 }

@@ -8,7 +8,7 @@ use crate::exactly_once::scan;
 use crate::lab::Stop;
 use crate::nodes::Nodes;
 use crate::reader::{self, Isolation, LATEST, Leader};
-use crate::run::{PATIENCE, create_topic};
+use crate::run::{WAIT_TIMEOUT, create_topic};
 use crate::wire::explain;
 use anyhow::{Context, Result, ensure};
 use rookery_protocol::messages::describe_share_group_offsets::{
@@ -26,7 +26,7 @@ const GROUP_RESOURCE: i8 = 32;
 /// other nodes in the others.
 pub fn create(nodes: &Nodes, topic_configs: &[String], stop: &Stop) -> Result<()> {
     let create = |topic: &str, replicas: &[Vec<i32>]| {
-        create_topic(&nodes.ids(), topic, replicas, PATIENCE, stop)?;
+        create_topic(&nodes.ids(), topic, replicas, WAIT_TIMEOUT, stop)?;
         topic_configs.iter().try_for_each(|config| nodes.configure(topic, config))
     };
     let mut replicas = [vec![1, 2, 3], vec![2, 3, 1], vec![3, 1, 2]];

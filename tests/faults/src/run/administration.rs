@@ -1,11 +1,11 @@
 //! The steps of a run for the [administration workload](crate::administration).
 
-use super::{PATIENCE, Run, RunArguments, create_topic};
+use super::{Run, RunArguments, WAIT_TIMEOUT, create_topic};
 use crate::administration::progress::Progress;
 use crate::administration::session::Session;
 use crate::administration::{self, Consumer, Control, Event, Mode, PARTITIONS, Partition, Setup, TOPICS};
 use crate::exactly_once::Workload;
-use crate::faults::insist;
+use crate::faults::retry_on_nodes;
 use crate::history::{self, Clock, Op};
 use crate::reader::transaction_coordinator;
 use crate::worker::Worker;
@@ -29,10 +29,10 @@ impl Run {
         let session = Session::new(&nodes);
         for (first, topic) in (0..).zip(TOPICS) {
             let replicas: Vec<_> = (first..first + PARTITIONS).map(|p| session.all_replicas(p)).collect();
-            create_topic(&nodes, topic, &replicas, PATIENCE, &self.world.stop)?;
+            create_topic(&nodes, topic, &replicas, WAIT_TIMEOUT, &self.world.stop)?;
         }
         // A deposed coordinator refuses stable offset reads only if `__transaction_state` exists.
-        insist(&nodes, &self.world.stop, |node| transaction_coordinator(&[node], administration::PREFIX))?;
+        retry_on_nodes(&nodes, &self.world.stop, |node| transaction_coordinator(&[node], administration::PREFIX))?;
         let consumers: Vec<_> = arguments.clients.iter().flat_map(|c| administration::consumers(*c)).copied().collect();
         let control = Arc::default();
         let setup = Setup { run: &self.dir, nodes: &nodes, consumers: &consumers, rate: arguments.rate, seed };
@@ -56,8 +56,8 @@ impl Run {
         let mut session = Session::new(&self.world.nodes.ids());
         control.set(Mode::Writing);
         let first = control.next_value();
-        self.wait_for("every reassignment ends", PATIENCE, |_| session.reassignments())?;
-        self.wait_for("every consumer gets a new record from each partition", PATIENCE, |run| {
+        self.wait_for("every reassignment ends", WAIT_TIMEOUT, |_| session.reassignments())?;
+        self.wait_for("every consumer gets a new record from each partition", WAIT_TIMEOUT, |run| {
             let mut partitions = Vec::new();
             for topic in TOPICS {
                 partitions.extend(session.describe(topic)?.partitions.iter().map(|p| (topic, p.partition_index)));
@@ -68,7 +68,7 @@ impl Run {
         control.set(Mode::Idle);
         let since = Clock::now();
         let mut busy = consumers;
-        self.wait_for("no idle consumer spins", PATIENCE, |run| {
+        self.wait_for("no idle consumer spins", WAIT_TIMEOUT, |run| {
             let progress = run.progress()?;
             busy.retain(|consumer| progress.spinning(consumer, since).is_some());
             Ok(busy.iter().filter_map(|consumer| progress.spinning(consumer, since)).collect())
@@ -94,7 +94,7 @@ impl Run {
             return Ok(());
         }
         let mut session = Session::new(&self.world.nodes.ids());
-        self.wait_for("every administered partition is on all nodes", PATIENCE, |_| {
+        self.wait_for("every administered partition is on all nodes", WAIT_TIMEOUT, |_| {
             let mut missing = Vec::new();
             for topic in TOPICS {
                 for partition in session.describe(topic)?.partitions {
@@ -119,7 +119,7 @@ impl Run {
         }
         let mut session = Session::new(&self.world.nodes.ids());
         for topic in TOPICS {
-            self.wait_for(&format!("{topic} can be read, pass {pass}"), PATIENCE, |run| {
+            self.wait_for(&format!("{topic} can be read, pass {pass}"), WAIT_TIMEOUT, |run| {
                 let described = session.describe(topic)?;
                 let mut logs = Vec::new();
                 for p in described.partitions {

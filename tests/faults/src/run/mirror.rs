@@ -1,9 +1,9 @@
 //! The steps of a run for the [mirror workload](crate::mirror).
 
-use super::{PATIENCE, Run, RunArguments};
+use super::{Run, RunArguments, WAIT_TIMEOUT};
 use crate::cluster::Cluster;
 use crate::exactly_once::Workload;
-use crate::faults::{World, insist};
+use crate::faults::{World, retry_on_nodes};
 use crate::history::{Journal, Op, Time};
 use crate::mirror::{self, Control, Event, Outcome, Partition, Producer, SOURCE, STANDBY, Side, reads, workers};
 use crate::nodes::Nodes;
@@ -29,10 +29,10 @@ impl Run {
         let World { lab, nodes, stop, .. } = &self.world;
         let mut source = Nodes::single(&nodes.binary, &self.dir, SOURCE)?;
         source.start_all(lab, stop)?;
-        insist(&[SOURCE], stop, |_| mirror::create_topics(STANDBY))?;
+        retry_on_nodes(&[SOURCE], stop, |_| mirror::create_topics(STANDBY))?;
         // A deposed coordinator refuses stable offset reads only if `__transaction_state` exists.
-        insist(&nodes.ids(), stop, |node| transaction_coordinator(&[node], mirror::TRANSACTIONAL_ID))?;
-        insist(&nodes.ids(), stop, mirror::create_mirror)?;
+        retry_on_nodes(&nodes.ids(), stop, |node| transaction_coordinator(&[node], mirror::TRANSACTIONAL_ID))?;
+        retry_on_nodes(&nodes.ids(), stop, mirror::create_mirror)?;
         let control = Arc::default();
         let workers = workers::start(&self.dir, &control)?;
         self.mirror = Some(Mirror { source, control, workers });
@@ -42,7 +42,7 @@ impl Run {
     /// Kills the source, and starts it without waiting until it is ready.
     pub(super) fn restart_source(&mut self) -> Result<()> {
         let Some(Mirror { source, .. }) = &mut self.mirror else { return Ok(()) };
-        let gone = source.deserters();
+        let gone = source.unexpected_exits();
         ensure!(gone.is_empty(), "{}", gone.join("; "));
         source.mark(SOURCE, "kill -9");
         source.signal(SOURCE, Signal::KILL)?;
@@ -63,7 +63,7 @@ impl Run {
     fn await_copy_of(&mut self, partitions: Vec<Partition>) -> Result<()> {
         let Some(control) = self.mirror_control() else { return Ok(()) };
         let mut targets = Vec::new();
-        self.wait_for("the mirror copies records and group offsets", PATIENCE, |_| {
+        self.wait_for("the mirror copies records and group offsets", WAIT_TIMEOUT, |_| {
             for partition in &partitions[targets.len()..] {
                 targets.push(reads::position(Side::Source, *partition)?);
             }
@@ -81,7 +81,7 @@ impl Run {
     /// Waits until a promotion has completed after `healed`.
     pub(super) fn await_promotion(&mut self, healed: Time) -> Result<()> {
         let Some(control) = self.mirror_control() else { return Ok(()) };
-        self.wait_for("a promotion completes", PATIENCE, |_| {
+        self.wait_for("a promotion completes", WAIT_TIMEOUT, |_| {
             Ok(Vec::from_iter((control.promoted_at() < healed).then(|| control.activity())))
         })
         .map(drop)
@@ -90,12 +90,12 @@ impl Run {
     /// Stops the threads between two promotions, waits for the copy, and records the source's logs.
     pub(super) fn finish_mirror(&mut self) -> Result<()> {
         let Some(control) = self.mirror_control() else { return Ok(()) };
-        self.wait_for("the last promotion completes", PATIENCE, |_| {
+        self.wait_for("the last promotion completes", WAIT_TIMEOUT, |_| {
             Ok(Vec::from_iter((!control.finish()).then(|| control.activity())))
         })?;
         Worker::stop_all(self.mirror.iter_mut().flat_map(|mirror| mirror.workers.drain(..)))?;
         // This aborts a transaction that the producer has left open.
-        insist(&[SOURCE], &self.world.stop, |node| Session::open(&[node], Some(mirror::TRANSACTIONAL_ID)))?;
+        retry_on_nodes(&[SOURCE], &self.world.stop, |node| Session::open(&[node], Some(mirror::TRANSACTIONAL_ID)))?;
         self.read_sets("the source's topics can be read", |partition| {
             Ok(vec![Event::Log(reads::log(Side::Source, partition)?)])
         })?;
@@ -115,7 +115,7 @@ impl Run {
     fn read_sets(&mut self, what: &str, read: impl Fn(Partition) -> Result<Vec<Event>>) -> Result<()> {
         let Some(control) = self.mirror_control() else { return Ok(()) };
         let mut unread: Vec<_> = (STANDBY..=control.set()).flat_map(Partition::all).collect();
-        self.wait_for(what, PATIENCE, |run| {
+        self.wait_for(what, WAIT_TIMEOUT, |run| {
             while let Some(partition) = unread.last() {
                 for event in read(*partition)? {
                     run.journal.write(Op::Mirror(event))?;
@@ -133,7 +133,7 @@ impl Run {
         let journal = Arc::new(Journal::create(&self.dir, "mirror-fences")?);
         let mut producer = Producer::new(&journal, Side::Source, workers::FREE_WRITER);
         let mut untried: Vec<_> = (STANDBY + 1..control.set()).flat_map(Partition::all).collect();
-        self.wait_for("the source responds to writes to promoted topics", PATIENCE, |_| {
+        self.wait_for("the source responds to writes to promoted topics", WAIT_TIMEOUT, |_| {
             while let Some(partition) = untried.last() {
                 ensure!(producer.write(*partition)? != Outcome::Unknown, "a write to {partition} has failed");
                 untried.pop();

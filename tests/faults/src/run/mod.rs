@@ -41,7 +41,7 @@ pub const TOPIC: &str = "faults";
 const WARM: Duration = Duration::from_secs(5);
 /// How long healing, groups and clients may take before they count as stuck. It is long enough to
 /// reopen a store whose disk has failed several times.
-pub const PATIENCE: Duration = Duration::from_secs(120);
+pub const WAIT_TIMEOUT: Duration = Duration::from_secs(120);
 /// How long a client may take to exit. A producer may retry its pending records for two minutes.
 const CLIENT_PATIENCE: Duration = Duration::from_secs(150);
 
@@ -294,7 +294,7 @@ impl Run {
         // Each node leads as many partitions as the others.
         let turns = [vec![1, 2, 3], vec![2, 3, 1], vec![3, 1, 2]];
         let replicas: Vec<Vec<i32>> = turns.iter().cycle().take(usize::try_from(PARTITIONS)?).cloned().collect();
-        create_topic(&nodes.ids(), TOPIC, &replicas, PATIENCE, stop)?;
+        create_topic(&nodes.ids(), TOPIC, &replicas, WAIT_TIMEOUT, stop)?;
         arguments.configs.iter().try_for_each(|config| nodes.configure(TOPIC, config))?;
         self.create_workload_topics(arguments, &replicas)?;
         self.start_queue(arguments)?;
@@ -334,7 +334,7 @@ impl Run {
         self.journal.write(Op::Phase { name: Phase::Warm })?;
         self.rest(WARM, "the start")?;
         // No client runs in the last node's rack.
-        self.wait_for("consumers are referred to followers", PATIENCE, |_| {
+        self.wait_for("consumers are referred to followers", WAIT_TIMEOUT, |_| {
             let referrals = counter(NODES, "rookery_fetch_referrals_total")?;
             Ok(Vec::from_iter((referrals == 0).then(|| format!("none by node {NODES}"))))
         })?;
@@ -450,7 +450,7 @@ impl Run {
         }
         let healed = tell(&self.journal, FaultPhase::Heal, String::new())?;
         self.set_administration(Mode::Writing);
-        let well = self.await_well()?;
+        let well = self.await_healthy()?;
         if well {
             let normal = tell(&self.journal, FaultPhase::Normal, String::new())?;
             report::say(&format!(
@@ -462,9 +462,9 @@ impl Run {
         let gone: Vec<String> = self
             .world
             .nodes
-            .deserters()
+            .unexpected_exits()
             .into_iter()
-            .chain(self.mirror.iter_mut().flat_map(|mirror| mirror.source.deserters()))
+            .chain(self.mirror.iter_mut().flat_map(|mirror| mirror.source.unexpected_exits()))
             .chain(self.clients.iter_mut().filter_map(Client::deserted))
             .collect();
         if !gone.is_empty() {
@@ -492,7 +492,7 @@ impl Run {
     fn rest(&mut self, time: Duration, after: &str) -> Result<()> {
         let over = Clock::now();
         self.world.stop.sleep(time)?;
-        self.wait_for("a producer is acknowledged", PATIENCE, |run| {
+        self.wait_for("a producer is acknowledged", WAIT_TIMEOUT, |run| {
             let mut producers = run.clients.iter().filter(|client| client.plan.role == Role::Producer);
             Ok(if producers.any(|p| p.has_ack_since(over)) { Vec::new() } else { vec![format!("none after {after}")] })
         })
@@ -500,9 +500,9 @@ impl Run {
     }
 
     /// Waits until all nodes are ready and all ISRs are full. Returns `false` after a timeout.
-    fn await_well(&mut self) -> Result<bool> {
+    fn await_healthy(&mut self) -> Result<bool> {
         let mut trouble = Vec::new();
-        self.wait_for("all nodes are ready and all ISRs full", PATIENCE, |run| {
+        self.wait_for("all nodes are ready and all ISRs full", WAIT_TIMEOUT, |run| {
             trouble = run.world.nodes.trouble();
             if !trouble.is_empty() {
                 crate::faults::end_repeated_marks(&mut run.world)?;
@@ -546,7 +546,7 @@ impl Run {
         let mut values = self.own_values();
         for p in 0..PARTITIONS {
             let (topic, nodes) = (self.goal.topic.clone(), nodes.clone());
-            self.wait_for(&format!("{what} ({p})"), PATIENCE, |run| {
+            self.wait_for(&format!("{what} ({p})"), WAIT_TIMEOUT, |run| {
                 let (_, described) = reader::describe(&nodes, &topic)?;
                 let leader = described.partitions.iter().find(|d| d.partition_index == p).map_or(-1, |d| d.leader_id);
                 let v = values.next().context("endless")?;
@@ -585,7 +585,7 @@ impl Run {
         report::say("all is healed; reading everything back");
         Worker::stop_all(self.queue_writers.drain(..))?;
         self.set_administration(Mode::Writing);
-        self.await_well()?;
+        self.await_healthy()?;
         self.finish_mirror()?;
         self.finish_schemas()?;
         self.finish_administration()?;
@@ -626,7 +626,7 @@ impl Run {
             self.read_mirrored(pass)?;
             let World { lab, nodes, .. } = &mut self.world;
             nodes.start(lab, id)?;
-            self.await_well()?;
+            self.await_healthy()?;
         }
         self.probe_fences()?;
         self.read_schemas()?;
@@ -658,7 +658,7 @@ impl Run {
         let mut ends = Vec::new();
         for p in 0..PARTITIONS {
             let mut found = None;
-            self.wait_for(&format!("partition {p} can be read, pass {pass}"), PATIENCE, |_| {
+            self.wait_for(&format!("partition {p} can be read, pass {pass}"), WAIT_TIMEOUT, |_| {
                 found = Some(reader::whole(&nodes, &topic, p)?);
                 Ok(Vec::new())
             })?;
@@ -678,7 +678,7 @@ impl Run {
             self.workload_topics.iter().filter(|topic| topic.starts_with(OUTPUT_PREFIX)).cloned().collect();
         for group in groups.iter().chain(&pipelines) {
             let nodes = self.world.nodes.ids();
-            self.wait_for(&format!("group {group} has committed everything"), PATIENCE, |run| {
+            self.wait_for(&format!("group {group} has committed everything"), WAIT_TIMEOUT, |run| {
                 let since = Clock::now();
                 let committed = reader::committed(&nodes, group, TOPIC, PARTITIONS)?;
                 // A pipeline's offsets are checked through its output.

@@ -1,6 +1,6 @@
 //! The steps of a run for the [queue workload](crate::queue).
 
-use super::{PATIENCE, Run, RunArguments};
+use super::{Run, RunArguments, WAIT_TIMEOUT};
 use crate::exactly_once::Workload;
 use crate::history::Op;
 use crate::queue::{GROUPS, admin, workers};
@@ -28,9 +28,11 @@ impl Run {
         // A last attempt is delivered alone, as in Kafka. If a consumer has let the locks of 500
         // records expire twice, receivers that pause on purpose would need minutes for them.
         self.is_queue_draining.store(true, Ordering::Relaxed);
-        self.wait_for("the queue has no open transaction", PATIENCE, |_| admin::unstable(&nodes))?;
+        self.wait_for("the queue has no open transaction", WAIT_TIMEOUT, |_| admin::unstable(&nodes))?;
         for group in GROUPS {
-            self.wait_for(&format!("share group {group} has no lag"), PATIENCE, |_| admin::unfinished(&nodes, group))?;
+            self.wait_for(&format!("share group {group} has no lag"), WAIT_TIMEOUT, |_| {
+                admin::unfinished(&nodes, group)
+            })?;
         }
         Ok(())
     }
@@ -42,7 +44,7 @@ impl Run {
         }
         self.drain_queue()?;
         Worker::stop_all(self.receivers.drain(..))?;
-        self.wait_for("the queue's topics can be read", PATIENCE, |run| {
+        self.wait_for("the queue's topics can be read", WAIT_TIMEOUT, |run| {
             for event in admin::read_back(&run.world.nodes.ids())? {
                 run.journal.write(Op::Queue(event))?;
             }

@@ -1,6 +1,6 @@
 //! The steps of a run for the [schema workload](crate::schema).
 
-use super::{PATIENCE, Run, RunArguments};
+use super::{Run, RunArguments, WAIT_TIMEOUT};
 use crate::exactly_once::Workload;
 use crate::history::{Journal, Op, Time};
 use crate::schema::client::{self, Client, Shared};
@@ -34,7 +34,7 @@ impl Run {
     /// Waits until every node has acknowledged a registration that was sent after `healed`.
     pub(super) fn await_registrations(&mut self, healed: Time) -> Result<()> {
         let Some(shared) = self.schema.as_ref().map(|schema| schema.shared.clone()) else { return Ok(()) };
-        self.wait_for("every node registers a schema", PATIENCE, |run| {
+        self.wait_for("every node registers a schema", WAIT_TIMEOUT, |run| {
             let acknowledged = shared.lock();
             let stalled = run.world.nodes.ids().into_iter().filter(|id| acknowledged.newest.get(id) <= Some(&healed));
             Ok(stalled.map(|id| format!("none through node {id}")).collect())
@@ -52,7 +52,7 @@ impl Run {
         let Some(schema) = &self.schema else { return Ok(()) };
         let mut unread = schema.shared.lock().versions.clone();
         let mut nodes = self.world.nodes.ids();
-        self.wait_for("every schema can be read", PATIENCE, |run| {
+        self.wait_for("every schema can be read", WAIT_TIMEOUT, |run| {
             while let Some(version) = unread.last() {
                 run.world.stop.check()?;
                 nodes.rotate_left(1);

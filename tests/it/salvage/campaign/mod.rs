@@ -22,7 +22,7 @@ use std::time::{Duration, Instant};
 use workload::{Written, fill};
 
 /// A node that is neither intact nor names a command after this long is stuck.
-const PATIENCE: Duration = Duration::from_secs(90);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(90);
 const COMMANDS_MAX: usize = 6;
 /// A trial mostly waits, so a long campaign runs several nodes, each with a store of its own.
 const NODES_MAX: u64 = 5;
@@ -79,7 +79,7 @@ fn await_verdict(cluster: &mut Cluster) -> Next {
         {
             return Next::Recover;
         }
-        assert!(is_running && began.elapsed() < PATIENCE, "no way out: {message}\n{}", cluster.tail(0));
+        assert!(is_running && began.elapsed() < WAIT_TIMEOUT, "no way out: {message}\n{}", cluster.tail(0));
         if not_ready.is_none() && cluster.view(0).is_some_and(|view| view["partitions"]["offline"] == 0) {
             if !std::mem::replace(&mut is_scrubbing, true) {
                 cluster.post(0, "/admin/v1/scrub");

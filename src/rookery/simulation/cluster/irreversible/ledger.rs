@@ -32,7 +32,7 @@ const TOPIC: &str = "ledger";
 /// The last version of Produce and Fetch that identifies topics by name.
 const VERSION: i16 = 12;
 /// Milliseconds for which a request is retried.
-const PATIENCE: u64 = 20_000;
+const RETRY_TIMEOUT: u64 = 20_000;
 /// Milliseconds for which a missing record may still turn up.
 const FOUND_WITHIN: u64 = 3_000;
 
@@ -120,7 +120,7 @@ impl Ledger {
 
     /// An unclean election by name.
     pub fn elect(&self, world: &mut World, at: usize) -> Result<(), Violation> {
-        world.wishes.unclean_was_allowed = true;
+        world.desired_state.unclean_was_allowed = true;
         let leader = world.machines[at].id;
         world.command(&ControllerCommand::Election(ElectionCommand::Choose { partition: self.id, leader }))
     }
@@ -131,7 +131,7 @@ impl Ledger {
         what: &str,
         holds: impl Fn(&PartitionRegistration) -> bool,
     ) -> Result<(), Violation> {
-        world.until(PATIENCE, what, |world| self.registration(world).is_some_and(&holds))
+        world.until(RETRY_TIMEOUT, what, |world| self.registration(world).is_some_and(&holds))
     }
 
     /// Waits until only the bucket has the records.
@@ -217,7 +217,7 @@ fn retry<T>(
     what: &str,
     attempt: impl Fn(&mut World) -> Result<Option<T>, Violation>,
 ) -> Result<T, Violation> {
-    let deadline = world.now + PATIENCE;
+    let deadline = world.now + RETRY_TIMEOUT;
     while world.now < deadline {
         if let Some(result) = attempt(world)? {
             return Ok(result);

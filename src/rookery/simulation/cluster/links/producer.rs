@@ -64,7 +64,8 @@ impl StickyProducer {
         let leader = response.topics[0].partitions[self.id.partition as usize].leader_id;
         let replica = machine.replica(self.id).expect("every machine has a replica");
         let process = machine.process.as_ref().expect("it has responded");
-        let is_stale = replica.role().0 == Role::Leader && !process.within(|| replica.stands_in(LeaderEpoch::NONE));
+        let is_stale =
+            replica.role().0 == Role::Leader && !process.within(|| replica.leads_with_lease(LeaderEpoch::NONE));
         require(!is_stale || leader != machine.id.0, "stale_leader", || format!("{response:?}"))?;
         if leader >= 0 {
             self.machine = leader as usize - 1;

@@ -2,7 +2,7 @@
 //! replica must then yield the table of the uncompacted history, also after a cluster restore.
 
 use super::committed::{header, read_batches};
-use super::{these_see, tiered};
+use super::{assert_seeds_cover, tiered};
 use crate::simulation::cluster::faults::Fault;
 use crate::simulation::cluster::transactions::producer::Producer;
 use crate::simulation::cluster::workload::client::{Client, Stop};
@@ -27,7 +27,7 @@ impl World {
         self.producers.clear();
         self.settings.push(("log.cleaner.backoff.ms", "200"));
         // These act on the topic of the plain producers.
-        self.climate.retain(|fault| !matches!(fault, Fault::Unclean | Fault::MinInsync));
+        self.fault_kinds.retain(|fault| !matches!(fault, Fault::Unclean | Fault::MinInsync));
         self.until_whole()?;
         let configs =
             CONFIGS.map(|(name, value)| CreatableTopicConfig { name: name.into(), value: Some(value.into()) });
@@ -138,5 +138,9 @@ fn consumed(batches: &[Bytes]) -> KeyedLog {
 
 #[test]
 fn a_compacted_topic_keeps_its_table_in_the_bucket_and_through_a_restore() {
-    these_see(seeds(3, 6), |seed| tiered(seed, World::run_compacted), &["replaced_segments", "deleted_objects"]);
+    assert_seeds_cover(
+        seeds(3, 6),
+        |seed| tiered(seed, World::run_compacted),
+        &["replaced_segments", "deleted_objects"],
+    );
 }

@@ -1,7 +1,7 @@
 //! Runs in which only the bucket has some acknowledged records. None of the uploaded ones may be
 //! lost or replaced, which the audit and the final fetches check.
 
-use super::{PROGRESS_WITHIN, these_see, tiered};
+use super::{PROGRESS_WITHIN, assert_seeds_cover, tiered};
 use crate::simulation::cluster::machine::Machine;
 use crate::simulation::cluster::operator::TOPIC;
 use crate::simulation::cluster::{Seen, Violation, World, stuck};
@@ -34,7 +34,7 @@ impl World {
         self.until(PROGRESS_WITHIN, "uploads of one replica", |world| world.audit().logs[&id].remote_end > end)?;
         self.crash(complete, 600_000);
         self.machines[lagging].starts = self.now;
-        self.wishes.unclean_was_allowed = true;
+        self.desired_state.unclean_was_allowed = true;
         let target = self.producers[0].acks + 5;
         self.repeat_until("writes to the lagging replica", |world| {
             let request = ElectLeadersRequest { election: ElectionRequest::Unclean, partitions: None };
@@ -198,20 +198,32 @@ impl World {
 #[test]
 fn an_unclean_election_keeps_the_records_of_the_bucket() {
     let expected = ["unclean_elections", "remote_reads"];
-    these_see(seeds(1, 20), |seed| tiered(seed, World::run_unclean_below_remote_end), &expected);
+    assert_seeds_cover(seeds(1, 20), |seed| tiered(seed, World::run_unclean_below_remote_end), &expected);
 }
 
 #[test]
 fn a_quorum_recovery_with_stale_pointers_loses_no_record() {
-    these_see(seeds(6, 20), |seed| tiered(seed, |world| world.run_stale_pointers(seed % 3 != 1)), &["remote_reads"]);
+    assert_seeds_cover(
+        seeds(6, 20),
+        |seed| tiered(seed, |world| world.run_stale_pointers(seed % 3 != 1)),
+        &["remote_reads"],
+    );
 }
 
 #[test]
 fn a_deleted_topic_is_restored_and_its_old_objects_are_deleted() {
-    these_see(seeds(1, 20), |seed| tiered(seed, |world| world.run_topic_restore(seed % 3 != 1)), &["deleted_objects"]);
+    assert_seeds_cover(
+        seeds(1, 20),
+        |seed| tiered(seed, |world| world.run_topic_restore(seed % 3 != 1)),
+        &["deleted_objects"],
+    );
 }
 
 #[test]
 fn a_wiped_cluster_is_restored_with_its_records_and_offsets() {
-    these_see(seeds(1, 10), |seed| tiered(seed, World::run_cluster_restore), &["saved_offsets", "remote_reads"]);
+    assert_seeds_cover(
+        seeds(1, 10),
+        |seed| tiered(seed, World::run_cluster_restore),
+        &["saved_offsets", "remote_reads"],
+    );
 }

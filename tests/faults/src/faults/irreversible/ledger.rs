@@ -1,11 +1,11 @@
 //! A topic of one partition that belongs to one fault, and the fate of its acknowledged records.
 
 use crate::cluster::Cluster;
-use crate::faults::{World, damage, insist};
+use crate::faults::{World, damage, retry_on_nodes};
 use crate::history::{Clock, Journal, Offset, Op, Value};
 use crate::nodes::{admin_url, operate, output_of};
 use crate::reader::{self, Isolation, Leader, RECORD_BYTES_MAX};
-use crate::run::{PATIENCE, create_topic};
+use crate::run::{WAIT_TIMEOUT, create_topic};
 use crate::wire::{Answer, explain};
 use anyhow::{Context, Result, bail, ensure};
 use rookery_protocol::batch::{RecordBatchBuilder, RecordBatches};
@@ -103,9 +103,9 @@ pub struct Ledger {
 impl Ledger {
     pub fn create(world: &World, tag: &str, replicas: &[i32], configs: &[&str]) -> Result<Self> {
         let topic = format!("ledger-{tag}");
-        create_topic(replicas, &topic, &[replicas.to_vec()], PATIENCE, &world.stop)?;
+        create_topic(replicas, &topic, &[replicas.to_vec()], WAIT_TIMEOUT, &world.stop)?;
         for config in configs {
-            insist(replicas, &world.stop, |_| world.nodes.configure(&topic, config))?;
+            retry_on_nodes(replicas, &world.stop, |_| world.nodes.configure(&topic, config))?;
         }
         let journal = Journal::create(&world.scratch, &topic)?;
         Ok(Self { journal, topic, acknowledged: Vec::new(), location_ends: Vec::new() })
@@ -114,7 +114,7 @@ impl Ledger {
     /// Writes `count` batches of one record, whose value is a unique number padded to `bytes`.
     pub fn write(&mut self, world: &World, count: usize, bytes: usize) -> Result<()> {
         let mut remaining = count;
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + WAIT_TIMEOUT;
         while let Err(error) = self.write_to_leader(world, &mut remaining, bytes) {
             ensure!(Instant::now() < deadline, "cannot write to {}: {error:#}", self.topic);
             world.stop.sleep(Duration::from_millis(100))?;
@@ -169,7 +169,7 @@ impl Ledger {
     /// Starts a reassignment.
     pub fn reassign(&self, world: &World, replicas: &[i32]) -> Result<()> {
         let to = replicas.iter().map(i32::to_string).collect::<Vec<_>>().join(",");
-        insist(&world.free(), &world.stop, |via| {
+        retry_on_nodes(&world.free(), &world.stop, |via| {
             let arguments =
                 ["reassign", "move", &self.topic, "--to", &to, "--no-wait", "--yes", "--http", &admin_url(via)];
             operate(&world.nodes.binary, &arguments)
@@ -177,7 +177,7 @@ impl Ledger {
     }
 
     pub fn until(&self, world: &World, what: &str, holds: impl Fn(&MetadataResponsePartition) -> bool) -> Result<()> {
-        insist(&world.free(), &world.stop, |via| {
+        retry_on_nodes(&world.free(), &world.stop, |via| {
             let (_, topic) = reader::describe(&[via], &self.topic)?;
             ensure!(topic.partitions.first().is_some_and(&holds), "waiting for {what}: {:?}", topic.partitions);
             Ok(())
@@ -191,7 +191,7 @@ impl Ledger {
 
     /// Searches until it has found every record or the time is up, and records the result.
     pub fn account(&self, world: &World, damaged: Range<Offset>) -> Result<Account> {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + WAIT_TIMEOUT;
         loop {
             let mut account = Account {
                 topic: self.topic.clone(),
@@ -212,7 +212,7 @@ impl Ledger {
     }
 
     pub fn delete(self, world: &World) -> Result<()> {
-        insist(&world.free(), &world.stop, |via| {
+        retry_on_nodes(&world.free(), &world.stop, |via| {
             reader::any(&[via], |wire, deadline| wire.delete_topic(&self.topic, deadline))
         })
     }

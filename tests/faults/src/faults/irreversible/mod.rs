@@ -9,7 +9,7 @@ mod tiered;
 pub use ledger::{Account, Ledger};
 pub use tiered::{OLD_BACKUP, restore_old_backups};
 
-use super::{Active, Kind, Need, Target, World, damage, insist, shim, wiped};
+use super::{Active, Kind, Need, Target, World, damage, retry_on_nodes, shim, wiped};
 use crate::cluster::{Cluster, address};
 use crate::history::Offset;
 use crate::nodes::{admin_url, operate};
@@ -97,7 +97,7 @@ fn replace(world: &mut World, tag: &str) -> Result<Box<dyn Active>> {
     let pause = super::pause::pause(world, vec![paused])?;
     ledger.until(world, "a fence", |p| p.leader_id < 0)?;
     ledger.reassign(world, &[successor])?;
-    insist(&world.free(), &world.stop, |via| {
+    retry_on_nodes(&world.free(), &world.stop, |via| {
         let flags = [
             format!("--broker={successor}"),
             format!("--bootstrap={}", address(via)),
@@ -123,7 +123,7 @@ fn last_copy(world: &mut World, tag: &str) -> Result<Box<dyn Active>> {
     ledger.write(world, 600, RECORD_BYTES)?;
     // A start reads the end of the log, so the damage must lie before it.
     ledger.write(world, 3, 100_000)?;
-    world.nodes.await_well(&world.stop)?;
+    world.nodes.await_healthy(&world.stop)?;
     wiped::stop(world, dead)?;
     world.held.insert(dead);
     ledger.until(world, "one replica in sync", |p| p.isr_nodes == [survivor])?;
@@ -149,7 +149,7 @@ fn last_copy(world: &mut World, tag: &str) -> Result<Box<dyn Active>> {
             ledger.account(world, NO_DAMAGE)?;
             ledger.delete(world)?;
             // The survivor drops the damaged table with the topic.
-            world.nodes.await_well(&world.stop)?;
+            world.nodes.await_healthy(&world.stop)?;
             Ok(())
         },
     ))
@@ -176,7 +176,7 @@ fn wrong_clock(world: &mut World, tag: &str) -> Result<Box<dyn Active>> {
     Ok(situation(detail, (reads > 0).then(|| format!("the wrong clock was read {reads} times")), move |world| {
         shim::command(&file, 0)?;
         ledger.account(world, NO_DAMAGE)?;
-        insist(&nodes, &world.stop, |_| world.nodes.configure(&ledger.topic, "retention.ms=1000"))?;
+        retry_on_nodes(&nodes, &world.stop, |_| world.nodes.configure(&ledger.topic, "retention.ms=1000"))?;
         ledger.require(world, "retention resumes once the clock is right", |via| {
             let offsets = Leader::connect(&[via], &ledger.topic, 0)?.offsets()?;
             ensure!(offsets.is_empty(), "offsets {offsets:?} remain");

@@ -3,7 +3,7 @@
 use super::ledger::Ledger;
 use super::{NO_DAMAGE, RECORD_BYTES, draw_nodes, situation};
 use crate::cluster::Cluster;
-use crate::faults::{Active, World, insist, wiped};
+use crate::faults::{Active, World, retry_on_nodes, wiped};
 use crate::nodes::operate;
 use crate::{bucket, reader};
 use anyhow::{Context, Result, ensure};
@@ -19,7 +19,7 @@ pub(super) fn lose(world: &mut World, tag: &str) -> Result<Box<dyn Active>> {
     let mut ledger = Ledger::create(world, tag, &nodes, &["remote.storage.enable=true", "local.retention.ms=60000"])?;
     for _ in 0..3 {
         ledger.write(world, 5, RECORD_BYTES)?;
-        insist(&nodes, &world.stop, bucket::flush)?;
+        retry_on_nodes(&nodes, &world.stop, bucket::flush)?;
     }
     let segments = objects(world, &ledger, ".segment")?;
     let key = segments.choose(&mut world.random).context("no segment was uploaded")?;
@@ -66,13 +66,13 @@ fn back_up_and_restore(world: &mut World, tag: &str, nodes: &[i32]) -> Result<Le
     start(world, nodes)?;
     ledger.write(world, 10, RECORD_BYTES)?;
     await_offload(world, &ledger)?;
-    insist(nodes, &world.stop, |_| {
+    retry_on_nodes(nodes, &world.stop, |_| {
         let remaining = objects(world, &ledger, ".manifest")?;
         ensure!(!remaining.iter().any(|key| manifests.contains(key)), "the restore window has not passed");
         Ok(())
     })?;
 
-    world.nodes.await_well(&world.stop)?;
+    world.nodes.await_healthy(&world.stop)?;
     wiped::stop_together(world, nodes)?;
     for node in nodes {
         wiped::wipe(world, *node)?;
@@ -113,7 +113,7 @@ fn await_offload(world: &World, ledger: &Ledger) -> Result<()> {
 }
 
 fn objects(world: &World, ledger: &Ledger, extension: &str) -> Result<Vec<String>> {
-    let (_, topic) = insist(&world.free(), &world.stop, |via| reader::describe(&[via], &ledger.topic))?;
+    let (_, topic) = retry_on_nodes(&world.free(), &world.stop, |via| reader::describe(&[via], &ledger.topic))?;
     let folder = format!("topics/{}/0", BASE64_URL_SAFE_NO_PAD.encode(topic.topic_id.as_bytes()));
     Ok(bucket::list(&world.lab, &folder)?.into_iter().filter(|key| key.ends_with(extension)).collect())
 }
