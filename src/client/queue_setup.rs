@@ -1,10 +1,12 @@
 //! Creates and configures a queue, for both the command line and the HTTP API.
 //!
+//! A queue is a share group, the topic that it consumes, and usually a dead-letter topic.
+//!
 //! Nothing changes until the configs are validated. Every step is idempotent, so running it again
 //! completes an interrupted run. The group comes last, so it never lacks its dead-letter topic.
 //!
-//! The id of each topic that a run creates is recorded in the group's configs. A run that is
-//! interrupted in between leaves a topic that deleting the queue keeps.
+//! The id of each topic that a run creates is recorded in the group's configs. If the run is
+//! interrupted before it records the id, deleting the queue later keeps that topic.
 
 use super::configs::Change;
 use super::share_groups::{CURSOR_PREFIX, DEAD_LETTER_TOPIC};
@@ -44,12 +46,14 @@ const UNDECIDED: i64 = -1;
 pub type Configs = BTreeMap<SmolStr, SmolStr>;
 pub type DescribedConfigs = Vec<DescribeConfigsResourceResult>;
 
-/// The requests of the steps. Each is sent with the user's ACLs, and retried.
+/// The admin requests that a setup needs. Each is sent with the user's ACLs, and retried.
 #[allow(async_fn_in_trait, reason = "only the HTTP API's futures are Send")]
 pub trait QueueAdmin {
     type Error;
 
+    /// The error for a setup that is refused.
     fn invalid(message: String) -> Self::Error;
+    /// The error for a queue that does not exist.
     fn missing(queue: &str) -> Self::Error;
     /// Fails if the group exists and is not a share group.
     async fn group(&mut self, id: &str) -> Result<Option<QueueGroup>, Self::Error>;
@@ -64,7 +68,7 @@ pub trait QueueAdmin {
     async fn create_topic(&mut self, topic: CreatableTopic) -> Result<Option<TopicId>, Self::Error>;
     /// The offset of each partition at a ListOffsets timestamp.
     async fn offsets(&mut self, topic: &str, timestamp: i64) -> Result<Vec<(i32, i64)>, Self::Error>;
-    /// Creates the group if it is missing.
+    /// Sets the group's start offsets in `topic`. Creates the group if it is missing.
     async fn start_at(&mut self, group: &str, topic: &str, offsets: &[(i32, i64)]) -> Result<(), Self::Error>;
 }
 
@@ -132,6 +136,7 @@ impl QueueSetup {
         let dead_letter_topic =
             effective.get(DEAD_LETTER_TOPIC).filter(|name| !name.is_empty()).map(SmolStr::to_string);
         check_names(&topic, &consumed, dead_letter_topic.as_deref(), &prefix).map_err(A::invalid)?;
+        // This only validates the configs. They are applied once the topics exist.
         admin.alter_configs(set(&group, &changes, true)).await?;
 
         let mut warnings = Vec::new();
@@ -205,8 +210,8 @@ fn new_topic(name: &str, partitions: Option<i32>, replication_factor: Option<i16
     }
 }
 
-/// A new topic keeps its records as long as the rules for topics allow, and is as durable and takes
-/// as large records as any of `sources`. Returns `None` if it existed.
+/// Creates a dead-letter topic with the longest retention that the cluster allows. It takes the
+/// highest durability and the largest record size among `sources`. Returns `None` if it existed.
 pub async fn create_dead_letter_topic<A: QueueAdmin>(
     admin: &mut A,
     name: &str,
@@ -241,7 +246,8 @@ pub async fn create_dead_letter_topic<A: QueueAdmin>(
     admin.create_topic(topic).await
 }
 
-/// Either DescribeConfigs or AlterConfigs suffices for a topic that already admits dead letters.
+/// Makes an existing topic admit dead letters. If it already does, the user needs only one of the
+/// DescribeConfigs and AlterConfigs permissions, so a failure to describe it is ignored.
 async fn enable_dead_letters<A: QueueAdmin>(admin: &mut A, name: &str) -> Result<(), A::Error> {
     let topic = ConfigResource::topic(name);
     let current = admin.configs(&topic).await.unwrap_or_default();

@@ -10,8 +10,8 @@ use std::ops::Range;
 #[cfg(any(test, feature = "testing"))]
 pub(super) static HAS_MEMORY_STORE: std::sync::atomic::AtomicBool = std::sync::atomic::AtomicBool::new(false);
 
-/// Entries that a log keeps in memory, besides those that are not synced yet. Unit tests keep few,
-/// so that they reach the store.
+/// How many entries a log keeps in memory; more while the oldest is not synced yet. Unit tests keep
+/// few, so that their reads reach the store.
 pub(super) fn cached_entries() -> usize {
     #[cfg(any(test, feature = "testing"))]
     if cfg!(test) || HAS_MEMORY_STORE.load(std::sync::atomic::Ordering::Relaxed) {
@@ -77,8 +77,8 @@ impl AbortedCache {
         self.start
     }
 
-    /// Changes when truncation or compaction removes entries. Batches that were read under another
-    /// version may have lost theirs.
+    /// Changes when truncation or compaction removes entries. A reader that sees it change must
+    /// read its batches again, because their entries may be gone.
     pub fn version(&self) -> u64 {
         self.version
     }
@@ -119,13 +119,16 @@ impl AbortedCache {
         self.entries.retain(|entry| entry.marker_offset >= log_start);
     }
 
-    /// Local retention has removed entries, which a backfill may bring back during a read. Or
-    /// compaction has removed a commit marker, which a reader of a damaged index looks for.
+    /// Makes the reads in progress start over. That is needed in two more cases:
+    ///
+    /// - Local retention has removed entries. A backfill from remote storage may bring them back
+    ///   during a read, which would hide that they were missing.
+    /// - Compaction has removed a commit marker, which a reader of a damaged index looks for.
     pub fn change_version(&mut self) {
         self.version += 1;
     }
 
-    /// A backfill has stored entries with markers below `end`.
+    /// Sends reads below `end` to the store, where a backfill has added entries that are not here.
     pub fn note_stored_below(&mut self, end: i64) {
         self.start = self.start.max(end);
     }

@@ -11,14 +11,16 @@
 //! progress; the caller detects that and calls [`MetadataObserver::switch_voter`]. An entry that
 //! cannot be applied stops the observer permanently.
 //!
-//! Each fetch carries the stamp of the observer's image, and a voter whose history lacks it sends
-//! no entries. The observer then keeps its image, tries the other voters and reports the fork
-//! (`divergence`). It changes its history only in two cases:
+//! A disk rollback can fork the log. To detect that, each fetch carries the [`Stamp`] of the
+//! observer's image, which identifies its last controller decision and the whole log before it. A
+//! voter whose history lacks that stamp sends no entries. The observer then keeps its image, tries
+//! the other voters and reports the fork (`divergence`). It changes its history only in two cases:
 //!
 //! - An operator has recovered the quorum. The observer takes that snapshot.
-//! - Its image lacks the stamp of its broker's store, so the broker cannot have registered, and a
-//!   voter has that stamp. The observer reloads from the start, and publishes one delta when it
-//!   reaches the stamp. Only then can the offset of its image fall.
+//! - A voter has the stamp with which this node's broker opened its store, and the observer's image
+//!   lacks it. The observer has then followed the wrong history, in which the broker cannot have
+//!   registered. It reloads from the start, and publishes one delta when it reaches the stamp. Only
+//!   then can the offset of its image fall.
 //!
 //! Brokers are observers and not Raft learners, because many learners would slow the leader.
 
@@ -112,8 +114,10 @@ pub struct MetadataObserver<Rt: AsyncRuntime = TokioRuntime> {
     task: Mutex<Option<Rt::JoinHandle<()>>>,
 }
 
+/// The background task of a [`MetadataObserver`], which fetches and applies the log.
 struct Task {
     peers: Arc<Peers>,
+    /// The configured voters, and those that other nodes have reported.
     listed: BTreeMap<NodeId, QuorumNode>,
     wait: Duration,
     retry: Duration,
@@ -248,13 +252,14 @@ impl<Rt: AsyncRuntime> MetadataObserver<Rt> {
         self.peers.stalls.lock().fetches.stall(Instant::now())
     }
 
-    /// Both positions and the remedy, if the voters' history lacks this observer's metadata.
+    /// A message for the operator, if the voters' history lacks this observer's metadata. It gives
+    /// the positions of both sides of the fork, and the remedy.
     pub fn exclusion(&self) -> Option<String> {
         self.divergence.confirmed().map(|fork| fork.to_string())
     }
 
-    /// Reports the stamp with which this node's broker opened its store. The observer leaves a
-    /// history that lacks it as soon as a voter has it.
+    /// Reports the stamp with which this node's broker opened its store. If the observer's image
+    /// lacks that stamp, it reloads as soon as it finds a voter that has it.
     pub fn note_store(&self, stamp: Stamp) {
         self.stored.get_or_init(|| stamp);
     }
@@ -277,7 +282,8 @@ impl Task {
         let mut failed = 0usize;
         loop {
             let voters = self.voters();
-            // If only the log's tail has forked, the stamp would not keep the other history out.
+            // A voter's standby observer pauses while the voter's log seems forked. If only the
+            // uncommitted tail differs, the image's stamp would not keep the other history out.
             let is_paused = self.divergence.suspected() == Some(Source::Log);
             let Some((node_id, node)) = voters.get(position % voters.len().max(1)).filter(|_| !is_paused).cloned()
             else {
@@ -324,6 +330,7 @@ impl Task {
         voters.into_iter().collect()
     }
 
+    /// The index of the next entry to fetch.
     fn next(&self) -> u64 {
         u64::try_from(self.loader.image().offset.0 + 1).unwrap_or(0)
     }
@@ -332,6 +339,7 @@ impl Task {
         self.loader.image().cluster.history().stamp().filter(|_| !planted!(FetchWithoutStamp))
     }
 
+    /// Records that the history of `peer` has forked from the image's, and returns the error.
     fn forked(&self, peer: NodeId, peer_at: Option<Stamp>) -> FetchError {
         let fork = Fork { node: self.peers.me.node_id, node_at: self.stamp(), peer, peer_at };
         self.divergence.record(fork, Source::Image);
@@ -375,6 +383,7 @@ impl Task {
         self.stored.get().copied().filter(|stamp| !continues(self.loader.image().cluster.history(), *stamp))
     }
 
+    /// Whether this voter has the store's stamp while the image lacks it.
     async fn has_missing_stamp<Rt: AsyncRuntime>(&self, target: QuorumNodeId, node: &QuorumNode) -> bool {
         let Some(stamp) = self.missing_stamp() else { return false };
         let from = stamp.offset.0.cast_unsigned() + 1;

@@ -5,8 +5,8 @@
 //! offset are equal, and any that is not newer than the last published one can be skipped. One lock
 //! orders the sources; publishers never block.
 //!
-//! After a fork the two sources can have different histories. The one that publishes first wins,
-//! and `rollback_guard` then refuses the other's leader.
+//! After a disk rollback has forked the log, the two sources can have different histories. The one
+//! that publishes first wins, and `rollback_guard` then refuses the leader of the other history.
 
 use super::lineage::continues;
 use crate::delta::{MetadataDelta, MetadataPublisher};
@@ -42,16 +42,17 @@ impl MetadataPublisher for Publication {
     fn on_metadata_update(&self, delta: &MetadataDelta, image: &Arc<MetadataImage>) {
         let publishers = self.publishers.lock();
         let last = self.image.borrow().clone();
-        let is_foreign = |stamp| !continues(image.cluster.history(), stamp) && !planted!(SkipLineageCheck);
-        if image.offset <= last.offset || last.cluster.history().stamp().is_some_and(is_foreign) {
+        let forks_from = |stamp| !continues(image.cluster.history(), stamp) && !planted!(SkipLineageCheck);
+        if image.offset <= last.offset || last.cluster.history().stamp().is_some_and(forks_from) {
             return;
         }
-        let across;
+        // The source's delta is usable only if it starts at the last published image.
+        let rebased;
         let delta = if delta.base().offset == last.offset {
             delta
         } else {
-            across = MetadataDelta::between(last, image);
-            &across
+            rebased = MetadataDelta::between(last, image);
+            &rebased
         };
         publishers.iter().for_each(|publisher| publisher.on_metadata_update(delta, image));
         self.image.send_replace(image.clone());

@@ -1,4 +1,8 @@
-//! Offsets: OffsetCommit, OffsetFetch and OffsetDelete.
+//! How a group shard serves OffsetCommit, OffsetFetch and OffsetDelete.
+//!
+//! A fetch normally reads the values below the high watermark of the shard's log, and responds at
+//! once. A *stable* fetch reads the latest values, and responds when the log has committed them.
+//! An offset is *pending* while the transaction that wrote it is open.
 
 use super::offset_rules::Committer;
 use super::records::{GroupChange, OFFSET_BYTES, OffsetAndMetadata};
@@ -36,11 +40,11 @@ pub struct FetchedOffsets {
 impl OffsetCommitRequest {
     /// An upper bound on the size of its records.
     pub(crate) fn record_bytes(&self) -> usize {
-        let of_topic = |topic: &CommittedTopic| {
-            let each = OFFSET_BYTES + self.group_id.len() + topic.name.len();
-            topic.partitions.iter().map(|partition| each + partition.metadata.len()).sum::<usize>()
+        let topic_bytes = |topic: &CommittedTopic| {
+            let fixed_bytes = OFFSET_BYTES + self.group_id.len() + topic.name.len();
+            topic.partitions.iter().map(|partition| fixed_bytes + partition.metadata.len()).sum::<usize>()
         };
-        self.topics.iter().map(of_topic).sum()
+        self.topics.iter().map(topic_bytes).sum()
     }
 }
 
@@ -61,7 +65,8 @@ impl GroupShard {
         self.commit_keeps_session(now, &commit, out);
         // Saturates, because a client can send any retention. A negative one counts as zero.
         let expire_unix_ms = commit.retention_ms.map(|ms| now.unix_ms.saturating_add(ms.max(0)));
-        // With its own retention, an offset has no topic id in the released format (`records.rs`).
+        // An offset with its own retention is stored in a record version without a topic id. The id
+        // may be appended only from `metadata.version` 6 (`records.rs`).
         let stores_topic_id = expire_unix_ms.is_none() || self.image.features.is_finalized(FeatureLevel::METADATA_6);
         let group_id = self.groups.shared_id(&commit.group_id);
         let mut result = Vec::with_capacity(commit.topics.len());
@@ -101,6 +106,7 @@ impl GroupShard {
         if self.groups.contains(&commit.group_id) {
             return self.validate_commit(committer);
         }
+        // The group does not exist. Only a non-member, whose generation is negative, may create it.
         match commit.generation {
             // A member from a mirror's source treats this as a rebalance, and joins again.
             0.. if self.image.mirrors().has_copies() => Err(ErrorCode::UnknownMemberId),
@@ -148,11 +154,13 @@ impl GroupShard {
         if stable { out.respond_stable(request, response) } else { out.respond(request, response) }
     }
 
-    /// Whether a fetch reads the latest values, so that its response must wait for their commit.
+    /// Whether a fetch is stable: it reads the latest values, and waits for the log to commit them.
     ///
-    /// That is the case with `require_stable` (KIP-447). It also is after a load, if the previous
-    /// coordinator may have acknowledged a record above the high watermark: otherwise that offset
-    /// would seem to go back. Below min ISR nothing commits, so only the requested offsets count.
+    /// - With `require_stable` (KIP-447) it is. But below min ISR (`is_read_only`) nothing commits,
+    ///   so there it is stable only if a requested offset has a record above the high watermark.
+    /// - Any other fetch is stable only if a requested offset has such a record soon after a load
+    ///   (not `is_settled`). The previous coordinator may have acknowledged that record, so the
+    ///   offset would otherwise seem to go back.
     fn needs_commit(&self, fetch: &OffsetFetchRequest, out: &Out) -> bool {
         match (fetch.require_stable, out.is_read_only(), out.is_settled()) {
             (true, false, _) => return true,
@@ -167,7 +175,7 @@ impl GroupShard {
         })
     }
 
-    /// OffsetFetch.
+    /// OffsetFetch. With `require_stable`, pending offsets are reported as unstable.
     pub(super) fn read_offsets(&self, fetch: OffsetFetchRequest, out: &mut Out) -> FetchedOffsets {
         let stable = self.needs_commit(&fetch, out);
         if stable {

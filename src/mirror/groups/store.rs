@@ -3,7 +3,12 @@
 //! It sends all offsets, and the coordinators write those that differ. So nothing here can get out
 //! of step with a failover, or with an operator who deletes local offsets.
 //!
-//! Once a group has committed here, for any topic, offsets that the source deletes or expires stay.
+//! Once a group has committed on this cluster, for any topic, it keeps its copied offsets even if
+//! the source deletes or expires them.
+//!
+//! A *shard* is a partition of `__consumer_offsets`. It accepts a request only with its current
+//! *ticket*, a random number that changes with each accepted request and each load. So a delayed
+//! request never overwrites a later one.
 
 use super::moved::NEVER_COPIED;
 use super::snapshot::Snapshot;
@@ -34,19 +39,20 @@ impl Call for StoreOffsets {
     }
 }
 
+/// The result of sending one snapshot.
 #[derive(Default)]
 pub struct Outcome {
-    /// What some groups still wait for.
+    /// Why some offsets were not stored, worded to follow "waiting for".
     pub failure: Option<String>,
     pub conflicts: Vec<(GroupId, TopicId, Conflict)>,
-    /// The selected groups that have copies but were not sent, or were sent as deleted, or wait for
-    /// an offset. Each comes with whether it is a share group.
+    /// The selected groups that have copied offsets here but were not sent, or were sent as
+    /// deleted, or wait for an offset. The value is true for a share group.
     pub omitted: BTreeMap<String, bool>,
 }
 
 #[derive(Default)]
 pub struct OffsetWriter {
-    /// By partition of `__consumer_offsets`.
+    /// The ticket from each shard's last response.
     tickets: BTreeMap<i32, u64>,
 }
 
@@ -66,7 +72,7 @@ impl OffsetWriter {
             return outcome;
         };
         let mut shards: Vec<i32> = topic.iter().map(|(partition, _)| partition).collect();
-        // The first attempt may only fetch a ticket.
+        // A shard refuses a missing or stale ticket and returns the current one, so try twice.
         for _ in 0..2 {
             let mut calls = Vec::new();
             for (leader, request) in self.requests(run, snapshot, &topic, &std::mem::take(&mut shards)) {
@@ -89,8 +95,10 @@ impl OffsetWriter {
         outcome
     }
 
-    /// A shard without groups gets a request too: it may have copies to delete, and a delayed
-    /// request to refuse.
+    /// Builds one request for each broker that leads any of `shards`.
+    ///
+    /// A shard without groups is included too. It may have copied offsets to delete, and its ticket
+    /// must change so that it refuses a delayed request.
     fn requests(
         &self,
         run: &MirrorRun,
@@ -108,12 +116,13 @@ impl OffsetWriter {
         let mut requests = BTreeMap::new();
         for &shard in shards {
             let leader = topic.partition(shard).filter(|partition| partition.has_leader());
-            // Without a leader, this broker reports that it is not the coordinator.
+            // A leaderless shard goes to this broker, which reports that it is not the coordinator.
             let request = requests
                 .entry(leader.map_or(run.ctx.node, |partition| partition.leader))
                 .or_insert_with(|| StoreOffsets { scope: scope.clone(), shards: BTreeMap::new() });
             let ticket = self.tickets.get(&shard).copied();
             let mut offsets = ShardOffsets { ticket, groups: Vec::new(), held: Vec::new() };
+            // Held offsets only move a group to the local log start (invariant 7 in `mod.rs`).
             let list = if snapshot.is_held() { &mut offsets.held } else { &mut offsets.groups };
             *list = groups.remove(&shard).unwrap_or_default();
             request.shards.insert(shard, offsets);
@@ -121,7 +130,7 @@ impl OffsetWriter {
         requests
     }
 
-    /// Returns the shards that need the request again.
+    /// Records one broker's results. Returns the shards to retry because their ticket was stale.
     fn collect(&mut self, results: StoredOffsets, outcome: &mut Outcome) -> Vec<i32> {
         let mut stale = Vec::new();
         for (shard, result) in results {
@@ -149,7 +158,7 @@ impl Outcome {
     }
 }
 
-/// The cause and its remedies.
+/// Tells the operator why a group's offsets for `topic` are not copied, and what to do about it.
 pub fn explain(conflict: &Conflict, mirror: &str, topic: &str) -> String {
     let cause = match conflict {
         Conflict::Members => "it has members on both clusters. Stop those on the source",

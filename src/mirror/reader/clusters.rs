@@ -1,4 +1,5 @@
-//! The [`Log`]s of both clusters, with retries, the mirror's throttle and a memory limit.
+//! Implements [`Log`] for a mirror's source and for the local cluster, with retries, the mirror's
+//! throttle and a memory limit. Also looks up offsets and the source's topics, with retries.
 
 use super::Log;
 use crate::comparison::Side;
@@ -19,9 +20,10 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{Instant, sleep};
 use uuid::Uuid;
 
-/// How many partitions one task reads at once. Together they use a third of the pool.
+/// How many partitions one task reads at once. Together they use a third of the mirrors' memory
+/// pool.
 pub(crate) const SLOTS: usize = 4;
-/// A fetch response of each cluster, and a decompressed batch.
+/// The least memory for one partition: a fetch response of each cluster, and a decompressed batch.
 const SLOT_BYTES_MIN: usize = 3 << 20;
 const BACKOFF: Duration = Duration::from_millis(250);
 
@@ -34,13 +36,14 @@ pub(crate) struct Readers {
     debt: Mutex<(f64, Instant)>,
 }
 
+/// The memory and the slots for reading one partition, held until it is dropped.
 pub(crate) struct Reservation<'a> {
     memory: MemoryReservation,
     _slots: SemaphorePermit<'a>,
 }
 
 impl Reservation<'_> {
-    /// The bytes that fetch responses leave free.
+    /// The bytes left for the caller's own data beside the fetch responses: at least a quarter.
     pub fn spare_bytes(&self) -> usize {
         self.memory.bytes().saturating_sub(SLOT_BYTES_MIN).max(self.memory.bytes() / 4)
     }
@@ -51,7 +54,8 @@ impl Readers {
         Self { run, retry_timeout, slots: Semaphore::new(SLOTS), debt: Mutex::new((0.0, Instant::now())) }
     }
 
-    /// Waits for memory to read one partition. The caller must not hold another reservation.
+    /// Waits for memory to read one partition. With `is_large`, it takes all slots but one. The
+    /// caller must not hold another reservation.
     pub async fn reserve(&self, is_large: bool) -> Reservation<'_> {
         let count = if is_large { SLOTS - 1 } else { 1 };
         let slots = self.slots.acquire_many(count as u32).await.expect("the semaphore is never closed");
@@ -63,13 +67,15 @@ impl Readers {
         ClusterLog { readers: self, side, partition }
     }
 
-    /// Waits until the throttle allows `bytes` that were transferred. A new rate applies at once.
+    /// Adds the transferred `bytes` to the debt, and waits until the throttle's rate has paid it
+    /// off. It sleeps at most a second at a time, so that it notices a new rate.
     pub async fn throttle(&self, mut bytes: usize) {
         while let Some(rate) = self.run.mirror().and_then(|mirror| mirror.spec.throttle) {
             let rate = rate.max(1) as f64;
             let seconds = {
                 let mut debt = self.debt.lock();
-                let remaining = (debt.0 - debt.1.elapsed().as_secs_f64() * rate).max(0.0);
+                let (owed_bytes, counted_at) = *debt;
+                let remaining = (owed_bytes - counted_at.elapsed().as_secs_f64() * rate).max(0.0);
                 *debt = (remaining + std::mem::take(&mut bytes) as f64, Instant::now());
                 debt.0 / rate
             };
@@ -99,7 +105,8 @@ impl ClusterLog<'_> {
             }
             other => other?,
         };
-        // The copy releases the response's own pool, for which the next request may wait.
+        // Copying the records returns the response's memory to its pool. The next request may be
+        // waiting for that memory.
         let records = Bytes::from(data.records.take().unwrap_or_default().pieces().concat());
         if self.side == Side::Source {
             self.readers.throttle(records.len()).await;
@@ -123,11 +130,13 @@ impl Log for ClusterLog<'_> {
     }
 
     fn may_end_with_gap(&self) -> bool {
-        // A slow remote tier also returns nothing, but Kafka reads compacted topics from its disks.
+        // Empty responses can also mean a slow remote tier. For a compacted topic they do mean a
+        // gap, because Kafka reads such a topic only from its local disks.
         self.side == Side::Source && self.readers.run.ctx.image().is_compacted(&self.partition.topic)
     }
 }
 
+/// The offset or the error of each partition that [`offsets`] looked up.
 pub(crate) struct Offsets(BTreeMap<TopicPartition, Result<i64, MirrorError>>);
 
 impl Offsets {
@@ -137,7 +146,7 @@ impl Offsets {
     }
 }
 
-/// [`Remote::offsets`], which repeats the partitions with retriable errors until the timeout.
+/// Calls [`Remote::offsets`], and retries the partitions with retriable errors until the timeout.
 pub(crate) async fn offsets(
     remote: &Remote,
     partitions: &[TopicPartition],
@@ -174,6 +183,7 @@ pub(crate) async fn source_topics(
     let started = Instant::now();
     loop {
         let results = describe(run, topics).await.unwrap_or_else(|error| vec![Err(error); topics.len()]);
+        // Retry for the longest time that any of the results calls for.
         let timeout = results.iter().fold(Duration::ZERO, |timeout, result| match result {
             Err(error) if error.is_retriable() => retry_timeout,
             // A broker that has just started may not know the topic yet.

@@ -1,4 +1,7 @@
-//! [`UserReader`]: requests the pages of [`crate::user_export`], only over TLS.
+//! [`UserReader`]: reads the users of a mirror's source cluster, one page at a time.
+//!
+//! The pages ([`crate::user_export`]) hold credentials, so they are requested only over TLS. The
+//! request is tunnelled through a Kafka listener, and only a Rookery source understands it.
 
 use super::{REQUEST_TIMEOUT, Remote, Target};
 use crate::error::{MirrorError, printable};
@@ -16,6 +19,7 @@ pub struct UserReader {
     has_responded: bool,
 }
 
+/// The body of an error response.
 #[derive(Default, Deserialize)]
 pub(super) struct Refusal {
     pub detail: String,
@@ -26,12 +30,15 @@ impl UserReader {
         Self { source, connection: None, has_responded: false }
     }
 
-    /// A page is sorted, lies above `request.after`, and is empty only if it is the last.
+    /// Requests one page: on the kept connection, or else from each of the source's addresses.
+    ///
+    /// A returned page is sorted by name, begins after `request.after`, and is empty only if it is
+    /// the last.
     pub async fn read(&mut self, request: &ExportRequest) -> Result<Export, MirrorError> {
         let body = serde_json::to_vec(request).expect("a request has only strings");
-        let sent = TunnelRequest { target: TARGET.to_owned(), body: body.into() };
+        let tunnelled = TunnelRequest { target: TARGET.to_owned(), body: body.into() };
         if let Some(mut connection) = self.connection.take()
-            && let Ok(Ok(response)) = timeout(REQUEST_TIMEOUT, connection.tunnel(&sent)).await
+            && let Ok(Ok(response)) = timeout(REQUEST_TIMEOUT, connection.tunnel(&tunnelled)).await
             && response.status != 503
         {
             self.connection = Some(connection);
@@ -44,7 +51,9 @@ impl UserReader {
         let mut result = Err(MirrorError::Unavailable("the source has no address".to_owned()));
         for address in source.candidates() {
             result = match source.connector.connect_encrypted(&address).await {
-                Ok(connection) => self.send(connection, &sent).await.and_then(|response| decode(request, &response)),
+                Ok(connection) => {
+                    self.send(connection, &tunnelled).await.and_then(|response| decode(request, &response))
+                }
                 Err(error) => Err(error.into()),
             };
             if !result.as_ref().is_err_and(MirrorError::is_retriable) || began.elapsed() >= REQUEST_TIMEOUT {
@@ -54,7 +63,10 @@ impl UserReader {
         result
     }
 
-    /// `connection` is new, and has just served other requests.
+    /// Sends the request on a new connection, and keeps that connection if it gets a response.
+    ///
+    /// The connection has just served other requests. So if it fails now, and the source has never
+    /// responded, the source is taken to be Kafka, which disconnects on an unknown request.
     async fn send(
         &mut self,
         mut connection: Connection<Stream>,
@@ -79,7 +91,7 @@ impl UserReader {
 }
 
 fn decode(request: &ExportRequest, response: &TunnelResponse) -> Result<Export, MirrorError> {
-    // A parser's message could quote a credential.
+    // The error omits the parser's message, which could quote a credential.
     let invalid = || MirrorError::Invalid("the source sent an invalid page of users".to_owned());
     if response.body.len() > PAGE_BYTES_MAX {
         return Err(invalid());

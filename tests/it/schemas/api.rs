@@ -12,6 +12,7 @@ fn node() -> (Cluster, Client) {
     (cluster, client)
 }
 
+/// A request body with the Avro record `Order`. A field that ends in `?` has a default.
 fn order(fields: &[&str]) -> Value {
     json!({ "schema": avro(fields) })
 }
@@ -43,6 +44,7 @@ fn reads_take_the_parameters_and_spellings_of_the_clients() {
     client.ok("POST", "/contexts/.c/subjects/x/versions", json!({ "schema": "\"int\"", "references": null }));
     let guid = format!("/schemas/guids/{}", client.get("/schemas/ids/2")["guid"].as_str().unwrap());
     let ids_of_guid = format!("{guid}/ids");
+    // Each row: a path, a JSON pointer into its response, and the value there.
     for (path, pointer, expected) in [
         ("/subjects/?deleted=False&deleted_only=False&offset=0&limit=-1&new=1", "", json!(["a/b", "outer", ":.c:x"])),
         ("/subjects?offset=1&limit=1", "", json!(["outer"])),
@@ -119,6 +121,7 @@ fn an_import_keeps_ids_and_a_released_registry_is_read_only() {
     assert_eq!(client.get("/schemas/ids/70")["schema"], text);
     assert!(refused(&client, "POST /subjects/t/versions", order(&[]), 42205).contains("rookery schema adopt"));
     client.ok("POST", "/admin/v1/schemas/adopt", "");
+    // An adoption skips ids, because another registry may have assigned some in between.
     assert!(register(&client, "t", "AVRO", &avro(&[])) > 100_000);
 
     refused(&client, "PUT /mode", json!({ "mode": "IMPORT" }), 42205);
@@ -154,6 +157,7 @@ fn every_layer_refuses_bad_input_in_confluents_format() {
     for (request, body, code) in [
         (REGISTER, json!({ "schema": 7 }), 422),
         (REGISTER, json!({}), 42201),
+        // serde_json parses the string under this key as JSON, which would evade the depth limit.
         (REGISTER, json!({ "metadata": { "$serde_json::private::RawValue": "[]" } }), 422),
         ("PUT /config", json!({ "unknown": { "$serde_json::private::RawValue": "[]" } }), 422),
         (REGISTER, json!({ "metadata": vec![json!({ "": 0 }); 100_000] }), 413),

@@ -1,4 +1,8 @@
-//! The schema registry's claim. Every command passes through the log's encoding and a snapshot.
+//! Tests how the built-in schema registry claims and releases the `_schemas` topic, and the configs
+//! of schema validation. Every command passes through the log's encoding and a snapshot.
+//!
+//! A claim's *id epoch* changes whenever records may have been lost, so that the registry skips the
+//! schema ids that it may already have assigned. Only a cluster's first registry has the nil epoch.
 
 use super::pinned::{assert_frame, assert_snapshot_item};
 use super::stamps::submit;
@@ -12,9 +16,10 @@ use crate::schemas::{FORMAT_VALIDATION, PAYLOAD_VALIDATION, PINNED_CONFIGS, Regi
 
 const CREATE: SchemasCommand = SchemasCommand::Create { replication_factor: 3 };
 
+/// A cluster with a finalized upgrade and a history, from whose stamps id epochs are taken.
 fn finalized(brokers: i32) -> Cluster {
     let mut cluster = Cluster::with_brokers(brokers);
-    // Any decision starts the history.
+    // The restart only serves as the first stamped decision, which starts the history.
     restart(&mut cluster, 1, DirectoryState::Online);
     cluster
 }
@@ -23,6 +28,7 @@ fn send(cluster: &mut Cluster, command: SchemasCommand) -> Result<(), String> {
     submit(cluster, ControllerCommand::Schemas(command)).map(drop).map_err(|error| error.to_string())
 }
 
+/// Sends a command that must succeed, and returns the claim after it.
 fn claimed(cluster: &mut Cluster, command: SchemasCommand) -> RegistryClaim {
     send(cluster, command).unwrap();
     *cluster.image.schema_registry().unwrap()
@@ -107,6 +113,7 @@ fn adoption_pins_the_configs_and_each_change_of_the_claim_starts_a_leader_epoch(
         assert_eq!((cluster.partition(id).leader_epoch.0, cluster.image.write_mode(id)), (expected, mode));
         id_epochs.extend(cluster.image.schema_registry().map(|claim| claim.id_epoch));
     }
+    // The nil epoch, and a new one for `SkipIds` and for each `Adopt` of the unclaimed topic.
     assert_eq!(id_epochs.len(), 4);
     for (name, value) in PINNED_CONFIGS {
         assert_eq!(cluster.image.configs.topic(SCHEMAS_TOPIC, name), Some(value));
@@ -119,6 +126,7 @@ fn two_restores_of_one_backup_get_different_id_epochs() {
         let [first, second] = [8, 9].map(|seed| {
             let mut cluster = finalized(brokers);
             let backed_up = has_topic.then(|| claimed(&mut cluster, CREATE).partition());
+            // The restore: a controller with its own random seed, and brokers with lost logs.
             cluster.controller = Controller::new(ControllerConfig::default(), [seed; 32]).comparing_logs();
             cluster.controller.activate(1, &cluster.image, cluster.now);
             (1..=brokers).for_each(|broker| restart(&mut cluster, broker, DirectoryState::LogLost));

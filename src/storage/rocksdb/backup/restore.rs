@@ -58,7 +58,7 @@ pub fn restore(
         Some(new_cluster) => make_new_cluster(&data, new_cluster)?,
         None => keep_cluster(&data, &manifest)?,
     };
-    // The backup still has the metadata log that a new cluster puts aside.
+    // Making a new cluster sets the old metadata log aside. Delete it: the backup still has it.
     for name in names_in(&data)?.iter().filter(|name| name.starts_with("quorum.old-")) {
         remove(&data.join(name))?;
     }
@@ -66,8 +66,8 @@ pub fn restore(
     Ok(node)
 }
 
+/// Refuses to run as root in another user's directory: the node could not read root's files.
 pub(super) fn check_owner(data_dir: &Path) -> io::Result<()> {
-    // The node could not read files that root creates.
     let owner = data_dir.metadata().map_or(0, |directory| directory.uid());
     if owner != 0 && rustix::process::geteuid().is_root() {
         return Err(refusal(data_dir, format!("belongs to user id {owner}: run this command as that user")));
@@ -75,11 +75,13 @@ pub(super) fn check_owner(data_dir: &Path) -> io::Result<()> {
     Ok(())
 }
 
+/// Prepares the copy to rejoin the cluster that it was taken from.
 fn keep_cluster(data: &Path, manifest: &Manifest) -> io::Result<RestoredNode> {
     let directory = DataDirectory::open_existing(data).map_err(plain)?;
     let cluster_id = directory.cluster_id().ok_or_else(|| refusal(data, "does not belong to a cluster"))?;
-    // A backup of the node's last incarnation does not look rolled back, so it has to say so. A
-    // cluster that does not compare logs would then leave its partitions without a leader.
+    // A backup of the node's last incarnation does not look rolled back, so these markers report
+    // the loss. An unstamped backup (before `metadata.version` 7) gets none: its cluster does not
+    // compare logs, and would leave the marked node's partitions without a leader.
     if manifest.is_stamped {
         write_durably(&data.join(LOG_LOST), b"restored from a backup\n").map_err(at(data))?;
         write_durably(&data.join(RESTORED), b"{}\n").map_err(at(data))?;

@@ -1,4 +1,7 @@
 //! Checks the long-lived consumers once the cluster has recovered and all writers have stopped.
+//!
+//! Each must receive a new record from every partition in time, send few requests while idle, and
+//! have skipped no record that the log must still hold.
 
 use super::consumer::{Consumer, FETCH_MAX_WAIT_MS, METADATA_MAX_AGE_MS};
 use super::writers::write_batch;
@@ -9,7 +12,8 @@ use std::rc::Rc;
 /// Allows for an abandoned transaction, which holds back `read_committed` until its timeout.
 const RECEIVED_WITHIN_MS: u64 = 6_000;
 const IDLE_MS: u64 = 1_000;
-/// Each broker holds a fetch for the maximum wait, and the metadata expires.
+/// What an idle consumer may send in `IDLE_MS`: one fetch to each broker per maximum wait, and one
+/// metadata request per expiry.
 const IDLE_REQUESTS_MAX: u64 = NODES as u64 * (IDLE_MS / FETCH_MAX_WAIT_MS + 1) + IDLE_MS / METADATA_MAX_AGE_MS + 1;
 
 pub(super) async fn check(client: Client, consumers: [Rc<Consumer>; 3]) -> Result<(), Violation> {
@@ -52,28 +56,32 @@ async fn write_to_each_partition(client: &Client) -> Vec<Acknowledged> {
     }
 }
 
-/// A period with an election does not count, because a new leader causes requests.
+/// Fails if a consumer sends too many requests while nothing is written. A period with an election
+/// is measured again, because a new leader causes requests.
 async fn check_idle(client: &Client, consumers: &[Rc<Consumer>]) -> Result<(), Violation> {
-    let leaders = || {
+    let leader_epochs = || {
         client.refresh_metadata();
         partitions(&client.metadata()).iter().map(|partition| partition.leader_epoch).collect::<Vec<_>>()
     };
     loop {
-        let leaders_before = leaders();
+        let epochs_before = leader_epochs();
         consumers.iter().for_each(|consumer| consumer.requests.set(0));
         client.sleep(IDLE_MS..IDLE_MS + 1).await;
         let Some(busy) = consumers.iter().find(|consumer| consumer.requests.get() > IDLE_REQUESTS_MAX) else {
             return Ok(());
         };
-        if leaders() == leaders_before {
+        if leader_epochs() == epochs_before {
             let what = format!("{} requests in {IDLE_MS} idle ms from {}", busy.requests.get(), busy.describe());
             return Err(Violation::new("spinning_consumer", what));
         }
     }
 }
 
-/// After an unclean election or in a recreated topic, an old position may pass the client's
-/// validation. There, only the checks of each response apply.
+/// Fails if the consumer has skipped a required record, or a response did not match its fetch
+/// session.
+///
+/// The check for skipped records leaves out recreated topics and partitions that had an unclean
+/// election. There, an outdated position may pass the client's validation.
 fn check_received(client: &Client, consumer: &Consumer) -> Result<(), Violation> {
     let all = partitions(&client.metadata());
     let retained = &mut client.shared().retained;
