@@ -27,7 +27,7 @@ function balance(cluster, request, response) {
   const ca = readFileSync(`${cluster.directory}/security/ca.pem`);
   const options = { method: request.method, headers: request.headers, ca, agent: false };
   const upstream = https.request(cluster.url(node) + request.url.replace(PREFIX, ""), options, (result) => {
-    // The browser drops its requests when it leaves a page, and `pipeline` throws on a closed stream.
+    // The browser drops requests when it leaves a page, and `pipeline` throws on a closed stream.
     if (response.destroyed) result.destroy();
     else pipeline(result, response.writeHead(result.statusCode, result.headers), () => {});
   });
