@@ -1,9 +1,10 @@
 //! The broadcast that announces a node's shutdown. The node still responds, so the controller can
 //! move its partition leaderships first.
 //!
-//! One mark is kept per node id, and a later generation replaces it. `foca` uses the marks to
-//! decide whether a broadcast is new, and the state machine to see which nodes are leaving. Both
-//! run in one task, so the lock is never contended.
+//! A *mark* records that a node is leaving, with its generation and incarnation (`GossipIdentity`).
+//! One is kept per node id, and a later generation replaces it. The SWIM library `foca` uses the
+//! marks to decide whether a broadcast is new, and the state machine to see which nodes are
+//! leaving. Both run in one task, so the lock is never contended.
 
 use super::{GossipIdentity, MEMBERS_MAX};
 use bytes::{Buf, BufMut};

@@ -1,4 +1,4 @@
-//! The envelope of a datagram.
+//! The envelope of a gossip datagram. A *generation* orders the identities of one node id.
 //!
 //! ```text
 //! magic "RG" · version u8 (1) · flags u8 (0) · cluster id 16 · kind u8 · payload ·

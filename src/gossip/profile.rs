@@ -1,4 +1,4 @@
-//! Timings of the protocol, and how they grow with the cluster.
+//! Timings of SWIM failure detection, and how they grow with the cluster.
 
 use super::packet::PAYLOAD_MAX;
 use foca::{Config, PeriodicParams};

@@ -3,7 +3,9 @@
 //! source).
 //!
 //! This file checks both clusters, counts what each topic loses, and sends the command with the
-//! revisions that it has checked. `resync` then saves and removes the records since the switch.
+//! topics' *revisions* (counters of their state changes) as it has checked them. `resync` then
+//! saves and removes the records since the switch. A *finding* is an error or a notice for the
+//! operator.
 //!
 //! Only a returned topic can be known to lose nothing: it is read-only, and the source has its
 //! records unless it has deleted or lost them. A writable one can gain records after any count, so

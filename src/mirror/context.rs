@@ -42,10 +42,10 @@ pub struct MirrorContext {
     pub node: NodeId,
     pub config: Arc<ServerConfig>,
     pub clock: Arc<dyn Clock>,
-    /// For what a task keeps between requests. Responses have pools of their own, so the holder of
-    /// a reservation may send requests.
+    /// Memory for what a task keeps between requests. Responses have pools of their own, so the
+    /// holder of a reservation may send requests.
     pub memory: Pool,
-    /// For group offsets and configs. Separate, so that a `verify` cannot delay a promotion.
+    /// Memory for group offsets and configs. Separate, so that a `verify` cannot delay a promotion.
     pub group_memory: Pool,
     pub decompressors: Decompressors,
     pub audit: Audit,

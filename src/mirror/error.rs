@@ -11,7 +11,7 @@ use std::fmt::Display;
 
 const MESSAGE_CHARS_MAX: usize = 600;
 
-/// Each message is complete, and contains no secret.
+/// Why an operation on a mirror failed. Each message is complete, and contains no secret.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
 pub enum MirrorError {
     /// The request or a setting is wrong, or the other cluster cannot serve it.

@@ -1,9 +1,9 @@
-//! Adds up the lag of partitions and topics. A sum with an unknown part is unknown.
+//! Adds up the lag of mirrored partitions and topics. A sum with an unknown part is unknown.
 
 use crate::fetcher::PartitionProgress;
 use rookery_api::MirrorLag;
 
-/// The default is unknown.
+/// The lag of some partitions. The default is unknown.
 #[derive(Clone, Copy, Default)]
 pub struct LagSum {
     records: Option<i64>,
@@ -31,7 +31,7 @@ impl LagSum {
         }
     }
 
-    /// The inverse of [`Self::lag`], for the lag of a return.
+    /// The inverse of [`Self::lag`], for a topic whose records are produced back to the source.
     pub fn of_lag(lag: MirrorLag) -> Self {
         let records_over = |divisor: f64| if divisor > 0.0 { lag.records.unwrap_or(0) as f64 / divisor } else { 0.0 };
         Self {

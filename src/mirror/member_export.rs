@@ -1,4 +1,5 @@
-//! The memberships that a Rookery source sends to a mirror. Their JSON is a wire format.
+//! The members of user groups, which a Rookery source sends to a mirror that copies its ACLs. Their
+//! JSON is a wire format.
 //!
 //! The request has no body, and travels like one for the admin API on a Kafka listener
 //! (`security/tunnel.rs`). `kafka/handlers/member_export.rs` decides who gets a response.
@@ -9,8 +10,8 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
 pub const TARGET: &str = "GET /internal/v1/memberships";
-/// Each membership is a `CopiedEntry` in the mirror's metadata, and must leave capacity for the
-/// ACLs.
+/// The most memberships in a response. Each is a `CopiedEntry` in the mirror's metadata, and they
+/// must leave capacity for the ACLs.
 const MEMBERSHIPS_MAX: usize = 50_000;
 const NAME_BYTES_MAX: usize = 4 << 20;
 /// Suffices if JSON escapes every byte of the names.
@@ -20,12 +21,12 @@ pub(crate) const RESPONSE_BYTES_MAX: usize = 7 * NAME_BYTES_MAX;
 #[derive(Default, Serialize, Deserialize)]
 pub struct Members {
     pub users: BTreeMap<String, UserGroups>,
-    /// Whether tokens make further members.
+    /// Whether the claims of login tokens make further users members.
     pub has_claims: bool,
 }
 
 impl Members {
-    /// Takes time in proportion to all ACLs and memberships.
+    /// Collects the members. Takes time in proportion to all ACLs and memberships.
     pub fn read(image: &MetadataImage, has_claims: bool) -> Result<Self, String> {
         let named: BTreeSet<&str> =
             image.acls.iter().filter_map(|acl| acl.principal.strip_prefix(UserGroups::PREFIX)).collect();

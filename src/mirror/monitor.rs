@@ -26,7 +26,7 @@ pub struct MirrorSample {
 pub struct Monitor(Mutex<Vec<MirrorSample>>);
 
 impl Monitor {
-    /// Has no timer while this node coordinates no mirror.
+    /// Samples periodically. Has no timer while this node coordinates no mirror.
     pub async fn run(&self, context: &MirrorContext) {
         let mut images = context.images();
         while images.wait_for(|image| !coordinated(image, context.node).is_empty()).await.is_ok() {
@@ -35,7 +35,8 @@ impl Monitor {
                 if let Ok(view) = status::gather(context, &name).await {
                     let written = view.report.written_after_promotion.values().map(|count| *count as f64);
                     let written = written.fold(0.0, |sum, count| sum + count);
-                    all.extend(measure(&view.status(false), written, context.clock.wall_ms()));
+                    let with_partitions = false;
+                    all.extend(measure(&view.status(with_partitions), written, context.clock.wall_ms()));
                 }
             }
             *self.0.lock() = all;

@@ -1,6 +1,7 @@
 //! The dry run: what a new mirror would copy, and everything that would not carry over.
 //!
-//! Only a source that cannot be listed is an error. Each other failed check is a finding.
+//! Only a source that cannot be listed fails the dry run. Each other failed check is a *finding*:
+//! an error or a notice in the plan.
 
 use crate::context::MirrorContext;
 use crate::coordinator::{bounded, listed, notice, problem};
@@ -307,7 +308,7 @@ async fn check_security(
     plan
 }
 
-/// `groups` is `None` if the ACLs are not copied.
+/// The findings about the source's ACLs. `groups` is `None` if the ACLs are not copied.
 fn check_acls(image: &MetadataImage, source: acls::Acls, groups: Option<SourceGroups>) -> Vec<MirrorFinding> {
     let mut findings = Vec::new();
     if image.cluster.authorizers().next().is_none() {
@@ -339,7 +340,8 @@ async fn check_users(
     let response = source.any(&users::describe_all()).await;
     let scram = response.and_then(|response| users::described(response).map_err(MirrorError::from));
     let scram = scram.unwrap_or_else(|error| {
-        findings.push(failed_check("user", "SCRAM users", &error, false));
+        let is_error = false;
+        findings.push(failed_check("user", "SCRAM users", &error, is_error));
         BTreeMap::new()
     });
     names.extend(scram.keys().cloned());

@@ -1,4 +1,4 @@
-//! The calls between the nodes of this cluster. [`MirrorContext::call`] sends them.
+//! The calls about mirrors between the nodes of this cluster. [`MirrorContext::call`] sends them.
 
 use crate::context::MirrorContext;
 use crate::coordinator::{CoordinatorReport, Coordinators};

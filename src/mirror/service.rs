@@ -1,4 +1,7 @@
 //! [`MirrorService`]: the operations on mirrors, on any node.
+//!
+//! A *promotion* makes mirrored topics writable here once their copy is complete. A topic is
+//! *switched* after that or a failover, and *returned* once the source has its new records too.
 
 use crate::context::{MirrorContext, MirrorParts};
 use crate::coordinator::{Coordinators, MirrorRun, listed, problem};
@@ -29,7 +32,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
 
-/// The caller authorizes and audits. A change returns once this node's image shows it.
+/// Runs an operator's requests. The caller authorizes and audits them. A change returns once this
+/// node's image shows it.
 pub struct MirrorService {
     context: Arc<MirrorContext>,
     monitor: Monitor,
@@ -86,7 +90,8 @@ impl MirrorService {
             return Err(MirrorError::Invalid("inherit: only a request with `adopt` takes it".to_owned()));
         }
         let is_chosen = settings.acls.is_some();
-        let mut spec = spec_of(&name, settings, false)?;
+        let default_acls = false;
+        let mut spec = spec_of(&name, settings, default_acls)?;
         if !is_chosen {
             spec.acls = plan::copies_acls_by_default(&self.context, &spec).await?;
         }
@@ -210,11 +215,12 @@ impl MirrorService {
     /// The status of every mirror, without partitions.
     pub async fn list(&self) -> Vec<MirrorStatus> {
         let names: Vec<String> = self.context.image().mirrors().iter().map(|(name, _)| name.to_owned()).collect();
-        let requests: Vec<_> = names.iter().map(|name| self.status(name, false)).collect();
+        let with_partitions = false;
+        let requests: Vec<_> = names.iter().map(|name| self.status(name, with_partitions)).collect();
         join_all(requests).await.into_iter().flatten().collect()
     }
 
-    /// Fails only if there is no such mirror.
+    /// One mirror's status. Fails only if there is no such mirror.
     pub async fn status(&self, name: &str, with_partitions: bool) -> Result<MirrorStatus, MirrorError> {
         Ok(status::gather(&self.context, name).await?.status(with_partitions))
     }

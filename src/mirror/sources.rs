@@ -1,4 +1,5 @@
-//! What this node's settings say about sources: which it may contact, and with which credentials.
+//! What this node's settings say about the source clusters of mirrors: which it may contact, and
+//! with which credentials.
 //!
 //! A file in `mirror.client.configs` applies only if its `bootstrap.servers` lists every address of
 //! the mirror. So the creator of a mirror cannot direct credentials to another cluster.
@@ -65,7 +66,7 @@ impl Sources {
         }))
     }
 
-    /// Reads the files. Without one for this source, connections are plaintext.
+    /// Reads this source's TLS and SASL settings. Without a file for it, connections are plaintext.
     pub async fn security(&self, addresses: &[String]) -> Result<ClientSecurity, ClientError> {
         // The simulation has no files, and must not start a thread.
         if self.files.is_empty() {
@@ -80,7 +81,8 @@ impl Sources {
     }
 }
 
-/// An unreadable file may be the one for this source, so it rules out plaintext.
+/// The settings in this source's file. An unreadable file may be that one, so it rules out
+/// plaintext.
 fn find_security(files: &[PathBuf], addresses: &[String]) -> Result<ClientSecurity, String> {
     let mut failure = None;
     for path in files {
@@ -93,7 +95,7 @@ fn find_security(files: &[PathBuf], addresses: &[String]) -> Result<ClientSecuri
     failure.map_or_else(|| Ok(ClientSecurity::default()), Err)
 }
 
-/// `None` if the file is for another source.
+/// The settings in one file. `None` if it is for another source.
 fn read_security(path: &Path, addresses: &[String]) -> Result<Option<ClientSecurity>, String> {
     let jvm = JvmProperties::new(|name| Some(std::env::var_os(name)?.to_string_lossy().into_owned()));
     let file = PropertiesFile::parse(&read_text(path)?, &jvm, |name, _| BOOTSTRAP_NAMES.contains(&name))?;

@@ -23,7 +23,7 @@ pub struct MirrorView {
     image: Arc<MetadataImage>,
     mirror: Mirror,
     progress: BTreeMap<TopicIdPartition, PartitionProgress>,
-    /// Only findings, if the coordinator did not respond.
+    /// If the coordinator did not respond, it has only findings (errors and notices).
     pub report: CoordinatorReport,
 }
 
@@ -85,7 +85,7 @@ impl MirrorView {
         }
     }
 
-    /// `None` if neither cluster follows the other.
+    /// The lag of the cluster that follows the other. `None` if neither does.
     fn topic_lag(&self, topic: &TopicImage, state: &TopicState) -> Option<LagSum> {
         if matches!(state, TopicState::Returning { .. }) {
             let lag = self.report.notes.get(&topic.id).and_then(|note| note.lag);

@@ -1,4 +1,4 @@
-//! The pages in which a Rookery source sends its users. Their JSON is a format between clusters.
+//! The pages in which a Rookery source sends its users to a mirror. Their JSON is a wire format.
 //!
 //! A request travels like one for the admin API on a Kafka listener (`security/tunnel.rs`), where
 //! an older Rookery responds with 404. `kafka/handlers/user_export.rs` decides who gets a page.

@@ -1,5 +1,6 @@
-//! The peer server's memory budget. Each lane has its own share for requests, so that no lane
-//! starves another. One more share is for large responses.
+//! The memory budget of the server for other nodes. Each *lane* (a kind of traffic with its own
+//! connections) has its own share for requests, so that no lane starves another. One more share is
+//! for large responses.
 //!
 //! Within a lane, one eighth is reserved for tiny requests (votes, heartbeats, long polls). They
 //! never wait behind a large request, and a large request never waits for a long poll to end. A

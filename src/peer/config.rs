@@ -1,4 +1,5 @@
-//! Limits and timeouts of inter-broker connections.
+//! Limits and timeouts of inter-broker connections. A *lane* is one kind of traffic, such as Raft
+//! or replication, with its own connections.
 
 use super::{Lane, VERSION_MAX};
 use rookery_raft::image::config_def::MESSAGE_BYTES_MAX;

@@ -1,4 +1,5 @@
-//! The client end of a connection.
+//! The client end of a connection to another node. It carries one *lane*: one kind of traffic, such
+//! as Raft or replication.
 //!
 //! A connection goes from *open* to *closed* once. One task reads responses and writes requests. It
 //! exits and closes the connection when the peer disconnects or violates the protocol, or when the

@@ -1,4 +1,5 @@
-//! Errors of connections and calls between two nodes.
+//! Errors of connections and calls between two nodes. A *lane* is one kind of traffic, such as Raft
+//! or replication, with its own connections.
 
 use super::PeerIdentity;
 use rookery_raft::ids::NodeId;

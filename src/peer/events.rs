@@ -1,4 +1,5 @@
-//! Events for connections that open and close.
+//! Events for inter-broker connections that open and close. Each connection carries one *lane*: one
+//! kind of traffic, such as Raft or replication.
 
 use super::{Lane, PeerIdentity};
 use rookery_base::stalls::Stalls;

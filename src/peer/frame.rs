@@ -1,4 +1,4 @@
-//! Frames, which carry all traffic in both directions after the handshake.
+//! Frames, which carry all traffic between two nodes after the handshake.
 //!
 //! ```text
 //! length u32        bytes after this field: 24 + body

@@ -1,4 +1,5 @@
-//! The handshake: one hello and one reply, each a message of limited size.
+//! The handshake between two nodes: one hello and one reply, each a message of limited size. The
+//! *lane* is the kind of traffic that the connection will carry.
 //!
 //! ```text
 //! message  magic "ROOKPEER" · length u16 · payload · crc32c(magic, length, payload) u32

@@ -14,7 +14,7 @@ use std::time::Duration;
 /// The wire ids that only filters have.
 const ANY: i8 = 1;
 const MATCH: i8 = 2;
-/// The requests have no timeout of their own; clients wait 30 s or more.
+/// How long to wait for the controller. These requests have no timeout; clients wait 30 s or more.
 const TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The error of a request or of one of its entries.

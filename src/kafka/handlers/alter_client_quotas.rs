@@ -12,7 +12,7 @@ use rookery_raft::controller::{CommandResponse, ControllerCommand};
 use rookery_raft::record::QuotaEntity;
 use std::time::Duration;
 
-/// The request has no timeout of its own.
+/// How long to wait for the controller. The request has no timeout of its own.
 const TIMEOUT: Duration = Duration::from_secs(20);
 
 pub async fn handle(

@@ -19,7 +19,7 @@ use rookery_security::sasl::scram::{self, ScramKeys};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// The request has no timeout of its own.
+/// How long to wait for the controller. The request has no timeout of its own.
 const TIMEOUT: Duration = Duration::from_secs(15);
 /// The client ids of the `rookery` CLI and of the HTTP API. They delete credentials only to delete
 /// a user, while other tools also do so to replace a password.

@@ -1,6 +1,7 @@
 //! ApiVersions (key 18): the supported versions and features. The first request of every client.
 //!
-//! It runs in order, because it records the client's software in the session.
+//! It runs before the connection's next request is read, because it records the client's software
+//! in the session.
 
 use super::Handlers;
 use super::context::RequestContext;
@@ -67,7 +68,7 @@ fn versions_and_features(broker: &Broker, version: i16) -> ApiVersionsResponse {
     }
 }
 
-/// KIP-1242: a client may name the cluster and the broker that it expects at this address.
+/// Checks the cluster and the broker that the client expects here, if it names them (KIP-1242).
 fn check_destination(handlers: &Handlers, request: &ApiVersionsRequest) -> Result<(), ErrorCode> {
     match (request.cluster_id.as_deref(), request.node_id) {
         (None, -1) => Ok(()),

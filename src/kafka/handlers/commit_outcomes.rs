@@ -13,7 +13,7 @@ pub struct CommitOutcomes {
 }
 
 impl CommitOutcomes {
-    /// `result` is the coordinator's, for the partitions that exist.
+    /// Indexes the coordinator's `result`, which covers the partitions that exist.
     pub fn new(result: Result<PartitionErrors, ErrorCode>, topics_by_id: bool) -> Self {
         let by_partition = result.map(|topics| {
             let mut codes = HashMap::new();
@@ -27,7 +27,7 @@ impl CommitOutcomes {
         Self { by_partition, topics_by_id }
     }
 
-    /// `topic` is `None` if it does not exist.
+    /// The error code of one partition. `topic` is `None` if it does not exist.
     pub fn code(&self, topic: Option<&Arc<TopicImage>>, partition: i32) -> i16 {
         let error = match (topic, &self.by_partition) {
             (None, _) if self.topics_by_id => ErrorCode::UnknownTopicId,

@@ -31,7 +31,8 @@ pub async fn handle(
     CreateAclsResponse { results: results.collect(), ..Default::default() }
 }
 
-/// Refuses a new Deny that would protect nothing. An Allow can wait for the upgrade.
+/// Refuses a new Deny for a user group until `metadata.version` 8 is finalized, because it would
+/// protect nothing. An Allow can wait for the upgrade.
 fn check_finalized(image: &MetadataImage, acl: AccessControlEntry) -> Result<AccessControlEntry, AclError> {
     let level = FeatureLevel::METADATA_8;
     let denies_group = acl.permission == AclPermission::Deny && acl.principal.starts_with(UserGroups::PREFIX);
@@ -43,7 +44,7 @@ fn check_finalized(image: &MetadataImage, acl: AccessControlEntry) -> Result<Acc
     Ok(acl)
 }
 
-/// The controller validates the names and assigns the id.
+/// Converts one entry of the request. The controller validates the names and assigns the id.
 fn parse(creation: AclCreation) -> Result<AccessControlEntry, AclError> {
     if !creation.principal.contains(':') {
         return Err(AclError::new(ErrorCode::InvalidRequest, "the principal must have the form `User:NAME`"));

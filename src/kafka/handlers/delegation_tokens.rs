@@ -14,10 +14,11 @@ use std::time::Duration;
 pub const USER: &str = "User";
 /// The timestamps of a response with an error.
 pub const NO_TIMESTAMP: i64 = -1;
-/// These requests have no timeout of their own.
+/// How long to wait for the controller. These requests have no timeout of their own.
 const TIMEOUT: Duration = Duration::from_secs(15);
 
-/// Refuses anonymous callers, and those that hold a token: they could extend their own access.
+/// The broker's token issuer. Refuses anonymous callers, and those that logged in with a token:
+/// they could extend their own access.
 pub fn issuer<'a>(handlers: &'a Handlers, context: &RequestContext) -> Result<&'a TokenIssuer, i16> {
     if !matches!(context.session.login, LoginKind::Sasl | LoginKind::Certificate) {
         return Err(ErrorCode::DelegationTokenRequestNotAllowed.code());
@@ -31,7 +32,7 @@ pub async fn find(handlers: &Handlers, issuer: &TokenIssuer, hmac: &[u8]) -> Res
     issuer.find(&handlers.broker.image(), hmac).await.ok_or(ErrorCode::DelegationTokenNotFound.code())
 }
 
-/// Returns the token after the change.
+/// Sends the command to the controller, and returns the token after the change.
 pub async fn submit(handlers: &Handlers, command: SecurityCommand) -> Result<DelegationToken, i16> {
     match handlers.broker.command(ControllerCommand::Security(command), TIMEOUT).await {
         Ok(CommandResponse::Security(SecurityResponse::Token(token))) => token.map_err(|error| error.code()),

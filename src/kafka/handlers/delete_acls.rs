@@ -1,7 +1,8 @@
 //! DeleteAcls (key 31): deletes the ACLs that each filter selects, and returns them.
 //!
-//! A request that selects an ACL which a mirror would restore is refused as a whole. Its other
-//! filters could otherwise delete a user's Deny entries while the copied Allow entries stay.
+//! A mirror copies ACLs from another cluster. A request that selects one which a mirror would
+//! restore is refused as a whole. Its other filters could otherwise delete a user's Deny entries
+//! while the copied Allow entries stay.
 
 use super::Handlers;
 use super::acls::{AclError, parse_filter, submit};

@@ -44,7 +44,7 @@ pub async fn handle(
     DescribeShareGroupOffsetsResponse { groups, ..Default::default() }
 }
 
-/// A partition that is unknown or has no state gets start offset -1, and no error.
+/// One group's start offsets. A partition that is unknown or has no state gets -1, and no error.
 async fn describe(handlers: &Handlers, requested: RequestedGroup) -> Result<(Group, Offsets), GroupError> {
     handlers.groups.check_enabled(&handlers.broker.image(), GroupType::Share)?;
     let offsets = handlers.groups.share_offsets(&requested.group_id).await?;

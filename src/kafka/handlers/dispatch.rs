@@ -1,5 +1,8 @@
 //! Takes every request from its frame to its response, through one entry and one exit.
 //!
+//! An *in-order* handler runs in the connection's reader, before the next request is read. A
+//! *deferred* one runs in its writer, after all earlier responses are written.
+//!
 //! ```text
 //!            ┌ bad header, unsupported API or version ───────────────────────────┐
 //! dispatch ──┼ in-order: decode → handler → (in the writer: await the response) ─┼─→ finish
@@ -247,7 +250,8 @@ async fn decode(
     }
 }
 
-/// The throttle time depends on the response's size, so a throttled response is encoded twice.
+/// Encodes the response with its throttle time. That time depends on the response's size, so a
+/// throttled response is encoded twice.
 fn encode_throttled(
     context: &RequestContext,
     mut body: ResponseKind,
@@ -257,7 +261,7 @@ fn encode_throttled(
     if throttling::settle(context, &mut body, frame.len()) { encode(context, &body) } else { Ok(frame) }
 }
 
-/// Fails only if a handler has set a field that the request's version lacks.
+/// Encodes the response. Fails only if a handler has set a field that the request's version lacks.
 fn encode(context: &RequestContext, body: &ResponseKind) -> Result<Segments, String> {
     encode_response(body, context.version, context.correlation_id)
         .map_err(|error| format!("cannot encode the {} response: {error}", body.key().name()))

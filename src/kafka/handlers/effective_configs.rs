@@ -1,4 +1,5 @@
-//! The effective values of the configs that can differ from their resolved values.
+//! The config values that responses report where the value in effect differs from the *resolved*
+//! one, which the configs and their defaults give.
 //!
 //! A default that the cluster's size caps is described as capped. A replication factor or a minimum
 //! that the operator has set is described as set: it applies once the cluster or the topic grows,
@@ -19,7 +20,7 @@ pub fn replication_factor(topic: &TopicImage) -> usize {
     topic.partitions.iter().map(|partition| partition.replication_factor()).max().unwrap_or(1)
 }
 
-/// The topic need not be in the image yet.
+/// The effective value of a topic config. The topic need not be in the image yet.
 pub fn of_topic(image: &MetadataImage, topic: &str, replicas: usize, resolved: &SourcedValue<'_>) -> Option<String> {
     match resolved.name {
         MIN_INSYNC_REPLICAS if resolved.source == ConfigSource::Default => {

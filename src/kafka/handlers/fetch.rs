@@ -214,8 +214,8 @@ fn partition_data(
     }
 }
 
-/// Compaction keeps empty batches for new replicas, and kafka-go panics on two in a row. A consumer
-/// needs one only at the end of a response, to advance its position.
+/// Drops the empty batches, except a last one, which advances the consumer's position. Compaction
+/// keeps them for new replicas, and kafka-go panics on two in a row.
 fn without_empty_batches(mut batches: Vec<Bytes>) -> impl Iterator<Item = Bytes> {
     let last = batches.pop();
     batches.into_iter().filter(|batch| batch.len() > HEADER_BYTES).chain(last)

@@ -69,7 +69,7 @@ impl Handlers {
     }
 }
 
-/// On first use the topic is created in the background, while the client retries.
+/// The topic for `key_type`. On first use it is created in the background while the client retries.
 fn state_topic(handlers: &Handlers, version: i16, key_type: i8) -> StateTopic {
     let is_missing = |topic| handlers.broker.image().topics.by_name(topic).is_none();
     match key_type {
@@ -98,8 +98,9 @@ fn leader(image: &MetadataImage, advertising: Advertising, topic: &str, key: &st
     topic.partition(partition_of(key, partitions)).map(|p| advertising.leader(p))
 }
 
-/// A code on which the client fails at once and prints the message. librdkafka (up to version 2)
-/// needs an authorization error for that, and the Java client (from version 4) any other.
+/// The error while transactions are disabled. The client must fail at once and print the message:
+/// librdkafka (up to version 2) needs an authorization error for that, and the Java client (from
+/// version 4) any other.
 fn no_transactions(version: i16) -> ErrorCode {
     if version >= 4 { ErrorCode::UnsupportedVersion } else { ErrorCode::TransactionalIdAuthorizationFailed }
 }

@@ -1,4 +1,5 @@
-//! Sends the members of groups to a mirror ([`rookery_mirror::member_export`]).
+//! Sends the members of the user groups that ACLs name to another cluster's mirror, which copies
+//! those ACLs ([`rookery_mirror::member_export`]).
 //!
 //! # Invariants
 //!

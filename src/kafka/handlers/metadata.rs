@@ -156,7 +156,8 @@ fn downgrade(brokers: &Brokers<'_>, version: i16, partition: &mut MetadataRespon
     }
 }
 
-/// An isolated broker sends its clients to the other brokers.
+/// Reports no leader for the partitions that this broker may have lost while it is cut off from the
+/// cluster. Its clients then turn to the other brokers.
 fn withhold_stale_leaders(broker: &Broker, image: &MetadataImage, response: &mut MetadataResponse) {
     let advertising = broker.advertising();
     if !advertising.is_isolated() {

@@ -215,17 +215,17 @@ impl Handlers {
         }
     }
 
-    /// Without `security`, the handlers apply no ACLs and no quotas, and audit nothing.
+    /// Adds ACLs, quotas and auditing. Without `security`, the handlers apply none of them.
     pub fn with_security(self, security: Arc<Security>) -> Self {
         Self { security: Some(security), ..self }
     }
 
-    /// Without `tiering`, no replica can confirm that a topic's tiering may be switched off.
+    /// Adds tiering. Without it, no replica can confirm that a topic's tiering may be switched off.
     pub fn with_tiering(self, tiering: Option<Arc<Tiering>>) -> Self {
         Self { tiering, ..self }
     }
 
-    /// Without a registry, Produce refuses the records of topics that validate schemas.
+    /// Adds the registry. Without it, Produce refuses the records of topics that validate schemas.
     pub fn with_schemas(self, registry: Arc<Registry>) -> Self {
         let validator = schema_validation::SchemaValidator::new(registry, self.replicas.decompressors().clone());
         Self { schemas: Some(Arc::new(validator)), ..self }
@@ -240,7 +240,7 @@ impl Handlers {
         Self { producers: Some(producers), ..self }
     }
 
-    /// Without a coordinator, the handlers refuse transactions.
+    /// Adds the transaction coordinator. Without it, the handlers refuse transactions.
     pub fn with_transactions(self, coordinator: Arc<TransactionCoordinator>) -> Self {
         Self { transactions: Some(coordinator), ..self }
     }

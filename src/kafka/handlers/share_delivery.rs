@@ -39,7 +39,7 @@ pub(super) struct Acknowledgements {
 }
 
 impl Handlers {
-    /// Without a manager, the handlers refuse ShareFetch and ShareAcknowledge.
+    /// Adds share groups. Without them, the handlers refuse ShareFetch and ShareAcknowledge.
     pub fn with_share_groups(self, manager: Arc<ShareManager>, router: Arc<ShareRouter>) -> Self {
         let config = &self.broker.config;
         let sessions_max =

@@ -114,7 +114,7 @@ async fn serve(
     Ok(response(partitions, share.lock_timeout_ms(&key)))
 }
 
-/// Clients retry some errors without a backoff.
+/// Delays an error response, because clients retry some errors without a backoff.
 async fn delay_error(context: &RequestContext, max_wait: Duration) {
     let _ = timeout(max_wait.min(ERROR_DELAY_MAX), context.session.closing.cancelled()).await;
 }
@@ -174,7 +174,7 @@ fn begin_session(
     share.sessions.begin_fetch(key, &update)
 }
 
-/// `None` if the request wants no records, or if its connection or its session ends first.
+/// Acquires records. `None` if the request wants none, or if its connection or session ends first.
 async fn acquire(
     share: &ShareDelivery,
     context: &RequestContext,
@@ -225,7 +225,8 @@ fn fill(data: &mut PartitionData, result: Result<Acquired, RpcError>) {
     }
 }
 
-/// The Java client's `poll` throws `IllegalStateException` for a code that it does not expect.
+/// Maps an error to one that the Java client expects. For any other, its `poll` throws
+/// `IllegalStateException`.
 fn fetch_error(code: ErrorCode) -> ErrorCode {
     use ErrorCode as E;
     match code {

@@ -13,7 +13,8 @@ use rookery_raft::controller::{ControllerError, ControllerRequest, ControllerRes
 use rookery_security::audit::AuditOutcome;
 use std::time::Duration;
 
-/// Short, because the member's session runs meanwhile. A later heartbeat retries.
+/// The wait for the controller: short, because the member's session runs meanwhile. A later
+/// heartbeat retries.
 const CREATE_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub async fn handle(
@@ -43,7 +44,8 @@ async fn heartbeat(
     Ok(outcome.response)
 }
 
-/// Returns the errors. As in Kafka, it creates no topic unless the caller may create them all.
+/// Creates the topics, and returns the errors. As in Kafka, it creates none unless the caller may
+/// create them all.
 async fn create_topics(handlers: &Handlers, context: &RequestContext, mut topics: Vec<NewTopic>) -> Vec<String> {
     let names: Vec<_> = topics.iter().map(|topic| SmolStr::new(&topic.name)).collect();
     let denied = names.iter().filter(|name| !in_handler::may_create_topic(handlers, context, name));

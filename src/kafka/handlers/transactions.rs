@@ -20,7 +20,8 @@ impl Handlers {
         self.transactions().is_ok().then_some(TransactionVersion::new(request_is_v2))
     }
 
-    /// See [`TransactionCoordinator::verify`].
+    /// Asks the coordinator whether the partitions are in the producer's transaction
+    /// ([`TransactionCoordinator::verify`]).
     pub(super) async fn verify_transaction(&self, verification: Verification) -> Result<Verified, ErrorCode> {
         let coordinator = self.transactions()?;
         // A producer from a mirror's source sends no FindCoordinator, and would retry forever.

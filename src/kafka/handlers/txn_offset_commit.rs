@@ -99,7 +99,7 @@ async fn commit(
     handlers.groups.commit_transactional_offsets(partition, commit, verification).await
 }
 
-/// `None` if the transaction has already written to the partition.
+/// Verifies that the partition is in the transaction. `None` if that has already written to it.
 async fn verify(
     handlers: &Handlers,
     partition: &Partition,

@@ -41,7 +41,7 @@ pub async fn handle(
     UpdateFeaturesResponse { error_message: None, results, ..Default::default() }
 }
 
-/// `None` for an unknown upgrade type.
+/// Converts one update for the controller. `None` for an unknown upgrade type.
 fn update(version: i16, update: &FeatureUpdateKey) -> Option<FeatureUpdate> {
     // Kafka's `FeatureUpdate.UpgradeType`.
     let direction = match update.upgrade_type {

@@ -1,4 +1,5 @@
-//! Sends the users and their credentials to a mirror ([`rookery_mirror::user_export`]).
+//! Sends the users and their credentials, in pages, to another cluster's mirror, which copies them
+//! ([`rookery_mirror::user_export`]).
 //!
 //! # Invariants
 //!

@@ -32,9 +32,10 @@ use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 
 const PENDING_LOGINS_MAX: usize = 2048;
-/// Keeps clients that compete for the last connection from evicting each other forever.
+/// The age at which a pending login may be evicted at `max.connections`. It keeps clients that
+/// compete for the last connection from evicting each other forever.
 const LOGIN_GRACE: Duration = Duration::from_millis(500);
-/// Lets a burst of connections wait in the backlog.
+/// How long the node is full before it is crowded. A burst of connections waits in the backlog.
 const CROWDED_AFTER: Duration = Duration::from_secs(5);
 const CROWD_MIN: usize = 16;
 

@@ -145,7 +145,7 @@ impl Authenticator {
         Ok(response(ErrorCode::None))
     }
 
-    /// Returns the lifetime of the session.
+    /// Gives the session the client's identity, and returns the session's lifetime.
     fn establish(
         &mut self,
         mechanism: Mechanism,
@@ -259,7 +259,8 @@ fn wrap_message(header: Option<&RequestHeader>, message: Vec<u8>, lifetime: Opti
     respond(header, SaslAuthenticateResponse { auth_bytes: message.into(), session_lifetime_ms, ..Default::default() })
 }
 
-/// The same response for every cause. A frame without a header cannot carry an error.
+/// The response to a failed login, alike for every cause. A frame without a header cannot carry an
+/// error.
 fn rejection(header: Option<&RequestHeader>, mechanism: Mechanism) -> Handled {
     let message = match mechanism {
         Mechanism::OAuthBearer => r#"Authentication failed: {"status":"invalid_token"}"#,

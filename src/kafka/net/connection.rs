@@ -1,5 +1,9 @@
 //! One client connection: a reader runs its requests in order, and a writer sends the responses in
 //! the same order.
+//!
+//! The *budget* limits the memory of the node's request frames, and the *backlog* the bytes of its
+//! requests that await a response. A client's *pace* is the least speed at which it must transfer a
+//! frame while others wait for its memory.
 
 use super::activity::{Activity, PendingResponse};
 use super::authenticator::{Authenticator, Route};

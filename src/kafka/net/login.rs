@@ -16,8 +16,9 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncBufRead, AsyncReadExt, AsyncWrite};
 
-/// For the TLS handshake and SASL together. A JVM with little CPU can need over 10 s, and would
-/// start again each time. Eviction, not this limit, keeps stalled logins from locking others out.
+/// The time limit for the TLS handshake and SASL together. A JVM with little CPU can need over 10
+/// s, and would start again each time. Eviction, not this limit, keeps stalled logins from locking
+/// others out.
 pub(super) const LOGIN_TIME_MAX: Duration = Duration::from_secs(60);
 /// How long a refused client has to close first. kafka-python discards a response that it reads
 /// together with the end of the stream, and would report a lost connection instead of the reason.
@@ -35,7 +36,8 @@ pub(super) struct Login {
 }
 
 impl Login {
-    /// Returns `None` if the connection must close. The reason is already logged.
+    /// Runs SASL, if the listener has it. `None` if the connection must close; the reason is
+    /// logged.
     pub async fn complete<'a>(
         self,
         input: &mut (impl AsyncBufRead + Unpin),

@@ -1,4 +1,4 @@
-//! Requests within `socket.request.max.bytes` that are too large for a small node's memory.
+//! Handles requests within `socket.request.max.bytes` that are too large for a small node's memory.
 //!
 //! A client that is disconnected sends the same request again, so each of them gets a response.
 //! Produce is written in parts (`produce_parts.rs`). Any other request is read, discarded and
@@ -86,7 +86,7 @@ impl<'a, R: AsyncBufRead + Unpin> FrameStream<'a, R> {
         Ended::Refused(format!("invalid request of {} bytes, at byte {}: {why}", self.length, self.position))
     }
 
-    /// Waits for memory. That time does not count against the client's pace.
+    /// Waits for memory. That time does not count against the client's time limit (`pace.rs`).
     pub async fn reserve(
         &mut self,
         taken: impl Future<Output = MemoryReservation>,
@@ -118,7 +118,7 @@ impl<'a, R: AsyncBufRead + Unpin> FrameStream<'a, R> {
         Ok(read)
     }
 
-    /// The caller has reserved memory for `count` bytes, or has bounded it.
+    /// Reads `count` bytes. The caller has reserved memory for them, or has bounded their number.
     pub async fn bytes(&mut self, count: usize) -> Result<Bytes, Ended> {
         let end = self.end_of(count)?;
         let mut bytes = BytesMut::with_capacity(count);

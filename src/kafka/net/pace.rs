@@ -1,4 +1,4 @@
-//! Decides when a slow client is disconnected.
+//! Decides when a slow client is disconnected. Its *pace* is the time that a transfer may take:
 //!
 //! | transfer | pace |
 //! |---|---|

@@ -153,11 +153,12 @@ impl<'a, 'c> PartWriter<'a, 'c> {
         }
     }
 
-    /// `frame` is positioned at the header's client id.
+    /// Reads and writes all parts, and returns the response. `frame` is at the header's client id.
     pub async fn write(mut self, mut frame: FrameStream<'_, impl AsyncBufRead + Unpin>) -> Result<Handled, Ended> {
         let version = self.header.api_version;
         let is_flexible = ApiKey::Produce.is_flexible(version);
-        self.header.client_id = frame.text(false).await?;
+        let is_compact = false;
+        self.header.client_id = frame.text(is_compact).await?;
         frame.skip_tags(is_flexible).await?;
         self.request.transactional_id = frame.text(is_flexible).await?;
         self.request.acks = frame.i16().await?;
@@ -186,7 +187,7 @@ impl<'a, 'c> PartWriter<'a, 'c> {
         Ok(Handled::Reply(Reply { frame: response, held: Some(Box::new(self.result_memory)) }))
     }
 
-    /// Returns whether there was memory for the results of all partitions.
+    /// Reads the batches into parts. Returns whether there was memory for all partitions' results.
     async fn read_topics(
         &mut self,
         frame: &mut FrameStream<'_, impl AsyncBufRead + Unpin>,
@@ -308,7 +309,7 @@ impl<'a, 'c> PartWriter<'a, 'c> {
     }
 }
 
-/// An error is the reason to close the connection.
+/// Awaits and decodes a part's response. An error is the reason to close the connection.
 async fn response_of(mut handled: Handled, version: i16) -> Result<ProduceResponse, String> {
     let frame = loop {
         match handled {

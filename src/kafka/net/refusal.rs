@@ -79,7 +79,7 @@ fn each<E, R: Default>(entries: impl IntoIterator<Item = E>, results: &mut Vec<R
     }));
 }
 
-/// `None` for an API that has no handler.
+/// The response that refuses `request`. `None` for an API that has no handler.
 fn error_response(request: RequestKind, version: i16, message: &SmolStr) -> Option<ResponseKind> {
     let code = match request.key() {
         ApiKey::Produce => ErrorCode::RecordListTooLarge.code(),

@@ -1,4 +1,5 @@
-//! Decides whether compaction explains the records that only one log has.
+//! Decides whether compaction explains the records that only one of two logs has: a mirrored
+//! partition and its source.
 //!
 //! The key of such a record is *suspect* until both logs have the same later record for it. The
 //! keys that stay suspect are looked up in both logs, and must have the same latest value. If they

@@ -1,4 +1,4 @@
-//! Compares one partition's logs on both clusters, while both may change.
+//! Compares a mirrored partition with its source, while both logs may change.
 //!
 //! A batch that both logs have must be equal except for its leader epoch, and for what a cleaner
 //! has removed (`pairs`). A record that only one log has is accepted if compaction explains it

@@ -1,4 +1,4 @@
-//! Aligns the batches of two logs by offset.
+//! Aligns the batches of a mirrored partition and of its source by offset, for their comparison.
 
 use super::{Logs, Side};
 use crate::fetcher::has_new_header;

@@ -1,9 +1,10 @@
-//! Watches the source after a promotion or failover. Reports its records beyond the switch offsets,
-//! and its new topics after the mirror has closed. An unreachable source is expected here, and
-//! leaves the last findings in place.
+//! Watches a mirror's source after the *switch*: the promotion or failover that made its topics
+//! writable here. Reports the source's records beyond the offsets of the switch, and its new topics
+//! after the mirror has closed. An unreachable source is expected, and leaves the last *findings*
+//! (errors and notices in the mirror's status) in place.
 //!
 //! Records that came from this cluster do not count: those that the source mirrors after `reverse`,
-//! and those of a paused return.
+//! and those of a paused *return*, which produces local records back to the source.
 
 use super::{LocalTopic, MirrorRun, Origin, listed, notice, problem};
 use crate::error::MirrorError;
@@ -125,7 +126,7 @@ impl SourceWatch {
 }
 
 impl ExtraRecords {
-    /// A partition that was added after the switch has no switch offset.
+    /// Records the source's end. A partition that was added after the switch has no switch offset.
     fn update(&mut self, partition: i32, switch_offset: Option<i64>, source_end: i64) {
         let range = switch_offset.unwrap_or(0)..source_end;
         if range.is_empty() {
@@ -135,8 +136,8 @@ impl ExtraRecords {
         }
     }
 
-    /// For a partition that is empty on the source, so that no batch can be compared. If both logs
-    /// end at the same offset, the source has mirrored this cluster.
+    /// Forgets a partition that is empty on the source if both logs end at the same offset. No
+    /// batch can be compared, but equal ends show that the source has mirrored this cluster.
     fn drop_emptied(&mut self, partition: i32, local_end: i64) {
         if self.ranges.get(&partition).is_some_and(|range| range.end == local_end) {
             self.ranges.remove(&partition);

@@ -1,7 +1,8 @@
-//! Records when topics last caught up, so that a new leader knows how old its copy is.
+//! Records when mirrored topics last caught up with their source, so that a new leader knows how
+//! old its copy is.
 //!
-//! A first copy that is slow enough to miss tombstones only gets a finding, because a resync would
-//! take just as long.
+//! A first copy that is slow enough to miss tombstones only gets a *finding* (a message in the
+//! mirror's status), because copying the topic again would take just as long.
 
 use super::run::Progress;
 use super::{LocalTopic, MirrorRun, notice};

@@ -1,4 +1,6 @@
-//! The coordinator of a mirror: the one broker that polls the source and drives promotions.
+//! The coordinator of a mirror: the one broker that polls the source and drives *promotions*. A
+//! promotion stops writes on the source with a *fence*, waits for the copy to complete, and makes
+//! the topics writable here.
 //!
 //! | file | job |
 //! |---|---|
@@ -105,7 +107,8 @@ impl Coordinators {
         })
     }
 
-    /// `None` while this broker has no task for the mirror, unless its settings are the cause.
+    /// The coordinator's report. `None` while this broker has no task for the mirror, unless its
+    /// settings are the cause.
     pub fn report(&self, mirror: &str) -> Option<CoordinatorReport> {
         let task = self.running.lock().get(mirror).map(|running| running.task.clone());
         if let Some(task) = task {

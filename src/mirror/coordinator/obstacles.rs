@@ -1,4 +1,5 @@
-//! Finds what would keep a promotion from ending, before a fence stops any producer.
+//! Finds what would keep a *promotion* (the planned move of mirrored topics to this cluster) from
+//! ending, before its *fence* stops the source's producers.
 //!
 //! The checks change nothing on the source. On this cluster they run only the copies that the
 //! mirror repeats anyway, so that the results are current.

@@ -1,4 +1,7 @@
 //! `promote --dry-run`: runs the checks of a promotion, and lists all that fail.
+//!
+//! A *promotion* makes mirrored topics writable here once their copy is complete. Its *fence* stops
+//! writes on the source, whose log ends must then stay the same for a *quiet period*.
 
 use super::fence::{self, Step};
 use super::obstacles::{self, Obstacles, OlderTransactions, offsets_of};

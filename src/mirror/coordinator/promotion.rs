@@ -1,5 +1,6 @@
-//! Moves all topics of a promotion from `Promoting` to `Switching` at once, without losing an
-//! acknowledged record.
+//! Drives *promotions*, which make mirrored topics writable here without losing an acknowledged
+//! record. A *fence* stops writes on the source, and then all topics of the promotion go from
+//! `Promoting` to `Switching` at once.
 //!
 //! Each round takes each promotion through these steps. If any topic fails one, the round ends for
 //! the whole promotion, and that topic's status names what it waits for.

@@ -1,4 +1,6 @@
-//! The conditions of a promotion. Each error completes the phrase "waiting for".
+//! The conditions of a *promotion*, which makes mirrored topics writable here. Its *fence* stops
+//! writes on the source, whose log ends must then stay the same for a *quiet period*. Each error
+//! completes the phrase "waiting for".
 
 use crate::fetcher::PartitionProgress;
 use rookery_raft::mirror::SourceFence;

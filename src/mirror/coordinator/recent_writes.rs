@@ -1,4 +1,6 @@
-//! Holds the promotion of a topic that cannot be fenced while it may still have a producer.
+//! Delays a topic's *promotion* (its planned move to this cluster) while the source may still have
+//! a producer. It applies to topics that cannot be *fenced*, that is, closed to writes on the
+//! source.
 //!
 //! A partition is idle once this coordinator has seen the same end on the source for
 //! [`IDLE_PERIOD`]. A growth within that period is a write, whatever the records' timestamps are.

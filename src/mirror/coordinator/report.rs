@@ -1,4 +1,7 @@
-//! What a coordinator knows beyond the metadata. The serde names are sent between nodes.
+//! What a mirror's coordinator knows beyond the metadata. The serde names are sent between nodes.
+//!
+//! A *finding* is an error or a notice in the mirror's status. A *return* produces the records that
+//! were written here back to the source.
 
 use crate::error::printable;
 use rookery_api::{MirrorFinding, MirrorGroupsStatus, MirrorLag};

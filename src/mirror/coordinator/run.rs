@@ -1,4 +1,6 @@
-//! [`MirrorRun`]: the handle that all tasks of one coordinator epoch share.
+//! [`MirrorRun`]: the handle that all tasks of a mirror's coordinator share during one epoch.
+//!
+//! A topic has *switched* once a promotion (planned) or a failover has made it writable here.
 
 use super::report::{Observations, TopicNote};
 use crate::context::MirrorContext;
@@ -19,7 +21,8 @@ const CHANGES_PER_COMMAND: usize = 1000;
 
 pub type Progress = BTreeMap<TopicIdPartition, PartitionProgress>;
 
-/// A run ends when its broker stops coordinating, or when the mirror's source or patterns change.
+/// One coordinator's work on one mirror. It ends when the broker stops coordinating, or when the
+/// mirror's source or patterns change.
 #[derive(Clone)]
 pub struct MirrorRun {
     pub ctx: Arc<MirrorContext>,
@@ -98,7 +101,7 @@ impl MirrorRun {
         })
     }
 
-    /// `None` once the mirror is deleted or has another coordinator epoch.
+    /// The mirror's metadata. `None` once it is deleted or has another coordinator epoch.
     pub fn mirror(&self) -> Option<Mirror> {
         self.ctx.image().mirrors().get(&self.name).filter(|mirror| mirror.coordinator_epoch == self.epoch).cloned()
     }
@@ -110,7 +113,7 @@ impl MirrorRun {
         local_topics(&image, selected.map(|(id, _)| id))
     }
 
-    /// False once every topic has switched.
+    /// Whether the mirror still depends on its source. False once every topic has switched.
     pub fn needs_source(&self) -> bool {
         let image = self.ctx.image();
         let states: Vec<&TopicState> = image.mirrors().topics_of(&self.name).map(|(_, topic)| &topic.state).collect();

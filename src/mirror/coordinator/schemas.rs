@@ -1,4 +1,5 @@
-//! Holds a promotion while `_schemas` is not copied: consumers could not decode the other topics.
+//! Delays a *promotion* (the planned move of mirrored topics to this cluster) while `_schemas` is
+//! not copied: consumers could not decode the other topics.
 
 use super::MirrorRun;
 use super::readiness::nearly_caught_up;

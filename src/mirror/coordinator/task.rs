@@ -1,4 +1,6 @@
-//! The loops of one mirror. They run concurrently, so a slow request delays only its own loop.
+//! The loops that a mirror's coordinator runs: they poll the source and drive *promotions*, which
+//! make its topics writable here. They run concurrently, so a slow request delays only its own
+//! loop.
 //!
 //! Each loop runs at once when the mirror's spec, its phase or a topic's state changes, and
 //! otherwise at an interval.
@@ -46,7 +48,7 @@ pub(super) struct MirrorTask {
 struct Wakeups(watch::Receiver<()>);
 
 impl Wakeups {
-    /// Returns whether a change ended the wait.
+    /// Waits for a change or for `interval`. Returns whether a change ended the wait.
     async fn wait(&mut self, interval: Duration) -> bool {
         timeout(interval, self.0.changed()).await.is_ok()
     }
@@ -76,7 +78,7 @@ impl MirrorTask {
         report
     }
 
-    /// Runs until it is dropped.
+    /// Runs all loops, until the future is dropped.
     pub async fn drive(self: Arc<Self>) {
         let (changes, _) = watch::channel(());
         let loops = [
@@ -204,7 +206,8 @@ impl MirrorTask {
         }
     }
 
-    /// Sets and lifts fences in one loop, so that those requests never overlap.
+    /// Drives promotions. One loop sets and lifts their fences, which stop writes on the source, so
+    /// that those requests never overlap.
     async fn promote(&self, mut wakeups: Wakeups) {
         let mut promotions = Promotions::default();
         let mut fencer = Fencer::default();

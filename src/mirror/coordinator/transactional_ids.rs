@@ -1,4 +1,4 @@
-//! Names the source's transactional producers, which must be restarted here.
+//! Names the source's transactional producers, which must be restarted when they move here.
 //!
 //! A mirror copies no state of transaction coordinators, so this cluster refuses a running producer
 //! with INVALID_PRODUCER_ID_MAPPING.
@@ -13,7 +13,7 @@ use rookery_coordinator::group::mirrored::OWN_GROUP_PREFIX;
 use rookery_protocol::messages::ListTransactionsRequest;
 
 const KIND: &str = "transactional_id";
-/// Further ids share one notice.
+/// The most ids that get a notice of their own. Further ones share one.
 const NAMED_MAX: usize = 50;
 
 /// A notice for each id. Kafka lists an id for a week after its last use, whatever its topics.

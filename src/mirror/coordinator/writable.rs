@@ -1,4 +1,5 @@
-//! Whether producers can write to a topic here once it has switched.
+//! Checks that producers could write to a mirrored topic once it is promoted, and so stops being a
+//! read-only copy.
 //!
 //! The mirror does not know the producers' principals. So it objects to ACLs only if they stop
 //! every writer, as the copy of an operator's write freeze does.

@@ -1,4 +1,5 @@
-//! Decisions about fetched batches. They read only headers: the log checks each CRC as it appends.
+//! Decides which batches from a mirror's source can be appended, and whether two are copies of one.
+//! It reads only headers: the log checks each CRC as it appends.
 
 use rookery_protocol::batch::{BatchError, RecordBatchHeader};
 use rookery_raft::mirror::{REPORTED_EPOCHS_MAX, SourceEpoch};

@@ -1,4 +1,5 @@
-//! [`Copier`]: carries out a [`Cursor`]'s decisions on one local log.
+//! [`Copier`]: applies the responses of a mirror's source to one local log. Its [`Cursor`] decides
+//! what each response means, and first *validates* that the local log is a prefix of the source's.
 
 use super::LeaderPartition;
 use super::batches::Prefix;
@@ -146,7 +147,8 @@ impl Copier {
             Step::Fill(end) => {
                 let from = self.cursor.log_end();
                 self.fill(end)?;
-                self.log_skip(from, "compacted", false);
+                let is_expected = false;
+                self.log_skip(from, "compacted", is_expected);
             }
             Step::Append(prefix) => {
                 self.served_at = now;

@@ -1,4 +1,6 @@
-//! [`Cursor`]: where a partition fetches next, and what each response means. No I/O.
+//! [`Cursor`]: where a mirrored partition fetches next, and what each response means. No I/O.
+//!
+//! Before it copies, the cursor *validates* that the local log is a prefix of the source's.
 //!
 //! | from | to | when |
 //! |---|---|---|

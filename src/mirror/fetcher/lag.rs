@@ -1,4 +1,4 @@
-//! [`LagTracker`]: how far one partition is behind, and how fast it copies. No I/O.
+//! [`LagTracker`]: how far a mirrored partition is behind, and how fast it copies. No I/O.
 //!
 //! The tracker samples the source's high watermark. Once the local one has reached a sample, the
 //! copy is complete up to that sample's time. Record timestamps, which producers choose, only give

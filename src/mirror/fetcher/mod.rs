@@ -1,5 +1,8 @@
 //! Copies the records of the mirrored partitions that this broker leads.
 //!
+//! A log's position is *validated* once the log is known to be a prefix of the source's. A
+//! partition is *switching* while a promotion or a failover makes it writable here.
+//!
 //! In: metadata images and the source's responses. Out: appends, reports to the controller, and
 //! [`PartitionProgress`]. A fetcher never truncates a log, and never writes to the source.
 //!

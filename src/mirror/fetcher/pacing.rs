@@ -1,4 +1,5 @@
-//! How much a worker fetches, and how long it waits for the local disk and the followers.
+//! How much a mirror fetches from one source broker, and how long it waits for the local disk and
+//! the followers.
 
 use rookery_base::backoff::Backoff;
 use rookery_raft::ids::LeaderEpoch;

@@ -1,4 +1,5 @@
-//! Requests the source's log starts, log ends and epoch ends, to validate many local logs at once.
+//! Requests the log starts, log ends and epoch ends of a mirror's source. They validate, for many
+//! local logs at once, that each is a prefix of the source's.
 //!
 //! The requests use the fetch connection and carry the leader epoch, so that they describe the same
 //! log as the fetches that follow.

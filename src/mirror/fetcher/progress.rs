@@ -42,7 +42,7 @@ pub struct PartitionProgress {
     pub error: Option<String>,
 }
 
-/// `None` until the replica has become the leader.
+/// Reads a partition's progress. `None` until the replica has become the leader.
 pub(super) fn read(
     leader_partition: &LeaderPartition,
     topic: &MirroredTopic,

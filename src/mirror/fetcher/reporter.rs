@@ -1,4 +1,5 @@
-//! Sends leaders' reports to the controller. Those that arrive during one command share the next.
+//! Sends the reports of mirrored partitions' leaders to the controller. Those that arrive during
+//! one command share the next.
 
 use crate::context::MirrorContext;
 use rookery_raft::mirror::{LeaderReport, MirrorCommand};
@@ -10,12 +11,12 @@ const REPORTS_PER_COMMAND: usize = 1000;
 
 type Queued = (LeaderReport, oneshot::Sender<Result<(), String>>);
 
-/// The queue is bounded by the partitions, since each waits for the result of its report.
+/// Queues reports. The partitions bound the queue, since each waits for the result of its report.
 #[derive(Clone)]
 pub struct Reporter(mpsc::UnboundedSender<Queued>);
 
 impl Reporter {
-    /// The caller runs the future.
+    /// Returns the handle, and the future that sends its reports. The caller runs that future.
     pub fn start(ctx: Arc<MirrorContext>) -> (Self, impl Future<Output = ()> + Send) {
         let (sender, queue) = mpsc::unbounded_channel();
         (Self(sender), run(ctx, queue))

@@ -67,7 +67,8 @@ impl SourceRoutes {
         routes
     }
 
-    /// Fails without a message until the topic's metadata has been requested.
+    /// The partition's route. Fails without a message until the topic's metadata has been
+    /// requested.
     fn find(&self, leader_partition: &LeaderPartition) -> Result<Route, Option<String>> {
         let (code, partitions) = self.topics.get(&*leader_partition.topic).ok_or(None::<String>)?;
         rookery_client::check(*code, None).map_err(|error| Some(format!("the source returned {error}")))?;

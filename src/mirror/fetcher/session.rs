@@ -68,7 +68,8 @@ impl FetchSession {
         found.copied()
     }
 
-    /// `id` must belong to a topic of [`Self::set_topics`].
+    /// Adds or updates a partition, or removes it (`None`). Its topic must be one of
+    /// [`Self::set_topics`].
     pub fn set(&mut self, id: TopicIdPartition, position: Option<FetchPosition>) {
         let before = match position {
             Some(position) => self.positions.insert(id, position),
@@ -132,7 +133,7 @@ impl FetchSession {
         FetchRequest { session_id: 0, session_epoch: -1, topics, ..Default::default() }
     }
 
-    /// `session_id` is 0 if the source keeps no session.
+    /// Advances the epoch after a response. `session_id` is 0 if the source keeps no session.
     pub fn responded(&mut self, session_id: i32) {
         self.id = session_id;
         self.epoch = if session_id == 0 { 0 } else { self.epoch.checked_add(1).unwrap_or(1) };

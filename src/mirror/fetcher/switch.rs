@@ -1,5 +1,6 @@
-//! The leader's part of `Switching`: commit the log, report its end, abort the open transactions,
-//! and report again. It needs no source, and a new leader can start over at any point.
+//! The leader's part in making a mirrored partition writable (the state `Switching`): commit the
+//! log, report its end, abort the open transactions, and report again. It needs no source, and a
+//! new leader can start over at any point.
 
 use super::LeaderPartition;
 use super::pacing::{BACKOFF, committed};

@@ -1,7 +1,8 @@
 //! Fetches one mirror's partitions from one source broker, on one connection.
 //!
-//! Each partition is in the fetch session, is due for validation, or waits: for a backoff, a report
-//! or its high watermark. Appends only queue their writes, so the next fetch overlaps the sync.
+//! Each partition is in the fetch session, is due for *validation* (the check that its log is a
+//! prefix of the source's), or waits: for a backoff, a report or its high watermark. Appends only
+//! queue their writes, so the next fetch overlaps the sync.
 //!
 //! A partition that is behind and gets no batch in its turn is fetched alone, between two fetches
 //! of the session. Only such a response shows that the source has no batch for it.
@@ -299,7 +300,8 @@ impl Worker {
         Ok(())
     }
 
-    /// A poll cannot be interrupted, so it is short while a partition may soon need a fetch.
+    /// The next fetch's longest wait. A poll cannot be interrupted, so it is short while a
+    /// partition may soon need a fetch.
     fn poll_time(&self, now: Duration) -> Duration {
         if !self.unvalidated.is_empty() || !self.unserved.is_empty() {
             POLL_MIN
@@ -310,7 +312,8 @@ impl Worker {
         }
     }
 
-    /// Returns the appended bytes. `order` is the one in which the source has read, if it is known.
+    /// Applies a response, and returns the appended bytes. `order` is the one in which the source
+    /// has read, if it is known.
     fn receive(
         &mut self,
         response: FetchResponse,

@@ -1,4 +1,5 @@
-//! Tracks whether the source's offsets have replaced those that an `attach` found here.
+//! Tracks whether the source's group offsets have replaced the local ones after an `attach`, which
+//! makes a promoted or failed-over topic follow its source again.
 //!
 //! Until then, a group may be past records that only a failover drill has read, and only the source
 //! has its real offsets. The state is in memory, so a new coordinator assumes the worst until its
@@ -20,8 +21,8 @@ pub const OFFSETS_BEFORE_ATTACH: &str = "the offsets may still be those from bef
 pub struct ReplacedOffsets(BTreeMap<TopicId, usize>);
 
 impl ReplacedOffsets {
-    /// Records that the offsets of the `stored` topics were replaced. A store of held offsets
-    /// (invariant 7 in `mod.rs`) counts too, because it moves such offsets to the log start.
+    /// Records that the offsets of the `stored` topics were replaced. A store that only moves
+    /// offsets to the log start counts too (invariant 7 in `mod.rs`).
     pub fn record(&mut self, image: &MetadataImage, stored: impl Iterator<Item = TopicId>) {
         self.0.retain(|id, _| image.mirrors().topic(*id).is_some());
         self.0.extend(stored.filter_map(|id| Some((id, times_mirrored_if_attached(image, id)?))));

@@ -1,4 +1,5 @@
-//! Checks group offsets and configs for a dry run, and compares both clusters' for `verify`.
+//! Checks group offsets and configs for a mirror's dry run, and compares those of both clusters for
+//! `rookery mirror verify`.
 
 use super::configs;
 use super::reading::{Groups, ReadMode, read_groups};
@@ -77,7 +78,7 @@ pub async fn plan(memory: &Pool, source: &Remote, selection: &Selection) -> (Vec
 /// The number of compared groups, and the source's offsets and configs that differ here.
 ///
 /// Groups keep committing, so a difference counts only if it lasts for [`COPY_TIME`].
-/// Switched topics are skipped, because their groups have moved on.
+/// Promoted and failed-over topics are skipped: their groups have moved on.
 pub async fn differences(run: &MirrorRun, topics: &[String]) -> Result<(usize, Vec<MirrorFinding>), MirrorError> {
     let mirrored: BTreeSet<String> = run.topics(|state| state.is_mirrored()).into_iter().map(|t| t.name).collect();
     let topics: BTreeSet<&str> = topics.iter().filter(|name| mirrored.contains(*name)).map(String::as_str).collect();

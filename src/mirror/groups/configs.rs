@@ -1,4 +1,4 @@
-//! Copies the configs that are set on groups, such as the settings of a queue.
+//! Copies the configs that are set on the source's groups, such as those of a queue (share group).
 //!
 //! The mirror changes or removes only a config that it has set, which the metadata records as
 //! `NAME:GROUP`. A different local value stays, and is reported.
@@ -187,7 +187,8 @@ fn compare(source: &Configs, local: &Configs, owned: &BTreeSet<String>) -> (Chan
     (changes, kept)
 }
 
-/// A source of an earlier release can hold an invalid value, which must not block the others.
+/// Removes and reports invalid values. A source of an earlier release can hold one, and it must not
+/// block the others.
 fn remove_invalid(group: &str, changes: &mut Changes) -> Vec<MirrorFinding> {
     let mut findings = Vec::new();
     changes.retain(|name, value| {

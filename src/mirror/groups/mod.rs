@@ -1,4 +1,8 @@
-//! Copies the offsets and configs of groups.
+//! Copies the offsets and configs of groups from a mirror's source.
+//!
+//! A *snapshot* is one read of the source's offsets. A *promotion* makes topics writable here once
+//! their copy is complete. A *conflict* is something here, such as a local commit, that keeps a
+//! group's offsets from being copied. A *queue* is a share group.
 //!
 //! | file | job |
 //! |---|---|

@@ -1,6 +1,8 @@
-//! The offsets of one read, and the source's high watermarks after it.
+//! One read of the source's group offsets, and the source's high watermarks after it.
 //!
-//! A snapshot keeps its watermarks, so the copy reaches them however fast the source grows.
+//! The offsets are stored once the local logs reach those watermarks. A snapshot keeps them, so the
+//! copy reaches them however fast the source grows. Meanwhile offsets may be sent as *held*: they
+//! then only set a missing, adopted or lower local offset to the log start.
 
 use super::reading::{Groups, ReadMode, read_groups};
 use crate::coordinator::{LocalTopic, MirrorRun};

@@ -1,4 +1,5 @@
-//! Sends the offsets of a snapshot to the local group coordinators, in one request per broker.
+//! Sends the group offsets of one read of the source (a *snapshot*) to the local group
+//! coordinators, in one request per broker.
 //!
 //! It sends all offsets, and the coordinators write those that differ. So nothing here can get out
 //! of step with a failover, or with an operator who deletes local offsets.

@@ -1,7 +1,11 @@
-//! [`GroupSync`]: copies the groups of one mirror periodically, and a last time for a promotion.
+//! [`GroupSync`]: copies the groups of one mirror periodically, and a last time for a *promotion*,
+//! which makes its topics writable here.
 //!
-//! Both may run at once. They share only the writer, so the final copy never waits for a periodic
-//! read of offsets. Every "waits for" text completes the phrase "waiting for".
+//! A *snapshot* is one read of the source's offsets. It waits until the records before them are
+//! copied. Meanwhile *held* offsets stand in for them, at the local log start.
+//!
+//! Both copies may run at once. They share only the writer, so the final copy never waits for a
+//! periodic read of offsets. Every "waits for" text completes the phrase "waiting for".
 
 use super::attached::ReplacedOffsets;
 use super::configs;
@@ -126,7 +130,8 @@ impl GroupSync {
         found
     }
 
-    /// Only storing offsets reveals a conflict, so this advances the periodic copy.
+    /// The groups whose local use conflicts with the copy. Only storing offsets reveals that, so
+    /// this advances the periodic copy.
     async fn conflicts(&self, topics: &[LocalTopic]) -> Obstacles {
         let began = Instant::now();
         let guard = self.poll_lock.lock().await;
@@ -235,7 +240,7 @@ impl GroupSync {
         topics.iter().map(|id| (*id, results.remove(id).unwrap_or_else(|| Err(others.clone())))).collect()
     }
 
-    /// An error applies to the topics that have no entry in `results`.
+    /// The work of `finish`. An error applies to the topics that have no entry in `results`.
     async fn store_final(
         &self,
         topics: &[TopicId],
@@ -334,7 +339,7 @@ impl GroupSync {
         }
     }
 
-    /// Fails only if a retry may help.
+    /// Copies the group configs. Fails only if a retry may help.
     async fn copy_configs(&self, snapshot: &Snapshot) -> Result<(), MirrorError> {
         let _guard = self.config_lock.lock().await;
         self.state.lock().next_configs = Some(Instant::now() + CONFIG_INTERVAL);

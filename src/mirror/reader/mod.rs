@@ -1,4 +1,4 @@
-//! Reads a range of one partition's log, batch by batch, from either cluster.
+//! Reads a range of one partition's log, batch by batch, from a mirror's source or this cluster.
 //!
 //! A reader holds one fetch response. It skips offsets only on evidence that they are gone: a later
 //! log start, or a later batch. Repeated empty responses count only for a source's compacted topic.
@@ -26,7 +26,7 @@ const EMPTY_RESPONSE_BACKOFF: Duration = Duration::from_millis(200);
 
 /// One partition of one cluster. Errors are messages for the operator.
 pub(crate) trait Log: Sync {
-    /// Below the log start, returns the log start and no records.
+    /// Fetches from `offset`. Below the log start, returns the log start and no records.
     fn fetch(&self, offset: i64, isolation: IsolationLevel) -> BoxFuture<'_, Result<PartitionData, String>>;
 
     /// Whether compaction can remove the last batch below the high watermark.

@@ -1,4 +1,4 @@
-//! Opens every connection to a source.
+//! Opens every connection to a mirror's source cluster.
 //!
 //! # Invariants
 //!

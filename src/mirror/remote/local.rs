@@ -1,5 +1,6 @@
-//! Requests to this cluster. They travel in envelopes as the node principal, which no login yields
-//! and no ACL or quota limits. Envelopes have no listener, so routing comes from the local image.
+//! A mirror's requests to this cluster. They travel in envelopes, like forwarded requests, as the
+//! node principal, which no login yields and no ACL or quota limits. Envelopes have no listener, so
+//! routing comes from the local image.
 
 use super::{CONFIG, PartitionLeader};
 use crate::error::MirrorError;
@@ -29,7 +30,8 @@ pub(super) struct LocalCluster {
 }
 
 impl LocalCluster {
-    /// This node if it is a broker, so that its image shows a change when the response arrives.
+    /// An active broker. It prefers this node, whose image then shows a change when the response
+    /// arrives.
     pub fn any_broker(&self) -> NodeId {
         if self.envelopes.is_local_broker_serving() {
             return self.node;

@@ -1,4 +1,4 @@
-//! Requests the memberships of [`crate::member_export`].
+//! Requests the members of user groups from a mirror's source ([`crate::member_export`]).
 
 use super::source::SourceCluster;
 use super::users::Refusal;
@@ -15,7 +15,7 @@ use tokio::time::{Instant, timeout};
 const UNSUPPORTED_INTERVAL: Duration = Duration::from_secs(60);
 const UNSUPPORTED: &str = "only Rookery 0.4 or later sends them";
 
-/// Keeps its connection, so that a poll needs no login.
+/// Reads the members from one source. Keeps its connection, so that a poll needs no login.
 #[derive(Default)]
 pub(super) struct MemberReader {
     connection: Option<Connection<Stream>>,
@@ -26,7 +26,7 @@ pub(super) struct MemberReader {
 }
 
 impl Remote {
-    /// The result has every change that the source committed before this call.
+    /// The source's memberships, with every change that it committed before this call.
     pub async fn members(&self) -> Result<Members, MirrorError> {
         let Target::Source(source) = &self.0 else {
             return Err(MirrorError::Invalid("only a source exports memberships".to_owned()));
@@ -62,7 +62,8 @@ impl MemberReader {
         result
     }
 
-    /// `connection` is new, and has just served other requests.
+    /// Sends the request on a new `connection`, which has just served other requests. If it fails
+    /// now and the source has never sent its members, the source may be Kafka.
     async fn send(
         &mut self,
         mut connection: Connection<Stream>,

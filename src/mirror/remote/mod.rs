@@ -1,4 +1,4 @@
-//! [`Remote`]: a Kafka client of the source or of this cluster.
+//! [`Remote`]: a Kafka client of a mirror's source or of this cluster.
 //!
 //! | file | job |
 //! |---|---|
@@ -42,7 +42,7 @@ pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
 const CONFIG: ClientConfig =
     ClientConfig { client_id: CLIENT_ID, request_timeout: REQUEST_TIMEOUT, connections_max: 8, silence: None };
 
-/// Clones share their connections.
+/// A client of one cluster. Clones share their connections.
 #[derive(Clone)]
 pub struct Remote(Target);
 

@@ -1,4 +1,5 @@
-//! Requests for many items, batched by broker. Each returned map has a result for every item.
+//! A mirror's requests for many partitions, groups or topics, batched by broker. Each returned map
+//! has a result for every item.
 
 use super::{PartitionLeader, Remote, Target};
 use crate::error::MirrorError;
@@ -17,7 +18,7 @@ use rookery_raft::ids::{TopicName, TopicPartition};
 use rookery_raft::record::ConfigResourceType;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A larger first batch is returned whole.
+/// The size of a fetch. A larger first batch is returned whole.
 const FETCH_BYTES: i32 = 1 << 20;
 const NAMES_PER_REQUEST: usize = 500;
 /// The first version of FindCoordinator with several keys (KIP-699).
@@ -229,7 +230,7 @@ fn list_offsets_request(leader_partitions: &LeaderPartitions, kind: OffsetKind) 
     ListOffsetsRequest { replica_id: -1, isolation_level, topics: topics.collect(), ..Default::default() }
 }
 
-/// The current leader epoch ends at the log end.
+/// Requests the log ends, as the ends of the current leader epochs.
 fn log_ends_request(leader_partitions: &LeaderPartitions) -> OffsetForLeaderEpochRequest {
     let topics = leader_partitions.iter().map(|(name, epochs)| {
         let partitions = epochs.iter().map(|(&partition, &epoch)| OffsetForLeaderPartition {

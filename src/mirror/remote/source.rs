@@ -1,4 +1,4 @@
-//! The brokers and partition leaders of a source, as its last Metadata responses listed them.
+//! The brokers and partition leaders of a mirror's source, from its last Metadata responses.
 
 use super::members::MemberReader;
 use super::{CONFIG, PartitionLeader, REQUEST_TIMEOUT, SourceConnector};

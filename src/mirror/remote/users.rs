@@ -11,7 +11,7 @@ use rookery_security::tunnel::{TunnelRequest, TunnelResponse};
 use serde::Deserialize;
 use tokio::time::{Instant, timeout};
 
-/// Keeps its connection, so that a poll needs no login.
+/// Reads the users of one source. Keeps its connection, so that a poll needs no login.
 pub struct UserReader {
     source: Remote,
     connection: Option<Connection<Stream>>,

@@ -1,12 +1,14 @@
-//! Takes each `Resyncing` topic back to `Mirroring`, after a `resync` or for an adoption.
+//! Takes each `Resyncing` topic back to `Mirroring`, by truncating it to the records that it has in
+//! common with the source. That follows a `resync`, or the *adoption* of an existing local topic.
 //!
 //! Once the leaders have stopped appending and their whole logs are committed, one task for each
 //! topic finds the records to keep (`prefix`). It commits all positions in one change, with the
 //! topic's revision, so an interrupted search changes nothing. In doubt it keeps less, since the
 //! source supplies the rest. If the source cannot do that, the topic stops with all its data.
 //!
-//! An `attach` permits only the removal of records since the switch. If an earlier one that the
-//! source lacks would go too, the topic stops, and the operator decides with `resync`.
+//! An `attach` adopts a topic that a promotion or failover (the *switch*) has made writable here.
+//! It permits only the removal of records since the switch. If an earlier one that the source lacks
+//! would go too, the topic stops, and the operator decides with `resync`.
 
 mod prefix;
 
@@ -265,7 +267,8 @@ impl PartitionResync {
         if end == self.search.local.end && !self.has_open_transactions {
             return Ok(end);
         }
-        let _reservation = readers.reserve(false).await;
+        let is_large = false;
+        let _reservation = readers.reserve(is_large).await;
         let local = readers.log(Side::Local, &self.partition);
         let closed_end = end_without_transactions(&local, self.search.local.start..end).await?;
         // Otherwise the open transaction lies wholly below the log start.

@@ -1,4 +1,5 @@
-//! Finds how much of one local log is a prefix of the source's.
+//! Finds how much of a local log is a prefix of the log on the mirror's source. Its *switch
+//! offset*, if any, is where a promotion or failover ended an earlier copy.
 //!
 //! Equal batches at one offset do not prove equal logs below it: after a truncation, producers
 //! retry their batches, which may land at the same offsets. So the search compares ever longer

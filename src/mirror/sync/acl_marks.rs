@@ -1,4 +1,5 @@
-//! What the metadata records about a mirror's ACLs, and which deletions a mirror would undo.
+//! A mirror's *marks*: metadata entries that record which local ACLs its source has too, and
+//! whether the mirror created them. They also show which deletions a mirror would undo.
 
 use super::acls::{ACLS_PER_REQUEST, Acls, describe, is_deny, stored};
 use crate::coordinator::MirrorRun;
@@ -91,7 +92,7 @@ fn unconfirmed(image: &MetadataImage, mirror: &str) -> Acls {
     if pending.is_empty() { pending } else { &pending & &stored(image) }
 }
 
-/// Completes the marks that an interrupted copy has left, also after a switch.
+/// Completes the marks that an interrupted copy has left, also after a promotion or failover.
 pub async fn confirm_created(run: &MirrorRun) -> Result<(), MirrorError> {
     let acls = Vec::from_iter(unconfirmed(&run.ctx.image(), &run.name));
     AclMark::Owned.replace(AclMark::Pending, run, &acls).await.map(drop)
@@ -124,7 +125,7 @@ pub struct MirroredAcls<'a> {
 }
 
 impl<'a> MirroredAcls<'a> {
-    /// `None` if there are none. The time grows with their number.
+    /// Collects those ACLs; `None` if there are none. The time grows with their number.
     pub fn of(image: &'a MetadataImage) -> Option<Self> {
         let copying =
             image.mirrors().iter().filter(|(_, mirror)| mirror.spec.acls && mirror.phase != MirrorPhase::Closed);

@@ -1,4 +1,6 @@
-//! Copies the source's ACLs.
+//! Copies the ACLs of a mirror's source. A *mark* in the metadata records that the mirror has
+//! created an ACL (*owned*), or that both clusters had it (*shared*). A *finding* is an error or a
+//! notice in the mirror's status.
 //!
 //! The order is: add Deny entries, add Allow entries, remove Allow entries, remove Deny entries. So
 //! no step grants what neither the old nor the new ACLs grant. Each entry succeeds or fails on its
@@ -100,7 +102,7 @@ pub fn stored(image: &MetadataImage) -> Acls {
     image.acls.iter().map(|entry| acls::binding(entry)).collect()
 }
 
-/// `None` if the source has no authorizer.
+/// The source's ACLs. `None` if it has no authorizer.
 pub async fn read(source: &Remote) -> Result<Option<Acls>, MirrorError> {
     let request = acls::describe(Filter::default())?;
     match acls::described(&source.any(&request).await?) {
@@ -445,7 +447,7 @@ fn unsupported(acl: &AclBinding) -> Option<&'static str> {
     }
 }
 
-/// An unknown permission counts as Deny.
+/// Whether the ACL denies. An unknown permission counts as Deny.
 pub fn is_deny(acl: &AclBinding) -> bool {
     acl.permission != "ALLOW"
 }

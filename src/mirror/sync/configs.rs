@@ -1,4 +1,4 @@
-//! Decides which topic configs give a copy the same *effective* values as its source.
+//! Decides which topic configs give a mirrored topic the same *effective* values as its source.
 
 use crate::context::MirrorContext;
 use crate::coordinator::{listed, notice};
@@ -63,7 +63,7 @@ impl DesiredConfigs {
     }
 }
 
-/// Merges the equal findings of several topics.
+/// The messages about configs that are not copied, each with the topics that it applies to.
 #[derive(Default)]
 pub struct Omissions(BTreeMap<MirrorFinding, Vec<String>>);
 
@@ -80,7 +80,7 @@ impl Omissions {
     }
 }
 
-/// One result for each name.
+/// The configs that the copy of each named topic should have.
 pub async fn read(
     ctx: &MirrorContext,
     source: &Remote,
@@ -93,7 +93,7 @@ pub async fn read(
     described.into_iter().map(|(name, configs)| (name, configs.and_then(to_desired))).collect()
 }
 
-/// `name` must be a known topic config.
+/// This cluster's default for `name`, which must be a known topic config.
 pub fn local_default<'a>(ctx: &'a MirrorContext, image: &'a MetadataImage, name: &str) -> &'a str {
     ctx.config.topic_configs.text(image, "", name)
 }

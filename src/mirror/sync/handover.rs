@@ -1,9 +1,10 @@
 //! Carries revocations to the old source when the clients go back to it.
 //!
-//! A mirror's marks show which ACLs, memberships and users both clusters have had. A reversal sends
-//! them to the old source, whose new mirror inherits them. So that mirror removes the revoked ones
-//! before a record arrives, and follows the others. Kafka has no mirror, so a return is refused
-//! while it still grants revoked access.
+//! A mirror's *marks* in the metadata show which ACLs, memberships and users both clusters have
+//! had. A *reversal* (`reverse`) sends them to the old source, whose new mirror inherits them. So
+//! that mirror removes the revoked ones before a record arrives, and follows the others. Kafka has
+//! no mirror, so a *return* (producing the records back to it) is refused while it still grants
+//! revoked access.
 //!
 //! # Invariants
 //!

@@ -1,7 +1,7 @@
 //! Reports a selected `_schemas` that the mirror's user may not describe.
 //!
 //! It is only a notice, because the source responds alike whether or not a hidden topic exists.
-//! `coordinator/schemas.rs` holds the promotion.
+//! `coordinator/schemas.rs` keeps the other topics from being promoted meanwhile.
 
 use super::listing::{Listing, metadata_request};
 use crate::coordinator::notice;
@@ -15,7 +15,7 @@ use rookery_raft::schemas::SCHEMAS_TOPIC;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The source logs each denied request.
+/// The time between checks. It is long, because the source logs each denied request.
 const REQUEST_INTERVAL: Duration = Duration::from_secs(300);
 
 #[derive(Default)]
@@ -25,7 +25,7 @@ pub struct HiddenSchemas {
 }
 
 impl HiddenSchemas {
-    /// `listing` has all visible topics.
+    /// The notice, if the source hides `_schemas`. `listing` must have all visible topics.
     pub async fn check(
         &mut self,
         image: &MetadataImage,

@@ -1,4 +1,5 @@
-//! The source's topics, and how each relates to its copy.
+//! Lists the topics of a mirror's source, and finds those that have grown, or were deleted or
+//! recreated since they were copied.
 
 use crate::coordinator::{LocalTopic, names_of};
 use crate::error::MirrorError;
@@ -58,7 +59,7 @@ impl Listing {
         Self::checked(source.metadata(names).await?)
     }
 
-    /// A Kafka broker that has no metadata yet lists neither brokers nor topics.
+    /// Converts the response. Fails for a Kafka broker without metadata, which lists no brokers.
     fn checked(response: MetadataResponse) -> Result<Self, MirrorError> {
         check(response.error_code, None)?;
         if response.brokers.is_empty() {
@@ -127,7 +128,7 @@ fn presence(source: Option<&MetadataResponseTopic>, pinned_id: Option<Uuid>, par
     }
 }
 
-/// A topic is gone only if every broker reports that.
+/// Combines the brokers' views of a topic. It is gone only if every broker reports that.
 fn unanimous(views: &[Presence]) -> Presence {
     let present = views.iter().find(|view| matches!(view, Presence::Same | Presence::Grown(_)));
     let unclear = views.iter().find(|view| matches!(view, Presence::Hidden | Presence::Unknown(_)));

@@ -1,4 +1,7 @@
-//! Copies the members of the groups that the source's ACLs name, as a step of [`super::acls`].
+//! Copies the members of the user groups that the source's ACLs name, as a step of [`super::acls`].
+//!
+//! A topic is *held* while it or its newer records are kept from consumers here. A *mark* in the
+//! metadata records that both clusters have had a membership.
 //!
 //! # Invariants
 //!
@@ -47,7 +50,7 @@ impl Default for SourceGroups {
 }
 
 impl SourceGroups {
-    /// Sends no request unless one of the source's `acls` names a group.
+    /// Reads the members. Sends no request unless one of the source's `acls` names a group.
     pub async fn read(ctx: &MirrorContext, source: &Remote, acls: &Acls) -> Self {
         let level = FeatureLevel::METADATA_8;
         let members = match acls.iter().any(|acl| group_of(acl).is_some()) {
@@ -203,7 +206,8 @@ pub fn take_narrowing<'a>(
     })
 }
 
-/// Returns the cause of the first change that is refused. It does not hold back the others.
+/// Commits the changes. Returns the cause of the first refusal, which does not hold back the
+/// others.
 pub async fn store(run: &MirrorRun, changes: &[MembershipChange]) -> Result<Option<String>, MirrorError> {
     let mut refusal = None;
     for chunk in changes.chunks(USERS_PER_COMMAND) {

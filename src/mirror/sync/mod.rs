@@ -1,4 +1,4 @@
-//! Copies the source's metadata, except for groups.
+//! Copies the metadata of a mirror's source, except for consumer groups and share groups.
 //!
 //! | file | job |
 //! |---|---|

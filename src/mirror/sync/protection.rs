@@ -5,8 +5,9 @@
 //! selection needs no state.
 //!
 //! A topic that already fetches continues, because stopping it would add to what a failover loses.
-//! The first copy that leaves it exposed sets its read limits to the log ends, and only a copy that
-//! protects it lifts them. So a failure hides no record that a consumer could have read before.
+//! The first copy that leaves it exposed sets its *read limits*, beyond which consumers get no
+//! records, to the log ends. Only a copy that protects it lifts them. So a failure hides no record
+//! that a consumer could have read before.
 
 use super::acls::{self, AclChanges, Acls, is_deny};
 use crate::coordinator::MirrorRun;
@@ -34,7 +35,7 @@ impl Protection {
         }))
     }
 
-    /// The error quotes no ACL, because it becomes part of the topic's status.
+    /// Fails if the topic is exposed. The error quotes no ACL, because the topic's status shows it.
     pub fn check(&self, image: &MetadataImage, topic: &str) -> Result<(), MirrorError> {
         let cause = match &self.0 {
             Ok(uncopied) if !uncopied.exposes(image, topic) => return Ok(()),

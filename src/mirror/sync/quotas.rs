@@ -1,4 +1,4 @@
-//! Copies the source's client quotas. A quota that an operator has set here keeps its value.
+//! Copies the client quotas of a mirror's source. One that an operator set here keeps its value.
 
 use super::followed_spec;
 use crate::coordinator::{MirrorRun, Origin, notice, problem};
@@ -23,7 +23,7 @@ pub type Quotas = BTreeMap<QuotaKey, f64>;
 /// `None` removes the quota.
 type QuotaChange = (QuotaKey, Option<f64>);
 
-/// `None` if the source is older than Kafka 2.6, which added the API.
+/// The source's quotas. `None` if it is older than Kafka 2.6, which added the API.
 pub async fn read(source: &Remote) -> Result<Option<Quotas>, MirrorError> {
     if source.version::<DescribeClientQuotasRequest>(None).await?.is_none() {
         return Ok(None);
@@ -49,7 +49,7 @@ pub fn no_source_api() -> MirrorFinding {
     notice("quota", "*", "a source before Kafka 2.6 cannot list its quotas; set them here")
 }
 
-/// Copies the quotas if the mirror follows them, and stores the findings.
+/// Copies the quotas if the mirror follows them, and stores errors and notices for its status.
 pub async fn sync(run: &MirrorRun) {
     let findings = copy(run).await.unwrap_or_else(|error| {
         let finding = notice("quota", "*", format!("cannot copy the quotas: {error}"));
@@ -62,7 +62,8 @@ pub async fn sync(run: &MirrorRun) {
 pub async fn plan(local: &Remote, image: &MetadataImage, source: &Quotas) -> Result<Vec<MirrorFinding>, MirrorError> {
     let (changes, mut findings) = decide(source, &stored(image), &BTreeSet::new());
     for batch in batches(changes) {
-        alter(local, batch, true, &mut findings).await?;
+        let validate_only = true;
+        alter(local, batch, validate_only, &mut findings).await?;
     }
     Ok(findings)
 }
@@ -98,14 +99,15 @@ async fn copy(run: &MirrorRun) -> Result<Vec<MirrorFinding>, MirrorError> {
     Ok(findings)
 }
 
-/// Each batch has one quota name, because a request may name an entity only once.
+/// Splits the changes into requests, each for one quota name: a request may name an entity only
+/// once.
 fn batches(mut changes: Vec<QuotaChange>) -> Vec<Vec<QuotaChange>> {
     changes.sort_by(|((_, a), _), ((_, b), _)| a.cmp(b));
     let by_name = changes.chunk_by(|((_, a), _), ((_, b), _)| a == b);
     by_name.flat_map(|same| same.chunks(QUOTAS_PER_REQUEST)).map(<[_]>::to_vec).collect()
 }
 
-/// Returns the accepted changes.
+/// Applies or only validates the changes. Returns the accepted ones, and reports the others.
 async fn alter(
     local: &Remote,
     batch: Vec<QuotaChange>,

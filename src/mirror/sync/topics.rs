@@ -1,4 +1,5 @@
-//! Creates the selected topics, and follows their partition counts, configs and deletion.
+//! Creates the topics that a mirror selects on its source, and follows their partition counts,
+//! configs and deletion.
 
 use super::configs::{self, Omissions, TOPICS_PER_READ};
 use super::followed_spec;
@@ -127,7 +128,8 @@ async fn create(run: &MirrorRun, listing: &Listing, omissions: &mut Omissions) -
             continue;
         }
         if let Some(cause) = clash(&image, &name) {
-            uncreated.add(name, false, cause);
+            let is_retriable = false;
+            uncreated.add(name, is_retriable, cause);
         } else {
             new.push(name);
         }

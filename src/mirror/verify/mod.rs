@@ -1,4 +1,5 @@
-//! `verify`: compares both clusters on the mirror's coordinator, and keeps the first difference.
+//! `verify`: compares both clusters on the mirror's coordinator, and keeps the first difference. A
+//! topic's *switch offset* is where a promotion or failover ended its copy. The checks, in order:
 //!
 //! 1. Lasting faults: a name clash, a stopped topic, or a missing, recreated or shorter source.
 //! 2. The records that both clusters had at the start, up to the switch offset if there is one.

@@ -1,4 +1,5 @@
-//! Chooses the range to compare in each partition, and compares the partitions in order.
+//! The part of a mirror's `verify` that compares records. It chooses the range to compare in each
+//! partition, and compares the partitions in order.
 
 use super::{RECHECK_INTERVAL, RETRY_TIMEOUT, Unverified, Verification};
 use crate::comparison::{Comparison, Difference, Logs, Side};
@@ -11,7 +12,7 @@ use rookery_raft::ids::{TopicIdPartition, TopicPartition};
 use rookery_raft::mirror::{MirrorPhase, TopicState};
 use tokio::time::{Instant, sleep};
 
-/// See [`Comparison`] for the offsets.
+/// The offsets to compare in one partition. [`Comparison`] describes them.
 struct ComparedRange {
     partition: TopicPartition,
     start: i64,
@@ -47,7 +48,7 @@ pub(super) async fn compare(verification: &Verification) -> Result<(), Unverifie
     }
 }
 
-/// A new coordinator knows neither the missing topics nor the name clashes before its first poll.
+/// Waits for the coordinator's first poll, which finds the missing topics and the name clashes.
 async fn wait_for_topics(run: &MirrorRun) -> Result<(), String> {
     let deadline = Instant::now() + RETRY_TIMEOUT;
     let is_active = run.mirror().is_some_and(|mirror| mirror.phase == MirrorPhase::Active);
@@ -82,7 +83,8 @@ fn check_states(verification: &Verification, topics: &[LocalTopic]) -> Result<()
     uncreated.map_or(Ok(()), |(name, cause)| Err(different(name, cause)))
 }
 
-/// Leaves out the partitions that were added after a switch.
+/// The partitions to compare, without those that were added after a promotion or failover. Fails if
+/// a source topic is missing, was recreated or has fewer partitions.
 async fn mirrored_partitions(
     run: &MirrorRun,
     topics: &[LocalTopic],

@@ -1,5 +1,8 @@
 //! How far one partition has been returned, and how its offsets translate.
 //!
+//! A *return* produces records back to a mirror's source, where they get other offsets. It starts
+//! at the *switch*: the promotion or failover that made the topic writable here.
+//!
 //! A checkpoint is a list of *anchors*. An anchor pairs a local offset with a source offset at or
 //! above which all returned records from that local offset on lie, and none of the earlier ones.
 //! The first anchor is the switch, and the last one is the copied position. Those between only
@@ -48,12 +51,13 @@ pub(super) struct Translation {
 }
 
 impl Checkpoint {
-    /// After a failover, the source's log may end below the switch offset.
+    /// A checkpoint at the switch. After a failover, the source's log may end below the switch
+    /// offset.
     pub fn new(identity: String, switch_offset: i64, source_end: i64) -> Self {
         Self { identity, anchors: BTreeMap::from([(switch_offset, switch_offset.min(source_end).max(0))]) }
     }
 
-    /// `None` if `text` belongs to another switch.
+    /// Parses the stored format. `None` if `text` belongs to another switch.
     pub fn decode(identity: &str, text: &str) -> Result<Option<Self>, String> {
         let Some(steps) = text.strip_prefix(identity).and_then(|rest| rest.strip_prefix(' ')) else { return Ok(None) };
         let add = |base: i64, digits: &str| base.checked_add_unsigned(u64::from_str_radix(digits, 16).ok()?);

@@ -1,4 +1,5 @@
-//! Turns committed local records into batches for the source.
+//! Turns committed local records into batches for a *return*, which produces them back to the
+//! mirror's source.
 //!
 //! Records keep their order, key, value, headers, timestamp and codec. Small batches are merged and
 //! large ones split. No batch spans a group's offset, so that acknowledgements translate it.
@@ -11,7 +12,7 @@ use rookery_replica::Decompressors;
 use std::collections::{BTreeSet, VecDeque};
 use std::ops::Range;
 
-/// Each batch takes one round trip, and a transaction must end before its timeout.
+/// The most batches in a chunk. Each takes a round trip, and a transaction must not time out.
 const BATCHES_MAX: usize = 32;
 const BATCH_BYTES_MAX: usize = 1 << 20;
 

@@ -1,4 +1,5 @@
-//! Writes the chunks of many partitions to the source, combined into transactions.
+//! Produces local records back to a mirror's source (a *return*). Each transaction has one *chunk*
+//! of records from each of many partitions, and their *checkpoints*, which store the progress.
 
 use super::checkpoint::Checkpoint;
 use super::chunk::{self, Chunk, ChunkLimits};
@@ -48,7 +49,8 @@ impl PartitionCopy {
     }
 }
 
-/// Gives each partition at least one turn. Returns the producer unless a transaction has failed.
+/// Copies the queued partitions, each for at least one turn. Returns the producer unless a
+/// transaction has failed.
 pub(super) async fn copy(
     readers: &Readers,
     mut producer: Producer,
@@ -57,7 +59,8 @@ pub(super) async fn copy(
 ) -> Option<Producer> {
     let started = Instant::now();
     while !queue.is_empty() {
-        let reservation = readers.reserve(true).await;
+        let is_large = true;
+        let reservation = readers.reserve(is_large).await;
         let rate = readers.run.mirror()?.spec.throttle.and_then(|rate| usize::try_from(rate).ok());
         // Each batch is copied once, when it gets its sequence number.
         let budget = (reservation.spare_bytes() / 2).min(rate.unwrap_or(usize::MAX)).clamp(1, TRANSACTION_BYTES_MAX);

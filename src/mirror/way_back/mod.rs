@@ -1,5 +1,6 @@
-//! A *return*: produces the records written here since the switch back to the source, such as
-//! Kafka.
+//! A *return*: produces records back to a mirror's source, such as Kafka. It covers those written
+//! here since the *switch*, the promotion or failover that made the topic writable. A *remark*
+//! warns the operator of records or offsets that were not returned exactly.
 //!
 //! The coordinator works in rounds. A round prepares the source's topics (`setup`), decides how far
 //! each partition may go (`topic`), and copies that much (`copy`, `chunk`, `producer`). Once a
@@ -77,7 +78,7 @@ pub async fn run(run: MirrorRun) {
 }
 
 impl WayBack {
-    /// An error concerns all topics.
+    /// Runs one round. An error concerns all topics.
     async fn round(&mut self, run: &MirrorRun) -> Result<(), String> {
         if self.producer.is_none() {
             // A checkpoint that the next producer does not find must meet the source's current end.

@@ -1,4 +1,5 @@
-//! The local groups' offsets, and their commit on the source.
+//! Reads the local groups' offsets, and commits their translations on the mirror's source. That
+//! ends a *return*, which produces local records back to the source at other offsets.
 
 use super::translation::Translations;
 use super::{by_topic, group_coordinator};
@@ -33,7 +34,7 @@ pub(super) struct LocalGroups {
 }
 
 impl LocalGroups {
-    /// Fails if a group may be missing, because a return must not finish without its offsets.
+    /// Reads the local groups. Fails if one may be missing: a return must not finish without it.
     pub async fn read(run: &MirrorRun) -> Result<Self, String> {
         let expected = BTreeMap::new();
         let promoted = BTreeMap::new();
@@ -204,7 +205,7 @@ struct Commit {
 }
 
 impl Commit {
-    /// False if the source does not support it.
+    /// Commits the offsets on the source. False if it cannot alter the offsets of a share group.
     async fn send(
         &self,
         source: &Remote,

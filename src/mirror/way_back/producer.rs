@@ -1,4 +1,6 @@
-//! The transactional producer of a return, in the classic protocol (KIP-98).
+//! The transactional producer of a *return*, which produces local records back to a mirror's
+//! source. It uses the classic protocol (KIP-98), and commits its progress (*checkpoints*) as
+//! offsets.
 //!
 //! After any error the caller must drop the producer and start another. The new epoch fences
 //! delayed requests and ends the open transaction, and only then is the progress read. A refused

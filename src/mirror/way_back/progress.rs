@@ -1,4 +1,5 @@
-//! Reads how far the source's logs reached when a return last committed.
+//! Reads how far the source's logs reached at the last commit of a *return*, which produces local
+//! records back to a mirror's source.
 
 use crate::coordinator::MirrorRun;
 use rookery_coordinator::group::mirrored::OWN_GROUP_PREFIX;

@@ -1,4 +1,6 @@
-//! Makes the source's topics ready for returned records.
+//! Prepares the topics of a mirror's source for a *return*, which produces local records back to
+//! it. They need all local partitions, and no *fence*: the config or ACL that stopped their writes
+//! for the *switch* of the producers to this cluster.
 
 use crate::coordinator::{LocalTopic, MirrorRun, fence, names_of, partitions_of};
 use crate::error::MirrorError;

@@ -1,4 +1,5 @@
-//! Refuses a return that would duplicate records, or expose them to users who lost their access.
+//! Refuses a *return* (producing local records back to a mirror's source) that would duplicate
+//! records, or expose them to users who lost their access.
 
 use crate::attach::{MIRRORED_BACK, check_direction};
 use crate::coordinator::{MirrorRun, listed};

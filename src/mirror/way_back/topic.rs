@@ -1,4 +1,8 @@
-//! What the coordinator remembers about a returning topic, and the topic's work in a round.
+//! The state and each round's work of one topic in a *return*, which produces local records back to
+//! a mirror's source.
+//!
+//! The return starts at the *switch*: the promotion or failover that made the topic writable here.
+//! A *checkpoint* stores one partition's progress on the source.
 
 use super::checkpoint::Checkpoint;
 use super::chunk::Chunk;
@@ -137,7 +141,8 @@ impl TopicReturn {
                 continue;
             }
             let (_, switch_offset) = switch_of(&readers.run.ctx.image(), id);
-            let _reservation = readers.reserve(false).await;
+            let is_large = false;
+            let _reservation = readers.reserve(is_large).await;
             let log = readers.log(Side::Source, &partition);
             let mut reader = BatchReader::new(&log, switch_offset..source_end, IsolationLevel::ReadCommitted);
             while let Some(read) = reader.next().await.map_err(|error| Side::Source.failed(&error))? {
@@ -264,7 +269,7 @@ struct LagMeter {
 }
 
 impl LagMeter {
-    /// Both arguments count offsets from the same start.
+    /// Records the progress, and returns the lag. Both arguments count offsets from the same start.
     fn measure(&mut self, copied: i64, total: i64) -> MirrorLag {
         let now = Instant::now();
         let records = total - copied;

@@ -1,10 +1,12 @@
-//! Translates the group offsets of a finishing topic.
+//! Translates local group offsets to the source's at the end of a *return*, which produces local
+//! records back to a mirror's source at other offsets.
 //!
 //! Searches run as tasks, so that other topics keep returning. Each round reads the groups again,
 //! and a partition's search starts over if they have changed.
 //!
 //! A search reads part of a group's lag from both clusters: about a quarter at most, if the lag is
-//! large, because `checkpoint` spaces its anchors by that fraction.
+//! large, because `checkpoint` spaces its *anchors* (offsets of known translation) by that
+//! fraction.
 
 use super::checkpoint::{Checkpoint, Lookup, Span, Translation};
 use super::offsets::LocalGroups;
@@ -33,7 +35,8 @@ struct PartitionSearch {
 }
 
 impl Translator {
-    /// `None` while a search runs. The next call repeats a search that has failed.
+    /// Starts the searches, and returns all translations; `None` while a search runs. The next call
+    /// repeats a search that has failed.
     pub async fn poll(
         &mut self,
         readers: &Arc<Readers>,
@@ -75,7 +78,8 @@ impl Translator {
 }
 
 async fn search(readers: Arc<Readers>, partition: TopicPartition, producer_id: i64, spans: Vec<Span>) -> SearchResult {
-    let reservation = readers.reserve(false).await;
+    let is_large = false;
+    let reservation = readers.reserve(is_large).await;
     let search = Search {
         local: &readers.log(Side::Local, &partition),
         source: &readers.log(Side::Source, &partition),

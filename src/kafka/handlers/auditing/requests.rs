@@ -1,4 +1,4 @@
-//! The decision for every API: whether a request is a change, and what it changes.
+//! Decides for every API whether a request is a change to audit, and what it changes.
 
 use super::Item;
 use crate::handlers::Handlers;
@@ -183,7 +183,7 @@ pub(super) fn decide<'a>(handlers: &Handlers, request: &'a RequestKind) -> Decis
     })
 }
 
-/// A member that leaves by itself sends its member id.
+/// Whether an admin removes the member. One that leaves by itself sends its member id.
 fn is_removed(member: &MemberIdentity) -> bool {
     member.member_id.is_empty() || member.reason.as_deref() == Some(ADMIN_LEAVE_REASON)
 }
@@ -192,7 +192,7 @@ fn each<T>(entries: &[T], item: impl Fn(&T) -> Item) -> Vec<Item> {
     entries.iter().map(item).collect()
 }
 
-/// For a response that has its results in request order.
+/// Items keyed by their index, for a response that has its results in request order.
 fn numbered<T>(entries: &[T], item: impl Fn(&T) -> Item) -> Vec<Item> {
     entries.iter().enumerate().map(|(index, entry)| item(entry).keyed(index)).collect()
 }
@@ -220,7 +220,7 @@ fn node(id: i32) -> Vec<Item> {
     vec![Item::new("Node", &id.to_string(), String::new())]
 }
 
-/// Only the response has the id of a new token.
+/// The item for a new delegation token, without its id, which only the response has.
 fn token(detail: String) -> Vec<Item> {
     vec![Item { key: String::new(), resource: "DelegationToken".to_owned(), detail }]
 }

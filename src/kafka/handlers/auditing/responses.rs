@@ -1,11 +1,13 @@
-//! The result of each item of an administrative request, by the keys that `requests.rs` assigns.
+//! Reads a response for the audit log: the result of each changed resource, by the keys that
+//! `requests.rs` assigns.
 
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::ResponseKind;
 use rookery_security::audit::AuditOutcome;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A coordinator returns COORDINATOR_NOT_AVAILABLE when its write times out.
+/// The errors that leave a change's outcome unknown. A coordinator returns
+/// COORDINATOR_NOT_AVAILABLE when its write times out.
 const TIMEOUTS: [ErrorCode; 2] = [ErrorCode::RequestTimedOut, ErrorCode::CoordinatorNotAvailable];
 
 #[derive(Default)]

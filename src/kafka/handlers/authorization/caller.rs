@@ -1,4 +1,4 @@
-//! The checks from which the rules are built.
+//! `Caller`: the ACL checks from which each API's authorization rule is built.
 
 use super::{CLUSTER_DENIED, GROUP_DENIED, TOPIC_DENIED, TRANSACTIONAL_ID_DENIED};
 use crate::handlers::context::RequestContext;

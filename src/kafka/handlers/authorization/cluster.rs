@@ -1,4 +1,4 @@
-//! Rules for the APIs that need a right on the cluster, and for delegation tokens.
+//! Authorizes the APIs that need a right on the cluster, and those for delegation tokens.
 
 use super::caller::Caller;
 use super::{CLUSTER_DENIED, Ruling, message};
@@ -237,7 +237,7 @@ pub(super) fn elect_leaders(caller: &Caller<'_>, request: &ElectLeadersRequest) 
     })
 }
 
-/// Only a token for another owner needs a right (KIP-373).
+/// Requires CreateTokens on the token's owner, unless that is the caller (KIP-373).
 pub(super) fn create_delegation_token(
     caller: &Caller<'_>,
     request: &CreateDelegationTokenRequest,

@@ -1,4 +1,4 @@
-//! Rules for describing and changing configs.
+//! Authorizes the requests that describe and change configs.
 
 use super::caller::Caller;
 use super::{Ruling, TOPIC_DENIED, message, take_denied};

@@ -1,4 +1,4 @@
-//! Rules for listing, describing and deleting groups.
+//! Authorizes the requests that list, describe and delete groups.
 
 use super::caller::Caller;
 use super::{Ruling, TOPIC_DENIED, message, take_denied};
@@ -128,7 +128,7 @@ fn undescribable<G>(caller: &Caller<'_>, ids: &mut Vec<SmolStr>, refusal: impl F
     take_denied(ids, |id| Some(refusal(id, caller.denial(Action::group(Describe, id))?)))
 }
 
-/// One topic that the caller may not describe hides the whole group.
+/// Whether the caller may describe every topic. One that it may not hides the whole group.
 fn may_describe_all<'a>(caller: &Caller<'_>, mut topics: impl Iterator<Item = &'a SmolStr>) -> bool {
     topics.all(|topic| caller.may(Action::topic(Describe, topic)))
 }

@@ -1,4 +1,4 @@
-//! Rules for the requests of group members.
+//! Authorizes the requests of group members.
 
 use super::caller::Caller;
 use super::{Ruling, message, take_denied};
@@ -81,7 +81,8 @@ pub(super) fn leave_group(caller: &Caller<'_>, request: &LeaveGroupRequest) -> R
     membership(caller, &request.group_id, [], |error_code| LeaveGroupResponse { error_code, ..Default::default() })
 }
 
-/// The coordinator limits a regex to the topics that its subscriber may describe.
+/// Checks the group and the named topics. The coordinator limits a regex to the topics that its
+/// subscriber may describe.
 pub(super) fn consumer_group_heartbeat(
     caller: &Caller<'_>,
     request: &ConsumerGroupHeartbeatRequest,
@@ -100,7 +101,7 @@ pub(super) fn share_group_heartbeat(
     })
 }
 
-/// The handler checks Read on the topics of the session.
+/// Checks only the group. The handler checks Read on the topics of the session.
 pub(super) fn share_fetch(caller: &Caller<'_>, request: &ShareFetchRequest) -> Ruling<ShareFetchResponse> {
     membership(caller, request.group_id.as_deref().unwrap_or_default(), [], |error_code| ShareFetchResponse {
         error_code,
@@ -109,7 +110,7 @@ pub(super) fn share_fetch(caller: &Caller<'_>, request: &ShareFetchRequest) -> R
     })
 }
 
-/// The handler checks Read on the topics.
+/// Checks only the group. The handler checks Read on the topics.
 pub(super) fn share_acknowledge(
     caller: &Caller<'_>,
     request: &ShareAcknowledgeRequest,
@@ -121,7 +122,7 @@ pub(super) fn share_acknowledge(
     })
 }
 
-/// The handler checks Create for the internal topics that are missing.
+/// Checks the group and the topology's topics. The handler checks Create for missing internal ones.
 pub(super) fn streams_group_heartbeat(
     caller: &Caller<'_>,
     request: &StreamsGroupHeartbeatRequest,

@@ -1,4 +1,5 @@
-//! The checks that handlers call themselves. Without an authorizer, each returns at once.
+//! The ACL checks that handlers call themselves, for resources that only they know. Without an
+//! authorizer, each returns at once.
 
 use super::caller::Caller;
 use super::{TOPIC_DENIED, TRANSACTIONAL_ID_DENIED, take_denied, with_caller};

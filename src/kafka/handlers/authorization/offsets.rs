@@ -1,4 +1,4 @@
-//! Rules for the offsets of groups. Each needs a right on the group and one on the topic.
+//! Authorizes requests for group offsets. Each needs a right on the group and one on the topic.
 
 use super::caller::Caller;
 use super::{Ruling, message, take_denied};

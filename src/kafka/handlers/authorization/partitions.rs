@@ -1,4 +1,4 @@
-//! Rules for the APIs that inspect or truncate partitions.
+//! Authorizes the APIs that inspect or truncate partitions.
 
 use super::caller::Caller;
 use super::{Ruling, message, take_denied};

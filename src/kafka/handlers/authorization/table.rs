@@ -1,4 +1,5 @@
-//! The rule of every API. An API with a handler that is not listed here is a compile error.
+//! Maps every API to its authorization rule, which runs before the handler. An API with a handler
+//! that is not listed here is a compile error.
 
 use super::caller::Caller;
 use super::{Ruling, cluster, configs, group_admin, groups, offsets, partitions, topics, transactions};

@@ -1,4 +1,4 @@
-//! Rules for describing, creating and deleting topics.
+//! Authorizes the requests that describe, create and delete topics.
 
 use super::caller::Caller;
 use super::{Ruling, TOPIC_DENIED, message, take_denied};
@@ -15,7 +15,7 @@ use rookery_raft::record::ResourceType;
 use rookery_replica::NamedTopic;
 use rookery_security::acl::Action;
 
-/// The handler checks Create for each topic that it would create.
+/// Requires Describe on each topic. The handler checks Create for each one that it would create.
 pub(super) fn metadata(caller: &Caller<'_>, request: &mut MetadataRequest) -> Ruling<MetadataResponse> {
     let version = caller.version;
     let lists_all = |topics: &Option<Vec<MetadataRequestTopic>>| {
@@ -114,7 +114,7 @@ pub(super) fn delete_topics(caller: &Caller<'_>, request: &mut DeleteTopicsReque
     Ruling::append(denied, |response| &mut response.responses)
 }
 
-/// A caller with only Describe learns whether the topic exists.
+/// The error for a denied deletion. A caller with only Describe learns whether the topic exists.
 fn deletion_refusal_by_name(caller: &Caller<'_>, name: &SmolStr) -> Option<DeletableTopicResult> {
     let error_code = if caller.may(Action::topic(Delete, name)) {
         caller.denial(Action::topic(Describe, name))?
@@ -131,7 +131,7 @@ fn deletion_refusal_by_name(caller: &Caller<'_>, name: &SmolStr) -> Option<Delet
     })
 }
 
-/// A caller with only Describe learns the topic's name.
+/// The error for a denied deletion. A caller with only Describe learns the topic's name.
 fn deletion_refusal_by_id(caller: &Caller<'_>, id: TopicId) -> Option<DeletableTopicResult> {
     let error_code = caller.topic_denial(Delete, &NamedTopic::Id(id))?;
     let topic = caller.image.topics.by_id(id).filter(|topic| caller.sees_topic(&topic.name));

@@ -1,4 +1,4 @@
-//! Rules for idempotent and transactional producers, and for the tools that inspect them.
+//! Authorizes idempotent and transactional producers, and the tools that inspect them.
 
 use super::caller::Caller;
 use super::{CLUSTER_DENIED, Ruling, TRANSACTIONAL_ID_DENIED, take_denied};
@@ -33,7 +33,8 @@ pub(super) fn init_producer_id(caller: &Caller<'_>, request: &InitProducerIdRequ
     Ruling::Refuse(InitProducerIdResponse { error_code, producer_epoch: -1, ..Default::default() })
 }
 
-/// One denied topic fails the whole request. Versions 4 and later are meant for brokers.
+/// Requires Write on the transactional id and on every topic: one denial fails the whole request.
+/// Versions 4 and later are meant for brokers, and need ClusterAction.
 pub(super) fn add_partitions_to_txn(
     caller: &Caller<'_>,
     request: &AddPartitionsToTxnRequest,

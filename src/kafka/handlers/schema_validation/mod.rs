@@ -118,7 +118,7 @@ impl SchemaValidator {
         self.outage.attempt(async move { registry.current().await }).await
     }
 
-    /// `None` means that the process is ending.
+    /// Checks each record on a blocking thread. `None` means that the process is ending.
     async fn check_records(
         &self,
         topic: TopicId,
@@ -174,7 +174,8 @@ pub struct BatchCheck<'a> {
 }
 
 impl BatchCheck<'_> {
-    /// Includes the checks of `record_validation`. Returns the batch as the log stores it.
+    /// Validates the batch, including the checks of `record_validation`. Returns it as the log
+    /// stores it.
     pub async fn run(
         mut self,
         records: &mut RecordValidator<'_>,
@@ -256,7 +257,8 @@ impl BatchCheck<'_> {
         Ok(resolutions)
     }
 
-    /// A trial must not make every batch wait for an unavailable registry.
+    /// Resolves the ids with a timeout, and not at all soon after a failure: a trial must not make
+    /// every batch wait for an unavailable registry.
     async fn resolve_for_trial(&mut self, used: &UsedIds) -> Result<Resolutions, String> {
         let unavailable = || "the schema registry is unavailable".to_owned();
         if self.validator.trial_failed_at.lock().is_some_and(|at| at.elapsed() < TRIAL_PAUSE) {

@@ -15,7 +15,8 @@ use std::sync::Arc;
 const USES_MAX: usize = 1000;
 
 impl BatchCheck<'_> {
-    /// An id is invalid only once the registry has caught up, which it does once per request.
+    /// Looks up a schema id. It is invalid only once the registry has caught up, which it does once
+    /// per request.
     pub(super) async fn resolve(
         &mut self,
         part: Part,
@@ -84,7 +85,8 @@ impl BatchCheck<'_> {
         stored.ok_or_else(|| format!("schema {id} is not registered under subject {subject}"))
     }
 
-    /// A Protobuf schema may be registered under the name of any of its messages.
+    /// Checks that the schema is registered under the subject of its record name. For Protobuf, the
+    /// name of any of its messages will do.
     fn check_record_name(
         &self,
         state: &State,

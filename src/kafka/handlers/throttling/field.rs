@@ -4,7 +4,8 @@ use rookery_protocol::messages::ResponseKind;
 
 macro_rules! throttle_field {
     (with { $($with:ident)* } without { $($without:ident)* }) => {
-        /// A version that lacks the field ignores its value.
+        /// The response's throttle time field, if its API has one. A version that lacks it ignores
+        /// it.
         pub fn throttle_time_ms(response: &mut ResponseKind) -> Option<&mut i32> {
             match response {
                 $(ResponseKind::$with(response) => Some(&mut response.throttle_time_ms),)*

@@ -28,7 +28,7 @@ use std::time::{Duration, Instant};
 
 const MEMORY_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
-/// `None` while the cluster has no quota.
+/// The quotas, or `None` while the cluster has none.
 fn active(handlers: &Handlers) -> Option<&Quotas> {
     handlers.security.as_ref().map(|security| &*security.quotas).filter(|quotas| quotas.is_active())
 }
@@ -68,7 +68,8 @@ pub(super) fn admit(
     Some(pause.max(byte_debt).max(buckets.inherited_debt(QuotaKind::Request))).filter(|delay| !delay.is_zero())
 }
 
-/// Ends early if other requests need the connection's memory, so that they are not throttled too.
+/// Sleeps for `delay`. Ends early if other requests need the connection's memory, so that they are
+/// not throttled too.
 pub(super) async fn wait(delay: Duration) {
     let needed_by_others = async {
         while !memory::holdings_are_awaited() {

@@ -1,4 +1,8 @@
-//! Reads which fences the source has, and whether the missing ones can be set. Changes nothing.
+//! Reads which fences a mirror's source has, and whether the missing ones can be set. Changes
+//! nothing.
+//!
+//! A *fence* is the `read.only` config or a Deny ACL. It stops writes to a source topic during a
+//! *promotion*, the planned move of that topic's producers to this cluster.
 
 use super::{NOT_APPLIED, TOPICS_PER_REQUEST, deny_writes, explain, read_only_request};
 use crate::coordinator::{LocalTopic, Obstacles, names_of};

@@ -1,4 +1,5 @@
-//! Stops writes to the source's topics during a promotion.
+//! Sets and lifts *fences*, which stop writes to a source topic during a *promotion*: the planned
+//! move of that topic's producers to this cluster.
 //!
 //! A Rookery source, which has the topic config `read.only`, is always fenced with it. Any other
 //! source gets a Deny ACL if it can have one, unless the operator declines that.
@@ -91,7 +92,8 @@ impl Fencer {
     async fn set(&mut self, run: &MirrorRun, missing: Vec<(&LocalTopic, SourceFence)>) -> Obstacles {
         let mut waits = Obstacles::default();
         let mut never_set = Vec::new();
-        for (topic, result) in apply(run, missing, true).await {
+        let is_set = true;
+        for (topic, result) in apply(run, missing, is_set).await {
             self.watched.remove(&topic.id);
             let is_first = topic.mirrored.fence.is_none();
             let error = result.err();
@@ -261,7 +263,8 @@ async fn lift_each(
     let fences = topics.iter().filter_map(|topic| Some((topic, topic.mirrored.fence?))).collect();
     let mut failures = Vec::new();
     let mut lifted = Vec::new();
-    for (topic, result) in apply(run, fences, false).await {
+    let is_set = false;
+    for (topic, result) in apply(run, fences, is_set).await {
         match result {
             Err(error)
                 if !matches!(error.kafka(), Some(ErrorCode::UnknownTopicOrPartition | ErrorCode::SecurityDisabled)) =>

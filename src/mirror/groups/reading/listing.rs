@@ -96,7 +96,8 @@ async fn probe_leaders(remote: &Remote) -> Result<Leaders, MirrorError> {
     Ok((0..).zip(found).collect())
 }
 
-/// For a user who cannot find the coordinators, any broker may be one. Replicas reveal dead ones.
+/// Every broker, as a possible coordinator, for a user who cannot find the real ones. Fails if a
+/// replica list reveals a dead broker.
 fn possible_leaders(metadata: &MetadataResponse) -> Result<Leaders, MirrorError> {
     let online: Leaders = metadata.brokers.iter().map(|broker| (broker.node_id, (broker.node_id, -1))).collect();
     let mut replicas = metadata.topics.iter().flat_map(|topic| &topic.partitions).flat_map(|p| &p.replica_nodes);

@@ -1,5 +1,7 @@
-//! Reads the groups of either cluster, batched by coordinator. A broker or a group that fails does
-//! not affect the others, and the result says what is missing.
+//! Reads the groups of a mirror's source or of this cluster, batched by coordinator. A broker or a
+//! group that fails does not affect the others, and the result says what is missing.
+//!
+//! A *final* read is the last one before topics are *promoted*, that is, made writable here.
 
 mod listing;
 mod members;
@@ -148,7 +150,7 @@ pub struct ReadBudget {
 }
 
 impl ReadBudget {
-    /// A read takes at most half of the pool, so that a final one fits beside a periodic one.
+    /// A budget of at most half of the pool, so that a final read fits beside a periodic one.
     pub fn new(memory: &Pool) -> Self {
         Self { held: Mutex::new(memory.nothing()), bytes_max: READ_BYTES_MAX.min(memory.total() / 2) }
     }
@@ -237,7 +239,7 @@ impl BrokerRead<'_> {
         self.groups
     }
 
-    /// Omits the groups that have failed.
+    /// The ids of the selected groups, without those that have failed.
     fn ids(&self, is_selected: impl Fn(&Group) -> bool) -> Vec<SmolStr> {
         let selected = self.groups.iter().filter(|(_, group)| group.error.is_none() && is_selected(group));
         selected.map(|(id, _)| SmolStr::new(id)).collect()

@@ -66,8 +66,8 @@ impl BrokerRead<'_> {
         Ok(())
     }
 
-    /// A request for all offsets omits a partition whose first offset is in an open transaction.
-    /// Only a request that names the partition gets UNSTABLE_OFFSET_COMMIT.
+    /// Finds the partitions whose first offset is in an open transaction. A request for all offsets
+    /// omits them: only one that names the partition gets UNSTABLE_OFFSET_COMMIT.
     pub(super) async fn read_first_offsets(&mut self, topics: &BTreeMap<TopicName, usize>) -> Result<(), MirrorError> {
         if topics.is_empty() {
             return Ok(());
@@ -155,7 +155,8 @@ impl NamingRequests {
         Self { version, requests: Vec::new(), capacity: 0 }
     }
 
-    /// No request names a group twice, because each chunk but the last fills one.
+    /// Adds a group's partitions. No request names it twice, because each chunk but the last fills
+    /// one.
     fn add(&mut self, id: &SmolStr, partitions: &[TopicPartition]) {
         for chunk in partitions.chunks(NAMED_PARTITIONS_PER_REQUEST) {
             let topics = chunk.chunk_by(|a, b| a.topic == b.topic).map(|same| OffsetFetchRequestTopic {

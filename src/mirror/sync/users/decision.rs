@@ -1,4 +1,5 @@
-//! Compares one page of the source's users with this cluster.
+//! Compares one page of the source's users with this cluster, and decides which ones a mirror
+//! stores or deletes. A *finding* is an error or a notice in the mirror's status.
 
 use crate::coordinator::notice;
 use crate::sync::acl_marks::seen_here;
@@ -31,7 +32,7 @@ pub struct Operators {
 }
 
 impl Operators {
-    /// `super_users` is this node's setting, which counts without an authorizer too.
+    /// Collects them. `super_users` is this node's setting, which counts without an authorizer too.
     pub fn of(image: &MetadataImage, mirror: &str, super_users: &str) -> Self {
         let mut operators = Self::default();
         let published = image.cluster.authorizers().flat_map(|(_, settings)| &settings.super_users);

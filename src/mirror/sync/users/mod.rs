@@ -1,5 +1,5 @@
-//! Copies the SCRAM users of a Rookery source, one page at a time. Without `--users`, it reports
-//! the source's users that this cluster lacks.
+//! Copies the SCRAM users of a mirror's Rookery source, one page at a time. Without `--users`, it
+//! reports the source's users that this cluster lacks, as *findings* in the mirror's status.
 //!
 //! The controller stores a user only if it is new or still belongs to the mirror, so a local change
 //! wins every race. A credential stays in memory only for its page.
@@ -271,7 +271,8 @@ pub async fn plan(
     }
 }
 
-/// An error is a difference that the mirror should have removed. The other findings are notes.
+/// Compares the users of both clusters. An error is a difference that the mirror should have
+/// removed. The other findings are notices.
 pub async fn differences(run: &MirrorRun) -> Result<Vec<MirrorFinding>, MirrorError> {
     let Some(mirror) = run.mirror().filter(|mirror| mirror.phase != MirrorPhase::Closed) else { return Ok(Vec::new()) };
     if !mirror.spec.users {

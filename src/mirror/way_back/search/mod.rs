@@ -1,4 +1,6 @@
-//! Finds the source offset for a group's offset between two anchors, by reading both logs.
+//! Translates a group's offset for a *return*, which produces local records back to a mirror's
+//! source at other offsets. It reads both logs between two *anchors*: pairs of a local and a source
+//! offset that are known to correspond.
 //!
 //! It counts the unread records up to the next anchor here, and goes back by as many returned
 //! records on the source. Every doubt moves the result down: a removed offset counts as a record
@@ -53,7 +55,8 @@ struct Unread {
 }
 
 impl Search<'_> {
-    /// `spans` must be in ascending order. Returns the translations by local offset.
+    /// Translates the start of each span, and returns the results by local offset. `spans` must be
+    /// in ascending order.
     pub async fn translate(&self, spans: &[Span]) -> Result<BTreeMap<i64, Translation>, String> {
         let mut found: BTreeMap<i64, Translation> = BTreeMap::new();
         for span in spans.iter().rev() {
@@ -151,7 +154,8 @@ impl Search<'_> {
         Ok(Window { log_start: reader.log_start, ..window })
     }
 
-    /// `None` if retention has deleted some of them, which the source may still have.
+    /// Hashes the first records of `range`. `None` if retention has deleted some of them, which the
+    /// source may still have.
     async fn read_unread(&self, range: &Range<i64>) -> Result<Option<Unread>, String> {
         let mut reader = BatchReader::new(self.local, range.clone(), ReadCommitted);
         let mut unread = Unread { records: BTreeSet::new(), has_more: false };
