@@ -1,5 +1,6 @@
-//! Every request kind, by [`Lane`](super::Lane). A number is unique on its lane, and never changes
-//! once it is released. A node that lacks a kind responds with `PeerError::UnknownKind`.
+//! The number of every request kind, by [`Lane`](super::Lane) (a class of traffic with its own
+//! connection). A number is unique on its lane, and never changes once it is released. A node that
+//! lacks a kind responds with `PeerError::UnknownKind`.
 
 // `Lane::Control`
 pub const QUORUM: u16 = 1;

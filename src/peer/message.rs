@@ -6,12 +6,12 @@ use rookery_protocol::error::ErrorCode;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-/// One segment, so the frame's checksum covers all of it on every lane.
+/// Encodes a body as one segment, so that the frame's checksum covers all of it on every lane.
 pub fn encode(message: &impl Serialize) -> Vec<Bytes> {
     vec![to_bytes(message)]
 }
 
-/// The same segment, for a caller that keeps or wraps it.
+/// Encodes a body as plain bytes, for a caller that keeps or wraps them.
 pub fn to_bytes(message: &impl Serialize) -> Bytes {
     rmp_serde::to_vec_named(message).expect("a message is plain data").into()
 }

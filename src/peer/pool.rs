@@ -1,5 +1,5 @@
-//! Connections to peers, one per (node, lane), made when first needed. A
-//! dedicated handle has further connections of its own.
+//! Connections to peers, made when first needed. Each node and lane (class of traffic) has a *slot*
+//! for one. A dedicated handle has further connections of its own.
 //!
 //! A slot's states, all behind the slot's lock, which is never held across an await:
 //!

@@ -25,7 +25,7 @@ pub const UPGRADE_PATHS: &str =
 
 /// The first version of the handshake that only later releases than 0.4.0 have.
 pub(super) const UNAMBIGUOUS_VERSION: u16 = 2;
-/// Well within the handshake timeout of a peer that waits for the result.
+/// The timeout of a check, well within the handshake timeout of a peer that waits for the result.
 const TIMEOUT: Duration = Duration::from_millis(500);
 
 pub(super) struct ReleaseCheck {

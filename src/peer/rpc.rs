@@ -53,7 +53,7 @@ pub struct Rpc<Request, Response> {
 }
 
 impl<Request: Body, Response: Body> Rpc<Request, Response> {
-    /// `kind` is from the table in [`super::kind`].
+    /// Declares a call. `kind` is from the table in [`super::kind`].
     pub const fn new(lane: Lane, kind: u16) -> Self {
         Self { lane, kind, may_repeat: false, messages: PhantomData }
     }

@@ -141,7 +141,7 @@ pub(super) enum PeerStream {
 }
 
 impl PeerStream {
-    /// The writing half must be flushed.
+    /// Splits the stream into a reading and a writing half. The writing half must be flushed.
     pub fn split(&mut self) -> (Box<dyn AsyncRead + Send + Unpin + '_>, Box<dyn AsyncWrite + Send + Unpin + '_>) {
         match self {
             Self::Plain(tcp) => {

@@ -1,9 +1,10 @@
 //! The server end: the listener, handshakes, and the limits across all connections.
 //!
 //! One task accepts connections. Each connection has one task for its handshake, and another for
-//! its `Session` on the runtime of its lane. Each request that does not run inline has its own
-//! task. All tasks are tracked. On shutdown, `stopping` ends accepting and reading, running
-//! requests may finish within the grace period, and `abort` cancels the rest.
+//! its `Session` on the runtime of its lane (class of traffic). Each request that does not run
+//! inline, in the session's task, has its own task. All tasks are tracked. On shutdown, `stopping`
+//! ends accepting and reading, running requests may finish within the grace period, and `abort`
+//! cancels the rest.
 
 use super::budget::PeerBudget;
 use super::hello::{self, Hello, HelloError, HelloReply};
@@ -34,7 +35,7 @@ use tokio_util::task::TaskTracker;
 
 // The pause after a failed accept, for example when the process is out of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
-/// Between the attempts to learn the release of a connected peer.
+/// The pause between attempts to learn the release of a connected peer.
 const RELEASE_RETRY: Duration = Duration::from_secs(1);
 
 /// Serves the peers of this node until it is shut down or dropped.

@@ -1,11 +1,11 @@
 //! One accepted connection: reads requests, runs services, writes responses in the order in which
 //! they are ready.
 //!
-//! One task reads and writes. A request is read only once its bytes fit the lane's budget. It then
-//! runs beside the reader, inline or in a task of its own, so a long poll delays no other request.
-//! The in-flight permit is held until the response is queued, and the queue has one place for each
-//! permit. So a peer that does not read stops being served, and costs at most `2 × in_flight_max`
-//! responses.
+//! One task reads and writes. A request is read only once its bytes fit the memory budget of its
+//! lane (class of traffic). It then runs beside the reader, inline or in a task of its own, so a
+//! long poll delays no other request. The in-flight permit is held until the response is queued,
+//! and the queue has one place for each permit. So a peer that does not read stops being served,
+//! and costs at most `2 × in_flight_max` responses.
 
 use super::connection::goodbye;
 use super::frame::{self, FrameError, FrameHeader, Outbound, Role};
@@ -28,7 +28,8 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::time::timeout;
 
 const READ_BUFFER: usize = 32 * 1024;
-/// A larger request lists hundreds of partitions, and is worth a task.
+/// The largest request that runs inline. A larger one lists hundreds of partitions, and is worth a
+/// task.
 const INLINE_BYTES_MAX: usize = 16 << 10;
 
 /// The server end of one connection after its handshake.

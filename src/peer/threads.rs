@@ -12,7 +12,7 @@ use std::sync::mpsc;
 use tokio::runtime::{Builder, Handle};
 use tokio::sync::oneshot;
 
-/// A prime, so that node ids such as 100, 200 and 300 get different threads.
+/// The number of threads is a prime, so that node ids such as 100, 200 and 300 get different ones.
 const THREADS_MAX: i32 = 7;
 
 #[derive(Default)]
@@ -35,7 +35,8 @@ impl PeerThreads {
 }
 
 impl PeerThread {
-    /// The new thread builds the runtime, because dropping one in the caller's task would panic.
+    /// Starts a thread, which builds its own runtime: dropping one in the caller's task would
+    /// panic.
     fn start(name: String) -> io::Result<Self> {
         let (stop, stopped) = oneshot::channel();
         let (report, started) = mpsc::channel();

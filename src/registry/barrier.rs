@@ -1,4 +1,5 @@
-//! Catches up with the leader, so that no response lacks an acknowledged change.
+//! Catches this node's catalog (its copy of the schemas) up with the leader of `_schemas`, so that
+//! no response lacks an acknowledged change.
 //!
 //! A *round* finds the committed end of the log. One runs at a time, and each caller uses a round
 //! that began after its call, so concurrent callers share it.
@@ -9,7 +10,8 @@
 //!    controller elects a successor without waiting for it. Either every replica reports this
 //!    node's partition epoch, or this node first catches up with the controller. So reads continue
 //!    without a replica or without the quorum.
-//! 2. **Only the controller confirms that the topic is absent or unclaimed.**
+//! 2. **Only the controller confirms that the topic is absent or unclaimed.** An unclaimed
+//!    `_schemas` is an ordinary topic, which this registry does not own.
 //! 3. **A new leader reports no end below its predecessor's** ([`committed_end`]).
 
 use crate::catalog::Catalog;
@@ -28,11 +30,11 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 
-/// Longer than a failover, or than loading `_schemas`.
+/// The limit for catching up: longer than a failover, or than loading `_schemas`.
 const TIMEOUT: Duration = Duration::from_secs(5);
 const CONTROLLER_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The route and its committed end, or `None` without a topic.
+/// The route (the topic's leader and ownership) and the committed end, or `None` without a topic.
 type Found = Result<Option<(Route, i64)>, String>;
 
 #[derive(Default)]

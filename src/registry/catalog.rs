@@ -1,4 +1,4 @@
-//! [`Catalog`]: the shared state, and the parsing of its schemas.
+//! [`Catalog`]: a node's in-memory copy of the registry's state, and the parsing of its schemas.
 //!
 //! No lock of a catalog is held while a schema is parsed, and no two are held together. The state's
 //! lock is not reentrant: drop its guard before calling another method of the catalog.
@@ -24,7 +24,7 @@ use std::time::Duration;
 /// The most references that resolving one schema may visit, counting repeated ones.
 const REFERENCE_STEPS: usize = 50 * REFERENCES;
 const TIME_SLICE: Duration = Duration::from_millis(200);
-/// For one parse or one comparison. A debug build is several times slower.
+/// The CPU time for one parse or one comparison. A debug build is several times slower.
 const CPU_TIME_MAX: Duration = Duration::from_secs(if cfg!(debug_assertions) { 10 } else { 2 });
 /// One parse may use this multiple of the cache's size. The product is a quarter of the shared
 /// budget.
@@ -80,7 +80,8 @@ impl Catalog {
         self.cache.lock().get((schema.digest, schema.id), generation)
     }
 
-    /// Blocks while it parses.
+    /// Returns the parsed form of a stored schema, from the cache if possible. Blocks while it
+    /// parses.
     pub fn parsed(&self, schema: &StoredSchema) -> Result<Arc<Schema>> {
         self.cached(schema).unwrap_or_else(|| {
             let generation = self.generation(schema);
@@ -116,7 +117,7 @@ impl Catalog {
         Ok(parsed)
     }
 
-    /// Fails if parsing would take too much memory.
+    /// Resolves the references of a schema. Fails if parsing would take too much memory.
     pub(crate) fn dependencies(&self, schema: &StoredSchema) -> Result<Dependencies> {
         let found = Dependencies::collect(self, schema, |target| {
             self.read().resolve(target).map(|version| version.schema.clone())

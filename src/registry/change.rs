@@ -1,4 +1,5 @@
-//! The input and the output of a decision. Nodes forward a [`Change`] to the leader.
+//! The registry's write requests and their outcomes. A *decision* turns one into records of
+//! `_schemas`. Nodes forward a [`Change`] to the leader.
 
 use crate::error::{Code, Result, quoted};
 use crate::subject::Subject;

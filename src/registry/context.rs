@@ -62,11 +62,13 @@ impl RegistryParts {
     }
 }
 
-/// The leader of `_schemas`, and whether this registry has claimed the topic, from one image.
+/// The leader of `_schemas`, and whether this registry has claimed (owns) the topic, from one
+/// image.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Route {
     pub partition: TopicIdPartition,
-    /// `None` if the topic is unclaimed.
+    /// Changes whenever records may have been lost, so that schema ids are skipped. `None` if the
+    /// topic is unclaimed.
     pub id_epoch: Option<Uuid>,
     pub leader: Option<NodeId>,
     pub leader_epoch: LeaderEpoch,

@@ -1,8 +1,9 @@
-//! Takes a change to the writer, and repeats it across a failover.
+//! Takes a change to the writer, which runs on the leader of `_schemas`, and repeats it across a
+//! failover.
 //!
 //! This node first decides the change as a dry run. That finds a registration that exists, and
 //! keeps a refused change from creating the topic. Records may be applied meanwhile, so once the
-//! topic is claimed, the writer repeats a decision that has failed here.
+//! registry has claimed (owns) the topic, the writer repeats a decision that has failed here.
 //!
 //! An attempt without a response may have been committed. So `latest` becomes a number before the
 //! first attempt, and a repeated deletion that finds nothing returns the dry run's outcome.
@@ -22,7 +23,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, timeout, timeout_at};
 
-/// How long a response waits for the local catalog, which serves ids without a barrier.
+/// How long a response waits for the local catalog, which serves ids without catching up first.
 const LOCAL_APPLY_MAX: Duration = Duration::from_millis(500);
 
 struct DryRun {
@@ -31,7 +32,8 @@ struct DryRun {
 }
 
 impl Registry {
-    /// Returns after the commit. After [`Code::Unavailable`], the change may still take effect.
+    /// Makes a change, and returns after its commit. After [`Code::Unavailable`], it may still take
+    /// effect.
     pub async fn change(&self, tenant: Tenant, change: Change) -> Result<Outcome> {
         let result = Box::pin(self.try_change(tenant, Arc::new(change))).await;
         let label =

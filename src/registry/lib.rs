@@ -1,7 +1,9 @@
-//! The schema registry: a catalog on every node, replayed from `_schemas`, and one writer.
+//! The schema registry: a *catalog* (the schemas in memory) on every node, replayed from
+//! `_schemas`, and one writer.
 //!
 //! In: changes and lookups that the caller has authorized, and the metadata. Out: records of
-//! `_schemas`. Only the controller decides who owns that topic (`rookery_raft::schemas`).
+//! `_schemas`. Only the controller decides who owns that topic (`rookery_raft::schemas`). Until the
+//! registry *claims* it, it is an ordinary topic.
 //!
 //! | module | job |
 //! |---|---|
@@ -21,7 +23,8 @@
 //! 3. **A change is decided on the whole log, and acknowledged after its commit.**
 //! 4. **An unclaimed topic is never written**, and is not read before its first use.
 //! 5. **Until a claim or a first use, no task has a timer or watches the metadata.**
-//! 6. **No tenant waits behind another's backlog**, for a thread or for the writer.
+//! 6. **No tenant waits behind another's backlog**, for a thread or for the writer. A tenant is a
+//!    principal, or an address without a login.
 
 mod barrier;
 mod cache;

@@ -1,4 +1,5 @@
-//! Serves the committed records of `_schemas` to the readers, on its leader.
+//! Serves the committed records of `_schemas` on its leader. The readers are the tasks that load
+//! each node's catalog (its copy of the schemas).
 
 use crate::context::{MOVED, Route, STOPPING};
 use crate::rpc::Call;
@@ -32,7 +33,8 @@ pub(crate) struct Cursor {
 }
 
 impl Cursor {
-    /// The rule for followers, from `src/replica/partition/horizon.rs`.
+    /// Whether compaction may have removed a tombstone that this reader needs. It is the rule for
+    /// followers, from `src/replica/partition/horizon.rs`.
     fn may_miss_tombstones(self, leader_horizon: i64) -> bool {
         leader_horizon > self.offset.max(self.horizon)
     }
@@ -80,7 +82,8 @@ impl Call for ReadLog {
     }
 }
 
-/// Fails while an earlier leader may have had a higher high watermark (KIP-207).
+/// The end of the committed records. Fails while an earlier leader may have had a higher high
+/// watermark (KIP-207).
 pub(crate) fn committed_end(partition: &Partition, epoch: LeaderEpoch) -> Result<i64, PeerError> {
     partition.latest_offset(epoch).map_err(refusal)?;
     Ok(partition.visible_offsets(epoch, IsolationLevel::ReadCommitted).map_err(refusal)?.upper_bound)

@@ -1,4 +1,7 @@
-//! Tails the committed records of `_schemas` into this node's catalog.
+//! Tails the committed records of `_schemas` into this node's catalog (its copy of the schemas).
+//!
+//! The topic is *claimed* while this registry owns it. A *route* is its leader and claim in the
+//! metadata.
 //!
 //! | state | becomes | when |
 //! |---|---|---|

@@ -22,7 +22,7 @@ use uuid::Uuid;
 const KEY_BYTES: usize = 4096;
 const VALUE_BYTES: usize = 8 << 20;
 const MARKER_SUBJECT: &str = "__rookery_marker";
-/// Followed by the id, a colon and the context.
+/// Starts the subject of a pin's key. The id, a colon and the context follow.
 const PIN_PREFIX: &str = "__rookery_pin:";
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -36,7 +36,7 @@ pub(crate) enum Key {
     Pin(Subject, i32),
 }
 
-/// Where the ids of an `id_epoch` start.
+/// Where the ids of an `id_epoch` start. That epoch changes whenever records may have been lost.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Marker {
     pub id_epoch: Uuid,

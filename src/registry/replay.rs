@@ -1,4 +1,4 @@
-//! Applies batches to a catalog, on blocking threads.
+//! Applies batches of `_schemas` to a catalog (a node's copy of the schemas), on blocking threads.
 
 use crate::catalog::Catalog;
 use crate::context::STOPPING;
@@ -14,8 +14,8 @@ const STEP_BYTES: usize = 1 << 20;
 /// Lookups wait for at most this number of records. A smaller batch appears at once.
 const RECORDS_PER_LOCK: usize = 64;
 
-/// Fails if the catalog exceeds `bytes_max`, or a batch the memory for decompression. The catalog
-/// is then incomplete.
+/// Applies the batches in order. Fails if the catalog exceeds `bytes_max`, or a batch the memory
+/// for decompression. The catalog is then incomplete.
 pub(crate) async fn replay(
     decompressors: &Decompressors,
     catalog: &Arc<Catalog>,
@@ -44,7 +44,7 @@ pub(crate) async fn replay(
     Ok(())
 }
 
-/// Returns the number of batches that it has applied. After an error it has applied none.
+/// Applies the first batches, and returns their number. After an error it has applied none.
 fn step(catalog: &Catalog, batches: &[RecordBatch], plain_max: usize, bytes_max: usize) -> Result<usize, BatchError> {
     let mut bytes = 0;
     for (index, batch) in batches.iter().enumerate() {

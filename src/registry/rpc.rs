@@ -1,6 +1,7 @@
-//! Calls between nodes. A [`PeerError`] means that the caller may retry.
+//! The schema registry's calls between nodes. A [`PeerError`] means that the caller may retry.
 //!
-//! Readers do not use Kafka's Fetch: it lacks the compaction horizon, and counts as client traffic.
+//! Nodes do not read `_schemas` with Kafka's Fetch: it lacks the offset below which tombstones may
+//! be missing, and counts as client traffic.
 
 use crate::barrier::{ReadEnd, ReadPartitionEpoch};
 use crate::context::{MOVED, Route, STOPPING};
@@ -16,13 +17,13 @@ use rookery_raft::record::FeatureLevel;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// [`Registry::peer_services`] must list each implementation.
+/// A request to another node's registry. [`Registry::peer_services`] must list each implementation.
 pub(crate) trait Call: Body + Send + Sync + 'static {
     type Response: Body + Send + 'static;
     const RPC: Rpc<Self, Self::Response>;
     const TIMEOUT: Duration;
 
-    /// Must be cancellation-safe.
+    /// Serves the request. Must be cancellation-safe.
     fn serve(self, on: &Registry) -> BoxFuture<'_, Result<Self::Response, PeerError>>;
 }
 

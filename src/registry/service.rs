@@ -1,7 +1,8 @@
 //! [`Registry`]: the schema registry on one node.
 //!
-//! A tenant is a principal, or an address without a login. A broker without an authorizer counts
-//! the producers of each validated topic as one tenant.
+//! Threads and writes are shared fairly among *tenants*. A tenant is a principal, or an address
+//! without a login. A broker without an authorizer counts the producers of each validated topic as
+//! one tenant.
 
 use crate::barrier::{self, Barrier};
 use crate::catalog::Catalog;
@@ -31,7 +32,8 @@ const RECORD_THREADS: usize = 4;
 /// One tenant's changes in flight from this node.
 const FORWARDS_PER_TENANT: usize = 4;
 
-/// Each kind has its own threads. So do the writer, the reader and decompression.
+/// A kind of blocking work. Each kind has its own threads. So do the writer, the reader and
+/// decompression.
 #[derive(Clone, Copy, Debug)]
 pub enum Workload {
     /// Parses, compares or prints schemas.
@@ -40,7 +42,8 @@ pub enum Workload {
     Records,
 }
 
-/// The caller authorizes and audits. Every future is cancellation-safe.
+/// The handle to a node's schema registry. The caller authorizes and audits. Every future is
+/// cancellation-safe.
 pub struct Registry {
     pub(crate) parts: RegistryParts,
     pub(crate) reader: Reader,
@@ -52,8 +55,8 @@ pub struct Registry {
 }
 
 impl Registry {
-    /// Also returns the task, which runs until `parts.stop`. The caller spawns it, and publishes
-    /// the metadata to the registry.
+    /// Creates the registry and its task, which runs until `parts.stop`. The caller spawns it, and
+    /// publishes the metadata to the registry.
     pub fn new(parts: RegistryParts) -> (Arc<Self>, BoxFuture<'static, ()>) {
         let (jobs, queue) = JobQueue::new();
         let registry = Arc::new(Self {
@@ -109,7 +112,7 @@ impl Registry {
         .await
     }
 
-    /// Claims an existing `_schemas`, provided that this node can load it.
+    /// Claims (takes ownership of) an existing `_schemas`, provided that this node can load it.
     pub async fn adopt(&self) -> Result<()> {
         self.current().await?;
         self.change_claim(SchemasCommand::Adopt).await
@@ -119,15 +122,15 @@ impl Registry {
         self.change_claim(SchemasCommand::Release).await
     }
 
-    /// Starts a new id epoch, which skips schema ids. Consecutive id epochs without a marker
-    /// between them skip only once, so this writes a marker before and after.
+    /// Skips schema ids by starting a new id epoch. Consecutive id epochs skip only once unless a
+    /// marker record lies between them, so this writes one before and after.
     pub async fn skip_ids(&self) -> Result<()> {
         self.change(Tenant::default(), Change::WriteMarker).await?;
         self.change_claim(SchemasCommand::SkipIds).await?;
         self.change(Tenant::default(), Change::WriteMarker).await.map(drop)
     }
 
-    /// Also waits until a reachable leader has applied the change.
+    /// Has the controller change the claim, and waits until a reachable leader has applied that.
     async fn change_claim(&self, command: SchemasCommand) -> Result<()> {
         self.command(command).await?;
         let _ = self.current().await;

@@ -45,7 +45,7 @@ impl Subject {
         Self::new(context, name)
     }
 
-    /// Starts with a dot.
+    /// The name of its context, which starts with a dot.
     pub fn context(&self) -> &str {
         self.context.as_deref().unwrap_or(DEFAULT_CONTEXT)
     }

@@ -1,17 +1,19 @@
 //! Decides and appends changes on the leader of `_schemas`, one at a time.
 //!
-//! A change is queued, waits for the catalog, is decided, is appended, and waits for its commit.
-//! The writer keeps no state between changes: its records reach the catalog through the reader.
+//! A change is queued, waits for the catalog (this node's copy of the schemas), is decided (turned
+//! into records), is appended, and waits for its commit. The writer keeps no state between changes:
+//! its records reach the catalog through the reader.
 //!
 //! # Invariants
 //!
 //! 1. **A decision sees the log up to its end**, not only up to the high watermark. The records of
 //!    an earlier leader, of an external registry or of a timed-out append may still be committed.
-//! 2. **An append carries the leader epoch of its decision.** A claim begins and ends with a leader
-//!    epoch, so no other writer's record comes in between.
+//! 2. **An append carries the leader epoch of its decision.** The registry's ownership of the topic
+//!    begins and ends with a leader epoch, so no other writer's record comes in between.
 //! 3. **The response follows the commit.**
 //! 4. A change runs in the writer's task, so a cancelled caller cannot interrupt it.
-//! 5. A tenant has at most one job queued or running, from all nodes together.
+//! 5. A tenant (a principal, or an address without a login) has at most one job queued or running,
+//!    from all nodes together.
 
 use crate::change::{Change, Conditions, Outcome, Record};
 use crate::context::{MOVED, RegistryParts, Route, STOPPING, isolated};
@@ -40,7 +42,7 @@ pub(crate) const QUEUE: usize = 128;
 const WAITING_PER_TENANT: usize = QUEUE / 8;
 /// The longest wait for the catalog to reach the log end, and again for each commit.
 const WAIT_MAX: Duration = Duration::from_secs(4);
-/// Below Kafka's default `max.message.bytes`. Only a single record exceeds it.
+/// The size of a batch, below Kafka's default `max.message.bytes`. Only a single record exceeds it.
 const BATCH_BYTES: usize = 1_000_000;
 
 #[derive(Clone, Serialize, Deserialize)]
@@ -181,7 +183,8 @@ async fn append(parts: &RegistryParts, route: Route, batch: Bytes) -> Result<i64
     Ok(committed.map_err(refusal)?.last_offset + 1)
 }
 
-/// Every prefix of a decision is valid, so a failover between two batches does no harm.
+/// Splits records into batches. Every prefix of a decision is valid, so a failover between two
+/// batches does no harm.
 fn batches(records: Vec<Record>, now_ms: i64) -> Vec<Bytes> {
     let size = |record: &Record| record.key.len() + record.value.as_ref().map_or(0, Bytes::len);
     let mut records = records.into_iter().peekable();

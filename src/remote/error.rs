@@ -75,7 +75,7 @@ impl RemoteError {
     }
 }
 
-/// `None` if the object is missing or damaged, which no retry changes.
+/// Turns a missing or damaged object, which no retry changes, into `None`.
 pub fn intact<T>(result: Result<T, RemoteError>) -> Result<Option<T>, RemoteError> {
     match result {
         Err(RemoteError::Missing { .. } | RemoteError::Damaged { .. }) => Ok(None),

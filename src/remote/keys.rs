@@ -7,7 +7,8 @@
 //! | `topics/TOPIC_ID/PARTITION/GENERATION-UNIQUE.KIND` | segments, manifests and their pages |
 //! | `probe/UNIQUE` | exists during a [`crate::probe`] |
 //!
-//! Generations have a fixed width, so keys sort like ids. Only the exact spelling parses.
+//! An object's id is a generation, which comes from the metadata, and a random number. Generations
+//! have a fixed width, so keys sort like ids. Only the exact spelling parses.
 
 use rookery_raft::ids::TopicIdPartition;
 use rookery_raft::tiering::ObjectId;

@@ -1,9 +1,9 @@
 //! The owner of a prefix: the only cluster that may write and delete in it.
 //!
 //! The object with the highest number in `owner/` counts. A change creates the next number, so only
-//! one of two changes to the same owner succeeds. A takeover thus cannot race with a new floor.
-//! Old numbers are deleted and could be created again, so a change also confirms with a list that
-//! its number is the highest.
+//! one of two changes to the same owner succeeds. A takeover thus cannot race with a new *floor*,
+//! the oldest restore point that is kept. Old numbers are deleted and could be created again, so a
+//! change also confirms with a list that its number is the highest.
 //!
 //! A damaged owner allows no write, because it may record a takeover. Only an operator's restore or
 //! takeover [`recover`]s it.
@@ -14,7 +14,8 @@ use rookery_protocol::checksum::crc32c;
 use uuid::Uuid;
 
 const BYTES_MAX: u64 = 4096;
-/// A reader that listed a few changes ago still finds its object.
+/// The owner objects that are kept, so that a reader that listed a few changes ago still finds its
+/// own.
 const VERSIONS_KEPT: usize = 8;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -41,7 +42,7 @@ impl Owner {
         Self { sequence: self.sequence.saturating_add(1), ..self.clone() }
     }
 
-    /// Text, so that an operator can read it without a cluster.
+    /// Encodes the owner as text, so that an operator can read it without a cluster.
     fn encode(&self) -> String {
         let Self { sequence, bucket_id, cluster_id, .. } = self;
         let floor = self.floor.map(|name| name.to_string()).unwrap_or_default();

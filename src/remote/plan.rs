@@ -1,4 +1,5 @@
-//! What a restore of a point yields. It needs neither the bucket nor a cluster.
+//! Computes which topics and offsets a restore point (a backup of the metadata and group offsets)
+//! would bring back. That needs neither the bucket nor a cluster.
 
 use crate::point::RestorePoint;
 use rookery_protocol::topics::is_internal;
@@ -58,7 +59,7 @@ pub fn plan(point: &RestorePoint) -> RestorePlan {
     }
 }
 
-/// `topic` is from the point's image.
+/// Plans the restore of one topic, which is from the point's image.
 pub fn plan_topic(point: &RestorePoint, topic: &TopicImage) -> TopicPlan {
     let partitions = topic.iter().map(|(partition, _)| {
         let id = TopicIdPartition { topic_id: topic.id, partition };

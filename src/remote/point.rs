@@ -3,9 +3,11 @@
 //! # Invariants
 //!
 //! 1. **Names sort by era and metadata offset, whatever the clocks say.** A point that a deposed
-//!    controller publishes late therefore sorts before those with newer pointers.
-//! 2. **A new history starts a new era.** Offsets can repeat after a takeover or a rollback.
-//! 3. **A point below the owner's floor is never chosen**, because its objects may be deleted.
+//!    controller publishes late therefore sorts before those that name newer uploads.
+//! 2. **A new history starts a new era**, a counter in the name. Metadata offsets can repeat after
+//!    another cluster's takeover of the bucket, or a rollback.
+//! 3. **A point below the owner's floor is never chosen**, because its objects may be deleted. The
+//!    floor is the oldest point that is kept (`owner.rs`).
 
 mod format;
 #[cfg(test)]
@@ -27,12 +29,12 @@ use std::str::FromStr;
 use std::sync::Arc;
 use uuid::Uuid;
 
-/// `ERA-OFFSET-TIME-CLUSTER-TERM`. The text sorts like the value.
+/// A point's name, `ERA-OFFSET-TIME-CLUSTER-TERM`. The text sorts like the value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(into = "String", try_from = "String")]
 pub struct PointName {
     pub era: u32,
-    /// With `term_id`, the stamp of the image.
+    /// With `term_id`, the image's *stamp*, which identifies its last controller decision.
     pub offset: MetadataOffset,
     pub time_ms: i64,
     pub cluster_id: ClusterId,

@@ -99,10 +99,10 @@ pub struct ReplicaContext {
     pub(super) stalls: Stalls,
     /// Never older than the role of any partition.
     pub(super) image: AppliedImage,
-    /// The partitions whose log is held (`partition/hold.rs`), has a tail to save, or must be
-    /// compared with the leader's.
+    /// The partitions whose log has diverged and is kept (`partition/hold.rs`), has records to save
+    /// before a truncation, or must be compared with the leader's.
     pub(super) diverged: PartitionQueue,
-    /// A saved tail was written or deleted.
+    /// A saved tail, the file of records that a truncation removes, was written or deleted.
     pub(super) saved_tails_changed: Notify,
     /// The partitions that have a `TieredStep` to take.
     pub(super) tiered: PartitionQueue,

@@ -10,7 +10,7 @@ use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-/// One request that waited for a failover must not dominate the mean.
+/// Caps the latency of one request, so that a wait for a failover does not dominate the mean.
 const LATENCY_MAX: Duration = Duration::from_secs(1);
 
 /// A partition's client traffic since the last poll, or since this broker became its leader.
@@ -86,7 +86,7 @@ pub struct LeaderLoad {
     pub millis: u64,
 }
 
-/// Field names would triple the size of a report.
+/// A `LeaderLoad` as a tuple, because field names would triple the size of a report.
 type CompactLoad = (TopicId, i32, [u64; 4]);
 
 impl From<LeaderLoad> for CompactLoad {
@@ -123,7 +123,8 @@ pub struct BrokerLoad {
 }
 
 impl BrokerLoad {
-    /// Leaves `latency` empty, and without `with_leaders` also `leaders`.
+    /// Measures the local replicas. Leaves `latency` empty, and without `with_leaders` also
+    /// `leaders`.
     pub(super) fn measure(table: &PartitionTable, node: NodeId, with_leaders: bool, now: Duration) -> Self {
         let image = table.image.load_full();
         let mut load = Self::default();

@@ -1,4 +1,5 @@
-//! The simulations that `mutations.tsv` names.
+//! Checks that the replica simulations catch each *mutation*, a deliberate bug that `mutations.tsv`
+//! lists.
 
 use rookery_testing::mutations::{Simulation, check};
 

@@ -12,7 +12,7 @@
 //! admitted producer is added as an estimate. Before the limit is reached, `producer_expiry` frees
 //! what it can.
 //!
-//! Each topic is a holder of the budget, so the heaviest is refused first. Its state can still grow
+//! The budget is counted per topic, and the heaviest is refused first. Its state can still grow
 //! past every threshold, on followers and as admitted producers write more batches. Therefore a
 //! topic below its [fair share](fair_share) is never refused, whatever the total.
 //!

@@ -85,8 +85,8 @@ impl PeerService for ReplicaLane {
         })
     }
 
-    /// A fetch's content moves into its session. If a parked fetch kept its request memory, it
-    /// could block the progress message that it waits for.
+    /// False, because a fetch's content moves into its session. If a parked fetch kept its request
+    /// memory, it could block the progress message that it waits for.
     fn keeps_requests(&self) -> bool {
         false
     }

@@ -4,8 +4,9 @@
 //! # Invariants
 //!
 //! 1. A replica in the ISR is never throttled, because producers wait for it.
-//! 2. A copy that the cluster has started by itself, for the balancer or a capped topic, takes at
-//!    most `balancer.bytes.per.second` on top of the new records. So it ends at any produce rate.
+//! 2. A copy that the cluster has started by itself, for the balancer or a *capped* topic (one with
+//!    fewer replicas than it should have, because brokers were too few), takes at most
+//!    `balancer.bytes.per.second` on top of the new records. So it ends at any produce rate.
 
 use super::follower::throttle::Throttle;
 use super::partition::Partition;
@@ -118,8 +119,8 @@ impl LocalReplicas {
         lag < lowest
     }
 
-    /// The topic's list is parsed only for a replica that is catching up, and never while metadata
-    /// is applied.
+    /// Whether the replica is throttled. The topic's list is parsed only for a replica that is
+    /// catching up, and never while metadata is applied.
     fn is_throttled(&self, id: TopicIdPartition) -> bool {
         let image = self.table.image.load();
         let (Some(topic), Some(partition)) = (image.topics.by_id(id.topic_id), image.partition(id)) else {

@@ -1,7 +1,7 @@
 //! The partition table: this broker's replicas, and the metadata image that they follow.
 //!
-//! Only the reconciler writes either. Readers take snapshots without a lock. The image is replaced
-//! first, so it can name a replica that the table does not hold yet.
+//! Only the reconciler, which applies the metadata, writes either. Readers take snapshots without a
+//! lock. The image is replaced first, so it can name a replica that the table does not hold yet.
 
 use super::activity::{Activity, ReplicaCounts};
 use super::partition::{Partition, Role};
@@ -16,8 +16,8 @@ use std::sync::Arc;
 
 pub(super) type Partitions = BTreeMap<TopicIdPartition, Arc<Partition>>;
 
-/// For the lookups of each batch, which cost a B-tree several cache misses. Its order is the same
-/// in each run of a simulation.
+/// A hash map for the lookups of each batch, which would cost a B-tree several cache misses. Its
+/// order is the same in each run of a simulation.
 pub(super) type PartitionMap<V> = HashMap<TopicIdPartition, V, foldhash::fast::FixedState>;
 
 /// One version of the table: the partitions in order, and hashed.

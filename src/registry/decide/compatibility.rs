@@ -12,7 +12,8 @@ use rookery_schema::{Policy, Schema, Strictness};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Longer than a time slice, because a client has to repeat an interrupted test.
+/// The time limit of a compatibility test. It is longer than the time slice of a write, because a
+/// client has to repeat an interrupted test.
 const TEST_TIME_MAX: Duration = Duration::from_secs(5);
 const INTERRUPTED_MAX: usize = 2 * crate::writer::QUEUE;
 

@@ -18,14 +18,15 @@ pub(super) enum Origin {
     /// A registration in IMPORT mode.
     Client,
     /// A copy of a registry, which may have Protobuf that does not compile: Karapace accepts
-    /// undeclared options, for example. Its ids must still be served, as after an adoption.
+    /// undeclared options, for example. Its ids must still be served, as they are from an adopted
+    /// `_schemas` topic.
     Registry,
     /// An earlier preview has checked it, so it is not parsed again.
     Assumed,
 }
 
 impl Decision<'_> {
-    /// Returns the number of versions that it has changed.
+    /// Imports each of `bodies`, and returns the number of versions that changed.
     pub(super) fn import_versions(&mut self, bodies: &[SchemaBody], origin: Origin) -> Result<usize> {
         let mut imported = 0;
         let mut flags = BTreeMap::new();
@@ -75,7 +76,8 @@ impl Decision<'_> {
         Ok(ImportedSchemas { imported, unchanged: bodies.len() + settings.len() - imported })
     }
 
-    /// `body` has an id. If the version exists, only its `deleted` flag is updated.
+    /// Imports one version, whose `body` has an id. If it exists, only its `deleted` flag is
+    /// updated.
     pub(super) fn import(
         &mut self,
         subject: &Subject,

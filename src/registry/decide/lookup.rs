@@ -1,5 +1,7 @@
 //! Finds the version of a subject that a client's schema stands for.
 //!
+//! A schema's *contract* is its `metadata` and `ruleSet`.
+//!
 //! Imported texts keep another registry's spelling, so texts match if their canonical forms do.
 //! Karapace also reorders keys and fields, so without such a match, the versions that may come from
 //! another registry are compared in normalized form. An invalid text matches only itself.
@@ -101,7 +103,8 @@ pub(super) fn prepare(
 }
 
 impl Catalog {
-    /// Blocks while it parses. If several versions match, it prefers a live and then a later one.
+    /// Finds the version that matches. Of several, it prefers a live and then a later one. Blocks
+    /// while it parses.
     pub fn lookup(
         &self,
         subject: &Subject,
@@ -148,7 +151,8 @@ impl Catalog {
         let schema = prepare(subject.context(), body, latest)?;
         let contract = schema.contract();
         contract.check()?;
-        let config = self.read().config(subject, true)?;
+        let default_to_global = true;
+        let config = self.read().config(subject, default_to_global)?;
         let normalize = normalize || config.normalize == Some(true);
         Ok(Candidate { schema, contract, config, normalize, omits_metadata, omits_rule_set })
     }

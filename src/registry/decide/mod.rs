@@ -1,4 +1,7 @@
-//! Turns a [`Change`] into records. A decision reads the state and never changes it.
+//! Turns a [`Change`] into records. That step, a *decision*, reads the state and never changes it.
+//!
+//! Two records are Rookery's own: a *marker* skips ids that may already be assigned, and a *pin*
+//! binds an id to its schema beyond a hard deletion.
 //!
 //! # Invariants
 //!
@@ -56,7 +59,8 @@ struct Decision<'a> {
 }
 
 impl Catalog {
-    /// Blocks while it parses. The state must be at the log's end, and not change meanwhile.
+    /// Returns the records and the outcome of a change. Blocks while it parses. The state must be
+    /// at the log's end, and not change meanwhile.
     pub fn decide(&self, change: &Change, conditions: &Conditions) -> Result<(Vec<Record>, Outcome)> {
         let mut decision = Decision::new(self, conditions, matches!(change, Change::Import { .. }));
         let outcome = match change {
@@ -105,7 +109,8 @@ impl<'a> Decision<'a> {
     }
 
     fn check_writable(&self, scope: &Subject) -> Result<()> {
-        let mode = self.catalog.read().mode(scope, true)?;
+        let default_to_global = true;
+        let mode = self.catalog.read().mode(scope, default_to_global)?;
         if matches!(mode, Mode::ReadOnly | Mode::ReadOnlyOverride) {
             let name =
                 if scope.is_global() { "The registry".to_owned() } else { format!("Subject {}", scope.quoted()) };
@@ -154,7 +159,8 @@ impl<'a> Decision<'a> {
         self.add(Record::version(version))
     }
 
-    /// Replays the record first, so that nothing is acknowledged that readers would skip.
+    /// Adds a record to the decision. It replays it first, so that nothing is acknowledged that
+    /// readers would skip.
     fn add(&mut self, record: Record) -> Result<()> {
         if record.value.as_ref().is_some_and(|value| value.len() > RECORD_BYTES) {
             return Err(Code::SchemaTooLarge.error(format!("The schema's record exceeds {RECORD_BYTES} bytes")));

@@ -1,4 +1,4 @@
-//! Decides an import as the writer would, and drops the records.
+//! A dry run of an import: checks it as the leader of `_schemas` would, and writes no records.
 //!
 //! A large import takes many requests, and the node keeps nothing between them. So each brings the
 //! earlier versions that it depends on, and the memory that all earlier ones would take.
@@ -13,7 +13,7 @@ use crate::subject::Subject;
 use rookery_api::{ImportPreview, PreviewImport};
 
 impl Catalog {
-    /// Fails as the import would. Blocks while it parses.
+    /// Checks an import, and fails as the import would. Blocks while it parses.
     pub(crate) fn preview_import(&self, request: &PreviewImport, conditions: &Conditions) -> Result<ImportPreview> {
         let mut decision = Decision::new(self, conditions, true);
         decision.import_versions(&request.assumed, Origin::Assumed)?;

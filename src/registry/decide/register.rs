@@ -1,4 +1,4 @@
-//! Registration.
+//! Decides which version and id the registration of a schema gets.
 //!
 //! | the schema is | result |
 //! |---|---|
@@ -24,7 +24,7 @@ use std::sync::Arc;
 use tokio::time::Instant;
 use uuid::Uuid;
 
-/// Some clients send 0 or -1 for an absent id or version.
+/// The id or version, if the client gave one. Some clients send 0 or -1 for an absent one.
 fn given(number: Option<i32>) -> Option<i32> {
     number.filter(|number| *number > 0)
 }
@@ -39,7 +39,8 @@ impl Catalog {
         self.existing(subject, body, &self.candidate(subject, body, normalize).ok()?)
     }
 
-    /// A new text is compared with every version, which parses each one after a load.
+    /// Computes the digests of the versions, for one time slice. A new text is compared with every
+    /// version, which parses each one after a load.
     fn compute_forms(&self, subject: &Subject, candidate: &Candidate) -> Result<()> {
         let versions = self.copy_versions(subject, Deleted::Include).unwrap_or_default();
         let deadline = Instant::now() + self.time_slice;
@@ -64,7 +65,8 @@ impl Catalog {
         }
         live.retain(|old| given(body.id).is_none_or(|id| id == old.schema.id));
         live.retain(|old| given(body.version).is_none_or(|number| number == old.version));
-        let is_writable = self.read().mode(subject, true) == Ok(Mode::ReadWrite);
+        let default_to_global = true;
+        let is_writable = self.read().mode(subject, default_to_global) == Ok(Mode::ReadWrite);
         self.best_match(candidate, &live, if is_writable { Fit::Configured } else { Fit::Outdated })
     }
 }
@@ -83,7 +85,8 @@ impl Decision<'_> {
             return Err(Code::InvalidSchema.error("Invalid schema: the field 'schema' is missing or empty"));
         }
         let refuse = |problem: &str| Err(Code::NotPermitted.error(format!("Subject {} {problem}", subject.quoted())));
-        let mode = catalog.read().mode(subject, true)?;
+        let default_to_global = true;
+        let mode = catalog.read().mode(subject, default_to_global)?;
         let number = given(body.version);
         match (mode, given(body.id)) {
             (Mode::Import, Some(_)) => {
@@ -161,8 +164,8 @@ impl Decision<'_> {
         Ok(Arc::new(schema))
     }
 
-    /// The same reference can have other targets in other contexts, or after a hard deletion, so
-    /// the GUID covers those of the targets. Fails unless they are live.
+    /// The GUID of a new schema. The same reference can have other targets in other contexts, or
+    /// after a hard deletion, so it covers the targets' GUIDs. Fails unless the targets are live.
     fn new_guid(&self, schema: &StoredSchema) -> Result<Uuid> {
         let state = self.catalog.read();
         let mut guid = schema.guid;

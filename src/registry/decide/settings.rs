@@ -30,7 +30,7 @@ fn validated(scope: &Subject, mut update: SchemaConfig) -> Result<SchemaConfig> 
 }
 
 impl Decision<'_> {
-    /// Returns the update. An empty alias removes the alias.
+    /// Updates the config of a scope, and returns the update. An empty alias removes the alias.
     pub(super) fn set_config(&mut self, scope: &Subject, update: &SchemaConfig) -> Result<SchemaConfig> {
         scope.check_scope()?;
         let mut update = validated(scope, update.clone())?;
@@ -55,7 +55,8 @@ impl Decision<'_> {
     }
 
     pub(super) fn delete_config(&mut self, scope: &Subject) -> Result<SchemaConfig> {
-        let previous = self.catalog.read().config(scope, false);
+        let default_to_global = false;
+        let previous = self.catalog.read().config(scope, default_to_global);
         let previous = previous.map_err(|error| Code::SubjectNotFound.error(error.message))?;
         self.check_writable(scope)?;
         self.remove_config(scope);
@@ -69,7 +70,8 @@ impl Decision<'_> {
         if previous == Some(mode) {
             return Ok(mode);
         }
-        if mode == Mode::Import && !force && state.mode(scope, true)? != Mode::Import {
+        let default_to_global = true;
+        if mode == Mode::Import && !force && state.mode(scope, default_to_global)? != Mode::Import {
             let has_versions = state.keys_in(scope, false).next().is_some()
                 || (scope.is_global() && state.subjects(":*:", Deleted::Exclude).next().is_some());
             if has_versions {

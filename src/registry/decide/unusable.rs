@@ -1,4 +1,5 @@
-//! Finds the versions that are served but do not work, as an import or an adoption can bring them.
+//! Finds the versions that are served but do not work, which an import or the adoption of another
+//! registry's `_schemas` topic can bring.
 //!
 //! Replay parses nothing, so this runs on request. A schema remembers that it has parsed, and stays
 //! out of the cache, so that old versions do not evict those in use.
@@ -31,7 +32,7 @@ fn describe(version: &StoredVersion, reason: &str, consequence: String) -> Unusa
     }
 }
 
-/// `None` if the schema parses as it must for validating records.
+/// Why the schema does not parse as it must for validating records, or `None` if it does.
 pub(super) fn parse_failure(version: &StoredVersion, dependencies: &Result<Dependencies>) -> Option<UnusableVersion> {
     let failure = |strictness| match dependencies {
         Ok(found) => found.parse(&version.schema, strictness).err().map(|error| error.to_string()),

@@ -11,7 +11,8 @@ pub(crate) const VERSION_PROPERTY: &str = "confluent:version";
 /// The limit for new metadata, a new rule set or a new config, as JSON.
 pub(crate) const CONTRACT_BYTES: usize = 256 << 10;
 
-/// Both parts are in the form that [`simplify`] returns, so equal contracts compare equal.
+/// A schema's metadata and rule set. Both parts are in the form that [`simplify`] returns, so equal
+/// contracts compare equal.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Contract {
     pub metadata: Option<Value>,

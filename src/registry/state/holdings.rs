@@ -10,7 +10,8 @@ use crate::subject::{DEFAULT_CONTEXT, Subject};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// A topic, as the digest of its name. Pins store it, and must stay small whatever the name is.
+/// A topic, as the digest of its name. The records of hard-deleted ids store it, and must stay
+/// small whatever the name is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct TopicKey(Digest);
 
@@ -27,7 +28,7 @@ pub(crate) struct Holdings {
     contexts: BTreeMap<(TopicKey, Digest), usize>,
 }
 
-/// Returns whether the entry was created or removed.
+/// Adds to or subtracts from the total of `key`. Returns whether its entry was created or removed.
 fn adjust<K: Ord>(totals: &mut BTreeMap<K, usize>, key: K, bytes: usize, is_added: bool) -> bool {
     let before = totals.remove(&key).unwrap_or_default();
     let after = if is_added { before + bytes } else { before - bytes };

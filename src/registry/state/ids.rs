@@ -1,5 +1,7 @@
 //! The schema of each id, and the next id of each context.
 //!
+//! The `id_epoch` comes from the metadata, and changes whenever records may have been lost.
+//!
 //! - **An id is never forgotten.** A [`Pin`] precedes each hard deletion and stays in the log. So
 //!   the highest id survives, and an import can restore only the schema that the id had.
 //! - **Lost ids are skipped.** The first write in an `id_epoch` is a [`Marker`]. It raises every
@@ -31,14 +33,17 @@ use std::sync::Arc;
 use uuid::Uuid;
 
 const SKIPPED_IDS: i32 = 100_000;
-/// Well below [`SKIPPED_IDS`], so that a restore also skips the ids after a lost gap.
+/// The ids that an import skips. Well below [`SKIPPED_IDS`], so that a restore also skips the ids
+/// after a lost gap.
 const IMPORT_GAP: i32 = 10_000;
 const RESTART_GAP: i32 = 1_000;
-/// About 16 years. It keeps a wrong clock from using up all ids.
+/// The most seconds for which ids are skipped, about 16 years. It keeps a wrong clock from using up
+/// all ids.
 const SKIPPED_SECONDS_MAX: i64 = 500_000_000;
 /// 2026-01-01, from which an empty log counts seconds.
 const ORIGIN_MS: i64 = 1_767_225_600_000;
-/// A marker lists the contexts with the highest ids, and its floor covers the others.
+/// The most contexts in a marker. It lists those with the highest ids, and its floor covers the
+/// others.
 const MARKER_CONTEXTS: usize = 256;
 const SCHEMAS_PER_ID: usize = 16;
 pub(super) const ID_BYTES: usize = 120;

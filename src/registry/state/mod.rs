@@ -1,5 +1,7 @@
 //! [`State`]: the replayed records of `_schemas`, with an index for each query.
 //!
+//! A *spelling* is the exact bytes of a key: registries write the same key as different JSON.
+//!
 //! Replay parses no schema and refuses no record for its memory. It skips and counts invalid ones.
 //!
 //! # Invariants
@@ -204,7 +206,8 @@ impl State {
                 self.ids.set_pin(scope.context(), id, pin);
             }
             Update::DeleteSubject(subject, last) => {
-                let live = self.keys_in(&subject, false).take_while(|key| key.0 == subject && key.1 <= last);
+                let is_deleted = false;
+                let live = self.keys_in(&subject, is_deleted).take_while(|key| key.0 == subject && key.1 <= last);
                 let live: Vec<VersionKey> = live.cloned().collect();
                 self.generation += 1;
                 for key in live {
@@ -264,7 +267,8 @@ impl State {
         }
     }
 
-    /// A subject's versions and its mode share one entry, so freezing it is never growth.
+    /// Whether the subject already has an entry. Its versions and its mode share one, so making it
+    /// read-only never counts as growth.
     fn has_entry(&self, subject: &Subject) -> bool {
         self.subjects.contains_key(subject) || self.modes.contains_key(subject)
     }

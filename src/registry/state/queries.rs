@@ -23,7 +23,7 @@ fn subject_not_found(subject: &Subject) -> RegistryError {
 }
 
 impl State {
-    /// A number is looked up only in `context`, and a GUID there first.
+    /// The schema with an id. A number is looked up only in `context`, and a GUID there first.
     pub fn schema(&self, context: &str, id: SchemaId) -> Option<&Arc<StoredSchema>> {
         match id {
             SchemaId::Number(id) => self.ids.get(context, id),
@@ -52,7 +52,7 @@ impl State {
         self.ids.by_guid(guid)
     }
 
-    /// Includes hard-deleted ids. It is 0 in an unused context.
+    /// The highest id of a context, including hard-deleted ones. It is 0 in an unused context.
     pub fn highest_id(&self, context: &str) -> i32 {
         self.ids.highest(context)
     }
@@ -76,7 +76,8 @@ impl State {
         keys.any(|key| deleted.admits(self.versions[key].deleted))
     }
 
-    /// Imports can give a schema several ids, which a GUID does not distinguish, so each counts.
+    /// Whether a version of `subject` has this schema. Imports can give a schema several ids, which
+    /// a GUID does not distinguish, so each counts.
     pub fn has_schema(&self, subject: &Subject, schema: &StoredSchema, deleted: Deleted) -> bool {
         let is_copy = |other: &StoredSchema| other.context == schema.context && other.digest == schema.digest;
         subject.context() == schema.context()
@@ -98,8 +99,8 @@ impl State {
         keys.map(move |key| &self.versions[key]).filter(move |version| deleted.admits(version.deleted))
     }
 
-    /// `prefix` may start with a context, or with `:*:` for all. A subject is soft-deleted if all
-    /// its versions are.
+    /// The subjects that start with `prefix`, which may start with a context, or with `:*:` for
+    /// all. A subject is soft-deleted if all its versions are.
     pub fn subjects<'a>(&'a self, prefix: &str, deleted: Deleted) -> impl Iterator<Item = &'a Subject> + use<'a> {
         let anywhere = prefix.strip_prefix(":*:");
         let is_anywhere = anywhere.is_some();
@@ -134,7 +135,7 @@ impl State {
         self.versions.get(flags.filter_map(|flag| self.last(subject, flag)).max()?)
     }
 
-    /// In ascending order, and never empty.
+    /// The versions of a subject in ascending order; never empty.
     pub fn versions(&self, subject: &Subject, deleted: Deleted) -> Result<Vec<&StoredVersion>> {
         let all = self.versions.range((subject.clone(), 0)..=(subject.clone(), i32::MAX)).map(|(_, version)| version);
         let versions: Vec<_> = all.filter(|version| deleted.admits(version.deleted)).collect();
@@ -148,7 +149,7 @@ impl State {
         found.ok_or_else(|| Code::VersionNotFound.error(format!("Version {number} not found.")))
     }
 
-    /// In the order of all subjects, with the soft-deleted versions.
+    /// The next version in the order of all subjects, including soft-deleted ones.
     pub(crate) fn version_after(&self, previous: Option<&VersionKey>) -> Option<&StoredVersion> {
         let rest = (previous.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded);
         self.versions.range::<VersionKey, _>(rest).next().map(|(_, version)| version)
@@ -199,7 +200,8 @@ impl State {
 
     /// The versions that reference `target` directly, also soft-deleted ones.
     pub fn dependents(&self, target: &StoredVersion) -> Vec<&StoredVersion> {
-        let is_latest = self.last(&target.subject, false).is_some_and(|key| key.1 == target.version);
+        let is_deleted = false;
+        let is_latest = self.last(&target.subject, is_deleted).is_some_and(|key| key.1 == target.version);
         let keys = std::iter::once(target.key()).chain(is_latest.then(|| (target.subject.clone(), -1)));
         let edges = keys.flat_map(|key| {
             self.by_target.range((key.clone(), lowest_key())..).take_while(move |(other, _)| *other == key)

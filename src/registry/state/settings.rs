@@ -116,7 +116,7 @@ impl State {
         subject.scopes().iter().find_map(own).unwrap_or(Level("BACKWARD"))
     }
 
-    /// The result always has the level in effect, because clients require one.
+    /// The config of a scope. It always has the level in effect, because clients require one.
     pub fn config(&self, scope: &Subject, default_to_global: bool) -> Result<SchemaConfig> {
         let own = self.own_config(scope).cloned();
         let config = if default_to_global || scope.is_global() {

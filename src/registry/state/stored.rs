@@ -34,8 +34,8 @@ pub struct StoredSchema {
     metadata: Option<Box<str>>,
     rule_set: Option<Box<str>>,
     pub(crate) guid: Uuid,
-    /// The identity: format, text, references, metadata and rules. Pins store it, so its
-    /// computation must never change.
+    /// The identity: format, text, references, metadata and rules. The log stores it for
+    /// hard-deleted ids, so its computation must never change.
     pub(crate) digest: Digest,
     /// The digests of the canonical and the normalized text; `None` if the text does not parse.
     pub(crate) forms: [OnceLock<Option<Digest>>; 2],
@@ -44,7 +44,7 @@ pub struct StoredSchema {
 }
 
 impl StoredSchema {
-    /// Does not parse the text.
+    /// Builds the schema from a request or a record, without parsing its text.
     ///
     /// Without a GUID in `body`, it is an MD5 of text, references, metadata and rules. Confluent
     /// does not publish the layout of the last three, so with them its GUID may differ.
@@ -100,7 +100,8 @@ impl StoredSchema {
         self.guid
     }
 
-    /// Without a subject and a version. As in Confluent's responses, Avro has no `schemaType`.
+    /// The schema as a response body, without a subject and a version. As in Confluent's responses,
+    /// Avro has no `schemaType`.
     pub fn body(&self) -> SchemaBody {
         let Contract { metadata, rule_set } = self.contract();
         SchemaBody {

@@ -5,7 +5,8 @@ use crate::RemoteError;
 use std::sync::Arc;
 
 impl Bucket {
-    /// The bytes of all objects below `folder`, and any `limit` of the keys that `matches` accepts.
+    /// Returns the total size of the objects below `folder`, and up to `limit` keys that `matches`
+    /// accepts.
     pub async fn measure(
         &self,
         folder: &str,

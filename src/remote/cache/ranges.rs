@@ -1,5 +1,8 @@
 //! The offset ranges of each log that are loading, cached or failed. They never overlap.
 //!
+//! A reader's *window* is the ranges that are prefetched for it. A *claim* makes its holder the one
+//! task that downloads a range.
+//!
 //! | a range | becomes | when |
 //! |---|---|---|
 //! | absent | locating: it covers one offset | a reader needs it, or will soon (prefetch) |
@@ -46,9 +49,10 @@ const REREAD: Duration = Duration::from_millis(500);
 /// After this long without use, a range's reader is presumed to be gone.
 const ABANDONED: Duration = Duration::from_secs(5);
 
-/// A partition, and the last epoch of its pointer. Pointers that agree in both describe the log of
-/// one leader, so cached ranges stay valid across uploads, merges and trims. A reader that needs
-/// one version of a compacted log adds the manifest's id.
+/// A partition, and the last epoch of its pointer (the metadata's reference to its uploaded log).
+/// Pointers that agree in both describe the log of one leader, so cached ranges stay valid across
+/// uploads, merges and trims. A reader that needs one version of a compacted log adds the
+/// manifest's id.
 pub(crate) type LogKey = (TopicIdPartition, LeaderEpoch, Option<ObjectId>);
 
 /// What may be evicted. Each level includes the previous ones.

@@ -51,7 +51,8 @@ impl<T> Tables<T> {
         self.entries.lock().bytes + self.loads.in_use()
     }
 
-    /// Awaits `load` only on a miss. It returns the value and its size, about `expected_bytes`.
+    /// Returns the cached value, or awaits `load`. That returns the value and its size, about
+    /// `expected_bytes`.
     pub async fn get(
         &self,
         key: TableKey,

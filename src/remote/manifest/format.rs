@@ -1,5 +1,7 @@
 //! The stored form of a manifest's root and pages.
 //!
+//! A manifest lists a partition's uploaded segments as a tree, with *pages* below its root.
+//!
 //! ```text
 //! root: "RMF" 01 | MessagePack of `Root` | CRC-32C of the object's key and all preceding bytes
 //! page: "RPG" 01 | MessagePack of its entries

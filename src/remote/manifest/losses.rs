@@ -1,5 +1,7 @@
 //! Finds the objects of a manifest that the bucket has lost, and replaces them.
 //!
+//! A manifest lists a partition's uploaded segments as a tree, with *pages* below its root.
+//!
 //! An object is *lost* if it is missing or truncated, or if it is a damaged page. Only a read finds
 //! damage inside a segment.
 

@@ -10,7 +10,8 @@
 //! - The first entry is a segment, and contains the log start.
 //! - Without entries, the log start is at or above the end.
 //!
-//! Discard a changed `Manifest` if its pointer is not committed: the sweep may delete its pages.
+//! The metadata names a partition's current manifest in a *pointer*. Discard a changed `Manifest`
+//! if its pointer is not committed: the sweep of unused objects may delete its pages.
 
 mod format;
 mod losses;
@@ -330,7 +331,8 @@ pub(crate) async fn read_page(
     format::decode_page(&page, &object).map_err(|reason| RemoteError::damaged(key, reason))
 }
 
-/// Retriable, because a newer pointer may cover the offset.
+/// The error for an offset that the manifest lacks. It is retriable, because a newer pointer may
+/// cover it.
 pub(crate) fn not_covered(partition: TopicIdPartition, offset: i64) -> RemoteError {
     RemoteError::Unavailable(format!("the manifest of {partition} has no segment for offset {offset}"))
 }

@@ -21,7 +21,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 const RELOAD_INTERVAL: Duration = Duration::from_secs(2);
-/// Instance credentials travel in plain HTTP, and a proxy would fetch those of its own host.
+/// Hosts that bypass the proxy. Instance credentials travel in plain HTTP, and a proxy would fetch
+/// those of its own host.
 const NEVER_PROXIED: &str = "localhost,127.0.0.0/8,::1,169.254.0.0/16,fd00:ec2::/32,metadata.google.internal";
 
 /// Variables that together authenticate a client. In lower case they are the library's options.
@@ -176,12 +177,12 @@ fn is_plain_http(bucket: &CloudBucket) -> bool {
     bucket.endpoint.as_ref().is_some_and(|endpoint| endpoint.starts_with("http://"))
 }
 
-/// [`crate::Bucket`] retries, and sets timeouts by size.
+/// Disables the library's retries: [`crate::Bucket`] retries, and sets timeouts by size.
 fn no_retries() -> RetryConfig {
     RetryConfig { max_retries: 0, ..RetryConfig::default() }
 }
 
-/// Only `HTTPS_PROXY` and `NO_PROXY` apply, and only to a bucket with TLS.
+/// The proxy settings. Only `HTTPS_PROXY` and `NO_PROXY` apply, and only to a bucket with TLS.
 fn proxy_options(bucket: &CloudBucket) -> ClientOptions {
     let variable = |name: &str| std::env::var(name).or_else(|_| std::env::var(name.to_lowercase())).unwrap_or_default();
     let url = variable("HTTPS_PROXY");

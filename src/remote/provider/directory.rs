@@ -1,7 +1,8 @@
 //! A shared directory as a bucket. All functions block.
 //!
-//! The library writes `NAME#NUMBER`, syncs it, renames or links it to `NAME`, and syncs the
-//! directories. It also creates any missing parent, so each request first checks the root.
+//! The `object_store` library writes `NAME#NUMBER`, syncs it, renames or links it to `NAME`, and
+//! syncs the directories. It also creates any missing parent, so each request first checks the
+//! root.
 //!
 //! The library's files follow the umask, so a write first closes the folders above them to other
 //! accounts. The root belongs to the operator and keeps its mode. A reader changes nothing.
@@ -16,7 +17,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use std::{fs, io};
 
-/// Far above the timeout of a write. Removing a live staging file only fails that write.
+/// The age from which a staging file is removed, far above the timeout of a write. Removing a live
+/// one only fails that write.
 const ABANDONED_AFTER: Duration = Duration::from_secs(3600);
 
 /// The store for one request about `key`.

@@ -21,8 +21,8 @@ pub struct LocatedRange {
 }
 
 impl RemoteLogs {
-    /// The last batches of `offsets`, which is not empty: `bytes` of them and up to one extent
-    /// more, or fewer at the start of a segment.
+    /// Locates the last batches of `offsets`, which is not empty: `bytes` of them and up to one
+    /// extent (a run of batches in the index) more, or fewer at the start of a segment.
     pub async fn locate_last(
         &self,
         partition: TopicIdPartition,
@@ -65,7 +65,7 @@ impl LocatedRange {
         self.span.bytes.end - self.span.bytes.start
     }
 
-    /// Fails unless all batches are intact.
+    /// Downloads a located range. Fails unless all batches are intact.
     pub async fn download(self) -> Result<DownloadedRange, RemoteError> {
         let Self { log, segment, span, max_timestamp } = self;
         let offsets = span.offsets.clone();

@@ -1,4 +1,5 @@
-//! The task that loads one claimed range into the cache.
+//! The task that loads one offset range from the bucket into the cache. Its *claim* keeps other
+//! readers from loading the same range.
 //!
 //! It reserves memory before it requests any bytes of the segment. A prefetch never waits for
 //! memory. Other downloads wait in order of arrival, holding none, and the first in line raises the
@@ -22,7 +23,7 @@ const MEMORY_TIMEOUT: Duration = Duration::from_secs(60);
 /// Counted for each range, so that tiny ranges are limited in number.
 const RANGE_OVERHEAD: usize = 1 << 10;
 
-/// `None` if a prefetch found no memory.
+/// The result of a download; `None` if a prefetch found no memory.
 type Outcome = Result<Option<(Chunk, MemoryReservation)>, RemoteError>;
 
 /// Finishes its claim when dropped, so that not even a panic leaves readers waiting.

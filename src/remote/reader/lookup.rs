@@ -1,7 +1,8 @@
 //! Finds segments and batches by offset and by time, through the cached manifests and indexes.
 //!
-//! Pages, segments and extents each record their highest timestamp, so a search by time reads
-//! little more than one of each.
+//! Pages (the nodes of a manifest's tree), segments and extents (runs of batches in an index) each
+//! record their highest timestamp, so a search by time reads little more than one of each. A
+//! *pointer* is the metadata's reference to a partition's manifest.
 
 use super::{RemoteLog, RemoteLogs};
 use crate::manifest::{self, Manifest, not_covered};

@@ -10,8 +10,9 @@
 //! | `lookup` | finds segments and batches by offset and by time |
 //! | `problems` | the list of missing and damaged objects |
 //!
-//! Cached ranges outlive a change of the pointer. A compacted log may be replaced as a whole, so
-//! it must be copied with [`RemoteLogs::read_pinned`], which never mixes two versions.
+//! A *pointer* in the metadata names the manifest that lists a partition's segments. Cached ranges
+//! outlive a change of the pointer. A compacted log may be replaced as a whole, so it must be
+//! copied with [`RemoteLogs::read_pinned`], which never mixes two versions.
 
 mod backwards;
 mod download;

@@ -1,7 +1,8 @@
-//! The objects that readers found missing or damaged, for health findings.
+//! The objects that readers found missing or damaged, for the node's health report.
 //!
 //! There is one problem per object: the first. It ends when the failed read succeeds, when its
-//! offsets are downloaded from any object, or when the partition's pointer no longer needs it.
+//! offsets are downloaded from any object, or when the partition's pointer (the metadata's
+//! reference to its uploaded log) no longer needs it.
 
 use super::{RemoteLog, RemoteLogs};
 use crate::RemoteError;

@@ -21,7 +21,8 @@ pub(super) struct SegmentEnd {
     pub max_timestamp: i64,
 }
 
-/// `checkpoint` is at the end of `offsets`. `None` if they are fewer than the markers.
+/// Builds the segment for `offsets`, with `checkpoint` at their end. `None` if they are fewer than
+/// the markers.
 pub(super) fn fill(
     offsets: Range<i64>,
     previous: &SegmentEnd,

@@ -1,4 +1,5 @@
-//! Checks that the bucket has the objects of a pointer, and writes a manifest without lost ones.
+//! Checks that the bucket has the objects of a partition's pointer (the metadata's reference to its
+//! uploaded log), and writes a manifest (a list of segments) without lost ones.
 //!
 //! Each run of lost segments becomes one segment without records (`gap`). Offsets stay as they are,
 //! and nodes read the result like any other log. Nothing is deleted or overwritten.
@@ -42,7 +43,8 @@ enum Piece {
     Gap(Box<ExportedRange>),
 }
 
-/// Only reads. Fails with `Missing` or `Damaged` only if the manifest itself is lost.
+/// Finds the lost objects, and writes nothing. Fails with `Missing` or `Damaged` only if the
+/// manifest itself is lost.
 ///
 /// The pointer may name an earlier manifest of the same log. The offsets after that one are lost.
 pub async fn inspect(

@@ -1,4 +1,5 @@
-//! A segment's index: the extents of the local store, with timestamps and aborted transactions.
+//! A segment's index: *extents*, which each locate a run of batches as in the local store, with
+//! timestamps and aborted transactions.
 //!
 //! ```text
 //! "RSI" 01 | number of extents u32 | extents | aborted transactions
@@ -106,7 +107,8 @@ impl Index {
         Self::parse(entry, body).ok_or_else(|| "the index is malformed".into())
     }
 
-    /// `None` unless the batches ascend within the entry's offsets, and fill exactly its bytes.
+    /// Decodes an index. `None` unless the batches ascend within the entry's offsets, and fill
+    /// exactly its bytes.
     fn parse(entry: &SegmentEntry, mut body: &[u8]) -> Option<Self> {
         let mut index = Self { extents: Vec::new(), aborted: Vec::new() };
         let mut rest = entry.start..entry.end;

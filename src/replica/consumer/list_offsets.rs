@@ -23,12 +23,13 @@ use std::ops::Range;
 use std::sync::Arc;
 use tokio::sync::Semaphore;
 
-/// Concurrent searches by time. One seat of the [`Decompressors`] stays free for producers, unless
-/// a batch needs them all.
+/// Concurrent searches by time. One of the [`Decompressors`] stays free for producers, unless a
+/// batch needs them all.
 const SEARCHES_MAX: usize = SEATS_MIN - 1;
 /// Concurrent searches in the bucket. Each holds one batch.
 const REMOTE_SEARCHES_MAX: usize = 16;
-/// Handing a job to a blocking thread costs more than one search. Other requests wait for a job.
+/// The searches that share one job on a blocking thread, because the hand-off costs more than a
+/// search. Other requests wait for a job.
 const SEARCHES_PER_JOB: usize = 256;
 
 /// One partition of a ListOffsets request by time.
@@ -157,7 +158,7 @@ impl OffsetFinder {
     }
 }
 
-/// `None` if the search needs the bucket or more memory. **Blocks.**
+/// Searches one local log. `None` if the search needs the bucket or more memory. **Blocks.**
 fn search_local_log(
     partition: &Partition,
     search: TimeSearch,

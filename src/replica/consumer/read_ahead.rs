@@ -143,7 +143,8 @@ impl Prefetch {
     /// The records, which the first call reads from the log. **Blocks.**
     fn read_once(&self, log: &PartitionLog) -> &LogRead {
         let limit = ReadLimit { max_bytes: self.memory.bytes(), at_least_one: false };
-        let read = || log.read_for_consumer(self.place.offset, self.high_watermark, limit, true);
+        let is_ahead = true;
+        let read = || log.read_for_consumer(self.place.offset, self.high_watermark, limit, is_ahead);
         self.read.get_or_init(|| read().unwrap_or_default())
     }
 }

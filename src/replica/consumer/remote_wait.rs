@@ -1,4 +1,4 @@
-//! How a fetch waits for the bucket. Records of any partition end the wait.
+//! How a fetch waits for the bucket of tiered storage. Records of any partition end the wait.
 //!
 //! | without records, and with | the fetch waits | and then reports |
 //! |---|---|---|
@@ -19,7 +19,8 @@ use rookery_remote::Download;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Java consumers fetch again at once after KAFKA_STORAGE_ERROR.
+/// The delay before a failure is reported: Java consumers fetch again at once after
+/// KAFKA_STORAGE_ERROR.
 pub(super) const FAILURE_DELAY: Duration = Duration::from_millis(250);
 
 /// Why a read from the bucket has no records.

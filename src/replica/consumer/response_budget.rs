@@ -33,7 +33,7 @@ pub const SMALL: usize = 64 << 10;
 const MEDIUM_BATCH_MAX: usize = LEAST + (1 << 10);
 /// One response may take `1 / SHARE` of the free bytes.
 const SHARE: usize = 16;
-/// Read-ahead gets nothing if more than `1 / SPARED` of the budget would be in use.
+/// Read-ahead gets nothing if more than `1 / SPARE_DIVISOR` of the budget would be in use.
 const SPARE_DIVISOR: usize = 4;
 
 /// Whether a response with `bytes` of its limit `capacity` should end at a batch that does not fit.

@@ -8,11 +8,13 @@
 //! If the stream is dropped meanwhile, that work completes while the next stream runs;
 //! `follower_ops` explains why that is safe.
 //!
-//! **Copies** use a second connection (`copies`). The same task applies their responses, so the two
-//! streams never append to a log at the same time.
+//! **Copies**, the fetches of replicas that are catching up, use a second connection (`copies`).
+//! The same task applies their responses, so the two streams never append to a log at the same
+//! time.
 //!
-//! **Stalls.** A fetch that fails as a whole is a stall of the stream. A partition that the leader
-//! refuses, or whose response cannot be applied, is stalled until it gets records or is up to date.
+//! **Stalls.** A stall is work that keeps failing, and is reported to the operator. A fetch that
+//! fails as a whole is a stall of the stream. A partition that the leader refuses, or whose
+//! response cannot be applied, is stalled until it gets records or is up to date.
 //!
 //! **One message instead of two.** After receiving records, the follower must report that it has
 //! synced them, and request the next ones. The next fetch waits up to `SYNC_WAIT` for the sync, so
@@ -73,8 +75,8 @@ const LARGE_RESPONSE_BYTES: usize = 512 << 10;
 /// The longest wait for the large response before the last. The stream may serve other disks too.
 const EARLIER_WRITE_WAIT: Duration = Duration::from_millis(250);
 
-/// How often a diverged replica that is on hold, or is saving its tail, compares its log with the
-/// leader's.
+/// How often a diverged replica compares its log with the leader's, while it keeps the records that
+/// the leader lacks or saves them to a file.
 const DIVERGED_PAUSE: Duration = Duration::from_secs(30);
 
 /// How long a follower waits for the bucket's checkpoint before it fetches again. It then copies
@@ -234,7 +236,7 @@ struct FetchWrites {
 }
 
 impl FetchWrites {
-    /// Ignores errors, because a failed log reports no position.
+    /// Waits for the writes. Ignores errors, because a failed log reports no position.
     async fn finish(self) {
         for written in self.required {
             let _failed = written.await;

@@ -1,9 +1,9 @@
 //! This broker's fetch streams: one [`FetchTask`] per leader broker.
 //!
 //! A stream starts with its first partition, and ends with its last or with the broker epoch. Only
-//! the reconciler changes the streams, under its `publishing` lock. The map's own lock is taken
-//! before a fetcher's lock, which is taken before a log's `state` and its partition's
-//! `replication`. None of them is held during disk I/O.
+//! the reconciler, which applies the metadata, changes the streams, under its `publishing` lock.
+//! The map's own lock is taken before a fetcher's lock, which is taken before a log's `state` and
+//! its partition's `replication`. None of them is held during disk I/O.
 
 use super::fetch_task::{FetchSurroundings, FetchTask};
 use super::fetcher::FetchPosition;
@@ -35,7 +35,7 @@ impl FetchTasks {
         }
     }
 
-    /// Has the stream from `leader` fetch a partition that has saved its tail.
+    /// Has the stream from `leader` fetch a partition again, whose diverged records are now saved.
     pub fn resume(&self, leader: NodeId, id: TopicIdPartition, leader_epoch: LeaderEpoch) {
         if let Some(stream) = self.0.lock().get(&leader) {
             stream.resume(id, leader_epoch);
@@ -123,7 +123,8 @@ impl FollowerStreams {
         self.lock().iter().find(|(_, stream)| stream.is_broken()).map(|(source, _)| *source)
     }
 
-    /// Only internal topics may use the disk reserve.
+    /// Whether the disk has space for a partition's records. Only internal topics may use the disk
+    /// reserve.
     fn has_space_for(&self, id: TopicIdPartition) -> bool {
         self.context.disk_space() != DiskSpace::Reserve
             || self

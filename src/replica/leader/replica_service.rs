@@ -9,9 +9,10 @@
 //! # Whose records a response has
 //!
 //! A response has records only for a follower that is in sync or has caught up, because producers
-//! wait for those. Any other is sent to the copy stream, with one exception (`copies`). After a
-//! full response, the next begins with the first partition that was left out or cut short, so that
-//! a few busy ones cannot starve the others.
+//! wait for those. Any other is sent to the *copy stream*, a second connection for replicas that
+//! are catching up, with one exception (`copies`). After a full response, the next begins with the
+//! first partition that was left out or cut short, so that a few busy ones cannot starve the
+//! others.
 
 mod copies;
 
@@ -353,7 +354,7 @@ impl ReplicaService {
         self.try_read(slot, requested, limit, may_block).unwrap_or_else(|error| Some(refused(requested, &error)))
     }
 
-    /// `None` if the records are on disk and `may_block` is false.
+    /// Reads one partition. `None` if the records are on disk and `may_block` is false.
     fn try_read(
         &self,
         slot: &SessionSlot,

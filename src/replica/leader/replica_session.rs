@@ -1,6 +1,9 @@
 //! The leader's fetch session for one follower broker: tracks which partitions have something to
 //! send. No I/O, no clock.
 //!
+//! The *copy stream* is a second connection, which carries the records of replicas that are
+//! catching up.
+//!
 //! A follower broker sends one fetch at a time and has one session; opening another replaces it.
 //! The session stores the follower's last position in each partition, so an idle partition needs no
 //! entry in requests or responses, and no waiter. A change sets one of two marks:

@@ -1,5 +1,5 @@
-//! Response version 4: when the leader appended the returned batches, then a response of an earlier
-//! version. From `metadata.version` 9.
+//! Version 4 of the response to a follower's fetch. It prefixes a response of an earlier version
+//! with the times at which the leader appended the returned batches. From `metadata.version` 9.
 //!
 //! A replica that copies old batches would otherwise report a wrong lag in seconds once it leads. A
 //! response that lists no times is sent without this prefix.

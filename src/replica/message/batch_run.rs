@@ -1,4 +1,5 @@
-//! The request for a run of damaged batches, and its response.
+//! The request for another replica's copies of several locally damaged batches (a *run*), and its
+//! response.
 //!
 //! Each is the format version, the length of a MessagePack head, and that head. The batches of a
 //! response follow it without a copy. A decoder bounds the head before it parses it.

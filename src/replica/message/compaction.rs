@@ -1,4 +1,5 @@
-//! Message version 1: the sender's compaction state of some partitions, then a version 0 message.
+//! Version 1 of the replication messages. It prefixes a version 0 message with the sender's
+//! *compaction state* of some partitions: how far their logs are cleaned (`partition/horizon.rs`).
 //!
 //! A partition that is not listed has the default state, and a message that lists none is sent as
 //! version 0. Only a cleaner changes a default state, and none runs before `metadata.version` 3 is

@@ -1,5 +1,5 @@
-//! Fetch version 2: the partitions that consumers read from the follower, then a fetch of version 0
-//! or 1.
+//! Version 2 of a follower's fetch. It prefixes a fetch of version 0 or 1 with the partitions that
+//! consumers read from that follower.
 //!
 //! A fetch that lists none is sent without this prefix.
 

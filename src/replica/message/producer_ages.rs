@@ -1,5 +1,5 @@
-//! Response version 3: how long the producers of the returned batches have been idle on the leader,
-//! then a response of version 0 or 1.
+//! Version 3 of the response to a follower's fetch. It prefixes a response of version 0 or 1 with
+//! how long the producers of the returned batches have been idle on the leader.
 //!
 //! A replica that copies old batches cannot tell from their timestamps whether their producers have
 //! expired. A response that lists none is sent without this prefix.

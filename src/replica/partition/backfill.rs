@@ -1,8 +1,9 @@
 //! Finds the uploaded records that a replica lacks although `local.retention.*` would keep them.
 //!
 //! A replica's *target* is an offset below which its local retention keeps nothing. It lacks
-//! records while its local start is above that: after a restart at the remote end, a shortage of
-//! disk space, or a raised limit. `replica_manager/backfill.rs` downloads them.
+//! records while its local start (the first offset on its disk) is above that: after it restarted
+//! empty at the end of the uploaded records, or after a shortage of disk space, or a raised limit.
+//! `replica_manager/backfill.rs` downloads them.
 //!
 //! # Invariants
 //!
@@ -55,7 +56,8 @@ impl BackfillTargets {
         );
     }
 
-    /// `is_running` returns `None` for a replica that is gone, or no longer tiered.
+    /// Records which backfills are running, and drops the targets for which `is_running` returns
+    /// `None`: those of replicas that are gone, or no longer tiered.
     pub fn update(&self, is_running: impl Fn(TopicIdPartition) -> Option<bool>) {
         self.0.lock().retain(|id, target| is_running(*id).inspect(|running| target.is_running = *running).is_some());
     }
@@ -80,7 +82,7 @@ impl BackfillTargets {
 }
 
 impl Partition {
-    /// Whether this replica is in sync, and nothing else rewrites its log or its pointer.
+    /// Whether this replica is in sync, and nothing else rewrites its log or its uploaded part.
     pub(crate) fn may_backfill(&self) -> bool {
         let role = self.role.read();
         role.is_in_isr
@@ -110,7 +112,7 @@ impl Partition {
             && !self.follows_source_retention()
     }
 
-    /// Contains the [`missing_offsets`](Self::missing_offsets). Does no I/O.
+    /// A range that contains the [`missing_offsets`](Self::missing_offsets). Does no I/O.
     pub(crate) fn possibly_missing(&self, config: TieringConfig) -> Range<i64> {
         let mut offsets = self.remote_offsets();
         if !offsets.is_empty() {
@@ -120,7 +122,8 @@ impl Partition {
         if offsets.is_empty() || self.bytes_below_limit(config) == 0 { 0..0 } else { offsets }
     }
 
-    /// From the target to the local start. A limit on the size may need only the last of these.
+    /// The offsets from the target to the local start. A limit on the size may need only the last
+    /// of these.
     pub(crate) async fn missing_offsets(&self, config: TieringConfig) -> Result<Range<i64>, ReplicaError> {
         let mut offsets = self.possibly_missing(config);
         let targets = &self.context.backfills;

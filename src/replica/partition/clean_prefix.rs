@@ -1,4 +1,5 @@
-//! The part of a copied log that its source had already cleaned.
+//! The part of a follower's compacted log that the leader had already cleaned when it was copied. A
+//! log's *clean offset* is the end of its cleaner's last pass.
 //!
 //! The copy's first pass need not map these keys, which would take one pass per full key map. The
 //! prefix is only in memory: without it, the log is cleaned from its start.
@@ -25,7 +26,7 @@ pub(super) struct CleanPrefix {
 }
 
 impl CleanPrefix {
-    /// `None` unless the log is empty, and the leader has cleaned beyond its end.
+    /// Starts a prefix. `None` unless the log is empty, and the leader has cleaned beyond its end.
     pub fn begin(log: &PartitionLog, leader_epoch: LeaderEpoch, source_clean_offset: i64) -> Option<Self> {
         let version = log.version();
         let offsets = log.offsets();

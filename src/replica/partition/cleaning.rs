@@ -1,4 +1,5 @@
-//! The range that a replica may clean, and repair between replicas that have cleaned differently.
+//! Log compaction on one replica: the range that it may clean, and the repair of damaged batches
+//! between replicas that have cleaned differently.
 
 use super::{Partition, Role};
 use crate::error::ReplicaError;
@@ -55,7 +56,8 @@ impl Partition {
         Ok(pass)
     }
 
-    /// While the clock guard distrusts `now_ms`, nothing ends by time.
+    /// The policy to apply at `now_ms`. While the node distrusts its wall clock, nothing ends by
+    /// time.
     fn policy_at(&self, policy: &CleanerPolicy, now_ms: i64) -> CleanerPolicy {
         let mut policy = *policy;
         if !self.context.stalls.clock().trusts(now_ms) {

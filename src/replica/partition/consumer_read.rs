@@ -2,14 +2,15 @@
 //!
 //! `IsolatedRead::upper_bound` decides how far a consumer may read. A read first tries memory (the
 //! tail cache, then read-ahead) and never blocks. On a miss it returns `ReadOutcome::NeedsDisk`,
-//! which the caller can complete on a blocking thread. Below the local start, it tries the cache of
-//! the bucket instead (`remote_read`), and on a miss returns `ReadOutcome::NeedsDownload`.
+//! which the caller can complete on a blocking thread. Below the local start (the first offset on
+//! disk), it tries the cache of the bucket instead (`remote_read`), and on a miss returns
+//! `ReadOutcome::NeedsDownload`.
 //!
 //! A `read_committed` read stops at the last stable offset, and comes with the aborted transactions
 //! among its batches. It starts again if compaction removes index entries meanwhile.
 //!
-//! While a mirror lacks a topic's ACLs, consumers see a high watermark of at most its read limit.
-//! That never affects replication, and lifting it wakes them.
+//! While a mirror lacks a topic's ACLs, consumers see a high watermark of at most its *read limit*,
+//! an offset in the metadata. That never affects replication, and lifting it wakes them.
 //!
 //! No lock is held while records are read, so every read checks the leader epoch before and after.
 
@@ -157,7 +158,8 @@ impl DiskRead<'_> {
         has_only_empty_batches(records, self.limit, self.result.upper_bound())
     }
 
-    /// **Blocks.** After an error, the consumer gets the empty batches and its next fetch fails.
+    /// Reads past the batches that compaction has emptied. **Blocks.** After an error, the consumer
+    /// gets the empty batches and its next fetch fails.
     fn skip_empty_batches(&self, mut records: LogRead) -> LogRead {
         while self.has_only_empty_batches(&records) {
             match self.log.read(records.next_offset, self.result.upper_bound(), self.limit) {
@@ -366,7 +368,8 @@ impl Partition {
         }
     }
 
-    /// A follower's log can restart within a leader epoch, which lowers its bounds.
+    /// Whether a finished read is still within the readable offsets. A follower's log can restart
+    /// within a leader epoch, which lowers its bounds.
     fn is_still_visible(&self, read: &IsolatedRead) -> bool {
         let high_watermark = self.high_watermark();
         let upper_bound = read.isolation.upper_bound(high_watermark, self.log().last_stable_offset(high_watermark));

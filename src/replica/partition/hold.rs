@@ -10,8 +10,9 @@
 //! covers every follower outside the ISR. A member of the ISR has matched its leader since both
 //! last started, so ordinary failover waits for no file.
 //!
-//! A hold is stored in the log. It ends when the replica leads, matches a leader, or has saved and
-//! removed the records. `replica_manager/diverged.rs` writes the files and reports holds.
+//! The removed records are the log's *tail*. A hold is stored in the log. It ends when the replica
+//! leads, matches a leader, or has saved and removed the records. `replica_manager/diverged.rs`
+//! writes the files and reports holds.
 //!
 //! # Invariants
 //!
@@ -99,7 +100,7 @@ impl Partition {
         Ok(removed)
     }
 
-    /// Returns whether these records are saved already.
+    /// Requests that a tail is saved, and returns whether it is saved already.
     pub(super) fn request_save(&self, header: TailHeader, end: OffsetAndEpoch) -> bool {
         let mut pending = self.pending_tail.lock();
         pending.take_if(|tail| {
@@ -110,7 +111,8 @@ impl Partition {
         pending.get_or_insert_with(|| Box::new(PendingTail { header, is_saved: false })).is_saved
     }
 
-    /// This replica leads, or its log is a prefix of its leader's.
+    /// Ends a hold or a pending save, because this replica leads, or its log is a prefix of its
+    /// leader's.
     pub(super) fn end_divergence(&self, role: &RoleState) {
         *self.pending_tail.lock() = None;
         role.log.release();
@@ -123,7 +125,7 @@ impl Partition {
         pending.as_ref().filter(|tail| !tail.is_saved && tail.ends_at(end)).map(|tail| tail.header.clone())
     }
 
-    /// A result of [`tail_to_save`](Self::tail_to_save) is in a synced file.
+    /// Records that a result of [`tail_to_save`](Self::tail_to_save) is in a synced file.
     pub(crate) fn tail_saved(&self, header: &TailHeader) {
         if let Some(tail) = self.pending_tail.lock().as_mut().filter(|tail| tail.header == *header) {
             tail.is_saved = true;

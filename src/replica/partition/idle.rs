@@ -6,7 +6,8 @@
 //! | idle | active | before its role, replication state or a leader's log end changes |
 //!
 //! An idle replica is online, and its whole log is synced, committed and checkpointed. An idle
-//! leader also has settled followers, no open transaction and no watcher of a watermark.
+//! leader also has settled followers, no open transaction and no watcher of a watermark. Followers
+//! are *settled* if time alone can cause no ISR change.
 //!
 //! # Invariants
 //!

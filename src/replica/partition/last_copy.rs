@@ -5,9 +5,10 @@
 //! | damaged | failed | another replica is in the ISR, and the log is not held |
 //! | failed | damaged | no other replica is in the ISR or about to be elected, or the log is held |
 //!
-//! A damaged log serves its intact records. A resumed one takes part in elections again, but does
-//! not regain its place in the ISR or ELR. A log that failed while loading cannot resume, because
-//! its end or its producers are unknown.
+//! A *held* log keeps committed records that its leader lacks (`hold.rs`). A failed log is offline,
+//! and a damaged one serves its intact records. A resumed one takes part in elections again, but
+//! does not regain its place in the ISR or ELR. A log that failed while loading cannot resume,
+//! because its end or its producers are unknown.
 
 use super::Partition;
 use super::hold::awaits_election;

@@ -19,7 +19,8 @@ impl Partition {
         }
     }
 
-    /// The failed records stay in the log and may still be committed, as after a leader change.
+    /// Fails the waiting produces unless this replica leads with a valid lease. Their records stay
+    /// in the log and may still be committed, as after a leader change.
     pub(crate) fn fail_requests_without_lease(&self) {
         if !self.leads_with_lease(LeaderEpoch::NONE) && !planted!(KeepWaitersWithoutLease) {
             let waiting = self.produces.lock().drain();

@@ -5,7 +5,8 @@ use rookery_raft::controller::log_election::{LogReport, LogSummary};
 use rookery_raft::ids::{LeaderEpoch, NodeId};
 
 impl Partition {
-    /// `None` unless the applied metadata says that the partition has no leader.
+    /// Describes this replica's log. `None` unless the applied metadata says that the partition has
+    /// no leader.
     pub fn log_report(&self) -> Option<LogReport> {
         let role = self.role.read();
         if role.leader != NodeId::NONE || role.leader_epoch == LeaderEpoch::NONE {

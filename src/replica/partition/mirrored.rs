@@ -1,4 +1,5 @@
-//! A leader's operations for a mirror. `storage/partition_log/mirrored.rs` has the log's rules.
+//! A leader's operations for a *mirror*, which copies topics from another cluster, its *source*.
+//! `storage/partition_log/mirrored.rs` has the log's rules.
 //!
 //! Each change fails with NOT_LEADER_OR_FOLLOWER or a leader epoch error unless this replica leads
 //! in the given leader epoch, with a write mode that allows the change. A caller waits for
@@ -34,7 +35,8 @@ pub struct MirrorPosition {
 }
 
 impl Partition {
-    /// `None` unless this replica leads and holds its lease. A leader has applied all truncations.
+    /// The state of the log, or `None` unless this replica leads and holds its lease. A leader has
+    /// applied all truncations.
     pub fn mirror_position(&self) -> Option<MirrorPosition> {
         let now = self.context.clock.now();
         let role = self.role.read();

@@ -1,4 +1,5 @@
-//! Serves running clients that have moved here from a mirror's source.
+//! Serves running clients that have moved here from a mirror's *source*, the cluster whose topics
+//! were copied here.
 //!
 //! A consumer brings the source's leader epochs, which [`rookery_raft::mirror`] reserves. An
 //! idempotent producer brings the batches whose responses it has missed. The source may have stored

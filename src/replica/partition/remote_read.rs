@@ -1,4 +1,5 @@
-//! Reads between the log start and the local start, which only the bucket can serve.
+//! Reads between the log start and the *local start* (the first offset on disk), which only the
+//! bucket of tiered storage can serve.
 //!
 //! # Invariants
 //!
@@ -39,7 +40,8 @@ impl Partition {
         log.offsets().log_start..local_start
     }
 
-    /// The bucket, if the pointer reaches `offset`. A new replica's metadata can lag its log.
+    /// The bucket, if the metadata shows uploads up to `offset`. A new replica's metadata can lag
+    /// its log.
     pub(crate) fn remote_tier(&self, offset: i64) -> Result<(&RemoteLogs, RemotePointer), ReplicaError> {
         let remote = self.context.remote().ok_or_else(|| bucket_error("this node has no remote.storage.url"))?;
         match self.remote_pointer() {

@@ -1,4 +1,5 @@
-//! Applies the truncations of a mirror's resync or adoption, which can remove committed records.
+//! Applies the truncations with which a mirror makes an existing local topic match the cluster that
+//! it copies (a resync or an adoption). They can remove committed records.
 //!
 //! Every replica takes these steps on its own, however long it was down:
 //!

@@ -1,5 +1,8 @@
 //! Handles a partition's last copy after a salvage has lost records that the bucket still has.
 //!
+//! A *salvage* keeps what is readable of a damaged store. The *remote end* is the end of the
+//! uploaded records, and the *tail* is the records above it.
+//!
 //! | the loss | the replica |
 //! |---|---|
 //! | is not accepted | reads those offsets from the bucket, and offloads them unless the log is compacted |

@@ -1,9 +1,10 @@
 //! A replica whose older records are in the bucket (KIP-405).
 //!
-//! The *log start* is what clients see, and followers adopt their leader's. The *local start* is
-//! each replica's own. The pointer is read from the applied image, which is never older than the
-//! role. A replica derives its next [`TieredStep`] from that pointer and its log, so it continues
-//! after a crash. `replica_manager/tiered.rs` takes the steps.
+//! The *log start* is what clients see, and followers adopt their leader's. The *local start*, the
+//! first offset on disk, is each replica's own. The *pointer* is the metadata's reference to the
+//! uploaded records, which end at the *remote end*. It is read from the applied image, which is
+//! never older than the role. A replica derives its next [`TieredStep`] from that pointer and its
+//! log, so it continues after a crash. `replica_manager/tiered.rs` takes the steps.
 //!
 //! # Invariants
 //!
@@ -13,8 +14,8 @@
 //!    never falls. That is safe in the ISR too.
 //! 3. The cleaner uses no record that is still to be uploaded. Otherwise the bucket could miss a
 //!    tombstone or a marker.
-//! 4. The two starts differ only while the topic is tiered, the log is held, or the quorum is
-//!    being recovered.
+//! 4. The two starts differ only while the topic is tiered, the log is held (has diverged and is
+//!    kept, `hold.rs`), or the quorum is being recovered.
 
 use super::log_starts::LogStartReads;
 use super::{Partition, Role};
@@ -168,7 +169,8 @@ impl Partition {
             && self.follows(leader_epoch).is_ok_and(|role| !role.is_in_isr && !role.elr.contains(&self.context.node))
     }
 
-    /// Does nothing if the follower has copied that far meanwhile. **Blocks.**
+    /// Restarts a follower's log empty at the remote end, unless it has copied that far meanwhile.
+    /// **Blocks.**
     pub(crate) fn restart_at_remote_end(
         &self,
         leader_epoch: LeaderEpoch,

@@ -35,7 +35,8 @@ pub(super) enum LostMarker {
 }
 
 impl Partition {
-    /// `epoch` is the producer epoch of the transaction that writes now.
+    /// Whether the producer's open transaction may have lost its marker. `epoch` is the producer
+    /// epoch of the transaction that writes now.
     pub(super) fn lost_marker(&self, role: &RoleState, producer_id: i64, epoch: i16) -> Option<LostMarker> {
         let (open_epoch, written_in) = role.log.open_transaction_epochs(producer_id)?;
         if written_in >= role.leader_epoch || epoch < open_epoch {

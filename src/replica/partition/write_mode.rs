@@ -1,5 +1,8 @@
 //! Who may write to a partition, and the error that other writers get.
 //!
+//! A mirrored partition is copied from another cluster, its *source*, until a *promotion* or a
+//! failover makes it writable.
+//!
 //! # Invariants
 //!
 //! 1. The mode changes under the `role` write lock, in one step with a new leader epoch. So an
@@ -33,7 +36,7 @@ pub fn is_mirrored(mode: WriteMode) -> bool {
     matches!(mode, WriteMode::Mirrored { .. } | WriteMode::Switching)
 }
 
-/// The schema registry appends as a coordinator.
+/// Fails unless `mode` allows this append. The schema registry appends as a coordinator.
 pub(super) fn check_append(mode: WriteMode, origin: AppendOrigin) -> Result<(), ReplicaError> {
     match (mode, origin) {
         (WriteMode::Writable, _) | (WriteMode::Registry, AppendOrigin::Coordinator) => Ok(()),
@@ -41,7 +44,8 @@ pub(super) fn check_append(mode: WriteMode, origin: AppendOrigin) -> Result<(), 
     }
 }
 
-/// A read-only partition still takes markers, so that its open transactions can end.
+/// Fails if the partition is mirrored. A read-only partition still takes markers, so that its open
+/// transactions can end.
 pub(super) fn check_marker(mode: WriteMode) -> Result<(), ReplicaError> {
     if is_mirrored(mode) { Err(ReplicaError::NotEnoughReplicas) } else { Ok(()) }
 }

@@ -1,14 +1,17 @@
-//! Downloads the records that in-sync replicas lack of their local retention.
+//! Downloads from the bucket the records that in-sync replicas lack although `local.retention.*`
+//! would keep them.
 //!
 //! A *round* finds what is missing (`partition/backfill.rs`), admits the replicas that fit their
 //! disks, smallest first, and fills those for a limited time. Only the logs store any progress.
 //!
 //! # Invariants
 //!
-//! 1. **No download takes a disk below its soft watermark**, and none runs on an unmeasured disk.
+//! 1. **No download takes a disk below its soft watermark** (the free space at which producers are
+//!    refused), and none runs on an unmeasured disk.
 //! 2. **Unless all replicas of a disk fit, they take at most half of the space for tiered logs.**
 //!    A full disk deletes all uploaded records, and must not download them again and again.
-//! 3. A replica that fails or does not fit is a stall, and is tried again.
+//! 3. A replica that fails or does not fit is reported to the operator as a stall, and is tried
+//!    again.
 
 use super::logs::Logs;
 use crate::context::ReplicaContext;
@@ -32,7 +35,7 @@ use tokio::time::{Instant, sleep};
 
 const RATE: &str = "remote.log.manager.fetch.max.bytes.per.second";
 const PAUSE: Duration = Duration::from_secs(1);
-/// Each round visits all tiered replicas, so their number lengthens the pause.
+/// The least pause between rounds, per tiered replica, because each round visits them all.
 const PAUSE_PER_REPLICA: Duration = Duration::from_micros(200);
 /// How long a round starts lookups, and then how long it starts downloads.
 const ROUND: Duration = Duration::from_secs(20);
@@ -108,7 +111,8 @@ impl Backfill {
         self.context.topic_configs.tiering(&self.context.image.load(), id.topic_id)
     }
 
-    /// `None` if the disk is short of space, which is reported elsewhere, or not measured yet.
+    /// The bytes that a backfill may write. `None` if the disk is short of space, which is reported
+    /// elsewhere, or not measured yet.
     fn spare_bytes(&self, directory: DirectoryId) -> Option<u64> {
         let spare = *self.logs.store(directory)?.spare_bytes.lock();
         spare.filter(|_| self.context.disk_space_in(directory) == DiskSpace::Ample)

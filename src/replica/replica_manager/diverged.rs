@@ -1,6 +1,9 @@
 //! Background work for logs that differ from their leader's: saves tails, reports holds, and
 //! deletes saved tails when they expire. `partition/hold.rs` and `resync.rs` have the rules.
 //!
+//! A *tail* is the records that the leader lacks, which are copied to a file before a truncation. A
+//! *held* log keeps them instead. A *retired* log is one that no replica uses any more.
+//!
 //! # Invariants
 //!
 //! - A partition has at most one copy in progress, and no fetch stream waits for it.

@@ -1,4 +1,5 @@
-//! Compares a log with its leader's by epochs, without a fetch. Retired and held logs use this.
+//! Compares a log with its leader's by epochs, without a fetch. It serves the logs that do not
+//! fetch: those that no replica uses any more, and diverged ones that are kept.
 
 use super::ReplicaManager;
 use super::reused_epochs::ComparisonError;
@@ -13,7 +14,7 @@ use rookery_storage::PartitionLog;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-/// From `metadata.version` 7.
+/// Requests where a position diverges from the leader's log. From `metadata.version` 7.
 const DIVERGENCE: Rpc<Request, Response> = Rpc::new(Lane::Replication, kind::DIVERGENCE);
 const TIMEOUT: Duration = Duration::from_secs(5);
 

@@ -44,7 +44,8 @@ impl Logs {
         self.stores.iter().find(|store| store.id == id)
     }
 
-    /// Skips the failed ones of several directories, because the broker runs on without them.
+    /// The directories in use. Of several, it skips the failed ones, because the broker runs on
+    /// without them.
     pub fn in_use(&self) -> impl Iterator<Item = &Arc<LocalStore>> {
         self.stores.iter().filter(|store| !self.has_several() || store.is_online())
     }

@@ -7,8 +7,9 @@
 //! | 5 s | checkpoints of high watermarks and producer state |
 //! | `log.retention.check.interval.ms` | retention |
 //!
-//! Lag checks and checkpoints skip idle replicas (`partition/idle.rs`). Retention never waits for
-//! reclaim, whose passes can take minutes, and no store waits for the reclaim of another.
+//! Lag checks and checkpoints skip idle replicas (`partition/idle.rs`). *Reclaim* returns the space
+//! of deleted records to the file system. Retention never waits for reclaim, whose passes can take
+//! minutes, and no store waits for the reclaim of another.
 
 use super::backfill::Backfill;
 use super::cleaner::Cleaner;
@@ -166,7 +167,7 @@ impl Maintenance {
         }
     }
 
-    /// Spawned, so that a panic ends only this pass.
+    /// Runs a pass in a task of its own, so that a panic ends only this pass.
     async fn run_pass(&self, pass: impl FnOnce(&Retention) + Send + 'static) {
         let retention = self.retention.clone();
         if let Err(error) = tokio::spawn(storage::blocking(move || pass(&retention))).await {
@@ -174,7 +175,7 @@ impl Maintenance {
         }
     }
 
-    /// Returns the counts of the replicas that it skipped.
+    /// Visits the replicas that are not idle, and returns the counts of the others.
     async fn visit_active(&self, mut visit: impl FnMut(&Partition)) -> ReplicaCounts {
         let (active, idle) = self.table.activity.snapshot();
         for (turn, ids) in active.chunks(REPLICAS_PER_TURN).enumerate() {

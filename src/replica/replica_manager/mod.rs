@@ -1,5 +1,8 @@
 //! [`ReplicaManager`]: the rest of the broker's handle to its replicas.
 //!
+//! A *tail* is the records that a log has and its leader lacks. A *held* log keeps them
+//! (`partition/hold.rs`). The *scrub* reads all stored batches to find damage.
+//!
 //! The manager builds the partition table and one type per job, and forwards each call to one of
 //! them. No job refers to the manager, and none decides who leads: the metadata does.
 //!
@@ -35,11 +38,12 @@
 //!
 //! # When the disk fills up
 //!
-//! The broker reports the level with [`ReplicaManager::set_disk_space`]. Below the soft watermark,
-//! leaders refuse clients' records; coordinator writes, deletions, truncations and retention
-//! continue. Below the hard watermark, followers also stop copying clients' records, but still
-//! delete what their leaders delete. Safety does not depend on the levels: a record that slips past
-//! one is an ordinary record. The next maintenance tick reclaims the space of deleted logs.
+//! The broker reports the level with [`ReplicaManager::set_disk_space`]. The two watermarks are
+//! amounts of free space. Below the soft watermark, leaders refuse clients' records; coordinator
+//! writes, deletions, truncations and retention continue. Below the hard watermark, followers also
+//! stop copying clients' records, but still delete what their leaders delete. Safety does not
+//! depend on the levels: a record that slips past one is an ordinary record. The next maintenance
+//! tick reclaims the space of deleted logs.
 
 mod backfill;
 pub(super) mod cleaner;

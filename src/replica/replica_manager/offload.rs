@@ -1,8 +1,8 @@
 //! Deletes the local copies of uploaded records, after confirming that the bucket still has them.
 //!
-//! A retention pass proposes a local start. The proposal waits, is checked against the bucket, and
-//! is then applied as far as it was confirmed. If an object is lost or the bucket fails, the rest
-//! is *held*, and checked again after a pause.
+//! A retention pass proposes a *local start*, the first offset to keep on disk. The proposal waits,
+//! is checked against the bucket, and is then applied as far as it was confirmed. If an object is
+//! lost or the bucket fails, the rest is *held*, and checked again after a pause.
 //!
 //! # Invariants
 //!
@@ -127,7 +127,7 @@ impl Offload {
         has_advanced
     }
 
-    /// `None` if the proposal is fulfilled or outdated.
+    /// The replica that a proposal is for, or `None` if the proposal is fulfilled or outdated.
     fn partition_of(&self, proposal: &Proposal) -> Option<Arc<Partition>> {
         let partition = self.table.get(proposal.partition)?;
         let config = self.context.topic_configs.tiering(&self.context.image.load(), proposal.partition.topic_id);
@@ -166,7 +166,7 @@ impl Offload {
         }
     }
 
-    /// Returns whether any local start has advanced. **Blocks.**
+    /// Advances the confirmed local starts, and returns whether any has moved. **Blocks.**
     fn apply(&self, checked: Vec<Checked>) -> bool {
         let items = checked.into_iter().map(|checked| {
             let partition = self.partition_of(&checked.proposal);

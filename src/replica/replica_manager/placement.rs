@@ -16,8 +16,9 @@
 //! 1. **A replica uses only the log in the directory that the metadata names.** So the controller
 //!    knows which replicas a failed, wiped or rolled-back disk affects, and a duplicate on a disk
 //!    that returns never replaces a newer log.
-//! 2. **A replica is suspended while its request can still take effect**: until the image has
-//!    another partition epoch or broker epoch. A store that loses data changes the broker epoch.
+//! 2. **A replica is suspended (offline) while its request can still take effect**: until the image
+//!    has another partition epoch or broker epoch. A store that loses data changes the broker
+//!    epoch.
 //! 3. **A replica changes to a log that may lack records only as [`AssignmentKind::Rebuilt`]**,
 //!    which removes it from the ISR and the ELR in the same record.
 //! 4. **A duplicate is deleted only while the replica is in sync** and is not suspended, and
@@ -240,7 +241,8 @@ impl Placement {
         self.signals.assignments.notify_one();
     }
 
-    /// The undecided requests that were made under `epoch`, with their targets' current stamps.
+    /// The undecided requests that were made under `epoch`, each with its target's current stamp
+    /// (the last controller decision that the store has seen).
     pub fn assignments(&self, epoch: BrokerEpoch) -> Vec<DirectoryAssignment> {
         let synced = |id: DirectoryId| Some(self.logs.store(id)?.logs().stamp().synced()?.offset);
         self.pending

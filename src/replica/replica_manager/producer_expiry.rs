@@ -18,9 +18,10 @@ use std::borrow::Borrow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Nothing is retried after the marker. The wait is for requests that are still in transit.
+/// The shortest idle time. Nothing is retried after the marker. The wait is for requests that are
+/// still in transit.
 const IDLE_MS_MIN: i64 = 60_000;
-/// Below the usage at which health stops warning.
+/// The usage to get down to, below that at which the health check stops warning.
 const COMFORTABLE_PERCENT: usize = 70;
 const CRITICAL_PERCENT: usize = 90;
 

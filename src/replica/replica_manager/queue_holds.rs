@@ -1,4 +1,5 @@
-//! [`QueueHolds`]: where retention by time must stop, because a queue has not finished a record.
+//! [`QueueHolds`]: where retention by time must stop, because a queue (a share group) has not
+//! finished a record.
 //!
 //! [`queue_topics`] says which topics wait for which queues. Their coordinators know the progress.
 //!
@@ -6,9 +7,10 @@
 //!
 //! 1. Retention by time deletes no record of such a topic unless each of its queues has reported
 //!    the record as finished, or that it does not consume the topic. The latter counts only after a
-//!    mirrored topic has switched, because the queue's offsets arrive after the records.
-//! 2. A report serves one pass or one upload attempt, because a reset or a redrive lowers it. So no
-//!    state must survive a restart or a failover.
+//!    mirrored topic has become writable here, because the queue's offsets arrive after the
+//!    records.
+//! 2. A report serves one pass or one upload attempt, because an offset reset or a redrive of dead
+//!    letters lowers it. So no state must survive a restart or a failover.
 //! 3. Retention by size, DeleteRecords and local retention never wait for a queue.
 
 use super::ReplicaManager;
@@ -75,7 +77,8 @@ impl QueueReports {
 }
 
 impl ReplicaManager {
-    /// Until the first call, retention by time deletes nothing from the topics of queues.
+    /// Sets the source of the progress. Until the first call, retention by time deletes nothing
+    /// from the topics of queues.
     pub fn set_queue_progress(&self, progress: Weak<dyn QueueProgress>) {
         self.maintenance.retention.queue_holds.progress.get_or_init(|| progress);
     }

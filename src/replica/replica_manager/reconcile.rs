@@ -9,7 +9,9 @@
 //!   process's own registration, it is only stored. An older image can name this broker leader in
 //!   an epoch whose unsynced tail the previous incarnation lost (architecture, invariant 5). The
 //!   first image with the registration applies all missed changes at once.
-//! - **An image's stamp is queued before the writes that it causes** (`storage::stamp`).
+//! - **An image's stamp is queued before the writes that it causes** (`storage::stamp`). The stamp
+//!   identifies the image's last controller decision, so the store records which metadata its logs
+//!   depend on.
 //! - **An update never blocks on the disk.** Log creation is queued, and fetch tasks truncate.
 //! - **A config change visits only the replicas that it can affect**: those of its topic, or all
 //!   for a broker's config. No replica depends on a group's configs.
@@ -46,7 +48,8 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// Each signal wakes all coordinators, which costs more than a change of role.
+/// The role changes per signal of new leaderships. Each signal wakes all coordinators, which costs
+/// more than a change of role.
 const CHANGES_PER_SIGNAL: usize = 512;
 
 /// Where the store does not match the metadata yet.
@@ -137,7 +140,8 @@ impl Reconciler {
         }
     }
 
-    /// Fetches a follower that was compared with its leader, or has restarted at the remote end.
+    /// Resumes fetching for a follower that was compared with its leader, or has restarted at the
+    /// end of the uploaded records.
     pub fn resume_fetching(&self, partition: &Partition) {
         let _publishing = self.publishing.lock();
         self.streams.follow_from_end(partition);
@@ -364,7 +368,7 @@ impl Reconciler {
         Partition::new(log, Arc::clone(&self.context))
     }
 
-    /// The caller holds `publishing`.
+    /// Creates the logs that the store refused earlier. The caller holds `publishing`.
     fn create_missing_logs(&self, image: &MetadataImage) {
         let missing = std::mem::take(&mut self.unfinished.lock().missing);
         if missing.is_empty() {

@@ -1,4 +1,5 @@
-//! Repairs damaged data from other replicas.
+//! Repairs damaged data from other replicas. The *scrub* is the periodic read of all stored
+//! batches.
 //!
 //! | damage | found by | action |
 //! |---|---|---|

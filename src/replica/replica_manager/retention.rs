@@ -6,11 +6,11 @@
 //! `retention.ms` [waits for queues](super::queue_holds).
 //!
 //! Every replica of a tiered topic applies `local.retention.*` itself, unless its node has no
-//! bucket, the bucket is foreign, or the quorum is being recovered. A disk that is short of space
-//! loses all uploaded records. Once a leader has records only in the bucket, the uploader applies
-//! the total retention.
+//! bucket, another cluster owns the bucket, or the quorum is being recovered. A disk that is short
+//! of space loses its local copies of all uploaded records. Once a leader has records only in the
+//! bucket, the uploader applies the total retention.
 //!
-//! While the node's clock guard distrusts the wall clock, only the limits by size apply.
+//! While the node distrusts its wall clock (`ClockGuard`), only the limits by size apply.
 
 use super::local_store::LocalStore;
 use super::logs::{Logs, has_retention};
@@ -168,8 +168,9 @@ impl Retention {
         }
     }
 
-    /// `choose` gets the highest local start that is safe, and returns the new one. [`Offload`]
-    /// applies it once the bucket has confirmed the records. **Blocks.**
+    /// Proposes the first offset to keep on disk (the local start) of tiered logs. `choose` gets
+    /// the highest local start that is safe, and returns the new one. [`Offload`] applies it once
+    /// the bucket has confirmed the records. **Blocks.**
     fn advance_local_starts(
         &self,
         frees_space: bool,
@@ -216,7 +217,8 @@ impl Retention {
         }
     }
 
-    /// Partitions count their deletions for the whole broker, so each store gets all of them.
+    /// The bytes that a store has yet to reclaim. Partitions count their deletions for the whole
+    /// broker, so each store gets all of them.
     fn deleted_bytes(&self, store: &LocalStore) -> u64 {
         let bytes = self.context.take_deleted_bytes();
         for store in &self.logs.stores {

@@ -12,6 +12,7 @@
 //! | a committed record, and no unclean election follows it | is held |
 //! | other records | saves them, and is deleted |
 //!
+//! A *held* log is kept as it is (`partition/hold.rs`), and the saved records are its *tail*.
 //! `diverged.rs` sends the requests and writes the files. `reconcile/deletions.rs` deletes.
 //!
 //! # Invariants

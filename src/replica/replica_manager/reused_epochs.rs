@@ -1,9 +1,9 @@
 //! Compares a follower's log with its leader's by content, in a cluster whose quorum was recovered.
 //!
-//! If the metadata had forked, both sides may have used one leader epoch for different records, and
-//! a fetch would find no divergence. An epoch has one writer on each side, so two logs that agree
-//! on one of its batches share the epoch and everything before it. The first batch is compared,
-//! because compaction keeps at least its header.
+//! If a disk rollback had forked the metadata log into two histories, both sides may have used one
+//! leader epoch for different records, and a fetch would find no divergence. An epoch has one
+//! writer on each side, so two logs that agree on one of its batches share the epoch and everything
+//! before it. The first batch is compared, because compaction keeps at least its header.
 //!
 //! # Invariants
 //!

@@ -14,7 +14,8 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 const SLICE_REPLICAS: usize = 10_000;
-/// With the default interval, this is Kafka's five minutes.
+/// The most passes between two checks of a replica. With the default interval, this is Kafka's five
+/// minutes.
 const PASSES_MAX: usize = 30;
 
 pub(super) struct Rotation {

@@ -1,4 +1,7 @@
 //! Takes a store's replicas offline when it fails, and reports the failure to the store's owner.
+//!
+//! A *store* is the storage engine of one log directory. The reconciler applies the metadata, under
+//! its lock `publishing`.
 
 use super::local_store::LocalStore;
 use super::signals::Signals;
@@ -18,8 +21,8 @@ impl StoreFailure {
         Self { table: Arc::downgrade(table), signals, stores }
     }
 
-    /// With several stores, this leaves the report to the reconciler, which may be switching a
-    /// replica to another one. The failed store acknowledges nothing meanwhile.
+    /// Handles a failed write. With several stores, this leaves the report to the reconciler, which
+    /// may be switching a replica to another one. The failed store acknowledges nothing meanwhile.
     pub fn write_failed(&self, error: &StorageError) {
         match &self.stores[..] {
             [only] => self.report(only, error),

@@ -23,8 +23,9 @@
 //!    and no later record can restore it.
 //!
 //! Step 2 fails if the quorum was rolled back. So the controller registers a broker only if its
-//! history contains the store's stamp, which is at or above `i`. A recovery waives that check, and
-//! no log is deleted until the operator finishes it.
+//! history contains the store's *stamp*, the last controller decision that the store has seen,
+//! which is at or above `i`. A recovery waives that check, and no log is deleted until the operator
+//! finishes it.
 //!
 //! A record that is not applied here yet may reassign a removed replica back to this broker.
 //! Deleting its log is still safe: the ISR and ELR contain only assigned replicas, and an added

@@ -1,11 +1,15 @@
 //! Takes the steps that make tiered logs agree with the bucket. `partition/tiered.rs` and
 //! `partition/rebuild.rs` have the rules.
 //!
+//! An elected replica that lacks uploaded records *rebuilds* its log from the bucket before it
+//! leads. A *salvaged* log is what was readable of a damaged one.
+//!
 //! # Invariants
 //!
 //! - A partition takes one step at a time, and no fetch stream waits for it.
 //! - Leaders, followers and downloads have separate limits, so none waits behind another kind.
-//! - A failed step is a stall, and is retried for as long as the partition needs it.
+//! - A failed step is reported to the operator as a stall, and is retried for as long as the
+//!   partition needs it.
 
 use super::ReplicaManager;
 use super::offload::Proposal;

@@ -1,4 +1,5 @@
-//! Detects that a node has moved, and confirms addresses with the voters (see `addresses`).
+//! Detects that a node has moved to another address, and confirms with the voters which addresses
+//! belong to this cluster and not to one that it was copied from (see `addresses`).
 //!
 //! `DIR/addresses.json` keeps the result across restarts. It is written in the background: until
 //! then, a restart compares the same old file with the settings and detects the same move.
@@ -40,7 +41,8 @@ pub struct StoredAddresses {
 }
 
 impl StoredAddresses {
-    /// A damaged file counts as a move from an unknown address. Blocks.
+    /// Reads the file, if there is one. A damaged file counts as a move from an unknown address.
+    /// Blocks.
     pub fn read(directory: &DataDirectory) -> Result<Option<Self>, StartError> {
         let content = directory.read_addresses().map_err(|error| StartError::Directory(error.to_string()))?;
         Ok(content.map(|content| {
@@ -106,7 +108,7 @@ pub struct AddressExchange {
 }
 
 impl AddressExchange {
-    /// Sets the node's trust, so it must be called before the peer listener starts.
+    /// Creates the task. It sets the node's trust, so call it before the peer listener starts.
     pub fn new(node: &NodeContext, stored: Option<StoredAddresses>) -> Self {
         let config = node.config.clone();
         let peer = config.peer_advertised.to_string();
@@ -179,7 +181,7 @@ impl AddressExchange {
         broker.is_some_and(|broker| broker.record.peer_address.to_string() != self.configured.peer)
     }
 
-    /// Returns whether a voter responded.
+    /// Exchanges addresses with the voters, and returns whether one responded.
     async fn exchange(&self) -> bool {
         let probes = self.addresses.candidates().into_iter().map(|(address, caller)| async move {
             if self.pool.identify(&address, RESPONSE_MAX).await.is_some_and(|found| found.incarnation == caller) {

@@ -85,7 +85,8 @@ pub struct BrokerRole {
     pub state: watch::Receiver<BrokerState>,
     /// The budgets of group, producer, transaction and share-partition state.
     pub state_budgets: [StateBudget; 4],
-    /// Shared by the listeners and the envelopes.
+    /// The memory for requests, shared by the listeners and the *envelopes*: Kafka requests that
+    /// another component, such as the HTTP API, sends on behalf of a principal.
     pub(super) request_budget: RequestBudget,
     mirrors: MirrorStarter,
     /// Keeps the channel open after a refused registration. Otherwise the store keeper could end

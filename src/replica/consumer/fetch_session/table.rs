@@ -1,6 +1,7 @@
 //! The open fetch sessions, and which of them a new session evicts when the cache is full.
 //!
-//! A *holder* is a principal with a family of client ids. The victim is the first of these:
+//! A *holder* is a principal with a family of client ids, and a *slot* is the place for one
+//! session. The victim is the first of these:
 //!
 //! 1. the least recently used session, if it was unused for `idle_min`;
 //! 2. the least recently used session of the heaviest holder, if that has over twice what the new
@@ -52,7 +53,7 @@ impl SessionTable {
         self.sessions.get_mut(&id)
     }
 
-    /// `id` must be unused.
+    /// Adds a session, whose `id` must be unused.
     pub fn insert(&mut self, id: i32, slot: Slot) {
         self.sessions_by_holder.replace(&slot.holder, 0, 1);
         self.partitions_by_holder.replace(&slot.holder, 0, slot.size);

@@ -1,13 +1,15 @@
-//! Sends copy requests on a connection of their own, and applies their responses.
+//! Sends copy requests, which fetch for replicas that are catching up, on a connection of their
+//! own, and applies their responses.
 //!
 //! # Invariants
 //!
 //! 1. A stream sends its next request only when the last response is on disk, so that copies cannot
 //!    fill the commit queue.
 //! 2. While producers write to the disk of a request's first partition, the request is small, and
-//!    takes a [`CopyTurn`] of that disk until its records are written.
-//! 3. A request takes no turn if one of its partitions is outpaced, or needs this replica to
-//!    restore min ISR or a second in-sync replica.
+//!    takes a [`CopyTurn`] of that disk until its records are written. A disk grants one turn at a
+//!    time.
+//! 3. A request takes no turn if one of its partitions is outpaced (gains too slowly on its
+//!    leader), or needs this replica to restore min ISR or a second in-sync replica.
 //! 4. A slow leader holds up the copies from other leaders for at most [`TURN_MAX`] per request.
 
 use super::{FetchEvent, Fetched, Stream, Written};
@@ -44,7 +46,7 @@ impl CopyWrites {
     }
 }
 
-/// The follower's view of `LeaderState::needs_follower_urgently`.
+/// Whether the partition needs this replica urgently, like `LeaderState::needs_follower_urgently`.
 fn is_urgent(replica: &Partition) -> bool {
     let (image, id) = (replica.context.image.load(), replica.id());
     image.topics.by_id(id.topic_id).zip(image.partition(id)).is_some_and(|(topic, state)| {
@@ -54,7 +56,7 @@ fn is_urgent(replica: &Partition) -> bool {
 }
 
 impl Stream {
-    /// Returns no response if the request fails.
+    /// Sends one copy request. Returns no response if it fails.
     pub(super) async fn copy(
         &self,
         mut request: ReplicaFetchRequest,
@@ -67,7 +69,8 @@ impl Stream {
             replicas().next().filter(|_| is_paced).map(|first| first.log().io_budget()).unwrap_or_default()
         };
         let mut turn = budget.copy_turn().await;
-        request.max_bytes = request.max_bytes.min(self.response_bytes_max(true));
+        let has_copies = true;
+        request.max_bytes = request.max_bytes.min(self.response_bytes_max(has_copies));
         if turn.is_some() {
             request.max_bytes = request.max_bytes.min(TURN_BYTES);
         }

@@ -1,4 +1,5 @@
-//! Applies one group of the leader's log starts, while the stream continues to fetch.
+//! Applies the leader's new log start offsets to a group of partitions, while the stream continues
+//! to fetch.
 
 use super::{LeaderLogStart, Stream};
 use crate::error::ReplicaError;

@@ -7,7 +7,8 @@ use std::time::Duration;
 
 const BYTES_MIN: u32 = 1 << 20;
 
-/// Starts at its minimum, also after a failed fetch, and doubles with each large, fast response.
+/// The byte limit of the next response. It starts at its minimum, also after a failed fetch, and
+/// doubles with each large, fast response.
 pub(super) struct ResponseLimit(AtomicU32);
 
 impl ResponseLimit {
@@ -23,7 +24,7 @@ impl ResponseLimit {
         self.0.store(BYTES_MIN, Ordering::Relaxed);
     }
 
-    /// `took` may include a long poll.
+    /// Doubles the limit if the response was large and fast. `took` may include a long poll.
     pub fn received(&self, bytes: usize, took: Duration) {
         let limit = self.bytes();
         // The next response can be four times as large as this one.

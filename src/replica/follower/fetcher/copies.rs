@@ -1,4 +1,5 @@
-//! Decides what the copy stream requests next. No I/O, no clock.
+//! Decides what the *copy stream* requests next: the second connection to a leader, which carries
+//! the records of replicas that are catching up. No I/O, no clock.
 //!
 //! A partition never leaves its fetch session. The leader sends it to the copy stream for one read
 //! at a time, and decides again at the next position. So there is no handover that could flap.

@@ -1,4 +1,5 @@
-//! Serves the copy stream: the records of replicas that are catching up, cached or not.
+//! Serves the *copy stream*, a second connection that carries the records of replicas that are
+//! catching up, cached or not.
 //!
 //! The fetch stream returns `COPY_REQUIRED` instead of such records. The follower requests them on
 //! another connection, and then reports its new position in the fetch stream as usual.
@@ -7,9 +8,9 @@
 //!
 //! 1. A copy request passes the same checks as a fetch, but records nothing. Positions, leases and
 //!    ISR changes depend on the fetch stream alone.
-//! 2. The high watermark never waits for the copy stream. A member of the maximal ISR is not sent
-//!    there, nor is a follower that has caught up. If it catches up while its copy is queued, the
-//!    fetch stream serves that position too.
+//! 2. The high watermark never waits for the copy stream. A member of the maximal ISR (committed or
+//!    proposed) is not sent there, nor is a follower that has caught up. If it catches up while its
+//!    copy is queued, the fetch stream serves that position too.
 //! 3. A session has at most one copy request in progress, even if the follower has timed out.
 //! 4. A copy that restores min ISR or a second in-sync replica neither waits for the I/O budget nor
 //!    yields the CPU, and its cached records stay in the fetch stream.

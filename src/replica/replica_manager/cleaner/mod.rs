@@ -1,6 +1,8 @@
 //! Schedules log compaction. The storage layer cleans a log, and `partition/horizon.rs` keeps the
 //! replicas consistent.
 //!
+//! A log's *horizon* is the offset below which tombstones and markers may be missing.
+//!
 //! | file | job |
 //! |---|---|
 //! | this one | runs up to `log.cleaner.threads` passes, step by step, within the I/O limit and budget |
@@ -13,8 +15,9 @@
 //! - A log has at most one pass. A pass stops at its next step if the topic is no longer compacted,
 //!   if its configs now keep records for longer, or if the cleaner is paused.
 //! - The key maps and buffers of all passes fit the cleaner's part of `memory.budget`.
-//!   Decompression uses the node's [`Decompressors`](crate::Decompressors). A step holds its seat
-//!   during disk I/O, so ordinary steps leave half of the seats to producers.
+//!   Decompression uses the node's [`Decompressors`](crate::Decompressors). A step holds one of
+//!   their *seats* (a thread and its memory) during disk I/O, so ordinary steps leave half of the
+//!   seats to producers.
 //! - Surveys and steps run on blocking threads.
 
 mod settings;

@@ -14,12 +14,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 const THREADS_MAX: usize = 16;
-/// Keeps an idle cleaner from spinning.
+/// The shortest backoff, which keeps an idle cleaner from spinning.
 const BACKOFF_MIN: Duration = Duration::from_millis(10);
 /// The smallest key map, and the smallest step.
 const BUFFER_MIN: usize = 4 << 10;
 const STEP_BYTES_MAX: usize = 4 << 20;
-/// A registry reads all of `_schemas` before it serves, and needs none of its history.
+/// The limit on the uncleaned head of `_schemas`. A registry reads the whole topic before it
+/// serves, and needs none of its history.
 const SCHEMAS_HEAD_BYTES: u64 = 1 << 20;
 
 /// The `log.cleaner.*` configs, fitted to the cleaner's memory.
@@ -44,7 +45,8 @@ pub(in crate::replica_manager) struct CleanerConfigs {
 }
 
 impl CleanerConfigs {
-    /// `memory_bytes` is the cleaner's part of `memory.budget`; 0 disables it.
+    /// Reads the broker's configs. `memory_bytes` is the cleaner's part of `memory.budget`; 0
+    /// disables it.
     pub(super) fn settings(&self, image: &MetadataImage, memory_bytes: usize) -> CleanerSettings {
         let number = |name| usize::try_from(self.broker.number(image, name)).unwrap_or(0);
         let threads = number("log.cleaner.threads").min(THREADS_MAX);
@@ -65,7 +67,8 @@ impl CleanerConfigs {
         }
     }
 
-    /// `None` if the topic must not be cleaned. Coordinators trim their internal topics themselves.
+    /// A topic's compaction configs, or `None` if it must not be cleaned. Coordinators trim their
+    /// internal topics themselves.
     pub(super) fn policy(&self, image: &MetadataImage, topic_id: TopicId) -> Option<CleanerPolicy> {
         if image.cluster.history().is_recovering() {
             return None;
@@ -90,7 +93,7 @@ impl CleanerConfigs {
     }
 }
 
-/// Configs are validated before they are stored.
+/// Parses a ratio. It needs no error, because configs are validated before they are stored.
 fn double(text: &str) -> f64 {
     text.trim().parse().unwrap_or_default()
 }

@@ -1,5 +1,8 @@
 //! Decides which logs to clean and in which order, and tracks what keeps a log from being cleaned.
 //!
+//! A log's *clean offset* is the end of its last pass. Tombstones may be removed only below the
+//! *horizon*, which waits for the clean offsets of all replicas.
+//!
 //! | a log is due when | priority |
 //! |---|---|
 //! | another replica needs it cleaned, to repair a batch or to advance the horizon | first |
@@ -150,7 +153,8 @@ impl Cleaner {
         self.track(id, |log| log.is_cleaning = true);
     }
 
-    /// A log whose clean offset has not advanced may still be due, so it waits for one backoff.
+    /// Records a successful pass. A log whose clean offset has not advanced may still be due, so it
+    /// waits for one backoff.
     pub(super) fn pass_ended(&self, id: TopicIdPartition, has_advanced: bool) {
         let pause = if has_advanced { Duration::ZERO } else { self.settings().backoff.min(RETRY_PAUSE_MAX) };
         self.track(id, |log| {

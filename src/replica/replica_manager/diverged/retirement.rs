@@ -1,4 +1,6 @@
-//! Obtains the proof for a retired log: compares it, and holds it or saves its tail.
+//! Obtains the *proof* that a *retired* log, which no replica uses any more, may be deleted
+//! (`retired.rs`). If a comparison finds records that the other log lacks, the log is kept (*held*)
+//! or those records (its *tail*) are saved to a file.
 
 use super::super::retired::{Proof, Retired, first_missing_in};
 use super::super::reused_epochs::ComparisonError;
@@ -13,7 +15,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The first request often reaches the leader before the metadata does.
+/// The pauses between attempts. The first request often reaches the leader before the metadata
+/// does.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(20), PAUSE);
 const BUCKET_PAUSE: Duration = Duration::from_secs(5);
 /// The lowest `log.saved.tail.retention.ms`. Such a file would expire before it could be read.
@@ -86,7 +89,7 @@ impl DivergedLogs {
         self.retire_logs(id, &mut Retirement::new(guard("check")), &mut guard("save")).await;
     }
 
-    /// Returns whether the log is deleted.
+    /// Deletes one log if it can get a proof, and returns whether it did.
     async fn retire(&self, log: &Arc<PartitionLog>, why: &Retired) -> Result<bool, ComparisonError> {
         let Some(proof) = self.prove(log, why).await? else { return Ok(false) };
         let reconciler = self.reconciler.clone();
@@ -94,7 +97,7 @@ impl DivergedLogs {
         Ok(storage::blocking(move || reconciler.delete_retired(&log, proof)).await.ok_or(StorageError::Closed)??)
     }
 
-    /// `None` if the log is held, or is in use again.
+    /// The proof for one log, or `None` if the log is held or is in use again.
     async fn prove(&self, log: &Arc<PartitionLog>, why: &Retired) -> Result<Option<Proof>, ComparisonError> {
         let id = log.topic_id_partition();
         let removed_in = self.reconciler.unfinished.lock().removed_in_sync.remove(&id);

@@ -1,5 +1,6 @@
-//! Deletes and replaces logs by the rules of `retired.rs`. A log without a local proof is queued
-//! for `diverged.rs`, which retries for as long as the log is retired.
+//! Deletes and replaces *retired* logs, which no replica uses any more. Each needs a *proof* that
+//! deleting it is safe (`retired.rs`). A log without a local proof is queued for `diverged.rs`,
+//! which retries for as long as the log is retired.
 
 use super::super::retired::{Proof, Retired, is_replaceable, was_removed_in_sync};
 use super::super::strays::{Stray, stray};

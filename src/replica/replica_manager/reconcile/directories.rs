@@ -1,4 +1,6 @@
-//! Applies the decisions of `placement.rs` to the replicas of a broker with several directories.
+//! Applies the decisions of `placement.rs` to the replicas of a broker with several directories. A
+//! replica is *suspended* (offline) while it has no log that it may use. `publishing` is the
+//! reconciler's lock.
 
 use super::super::local_store::LocalStore;
 use super::super::placement::AssignedReplica;
@@ -74,7 +76,8 @@ impl Reconciler {
         }
     }
 
-    /// The periodic work. The caller holds `publishing`.
+    /// Suspends the replicas of offline directories, places the suspended ones, and deletes
+    /// duplicate logs. The caller holds `publishing`.
     pub(super) fn check_directories(&self) {
         let image = self.table.image.load_full();
         if self.has_own_registration(&image) {
@@ -88,7 +91,8 @@ impl Reconciler {
         }
     }
 
-    /// The caller holds `publishing`.
+    /// Switches a directory to its reopened logs, and places its replicas again. The caller holds
+    /// `publishing`.
     pub(super) fn directory_reopened(&self, image: &MetadataImage, store: &LocalStore, logs: LogDirectory) {
         self.suspend_replicas_in(store);
         store.logs.store(Arc::new(logs));
@@ -99,7 +103,8 @@ impl Reconciler {
         self.place_suspended(image);
     }
 
-    /// Takes `publishing`, so that no request leaves before its replica is suspended. **Blocks.**
+    /// The directory assignments to send to the controller. Takes `publishing`, so that no request
+    /// leaves before its replica is suspended. **Blocks.**
     pub fn assignments(&self, epoch: BrokerEpoch) -> Vec<DirectoryAssignment> {
         let _publishing = self.publishing.lock();
         self.placement.lock().assignments(epoch)

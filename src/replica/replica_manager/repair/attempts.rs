@@ -1,5 +1,8 @@
 //! One log's part of a repair round: which batches to reread, which to fetch, and when to retry.
 //!
+//! A log *notes* each batch that a read finds damaged. A *recheck* rereads from there, and a *run*
+//! is several batches that are fetched together.
+//!
 //! | a noted batch | becomes | when |
 //! |---|---|---|
 //! | untried | confirmed | a recheck, which starts at it or before it, finds it damaged |
@@ -158,7 +161,8 @@ impl Repair {
         }
     }
 
-    /// Confirms nothing if the read fails.
+    /// Rereads the log from `from`, and confirms the damaged batches. Confirms nothing if the read
+    /// fails.
     async fn recheck(&self, partition: &Partition, from: i64, max_bytes: usize, waits: &mut LogWaits) -> Rechecked {
         let log = partition.log();
         let rechecked = storage::blocking(move || log.recheck(from, max_bytes)).await;

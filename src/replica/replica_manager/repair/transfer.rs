@@ -1,6 +1,7 @@
 //! Fetches copies of damaged batches from another replica or the bucket, and serves such requests.
 //!
-//! A source may return only the first of the requested batches.
+//! A *run* is the batches of one request. A source may return only the first of the requested
+//! batches.
 
 use super::{KIND_BATCH, Repair};
 use crate::error::{CORRUPT_MESSAGE, OFFSET_OUT_OF_RANGE, ReplicaError};
@@ -28,7 +29,8 @@ pub(super) struct Copies {
 }
 
 impl Repair {
-    /// `None` if it is unknown what `source` has. `last_offsets` ascend, and are not empty.
+    /// Fetches copies of a run. `None` if it is unknown what `source` has. `last_offsets` ascend,
+    /// and are not empty.
     pub(super) async fn fetch_run(
         &self,
         source: NodeId,
