@@ -1,4 +1,5 @@
-//! The runtime for the quorum, gossip and heartbeats, and the grid that periodic timers share.
+//! The runtime for the quorum, gossip and heartbeats, and the *timer grid*: a common origin to
+//! which periodic timers align.
 //!
 //! An idle node spends most of its CPU time on waking up. So this runtime has one worker, because a
 //! second one is woken at almost every hand-off between tasks, and periodic timers expire together.

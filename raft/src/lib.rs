@@ -11,10 +11,10 @@
 //! | [`delta`] | `MetadataDelta`, the changes between two images; the loader and its publishers |
 //! | [`controller`] | the active controller, a state machine without I/O |
 //! | [`quorum`] | openraft behind `MetadataQuorum`: log, network, cluster formation, observers |
-//! | [`history`] | stamps, which detect rolled-back and forked metadata |
-//! | [`mirror`] | the states, records and commands of mirrors |
-//! | [`schemas`] | the schema registry's claim on its topic |
-//! | [`tiering`] | the claim on a bucket, and the pointers of tiered topics |
+//! | [`history`] | stamps: ids of controller decisions, which detect rolled-back and forked metadata |
+//! | [`mirror`] | the states, records and commands of mirrors, which copy topics from another cluster |
+//! | [`schemas`] | the built-in schema registry's ownership of its topic |
+//! | [`tiering`] | tiered storage: the cluster's bucket, and what each partition has in it |
 //! | [`limits`] | the sizes of entries, messages and frames |
 //! | [`blocking_pool`] | how many threads a runtime keeps for blocking work |
 //! | [`control_runtime`] | the thread that runs the quorum in a server |

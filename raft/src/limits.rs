@@ -6,7 +6,7 @@
 const KIB: usize = 1 << 10;
 const MIB: usize = 1 << 20;
 
-/// The largest frame that every release accepts on the quorum and controller lanes.
+/// The largest frame that every release accepts on quorum and controller connections.
 const PORTABLE_FRAME_BYTES: usize = 16 * MIB;
 /// The most that a message adds to its records: envelope, log ids, provenance and observations.
 const OVERHEAD_BYTES: usize = 512 * KIB;

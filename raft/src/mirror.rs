@@ -1,5 +1,11 @@
 //! The metadata of mirrors, which copy topics from another cluster at the same offsets.
 //!
+//! A mirror's *coordinator* is the broker that polls the source cluster. A topic *switches* when it
+//! stops copying and becomes writable, and *returns* by producing its local records back to the
+//! source. A *resync* finds the records that both clusters have in common, and an *adoption* starts
+//! one for an existing topic. A topic's *revision* grows with each change of its state. A *fence*
+//! blocks writes on the source. A *mark* records that a mirror has copied a user, ACL or the like.
+//!
 //! # States of a mirrored topic
 //!
 //! | from | to | by |

@@ -1,10 +1,11 @@
-//! The rule for topic names ([`crate::controller::topic_rules`]), compiled.
+//! Compiles the regular expression that new topics' names must match
+//! ([`crate::controller::topic_rules`]).
 
 use regex_lite::{Regex, RegexBuilder};
 use std::fmt;
 use std::sync::OnceLock;
 
-/// With [`COMPILED_BYTES_MAX`], bounds the time for each name.
+/// The longest pattern. With [`COMPILED_BYTES_MAX`], it bounds the time to match a name.
 const PATTERN_BYTES_MAX: usize = 1024;
 const COMPILED_BYTES_MAX: usize = 256 << 10;
 

@@ -107,7 +107,7 @@ mod switch {
         SkipLineageCheck,
         /// A voter compares only the entries that it knows to be committed.
         SkipTermIdsOfTail,
-        /// An observer fetches without its stamp.
+        /// An observer fetches without its stamp, the id of the last decision that it has applied.
         FetchWithoutStamp,
         /// Every metadata history claims to contain every stamp.
         IgnoreStamps,
@@ -123,7 +123,7 @@ mod switch {
         MaintenanceKeepsLeaders,
         /// A replica on a slow disk stays outside an ISR that is below min ISR.
         ExcludeNeededSlowReplica,
-        /// A pointer is committed with a stale leader epoch.
+        /// A tiered partition's pointer into the bucket is committed with a stale leader epoch.
         PointerFromDeposedLeader,
         /// A commit replaces a pointer that its sender has not read.
         PointerReplacesUnread,

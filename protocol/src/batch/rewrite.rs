@@ -23,8 +23,8 @@ pub(super) struct Rewrite {
 }
 
 impl Rewrite {
-    /// A batch of at most `bytes_max` with the records that `write` produces, which must be exactly
-    /// `plain_bytes`. See [`Compression::compress_into`] for `window_bytes`.
+    /// Builds a batch of at most `bytes_max` with the records that `write` produces, which must be
+    /// exactly `plain_bytes`. See [`Compression::compress_into`] for `window_bytes`.
     pub fn encode(
         &self,
         mut header: RecordBatchHeader,

@@ -28,7 +28,7 @@ pub trait RecordInspector {
     /// If false, the inspection is compiled out of the scan.
     const IS_ACTIVE: bool = true;
 
-    /// `index` is the record's position in the batch. Its offset delta is unchecked.
+    /// Receives the record at position `index` in the batch. Its offset delta is unchecked.
     fn inspect(&mut self, index: usize, record: &RecordRef<'_>);
 }
 

@@ -57,7 +57,7 @@ impl From<BatchError> for InvalidRecords {
 /// A produced batch whose records are all valid.
 #[derive(Clone, Debug)]
 pub struct ValidatedBatch {
-    /// Its header has the largest timestamp of its records.
+    /// The batch, whose header has the largest timestamp of its records.
     batch: RecordBatch,
     plain_bytes: usize,
     has_consecutive_offsets: bool,

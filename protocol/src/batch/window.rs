@@ -25,7 +25,7 @@ impl RecordWindow {
         &self.header
     }
 
-    /// The window has every record of the batch in this range.
+    /// The offsets that the window covers. It has every record of the batch in this range.
     pub fn offsets(&self) -> Range<i64> {
         self.offsets.clone()
     }

@@ -44,7 +44,7 @@ pub struct Decoder {
     text_growth: usize,
     /// Whether `frame` is only the start of a message.
     is_prefix: bool,
-    /// Whether a read has gone beyond the end of a prefix.
+    /// Whether a read has gone beyond the end of such a partial frame.
     is_cut: bool,
 }
 

@@ -51,7 +51,7 @@ enum Source<'a> {
     Zstd { input: InBuffer<'a>, is_in_frame: bool },
 }
 
-/// Reads like a `BufRead`. It must not be used after an error.
+/// A stream of decompressed bytes, read like a `BufRead`. It must not be used after an error.
 pub(crate) struct Decompressor<'a> {
     compression: Compression,
     limits: DecompressionLimits,

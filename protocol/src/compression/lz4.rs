@@ -32,7 +32,7 @@ pub(super) enum Block<'a> {
 #[derive(Clone)]
 pub(super) struct Frame<'a> {
     rest: &'a [u8],
-    /// No block decompresses to more bytes.
+    /// The largest decompressed size of a block, in bytes.
     pub block_bytes_max: usize,
     has_block_checksums: bool,
     declared_bytes: Option<u64>,

@@ -11,8 +11,8 @@ use snap::raw::{Encoder, decompress_len};
 const MAGIC: [u8; 8] = [0x82, b'S', b'N', b'A', b'P', b'P', b'Y', 0];
 const HEADER_BYTES: usize = 16;
 const BLOCK_BYTES: usize = 32 << 10;
-/// A snappy element expands three bytes to at most 64, so a block that declares a higher ratio is
-/// invalid.
+/// The highest ratio of decompressed to compressed size that a block may declare. A snappy element
+/// expands three bytes to at most 64.
 const EXPANSION_MAX: usize = 32;
 
 /// Writes the header to `out`, and returns a writer that turns its input into framed blocks.

@@ -8,7 +8,7 @@ use zstd::zstd_safe::{find_frame_compressed_size, get_frame_content_size};
 const MAGIC: u32 = 0xFD2F_B528;
 const SKIPPABLE_MAGIC: u32 = 0x184D_2A50;
 const SINGLE_SEGMENT: u8 = 0x20;
-/// Streaming decoders, Kafka's among them, refuse a larger window.
+/// The largest window that streaming decoders accept, Kafka's among them.
 const WINDOW_BYTES_MAX: u64 = 128 << 20;
 
 /// The largest window of any frame, in bytes. Fails unless `frames` is a sequence of whole frames

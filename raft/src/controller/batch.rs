@@ -1,7 +1,8 @@
 //! [`Batch`]: the decisions that the controller writes together, and their division into entries.
 //!
-//! A batch usually becomes one log entry. A large one becomes several, each proposed after the one
-//! before is committed. If the controller fails in between, the log keeps a prefix of the batch.
+//! A *decision* is the metadata records of one operation. A batch usually becomes one log entry. A
+//! large one becomes several, each proposed after the one before is committed. If the controller
+//! fails in between, the log keeps a prefix of the batch.
 //!
 //! # Invariants
 //!
@@ -129,7 +130,7 @@ impl Batch {
             || !self.entry_starts.is_empty()
     }
 
-    /// Puts observations before the decisions, none of which depends on them.
+    /// Puts observations (notes for the event log) before the decisions. No decision reads them.
     pub(super) fn preface(&mut self, observations: Vec<Observation>) {
         let observations = observations.into_iter().map(MetadataRecord::Observation);
         let provenance = self.provenance(Cause::Observed);
@@ -142,8 +143,8 @@ impl Batch {
         self.records.splice(0..0, records);
     }
 
-    /// Adds the term's id unless the log has it. It precedes all records, except that a cluster's
-    /// first id follows the record that finalizes its format.
+    /// Adds the random id of this controller's term, unless the log has it. It precedes all
+    /// records, except that a cluster's first id follows the record that finalizes its format.
     pub(super) fn identify_term(&mut self, id: TermId) {
         if self.records.is_empty() || !self.image.features.is_finalized(FeatureLevel::METADATA_7) {
             return;
@@ -231,7 +232,8 @@ impl Batch {
         Ok(())
     }
 
-    /// Appends records of `bytes` to one entry. Consecutive ones with one cause share a provenance.
+    /// Appends records of `bytes` to one entry. Consecutive ones with one cause share a provenance,
+    /// the record that says who decided, when and why.
     fn append(&mut self, cause: Cause, records: impl IntoIterator<Item = MetadataRecord>, bytes: usize) {
         if self.entry_bytes > 0 && self.entry_bytes + bytes > self.limits.entry_target {
             self.entry_starts.push(self.records.len());

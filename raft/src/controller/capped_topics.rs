@@ -21,7 +21,8 @@ use crate::image::{COORDINATOR_TOPICS, MetadataImage, TopicImage, retention_defa
 use crate::record::{Cause, FeatureLevel, MetadataRecord, StateTable};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The setting, which brokers [declare](retention_defaults) if it is set.
+/// The name of the setting. A broker that sets it [declares](retention_defaults) it when it
+/// registers.
 pub const DEFAULT_REPLICATION_FACTOR: &str = "default.replication.factor";
 const BUILT_IN_FACTOR: usize = 3;
 const PREFIX: &str = "capped:";
@@ -109,8 +110,9 @@ impl PartitionControl<'_> {
             let plan =
                 plan_replication_factor(&image, growth.factor, |t, p| topics.contains(&t.id) && growth.applies_to(p));
             let plan = plan.inspect_err(|error| tracing::warn!(%error, "cannot add replicas")).unwrap_or_default();
+            let may_grow = true;
             // One partition that cannot grow now must not hold up the others.
-            let changes = plan.iter().filter_map(|step| self.reassign_one(&image, step, true).ok().flatten());
+            let changes = plan.iter().filter_map(|step| self.reassign_one(&image, step, may_grow).ok().flatten());
             records.extend(changes.take(STEP_MAX - running).map(MetadataRecord::PartitionChange));
         }
         batch.push(Cause::CaughtUp, records)

@@ -29,7 +29,8 @@ pub enum ControllerCommand {
     Security(SecurityCommand),
     /// Changes automatic reassignments or maintenance mode.
     Balancer(BalancerCommand),
-    /// A broker's request, which the controller takes only if its history has the broker's stamps.
+    /// A broker's request with its *stamps*, which identify the last controller decisions that it
+    /// has seen. The controller refuses it unless its own log has those decisions.
     Stamped(Box<StampedRequest>),
     /// Reports that a voter has no broker role.
     DedicatedController(NodeId),
@@ -37,7 +38,7 @@ pub enum ControllerCommand {
     Recovery(RecoveryCommand),
     /// Reports logs for an election, or chooses a leader.
     Election(ElectionCommand),
-    /// Publishes what a node demands of its clients, if anything.
+    /// Publishes a node's ACL and login settings, if it has any.
     Policy { node: NodeId, settings: Option<NodePolicy> },
     /// AlterConfigs or IncrementalAlterConfigs, with the client that sent it.
     Configs { client: DeadLetterOwner, request: Box<ControllerRequest> },
@@ -45,11 +46,11 @@ pub enum ControllerCommand {
     SlowDisk { broker: NodeId, epoch: BrokerEpoch, is_slow: bool },
     /// Assigns a broker's replicas to its log directories.
     AssignDirectories { broker: NodeId, epoch: BrokerEpoch, assignments: Vec<DirectoryAssignment> },
-    /// Changes a mirror.
+    /// Changes a mirror, which copies topics from another cluster.
     Mirror(MirrorCommand),
-    /// Changes the schema registry's claim on its topic.
+    /// Changes whether the built-in schema registry owns `_schemas`.
     Schemas(SchemasCommand),
-    /// Changes the bucket claim or pointers, or restores a topic.
+    /// Changes which bucket tiered storage uses or what partitions have there, or restores a topic.
     Tiering(TieringCommand),
 }
 

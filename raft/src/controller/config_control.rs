@@ -1,4 +1,4 @@
-//! Dynamic configs. They are validated here, so readers of the image can trust their values.
+//! Validates and writes changes of dynamic configs, so readers of the image can trust their values.
 
 use super::cluster_control::ClusterControl;
 use super::internal_growth::SUSPENDED;
@@ -82,7 +82,8 @@ impl ConfigControl<'_> {
             let change = ConfigChange { name, op: value.map_or(ConfigOp::Delete, ConfigOp::Set) };
             apply_change(batch.image(), &resource, &mut desired, &change)?;
         }
-        self.change(batch, cause, &resource, desired, &BTreeSet::new(), false)
+        let validate_only = false;
+        self.change(batch, cause, &resource, desired, &BTreeSet::new(), validate_only)
     }
 
     /// Validates the resource's complete new configs, and writes the difference. `named` are the
@@ -149,9 +150,9 @@ impl ConfigControl<'_> {
         Ok(())
     }
 
-    /// The record that changes the owner of a group's dead letters, if it changes. A client owns
-    /// them once it sets their topic. If another principal turns copying on, neither has approved
-    /// both configs, so the owner is suspended.
+    /// The record that changes the owner of a share group's dead letters, if it changes. The
+    /// *owner* is the client that set the dead-letter topic. If another principal turns copying on,
+    /// neither has approved both configs, so the owner is suspended.
     fn new_owner(
         &self,
         image: &MetadataImage,

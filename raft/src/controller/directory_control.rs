@@ -1,6 +1,7 @@
 //! Assigns replicas to the log directories of their broker (`metadata.version` 7; see KIP-858).
 //!
-//! The broker chooses the directory, and keeps the replica offline until it sees the result.
+//! The broker chooses the directory, and keeps the replica offline until it sees the result. Each
+//! directory also stores a *stamp*, which identifies the last controller decision that it has seen.
 //!
 //! # Invariants
 //!

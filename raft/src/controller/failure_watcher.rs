@@ -19,10 +19,10 @@
 //!
 //! A refused ping suggests that no process listens at the registered address, but a firewall can
 //! refuse connections too. So it needs a second, independent signal: silence, or the abrupt end of
-//! the last connection with that incarnation. That connection may be of any lane, and may have
-//! ended before this node became active. A new controller depends on this to detect the death of
-//! its predecessor, which never sent it a heartbeat. It also continues the suspicion that it formed
-//! as a follower ([`super::leader_watch`]).
+//! the last connection with that incarnation. That connection may carry any kind of traffic, and
+//! may have ended before this node became active. A new controller depends on this to detect the
+//! death of its predecessor, which never sent it a heartbeat. It also continues the suspicion that
+//! it formed as a follower ([`super::leader_watch`]).
 //!
 //! A broker that has not found the new controller yet is silent too, but responds to pings. A
 //! restarting broker refuses them, but then the fenced incarnation has really ended.
@@ -109,7 +109,8 @@ impl Default for FailureWatcherConfig {
 /// A signal that a broker is dead or alive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Evidence {
-    /// The last open connection with the process, of any lane, ended without an orderly close.
+    /// The last open connection with the process, for any kind of traffic, ended without an orderly
+    /// close.
     ConnectionClosed {
         /// The broker.
         id: NodeId,
@@ -411,7 +412,8 @@ impl FailureWatcher {
         })
     }
 
-    /// Call about every 20 ms, or once per heartbeat interval while [`Self::is_idle`].
+    /// Checks the timers, and returns the actions that are due. Call about every 20 ms, or once per
+    /// heartbeat interval while [`Self::is_idle`].
     pub fn tick(&mut self, now: Duration) -> Vec<WatchAction> {
         let silence = self.config.heartbeat_interval * 3;
         let own_lag = now.saturating_sub(self.last_tick);

@@ -29,18 +29,19 @@ use crate::image::{MetadataImage, PartitionRegistration, TopicImage};
 use crate::record::{Cause, ConfigResource, MetadataRecord};
 use std::num::NonZeroUsize;
 
-/// Present among a topic's configs while its growth is suspended. It has no config definition, so
+/// The config key that a topic has while its growth is suspended. It has no config definition, so
 /// clients can neither describe nor set it.
 pub(super) const SUSPENDED: &str = "replication.growth.suspended";
 
-/// The replication factor to which an internal or capped topic may grow now.
+/// The replication factor to which a topic may grow now. The topic is internal, or its default
+/// factor was capped at the number of brokers (`capped_topics`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Growth {
     pub(super) factor: NonZeroUsize,
 }
 
 impl Growth {
-    /// `None` while growth is suspended or the cluster has too few brokers.
+    /// The topic's growth, or `None` while growth is suspended or the cluster has too few brokers.
     pub fn of(image: &MetadataImage, topic: &str, configured_factor: i16) -> Option<Self> {
         let configured = usize::try_from(configured_factor).ok()?;
         let brokers = image.cluster.brokers().filter(|b| b.is_active() && !image.is_cordoned(b.id())).count();
@@ -70,7 +71,8 @@ impl PartitionControl<'_> {
             .map_err(|error| ControllerError::NotReady(error.to_string()))?;
         let mut changes = Vec::new();
         for reassignment in plan.iter().take(REASSIGNMENTS_MAX) {
-            changes.extend(self.reassign_one(&image, reassignment, true)?.map(MetadataRecord::PartitionChange));
+            let may_grow = true;
+            changes.extend(self.reassign_one(&image, reassignment, may_grow)?.map(MetadataRecord::PartitionChange));
         }
         let partitions = changes.len();
         batch.push(Cause::InternalTopicNeeded, changes)?;

@@ -57,8 +57,9 @@ impl LeaderWatch {
         Self { config, last_tick: now, not_before: now, suspicion: None }
     }
 
-    /// Call about every 20 ms while this voter is not the active controller. `leader` is the last
-    /// known leader, or `None` once this voter leads.
+    /// Starts, continues or drops a suspicion, and returns the ping that is due. Call about every
+    /// 20 ms while this voter is not the active controller. `leader` is the last known leader, or
+    /// `None` once this voter leads.
     pub fn tick(&mut self, leader: Option<Followed>, now: Duration) -> Option<WatchAction> {
         let own_lag = now.saturating_sub(self.last_tick);
         self.last_tick = now;

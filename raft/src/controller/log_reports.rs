@@ -1,4 +1,5 @@
-//! The log reports that the active controller has received, for [`super::log_election`].
+//! Stores the brokers' reports about their logs of partitions without a leader. The active
+//! controller compares them to elect a leader from outside the ISR ([`super::log_election`]).
 
 use super::log_summary::LogSummary;
 use crate::ids::{BrokerEpoch, NodeId, PartitionEpoch, TopicIdPartition};
@@ -56,7 +57,8 @@ pub(super) struct LogReports {
     pub(super) is_enabled: bool,
     received: BTreeMap<(TopicIdPartition, NodeId), Received>,
     starting: BTreeMap<NodeId, Duration>,
-    /// The time without a lease, in which no broker could report. Stored times exclude it.
+    /// The time for which the controller's lease had lapsed, in which no broker could report.
+    /// Stored times exclude it.
     paused: Duration,
 }
 

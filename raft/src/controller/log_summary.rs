@@ -7,7 +7,7 @@ use crate::ids::LeaderEpoch;
 use serde::{Deserialize, Serialize};
 use std::ops::Range;
 
-/// A summary lists only the newest leader epochs.
+/// The most leader epochs in a summary. It lists the newest.
 const EPOCHS_MAX: usize = 32;
 
 /// The synced part of one replica's log.
@@ -23,7 +23,7 @@ pub struct LogSummary {
 }
 
 impl LogSummary {
-    /// `epochs` lists each leader epoch with its first offset, ascending.
+    /// Summarizes a log. `epochs` lists each leader epoch with its first offset, ascending.
     pub fn new(offsets: Range<i64>, high_watermark: i64, epochs: impl IntoIterator<Item = (LeaderEpoch, i64)>) -> Self {
         let Range { start, end } = offsets;
         let epochs: Vec<_> = epochs.into_iter().filter(|(_, first)| *first < end).collect();

@@ -1,4 +1,5 @@
-//! Matches the names of new topics against their rule before a request reaches the controller.
+//! Matches the names of new topics against the operator's name pattern (`topic_rules`) before a
+//! request reaches the controller.
 //!
 //! A match takes time in proportion to the name's length times the pattern's compiled size, which
 //! can be seconds for the names of one request. The controller decides one request at a time, and

@@ -133,7 +133,8 @@ pub struct Controller {
     cluster: ClusterControl,
     active_term: Option<u64>,
     random: StdRng,
-    /// A term's id is its number plus this random value.
+    /// A random value. Added to a term's number, it gives the *term id*, which differs even if a
+    /// disk rollback makes Raft use that number again.
     term_id_base: u64,
     producer_ids: ProducerIdControl,
     last_rebalance: Duration,

@@ -1,4 +1,5 @@
-//! Queues the failure detector's and disks' observations for the event log.
+//! Queues *observations* for the cluster's event log: what the controller has noticed about a node,
+//! such as a suspected failure or a disk's condition. A `Finding` is the kind of an observation.
 //!
 //! An observation is written with the next decision, or alone after [`WAIT_MAX`]. Each kind is
 //! written at most once per broker in [`REPEAT_INTERVAL`], with a count, so that a flapping network

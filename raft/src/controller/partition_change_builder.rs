@@ -59,7 +59,7 @@ pub struct PartitionChangeBuilder<'a> {
     old: &'a PartitionRegistration,
     min_insync_replicas: usize,
     election: Election,
-    /// Replaces the result of `election` unless an ISR member wins.
+    /// The winner that replaces the result of `election`, unless an ISR member wins.
     outside_isr: Option<Winner>,
     assignment: Assignment,
     isr: ReplicaList,

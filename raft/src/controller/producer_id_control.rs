@@ -1,7 +1,8 @@
 //! Allocates producer ids in blocks. No id is allocated twice, even if its broker never uses it.
 //!
-//! A producer keeps its id when it reconnects to a promoted mirror or a restored cluster. If
-//! another producer had the same id there, a leader would acknowledge new records as duplicates.
+//! A producer keeps its id when it reconnects to a cluster that has mirrored or restored its
+//! topics. If another producer had the same id there, a leader would acknowledge new records as
+//! duplicates.
 //!
 //! # Invariants
 //!
@@ -22,7 +23,7 @@ use rand::{RngExt, SeedableRng};
 
 /// How many ids a broker gets at a time.
 pub const PRODUCER_ID_BLOCK: i32 = 1000;
-/// Other clusters may have issued the ids below this one.
+/// The lowest id that this cluster issues. Other clusters may have issued the ids below it.
 pub const PRODUCER_ID_MIN: i64 = 1 << 48;
 const START_MAX: i64 = 1 << 52;
 const SKIP_MAX: i64 = 1 << 36;

@@ -65,8 +65,8 @@ impl PartitionControl<'_> {
     }
 }
 
-/// A cancellation or a new target drops adding replicas at once. Refuses that if it leaves too few
-/// copies of the committed records, or no leader.
+/// Refuses a change that leaves too few copies of the committed records, or no leader. That can
+/// happen because a cancellation or a new target drops adding replicas at once.
 fn check_copies(
     old: &PartitionRegistration,
     new: &PartitionRegistration,

@@ -1,4 +1,5 @@
-//! An operator's AlterPartitionReassignments, which overrides the balancer and topic growth.
+//! Decides an operator's AlterPartitionReassignments. It overrides the automatic reassignments: the
+//! balancer's, and those that raise a topic's replication factor as brokers join.
 
 use super::balancer_control::overrides;
 use super::capped_topics::end_growth;

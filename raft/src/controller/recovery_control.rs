@@ -1,7 +1,11 @@
 //! The operator's decisions after a quorum recovery: adopting logs, and finishing it.
 //!
+//! A *quorum recovery* restarts the metadata from one stopped node's copy, which may be out of
+//! date. *Adopting* adds the partitions whose logs exist on brokers but not in that metadata.
+//!
 //! An adopted partition starts like a recovered one, without a leader, ISR or ELR. Its leader epoch
-//! is the floor, which the recovery raised above every epoch in the adopted logs.
+//! is the first epoch of new partitions, which the recovery raised above every epoch in the adopted
+//! logs.
 
 use super::mirror_control::first_history;
 use super::tiering_control::enable_tiering;

@@ -1,4 +1,8 @@
 //! Decides the schema registry's commands, and protects its topic. See [`crate::schemas`].
+//!
+//! While the built-in registry *claims* `_schemas`, only it writes there. The claim's *id epoch*
+//! changes whenever records may have been lost, so that the registry skips the schema ids that it
+//! may already have assigned.
 
 use super::partition_change_builder::TopicRules;
 use super::tiering_control::enable_tiering;

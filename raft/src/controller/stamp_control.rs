@@ -1,5 +1,9 @@
 //! Compares a broker's stamps with the controller's history (`metadata.version` 7).
 //!
+//! A *stamp* identifies one controller decision, and with it the whole metadata log before it. A
+//! broker has one for its image, and stores one in each data directory. The comparison detects a
+//! *rollback*: a disk that was replaced by an older copy.
+//!
 //! | the controller finds | meaning | result |
 //! |---|---|---|
 //! | its history lacks a stamp | the quorum was rolled back | the request is refused |

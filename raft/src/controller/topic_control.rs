@@ -299,7 +299,8 @@ impl TopicControl<'_> {
             configs: request.configs.clone(),
         };
         let mut budget = self.config.partitions_per_request_max;
-        let created = self.create_one(batch, Cause::InternalTopicNeeded, &topic, false, &mut budget)?;
+        let validate_only = false;
+        let created = self.create_one(batch, Cause::InternalTopicNeeded, &topic, validate_only, &mut budget)?;
         Ok(ControllerResponse::InternalTopic { id: created.id })
     }
 
@@ -451,11 +452,12 @@ pub(super) fn colliding_topic<'i>(image: &'i MetadataImage, name: &str) -> Optio
     spellings.iter().find_map(|spelling| first_from(spelling).filter(|topic| topic == spelling))
 }
 
-/// Refuses the deletion of a topic that is claimed, protected or being promoted.
+/// Refuses the deletion of a topic that the schema registry owns, that has deletion protection, or
+/// that a mirror is promoting (making writable).
 pub fn check_deletable(image: &MetadataImage, topic: &TopicImage) -> Result<(), ControllerError> {
     check_unclaimed(image, &topic.name, "delete it")?;
     topic_rules::check_unprotected(image, &topic.name, "delete it")?;
-    // The topic holds the only record of its fence on the source.
+    // The topic holds the only record of the write block that its mirror put on the source.
     if image.mirrors().topic(topic.id).is_some_and(|topic| topic.state.is_promoting()) {
         let cause = format!("Topic {} is being promoted: cancel that with `rookery mirror resume`.", topic.name);
         return Err(ControllerError::PolicyViolation(cause));

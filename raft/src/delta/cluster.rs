@@ -72,8 +72,8 @@ impl ClusterDelta {
         self.changed.insert(broker);
     }
 
-    /// Sets or removes a node's policy. Also drops the settings of the nodes that have left the
-    /// cluster.
+    /// Sets or removes a node's ACL and login settings. Also drops the settings of the nodes that
+    /// have left the cluster.
     pub(super) fn set_policy(&mut self, node: NodeId, settings: Option<NodePolicy>) {
         let others = self.image.policies().filter(|(other, _)| *other != node);
         let others = others.map(|(other, settings)| (other, settings.clone()));

@@ -1,4 +1,4 @@
-//! Derives the event log's entries from the records of a decision.
+//! Derives the entries of the operators' event log from the records of a controller decision.
 //!
 //! A decision yields few events, however many records it has: partitions that changed in the same
 //! way share one event, which lists the first few. This module cannot fail, and formats no text.
@@ -226,8 +226,8 @@ impl EventCollector<'_> {
         }
     }
 
-    /// Records a change of the bucket claim. It is shown like a config of the cluster, because
-    /// [`EventDetail`] is exhaustive.
+    /// Records that the cluster has claimed or released its tiered storage bucket. It is shown like
+    /// a config of the cluster, because [`EventDetail`] is exhaustive.
     pub(super) fn claim_changed(&mut self, before: &str, after: &str) {
         let Some(decision) = self.0.as_mut().filter(|_| before != after) else { return };
         decision.configs.push_with(|| ConfigTransition {

@@ -1,4 +1,5 @@
-//! Replays the records of mirrors, and tracks the topics whose replicas they affect.
+//! Replays the records of mirrors, which copy topics from another cluster, and tracks the topics
+//! whose replicas they affect.
 
 use super::{InvalidRecordReason, MetadataDelta};
 use crate::ids::{TopicId, TopicIdPartition};

@@ -8,8 +8,9 @@
 //! A delta belongs to one task. It shares the image's persistent maps, and holds only the
 //! partitions that changed, so its cost is proportional to the change.
 //!
-//! The records from a [`crate::record::Provenance`] to the next one, or to the end of their entry,
-//! also become events ([`crate::image::EventsImage`]). Other records make no events.
+//! A [`crate::record::Provenance`] says who decided, when and why. The records from it to the next
+//! one, or to the end of their entry, also become events ([`crate::image::EventsImage`]). Other
+//! records make no events.
 
 mod cluster;
 mod configs;

@@ -1,6 +1,7 @@
 //! Replays the records of tiered storage, and derives which topics are tiered.
 //!
-//! A pointer change is no change of a topic or config, and makes no event.
+//! A partition's *pointer* describes the part of its log that is in the bucket. Changing it counts
+//! as no change of a topic or config, and makes no event.
 
 use super::{InvalidRecordReason, MetadataDelta};
 use crate::ids::{TopicId, TopicIdPartition};

@@ -189,7 +189,7 @@ impl TopicsDelta {
         Ok(&topic.name)
     }
 
-    /// The topic's name, and the partition before and after.
+    /// Applies a change. Returns the topic's name, and the partition before and after.
     pub(super) fn change_partition(
         &mut self,
         change: &PartitionChange,
@@ -232,7 +232,7 @@ impl TopicsDelta {
         }
     }
 
-    /// Returns the name of the topic that is gone.
+    /// Deletes a topic, and returns its name.
     pub(super) fn remove(&mut self, id: TopicId) -> Result<TopicName, InvalidRecordReason> {
         let topic = self.topic(id)?;
         let (name, base) = (topic.name.clone(), topic.base.clone());

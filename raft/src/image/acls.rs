@@ -116,7 +116,7 @@ impl AclsImage {
         self.revision = AclsRevision::default();
     }
 
-    /// Changes whenever an ACL or a user's group is added or removed.
+    /// A token that changes whenever an ACL or a user's group is added or removed.
     pub fn revision(&self) -> &AclsRevision {
         &self.revision
     }
@@ -270,7 +270,7 @@ impl AclsImage {
         self.revision = AclsRevision::default();
     }
 
-    /// Returns whether the ACL existed.
+    /// Removes an ACL, and returns whether it existed.
     pub(crate) fn remove(&mut self, id: &Uuid) -> bool {
         let Some(acl) = self.entries.get(id).cloned() else { return false };
         for entry in IndexEntry::all_of(&acl) {

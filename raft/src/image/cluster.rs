@@ -1,4 +1,5 @@
-//! The formation, the quorum's voters and the registered brokers.
+//! The image of the cluster's nodes: its *formation* (its id and first voters), the quorum's voters
+//! and the registered brokers.
 
 use crate::history::History;
 use crate::ids::{BrokerEpoch, ClusterId, DirectoryId, MetadataOffset, NodeId};
@@ -58,7 +59,7 @@ pub struct ClusterImage {
     pub(crate) dedicated: RedBlackTreeSetSync<NodeId>,
     pub(crate) slow_disks: RedBlackTreeSetSync<NodeId>,
     pub(crate) policies: RedBlackTreeMapSync<NodeId, NodePolicy>,
-    /// By share group.
+    /// By share group, the client that set its dead-letter topic.
     pub(crate) dead_letter_owners: RedBlackTreeMapSync<String, DeadLetterOwner>,
 }
 
@@ -134,7 +135,7 @@ impl ClusterImage {
     pub fn authorizers(&self) -> impl Iterator<Item = (NodeId, &AuthorizerSettings)> {
         self.policies().filter_map(|(node, policy)| Some((node, policy.authorizer.as_ref()?)))
     }
-    /// All that the listeners of any registered broker demand, fenced or not.
+    /// The combined login requirements of the listeners of all registered brokers, fenced or not.
     pub fn login_demands(&self) -> LoginDemands {
         self.policies().map(|(_, policy)| policy.logins).fold(LoginDemands::default(), LoginDemands::union)
     }

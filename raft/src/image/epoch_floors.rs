@@ -1,4 +1,4 @@
-//! The first leader epoch of a new partition (`metadata.version` 6).
+//! *Epoch floors*: by topic name, the first leader epoch of a new partition (`metadata.version` 6).
 //!
 //! Clients remember leader epochs by topic name, and ignore metadata with a lower one. If a
 //! recreated topic started at epoch 0, as it does in Kafka, they could stop reading it for ever.
@@ -17,7 +17,7 @@ use crate::ids::LeaderEpoch;
 use rpds::RedBlackTreeMapSync;
 
 const SLOTS: u64 = 4096;
-/// Leaves every new partition half of all epochs.
+/// The highest floor. It leaves every new partition half of all epochs.
 const FLOOR_MAX: i32 = 1 << 30;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -1,4 +1,8 @@
 //! [`MirrorsImage`], the mirrors at one metadata offset, and the write mode that follows from it.
+//!
+//! A *mirror* copies topics from a source cluster. A *promotion* is a set of its topics that catch
+//! up and then *switch* together: they stop copying and become writable. A mirror's *marks* record
+//! which ACLs, users and other entries it has copied, or has seen on both clusters.
 
 use crate::ids::{MetadataOffset, TopicId, TopicIdPartition};
 use crate::image::MetadataImage;
@@ -62,7 +66,7 @@ impl MirrorsImage {
         self.promotions(name).into_iter().filter(|topics| !topics.is_disjoint(ids)).flatten().collect()
     }
 
-    /// `None` if the partition was never mirrored.
+    /// The partition's mirrored epochs and truncations. `None` if it was never mirrored.
     pub fn history(&self, id: TopicIdPartition) -> Option<&MirrorHistory> {
         self.histories.get(&id.topic_id)?.get(&id.partition)
     }

@@ -1,5 +1,8 @@
 //! Which topics belong to a queue, by the configs of its group.
 //!
+//! A *queue* is a share group, the topic that it consumes, and usually a dead-letter topic. A queue
+//! *holds* a topic if retention by time waits there for the queue's unfinished records.
+//!
 //! # Invariants
 //!
 //! 1. Only a recorded id shows that a queue created a topic, and so permits a deletion.
@@ -35,12 +38,13 @@ pub fn format_mirrored(topics: &MirroredTopics) -> String {
 pub struct QueueConfigs {
     created: BTreeSet<TopicId>,
     pub mirrored: MirroredTopics,
-    /// The setup of a queue sets the dead-letter topic in every release, if only to an empty name.
+    /// Whether the group was set up as a queue. In every release, that sets the dead-letter topic,
+    /// if only to an empty name.
     is_set_up: bool,
 }
 
 impl QueueConfigs {
-    /// `config` returns a value that is set on the group.
+    /// Reads a group's configs. `config` returns a value that is set on the group.
     pub fn new<'a>(config: impl Fn(&str) -> Option<&'a str>) -> Self {
         let list = |name: &str| config(name).unwrap_or_default().split(',');
         Self {

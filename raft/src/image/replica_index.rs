@@ -14,7 +14,7 @@ const INDEXED_FROM: usize = 16;
 
 type SortedReplicas = Box<[(NodeId, i32)]>;
 
-/// A cache: it takes no part in comparisons.
+/// The sorted replicas of each large topic. As a cache, it takes no part in comparisons.
 #[derive(Clone, Default)]
 pub(super) struct ReplicaIndex(RedBlackTreeMapSync<TopicId, Arc<OnceLock<SortedReplicas>>>);
 

@@ -1,4 +1,5 @@
-//! Keeps a partition's leader epochs apart from its source's, so that running clients can move.
+//! Keeps a mirrored partition's leader epochs apart from those in its source cluster, so that
+//! running clients can move from the source to this cluster.
 //!
 //! A client that comes from the source remembers two of the source's epochs (KIP-320). It ignores
 //! metadata with an epoch below the last leader's. And it requests the end of its last record's
@@ -25,7 +26,8 @@ use crate::record::mirror::{EpochRange, MirrorHistory};
 /// The epochs that are reserved above the source's. Half of them remain for elections that the
 /// mirror never sees, such as those after a failover.
 const MARGIN: i32 = 100_000;
-/// No real source has a higher epoch, and following one would use up the partition's epochs.
+/// The highest source epoch to follow. No real source has a higher one, and following it would use
+/// up the partition's epochs.
 const SOURCE_EPOCH_MAX: i32 = i32::MAX / 2;
 
 impl MetadataImage {
@@ -39,7 +41,8 @@ impl MetadataImage {
 }
 
 impl MirrorHistory {
-    /// Returns the last reserved epoch. The caller starts the next one in the same entry.
+    /// Reserves epochs up to far above `source_epoch`, and returns the last. The caller starts the
+    /// next one in the same entry.
     pub(crate) fn reserve_epochs(&mut self, current: LeaderEpoch, source_epoch: i32, log_end: i64) -> LeaderEpoch {
         let end = LeaderEpoch(source_epoch + MARGIN).max(current.next());
         let is_unused = log_end == 0 && self.truncations.is_empty();

@@ -1,4 +1,5 @@
-//! The topic configs of schema validation, and those of a claimed `_schemas`.
+//! The topic configs of schema validation, and the configs that `_schemas` has while the built-in
+//! schema registry owns it.
 
 use crate::image::MetadataImage;
 use crate::image::config_def::{DURABILITY, DURABILITY_FSYNC, UNCLEAN_LEADER_ELECTION_ENABLE};
@@ -31,7 +32,8 @@ pub(crate) const STRATEGIES: &[&str] = &[
     "TopicRecordNameStrategy",
 ];
 
-/// Set on the claimed topic, so that no default of the cluster or a broker applies.
+/// The configs that are set on the registry's topic, so that no default of the cluster or a broker
+/// applies.
 pub(crate) const PINNED_CONFIGS: [(&str, &str); 5] = [
     ("cleanup.policy", "compact"),
     // A year: a node that misses a tombstone keeps serving the deleted version.

@@ -1,4 +1,4 @@
-//! The schema registry's claim at one metadata offset.
+//! The image of the built-in schema registry's *claim*: its exclusive ownership of `_schemas`.
 
 use crate::history::Stamp;
 use crate::ids::{TopicId, TopicIdPartition};
@@ -8,11 +8,12 @@ use uuid::Uuid;
 
 pub const SCHEMAS_TOPIC: &str = "_schemas";
 
-/// The built-in registry owns `_schemas`.
+/// The built-in registry's ownership of `_schemas`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RegistryClaim {
     pub topic: TopicId,
-    /// Changes whenever clients may know schema ids that the log lacks.
+    /// A value that changes whenever clients may know schema ids that the log lacks, so that the
+    /// registry skips those ids.
     pub id_epoch: Uuid,
 }
 
@@ -61,7 +62,7 @@ impl RegistryImage {
 }
 
 impl MetadataImage {
-    /// `None` if `_schemas` does not exist, or is an ordinary topic.
+    /// The registry's claim. `None` if `_schemas` does not exist, or is an ordinary topic.
     pub fn schema_registry(&self) -> Option<&RegistryClaim> {
         self.topics.registry.claim()
     }

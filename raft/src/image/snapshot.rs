@@ -29,10 +29,11 @@ use std::io::{self, Read, Write};
 use std::sync::Arc;
 
 const MAGIC: &[u8; 4] = b"RKSN";
-/// Written until `metadata.version` 2 is finalized.
+/// The format version that is written until `metadata.version` 2 is finalized.
 const FIRST_VERSION: u8 = 1;
-/// Has the same layout. The first release does not check the `metadata.version` in a snapshot, so
-/// only this byte stops it once the finalizing record has been purged from the log.
+/// The format version from then on, with the same layout. The first release does not check the
+/// `metadata.version` in a snapshot, so only this byte stops it once the finalizing record has been
+/// purged from the log.
 const VERSION: u8 = 2;
 /// A chunk is written once it has this many bytes; the last item may go beyond.
 const CHUNK_BYTES: usize = 256 << 10;

@@ -1,4 +1,5 @@
-//! The contents of a [`StateTable`].
+//! The contents of a [`StateTable`]: a map of strings in which the controller keeps a feature's
+//! state.
 
 use super::ConfigsImage;
 use crate::record::StateTable;

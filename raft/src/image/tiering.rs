@@ -1,4 +1,5 @@
-//! The bucket claim, the tiered topics and their pointers at one metadata offset.
+//! The image of tiered storage: the *claim* (which bucket this cluster uses), the tiered topics,
+//! and each partition's *pointer*, which describes the part of its log that is in the bucket.
 
 use crate::ids::{MetadataOffset, TopicId, TopicIdPartition};
 use crate::image::MetadataImage;
@@ -41,7 +42,7 @@ impl TieringImage {
         }
     }
 
-    /// Returns the partitions that had a pointer.
+    /// Ends a topic's tiering, and returns the partitions that had a pointer.
     pub(crate) fn remove_topic(&mut self, topic_id: TopicId) -> Vec<TopicIdPartition> {
         let all = TopicIdPartition { topic_id, partition: 0 }..=TopicIdPartition { topic_id, partition: i32::MAX };
         let removed: Vec<_> = self.pointers.range(all).map(|(id, _)| *id).collect();
@@ -80,7 +81,7 @@ impl MetadataImage {
         self.topics.tiering.since(id)
     }
 
-    /// Sorted by id.
+    /// The tiered topics, sorted by id.
     pub fn tiered_topics(&self) -> impl Iterator<Item = TopicId> {
         self.topics.tiering.topics.keys().copied()
     }
@@ -89,19 +90,21 @@ impl MetadataImage {
         self.topics.tiering.pointers.get(&id)
     }
 
-    /// Sorted by partition.
+    /// All pointers, sorted by partition.
     pub fn remote_pointers(&self) -> impl Iterator<Item = (TopicIdPartition, &RemotePointer)> {
         self.topics.tiering.pointers.iter().map(|(id, pointer)| (*id, pointer))
     }
 
-    /// Replaces an existing pointer in the image of a restore point, before it is restored.
+    /// Replaces an existing pointer in the image of a restore point (a backup in the bucket),
+    /// before it is restored.
     pub fn replace_remote_pointer(&mut self, id: TopicIdPartition, pointer: RemotePointer) {
         if self.remote_pointer(id).is_some() {
             self.topics.tiering.apply(TieringRecord::Pointer { id, pointer });
         }
     }
 
-    /// The generation of the objects whose writer has read the partition's pointer in this image.
+    /// The generation number for new objects, if their writer has read the partition's pointer in
+    /// this image. It exceeds both that pointer's generation and the image's offset.
     pub fn next_generation(&self, id: TopicIdPartition) -> u64 {
         let current = self.remote_pointer(id).map_or(0, |pointer| pointer.manifest.generation);
         current.max(self.offset.0.max(0).cast_unsigned()).saturating_add(1)

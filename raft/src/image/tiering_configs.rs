@@ -33,7 +33,8 @@ pub(crate) const TIME_LIMITS: LimitNames =
 /// The effective configs of a tiered topic. In each number, -1 means no limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TieringConfig {
-    /// Never above the total retention, and equal to it if `copy_disabled`.
+    /// How long records stay on disk. Never above the total retention, and equal to it if
+    /// `copy_disabled`.
     pub local_retention_ms: i64,
     pub local_retention_bytes: i64,
     pub copy_disabled: bool,
@@ -52,7 +53,7 @@ impl TieringConfig {
 }
 
 impl TopicConfigs {
-    /// `None` unless the topic is tiered.
+    /// The topic's effective tiering configs. `None` unless it is tiered.
     pub fn tiering(&self, image: &MetadataImage, id: TopicId) -> Option<TieringConfig> {
         let topic: &str = &image.topics.by_id(id).filter(|_| image.is_tiered(id))?.name;
         // A restore point needs all schemas.
@@ -78,7 +79,7 @@ impl TopicConfigs {
     }
 }
 
-/// A negative value stands for the limit, and a negative limit for none.
+/// Caps `value` at `limit`. A negative value stands for the limit, and a negative limit for none.
 fn capped(value: i64, limit: i64) -> i64 {
     if value < 0 || (0..value).contains(&limit) { limit } else { value }
 }

@@ -76,7 +76,8 @@ pub(crate) type Responder<T> = oneshot::Sender<Result<T, QuorumError>>;
 /// Sends the outcome of a call, given the result of writing its batch.
 type PendingResponse = Box<dyn FnOnce(Result<(), QuorumError>) + Send>;
 
-/// A refusal, too, may depend on earlier records of its batch, so it waits for the write.
+/// Defers a response until its batch is written. A refusal waits too, because it may depend on
+/// earlier records of the batch.
 fn after_write<T: Send + 'static>(responder: Responder<T>, outcome: Result<T, ControllerError>) -> PendingResponse {
     Box::new(|written| drop(responder.send(written.and(outcome.map_err(QuorumError::Refused)))))
 }

@@ -1,9 +1,10 @@
-//! [`Divergence`]: reports that this node gets no metadata because its history has forked.
+//! [`Divergence`]: reports that this node gets no metadata because its history has *forked*: after
+//! a disk rollback, it and a voter have different entries at the same offsets.
 //!
 //! | state | meaning | ends |
 //! |---|---|---|
 //! | none | | at a message of another history |
-//! | suspected | a voter serves no observer, and its standby pauses | when it accepts metadata, or after [`EXPIRES_AFTER`] without such a message |
+//! | suspected | a voter serves no observer, and its own standby observer pauses | when it accepts metadata, or after [`EXPIRES_AFTER`] without such a message |
 //! | confirmed | such messages have arrived for [`CONFIRMED_AFTER`]; also logged and reported | likewise |
 //!
 //! Each message is checked on its own, so safety does not depend on this state, and nothing is
@@ -15,7 +16,8 @@ use parking_lot::Mutex;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Longer than an election, so that the majority does not report itself during a failover.
+/// How long a fork stays suspected before it is reported. Longer than an election, so that the
+/// majority does not report itself during a failover.
 const CONFIRMED_AFTER: Duration = Duration::from_secs(2);
 const EXPIRES_AFTER: Duration = Duration::from_secs(10);
 

@@ -61,7 +61,8 @@ pub(super) fn intended<Rt: AsyncRuntime>(raft: &Raft<Rt>) -> (BTreeSet<QuorumNod
     (sets.last().cloned().unwrap_or_default(), sets.len() == 1)
 }
 
-/// A lost leadership becomes `NotController`, so that the caller retries at the next leader.
+/// Converts openraft's error. A lost leadership becomes `NotController`, so that the caller retries
+/// at the next leader.
 pub(super) fn change_failed<Rt: AsyncRuntime>(
     error: &RaftError<TypeConfig<Rt>, ClientWriteError<TypeConfig<Rt>>>,
 ) -> QuorumError {

@@ -1,4 +1,5 @@
-//! [`Lineage`]: an outline of one voter's log, from which another voter can detect a fork.
+//! [`Lineage`]: an outline of one voter's log, from which another voter can detect a *fork*: two
+//! logs that Raft cannot safely reconcile.
 //!
 //! Raft assumes that two logs with the same term at the same index are equal up to there. A voter
 //! with a rolled-back disk breaks that, because it can help elect a second leader for a used term.
@@ -29,7 +30,7 @@ use openraft::EntryPayload;
 pub(crate) struct TermSpan {
     pub(super) term: u64,
     pub(super) first: u64,
-    /// Inclusive.
+    /// The index of its last entry.
     pub(super) last: u64,
     /// `None` if the log has no decision of this term at `metadata.version` 7.
     pub(super) id: Option<TermId>,
@@ -38,7 +39,7 @@ pub(crate) struct TermSpan {
 /// The terms of a log, from its last purged entry to its end. The log store keeps it up to date.
 #[derive(Default)]
 pub(super) struct LogTerms {
-    /// Each with the index of the entry that holds its id.
+    /// The terms, each with the index of the entry that holds its id.
     spans: Vec<(TermSpan, u64)>,
 }
 
@@ -202,7 +203,7 @@ impl Lineage {
     }
 }
 
-/// Whether a node at `stamp` may move on to an image with this history.
+/// Whether a node whose last decision is `stamp` may move on to an image with this history.
 pub(super) fn continues(history: &History, stamp: Stamp) -> bool {
     matches!(history.ancestry(stamp), Ancestry::Contained | Ancestry::Superseded)
 }

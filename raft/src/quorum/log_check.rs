@@ -1,4 +1,5 @@
-//! Checks a metadata log and its snapshot before Raft starts, which reports most errors as text.
+//! Checks a metadata log and its snapshot before Raft starts. That gives typed errors, whereas
+//! openraft reports most of them only as text.
 
 use super::formation::Standing;
 use super::log_store::{READ_BYTES, meta, unseal_entry};

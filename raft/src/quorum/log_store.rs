@@ -185,7 +185,8 @@ impl<Rt> LogStore<Rt> {
         self.view.lock().last
     }
 
-    /// The lineage of this log, without a history. `applied` is the state machine's image.
+    /// The outline of this log's terms that detects a fork, without its `history`. `applied` is the
+    /// state machine's image.
     pub(super) fn lineage(&self, applied: &MetadataImage) -> Lineage {
         let view = self.view.lock();
         // A snapshot can be newer than the stored commit index, and briefly newer than the log.

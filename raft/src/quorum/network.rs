@@ -121,7 +121,8 @@ pub(crate) async fn fetch_report<Rt: AsyncRuntime>(
     }
 }
 
-/// A restarted voter has forgotten the lease that it granted, so it waits for it to expire.
+/// The error of a restarted voter that may not campaign yet. It has forgotten the lease that it
+/// granted, so it waits for it to expire.
 #[derive(Debug, thiserror::Error)]
 #[error("this voter has just started and does not vote until any previous leader's lease has expired")]
 pub(crate) struct JustStarted;
@@ -207,7 +208,8 @@ impl<Rt: AsyncRuntime> PeerClient<Rt> {
         }
     }
 
-    /// Sends a request with as much of this log's lineage as the peer needs.
+    /// Sends a request with as much of this log's *lineage* as the peer needs. That is an outline
+    /// of the log's terms, from which the peer detects a disk rollback.
     async fn call_with_lineage(&self, request: &Request, timeout: Duration) -> Result<Reply, CallError> {
         // An election has no time for a second round trip.
         let is_vote = matches!(request, Request::Vote { .. });
@@ -354,7 +356,8 @@ impl<Rt: AsyncRuntime> RaftNetworkV2<TypeConfig<Rt>> for PeerClient<Rt> {
         rpc: VoteRequest<TypeConfig<Rt>>,
         _option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig<Rt>>, RPCError<TypeConfig<Rt>>> {
-        self.request_vote(rpc, false).await
+        let is_pre_vote = false;
+        self.request_vote(rpc, is_pre_vote).await
     }
 
     async fn pre_vote(
@@ -365,7 +368,8 @@ impl<Rt: AsyncRuntime> RaftNetworkV2<TypeConfig<Rt>> for PeerClient<Rt> {
         if self.peers.backoff.lock().delays_candidacy(Instant::now()) {
             return Err(RPCError::Unreachable(Unreachable::new(&BackedOff)));
         }
-        self.request_vote(rpc, true).await
+        let is_pre_vote = true;
+        self.request_vote(rpc, is_pre_vote).await
     }
 
     async fn full_snapshot(

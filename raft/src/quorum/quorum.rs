@@ -364,8 +364,9 @@ impl<Rt: AsyncRuntime> MetadataQuorum<Rt> {
         self.inner.context.poll.lock().note_rollback();
     }
 
-    /// Reports the stamp with which this node's broker opened its store. If a polled voter knows
-    /// of a later one, that has the effect of [`Self::note_rollback`].
+    /// Reports the stamp (the id of a controller decision) with which this node's broker opened its
+    /// store. If a polled voter knows of a later one, that has the effect of
+    /// [`Self::note_rollback`].
     pub fn note_store(&self, incarnation: IncarnationId, directory: DirectoryId, stamp: Stamp) {
         self.inner.context.poll.lock().note_store(OpenedStore { incarnation, directory, offset: stamp.offset });
     }
@@ -482,7 +483,8 @@ impl<Rt: AsyncRuntime> MetadataQuorum<Rt> {
         self.run().tasks.lock().len()
     }
 
-    /// Makes the standby observer switch voters, because the log is known to extend further.
+    /// Makes the observer that stands in for this node's log switch voters, because the log is
+    /// known to extend further.
     pub fn switch_voter(&self) {
         self.run().should_switch_voter.store(true, Ordering::Relaxed);
     }

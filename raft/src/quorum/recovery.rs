@@ -9,8 +9,9 @@
 //! that newer state. So:
 //!
 //! 1. **No number is used twice.** The log index (and with it broker epochs), the term, leader
-//!    epochs and producer ids jump further than a cluster advances between two backups. The epoch
-//!    floors jump too, because clients know topics that the source lacks.
+//!    epochs and producer ids jump further than a cluster advances between two backups. The first
+//!    leader epochs of new topics (*epoch floors*) jump too, because clients know topics that the
+//!    source lacks.
 //! 2. **Jumps end on round numbers.** If an earlier recovery was itself lost, this one reuses its
 //!    numbers, and starts at the same index. Brokers of the lost one then count as diverged, not as
 //!    superseded, and stay out until the recovery is repeated.
@@ -51,8 +52,8 @@ const INDEX_STEP: u64 = 10_000_000_000;
 /// The jump of terms and leader epochs. Kafka gives them 31 bits, which allows about 2,000
 /// recoveries, or about 200 with [`MIRROR_EPOCH_HEADROOM`]. After that, a recovery is refused.
 const EPOCH_STEP: u64 = 1_000_000;
-/// Lost metadata may have raised leader epochs above those of a mirror's source, which jump in the
-/// source's own recoveries.
+/// An extra jump of leader epochs. Lost metadata may have raised them above those of a mirror's
+/// source cluster, which jump in the source's own recoveries.
 const MIRROR_EPOCH_HEADROOM: i32 = 10_000_000;
 const PRODUCER_ID_STEP: u64 = 1_000_000_000_000;
 
@@ -162,14 +163,16 @@ fn replay(delta: &mut MetadataDelta, entry: &LogEntry) -> Result<(), QuorumStora
 /// The quorum that a rewritten log belongs to.
 #[derive(Clone, Debug)]
 pub struct Rewrite {
-    /// Each needs a directory id that no log has had. All must rewrite the same source.
+    /// The new voters. Each needs a directory id that no log has had. All must rewrite the same
+    /// source.
     pub voters: Vec<Voter>,
     /// Identifies the new history. It must be random, and equal on all `voters`.
     pub term_id: TermId,
     /// Makes the result another cluster. It drops the brokers' registrations, with their addresses.
     /// A damaged source that has lost its cluster id needs it too.
     pub new_cluster_id: Option<ClusterId>,
-    /// Set if the source is a restore point. It needs `new_cluster_id`.
+    /// Set if the source is a restore point, a backup in the tiered storage bucket. It needs
+    /// `new_cluster_id`.
     pub from_bucket: Option<BucketRestore>,
 }
 
@@ -256,7 +259,7 @@ impl Rewrite {
     }
 }
 
-/// The highest leader epoch in partitions, epoch floors and pointers. A mirrored log has its
+/// The highest leader epoch in partitions, epoch floors and tiered storage. A mirrored log has its
 /// source's epochs, which can exceed its leader epoch.
 fn highest_epoch(image: &MetadataImage) -> LeaderEpoch {
     let current = image.topics.partitions().map(|(_, partition)| partition.leader_epoch);

@@ -13,8 +13,8 @@
 //! | finished | 2 | with the process: reopening the log after a disk failure is no rollback |
 //!
 //! A voter that knows of its rollback polls without the timeout: it was restored from a backup, or
-//! its broker's store lacks a stamp that it had synced. A single voter, and a log before
-//! `metadata.version` 7, begin as finished.
+//! its broker's store lacks a *stamp* (the id of a controller decision) that it had synced. A
+//! single voter, and a log before `metadata.version` 7, begin as finished.
 //!
 //! # Rules
 //!
@@ -40,7 +40,8 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 pub(crate) struct VoterPosition {
     pub(super) term: u64,
     pub(super) last: Option<LogIndexId>,
-    /// While its lease holds, no later term has a leader, so its log has every committed entry.
+    /// Whether it is the active controller. While its lease holds, no later term has a leader, so
+    /// its log has every committed entry.
     pub(super) is_active: bool,
 }
 

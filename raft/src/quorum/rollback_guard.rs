@@ -1,6 +1,8 @@
 //! [`RollbackGuard`]: keeps from openraft the messages that a rolled-back disk makes unsafe.
 //!
-//! It runs the [`RestartPoll`], and compares the [`Lineage`] of each Raft request with this log.
+//! A disk is *rolled back* if it was replaced by an older copy. That can *fork* the log, so that
+//! voters commit different entries at one index. The guard runs the [`RestartPoll`], and compares
+//! this log with the [`Lineage`] in each Raft request, an outline of the sender's log.
 //!
 //! | the sender's log | a leader's request | a candidate's request |
 //! |---|---|---|
@@ -70,9 +72,10 @@ pub(crate) struct RollbackGuard<Rt> {
 #[derive(PartialEq)]
 pub(super) struct Covering {
     vote: VoteValue,
-    /// The leader's excerpt, without the end of its log.
+    /// The last terms of the leader's lineage, without the end of its log.
     spans: Vec<TermSpan>,
-    /// The published stamp, if it comes from another voter through the standby.
+    /// The *stamp* (id of the last decision) of the published image, if this node's standby
+    /// observer has fetched it from another voter.
     observed: Option<Stamp>,
 }
 

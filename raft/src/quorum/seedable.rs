@@ -1,4 +1,5 @@
-//! The runtime of openraft in every build, so that tests and releases have the same types.
+//! An openraft runtime whose randomness a simulation can seed. Every build uses it, so that tests
+//! and releases have the same types.
 
 #[cfg(any(test, feature = "testing"))]
 use super::seeded_runtime::{lateness, next_seed};

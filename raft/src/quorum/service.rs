@@ -35,7 +35,7 @@ use tokio::time::Instant;
 
 /// The cap on the wait time of an observer's fetch.
 const WAIT_MAX: Duration = Duration::from_secs(5);
-/// A larger snapshot is invalid: an image of a million partitions has a few hundred MB.
+/// The largest snapshot that is accepted. An image of a million partitions has a few hundred MB.
 const SNAPSHOT_BYTES_MAX: u64 = 16 << 30;
 /// Observers whose position is remembered.
 const OBSERVERS_MAX: usize = 4096;
@@ -365,12 +365,12 @@ fn not_running(error: impl std::fmt::Display) -> Refused {
     Refused::NotRunning(error.to_string())
 }
 
-/// openraft assumes that a leader's vote is committed, and a candidate's is not.
+/// Checks what openraft assumes: that a leader's vote is committed, and a candidate's is not.
 fn check_vote(vote: &VoteValue, committed: bool) -> Result<(), Refused> {
     if vote.committed == committed { Ok(()) } else { Err(Refused::Unreadable("unexpected vote type".into())) }
 }
 
-/// Entries have consecutive indexes after `previous`, and terms that do not fall.
+/// Checks that entries have consecutive indexes after `previous`, and terms that do not fall.
 fn check_entries(previous: Option<LogIndexId>, entries: &[LogEntry]) -> Result<(), Refused> {
     let mut last = previous;
     for entry in entries {

@@ -246,7 +246,8 @@ impl<Rt: AsyncRuntime> RaftStateMachine<TypeConfig<Rt>> for StateMachine<Rt> {
     }
 }
 
-/// Preserves I/O errors, because a full disk is recognized by the error's kind.
+/// Converts a snapshot error. Preserves I/O errors, because a full disk is recognized by the
+/// error's kind.
 fn file_error(error: SnapshotError) -> io::Error {
     match error {
         SnapshotError::Io(error) => error,

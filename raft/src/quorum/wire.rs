@@ -10,8 +10,9 @@
 //! directory id, so a wiped node never responds under its old identity. Requests that any node with
 //! that node id may serve (formation, observers) leave the directory id zero.
 //!
-//! Only a node whose log has reached `metadata.version` 7 appends its [`Lineage`] to Raft requests,
-//! or sends request kinds 10 and 11. Reply kinds 11 to 13 respond only to such requests.
+//! Only a node whose log has reached `metadata.version` 7 appends its [`Lineage`] (an outline of
+//! its log, which reveals a fork after a disk rollback) to Raft requests, or sends request kinds 10
+//! and 11. Reply kinds 11 to 13 respond only to such requests.
 
 use super::codec::{DecodeError, Encode, Reader};
 use super::formation::{FirstVoters, Refusal, Report};
@@ -58,7 +59,8 @@ pub(crate) enum Request {
     Features,
     /// A restarted voter reports its position and requests the receiver's.
     Poll(VoterPosition, Lineage),
-    /// [`Request::Fetch`], only from a history that includes the observer's stamp.
+    /// [`Request::Fetch`], served only if the voter's log has `stamp`, the observer's last
+    /// decision.
     FetchAfter { stamp: Stamp, from: u64, wait_ms: u64 },
 }
 
@@ -94,7 +96,7 @@ pub(crate) enum Reply {
     /// The supported levels, by feature name.
     Features(Vec<(String, FeatureRange)>),
     Polled(VoterPosition, Lineage),
-    /// The excerpt was too short: repeat the request with the whole lineage.
+    /// The sent part of the lineage was too short: repeat the request with the whole lineage.
     LineageNeeded,
     /// Refused, because the receiver has another history, which ends at this stamp.
     Forked(Option<Stamp>),

@@ -1,4 +1,5 @@
-//! What authorization stores besides the ACLs (`metadata.version` 7).
+//! The authorization metadata besides ACLs: each node's ACL and login settings, and the client that
+//! set up each share group's dead-letter topic (`metadata.version` 7).
 
 use super::{Decoder, Encoder, RecordError, UserGroups};
 use serde::{Deserialize, Serialize};

@@ -113,7 +113,7 @@ pub(crate) fn term_started(entry: &[u8]) -> Option<TermId> {
     None
 }
 
-/// Every type has been written in version 0 only so far.
+/// Writes one record with its type and version. Every type has only version 0.
 fn encode_frame(record: &MetadataRecord, out: &mut Encoder) {
     let header = |out: &mut Encoder, kind: u64| {
         out.u64(kind);

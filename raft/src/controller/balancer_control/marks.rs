@@ -1,4 +1,5 @@
-//! The table [`StateTable::AutomaticMoves`], which marks a reassignment as the balancer's.
+//! The table [`StateTable::AutomaticMoves`], in which a *mark* identifies a reassignment as a
+//! *move*: one that the automatic balancer has planned.
 //!
 //! A key is `TOPIC_ID:PARTITION`. A value is `STATE REASON FROM TO`, such as
 //! `started repair 1,2,3 1,2,4`.

@@ -1,7 +1,8 @@
-//! The controller's part of the balancer: marked moves and maintenance mode.
+//! The controller's part of the balancer: its reassignments, and maintenance mode.
 //!
-//! The balancer plans outside the controller, on an image that may be out of date. The controller
-//! checks each move against the current image, and writes it in one entry with its [`MoveMark`].
+//! The balancer plans *moves* (reassignments) outside the controller, on an image that may be out
+//! of date. The controller checks each move against the current image, and writes it in one entry
+//! with a [`MoveMark`], which tells it apart from an operator's reassignment.
 //!
 //! # States of a mark
 //!

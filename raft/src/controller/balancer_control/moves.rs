@@ -1,4 +1,5 @@
-//! Checks, starts and cancels marked moves.
+//! Checks, starts and cancels *moves*: the reassignments that the balancer has planned. A *mark* in
+//! the metadata tells each one apart from an operator's reassignment.
 
 use super::marks::{queue_removals, removal};
 use super::{MarkState, MoveMark, MoveReason, ProposedMove, is_opted_out, running_move};

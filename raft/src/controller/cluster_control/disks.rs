@@ -25,9 +25,9 @@
 //!
 //! # Slow disks (`metadata.version` 7)
 //!
-//! A broker compares its disk with its peers' and requests the mark. The mark is in the image,
-//! because leaders need it too: their high watermark would wait for a follower that is about to
-//! join. It lasts until the broker reports its recovery or registers again.
+//! A broker compares its disk with its peers' and asks to be marked as slow. The mark is in the
+//! image, because leaders need it too: their high watermark would wait for a follower that is about
+//! to join. It lasts until the broker reports its recovery or registers again.
 //!
 //! 1. Safety does not depend on the mark. It causes only clean elections and ordinary ISR changes.
 //! 2. It never keeps a replica out of an ISR that needs it. The controller and the leaders evaluate

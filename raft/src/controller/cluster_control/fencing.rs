@@ -12,8 +12,8 @@ use crate::record::{Cause, FenceReason, MetadataRecord};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// One session check fences no further broker after this many replicas; the rest wait for the next
-/// check. An entry should be applied within an election timeout.
+/// The number of replicas after which one session check fences no further broker; the rest wait for
+/// the next check. An entry should be applied within an election timeout.
 const EXPIRED_REPLICAS_MAX: usize = 20_000;
 
 impl ClusterControl {

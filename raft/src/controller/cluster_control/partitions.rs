@@ -20,7 +20,7 @@ impl ClusterControl {
         let built = self.decide(image, partition, builder)?;
         if built.unclean {
             let leader = built.change.leader.unwrap_or(partition.leader);
-            // Log filters may name this released target.
+            // The log target is fixed, because operators' log filters may name it.
             tracing::warn!(
                 target: "rookery_raft::controller::partition_control",
                 partition = %id, leader = leader.0, "UNCLEAN leader election: committed records may be lost"

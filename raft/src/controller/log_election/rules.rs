@@ -2,7 +2,8 @@
 //!
 //! A *member* is in the ELR, or in the ISR of a partition without a leader.
 //!
-//! 1. A restarted member that lacks a record below another log's high watermark is rolled back.
+//! 1. A restarted member that lacks a record below another log's high watermark counts as *rolled
+//!    back* (its disk is an older copy), and cannot win cleanly.
 //! 2. Of the other members, the highest last epoch wins, then the highest end.
 //! 3. Another replica leads instead if the winner's log is a prefix of its own.
 //!

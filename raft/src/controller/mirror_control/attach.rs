@@ -1,4 +1,7 @@
-//! Makes switched and returned topics follow their mirror's source again.
+//! Makes topics that a mirror once copied follow its source cluster again.
+//!
+//! Such a topic is *switched* (it became writable here, at its *switch offsets*) or *returned* (its
+//! local records were since produced back to the source).
 //!
 //! Attaching works like the adoption of an existing topic, except that the mirror already knows the
 //! switch offsets and the source's epochs. The mirror changes first, and then each topic in a
@@ -14,8 +17,9 @@ use crate::record::Cause;
 use crate::record::mirror::{Mirror, MirrorPhase, MirroredTopic, TopicState};
 use std::collections::BTreeMap;
 
-/// Attaches the topics of `revisions` to the mirror `name`, and skips those that it already
-/// mirrors. Without topics, it only reopens a closed mirror.
+/// Attaches the topics of `revisions`, each at the given version of its state, to the mirror
+/// `name`, and skips those that it already mirrors. Without topics, it only reopens a closed
+/// mirror.
 pub(super) fn attach(
     cluster: &ClusterControl,
     batch: &mut Batch,
@@ -57,8 +61,9 @@ pub(super) fn attach(
     Ok(())
 }
 
-/// Keeps the source's topic id, so that a recreated topic is noticed, and the record of the fence,
-/// so that the coordinator lifts it.
+/// Starts the search for the records that both clusters have in common. Keeps the source's topic
+/// id, so that a recreated topic is noticed, and the record of any write block (*fence*) on the
+/// source's topic, so that the coordinator lifts it.
 fn begin_resync(edit: &mut TopicEdit<'_>) -> Result<(), ControllerError> {
     let MirroredTopic { mirror, source_topic_id, fence, .. } = edit.mirrored.clone();
     edit.mirrored = MirroredTopic { fence, ..MirroredTopic::new(&mirror, source_topic_id, TopicState::Resyncing) };

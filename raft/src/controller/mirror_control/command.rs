@@ -1,4 +1,9 @@
-//! The requests that change mirrors. Each one is safe to repeat.
+//! The requests that change mirrors, which copy topics from a source cluster. All can be repeated.
+//!
+//! A mirror's *coordinator* is the broker that polls the source. A topic *switches* when it stops
+//! copying and becomes writable, and is *returned* once its local records are back on the source. A
+//! *resync* finds the records that both clusters have in common, and an *adoption* starts one for
+//! an existing topic. A topic's *revision* grows with each change of its state.
 
 use crate::controller::security_control::{MembershipChange, ScramUser};
 use crate::ids::{BrokerEpoch, LeaderEpoch, NodeId, TopicId, TopicIdPartition};
@@ -7,8 +12,8 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use uuid::Uuid;
 
-/// Ends the refusal of CreatePartitions for a mirrored topic, except for the source's cluster id,
-/// which follows since 0.4. Other clusters parse that message before an attach.
+/// The advice in the error message that refuses CreatePartitions for a mirrored topic. Only the
+/// source's cluster id follows it (since 0.4). Other clusters parse that message before an attach.
 pub const GROWTH_REMEDY: &str = "add the partitions in the source cluster";
 
 /// A change of a mirror, from an operator, the mirror's coordinator or a partition leader.
@@ -92,7 +97,7 @@ pub type Refusals = Vec<(usize, String)>;
 pub struct Adoption {
     pub topic: String,
     pub source_topic_id: Option<Uuid>,
-    /// By partition. A missing one counts as 0.
+    /// By partition, the end of the records that both copies may share. A missing one counts as 0.
     pub switch_offsets: Vec<i64>,
 }
 

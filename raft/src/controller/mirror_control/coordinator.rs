@@ -1,4 +1,7 @@
-//! The commands of a mirror's coordinator. Each change but a switch succeeds or fails on its own.
+//! Applies the commands of a mirror's *coordinator*, the broker that polls the source cluster.
+//!
+//! Each change succeeds or fails on its own, except that all *switches* of a command do so
+//! together. A switch ends the copying of a topic, so that it becomes writable.
 
 use super::edit::TopicEdit;
 use super::{check_topic, existing, first_history, invalid, mark, next_number, promotion, push, store, users};
@@ -133,7 +136,8 @@ impl CoordinatorControl<'_, '_> {
         }
         check_topic(&topic.name, usize::try_from(topic.partitions).unwrap_or(0))?;
         check_configs(&topic.configs)?;
-        let id = self.topics.create_one(batch, Cause::MirrorNewTopic, topic, false, &mut self.budget)?.id;
+        let validate_only = false;
+        let id = self.topics.create_one(batch, Cause::MirrorNewTopic, topic, validate_only, &mut self.budget)?.id;
         mirrored.revision = next_number(&image, 0);
         let mut records = first_histories(batch.image(), id, 0);
         records.push(MirrorRecord::Topic { id, topic: mirrored }.into());
@@ -147,7 +151,8 @@ impl CoordinatorControl<'_, '_> {
         };
         check_topic(&topic.name, requested)?;
         let request = NewPartitions { topic: topic.name.to_string(), count, assignments: None };
-        self.topics.add_partitions(batch, CAUSE, &request, false, &mut self.budget)?;
+        let validate_only = false;
+        self.topics.add_partitions(batch, CAUSE, &request, validate_only, &mut self.budget)?;
         let records = first_histories(batch.image(), topic.id, present);
         batch.attach(records)
     }
@@ -187,7 +192,8 @@ impl CoordinatorControl<'_, '_> {
     }
 }
 
-/// The histories of a topic's new partitions. Their first epoch is the topic name's epoch floor.
+/// The records that mark a topic's new partitions as mirrored from their first leader epoch on.
+/// That epoch is above those of any deleted topic of the same name.
 fn first_histories(image: &MetadataImage, topic_id: TopicId, from: usize) -> Vec<MetadataRecord> {
     let new = image.topics.by_id(topic_id).into_iter().flat_map(|topic| topic.iter()).skip(from);
     new.map(|(partition, state)| first_history(TopicIdPartition { topic_id, partition }, state.leader_epoch)).collect()

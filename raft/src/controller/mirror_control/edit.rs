@@ -15,7 +15,8 @@ use std::collections::{BTreeMap, BTreeSet};
 pub(super) struct TopicEdit<'i> {
     image: &'i MetadataImage,
     pub(super) topic: &'i TopicImage,
-    /// Its revision is raised when the records are built.
+    /// The topic's new state. Its *revision*, which versions that state, is raised when the records
+    /// are built.
     pub(super) mirrored: MirroredTopic,
     histories: BTreeMap<i32, MirrorHistory>,
     /// The partitions that get a new leader epoch, each with the epoch that it must exceed.

@@ -1,4 +1,5 @@
-//! The reports of the leaders of mirrored partitions.
+//! Applies the reports of the leaders of mirrored partitions: the source cluster's leader epochs,
+//! an error that stops the copying, or a fully committed log, which may then become writable.
 
 use super::edit::TopicEdit;
 use super::invalid;
@@ -17,7 +18,8 @@ pub(super) fn apply(cluster: &ClusterControl, batch: &mut Batch, broker: NodeId,
     }
     let mut refusals = BTreeMap::new();
     for (id, indices) in by_topic {
-        // An earlier topic may have cancelled the promotion of this one.
+        // Read the image again: topics that are promoted together are also cancelled together, so
+        // an earlier topic's report may have changed this one.
         let image = batch.image().clone();
         let pushed = TopicEdit::of(&image, id).and_then(|mut edit| {
             for &index in &indices {

@@ -1,9 +1,10 @@
-//! Decides the commands of mirrors. [`crate::mirror`] has the states and invariants.
+//! Decides the commands of mirrors, which copy topics from another cluster. [`crate::mirror`] has
+//! the states and invariants.
 //!
 //! All changes of one topic are one decision (`edit`), so they share a log entry. A command about
 //! many topics may span entries. If the controller fails between two, each topic is either changed
 //! or untouched, and repeating the command completes it. `Create` is a single decision, and so is
-//! each change of a promotion (`promotion`).
+//! each change of a *promotion*, a set of topics that become writable together (`promotion`).
 
 mod attach;
 pub(crate) mod command;
@@ -102,8 +103,8 @@ fn existing<'i>(image: &'i MetadataImage, name: &str) -> Result<&'i Mirror, Cont
     image.mirrors().get(name).ok_or_else(|| invalid(format!("mirror {name:.249} does not exist")))
 }
 
-/// The revision or coordinator epoch after `current`. It follows the metadata offset, so it is not
-/// reused after a deletion or a quorum recovery.
+/// The topic revision (the version of its state) or coordinator epoch after `current`. It follows
+/// the metadata offset, so it is not reused after a deletion or a quorum recovery.
 fn next_number(image: &MetadataImage, current: i64) -> i64 {
     current.max(image.offset.0) + 1
 }
@@ -112,7 +113,7 @@ fn push(batch: &mut Batch, cause: Cause, record: MirrorRecord) -> Result<(), Con
     batch.push(cause, vec![record.into()])
 }
 
-/// Sets or removes a mark unless that is done already.
+/// Sets or removes the mirror's mark on a copied entry, such as an ACL, unless that is done.
 fn mark(batch: &mut Batch, cause: Cause, name: &str, entry: CopiedEntry, exists: bool) -> Result<(), ControllerError> {
     let entries = batch.image().mirrors().set_for(name, &entry);
     if entries.is_some_and(|entries| entries.contains(&entry)) == exists {

@@ -1,4 +1,9 @@
-//! An operator's commands. Each but `inherit` is validated completely before it adds a record.
+//! Applies an operator's commands to a mirror. Each but `inherit` is validated completely before it
+//! adds a record.
+//!
+//! An *adoption* makes an existing topic a mirrored one, starting with a *resync*: a search for the
+//! records that both clusters have. A topic is *switched* once it is writable here, and *returned*
+//! once its local records are back on the source.
 
 use super::edit::TopicEdit;
 use super::promotion::JointEdit;
@@ -57,13 +62,15 @@ pub(super) fn inherit(
     entries: Vec<CopiedEntry>,
 ) -> Result<(), ControllerError> {
     let image = batch.image().clone();
-    let mirror = created(&image, name, spec, source_cluster_id, true)?;
+    let adopts = true;
+    let mirror = created(&image, name, spec, source_cluster_id, adopts)?;
     check_mirror(name, &mirror.spec).map_err(invalid)?;
     if image.mirrors().get(name).is_none() {
         store(batch, Cause::MirrorOperator, name, Mirror { phase: MirrorPhase::Closed, ..mirror })?;
     }
     for entry in entries {
-        // The mark of a missing entry would pass for a revocation.
+        // Mark only existing entries as the mirror's. A marked entry that is missing would look as
+        // if a client had revoked it.
         let is_here = match &entry {
             CopiedEntry::Acl(_) => true,
             CopiedEntry::Member { user, group } => image.acls.groups_of(user).contains(group),
@@ -177,8 +184,8 @@ pub(super) fn alter(batch: &mut Batch, name: &str, spec: MirrorSpec) -> Result<(
     store(batch, Cause::MirrorOperator, name, mirror)
 }
 
-/// Deletes a mirror whose topics have all switched or returned. A recorded fence never blocks the
-/// deletion: only a reachable source could clear it.
+/// Deletes a mirror whose topics have all switched or returned. A recorded write block (*fence*) on
+/// the source never prevents the deletion: only a reachable source could clear it.
 pub(super) fn delete(batch: &mut Batch, name: String) -> Result<(), ControllerError> {
     let image = batch.image().clone();
     if image.mirrors().get(&name).is_none() {

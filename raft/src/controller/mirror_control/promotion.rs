@@ -1,4 +1,7 @@
 //! Keeps the topics of a promotion together: it begins, switches or is cancelled in one decision.
+//!
+//! A *promotion* is a set of mirrored topics that catch up with the source cluster and then
+//! *switch*: they stop copying and become writable.
 
 use super::edit::TopicEdit;
 use super::{existing, invalid, next_number};
@@ -37,7 +40,7 @@ impl<'i> JointEdit<'i> {
     }
 
     /// Merges the edited topics, and every running promotion that has a `named` topic, into one
-    /// promotion. Its topics share a revision.
+    /// promotion. Its topics share a revision (the version of a topic's state).
     pub(super) fn begin(&mut self, named: &BTreeSet<TopicId>) -> Result<(), ControllerError> {
         let mirrors = self.image.mirrors();
         let joined = mirrors.promotions(self.name).into_iter().filter(|topics| !topics.is_disjoint(named));

@@ -1,5 +1,7 @@
-//! Copies one user, or its memberships. The check of the ownership, the change and the marks are
-//! one decision.
+//! Stores one user, or its group memberships, that a mirror has read from its source cluster.
+//!
+//! A mirror *marks* what it has copied, and changes or removes only that. The check of the mark,
+//! the change and the new marks are one decision.
 
 use super::{existing, invalid};
 use crate::controller::security_control::{MembershipChange, ScramUser, replace_user};

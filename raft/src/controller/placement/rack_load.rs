@@ -35,7 +35,8 @@ pub(super) struct RackLoad {
 }
 
 impl RackLoad {
-    /// `None` if no broker has a rack. Otherwise the brokers without one form a rack.
+    /// An empty load, or `None` if no broker has a rack. Otherwise the brokers without one form a
+    /// rack.
     pub(super) fn new(ring: &[PlacementBroker]) -> Option<Self> {
         if ring.iter().all(|broker| broker.rack.is_none()) {
             return None;

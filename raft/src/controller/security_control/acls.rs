@@ -46,7 +46,8 @@ impl SecurityControl<'_> {
         results.collect()
     }
 
-    /// An ACL that several filters match is reported for each of them, as in Kafka.
+    /// Deletes the ACLs that match any filter. An ACL that several filters match is reported for
+    /// each of them, as in Kafka.
     pub(super) fn delete_acls(&mut self, filters: &[AclFilter]) -> Vec<Result<Vec<AccessControlEntry>, SecurityError>> {
         let mut budget = DeleteBudget::default();
         let results: Vec<_> = filters.iter().map(|filter| budget.select(&self.image.acls, filter)).collect();

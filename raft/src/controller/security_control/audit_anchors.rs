@@ -1,4 +1,4 @@
-//! The last known entry of each node's audit log.
+//! Stores each node's *audit anchor*: the last known entry of its hash-chained audit log.
 //!
 //! [`StateTable::AuditAnchors`] maps a node id to `FILE SEQUENCE HASH`. A node replaces its anchor
 //! by compare-and-set, so it cannot overwrite one that it has not compared with its log.

@@ -1,11 +1,12 @@
-//! Stores the groups of a user. The user needs no credential, because it may log in with a
-//! certificate or a token.
+//! Stores the groups of a user, which ACLs can name as `Group:NAME`. The user needs no credential,
+//! because it may log in with a certificate or a token.
 //!
 //! # Invariants
 //!
 //! 1. One record replaces all groups of a user, so a change is never partly applied.
-//! 2. A client cannot remove a membership that a mirror would restore.
-//! 3. A mirror removes only a membership that it has marked. The mark outlives a client's removal.
+//! 2. A client cannot remove a membership that a mirror would copy again from its source cluster.
+//! 3. A mirror removes only a membership that it has marked as its own. The mark outlives a
+//!    client's removal.
 //! 4. No change of credentials removes a user from a group that a Deny names.
 
 use super::scram::check_user;
@@ -51,8 +52,8 @@ impl MembershipChange {
 }
 
 impl SecurityControl<'_> {
-    /// The record that removes a user's last credential also clears its groups, so the same entry
-    /// stores them again: all of them, or `only_denied` ones.
+    /// Stores a user's groups again, because the record that removes its last credential clears
+    /// them. With `only_denied`, keeps only the groups that a Deny ACL names.
     pub(super) fn keep_memberships(&mut self, user: &str, only_denied: bool) {
         let acls = &self.image.acls;
         let has_deny = |name: &str| {
@@ -88,7 +89,8 @@ pub(super) fn alter(image: &MetadataImage, change: &MembershipChange) -> Result<
     Ok(Vec::from_iter((groups != *stored).then(|| MetadataRecord::Memberships { user: user.clone(), groups })))
 }
 
-/// Suspends the dead letters that rest on the groups of a user's bearer token, which may be stale.
+/// The records that suspend the dead-letter copying that this user has set up, if its permission
+/// may come from the groups in a bearer token. Those groups may be stale.
 pub(super) fn revoke_claims(image: &MetadataImage, user: &str) -> Vec<MetadataRecord> {
     let owners = image.cluster.dead_letter_owners.iter();
     let owned =

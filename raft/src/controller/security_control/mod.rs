@@ -1,4 +1,5 @@
-//! Changes to ACLs, memberships, SCRAM credentials, quotas, delegation tokens and audit anchors.
+//! Decides changes to ACLs, users' group memberships, SCRAM credentials, quotas, delegation tokens
+//! and *audit anchors* (the last known entry of each node's audit log).
 //!
 //! Brokers authorize the caller and do all cryptography. The controller validates each item against
 //! the batch's image, so concurrent changes through different brokers have one order.

@@ -67,7 +67,8 @@ impl ScramChange {
 }
 
 impl SecurityControl<'_> {
-    /// As in Kafka, a command may change only one credential of each user, unless it sets a pair.
+    /// Applies the changes, with one result for each. As in Kafka, a command may change only one
+    /// credential of each user, unless it sets a pair.
     pub(super) fn alter_scram(&mut self, changes: &[ScramChange]) -> Vec<Result<(), SecurityError>> {
         let mut by_user: BTreeMap<&str, Vec<&ScramChange>> = BTreeMap::new();
         changes.iter().for_each(|change| by_user.entry(change.user()).or_default().push(change));
@@ -97,7 +98,7 @@ impl SecurityControl<'_> {
         results
     }
 
-    /// Keeps mirrors from restoring the credentials that this command's records end.
+    /// Keeps mirrors from copying the credentials that this command ends back from their source.
     fn mark_revocations(&mut self, deleted: &BTreeSet<&str>) {
         if !self.image.features.is_finalized(FeatureLevel::METADATA_9) {
             return;

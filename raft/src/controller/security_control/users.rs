@@ -56,7 +56,8 @@ pub(crate) fn replace_user(image: &MetadataImage, user: &ScramUser) -> Result<Ve
 }
 
 impl SecurityControl<'_> {
-    /// A user that already has these credentials succeeds, so the command can be repeated.
+    /// Creates the users that do not exist. A user that already has these credentials succeeds, so
+    /// the command can be repeated.
     pub(super) fn import_users(&mut self, users: &[ScramUser]) -> Vec<Result<(), SecurityError>> {
         let mut seen = BTreeSet::new();
         let mut results = Vec::new();
@@ -81,7 +82,8 @@ impl SecurityControl<'_> {
             user.check()?;
         } else {
             self.remove_tokens_of(&[user.name.as_str()].into());
-            self.keep_memberships(&user.name, true);
+            let only_denied = true;
+            self.keep_memberships(&user.name, only_denied);
         }
         if user.credentials.len() > stored.credentials.len() {
             check_capacity("credentials", self.image.scram.len() + self.records.len(), CREDENTIALS_MAX)?;

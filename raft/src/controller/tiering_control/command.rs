@@ -1,4 +1,8 @@
 //! The controller commands of tiered storage.
+//!
+//! A cluster *claims* one object storage bucket. A partition's *pointer* describes the part of its
+//! log that is there, and names the *manifest*, the object that lists its segments. A *rehearsal*
+//! is a restored cluster that only reads the bucket.
 
 use crate::controller::ControllerError;
 use crate::ids::{BrokerEpoch, LeaderEpoch, MetadataOffset, NodeId, TopicId, TopicIdPartition};
@@ -21,9 +25,9 @@ pub enum TieringCommand {
     Release,
     /// Replaces pointers, each independently of the others.
     Commit { broker: NodeId, epoch: BrokerEpoch, commits: Vec<PointerCommit> },
-    /// Clears the claim's `pending_groups`.
+    /// Records that the coordinators have loaded the restored groups (clears `pending_groups`).
     GroupsRestored,
-    /// Reserves a new topic id, in place of any earlier one.
+    /// Reserves a new topic id for a topic restore, in place of any earlier one.
     ReserveTopic,
     /// Creates the reserved topic.
     RestoreTopic(Box<RestoredTopic>),
@@ -65,7 +69,8 @@ pub struct RestoredTopic {
     pub name: String,
     /// -1 for the default.
     pub replication_factor: i16,
-    /// Must include the source's effective `cleanup.policy`. The controller enables tiering.
+    /// The topic's configs, which must include the source's effective `cleanup.policy`. The
+    /// controller enables tiering.
     pub configs: BTreeMap<String, String>,
     pub partitions: Vec<RestoredPartition>,
 }

@@ -1,4 +1,5 @@
-//! Replaces the pointers of one leader's partitions, in one decision.
+//! Commits one leader's uploads to tiered storage, in one decision. Each commit replaces a
+//! partition's *pointer*, which describes the part of its log that is in the bucket.
 
 use super::{check_range, invalid};
 use crate::controller::cluster_control::ClusterControl;

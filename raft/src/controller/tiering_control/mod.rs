@@ -1,4 +1,7 @@
 //! Decides the commands of tiered storage, and validates its configs. See [`crate::tiering`].
+//!
+//! A cluster *claims* one object storage bucket as its own. A partition's *pointer* describes the
+//! part of its log that is there.
 
 pub(crate) mod command;
 mod commit;
@@ -17,7 +20,7 @@ use crate::record::tiering::{BucketClaim, RemotePointer, TieringRecord};
 use crate::record::{Cause, ConfigResource, MetadataRecord};
 use uuid::Uuid;
 
-/// An epoch from the bucket must leave some for later elections.
+/// The highest leader epoch that is accepted from the bucket. It leaves some for later elections.
 const LAST_EPOCH_MAX: LeaderEpoch = LeaderEpoch(i32::MAX - (1 << 16));
 const RELEASED: &str = "the bucket was released: run `rookery tiering take-over` to use it again";
 

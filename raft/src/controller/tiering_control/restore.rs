@@ -1,4 +1,7 @@
-//! Creates a reserved topic together with its pointers, so that no leader starts without them.
+//! Restores a topic from tiered storage, under the topic id that was reserved for it.
+//!
+//! A partition's *pointer* describes the part of its log that is in the bucket. The topic and its
+//! pointers are created together, so that no leader starts without them.
 
 use super::{LAST_EPOCH_MAX, check_range, invalid, writable_claim};
 use crate::controller::tiering_control::command::RestoredTopic;
@@ -72,8 +75,8 @@ fn last_epoch(history: &MirrorHistory) -> Result<LeaderEpoch, ControllerError> {
     Ok(last)
 }
 
-/// The history with its open epoch range ended. The new topic belongs to no mirror, but its batches
-/// still carry another cluster's producer ids.
+/// The mirror history, with its open range of mirrored leader epochs ended. The new topic belongs
+/// to no mirror, but its batches still carry another cluster's producer ids.
 fn closed(source: &MirrorHistory, first_writable: LeaderEpoch) -> MirrorHistory {
     let close = |range: &EpochRange| EpochRange { first: range.first, end: range.end.or(Some(first_writable)) };
     MirrorHistory { mirrored_epochs: source.mirrored_epochs.iter().map(close).collect(), ..MirrorHistory::default() }

@@ -7,7 +7,8 @@ use super::broker::{STICKY_ONLY, TELEMETRY};
 use super::{ConfigDef, INT};
 use crate::image::queue_topics::{CREATED_TOPIC_IDS, MIRRORED_TOPICS};
 
-/// The group config in which `rookery apply` records what an owner holds.
+/// The group config in which `rookery apply` records the resources that one owner has declared or
+/// created.
 pub const APPLY_CREATED: &str = "rookery.apply.created";
 /// The group config in which brokers record the passwords that they have applied at a start.
 pub const APPLY_PASSWORDS: &str = "rookery.apply.passwords";

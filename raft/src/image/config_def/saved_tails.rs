@@ -1,4 +1,5 @@
-//! The broker config of saved tails, which Kafka does not have.
+//! The broker config of *saved tails*: the records that a broker copies to a file before it
+//! truncates a log. Kafka does not have it.
 
 use super::ConfigDef;
 use super::ConfigType::Long;

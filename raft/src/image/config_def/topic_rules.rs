@@ -1,4 +1,5 @@
-//! The cluster-wide configs of [`crate::controller::topic_rules`], which Kafka does not have.
+//! The cluster-wide configs with which an operator restricts topics. Kafka does not have them.
+//! [`crate::controller::topic_rules`] enforces them.
 
 use super::ConfigType::{Int, Long, Text};
 use super::Effect::Does;

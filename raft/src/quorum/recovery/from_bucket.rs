@@ -1,4 +1,5 @@
-//! What a [`Rewrite`](super::Rewrite) also changes if its source is a restore point.
+//! Adapts the metadata of a *restore point*, a backup in the tiered storage bucket, to new nodes.
+//! These changes come on top of those of any [`Rewrite`](super::Rewrite).
 //!
 //! # Invariants
 //!
