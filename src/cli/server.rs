@@ -1,4 +1,4 @@
-//! `rookery server`.
+//! `rookery server`: reads a node's settings, handles signals, and runs the node until it stops.
 
 use super::ephemeral::Ephemeral;
 use super::exit::WrongUsage;
@@ -246,14 +246,15 @@ pub fn run(command: ServerCommand, node: &dyn NodeRunner) -> anyhow::Result<()> 
     ended
 }
 
-/// Does nothing unless `NOTIFY_SOCKET` is set.
+/// Reports the state to systemd. Does nothing unless `NOTIFY_SOCKET` is set.
 fn notify_systemd(state: NotifyState) {
     if let Err(error) = sd_notify::notify(&[state]) {
         tracing::warn!(%error, "cannot notify systemd");
     }
 }
 
-/// This also keeps SIGHUP, which log rotation and closing terminals send, from killing the process.
+/// Notifies `reload` at each SIGHUP. That also keeps the signal, which log rotation and closing
+/// terminals send, from killing the process.
 fn reload_on_hangup(reload: Arc<Notify>) -> std::io::Result<()> {
     let mut hangups = signal(SignalKind::hangup())?;
     tokio::spawn(async move {

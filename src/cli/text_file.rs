@@ -6,7 +6,7 @@ use std::fs::File;
 use std::io::stdin;
 use std::path::Path;
 
-/// The path `-` is standard input.
+/// Reads a file of at most `bytes_max`. The path `-` is standard input.
 pub fn read(path: &Path, bytes_max: u64) -> Result<String> {
     let text = match path == Path::new("-") {
         true => encoding::read(stdin(), bytes_max),

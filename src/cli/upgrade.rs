@@ -59,7 +59,7 @@ pub fn finalize(arguments: &FinalizeArguments, address: &HttpAddress, output: Ou
     output.show(&status, || format!("the upgrade is {}", describe(&status)))
 }
 
-/// Fails against the first release, which lacks the route.
+/// Reads a node's upgrade status. Fails against the first release, which lacks the route.
 pub fn status(address: &HttpAddress) -> Result<UpgradeStatus> {
     match address.get::<UpgradeStatus>("/admin/v1/upgrade") {
         Err(error) if Failure::of(&error) == Failure::Unknown => {

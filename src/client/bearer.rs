@@ -40,7 +40,8 @@ struct TokenResponse {
 }
 
 impl TokenSource {
-    /// `option` looks up an option of the JAAS login module, where Java has the endpoint's `ssl.*`.
+    /// Configures the token's source. `get` looks up a client property, and `option` an option of
+    /// the JAAS login module, where Java has the endpoint's `ssl.*`.
     pub(super) fn new(get: Lookup<'_>, option: Lookup<'_>) -> Result<Self, String> {
         let url = get(URL).unwrap_or_default();
         if let Some(path) = url.strip_prefix("file://").or_else(|| url.strip_prefix("file:")) {

@@ -20,7 +20,8 @@ use tokio::time::timeout;
 
 const API_VERSIONS_VERSION: i16 = 3;
 
-/// No response to this client's requests is larger, so a larger frame is not from a broker.
+/// The largest accepted frame. No response to this client's requests is larger, so a larger frame
+/// is not from a broker.
 pub const FRAME_BYTES_MAX: usize = 256 << 20;
 
 /// Highest version of each API that a broker offers.
@@ -88,7 +89,8 @@ impl Connection<Stream> {
         self.framed.memory = Some(memory);
     }
 
-    /// Sends a request for the HTTP API. After an error the connection must be dropped.
+    /// Sends an HTTP API request over this Kafka connection. After an error the connection must be
+    /// dropped.
     pub async fn tunnel(&mut self, request: &TunnelRequest) -> Result<TunnelResponse, ClientError> {
         let (_, id) = self.next_request();
         let frame = self.round_trip(request.encode(id)).await?;

@@ -40,7 +40,8 @@ pub struct ClientConfig {
 
 /// Opens the connections of a pool. It may refuse an address, or check the broker first.
 pub trait Connector: Send + Sync {
-    /// Boxed, so that a TLS handshake does not enlarge the future of every request.
+    /// Connects to the broker at `address`. Boxed, so that a TLS handshake does not enlarge the
+    /// future of every request.
     fn connect<'a>(&'a self, address: &'a str, client_id: &'static str) -> Connecting<'a>;
 }
 
@@ -102,7 +103,7 @@ impl Connections {
         Ok(response)
     }
 
-    /// Sends a request for the HTTP API to the broker at `address`.
+    /// Sends an HTTP API request over a Kafka connection to the broker at `address`.
     pub(crate) async fn tunnel(&self, address: &str, request: &TunnelRequest) -> Result<TunnelResponse, ClientError> {
         let mut call = self.begin(address).await?;
         let (_, id) = call.link.next_request();
@@ -120,7 +121,8 @@ impl Connections {
         Ok(version)
     }
 
-    /// Boxed, like [`Call::round_trip`], so that each type of request compiles only its codec.
+    /// Gets the transport for one request. Boxed, like [`Call::round_trip`], so that each type of
+    /// request compiles only its codec.
     fn begin<'a>(&'a self, address: &'a str) -> BoxFuture<'a, Result<Call<'a>, ClientError>> {
         Box::pin(async move {
             let mut timer = Timer { config: &self.config, address, began: Instant::now(), is_reported: false };

@@ -3,7 +3,7 @@
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::error::ErrorCode;
 
-/// Keeps the message short when every broker of a large cluster fails.
+/// The most failures that a message lists, so that it stays short in a large cluster.
 const FAILURES_LISTED_MAX: usize = 5;
 
 /// Why a request failed.

@@ -12,7 +12,7 @@ use std::io::{self, ErrorKind};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
 const PREFIX_BYTES: usize = 4;
-/// Produce responses are small, so one read returns many.
+/// How much to read ahead. Produce responses are small, so one read returns many.
 const READ_AHEAD_BYTES: usize = 64 << 10;
 /// The first bytes of the record with which a TLS listener refuses plaintext.
 const TLS_ALERT: [u8; 2] = [0x15, 0x03];

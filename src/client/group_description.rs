@@ -174,7 +174,8 @@ fn share(group: share_group_describe::DescribedGroup) -> GroupDescription {
     }
 }
 
-/// Task `n` reads partition `n` of each source topic. A smaller source topic may not have it.
+/// Converts a streams group. Task `n` reads partition `n` of each source topic. A smaller source
+/// topic may not have it.
 fn streams(group: streams_group_describe::DescribedGroup) -> GroupDescription {
     let subtopologies = group.topology.and_then(|topology| topology.subtopologies).unwrap_or_default();
     let subtopologies: BTreeMap<_, _> = subtopologies.iter().map(|s| (&s.subtopology_id, s)).collect();

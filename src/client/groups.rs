@@ -48,7 +48,8 @@ impl GroupDeletion {
             check(result.error_code, result.error_message.as_ref())
         });
         let Err(error) = checked else { return Ok(()) };
-        let is_unknown = !Repeat::IfNotApplied.allows(&error, false);
+        let topic_exists = false;
+        let is_unknown = !Repeat::IfNotApplied.allows(&error, topic_exists);
         let may_be_applied = self.may_be_applied.fetch_or(is_unknown, Ordering::Relaxed);
         if may_be_applied && error.kafka() == Some(ErrorCode::GroupIdNotFound) { Ok(()) } else { Err(error) }
     }

@@ -51,7 +51,8 @@ impl Connections {
         self.list_offset_with_isolation(leader, topic, partition, timestamp, IsolationLevel::ReadUncommitted).await
     }
 
-    /// Under `read_committed`, the partition ends at its last stable offset.
+    /// `list_offset` with an isolation level. Under `read_committed`, the partition ends at its
+    /// last stable offset.
     pub async fn list_offset_with_isolation(
         &self,
         leader: &str,

@@ -1,4 +1,5 @@
-//! Requests the preview of changes over a Kafka connection, which needs no right on the cluster.
+//! Requests a *preview*: a broker's report of what proposed changes would lose. It goes over a
+//! Kafka connection, and needs no right on the cluster.
 
 use super::{ClientError, Cluster};
 use rookery_api::{ChangePreviews, PreviewRequest};
@@ -7,7 +8,7 @@ use rookery_security::tunnel::{PREVIEW_TARGET, TunnelRequest, TunnelResponse};
 use serde_json::Value;
 
 impl Cluster {
-    /// Asks the brokers in turn, because those of 0.4.0 have no previews.
+    /// Requests the previews from the brokers in turn, because those of 0.4.0 have no previews.
     ///
     /// # Errors
     /// Retriable if no broker is reachable or has current metadata. UNSUPPORTED_VERSION if the

@@ -95,7 +95,8 @@ fn resolve_references(mut entries: Vec<Entry>, jvm: &JvmProperties, is_needed: I
     jvm.check_providers(&declared)?;
     for (line, name, value) in &mut entries {
         let is_security = ["ssl.", "sasl.", "https.", "security."].iter().any(|start| name.starts_with(start));
-        match providers::substitute(&declared, value, true) {
+        let allows_literals = true;
+        match providers::substitute(&declared, value, allows_literals) {
             Ok(resolved) => *value = resolved,
             Err(_) if !is_security && !is_needed(name, value) => {}
             // The reason quotes the reference, which may be part of a password.

@@ -25,7 +25,7 @@ pub fn described(response: DescribeClientQuotasResponse) -> Result<BTreeMap<Enti
     Ok(entries.collect())
 }
 
-/// A limit of `None` removes the quota.
+/// Builds a request that changes an entity's quotas. A limit of `None` removes the quota.
 pub fn alter(
     entity: &Entity,
     changes: &BTreeMap<String, Option<f64>>,

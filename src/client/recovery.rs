@@ -1,6 +1,7 @@
 //! The peer requests with which a quorum recovery reads a running node's metadata.
 //!
-//! None changes anything or needs a controller.
+//! A quorum recovery rebuilds a lost metadata quorum from such a copy. No request here changes
+//! anything or needs a controller.
 
 use rookery_peer::message::refusal;
 use rookery_peer::rpc::{NO_BODY, Raw, Rpc};

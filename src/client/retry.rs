@@ -11,7 +11,7 @@ use rookery_protocol::error::ErrorCode;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// Up to Kafka's default `retry.backoff.ms`.
+/// The pause between attempts, up to Kafka's default `retry.backoff.ms`.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_millis(100));
 /// The retry timeout of a view that can report a partition as unknown instead.
 pub const VIEW_TIMEOUT: Duration = Duration::from_secs(1);
@@ -32,8 +32,8 @@ pub enum Repeat {
 }
 
 impl Repeat {
-    /// `topic_exists` is the caller's evidence that a broker which does not know the topic has
-    /// stale metadata. Without it, a missing topic fails at once.
+    /// Whether to retry after `error`. `topic_exists` is the caller's evidence that a broker which
+    /// does not know the topic has stale metadata. Without it, a missing topic fails at once.
     pub fn allows(self, error: &ClientError, topic_exists: bool) -> bool {
         use ErrorCode as E;
         match (self, error.kafka()) {

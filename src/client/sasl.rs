@@ -15,9 +15,9 @@ use tokio::time::{Instant, timeout};
 
 /// Marks the responses to SASL requests among pipelined ones.
 pub const SASL_CORRELATION_ID: i32 = -1;
-/// Of both SASL APIs: the first version with framed tokens and a session lifetime.
+/// The version of both SASL APIs: the first with framed tokens and a session lifetime.
 const VERSION: i16 = 1;
-/// A re-authentication waits behind pipelined requests and throttling.
+/// The timeout of one step. A re-authentication waits behind pipelined requests and throttling.
 const STEP_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Sends a request frame and returns its response, without the length prefix.
@@ -40,7 +40,8 @@ impl SaslSession {
         Self { login, address: address.to_owned(), client_id, due: Some(Instant::now()) }
     }
 
-    /// Call it before every request. After an error the connection must be dropped.
+    /// Authenticates if the session is new or about to expire. Call it before every request. After
+    /// an error the connection must be dropped.
     pub async fn authenticate_if_due(&mut self, link: &mut impl RoundTrip) -> Result<(), ClientError> {
         if self.due.is_none_or(|due| Instant::now() < due) {
             return Ok(());
@@ -51,7 +52,7 @@ impl SaslSession {
         Ok(())
     }
 
-    /// Returns the session's lifetime in milliseconds.
+    /// Runs the SASL exchange, and returns the session's lifetime in milliseconds.
     async fn authenticate(&self, link: &mut impl RoundTrip) -> Result<i64, ClientError> {
         let login = self.login.clone();
         let credentials = spawn_blocking(move || login.credentials()).await.map_err(|error| self.failed(error))??;

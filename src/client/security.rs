@@ -15,7 +15,7 @@ use std::sync::Arc;
 /// Looks up a property by name.
 pub(super) type Lookup<'a> = &'a dyn Fn(&str) -> Option<String>;
 
-/// The default is `security.protocol=PLAINTEXT`.
+/// A client's TLS and SASL settings. The default is `security.protocol=PLAINTEXT`.
 #[derive(Clone, Debug, Default)]
 pub struct ClientSecurity {
     pub tls: Option<ClientTls>,
@@ -118,7 +118,7 @@ impl Login {
     }
 }
 
-/// RFC 7617.
+/// The `Authorization` header for HTTP Basic (RFC 7617).
 pub(super) fn basic_authorization(user: &str, password: &str) -> Secret {
     format!("Basic {}", BASE64_STANDARD.encode(format!("{user}:{password}"))).into()
 }

@@ -19,7 +19,8 @@ pub const WITHOUT_LAG: i16 = 0;
 pub const WITH_LAG: i16 = 1;
 /// The group config that names the dead-letter topic (KIP-1191).
 pub const DEAD_LETTER_TOPIC: &str = "errors.deadletterqueue.topic.name";
-/// Starts the id of the share group that stores another group's redrive cursors.
+/// Starts the id of the share group that stores how far another group's dead letters have been
+/// redriven (sent back for delivery).
 pub const CURSOR_PREFIX: &str = "__redrive.";
 
 /// A share group's progress in one partition. Both values are `None` until its start is decided.

@@ -39,7 +39,8 @@ pub(super) async fn connect(address: &str, tls: Option<&ClientTls>) -> Result<St
     Ok(Box::new(connected.map_err(|error| handshake_failed("TLS", address, &error))?))
 }
 
-/// A refused certificate is `InvalidData`, and a retry cannot help.
+/// The error for a failed handshake. A refused certificate is `InvalidData`, and a retry cannot
+/// help.
 pub(super) fn handshake_failed(protocol: &str, address: &str, error: &io::Error) -> ClientError {
     let message = format!("the {protocol} handshake with {address} failed: {error}");
     if error.kind() == io::ErrorKind::InvalidData {

@@ -18,7 +18,8 @@ use rookery_raft::record::ScramMechanism;
 use rookery_security::sasl::scram::{ITERATIONS_MIN, random_salt, salted_password};
 use std::collections::BTreeMap;
 
-/// SCRAM-SHA-512, which generated client configs use, is first: it survives an interrupted change.
+/// The mechanisms of every user. SCRAM-SHA-512, which generated client configs use, is first: it
+/// survives an interrupted change.
 const MECHANISMS: [(ScramMechanism, &str); 2] =
     [(ScramMechanism::Sha512, "SCRAM-SHA-512"), (ScramMechanism::Sha256, "SCRAM-SHA-256")];
 const PASSWORD_BYTES_MAX: usize = 1024;
@@ -30,12 +31,13 @@ pub fn describe_all() -> DescribeUserScramCredentialsRequest {
     DescribeUserScramCredentialsRequest { users: None }
 }
 
-/// Names a user that cannot exist, because an empty list means all users.
+/// A request that describes no user. It names one that cannot exist, because an empty list means
+/// all users.
 pub fn describe_none() -> DescribeUserScramCredentialsRequest {
     DescribeUserScramCredentialsRequest { users: Some(vec![Default::default()]) }
 }
 
-/// By user name.
+/// The credentials in a response, by user name.
 pub fn described(response: DescribeUserScramCredentialsResponse) -> Result<BTreeMap<String, Credentials>, ClientError> {
     check(response.error_code, response.error_message.as_ref())?;
     let users = response.results.into_iter().map(|user| {

@@ -1,4 +1,4 @@
-//! Encodes and decodes the record batches of a coordinator's topic.
+//! Encodes and decodes the record batches of a coordinator's topic, such as `__consumer_offsets`.
 
 use super::CoordinatorRecord;
 use bytes::Bytes;
@@ -13,7 +13,7 @@ const DECOMPRESSED_BYTES_MAX: usize = 256 << 20;
 /// The most bytes of records in a batch that the log stores and followers copy.
 pub(super) const RECORD_BYTES_MAX: usize = MESSAGE_BYTES_MAX as usize - HEADER_BYTES;
 
-/// How a batch affects a shard.
+/// How a batch affects the coordinator's state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum BatchKind {
     /// Its records take effect at once.

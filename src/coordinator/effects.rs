@@ -1,4 +1,5 @@
-//! Work that a shard hands to the runtime, and whose result returns to it as an event.
+//! Effects: I/O and long computations that a shard (the state machine of one partition of a
+//! coordinator's topic) hands to the runtime. The result returns to the shard as an event.
 //!
 //! # Invariants
 //! - An effect belongs to one shard. Unloading or reloading the shard drops the effect, so a result

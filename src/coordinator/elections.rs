@@ -1,4 +1,5 @@
-//! Loads a coordinator's shards on the partitions of its topic that this broker leads.
+//! Loads a *shard*, the coordinator's state for one partition, for each partition of its topic that
+//! this broker leads.
 //!
 //! A coordinator follows **the replicas, not the metadata**. A replica can become leader later than
 //! the metadata says (its log is not created yet, its store is reopening, or the broker is not

@@ -1,4 +1,5 @@
-//! Connects one shard to its log and its callers, without I/O.
+//! Connects one shard (the state machine of one partition of a coordinator's topic) to its log and
+//! its callers, without I/O.
 //!
 //! # States
 //!
@@ -43,7 +44,8 @@
 //!   no backlog.
 //! - Every request gets exactly one response. `outstanding` holds those that still await theirs.
 //! - A batch ends only between events, or where the shard allows it ([`Output::allow_split`]).
-//! - An effect that does I/O starts only when all records emitted before it are committed.
+//! - An effect (work that the shard hands to the runtime) that does I/O starts only when all
+//!   records emitted before it are committed.
 
 mod calls;
 mod direct_write;
@@ -88,7 +90,7 @@ pub struct LoopLimits {
     pub memory: Pool,
     /// The most requests that may await their response. Further requests are refused.
     pub outstanding_max: usize,
-    /// The limits of latest-key rewriting.
+    /// The limits of latest-key rewriting, which replaces compaction (`live_keys.rs`).
     pub rewrite: RewriteLimits,
 }
 

@@ -2,7 +2,8 @@
 //!
 //! The leader of partition `p` of `__consumer_offsets` coordinates the groups that hash to `p`.
 //! Their state is the replay of `p`, plus soft state (waiting requests, session deadlines) that a
-//! failover may lose, because clients then rejoin. The runtime serves any kind of coordinator.
+//! failover may lose, because clients then rejoin. The state of one partition is a *shard*. The
+//! runtime serves any kind of coordinator.
 //!
 //! | part | job |
 //! |---|---|

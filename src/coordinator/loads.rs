@@ -1,5 +1,5 @@
-//! Logs one line for many loads, because a broker can become the leader of dozens of partitions at
-//! once.
+//! Logs one line for many loads of a coordinator's partitions, because a broker can become the
+//! leader of dozens of partitions at once.
 
 use parking_lot::Mutex;
 use std::sync::Arc;

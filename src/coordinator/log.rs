@@ -36,7 +36,7 @@ pub enum AppendError {
     /// batch.
     #[error("the log is not accepting writes: {0}")]
     Refused(String),
-    /// The batch may or may not have been written. The coordinator reloads its shard.
+    /// The batch may or may not have been written. The coordinator reloads from the log.
     #[error("the append failed: {0}")]
     Failed(String),
 }
@@ -47,7 +47,7 @@ pub enum ReadError {
     /// This broker does not lead the partition in that epoch.
     #[error("not the leader in this epoch")]
     NotLeader,
-    /// Any other failure. The coordinator reloads its shard.
+    /// Any other failure. The coordinator reloads from the log.
     #[error("the read failed: {0}")]
     Failed(String),
 }

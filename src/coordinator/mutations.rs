@@ -1,4 +1,4 @@
-//! The simulations that `mutations.tsv` names.
+//! Checks that this crate's simulations catch the deliberate bugs that `mutations.tsv` lists.
 
 use rookery_testing::mutations::{Simulation, check};
 

@@ -1,4 +1,5 @@
-//! Runs the event loops on tokio, with one task per led partition.
+//! Runs a coordinator on tokio. Each partition of its topic that this broker leads has one task,
+//! which drives the event loop of its *shard*, the partition's state machine.
 //!
 //! # States of a partition
 //!
@@ -266,7 +267,8 @@ impl<S: CoordinatorShard, L: CoordinatorLog> CoordinatorRuntime<S, L> {
         self.send(partition, move |reply| Command::call(access, operation, reply)).await
     }
 
-    /// A [`call`](Self::call) that writes, and is served while the shard awaits its import.
+    /// A [`call`](Self::call) that writes, and is served while the shard awaits its import from a
+    /// backup.
     pub(crate) async fn import<T: Send + 'static>(
         &self,
         partition: i32,

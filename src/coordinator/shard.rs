@@ -1,4 +1,5 @@
-//! The contract between a state machine and the event loop around it.
+//! The contract between a *shard*, the state machine of one partition of a coordinator's topic, and
+//! the event loop around it. An *event* is one call into the shard, such as a request or a timer.
 
 use super::{CoordinatorError, Effects};
 use bytes::Bytes;
@@ -293,7 +294,7 @@ pub trait CoordinatorShard: Send + 'static {
         false
     }
 
-    /// Passes the node's clock guard, before the load.
+    /// Passes the node's clock guard, which says whether to trust the wall clock, before the load.
     fn set_clock_guard(&mut self, _guard: &ClockGuard) {}
 
     /// The shard's queue of effects, if it has one. The event loop empties it after every event.

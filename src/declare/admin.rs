@@ -20,13 +20,14 @@ pub enum Method {
 pub trait Admin {
     type Queues: QueueAdmin;
 
-    /// Makes one attempt. Without `broker`, all requests should go to the same one, because a
-    /// broker shows a change as soon as it has confirmed it, and others may lag.
+    /// Sends a Kafka request once. Without `broker`, all requests should go to the same one,
+    /// because a broker shows a change as soon as it has confirmed it, and others may lag.
     async fn send<R: Request>(&mut self, broker: Option<i32>, request: &R) -> Result<R::Response, ClientError>;
-    /// Status 404 is RESOURCE_NOT_FOUND. Only schemas, the groups of users, pruned queues and an
-    /// export need it.
+    /// Calls the HTTP API. Status 404 is RESOURCE_NOT_FOUND. Only schemas, the groups of users,
+    /// pruned queues and an export need it.
     async fn http(&mut self, method: Method, path: &str) -> Result<Value, ClientError>;
-    /// Makes one attempt. An error that is not retriable means that the cluster gives no preview.
+    /// Requests once what the changes would lose. An error that is not retriable means that the
+    /// cluster gives no preview.
     async fn preview(&mut self, request: &PreviewRequest) -> Result<ChangePreviews, ClientError>;
     fn queues(&mut self) -> &mut Self::Queues;
     fn queue_error(error: <Self::Queues as QueueAdmin>::Error) -> ClientError;

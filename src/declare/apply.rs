@@ -1,4 +1,6 @@
 //! Sends the changes of a plan in batches: first as a dry run, then for real.
+//!
+//! A *mark* is the hash by which the cluster records that a set of files owns a resource.
 
 use crate::admin::{Admin, Method, batches, unless};
 use crate::change::{Action, Change, Phase, Refusal, Step};
@@ -31,10 +33,10 @@ const ROUND_MAX: usize = 200;
 const DEFAULT_PARTITIONS: usize = 4;
 /// Part of Kafka's error message for a request with too many partitions.
 const OVER_BUDGET: &str = "Excessively large number of partitions";
-/// Below the client's request timeout.
+/// The `timeout_ms` of the requests, below the client's request timeout.
 const TIMEOUT_MS: i32 = 25_000;
 
-/// For a topic that was created, its id.
+/// The result of one change, with the id of a topic that it created.
 type Outcome = Result<Option<Uuid>, ClientError>;
 
 /// The most marks that a change adds.
@@ -80,7 +82,8 @@ pub async fn validate(admin: &mut impl Admin, changes: &[Change]) -> Result<Vec<
     for batch in all_batches(changes) {
         admin.progress("changes checked", done, changes.len());
         done += batch.len();
-        for (change, outcome) in batch.iter().zip(send(admin, batch, true, &mut Vec::new()).await) {
+        let is_dry = true;
+        for (change, outcome) in batch.iter().zip(send(admin, batch, is_dry, &mut Vec::new()).await) {
             let Err(error) = outcome else { continue };
             if error.is_retriable() {
                 return Err(Error::cannot(format!("check the change of {}", change.title()))(error));
@@ -148,7 +151,8 @@ impl Plan {
         let mut outcomes = Vec::new();
         for batch in round {
             admin.progress("changes made", from + outcomes.len(), changes.len());
-            for (change, outcome) in batch.iter().zip(send(admin, batch, false, warnings).await) {
+            let is_dry = false;
+            for (change, outcome) in batch.iter().zip(send(admin, batch, is_dry, warnings).await) {
                 if let (Ok(Some(id)), Step::CreateTopic(topic)) = (&outcome, &change.step) {
                     created_topics.insert(change.name.clone(), TopicId(*id));
                     change.claims.iter().for_each(|mark| ownership.remove(*mark));
@@ -222,7 +226,7 @@ async fn send<A: Admin>(admin: &mut A, batch: &[Change], is_dry: bool, warnings:
     }
 }
 
-/// `None` for a step that goes in a batch. The others have their own retries.
+/// Sends a change that has its own request and retries; `None` for one that goes in a batch.
 async fn send_alone<A: Admin>(
     admin: &mut A,
     change: &Change,

@@ -1,4 +1,6 @@
 //! One change of a plan: what is sent, and how it is shown.
+//!
+//! A *mark* is the hash by which the cluster records that a set of files owns a resource.
 
 use crate::marks::{ConfigKey, Mark};
 use crate::{Place, Problem};

@@ -22,9 +22,9 @@ use rookery_security::sasl::scram::salted_password;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// No file can name this owner, because it has a dot.
+/// The owner name under which applied entries are recorded. No file can use it, because of the dot.
 pub const RECORD: &str = ".start";
-/// Part of a stored mark.
+/// The iterations of a password's hash. Stored marks depend on this number.
 const PASSWORD_ITERATIONS: u32 = 4096;
 
 /// The resource of each entry.
@@ -130,7 +130,7 @@ impl Record {
         Self(Ownership::in_image(image, RECORD, APPLY_CREATED))
     }
 
-    /// `None` until the cluster can store it.
+    /// The record of passwords; `None` until the cluster can store it.
     pub fn of_passwords(image: &MetadataImage) -> Option<Self> {
         let is_possible = image.features.is_finalized(FeatureLevel::METADATA_9);
         is_possible.then(|| Self(Ownership::in_image(image, RECORD, APPLY_PASSWORDS)))

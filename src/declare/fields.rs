@@ -1,4 +1,4 @@
-//! Reads the nodes of a document as the types that their keys need.
+//! Reads the nodes of a YAML document as the types that their keys need.
 
 use crate::yaml::{Node, Value};
 use crate::{Place, Problem};
@@ -119,12 +119,13 @@ impl<'a> Field<'a> {
 }
 
 impl<'a> Fields<'a> {
-    /// Also the keys that have no value.
+    /// All fields, also those without a value.
     pub fn all(self) -> impl Iterator<Item = Field<'a>> {
         self.entries.iter().map(|(key, node)| Field { key, node })
     }
 
-    /// As in Kubernetes, a key without a value is absent. Templates print such keys.
+    /// The fields that have a value. As in Kubernetes, a key without one is absent. Templates print
+    /// such keys.
     pub fn iter(self) -> impl Iterator<Item = Field<'a>> {
         self.all().filter(|field| !matches!(field.node.value, Value::Null))
     }

@@ -1,5 +1,9 @@
 //! Decides for each existing resource whether its owner keeps it, prunes it or reports it as drift.
 //!
+//! An *owner* is the name under which a set of files is applied. The cluster records the resources
+//! that it *holds* as *marks*, which are hashes. To *prune* is to delete what is no longer
+//! declared.
+//!
 //! # Invariants
 //!
 //! 1. An owner holds what it declares, also if it has not created it.
@@ -86,12 +90,14 @@ impl Planner<'_> {
         let is_created = |mark: &Mark| [Kind::Topic, Kind::Queue, Kind::Subject].iter().any(|kind| mark.is(*kind));
         let adopted = self.ownership.marks().filter(is_created).map(Mark::adopted);
         let held = self.ownership.marks().chain(adopted).collect();
-        self.query_holders(admin, held, true).await
+        let lists_groups = true;
+        self.query_holders(admin, held, lists_groups).await
     }
 
     pub async fn find_holders(&mut self, admin: &mut impl Admin, mut marks: Vec<Mark>) -> Result<(), Error> {
         marks.retain(|mark| !self.ownership.has(*mark));
-        self.query_holders(admin, marks, false).await
+        let lists_groups = false;
+        self.query_holders(admin, marks, lists_groups).await
     }
 
     async fn query_holders(&mut self, admin: &mut impl Admin, marks: Vec<Mark>, groups: bool) -> Result<(), Error> {

@@ -23,7 +23,7 @@ fn words(words: &[&str]) -> Value {
     json!({ "enum": Vec::from_iter(words.iter().flat_map(|word| [word.to_lowercase(), (*word).to_owned()])) })
 }
 
-/// `configs` names the definition for the key `config`.
+/// The schema of one key. `configs` names the definition for the key `config`.
 fn property(key: &str, configs: &str) -> Value {
     let text = json!({ "type": ["string", "number"] });
     let count = json!({ "type": ["integer", "string"], "minimum": 1 });

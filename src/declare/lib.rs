@@ -5,6 +5,9 @@
 //! as a client's request through [`Admin`], so ACLs, quotas and the audit log apply. The crate
 //! never prints.
 //!
+//! An *owner* is the name under which a set of files is applied. *Drift* is a resource or config of
+//! the owner's that its files do not declare.
+//!
 //! | module | job |
 //! |---|---|
 //! | `yaml`, `fields` | text to a bounded tree with line numbers; typed access to that tree |

@@ -1,4 +1,5 @@
-//! Asks the cluster what the config changes and deletions of a plan would lose.
+//! Asks the cluster what the config changes and deletions of a plan would lose. Its response is a
+//! *preview*.
 
 use crate::Error;
 use crate::admin::{self, Admin};
@@ -28,7 +29,8 @@ pub async fn preview(
     for batch in
         others.chunks_mut(PreviewRequest::BRIEF_CHANGES_MAX).chain(queues.chunks_mut(PreviewRequest::CHANGES_MAX))
     {
-        let request = request(batch, true);
+        let brief = true;
+        let request = request(batch, brief);
         let response = admin::preview(admin, &request).await.map_err(Error::cannot("preview the changes"))?;
         let (previews, cause) = match response {
             Ok(response) => (response.previews, "the response omits it".to_owned()),
@@ -60,7 +62,8 @@ fn missing(change: &Change, cause: &str) -> ChangePreview {
 
 /// Adds the amounts to the losses. Makes one attempt, because the losses are known without them.
 async fn count(admin: &mut impl Admin, lossy: &mut [(ProposedChange, &mut Change)]) {
-    let request = request(lossy, false);
+    let brief = false;
+    let request = request(lossy, brief);
     let Ok(response) = admin.preview(&request).await else { return };
     for ((_, change), preview) in lossy.iter_mut().zip(response.previews) {
         if !preview.losses.is_empty() {

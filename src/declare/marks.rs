@@ -1,4 +1,6 @@
-//! Marks: the 64-bit hashes by which records name resources. Clusters store them.
+//! Marks: 64-bit hashes that name resources. A cluster stores them to record what each *owner* (a
+//! named set of files) has applied, and which *entries* of their files brokers have applied at
+//! startup.
 
 use aws_lc_rs::digest::{Context, SHA256};
 use base64::Engine;
@@ -60,7 +62,7 @@ impl Mark {
         Self::of(Kind::Acl, &parts.map(|part| part.as_bytes()))
     }
 
-    /// A default entity has an empty name, which no other can have.
+    /// The mark of one quota. A default entity has an empty name, which no other can have.
     pub fn quota(entity: &Entity, name: &str) -> Self {
         let parts = entity.iter().flat_map(|(kind, name)| [kind.as_str(), name.as_deref().unwrap_or_default()]);
         Self::of(Kind::Quota, &parts.chain([name]).map(str::as_bytes).collect::<Vec<_>>())
@@ -134,7 +136,7 @@ pub fn encode<'a>(marks: impl IntoIterator<Item = &'a Mark>) -> String {
     BASE64.encode(Vec::from_iter(marks.into_iter().flat_map(|mark| mark.0.to_be_bytes())))
 }
 
-/// Damaged text proves nothing, so it has no marks.
+/// Reads marks from Base64. Damaged text proves nothing, so it has none.
 pub fn decode(text: &str) -> Vec<Mark> {
     let bytes = BASE64.decode(text).unwrap_or_default();
     bytes.as_chunks().0.iter().map(|bytes| Mark(u64::from_be_bytes(*bytes))).collect()

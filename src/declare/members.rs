@@ -1,4 +1,5 @@
-//! The `groups` of users. They need the HTTP API, because no Kafka request has them.
+//! Plans the `groups` of users, which ACLs name as `Group:`. They need the HTTP API, because no
+//! Kafka request has them.
 
 use crate::admin::{Admin, Method};
 use crate::change::{Action, Change, Step};
@@ -35,7 +36,8 @@ pub async fn alter(admin: &mut impl Admin, user: &str, change: Value) -> Result<
 }
 
 impl Planner<'_> {
-    /// Each membership is a resource of its own, so one that an operator has added stays.
+    /// Plans the memberships. Each is a resource of its own, so one that an operator has added
+    /// stays.
     pub async fn members(&mut self, admin: &mut impl Admin) -> Result<(), Error> {
         let declared = &self.declared.members;
         if declared.is_empty() && !self.reads_held(&[Kind::Member]) {
@@ -76,7 +78,7 @@ impl Planner<'_> {
     }
 }
 
-/// Adds the details and the marks. `None` without groups.
+/// Adds a change's details, and the hashes that record its ownership. `None` without groups.
 fn for_groups(mut change: Change, verb: &str, groups: &UserGroups) -> Option<Change> {
     for group in groups.names() {
         change.details.push(format!("{verb} {group}"));

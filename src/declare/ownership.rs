@@ -1,7 +1,8 @@
-//! The record of what an owner holds, which is the evidence for pruning.
+//! The record of the resources that an *owner* (a named set of files) has applied. It is the
+//! evidence for pruning, which deletes those that the files no longer declare.
 //!
-//! It is a set of marks. Its pages are a config of the groups `__apply.OWNER.N`, so it is in the
-//! metadata and its backups, and group ACLs protect it.
+//! It is a set of *marks*, which are hashes of resources. Its pages are a config of the groups
+//! `__apply.OWNER.N`, so it is in the metadata and its backups, and group ACLs protect it.
 //!
 //! # Invariants
 //!
@@ -27,12 +28,12 @@ use rookery_raft::record::ConfigResource;
 use std::collections::{BTreeSet, HashMap};
 
 const PAGES: usize = 256;
-/// 32,000 characters, which fit into a string of Kafka's protocol.
+/// The marks in one page: 32,000 characters, which fit into a string of Kafka's protocol.
 const PAGE_MARKS: usize = 3000;
 pub const MARKS_MAX: usize = PAGES * PAGE_MARKS;
 const PAGES_PER_REQUEST: usize = 32;
 
-/// Without an owner, it has no pages and stays empty.
+/// One owner's record. Without an owner, it has no pages and stays empty.
 #[derive(Default)]
 pub struct Ownership {
     owner: String,
@@ -93,7 +94,7 @@ impl Ownership {
         self.marks().any(|mark| mark.is(kind))
     }
 
-    /// The caller has checked that there is space.
+    /// Adds a mark. The caller has checked that there is space.
     pub fn insert(&mut self, mark: Mark) {
         if let Some(page) = self.pages.iter().position(|page| page.len() < PAGE_MARKS).filter(|_| !self.has(mark)) {
             self.pages[page].insert(mark);
@@ -109,7 +110,7 @@ impl Ownership {
         }
     }
 
-    /// Returns the removed marks.
+    /// Removes and returns the marks that `is_gone` selects.
     pub fn remove_if(&mut self, is_gone: impl Fn(Mark) -> bool) -> BTreeSet<Mark> {
         let gone = BTreeSet::from_iter(self.marks().filter(|mark| is_gone(*mark)));
         gone.iter().for_each(|mark| self.remove(*mark));
@@ -129,7 +130,8 @@ impl Ownership {
             for &page in pages {
                 let value = (!self.pages[page].is_empty()).then(|| SmolStr::new(marks::encode(&self.pages[page])));
                 let change = [(SmolStr::new(self.config), value)];
-                request.resources.extend(alter(&group(&self.owner, page), change, false).resources);
+                let validate_only = false;
+                request.resources.extend(alter(&group(&self.owner, page), change, validate_only).resources);
             }
             let saved = call(admin, None, &request, |response: IncrementalAlterConfigsResponse| {
                 response.responses.iter().try_for_each(|page| check(page.error_code, page.error_message.as_ref()))

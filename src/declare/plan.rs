@@ -1,5 +1,8 @@
 //! Compares declarations with a cluster to make a plan. This file plans users, ACLs and quotas.
 //!
+//! An *owner* is the name under which a set of files is applied. The cluster records the resources
+//! that it *holds* as *marks*, which are hashes.
+//!
 //! A kind of resource is read only if the files declare it or the owner holds it, so the caller
 //! needs no permission for the others.
 

@@ -1,6 +1,10 @@
 //! The part of a plan that has configs: the cluster, topics, queues and groups.
 //!
 //! A declared config is set on its resource even if it equals the default, which may change.
+//!
+//! An *owner* is the name under which a set of files is applied, and a *mark* is the hash that
+//! records one of its resources. *Drift* is a resource or config of the owner's that its files do
+//! not declare. A *queue* is a share group with its topics.
 
 use crate::admin::{Admin, call, unless};
 use crate::apply::changes_rules;
@@ -98,7 +102,8 @@ impl<'a> Planner<'a> {
         declared.keys().copied().chain(owned.map(|(name, _)| *name)).collect()
     }
 
-    /// `base` is the mark from which those of the resource's configs derive.
+    /// Plans the changes to one resource's configs. `base` is the mark from which those of the
+    /// resource's configs derive.
     fn configure(
         &mut self,
         resource: &ConfigResource,
@@ -258,7 +263,7 @@ impl<'a> Planner<'a> {
         Ok(())
     }
 
-    /// A topic that only a queue names may be another team's.
+    /// Whether the topic is this owner's. One that only a queue names may be another team's.
     fn is_own_topic(&self, name: &str, live: &LiveTopic) -> bool {
         let is_created = || self.ownership.has(Mark::with_id(Kind::Topic, live.id));
         self.purpose == Purpose::Command
@@ -303,8 +308,8 @@ impl<'a> Planner<'a> {
         (changes, Vec::from_iter(refusal))
     }
 
-    /// Kafka's protocol shows a mirrored topic only in the refusal to add partitions, so this makes
-    /// a dry run of that, with a count that no topic can grow to.
+    /// Finds the mirrored topics. Kafka's protocol shows one only in the refusal to add partitions,
+    /// so this makes a dry run of that, with a count that no topic can grow to.
     async fn mirrored(&mut self, admin: &mut impl Admin, names: Vec<SmolStr>) -> Result<Vec<SmolStr>, Error> {
         let mut mirrored = Vec::new();
         let mut unknown = 0;
@@ -443,7 +448,7 @@ impl<'a> Planner<'a> {
         Ok(())
     }
 
-    /// `configure` has the difference in the configs of the queue's group.
+    /// Plans one queue. `configure` has the difference in the configs of the queue's group.
     async fn queue<A: Admin>(
         &mut self,
         admin: &mut A,

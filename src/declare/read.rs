@@ -1,4 +1,4 @@
-//! Reads a set of files, and collects the problems of all of them.
+//! Reads the files of `rookery apply` into declarations, and collects the problems of all of them.
 
 use crate::fields::{Field, quoted};
 use crate::model::{At, Declarations, Grant, Topic, is_internal};
@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 const EXTENSIONS: [&str; 3] = ["yaml", "yml", "json"];
-/// Kustomize needs no `kind` in these.
+/// The names of Kustomize's own files, which need no `kind`.
 const KUSTOMIZATIONS: [&str; 2] = ["kustomization.yaml", "kustomization.yml"];
 const OWNER_BYTES_MAX: usize = 100;
 /// Bounds the memory and the time for a file in which everything is wrong.
@@ -38,7 +38,8 @@ pub struct Reader {
 }
 
 impl Reader {
-    /// `owner` must agree with the files. `secrets` holds Kubernetes secrets as `NAME/KEY`.
+    /// Creates a reader. `owner`, the name under which the files are applied, must agree with
+    /// theirs. `secrets` holds Kubernetes secrets as `NAME/KEY`.
     pub fn new(owner: Option<&str>, secrets: Option<PathBuf>) -> Self {
         let mut reader = Self { secrets, ..Self::default() };
         if let Some(owner) = owner {

@@ -1,4 +1,5 @@
-//! Rookery's own format. A test generates `docs/apply.schema.json` from these lists of keys.
+//! Reads the resources in Rookery's own format for `rookery apply`. A test generates
+//! `docs/apply.schema.json` from these lists of keys.
 
 use crate::Problem;
 use crate::fields::{Field, Fields, quoted};

@@ -249,7 +249,7 @@ pub async fn register(
     Ok(())
 }
 
-/// A soft deletion, after which records can still be decoded.
+/// Soft-deletes a subject, so that its records can still be decoded.
 pub async fn delete(admin: &mut impl Admin, subject: &str) -> Result<(), ClientError> {
     find(admin, Method::Delete, &format!("/subjects/{}", segment(subject))).await.map(drop)
 }

@@ -1,4 +1,4 @@
-//! Strimzi's `KafkaTopic` and `KafkaUser`, alone or in the lists that `kubectl get` prints.
+//! Reads Strimzi's `KafkaTopic` and `KafkaUser`, alone or in the lists that `kubectl get` prints.
 //!
 //! Only `spec` is checked for unknown keys, because Kubernetes adds to `metadata` and `status`.
 
@@ -135,7 +135,8 @@ fn user(reader: &mut Reader, metadata: Fields<'_>, spec: Option<Field<'_>>) -> R
     Ok(())
 }
 
-/// Without a reference, Strimzi generates a secret that has the user's name and the key `password`.
+/// The file with a user's password. Without a reference, Strimzi generates a secret that has the
+/// user's name and the key `password`.
 fn password(reader: &Reader, user: Field<'_>, reference: Option<Field<'_>>) -> Result<Option<Password>, Problem> {
     let [secret, key] = match reference {
         Some(reference) => {

@@ -151,7 +151,8 @@ fn flawed(place: &Place, cause: impl Display) -> Value {
     Value::Flawed(Rc::new(place.problem(cause)))
 }
 
-/// A repeated key has a flawed value. A mapping's own keys override those that `<<` merges in.
+/// Builds a mapping. A repeated key gets a value that is an error to read. A mapping's own keys
+/// override those that `<<` merges in.
 fn mapping(children: Vec<Node>) -> Value {
     let mut entries: Vec<(Rc<str>, Node)> = Vec::with_capacity(children.len() / 2);
     let mut indexes: HashMap<Rc<str>, usize> = HashMap::new();

@@ -1,5 +1,5 @@
-//! The wire format of SWIM messages. Integers are big-endian. The only length fields are those that
-//! `foca` adds.
+//! The wire format of the SWIM gossip with which nodes detect failures. Integers are big-endian.
+//! The only length fields are those that `foca` adds.
 //!
 //! ```text
 //! identity  node i32 · generation u64 · incarnation 16 · family u8 (4, 6) · ip 4 or 16 · port u16

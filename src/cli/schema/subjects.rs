@@ -129,7 +129,8 @@ pub fn get(arguments: &GetArguments, http: &HttpAddress, output: OutputArgument)
     })
 }
 
-/// An imported schema may be indented with tabs, which would be printed as `\t`.
+/// Replaces tabs with spaces. An imported schema may be indented with tabs, which would be printed
+/// as `\t`.
 fn without_tabs(text: &str) -> String {
     text.replace('\t', "  ")
 }

@@ -1,4 +1,5 @@
-//! The versions that the registry serves but cannot use, for `status`, `adopt` and `import`.
+//! Lists the schema versions that the registry serves but cannot use, for `rookery schema status`,
+//! `adopt` and `import`.
 
 use super::archive::with_retries;
 use super::if_present;
@@ -8,7 +9,8 @@ use anyhow::{Context, Result};
 use rookery_api::{UnusableVersion, UnusableVersions};
 use serde_json::Value;
 
-/// After a failure it warns and returns `None`, because no command's own work depends on the list.
+/// Reads all unusable versions. After a failure it warns and returns `None`, because no command's
+/// own work depends on the list.
 pub fn list(http: &HttpAddress) -> Option<Vec<UnusableVersion>> {
     read_pages(http).inspect_err(|error| say(format_args!("warning: the schemas are not checked: {error:#}"))).ok()
 }

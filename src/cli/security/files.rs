@@ -17,7 +17,7 @@ pub(super) fn random_secret(encoding: &impl Engine) -> Result<Secret> {
     Ok(encoding.encode(bytes.as_slice()).into())
 }
 
-/// Fails if the file exists.
+/// Creates a file that only its owner can read. Fails if it exists.
 pub(super) fn create(path: &Path, content: &str) -> Result<()> {
     write_new(path, content).with_context(|| format!("cannot create {}", path.display()))
 }

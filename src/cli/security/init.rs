@@ -126,7 +126,7 @@ fn librdkafka_properties(directory: &str, user: &str, password: &Secret) -> Secr
     ))
 }
 
-/// Java reads a properties file as Latin-1, with backslash escapes.
+/// Escapes text for a properties file, which Java reads as Latin-1 with backslash escapes.
 fn java_escaped(text: &str) -> String {
     let escape = |unit: u16| match u8::try_from(unit) {
         Ok(byte) if byte.is_ascii() && byte != b'\\' => char::from(byte).to_string(),

@@ -1,4 +1,5 @@
-//! `rookery tiering`: the state of tiered storage, its restore points, and the bucket's owner.
+//! `rookery tiering`: the state of tiered storage, its restore points, and the bucket's owner. A
+//! restore point is a state in the bucket from which `rookery restore` rebuilds a cluster.
 
 mod status;
 
@@ -14,7 +15,7 @@ use serde_json::json;
 use std::time::Duration;
 
 pub const ROUTE: &str = "/admin/v1/tiering";
-/// Above the node's own limits for requests that wait for the bucket.
+/// The timeout of requests that wait for the bucket. It is above the node's own limits for them.
 pub const SLOW_RESPONSE_MAX: Duration = Duration::from_secs(300);
 
 /// Show and manage tiered storage and its restore points

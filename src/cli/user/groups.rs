@@ -37,7 +37,8 @@ pub fn list(http: &HttpAddress, selection: &Selection, output: OutputArgument) -
     output.show(&members, || rows(&members))
 }
 
-/// `action` is `add` or `remove`. Prints the resulting groups, so that a misspelled name shows.
+/// Changes a user's groups; `action` is `add` or `remove`. Prints the resulting groups, so that a
+/// misspelled name shows.
 pub fn alter(http: &HttpAddress, action: &str, change: &Memberships, output: OutputArgument) -> Result<()> {
     let path = format!("/admin/v1/users/{}/groups", segment(&change.name));
     let member = Typed::parse(http.post(&path, &json!({ action: change.groups }), CHANGE_MAX)?)?;

@@ -157,7 +157,8 @@ pub async fn run(UserArguments { command, output, cluster }: UserArguments) -> R
     };
     let (password, request) = new.prepare()?;
     let mut requests = users::one_by_one(&request);
-    match alter(&mut client, vec![request], false).await {
+    let ends_login = false;
+    match alter(&mut client, vec![request], ends_login).await {
         Err(error) if error.downcast_ref().is_some_and(users::refuses_pair) => {}
         result => return result.and_then(|()| new.report(&password, output)),
     }
@@ -167,8 +168,8 @@ pub async fn run(UserArguments { command, output, cluster }: UserArguments) -> R
         requests.reverse();
     }
     let second = requests.split_off(1);
-    alter(&mut client, requests, false).await?;
-    let completed = alter(&mut client, second, false).await;
+    alter(&mut client, requests, ends_login).await?;
+    let completed = alter(&mut client, second, ends_login).await;
     if completed.is_ok() || new.source.generate {
         new.report(&password, output)?;
     }
@@ -183,8 +184,9 @@ async fn existing(client: &mut KafkaClient, name: &str) -> Result<Credentials> {
     Ok(all(client).await?.remove(name).ok_or_else(|| NotThere(format!("there is no user {name}")))?)
 }
 
-/// With `ends_login`, the last request deletes the command's own user. The broker may then close
-/// the connection before it responds, and the refused login of the retry confirms the deletion.
+/// Sends the requests in order, with retries. With `ends_login`, the last request deletes the
+/// command's own user. The broker may then close the connection before it responds, and the refused
+/// login of the retry confirms the deletion.
 async fn alter(
     client: &mut KafkaClient,
     requests: Vec<AlterUserScramCredentialsRequest>,

@@ -9,9 +9,9 @@ use std::io::{self, BufRead, IsTerminal, Read, Write};
 use std::path::PathBuf;
 use std::process::Command;
 
-/// 190 bits.
+/// The length of a generated password, which gives 190 bits.
 const GENERATED_CHARS: usize = 32;
-/// More than any valid password.
+/// The most input that is read, which is more than any valid password.
 const LINE_BYTES_MAX: u64 = 4096;
 
 #[derive(Args)]

@@ -1,7 +1,8 @@
 //! `rookery user recover`: regains access to a cluster whose administrators are locked out.
 //!
 //! The command proves the cluster secret at a broker's peer port and sends ordinary Kafka requests
-//! in envelopes, as a node. So the broker validates and audits them like any other change.
+//! in envelopes (as in KIP-590), as a node does. So the broker validates and audits them like any
+//! other change.
 
 use super::NewPassword;
 use crate::client::CLIENT_ID;

@@ -1,8 +1,8 @@
 //! Runs a Kafka request on a broker for a client that another component has authenticated.
 //!
-//! The HTTP API wraps each request with its [`Origin`], as in KIP-590, and sends it to the broker's
-//! peer port, or calls the local broker. The broker dispatches it like a request from a listener,
-//! so ACLs, quotas and the audit log apply. The broker trusts the origin: only
+//! The HTTP API wraps each request and its [`Origin`] in an *envelope*, as in KIP-590, and sends it
+//! to the broker's peer port, or calls the local broker. The broker dispatches it like a request
+//! from a listener, so ACLs, quotas and the audit log apply. The broker trusts the origin: only
 //! `peer.security=require` limits envelopes to the holders of the cluster secret.
 //!
 //! | file | job |
@@ -14,8 +14,8 @@
 //!
 //! 1. No node sends an envelope to another before `metadata.version` 5 is finalized.
 //! 2. A broker refuses envelopes until it serves its listeners, so its ACLs are current.
-//! 3. A waiting request holds none of the replication lane's memory, which followers need to
-//!    complete it. It counts against the listeners' request budget instead.
+//! 3. A waiting request holds none of the peer port's memory for replication, which followers need
+//!    to complete it. It counts against the listeners' request budget instead.
 
 mod sender;
 
@@ -48,7 +48,8 @@ pub struct Origin {
 
 /// The Kafka handlers of this node.
 pub trait Dispatcher: Send + Sync {
-    /// `frame` has no length prefix. The request completes even if the future is dropped.
+    /// Runs a request for `origin`. `frame` has no length prefix. The request completes even if the
+    /// future is dropped.
     fn dispatch(&self, origin: Origin, frame: Bytes) -> BoxFuture<'static, Result<Dispatched, PeerError>>;
 }
 

@@ -1,4 +1,5 @@
-//! Sends envelopes, and holds back the principals that a broker has throttled.
+//! Sends envelopes (Kafka requests that a node forwards for a client, as in KIP-590), and holds
+//! back the principals that a broker has throttled.
 //!
 //! A listener enforces a quota by not reading from a connection. Envelopes share a connection, so
 //! the sender delays the principal's next requests to that broker instead.
@@ -23,7 +24,7 @@ use tokio::time::{Instant, sleep_until};
 const IN_FLIGHT_MAX: usize = 16;
 /// A request that would be throttled for longer is refused.
 const THROTTLE_WAIT_MAX: Duration = Duration::from_secs(3);
-/// Callers have shorter timeouts.
+/// The timeout of one envelope. Callers have shorter ones.
 const CALL_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub struct EnvelopeSender {
@@ -31,7 +32,8 @@ pub struct EnvelopeSender {
     local: Arc<EnvelopeService>,
     pool: PeerPool,
     brokers: Mutex<BTreeMap<NodeId, Arc<Destination>>>,
-    /// Each insertion removes the expired entries.
+    /// When each principal's throttle time at a broker ends. Each insertion removes the expired
+    /// entries.
     throttled_until: Mutex<BTreeMap<(NodeId, Principal), Instant>>,
 }
 

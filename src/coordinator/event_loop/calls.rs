@@ -1,4 +1,5 @@
-//! Events that are closures: calls with a result type of their own, and the results of effects.
+//! Runs closures on a shard, the state machine of one partition: calls with a result type of their
+//! own, and the results of effects (work that the shard has handed to the runtime).
 
 use super::{EventLoop, Waiter};
 use crate::effects::{Completion, Effect};

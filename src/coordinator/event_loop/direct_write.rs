@@ -1,4 +1,5 @@
-//! Writes that reach the log before they change the shard: transactional batches and markers.
+//! Writes that reach the log before they change the shard, which is the partition's state in
+//! memory: transactional batches and markers.
 //!
 //! The log can refuse these for a reason that concerns one producer, such as a stale epoch, and a
 //! shard cannot undo a change. So the batch is appended first and then replayed, in one event.

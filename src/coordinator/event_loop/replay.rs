@@ -1,4 +1,4 @@
-//! Applies batches that are already in the log to the shard.
+//! Applies batches that are already in the log to the shard, the partition's state machine.
 
 use super::{Batch, EventLoop};
 use crate::batch::{BatchKind, LogBatch};

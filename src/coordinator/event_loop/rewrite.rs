@@ -1,4 +1,6 @@
-//! One step of latest-key rewriting. [`LiveKeys`](crate::LiveKeys) has the rules.
+//! One step of latest-key rewriting, which replaces compaction: it appends the newest record of
+//! each key in a prefix of the log again, so that the prefix can be deleted.
+//! [`LiveKeys`](crate::LiveKeys) has the rules.
 
 use super::{EventLoop, Unwritten};
 use crate::CoordinatorShard;

@@ -1,4 +1,4 @@
-//! DescribeGroups, ListGroups and DeleteGroups on one shard.
+//! DescribeGroups, ListGroups and DeleteGroups on one shard (a partition of `__consumer_offsets`).
 
 use super::classic::GroupState;
 use super::shard::GroupShard;
@@ -7,7 +7,7 @@ use crate::{CoordinatorError, Now, ShardOutput};
 use bytes::Bytes;
 
 impl GroupShard {
-    /// As in Kafka, only a classic group is found: each other type has its own API.
+    /// DescribeGroups. As in Kafka, only a classic group is found: each other type has its own API.
     pub(super) fn describe(&self, group_id: GroupId) -> DescribedGroup {
         let Some(group) = self.groups.get(&group_id) else {
             let error = Some(CoordinatorError::GroupIdNotFound);

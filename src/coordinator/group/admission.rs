@@ -1,11 +1,13 @@
-//! Applies `group.state.max.bytes` to the requests that add state to a shard.
+//! Applies `group.state.max.bytes` to the requests that add state to a shard (a partition of
+//! `__consumer_offsets`).
 //!
 //! Only requests are checked. Replay, timers and deletions never are, and neither is a request
 //! that adds nothing. The thresholds are in [`rookery_base::state_budget`].
 //!
-//! All memory of a group counts for the [`Holder`] of its id, so the heaviest application is
-//! refused first. Members and open transactions free memory within minutes, so their errors are
-//! retriable. Offsets stay for days, and a client that retried that long would hide the cause.
+//! All memory of a group counts for the [`Holder`] of its id, the application that the id suggests,
+//! so the heaviest application is refused first. Members and open transactions free memory within
+//! minutes, so their errors are retriable. Offsets stay for days, and a client that retried that
+//! long would hide the cause.
 //!
 //! | request | adds | refused with |
 //! |---|---|---|
@@ -57,7 +59,8 @@ impl GroupShard {
         self.account.set_loaded(self.usage());
     }
 
-    /// Also maintains `disposable`: a group's memory changes with each member and offset.
+    /// Charges the groups' memory changes to their holders. Also maintains `disposable`, because a
+    /// group's memory changes with each member and offset.
     fn apply_memory_changes(&mut self) {
         for change in self.groups.memory.take_changes().into_iter().chain(self.offsets.memory.take_changes()) {
             let id = &change.group_id;
@@ -74,8 +77,8 @@ impl GroupShard {
         !self.offsets.has_entries(id) && self.is_unused(id)
     }
 
-    /// Precedes a request that may create a group. From half the limit, it deletes some groups that
-    /// the next retention pass would delete anyway.
+    /// Frees memory before a request that may create a group. From half the limit, it deletes some
+    /// groups that the next retention pass would delete anyway.
     pub(super) fn free_memory_for(&mut self, now: Now, group_id: &str, out: &mut ShardOutput<Self>) {
         let budget = self.account.budget();
         if self.disposable.is_empty() || self.groups.contains(group_id) || budget.usage().bytes < budget.limit() / 2 {

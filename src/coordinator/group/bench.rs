@@ -1,4 +1,5 @@
-//! A test bench for one shard: its event loop, a log, and a clock that only the test advances.
+//! A test bench for one shard (a partition of `__consumer_offsets`): its event loop, a log, and a
+//! clock that only the test advances.
 
 use super::records::GroupChange;
 use super::*;

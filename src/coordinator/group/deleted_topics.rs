@@ -1,14 +1,14 @@
 //! Deletes the offsets of deleted topics.
 //!
-//! A shard compares its offsets with every metadata image, so it also finds the topics that were
-//! deleted while it hung, loaded or had no leader.
+//! A shard (a partition of `__consumer_offsets`) compares its offsets with every metadata image, so
+//! it also finds the topics that were deleted while it hung, loaded or had no leader.
 //!
 //! # Invariants
 //! - The shard's image is at least as new as the one that accepted any of its offsets. For earlier
 //!   coordinators see `elections.rs`; this node's handlers get an image after the shards do.
 //! - No offset is accepted or listed for another topic than the one that has its name now.
-//! - While the quorum is being recovered, a topic that the metadata lacks may still be adopted. Its
-//!   offsets and its queues' state stay until the recovery is finished.
+//! - While a lost quorum is being recovered, a topic that the metadata lacks may still be added
+//!   back. Its offsets and its share groups' state stay until the recovery is finished.
 //!
 //! Below `metadata.version` 6, a commit with its own retention (OffsetCommit 2 to 4) stores no
 //! topic id. After a load, such an offset belongs to whichever topic has its name.
@@ -22,7 +22,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 type Out = ShardOutput<GroupShard>;
 
-/// A shard without metadata has the empty image, which says nothing about topics.
+/// Whether `image` is real metadata. A shard without any has the empty image, which says nothing
+/// about topics.
 pub(super) fn has_metadata(image: &MetadataImage) -> bool {
     image.offset.0 >= 0
 }
@@ -65,7 +66,8 @@ impl GroupShard {
         }
     }
 
-    /// A tombstone drops every value of its key, pending ones too, so all of them must be stale.
+    /// Deletes the stale offsets. A tombstone drops every value of its key, also those of open
+    /// transactions, so all of them must be stale.
     fn drop_offsets(&mut self, is_stale: impl Fn(&TopicName, &OffsetAndMetadata) -> bool, out: &mut Out) {
         let stale =
             self.offsets.iter().chain(self.offsets.iter_pending()).filter(|(group, topic, partition, value)| {

@@ -1,4 +1,5 @@
-//! [`GroupCoordinator`]: routes each request to the shard of its group.
+//! [`GroupCoordinator`]: routes each request to the *shard* of its group, the state machine of its
+//! partition of `__consumer_offsets`.
 
 use super::config::GroupConfig;
 use super::modern::{GroupError, GroupType, ProtocolConfigs};
@@ -122,7 +123,8 @@ impl<L: CoordinatorLog> GroupCoordinator<L> {
         self.route_any_id(group_id, request).await
     }
 
-    /// Kafka once allowed the empty group id, and still does for offsets and DescribeGroups.
+    /// Routes a request even with the empty group id, which Kafka still allows for offsets and
+    /// DescribeGroups.
     async fn route_any_id(&self, group_id: &str, request: GroupRequest) -> Result<GroupResponse, CoordinatorError> {
         self.runtime.request(self.partition_for(group_id)?, request).await
     }

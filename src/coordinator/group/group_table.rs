@@ -1,8 +1,9 @@
-//! The groups of one shard, and the memory that they use.
+//! The groups of one shard (a partition of `__consumer_offsets`), and the memory that they use.
 //!
 //! Most groups have no members and only keep their offsets until these expire. Such a group is
 //! stored as an [`IdleGroup`] of 32 bytes, and expanded to a [`ClassicGroup`] for each access,
-//! which allocates nothing. Methods that take or return a [`ClassicGroup`] ignore modern groups.
+//! which allocates nothing. Methods that take or return a [`ClassicGroup`] ignore modern groups:
+//! consumer, share and streams groups.
 //!
 //! # Invariants
 //! - A group is stored as idle exactly when [`ClassicGroup::to_idle`] accepts it.
@@ -222,7 +223,7 @@ impl Slot {
         }
     }
 
-    /// Includes the entry that [`LiveKeys`] keeps for the group's record.
+    /// The group's memory, with the entry that [`LiveKeys`] keeps for the group's record.
     fn memory_bytes(&self, id: &str) -> usize {
         let (own, persisted) = match self {
             Self::Idle(idle) => (idle.memory_bytes(), idle.persisted),

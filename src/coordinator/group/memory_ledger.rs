@@ -10,7 +10,7 @@ pub(super) struct MemoryChange {
     pub added: usize,
 }
 
-/// The shard takes the changes after every event.
+/// The total and its recent changes, which the coordinator takes after every event.
 #[derive(Debug, Default)]
 pub(super) struct MemoryLedger {
     bytes: usize,

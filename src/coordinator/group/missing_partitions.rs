@@ -22,7 +22,8 @@ use rookery_raft::image::MetadataImage;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// More than one, because the group's leader may not know of the deletion yet.
+/// The most rejoins of one member. More than one, because the group's leader may not know of the
+/// deletion yet.
 const REJOINS_MAX: u8 = 3;
 
 type MissingPartitions = BTreeMap<TopicName, BTreeSet<i32>>;
@@ -88,8 +89,8 @@ impl GroupShard {
 }
 
 impl ClassicGroup {
-    /// Runs at SyncGroup. A topic that is created and deleted again leaves the same hash, so the
-    /// budget must see it while it exists.
+    /// Updates a member's rejoin budget at SyncGroup. A topic that is created and deleted again
+    /// leaves the same hash, so the budget must see it while it exists.
     pub(super) fn note_rejoin(&mut self, image: &MetadataImage, member_id: &str) {
         if self.member(member_id).is_some_and(|member| member.rejoin_budget.used > 0) {
             let topics_hash = metadata_hash(image, self.subscribed_topics.iter().flatten());

@@ -1,4 +1,5 @@
-//! The group coordinator: group membership and committed offsets.
+//! The group coordinator: group membership and committed offsets. A *shard* is the state of one
+//! partition of `__consumer_offsets`.
 //!
 //! | file | job |
 //! |---|---|
@@ -63,9 +64,10 @@
 //! - Every waiting request has a deadline: the join timer for JoinGroup, the sync or store timer
 //!   for SyncGroup, and the runtime's write timeout for a write.
 //! - Timers, including those, wait while the shard is read-only (`event_loop.rs`).
-//! - No session expires while the coordinator is unconfirmed, and all restart afterwards. A
-//!   rebalance waits for a member that stays silent only until its old session would have ended,
-//!   and at least 3 s from the confirmation. Member ids that are issued but unused end with it.
+//! - No session expires while the coordinator is unconfirmed (its leader's lease has expired), and
+//!   all restart afterwards. A rebalance waits for a member that stays silent only until its old
+//!   session would have ended, and at least 3 s from the confirmation. Member ids that are issued
+//!   but unused end with it.
 //! - After every event the shard's memory is counted against `group.state.max.bytes`. The limit
 //!   refuses requests only: a log of any size loads.
 //!

@@ -312,7 +312,8 @@ impl Entry {
     }
 }
 
-/// Without metadata; includes the entry that [`LiveKeys`] keeps for the offset's record.
+/// The memory of an offset without its metadata, with the entry that [`LiveKeys`] keeps for the
+/// offset's record.
 fn entry_bytes(group: &str, topic: &str) -> usize {
     map_entry_bytes::<Key, Entry>() + LiveKeys::entry_bytes(offset_key_bytes(group, topic))
 }

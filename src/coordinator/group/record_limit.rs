@@ -20,7 +20,7 @@ const BATCH_BYTES_MAX: usize = MESSAGE_BYTES_MAX as usize;
 /// An upper bound on the lengths, deltas and attributes of one record in a batch.
 const RECORD_OVERHEAD_BYTES: usize = 32;
 
-/// The topic's `max.message.bytes`, shared by all shards of a broker.
+/// The topic's `max.message.bytes`, shared by all its partitions on a broker.
 #[derive(Debug, Clone, Default)]
 pub(super) struct RecordLimit(Arc<AtomicUsize>);
 

@@ -12,7 +12,8 @@
 //! - These times are in the group's records, so a failover neither shortens nor extends them.
 //! - No offset expires while the node's clock guard distrusts the wall clock.
 //! - An open transaction keeps its offsets and their group (KAFKA-19163).
-//! - The retention of an offset that a mirror has copied starts after its topic's switch.
+//! - The retention of an offset that a mirror has copied starts after its topic's switch, which
+//!   ends the mirroring.
 //! - One step of a pass visits [`STEP_ENTRIES`] groups and offsets, and finishes its last group.
 
 use super::classic::GroupState;
@@ -69,7 +70,8 @@ impl GroupShard {
             };
             let mut expired = Vec::new();
             let mut switched = Vec::new();
-            for (topic, partition, value) in self.offsets.of_group(&id, true) {
+            let reads_latest = true;
+            for (topic, partition, value) in self.offsets.of_group(&id, reads_latest) {
                 visited += 1;
                 let is_pending = || self.offsets.is_pending(&id, topic, partition);
                 if Origin::of(value) != Origin::Local {

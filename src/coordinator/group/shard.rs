@@ -1,4 +1,5 @@
-//! The shard of one partition of `__consumer_offsets`: its groups, its offsets, its timers.
+//! The shard (state machine) of one partition of `__consumer_offsets`: its groups, offsets and
+//! timers.
 
 use super::classic::{ClassicGroup, Context, GroupState};
 use super::config::GroupConfig;

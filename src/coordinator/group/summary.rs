@@ -1,4 +1,4 @@
-//! Reads the state and the offsets of all groups of a shard in one event.
+//! Reads the state and the offsets of all groups of one `__consumer_offsets` partition at once.
 //!
 //! Kafka's APIs take several events for each group, which is too slow for a list of all groups.
 

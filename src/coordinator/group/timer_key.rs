@@ -1,4 +1,4 @@
-//! The keys of a group shard's timers.
+//! The keys of the group coordinator's timers.
 
 use super::modern::GroupTimer;
 use super::types::{GroupId, MemberId};

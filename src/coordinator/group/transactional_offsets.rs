@@ -14,7 +14,8 @@
 //! - OffsetFetch never returns a pending offset. With `require_stable` it does not return the older
 //!   one either, from which a consumer would process the transaction's input again.
 //! - A group with a pending offset exists, and neither it nor the older offset expires.
-//! - Every marker passes through the shard, so the shard's state is the replay of its log.
+//! - Every marker passes through the shard (the partition's state in memory), so that state is the
+//!   replay of the log.
 //!
 //! Kafka reports a partition as unstable until the marker even if a later commit has replaced the
 //! pending offset. Here it is stable at once, because the marker can no longer change it.
@@ -108,7 +109,7 @@ fn offsets_write(commit: TransactionalCommit, append: DirectAppend) -> DirectWri
     }
 }
 
-/// `marker` is called right before the append.
+/// Builds the write of a marker. `marker` is called right before the append.
 fn marker_write(
     marker: impl FnOnce() -> TransactionMarker + Send + 'static,
     append: DirectAppend,
@@ -151,8 +152,9 @@ impl GroupShard {
         Ok(((!written.is_empty()).then(encode), result))
     }
 
-    /// Pending offsets always need memory. Those that only replace committed ones free it at the
-    /// marker, so they may use the last reserve: running applications continue at the limit.
+    /// Applies the memory limit to pending offsets, which always need memory. Those that only
+    /// replace committed ones free it at the marker, so they may use the last reserve: running
+    /// applications continue at the limit.
     fn admit_pending_offsets(&self, commit: &OffsetCommitRequest) -> Result<(), ErrorCode> {
         let mut bytes = OffsetStore::transaction_bytes();
         let mut growth = Growth::Member;

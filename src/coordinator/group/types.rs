@@ -328,7 +328,7 @@ pub struct ListedGroup {
     pub group_type: &'static str,
 }
 
-/// A request to one shard.
+/// A request to one shard, the state machine of a partition of `__consumer_offsets`.
 #[derive(Debug, Clone)]
 pub enum GroupRequest {
     Join(JoinGroupRequest),

@@ -1,4 +1,5 @@
-//! The task of one led partition: loads its shard, then drives the event loop.
+//! The task of one led partition: loads its shard (state machine), then drives the event loop. It
+//! also *rewrites* the log in place of compaction (`live_keys.rs`).
 
 use super::running_effects::RunningEffects;
 use super::{Command, CoordinatorRuntime, Reply, RuntimeConfig};

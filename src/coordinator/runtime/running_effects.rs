@@ -1,4 +1,5 @@
-//! Runs the effects of one shard. Dropping it cancels them.
+//! Runs the *effects* of one shard: the I/O and long computations that a partition's state machine
+//! hands to the runtime. Dropping the runner cancels them.
 
 use crate::CoordinatorShard;
 use crate::effects::{Completion, Computation, Effect};

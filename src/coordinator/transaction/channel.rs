@@ -1,4 +1,5 @@
-//! Verifications, markers and checks for lost markers between brokers, as MessagePack.
+//! The calls between brokers for transactions, as MessagePack: verifications (KIP-890), markers,
+//! and checks for lost markers.
 //!
 //! All use [`Lane::Replication`], which runs on the data runtime, but on dedicated connections, so
 //! they never wait behind records. One call carries a transaction's partitions on one broker.
@@ -29,9 +30,9 @@ pub(super) const MARKER: Rpc<MarkerRequest, Vec<i16>> = Rpc::new(Lane::Replicati
 pub(super) const OPEN_TRANSACTIONS: Rpc<OpenTransactionsRequest, Result<Vec<i64>, i16>> =
     Rpc::new(Lane::Replication, kind::OPEN_TRANSACTIONS);
 
-/// Longer than a leader waits for a marker's replication.
+/// The timeout of a call: longer than a leader waits for a marker's replication.
 pub(super) const CALL_TIMEOUT: Duration = Duration::from_secs(6);
-/// Fits all partitions of the largest transaction.
+/// The largest request. It fits all partitions of the largest transaction.
 const REQUEST_BYTES_MAX: usize = 8 << 20;
 /// The memory of a request that is being served, per byte of its body.
 const MEMORY_PER_BYTE: usize = 8;
@@ -112,7 +113,8 @@ impl PeerService for TransactionService {
         })
     }
 
-    /// These requests wait for replication, so they must not hold the memory that fetches need.
+    /// False, because these requests wait for replication, so they must not hold the memory that
+    /// fetches need.
     fn keeps_requests(&self) -> bool {
         false
     }

@@ -1,4 +1,5 @@
-//! The ids of one shard that have no open or prepared transaction, in compact form.
+//! The transactional ids of one `__transaction_state` partition that have no open or prepared
+//! transaction, in compact form.
 //!
 //! Flink's sink leaves an id behind for each task and checkpoint, so there can be millions. Each
 //! [`Holder`] (the application that an id is attributed to) has a [`PackedMap`], which also finds
@@ -57,7 +58,7 @@ pub(super) struct IdleIds {
 }
 
 impl IdleIds {
-    /// An estimate for an id that is not stored yet.
+    /// The estimated memory of an id that is not stored yet.
     pub fn new_id_bytes(id: &str) -> usize {
         2 * (id.len() + 20)
     }
@@ -75,7 +76,8 @@ impl IdleIds {
         self.holders.get(holder)?.last_commit_ms
     }
 
-    /// The map counts twice, because `LiveKeys` packs the same keys with shorter rows.
+    /// The memory of a holder's ids. The map counts twice, because `LiveKeys` packs the same keys
+    /// with shorter rows.
     pub fn bytes_of(&self, holder: &Holder) -> usize {
         self.holders.get(holder).map_or(0, |ids| HOLDER_BYTES + 2 * ids.map.memory_bytes())
     }

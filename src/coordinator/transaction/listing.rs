@@ -41,7 +41,7 @@ impl ListQuery {
     }
 }
 
-/// The ids of one shard at one instant.
+/// The ids of one `__transaction_state` partition at one instant.
 pub(super) struct Snapshot {
     pub running: Vec<(TransactionalId, TransactionMetadata)>,
     pub idle: Vec<HolderIds>,
@@ -61,7 +61,8 @@ impl<F: FnMut(&str, &TransactionMetadata) -> Result<bool, ErrorCode>> Listing<F>
         Self { query, filter, free_bytes: bytes_max, found: BTreeMap::new() }
     }
 
-    /// Fails with the filter's error, or with POLICY_VIOLATION if the result is too large.
+    /// Adds a snapshot's matching ids. Fails with the filter's error, or with POLICY_VIOLATION if
+    /// the result is too large.
     pub fn with(mut self, snapshot: Snapshot) -> Result<Self, ErrorCode> {
         for (id, metadata) in &snapshot.running {
             self.offer(id, metadata)?;
@@ -78,7 +79,7 @@ impl<F: FnMut(&str, &TransactionMetadata) -> Result<bool, ErrorCode>> Listing<F>
         Ok(self)
     }
 
-    /// Returns false if `id` and all later ids are beyond the page.
+    /// Adds `id` if it matches. Returns false if it and all later ids are beyond the page.
     fn offer(&mut self, id: &str, metadata: &TransactionMetadata) -> Result<bool, ErrorCode> {
         let is_full = self.found.len() >= self.query.limit;
         if is_full && self.found.last_key_value().is_none_or(|(last, _)| id > &**last) {

@@ -1,4 +1,5 @@
-//! Keeps a version 1 commit from also committing the records of an earlier, aborted transaction.
+//! Keeps a commit of transaction version 1 (before KIP-890) from also committing the records of an
+//! earlier, aborted transaction.
 //!
 //! After an unclean election, a partition may lack the marker of a transaction that is open in its
 //! log. Version 1 transactions share a producer epoch, so the log cannot tell whether the next

@@ -1,7 +1,8 @@
 //! Keeps a delayed copy of a marker from ending the producer's next transaction.
 //!
-//! Version 1 markers of consecutive transactions look alike. Suppose that copy A is delayed, the
-//! retry B is replicated, and the next transaction writes to the partition. A is then refused:
+//! In transaction version 1 (before KIP-890), the markers of consecutive transactions look alike.
+//! Suppose that copy A is delayed, the retry B is replicated, and the next transaction writes to
+//! the partition. A is then refused:
 //!
 //! | B was sent | A is refused by |
 //! |---|---|

@@ -42,7 +42,8 @@ impl MarkerSender {
         Self { broker, local, pool, generations: Generations::default() }
     }
 
-    /// Never fails. The shard, which is partition `shard`, drops the future when it is unloaded.
+    /// Sends the marker until every partition has it, and never fails. The future is dropped when
+    /// partition `shard` of `__transaction_state` is unloaded.
     pub async fn send(self: Arc<Self>, shard: i32, marker: Marker, partitions: Partitions) {
         let started = Instant::now();
         let mut retry = Retry::new(self.broker.images());
@@ -79,7 +80,7 @@ impl MarkerSender {
         metrics::histogram!("rookery_coordinator_transaction_marker_seconds").record(started.elapsed().as_secs_f64());
     }
 
-    /// Returns the partitions that need another attempt.
+    /// Sends the marker once, and returns the partitions that need another attempt.
     async fn attempt(
         &self,
         retry: &Retry,
@@ -139,7 +140,7 @@ impl MarkerSender {
     }
 }
 
-/// Leaves out the partitions of deleted topics, which need no marker.
+/// Groups the partitions by leader. Leaves out those of deleted topics, which need no marker.
 fn by_leader(image: &MetadataImage, partitions: Vec<TopicPartition>) -> BTreeMap<NodeId, LeaderBatch> {
     let mut batches = BTreeMap::<NodeId, LeaderBatch>::new();
     for name in partitions {

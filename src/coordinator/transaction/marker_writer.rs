@@ -24,11 +24,13 @@ pub struct MarkerWriter {
 }
 
 impl MarkerWriter {
-    /// Returns [`ErrorCode::None`] once the marker is below the high watermark. The partition must
-    /// be in `leader_epoch`, unless that is [`LeaderEpoch::NONE`], as for an operator's marker.
+    /// Appends the marker, and returns [`ErrorCode::None`] once it is below the high watermark. The
+    /// partition must be in `leader_epoch`, unless that is [`LeaderEpoch::NONE`], as for an
+    /// operator's marker.
     ///
-    /// On a mirrored partition, the source or the switch ends all transactions. A coordinator's
-    /// marker succeeds there without a write, and an operator's is refused.
+    /// On a partition that a mirror copies, the source cluster or the end of mirroring ends all
+    /// transactions. A coordinator's marker succeeds there without a write, and an operator's is
+    /// refused.
     pub async fn write(&self, id: TopicIdPartition, leader_epoch: LeaderEpoch, marker: Marker) -> ErrorCode {
         match tokio::time::timeout(REPLICATION_TIMEOUT, self.append(id, leader_epoch, marker)).await {
             Ok(Ok(())) => ErrorCode::None,

@@ -53,10 +53,10 @@
 //!
 //! # Lost records
 //!
-//! An unclean election leaves a *hole* in the log, and every salvage that loses records ends in
-//! one. **A record before a hole is no evidence of the present.** Its producer may have gone on to
-//! later transactions and epochs. So a load fences each id that has no record after the hole: it
-//! exhausts the epoch, which makes the next producer get a new id.
+//! An unclean election leaves a *hole* in the log, and so does every repair of a damaged log that
+//! loses records. **A record before a hole is no evidence of the present.** Its producer may have
+//! gone on to later transactions and epochs. So a load fences each id that has no record after the
+//! hole: it exhausts the epoch, which makes the next producer get a new id.
 //!
 //! | its last state | its transaction |
 //! |---|---|

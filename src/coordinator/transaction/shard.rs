@@ -1,8 +1,9 @@
-//! The shard of one partition of `__transaction_state`.
+//! The shard (state machine) of one partition of `__transaction_state`.
 //!
-//! After the load, an id in Prepare has exactly one running marker effect and no timer. An Ongoing
-//! id has a timer for its timeout. Both kinds are in `running`, and all other ids are in `idle`.
-//! Only an id in Prepare has parked requests.
+//! After the load, an id in Prepare has exactly one running effect (background work) that sends its
+//! markers, and no timer. An Ongoing id has a timer for its timeout. Both kinds are in `running`,
+//! and all other ids are in `idle`. Only an id in Prepare has *parked* requests, which wait for its
+//! transaction to complete.
 
 mod expiry;
 
@@ -49,7 +50,8 @@ pub struct TransactionShard {
     idle: IdleIds,
     /// The ids that have been Ongoing since the load.
     loaded_open: BTreeSet<TransactionalId>,
-    /// During the load of a log with a hole, the ids that have a record after it.
+    /// During the load of a log with a *hole* (where an unclean election may have lost records),
+    /// the ids that have a record after it.
     after_hole: Option<BTreeSet<TransactionalId>>,
     /// Client connections with lower ids were opened before the load.
     first_new_connection: u64,
@@ -382,7 +384,8 @@ impl CoordinatorShard for TransactionShard {
     }
 }
 
-/// A negative value counts as zero: the previous coordinator's clock may have been ahead.
+/// Converts milliseconds. A negative value counts as zero: the previous coordinator's clock may
+/// have been ahead.
 pub(super) fn millis(ms: i64) -> Duration {
     Duration::from_millis(u64::try_from(ms).unwrap_or(0))
 }

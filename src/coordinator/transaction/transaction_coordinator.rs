@@ -1,4 +1,5 @@
-//! [`TransactionCoordinator`]: checks each request and routes it to the shard of its id.
+//! [`TransactionCoordinator`]: checks each request and routes it to the *shard* of its id, the
+//! state machine of its partition of `__transaction_state`.
 
 use super::config::TransactionConfig;
 use super::listing::{ListQuery, Listing};
@@ -28,9 +29,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-/// Bounds a parked request while the shard's timers are stopped because its lease has expired.
+/// Bounds a request that waits for the previous transaction, while the shard's timers are stopped
+/// because its lease has expired.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
-/// Small, so that the shards of a failed broker load side by side within their share of memory.
+/// The bytes that a load reads at once. Small, so that the shards of a failed broker load side by
+/// side within their share of memory.
 const LOAD_BYTES: usize = 256 << 10;
 /// A list may take as much memory as `transaction.state.max.bytes`, and at least this.
 const LIST_BYTES_MIN: usize = 8 << 20;
@@ -88,7 +91,7 @@ impl TransactionCoordinator {
         }
     }
 
-    /// Must precede the connection's first EndTxn. Later connections have higher ids.
+    /// Records a new client connection, before its first EndTxn. Later connections have higher ids.
     pub fn connection_opened(&self, id: u64) {
         self.next_connection.fetch_max(id.saturating_add(1), Ordering::Relaxed);
     }

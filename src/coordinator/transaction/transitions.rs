@@ -19,7 +19,7 @@ pub(super) enum Step {
     Respond { producer: Producer, missing: BTreeSet<TopicPartition> },
     /// Repeat the request once the transaction is complete.
     Park,
-    /// Store this abort, and park the request.
+    /// Store this abort, and repeat the request once the transaction is complete.
     Fence(TransactionMetadata),
 }
 
@@ -80,7 +80,7 @@ impl TransactionMetadata {
         self.prepared(false).bumped()
     }
 
-    /// The state that follows a hole in the log ("Lost records" in the module docs).
+    /// The state that follows a possible loss of log records ("Lost records" in `mod.rs`).
     pub(super) fn fenced(&self) -> Self {
         let kept = Self { previous_producer_id: None, next_producer_id: None, ..self.clone() };
         let producer = Producer { epoch: i16::MAX, ..self.producer };
@@ -210,8 +210,9 @@ impl TransactionMetadata {
         }
     }
 
-    /// The previous epoch marks a retry, which must name the same result. With the current epoch, a
-    /// producer may also abort while idle: it cannot know whether a failed write added a partition.
+    /// EndTxn in transaction version 2. The previous epoch marks a retry, which must name the same
+    /// result. With the current epoch, a producer may also abort while idle: it cannot know whether
+    /// a failed write added a partition.
     fn end_v2(
         &self,
         producer: Producer,

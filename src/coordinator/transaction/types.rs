@@ -40,7 +40,7 @@ impl TransactionVersion {
     }
 }
 
-/// The discriminants are stored in records.
+/// The state of a transactional id. The discriminants are stored in records.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum TransactionState {
     Empty = 0,
@@ -142,7 +142,8 @@ pub struct TransactionRequest {
     pub spare_producer_id: Option<i64>,
 }
 
-/// `connection` is the id of the client's connection. Later connections have higher ids.
+/// What a request does to its transactional id. `connection` is the id of the client's connection.
+/// Later connections have higher ids.
 #[derive(Debug, Clone)]
 pub enum Operation {
     /// `expected` is set by a producer that recovers from an error (KIP-360).

@@ -15,7 +15,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
 
-/// Covers a failover. The producer's connection is not read meanwhile.
+/// How long a verification may take, which covers a failover. The producer's connection is not read
+/// meanwhile.
 const VERIFY_TIMEOUT: Duration = Duration::from_secs(3);
 
 #[derive(Debug, Clone, Serialize, Deserialize)]

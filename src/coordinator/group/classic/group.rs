@@ -104,8 +104,8 @@ impl Member {
         millis(self.session_timeout_ms)
     }
 
-    /// A member with a waiting JoinGroup or SyncGroup needs no heartbeats. A new member is not
-    /// exempt: it has no session to keep yet, and its client may have gone.
+    /// Whether the member needs no heartbeats, because its JoinGroup or SyncGroup waits. A new
+    /// member is not exempt: it has no session to keep yet, and its client may have gone.
     pub fn has_satisfied_heartbeat(&self) -> bool {
         !self.is_new && (self.awaiting_join.is_some() || self.awaiting_sync.is_some())
     }

@@ -19,11 +19,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long after an outage a rebalance waits for a member whose session ran out during it. It is
-/// the clients' default heartbeat interval.
+/// How long after an outage, in which the coordinator refused heartbeats, a rebalance waits for a
+/// member whose session ran out during it. It is the clients' default heartbeat interval.
 const OUTAGE_GRACE: Duration = Duration::from_secs(3);
 
-/// What a classic group uses of its shard while it handles one event.
+/// What a classic group uses of its shard (the state of its `__consumer_offsets` partition) while
+/// it handles one event.
 pub struct Context<'a> {
     pub now: Now,
     pub config: &'a GroupConfig,

@@ -48,7 +48,7 @@ struct Topics {
 }
 
 impl AssignmentCheck {
-    /// True at most once for each change of the generation or the topics.
+    /// Whether a check is due. True at most once for each change of the generation or the topics.
     fn take_due(&mut self, now: Duration, generation: i32, topics: Topics) -> bool {
         if self.topics.ids_hash != topics.ids_hash {
             self.ids_since = now;
@@ -73,7 +73,8 @@ impl AssignmentCheck {
 }
 
 impl ClassicGroup {
-    /// Runs after a valid heartbeat of `member_id`, and returns that heartbeat's result.
+    /// Checks the assignment after a valid heartbeat of `member_id`, and returns that heartbeat's
+    /// result.
     pub fn check_assigned_topics(
         &mut self,
         cx: &mut Context<'_>,
@@ -111,7 +112,8 @@ impl ClassicGroup {
         Ok(())
     }
 
-    /// Also `None` if a subscription or an assignment is not in the consumer protocol's format.
+    /// A subscribed topic that the assignment omits, wholly or its last partitions. Also `None` if
+    /// a subscription or an assignment is not in the consumer protocol's format.
     fn unassigned_topic(&self, topics: &TopicsImage) -> Option<&str> {
         let subscribed = self.subscribed_topics.as_ref()?.iter().map(|name| &**name);
         let mut unassigned: BTreeMap<&str, i32> = subscribed

@@ -11,7 +11,8 @@ use rookery_raft::image::TopicsImage;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// Bounds the work for long chains of overlapping subscriptions. One pool needs one pass.
+/// The most balancing passes. It bounds the work for long chains of overlapping subscriptions. One
+/// pool needs one pass.
 const BALANCING_PASSES_MAX: usize = 64;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -143,7 +144,8 @@ fn uniform(subscribers: &[Subscriber], pools: &[Pool]) -> Vec<Partitions> {
 
 /// How the uniform assignor has divided one pool so far.
 struct Shares {
-    /// A member loses its last partition first: one that it was just given, if there is one.
+    /// Each member's partitions. A member loses its last partition first: one that it was just
+    /// given, if there is one.
     by_member: BTreeMap<usize, Vec<TopicIdPartition>>,
     unassigned: Vec<TopicIdPartition>,
 }

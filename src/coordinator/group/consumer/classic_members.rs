@@ -33,7 +33,7 @@ pub(super) struct Subscription {
 }
 
 impl Subscription {
-    /// `None` if it is malformed.
+    /// Reads the subscription in a JoinGroup protocol; `None` if it is malformed.
     pub fn parse(image: &MetadataImage, protocol: &JoinProtocol) -> Option<Self> {
         let subscription = ConsumerProtocolSubscription::from_bytes(protocol.metadata.clone()).ok()?;
         let metadata = MemberMetadata {
@@ -46,7 +46,7 @@ impl Subscription {
     }
 }
 
-/// Omits partitions that do not exist.
+/// Converts topic names to ids, and omits partitions that do not exist.
 pub(super) fn with_topic_ids<'a>(
     image: &MetadataImage,
     topics: impl Iterator<Item = (&'a str, &'a [i32])>,

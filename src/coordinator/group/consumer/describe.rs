@@ -1,4 +1,4 @@
-//! ConsumerGroupDescribe.
+//! Serves ConsumerGroupDescribe (KIP-848).
 
 use super::assignor::Assignor;
 use super::group::ConsumerGroup;
@@ -18,7 +18,8 @@ const CLASSIC_MEMBER: i8 = 0;
 const CONSUMER_MEMBER: i8 = 1;
 
 impl<L: CoordinatorLog> GroupCoordinator<L> {
-    /// Fails with GROUP_ID_NOT_FOUND for a group of another type; clients then use DescribeGroups.
+    /// Describes a group. Fails with GROUP_ID_NOT_FOUND for a group of another type; clients then
+    /// use DescribeGroups.
     pub async fn describe_consumer_group(&self, group_id: &str) -> Result<DescribedGroup, GroupError> {
         if group_id.is_empty() {
             return Err(ErrorCode::InvalidGroupId.into());
@@ -60,7 +61,7 @@ impl GroupShard {
     }
 }
 
-/// Omits deleted topics.
+/// Groups partitions by topic and adds the names. Omits deleted topics.
 fn with_names<'a>(image: &MetadataImage, partitions: impl Iterator<Item = &'a TopicIdPartition>) -> Assignment {
     let topics = by_topic(partitions).filter_map(|(topic_id, partitions)| {
         let topic_name = SmolStr::new(&image.topics.by_id(TopicId(topic_id))?.name);

@@ -1,4 +1,4 @@
-//! Requests for the consumer group [`GROUP`].
+//! Test helpers that send requests for the consumer group [`GROUP`].
 
 use super::heartbeat::HeartbeatResult;
 use super::member::{Partitions, by_topic, of_topic};
@@ -30,7 +30,7 @@ impl Fixture {
         result
     }
 
-    /// `None` unless it is a consumer group.
+    /// Describes the group; `None` unless it is a consumer group.
     pub fn describe(&self) -> Option<DescribedGroup> {
         self.bench.event_loop.shard().describe_consumer_group(GROUP).ok()
     }

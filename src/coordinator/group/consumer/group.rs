@@ -194,7 +194,8 @@ impl ConsumerGroup {
         millis(self.member(id).metadata.rebalance_timeout_ms)
     }
 
-    /// A classic member revokes by rejoining, which has its own deadline.
+    /// Starts the revocation timer if the member has partitions to revoke, and cancels it
+    /// otherwise. A classic member gets none: it revokes by rejoining, which has its own deadline.
     pub(super) fn restart_revocation_timer(&self, cx: &mut GroupContext<'_>, id: &MemberId) {
         let member = self.member(id);
         if member.current.revoking.is_empty() || member.metadata.classic.is_some() {

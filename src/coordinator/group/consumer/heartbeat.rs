@@ -107,8 +107,9 @@ impl ConsumerGroup {
         Ok(self.apply(cx, heartbeat, accepted))
     }
 
-    /// Only repeats the member's own epoch. `None` if the heartbeat reports a change, because the
-    /// member would not report it again after a success.
+    /// Handles a heartbeat below min ISR: accepts a leave, or repeats the member's own epoch.
+    /// `None` if the heartbeat reports a change, because the member would not report it again after
+    /// a success.
     fn read_only_heartbeat(
         &mut self,
         cx: &mut GroupContext<'_>,
@@ -131,7 +132,8 @@ impl ConsumerGroup {
             return None;
         }
         if owned.is_some_and(|owned| owned.iter().eq(member.current.assigned.keys())) {
-            let delivery = member.delivery.after(heartbeat.epoch, owned, &member.current, false);
+            let is_assignment_changed = false;
+            let delivery = member.delivery.after(heartbeat.epoch, owned, &member.current, is_assignment_changed);
             self.roster.set_delivery(id, delivery);
         }
         self.restart_session(cx, id);

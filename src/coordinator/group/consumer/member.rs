@@ -14,7 +14,8 @@ pub(super) type Assignment = CurrentAssignment<TopicIdPartition>;
 /// The epoch of a static member that left and keeps its partitions until its session expires.
 pub(super) const STATIC_LEAVE_EPOCH: i32 = -2;
 
-/// The memory of a held partition: its entries in the member and in the roster.
+/// The memory of an assigned or revoking partition: its entries in the member and in the group's
+/// index.
 pub(super) const HELD_BYTES: usize = 2 * map_entry_bytes::<TopicIdPartition, i32>();
 /// The memory of a partition in a target assignment.
 pub(super) const TARGET_BYTES: usize = map_entry_bytes::<TopicIdPartition, ()>();

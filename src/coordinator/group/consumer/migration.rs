@@ -123,7 +123,8 @@ fn report_conversion(group: &str, to: &'static str) {
 }
 
 impl ConsumerGroup {
-    /// Writes no records. The error says why the group cannot be converted.
+    /// Converts a classic group, without writing records. The error says why the group cannot be
+    /// converted.
     fn from_classic(classic: &ClassicGroup, image: &MetadataImage) -> Result<Self, &'static str> {
         let epoch = classic.generation;
         let mut group = Self::new(classic.group_id.clone());

@@ -35,7 +35,8 @@
 //!    since that epoch (KIP-1251).
 //! 5. The live records restore the group, except for its timers.
 //! 6. Each member has a session deadline, and each revocation a deadline of its own.
-//! 7. A read-only shard accepts only leaves and unchanged heartbeats, and returns no assignment.
+//! 7. Below min ISR, the coordinator accepts only leaves and unchanged heartbeats, and returns no
+//!    assignment.
 //!
 //! # Deliberate differences from Kafka
 //!

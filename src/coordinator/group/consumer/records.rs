@@ -73,7 +73,8 @@ impl Decoded {
     }
 }
 
-/// The records are sorted by type, so a member precedes its assignments.
+/// Builds a group from its live records. They are sorted by type, so a member precedes its
+/// assignments.
 fn restore(id: GroupId, records: &[ModernRecord]) -> Result<Box<dyn ModernGroup>, DecodeError> {
     let mut group = ConsumerGroup::new(id);
     for record in records {

@@ -1,4 +1,5 @@
-//! The members of a consumer group and their resolved patterns, with indexes. Writes no records.
+//! The roster: a consumer group's members and the topics that their patterns match, with indexes.
+//! Writes no records.
 //!
 //! Every index and count is a function of `members` and `matches`; `check_counts` recomputes them.
 
@@ -41,7 +42,8 @@ struct Index {
     by_instance: BTreeMap<Arc<str>, MemberId>,
     topics: Counts<TopicName>,
     patterns: Counts<Arc<str>>,
-    /// A count exceeds 1 only if the group was converted from a classic one with two holders.
+    /// How many members hold each partition. A count exceeds 1 only if the group was converted from
+    /// a classic one with two holders.
     holders: Counts<TopicIdPartition>,
     classic_members: usize,
     bytes: usize,
@@ -82,7 +84,8 @@ impl Roster {
         self.index.patterns.0.contains_key(pattern)
     }
 
-    /// Valid between events, when the matches of unused patterns have been dropped.
+    /// Whether a pattern has no matches computed yet. Valid between events, when the matches of
+    /// unused patterns have been dropped.
     pub fn has_unresolved_pattern(&self) -> bool {
         self.matches.len() < self.index.patterns.0.len()
     }
@@ -118,7 +121,7 @@ impl Roster {
         record_bytes(KEY_OVERHEAD_BYTES + self.group_id_bytes + name.len())
     }
 
-    /// Adds the member if it is new.
+    /// Sets a member's metadata, and adds the member if it is new.
     pub fn set_metadata(&mut self, id: &MemberId, new: MemberMetadata) {
         if !self.members.contains_key(id) {
             self.index.bytes += self.member_bytes(id) + MemberMetadata::default().memory_bytes();
@@ -158,7 +161,7 @@ impl Roster {
         }
     }
 
-    /// Returns whether the member's assignment may change.
+    /// Records what a member reports to own, and returns whether its assignment may change.
     pub fn observe_acknowledgement(&mut self, id: &str, now: Duration, owned: Option<&Partitions>) -> bool {
         self.members.get_mut(id).is_some_and(|member| member.acknowledgement.observe(now, &member.current, owned))
     }

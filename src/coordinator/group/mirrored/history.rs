@@ -1,4 +1,5 @@
-//! Adjusts the stored offsets when a mirror adopts or truncates a partition.
+//! Adjusts the stored offsets when a mirror, which copies topics from another cluster, truncates a
+//! partition or *adopts* it: starts to copy into a partition that already exists here.
 //!
 //! An adoption lets the mirror replace the existing offsets. A truncation lowers those above it,
 //! whose groups would otherwise skip the records that take these offsets next. Neither needs the
@@ -24,7 +25,8 @@ type Out = ShardOutput<GroupShard>;
 const APPLIED_EPOCHS: i16 = 0x4010;
 const KEY_PREFIX: [u8; 4] = ((APPLIED_EPOCHS as i32) << 16).to_be_bytes();
 /// A partition that a mirror creates is mirrored from this epoch, unless its name has an epoch
-/// floor. Then it counts as adopted, which is harmless as long as it has no offsets yet.
+/// floor (a higher first epoch). Then it counts as adopted, which is harmless as long as it has no
+/// offsets yet.
 const FIRST_EPOCH: LeaderEpoch = LeaderEpoch(0);
 
 impl MirrorState {
@@ -94,7 +96,8 @@ impl GroupShard {
         self.report_usage();
     }
 
-    /// Each write also drops the partition's pending offsets.
+    /// Marks offsets as adopted, and lowers those above a truncation. Each write also drops the
+    /// partition's offsets in open transactions.
     fn adjust_offsets(&mut self, changes: &BTreeMap<TopicIdPartition, LogChange>, out: &mut Out) {
         let mut affected = BTreeMap::new();
         for (group, topic, partition, value) in self.offsets.iter().chain(self.offsets.iter_pending()) {
@@ -106,7 +109,8 @@ impl GroupShard {
             }
         }
         for ((group, topic, partition), (topic_id, change)) in affected {
-            let mut value = self.offsets.get(&group, &topic, partition, true).cloned();
+            let reads_latest = true;
+            let mut value = self.offsets.get(&group, &topic, partition, reads_latest).cloned();
             if let Some(value) = &mut value {
                 value.offset = value.offset.min(change.valid_end);
                 value.leader_epoch = -1;
@@ -154,7 +158,7 @@ fn advance(history: &MirrorHistory, applied: &mut LeaderEpoch) -> Option<LogChan
     Some(LogChange { is_adopted: adoption.is_some(), valid_end })
 }
 
-/// `None` writes a tombstone.
+/// Stores a topic's applied epochs; `None` writes a tombstone.
 fn write_epochs(topic_id: TopicId, epochs: Option<&[LeaderEpoch]>, out: &mut Out) {
     let key = [&KEY_PREFIX[..], topic_id.0.as_bytes()].concat().into();
     let version = 0i16.to_be_bytes().into_iter();

@@ -1,4 +1,7 @@
-//! The offsets that a mirror copies from another cluster.
+//! Stores the group offsets that a mirror copies from another cluster, its *source*.
+//!
+//! A topic's *switch* ends its mirroring and makes it writable here. An *adoption* starts to mirror
+//! into an existing topic. A *shard* is a partition of `__consumer_offsets`.
 //!
 //! | file | job |
 //! |---|---|
@@ -10,17 +13,18 @@
 //!
 //! # Invariants
 //!
-//! 1. A request takes effect only with the mirror's coordinator epoch, each topic's revision and
-//!    the shard's *ticket*. The ticket is random, and changes with each accepted request and each
-//!    load. So a delayed request never overwrites a later one.
+//! 1. A request takes effect only with the mirror's coordinator epoch, each topic's revision (which
+//!    rises with each change of its mirror state) and the shard's *ticket*. The ticket is random,
+//!    and changes with each accepted request and each load. So a delayed request never overwrites a
+//!    later one.
 //! 2. A mirror never changes a local offset, or one that a local member may have fetched.
 //! 3. A copied offset has no leader epoch, because the source's epochs mean nothing here.
 //! 4. An offset that is not local does not expire. The first retention pass after the switch makes
 //!    it local, with a new commit timestamp.
 //! 5. A group with a local offset keeps its copied ones. It may have moved here, so that the source
 //!    expires its offsets, and some clients never commit an idle partition.
-//! 6. A *held* offset never moves a group past a record that is here, and never rewinds a copied
-//!    offset. It causes the same conflicts as any other.
+//! 6. A *held* offset, which may be ahead of the copied records, never moves a group past a record
+//!    that is here, and never rewinds a copied offset. It causes the same conflicts as any other.
 //! 7. Until the switch, OffsetFetch reports that a selected group has no offset only after a read
 //!    of the source that began after an earlier such fetch. Likewise, only then does a load start a
 //!    share-partition that has no state.

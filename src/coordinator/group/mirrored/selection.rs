@@ -5,7 +5,8 @@ use rookery_protocol::topics::{is_legal_topic_name, is_reserved};
 use rookery_raft::image::config_def::APPLY_GROUP_PREFIX;
 use rookery_raft::mirror::MirrorSpec;
 
-/// The groups that store the progress of a return.
+/// The groups that store the progress of a *return*, which produces local records back to the
+/// source.
 pub const OWN_GROUP_PREFIX: &str = "rookery-mirror-";
 /// Kafka's tiered storage does not mark this topic as internal.
 const REMOTE_LOG_METADATA_TOPIC: &str = "__remote_log_metadata";
@@ -21,7 +22,7 @@ pub struct Selection {
 }
 
 impl Selection {
-    /// Fails if a pattern is invalid. The error quotes it unescaped.
+    /// Compiles the mirror's patterns. The error quotes an invalid one unescaped.
     pub fn new(spec: &MirrorSpec) -> Result<Self, String> {
         let all = |patterns: &[String]| patterns.iter().map(|pattern| compile(pattern)).collect::<Result<Vec<_>, _>>();
         Ok(Self {
@@ -39,7 +40,7 @@ impl Selection {
         Self::new(&MirrorSpec { groups: groups.clone(), exclude_groups: exclude_groups.clone(), ..Default::default() })
     }
 
-    /// Never selects an internal topic.
+    /// Whether the topic is selected. An internal one never is.
     pub fn topic(&self, name: &str) -> bool {
         let is_ordinary = is_legal_topic_name(name) && !is_reserved(name) && name != REMOTE_LOG_METADATA_TOPIC;
         is_ordinary && matches(&self.topics, name) && !matches(&self.exclude_topics, name)

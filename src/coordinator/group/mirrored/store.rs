@@ -1,4 +1,5 @@
-//! Compares a mirror's offsets with the stored ones, and writes the differences.
+//! Compares the offsets that a mirror has read from its source cluster with the stored ones, and
+//! writes the differences. The parent module explains *ticket*, *held* and *adopted*.
 
 use super::{
     Conflict, CopiedGroup, CopiedOffset, MirrorScope, Origin, ShardOffsets, ShardResult, StoreOffsets, StoredOffsets,
@@ -20,7 +21,8 @@ use std::sync::Arc;
 type Out = ShardOutput<GroupShard>;
 
 impl<L: CoordinatorLog> GroupCoordinator<L> {
-    /// Returns when the changes are committed. Each shard succeeds or fails on its own.
+    /// Stores the offsets, and returns when they are committed. Each shard (a partition of
+    /// `__consumer_offsets`) succeeds or fails on its own.
     pub async fn store_mirrored_offsets(&self, request: StoreOffsets) -> StoredOffsets {
         let scope = Arc::new(request.scope);
         let mut calls = Vec::new();
@@ -108,7 +110,8 @@ impl GroupShard {
         omitted.map(|id| (id.clone(), self.has_share_type(&id))).collect()
     }
 
-    /// Also removes a group that has nothing left, so that its id can take another type.
+    /// Deletes the group's copied offsets that the source no longer has. Also removes a group that
+    /// has nothing left, so that its id can take another type.
     fn delete_other_copies(&mut self, now: Now, scope: &MirrorScope, group: &CopiedGroup, out: &mut Out) {
         let id = &group.id;
         let image = self.image.clone();
@@ -164,7 +167,8 @@ impl GroupShard {
         conflicts
     }
 
-    /// `log_start` is set for a held offset.
+    /// The offset to store, if any. `log_start` is set for a held offset, which may be ahead of the
+    /// copied records and is therefore lowered to it.
     fn offset_to_write(
         &self,
         group: &CopiedGroup,
@@ -182,7 +186,8 @@ impl GroupShard {
         let stored = if group.is_share {
             self.stored_start_offset(id, key).map(|(origin, offset)| (origin, offset, offset == source.offset))
         } else {
-            let old = self.offsets.get(id, topic, key.partition, true);
+            let reads_latest = true;
+            let old = self.offsets.get(id, topic, key.partition, reads_latest);
             old.map(|old| (Origin::of(old), old.offset, old.offset == source.offset && old.metadata == source.metadata))
         };
         if !Self::needs_copy(is_read, stored.map(|(origin, _, is_equal)| (origin, is_equal)))? {
@@ -225,8 +230,8 @@ impl GroupShard {
         Ok(())
     }
 
-    /// `is_read` is whether a member may have fetched the offset. `stored` is its origin, and
-    /// whether it equals the source's.
+    /// Whether to write the source's offset. `is_read` is whether a member may have fetched the
+    /// stored one. `stored` is its origin, and whether it equals the source's.
     fn needs_copy(is_read: bool, stored: Option<(Origin, bool)>) -> Result<bool, Conflict> {
         match stored {
             // From now on, a deletion on the source applies to an adopted offset too.

@@ -1,4 +1,8 @@
-//! What the coordinators of a mirror and of its groups exchange. The serde names are a peer format.
+//! What the coordinators of a mirror and of its groups exchange. The serde names are sent between
+//! nodes.
+//!
+//! A *shard* is a partition of `__consumer_offsets`. It accepts a request only with its current
+//! *ticket*, a random number that changes with each accepted request and each load.
 
 use crate::group::types::GroupId;
 use rookery_raft::ids::{TopicId, TopicIdPartition};
@@ -18,7 +22,7 @@ pub struct StoreOffsets {
 pub struct MirrorScope {
     pub mirror: String,
     pub coordinator_epoch: i64,
-    /// The revision that each topic had before the offsets were read.
+    /// The revision of each topic's mirror state before the offsets were read.
     pub topics: BTreeMap<TopicId, i64>,
     /// The local log starts, for [`ShardOffsets::held`]. A missing one is 0.
     #[serde(default)]

@@ -1,7 +1,8 @@
-//! Makes a consumer that has moved early wait for its offsets, so that `auto.offset.reset` or
-//! `share.auto.offset.reset` skips no record.
+//! Makes a consumer that has moved here from a mirror's source cluster wait until its offsets are
+//! copied, so that `auto.offset.reset` or `share.auto.offset.reset` skips no record.
 //!
-//! A wait belongs to one group and one mirrored partition, and exists only in memory.
+//! A wait belongs to one group and one mirrored partition, and exists only in memory. The topic's
+//! *switch*, which makes it writable here, ends all its waits.
 //!
 //! | from | to | by |
 //! |---|---|---|
@@ -21,7 +22,8 @@ use rookery_raft::image::MetadataImage;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Far longer than a client's pause between two attempts.
+/// How long a wait is kept without a subscriber: far longer than a client's pause between two
+/// attempts.
 const RETAINED: Duration = Duration::from_secs(30);
 /// The memory for one shard's waits. Beyond it, a fetch still waits, but the wait is not tracked
 /// until others have ended.
@@ -59,8 +61,9 @@ impl OffsetWaits {
         }
     }
 
-    /// Evidence: the mirror began this read after the response that reported the wait, and the
-    /// group's coordinator on the source has returned all of its offsets.
+    /// Ends the reported waits for which the source has no offset. Evidence: the mirror began this
+    /// read after the response that reported the wait, and the group's coordinator on the source
+    /// has returned all of its offsets.
     pub fn end_without_offset(&mut self, now: Now, scope: &MirrorScope, group: &CopiedGroup) {
         for (key, wait) in self.0.get_mut(&group.id).filter(|_| group.is_complete).into_iter().flatten() {
             let is_absent = scope.topics.contains_key(&key.topic_id) && !group.offsets.contains_key(key);
@@ -203,7 +206,8 @@ impl GroupShard {
         }
     }
 
-    /// While a group waits for a topic, so do its members that have not fetched their offsets yet.
+    /// Extends a group's wait for a topic to the partitions whose offsets no member has fetched
+    /// yet.
     pub(super) fn extend_waits(&mut self, now: Now, group: &CopiedGroup) {
         let Some(waits) = self.mirrors.waits.0.get(&group.id) else { return };
         let mut topics =

@@ -1,4 +1,5 @@
-//! Finds, creates and replaces the modern groups of a shard.
+//! Finds, creates and replaces the modern (consumer, share and streams) groups of a shard, which is
+//! one partition of `__consumer_offsets`.
 
 use super::{GroupContext, GroupError, GroupType, ModernGroup};
 use crate::group::classic::GroupState;
@@ -133,7 +134,8 @@ impl GroupShard {
         (&mut self.groups, context)
     }
 
-    /// The message omits the id, which can be as long as a whole message.
+    /// The GROUP_ID_NOT_FOUND error. Its message omits the id, which can be as long as a whole
+    /// message.
     fn not_found(&self, id: &str) -> GroupError {
         let message = match self.groups.modern(id) {
             Some(group) => format!("The group is a {} group.", group.group_type().name()),

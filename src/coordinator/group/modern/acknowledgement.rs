@@ -11,7 +11,8 @@ use rookery_base::planted::planted;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// A member may never take its assignment, for example if the topic was deleted meanwhile.
+/// The longest wait. A member may never take its assignment, for example if the topic was deleted
+/// meanwhile.
 const WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// Whether a member has reported its assignment. Not stored: expect it again after a load.

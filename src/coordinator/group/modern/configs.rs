@@ -1,4 +1,4 @@
-//! Resolves the configs of modern groups on one broker.
+//! Resolves the configs of consumer, share and streams groups on one broker.
 //!
 //! A group config such as `consumer.session.timeout.ms` defaults to the broker's
 //! `group.consumer.session.timeout.ms`. The broker's `group.consumer.min.session.timeout.ms` and

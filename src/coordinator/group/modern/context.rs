@@ -1,4 +1,5 @@
-//! What a modern group uses of its shard while it handles one event.
+//! What a modern (consumer, share or streams) group uses of its shard, the state of its
+//! `__consumer_offsets` partition, while it handles one event.
 
 use super::records::encode;
 use super::{GroupError, GroupTimer, ModernGroup, ProtocolConfigs};
@@ -19,10 +20,11 @@ use std::time::Duration;
 const SHORTEST_HEARTBEAT_INTERVAL: Duration = Duration::from_millis(100);
 /// Lengthens the short heartbeat interval, so that a group sends at most 1,000 per second.
 const HEARTBEAT_BACKOFF_PER_MEMBER: Duration = Duration::from_millis(4);
-/// The memory of one group, which includes its record keys. One event may write all of a group's
-/// records, and must fit in a batch of 100 MiB.
+/// The most memory of one group, which includes its record keys. One event may write all of a
+/// group's records, and must fit in a batch of 100 MiB.
 const GROUP_BYTES_MAX: usize = 80 << 20;
-/// Delivery state may fill half of that, because one event may move all its pages to other keys.
+/// A share group's delivery state may fill half of that, because one event may move all its records
+/// to other keys.
 pub(in crate::group) const DELIVERY_BYTES_MAX: usize = GROUP_BYTES_MAX / 2;
 
 pub(in crate::group) struct GroupContext<'a> {

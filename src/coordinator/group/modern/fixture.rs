@@ -1,4 +1,5 @@
-//! A shard with cluster metadata, for tests of the group [`GROUP`].
+//! A shard (a partition of `__consumer_offsets`) with cluster metadata, for tests of the group
+//! [`GROUP`].
 
 use super::{Partitions, ProtocolConfigs};
 use crate::LoopLimits;

@@ -1,4 +1,5 @@
-//! What the group types with broker-side assignment share. Kafka calls them modern groups.
+//! What the group types with broker-side assignment share. Kafka calls them modern groups. A
+//! *shard* holds the groups of one partition of `__consumer_offsets`.
 //!
 //! | file | job |
 //! |---|---|

@@ -1,9 +1,10 @@
-//! The records of modern groups, and how a shard loads them.
+//! The records of modern (consumer, share and streams) groups, and how a shard (a partition of
+//! `__consumer_offsets`) loads them.
 //!
-//! Rewriting the log reorders its keys, so replaying records one by one would pass through states
-//! that never existed, such as a partition with two owners (KAFKA-19862) or offsets without their
-//! group (KAFKA-20254). Instead the shard keeps the last value of each key, and builds each group
-//! once, when the whole log is read.
+//! Rewriting the log, which replaces compaction, reorders its keys, so replaying records one by one
+//! would pass through states that never existed, such as a partition with two owners (KAFKA-19862)
+//! or offsets without their group (KAFKA-20254). Instead the shard keeps the last value of each
+//! key, and builds each group once, when the whole log is read.
 
 use super::ModernGroup;
 use crate::group::records::group_key_bytes;

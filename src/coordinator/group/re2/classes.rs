@@ -5,7 +5,7 @@ use super::parser::{Parsed, Parser, is_word};
 use regex_syntax::hir::{Class, ClassUnicode, ClassUnicodeRange, Hir, HirKind};
 
 const ASCII: (char, char) = ('\0', '\x7f');
-/// Includes the long s and the Kelvin sign, which equal `s` and `k` if case is ignored.
+/// ASCII, plus the long s and the Kelvin sign, which equal `s` and `k` if case is ignored.
 const ASCII_IN_ANY_CASE: [(char, char); 3] = [ASCII, ('\u{17f}', '\u{17f}'), ('\u{212a}', '\u{212a}')];
 const INVALID_ESCAPE: &str = "invalid escape sequence";
 const UNKNOWN_CLASS: &str = "unknown character class";
@@ -39,7 +39,8 @@ impl<'a> Parser<'a> {
         Hir::class(Class::Unicode(class))
     }
 
-    /// Must precede a negation: `(?i)[^a]` does not match `A`.
+    /// Adds the other case of each character if case is ignored. Must precede a negation:
+    /// `(?i)[^a]` does not match `A`.
     fn apply_case(&mut self, mut class: ClassUnicode) -> Parsed<ClassUnicode> {
         if self.flags.ignores_case {
             if self.alphabet == Alphabet::Ascii {
@@ -51,7 +52,7 @@ impl<'a> Parser<'a> {
         Ok(class)
     }
 
-    /// What follows `[`. The first item may be `]`.
+    /// Parses what follows `[`. The first item may be `]`.
     fn bracketed_class(&mut self) -> Parsed<ClassUnicode> {
         let is_negated = self.eat("^");
         let mut items = Vec::new();
@@ -156,7 +157,7 @@ fn ranges(ranges: &[(char, char)]) -> ClassUnicode {
     ClassUnicode::new(ranges.iter().map(|&(first, last)| ClassUnicodeRange::new(first, last)))
 }
 
-/// Omits the surrogates, which no name contains.
+/// The class `first..=last` without the surrogates, which no name contains.
 fn code_points(first: u32, last: u32) -> ClassUnicode {
     let first = char::from_u32(first).unwrap_or('\u{e000}');
     let last = char::from_u32(last).unwrap_or('\u{d7ff}');
@@ -183,7 +184,8 @@ fn unicode_class(name: &str) -> Option<ClassUnicode> {
     }
 }
 
-/// Looks up the complement, because the library turns a class of one character into a literal.
+/// The class that `regex_syntax` has for `item`. It looks up the complement, because the library
+/// turns a class of one character into a literal.
 fn library_class(item: &str) -> Option<ClassUnicode> {
     match regex_syntax::parse(&format!("[^{item}]")).ok()?.into_kind() {
         HirKind::Class(Class::Unicode(class)) => Some(negated_if(true, class)),

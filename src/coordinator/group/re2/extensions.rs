@@ -4,7 +4,8 @@ use regex_lite::{Regex, RegexBuilder};
 
 const PATTERN_BYTES_MAX: usize = 4096;
 const COMPILED_BYTES_MAX: usize = 256 << 10;
-/// The matcher allocates memory for each pair of a capture group and a state.
+/// The most capture groups. The matcher allocates memory for each pair of a capture group and a
+/// state.
 const CAPTURE_GROUPS_MAX: usize = 64;
 
 pub(super) fn compile(pattern: &str) -> Option<Regex> {

@@ -153,7 +153,7 @@ impl<'a> Parser<'a> {
         (!digits.is_empty()).then(|| digits.parse().unwrap_or(u32::MAX))
     }
 
-    /// What follows `(`; `None` if it only sets flags for the rest of the enclosing group.
+    /// Parses what follows `(`; `None` if it only sets flags for the rest of the enclosing group.
     fn group(&mut self) -> Parsed<Option<Hir>> {
         let outer_flags = self.flags;
         if ["?=", "?!", "?<=", "?<!"].iter().any(|prefix| self.eat(prefix)) {
@@ -180,7 +180,7 @@ impl<'a> Parser<'a> {
         if self.eat(")") { Ok(Some(inner)) } else { Err("missing )") }
     }
 
-    /// Returns whether there was a flag.
+    /// Parses flag letters and sets them to `value`. Returns whether there was one.
     fn set_flags(&mut self, value: bool) -> bool {
         let before = self.rest.len();
         loop {

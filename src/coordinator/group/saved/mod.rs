@@ -1,4 +1,5 @@
-//! Captures a shard's offsets and queue state for a restore point, and imports them again.
+//! Captures the offsets and share-group state of a shard (a partition of `__consumer_offsets`) for
+//! a restore point, a backup in the tiered storage bucket, and imports them again.
 //!
 //! Both work in pages, and other requests run between two pages. Members and the offsets of open
 //! transactions are not saved. Like a load, an import ignores `group.state.max.bytes`.
@@ -6,10 +7,12 @@
 //! # Invariants
 //!
 //! 1. A page is returned only when all of its state is committed.
-//! 2. While the claim has `pending_groups`, the shards serve nothing but imports, and afterwards
-//!    they refuse imports. So a delayed import never undoes a commit or a deletion.
+//! 2. While the metadata names a point whose groups are not imported yet (`pending_groups`), the
+//!    shards serve nothing but imports, and afterwards they refuse imports. So a delayed import
+//!    never undoes a commit or a deletion.
 //! 3. An import only adds what is missing, so it can be repeated from any earlier page.
-//! 4. No restored position is above the point's remote end, where new records will be appended.
+//! 4. No restored position is above the end of the point's records in the bucket, where new records
+//!    will be appended.
 //! 5. The retention of an offset restarts with its import.
 
 #[cfg(test)]
@@ -43,8 +46,8 @@ impl<L: CoordinatorLog> GroupCoordinator<L> {
         self.runtime.call(partition, access, move |shard, _, _| shard.capture(from)).await
     }
 
-    /// Commits a clamped page of `point`. The pages of a partition must arrive in order.
-    /// INVALID_REQUEST unless that point is pending.
+    /// Commits a page of `point`, after `SavedPage::clamp`. The pages of a partition must arrive in
+    /// order. INVALID_REQUEST unless that point is pending.
     pub async fn import_groups(&self, partition: i32, point: String, page: SavedPage) -> Result<(), CoordinatorError> {
         self.runtime.import(partition, move |shard, now, out| shard.import(now, &point, page, out)).await?
     }
@@ -116,7 +119,8 @@ impl GroupShard {
             self.create_simple_group(&id, Some(now.unix_ms));
         }
         for saved in offsets.partitions {
-            if self.offsets.get(&id, &topic.name, saved.partition, true).is_some() {
+            let reads_latest = true;
+            if self.offsets.get(&id, &topic.name, saved.partition, reads_latest).is_some() {
                 continue;
             }
             let value = OffsetAndMetadata {

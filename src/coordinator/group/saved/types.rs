@@ -1,5 +1,6 @@
-//! The saved state. Restore points store a [`SavedPage`] as MessagePack arrays, so a change of its
-//! fields needs a new version of their format.
+//! The offsets and share-group state in a restore point, a backup in the tiered storage bucket.
+//! Restore points store a [`SavedPage`] as MessagePack arrays, so a change of its fields needs a
+//! new version of their format.
 
 use crate::group::GroupId;
 use crate::group::share::{EncodedRanges, StateEnd, StateRange};
@@ -9,7 +10,7 @@ use rookery_raft::image::MetadataImage;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-/// Where a page starts. The default is the start of a shard.
+/// Where a page starts. The default is the start of a `__consumer_offsets` partition.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Cursor {
     Offsets { group: GroupId, topic: TopicName, partition: i32 },
@@ -109,8 +110,8 @@ impl SavedPage {
         self.queues.iter().flat_map(|saved| &saved.spans).filter(|span| span.start == 0).count()
     }
 
-    /// Lowers every position to the remote end in the point's `image`, and drops the leader epochs
-    /// that the restored logs will lack.
+    /// Lowers every position to the end of the tiered log in the point's `image`, and drops the
+    /// leader epochs that the restored logs will lack.
     pub fn clamp(&mut self, image: &MetadataImage) {
         if planted!(RestoreOffsetsAboveTheEnd) {
             return;

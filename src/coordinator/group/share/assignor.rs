@@ -1,4 +1,4 @@
-//! The `simple` assignor.
+//! The `simple` assignor of share groups (KIP-932).
 //!
 //! Topics with the same subscribers form a pool. In a pool of `m` members and `p` partitions, each
 //! partition gets `⌈m / p⌉` members, and the members' partition counts differ by at most one.
@@ -45,7 +45,8 @@ pub(super) fn assign(subscribers: &[Subscriber], image: &TopicsImage) -> Vec<Par
     assigned
 }
 
-/// Partitions that do not divide evenly go to the first members that can take them.
+/// Assigns one pool. Partitions that do not divide evenly go to the first members that can take
+/// them.
 fn assign_pool(topics: &[&TopicImage], previous: &[&Partitions]) -> Vec<Partitions> {
     let partition_count: usize = topics.iter().map(|topic| topic.partitions.len()).sum();
     let sharing = previous.len().div_ceil(partition_count);

@@ -1,4 +1,4 @@
-//! ShareGroupDescribe.
+//! Serves ShareGroupDescribe (KIP-932).
 
 use super::assignor;
 use super::group::ShareGroup;
@@ -12,7 +12,7 @@ use rookery_protocol::messages::share_group_describe::{Assignment, DescribedGrou
 use rookery_raft::ids::TopicId;
 
 impl<L: CoordinatorLog> GroupCoordinator<L> {
-    /// Fails with GROUP_ID_NOT_FOUND if the group is missing or of another type.
+    /// Describes a group. Fails with GROUP_ID_NOT_FOUND if the group is missing or of another type.
     pub async fn describe_share_group(&self, group_id: &str) -> Result<DescribedGroup, GroupError> {
         if group_id.is_empty() {
             return Err(ErrorCode::InvalidGroupId.into());

@@ -17,7 +17,8 @@ const RECORDS_PER_MEMBER: usize = 3;
 
 pub(super) type Assignment = CurrentAssignment<TopicIdPartition>;
 
-/// A share group revokes nothing, and does not need the epoch in which a partition was assigned.
+/// Builds a member's current assignment. A share group revokes nothing, and does not need the epoch
+/// in which a partition was assigned.
 pub(super) fn assignment(
     epoch: i32,
     previous_epoch: i32,
@@ -44,7 +45,7 @@ pub(super) struct MemberMetadata {
 }
 
 impl MemberMetadata {
-    /// The topics count twice, for their entries in the group's index.
+    /// Estimated memory. The topics count twice, for their entries in the group's index.
     fn memory_bytes(&self) -> usize {
         let texts = self.rack_id.iter().chain([&self.client_id, &self.client_host]);
         texts.map(|text| shared_text_bytes(text)).sum::<usize>() + 2 * topic_names_bytes(&self.topics)

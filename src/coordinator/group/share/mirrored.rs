@@ -1,4 +1,5 @@
-//! The start offsets that a mirror copies; see [`crate::group::mirrored`].
+//! Stores the start offsets of share groups that a mirror copies from another cluster; see
+//! [`crate::group::mirrored`].
 
 use super::group::ShareGroup;
 use crate::group::GroupShard;
@@ -34,7 +35,8 @@ impl GroupShard {
         offset: i64,
         out: &mut Out,
     ) -> Result<(), Conflict> {
-        let copied = self.with_share_group(now, id, true, out, |group, cx| {
+        let create = true;
+        let copied = self.with_share_group(now, id, create, out, |group, cx| {
             cx.admit_delivery_state(group.state.creation_bytes([partition]))?;
             group.state.restart(cx, partition, Some(offset), Origin::Copied);
             Ok(())
@@ -43,7 +45,7 @@ impl GroupShard {
         copied.map_err(|error| Conflict::Refused(error.message.unwrap_or_else(|| error.code.name().to_owned())))
     }
 
-    /// Also removes a group that has nothing left.
+    /// Deletes a share-partition's copied state, and the group if it has nothing left.
     pub(in crate::group) fn delete_copied_share_partition(
         &mut self,
         now: Now,

@@ -19,7 +19,7 @@ use std::collections::BTreeMap;
 
 type Out = ShardOutput<GroupShard>;
 
-/// A reset to this offset lets the next load decide the start again.
+/// A reset to this offset lets the partition leader's next load decide the start again.
 const UNDECIDED: i64 = -1;
 
 /// The progress of a share-partition.
@@ -52,7 +52,8 @@ impl<L: CoordinatorLog> GroupCoordinator<L> {
         Ok(self.call(group_id, Access::Read, move |shard, _, out| shard.stable_share_offsets(&id, out)).await?)
     }
 
-    /// The progress of the share groups in those shards of this broker that respond.
+    /// The progress of the share groups in those of this broker's `__consumer_offsets` partitions
+    /// that respond.
     pub async fn all_share_offsets(&self) -> Vec<(GroupId, ShareOffsets)> {
         let list = |partition| self.runtime.call(partition, Access::Read, |shard, _, _| shard.all_share_offsets());
         let results = join_all(self.runtime.partitions().into_iter().map(list)).await;
@@ -159,7 +160,8 @@ impl GroupShard {
         request: &DeleteShareGroupOffsetsRequest,
         out: &mut Out,
     ) -> Result<Vec<DeletedTopic>, GroupError> {
-        self.with_share_group(now, &request.group_id, false, out, |group, cx| {
+        let create = false;
+        self.with_share_group(now, &request.group_id, create, out, |group, cx| {
             group.check_empty()?;
             let results = request.topics.iter().map(|topic| {
                 let topic_name = topic.topic_name.clone();
@@ -179,7 +181,8 @@ impl GroupShard {
         })
     }
 
-    /// Compares with the image, which also finds topics that were deleted during a failover.
+    /// Deletes the state of deleted topics. It compares with the image, which also finds topics
+    /// that were deleted during a failover.
     pub(in crate::group) fn drop_share_state_of_deleted_topics(&mut self, now: Now, out: &mut Out) {
         if self.image.cluster.history().is_recovering() {
             return;

@@ -39,14 +39,14 @@ impl StreamsGroup {
         self.endpoint_epoch = self.endpoint_epoch.map(|epoch| epoch.checked_add(1).unwrap_or(1));
     }
 
-    /// The epoch is not stored. It starts at a random value, so that a member's epoch from an
-    /// earlier coordinator does not pass for a current one.
+    /// The endpoint epoch, which is not stored. It starts at a random value, so that a member's
+    /// epoch from an earlier coordinator does not pass for a current one.
     pub fn current_endpoint_epoch(&mut self, cx: &mut GroupContext<'_>) -> i32 {
         let first = || if planted!(ReuseEndpointEpoch) { 1 } else { cx.random.random_range(1..i32::MAX) };
         *self.endpoint_epoch.get_or_insert_with(first)
     }
 
-    /// Takes time linear in the topology, whatever the number of members and tasks.
+    /// Takes a snapshot, in time linear in the topology, whatever the number of members and tasks.
     pub fn endpoints(&self) -> EndpointSnapshot {
         let inputs = self.topology.subtopologies().iter().map(|subtopology| {
             inputs(subtopology).map(|topic| (topic.clone(), self.layout.partition_count(topic))).collect()

@@ -1,4 +1,4 @@
-//! The state of one streams group, and what its shard calls: timers, commits and deletion.
+//! The state of one streams group, and what the coordinator calls: timers, commits and deletion.
 
 use super::layout::Layout;
 use super::members::{Member, Members};

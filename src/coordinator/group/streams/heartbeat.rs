@@ -1,4 +1,5 @@
-//! Handles one heartbeat: updates the member and the target, reconciles, and builds the response.
+//! Handles StreamsGroupHeartbeat: updates the member and the target, reconciles, and builds the
+//! response.
 
 use super::group::{StreamsGroup, restart_session};
 use super::members::{Member, TASK_OFFSET_BYTES};
@@ -75,7 +76,7 @@ impl StreamsGroup {
         Ok(HeartbeatOutcome { response, topics_to_create: self.topics_to_create(cx), endpoints })
     }
 
-    /// Returns the tasks that the member reports to own, if it reports any.
+    /// Checks the member's epoch, and returns the tasks that it reports to own, if it reports any.
     fn check_epoch_and_tasks(&self, request: &StreamsGroupHeartbeatRequest) -> Result<Option<Tasks>, GroupError> {
         let member = self.sender(request)?;
         let unknown_task = || GroupError::new(ErrorCode::InvalidRequest, "A reported task is not in the topology.");
@@ -103,7 +104,8 @@ impl StreamsGroup {
         if owned.iter().flatten().any(is_unknown) { Err(unknown_task()) } else { Ok(owned) }
     }
 
-    /// Task offsets are hints for the assignor, so those that exceed the memory budget are dropped.
+    /// Stores the reported task offsets. They are hints for the assignor, so those that exceed the
+    /// memory budget are dropped.
     fn store_task_offsets(&mut self, cx: &GroupContext<'_>, id: &MemberId, request: &StreamsGroupHeartbeatRequest) {
         if request.task_offsets.is_none() && request.task_end_offsets.is_none() {
             return;

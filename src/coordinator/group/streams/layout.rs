@@ -32,7 +32,7 @@ pub(super) struct Layout {
 }
 
 impl Layout {
-    /// `existing` returns the partition count of a topic that exists.
+    /// Computes the layout. `existing` returns the partition count of a topic that exists.
     pub fn new(topology: &Topology, existing: impl Fn(&str) -> Option<i32>) -> Self {
         let mut layout = Self::default();
         if let Err(problem) = layout.derive(topology, &existing) {

@@ -164,7 +164,7 @@ impl Members {
         self.by_id.values_mut().for_each(|member| member.acknowledgement.expect(now, &member.current));
     }
 
-    /// Returns whether the member's assignment may change.
+    /// Records what a member reports to own, and returns whether its assignment may change.
     pub fn observe_acknowledgement(&mut self, id: &str, now: Duration, owned: Option<&Tasks>) -> bool {
         self.by_id.get_mut(id).is_some_and(|member| member.acknowledgement.observe(now, &member.current, owned))
     }
@@ -185,7 +185,7 @@ impl Members {
         self.holders.get(&id).is_some_and(|holders| holders.iter().any(|(role, _)| *role == Role::Active))
     }
 
-    /// Counts at least `reserved_tasks` tasks.
+    /// Estimated memory, for at least `reserved_tasks` tasks.
     pub fn memory_bytes(&self, reserved_tasks: usize) -> usize {
         self.bytes + self.held_tasks.max(reserved_tasks) * TASK_BYTES
     }

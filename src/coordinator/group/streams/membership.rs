@@ -143,7 +143,7 @@ impl StreamsGroup {
         }
     }
 
-    /// Once every member has stopped, the application may start again.
+    /// Ends a requested shutdown once every member has stopped, so the application may restart.
     fn finish_shutdown(&mut self) {
         if self.members.iter().all(|(_, member)| member.is_away()) {
             self.shutdown_requested_by = None;
@@ -213,7 +213,7 @@ fn affects_assignment(old: &MemberMetadata, new: &MemberMetadata) -> bool {
     old.process_id != new.process_id || old.client_tags != new.client_tags
 }
 
-/// A heartbeat omits the fields that have not changed.
+/// The member's metadata after a heartbeat, which omits the fields that have not changed.
 fn updated_metadata(old: &MemberMetadata, beat: &Heartbeat) -> MemberMetadata {
     let request = &beat.request;
     let endpoint = request.user_endpoint.as_ref().map(|new| Endpoint { host: new.host.clone(), port: new.port });

@@ -105,14 +105,15 @@ pub(super) fn delete_member(cx: &mut GroupContext<'_>, group_id: &str, id: &str)
     }
 }
 
-/// The group must be empty.
+/// Writes the tombstones of a group, which must be empty.
 pub(super) fn delete_group(cx: &mut GroupContext<'_>, group_id: &str) {
     for record_type in [ASSIGNMENT_EPOCH, GROUP, TOPOLOGY] {
         cx.tombstone(record_type, &group_key(group_id));
     }
 }
 
-/// Accepts any subset of a group's records. A member with missing records expires like any other.
+/// Builds a group from any subset of its records. A member with missing records expires like any
+/// other.
 fn restore(id: GroupId, records: &[ModernRecord]) -> Result<Box<dyn ModernGroup>, DecodeError> {
     let mut group = StreamsGroup::new(id);
     let mut members: BTreeMap<MemberId, Member> = BTreeMap::new();

@@ -1,4 +1,4 @@
-//! Routes the requests of streams groups to their shard.
+//! Routes the requests of streams groups to the state of their `__consumer_offsets` partition.
 
 use super::endpoints::EndpointSnapshot;
 use super::group::StreamsGroup;
@@ -17,7 +17,8 @@ use rookery_raft::controller::NewTopic;
 #[derive(Debug)]
 pub struct HeartbeatOutcome {
     pub response: StreamsGroupHeartbeatResponse,
-    /// The handler creates them, because it acts for the client and can report errors to it.
+    /// Missing internal topics. The handler creates them, because it acts for the client and can
+    /// report errors to it.
     pub topics_to_create: Vec<NewTopic>,
     /// Set if the response still lacks its endpoints.
     pub(super) endpoints: Option<EndpointSnapshot>,
@@ -41,7 +42,7 @@ impl HeartbeatOutcome {
 }
 
 impl<L: CoordinatorLog> GroupCoordinator<L> {
-    /// Returns once all that the response reveals is committed.
+    /// StreamsGroupHeartbeat. Returns once all that the response reveals is committed.
     pub async fn streams_heartbeat(
         &self,
         request: StreamsGroupHeartbeatRequest,

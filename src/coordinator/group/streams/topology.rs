@@ -14,7 +14,8 @@ use rookery_protocol::topics::{is_legal_topic_name, is_reserved};
 use std::collections::{BTreeMap, BTreeSet};
 
 pub(super) const SUBTOPOLOGIES_MAX: usize = 4096;
-/// Every assignment record repeats the ids. Kafka Streams uses small numbers.
+/// The longest subtopology id, because every assignment record repeats the ids. Kafka Streams uses
+/// small numbers.
 const SUBTOPOLOGY_ID_BYTES_MAX: usize = 64;
 
 #[derive(Debug, Default)]
@@ -27,7 +28,7 @@ pub(super) struct Topology {
 }
 
 impl Topology {
-    /// The error is the message for STREAMS_INVALID_TOPOLOGY.
+    /// Validates a topology. The error is the message for STREAMS_INVALID_TOPOLOGY.
     pub fn new(mut record: StreamsGroupTopologyValue) -> Result<Self, String> {
         if record.epoch < 0 {
             return Err("the topology epoch is negative".into());
@@ -125,7 +126,7 @@ impl Topology {
         counts
     }
 
-    /// Includes what a group derives from the topology for each topic.
+    /// Estimated memory, with what a group derives from the topology for each topic.
     pub fn memory_bytes(&self) -> usize {
         self.memory_bytes
     }

@@ -1,4 +1,5 @@
-//! The checks of a heartbeat that need no group. They run before it enters the event loop.
+//! The checks of a StreamsGroupHeartbeat that need no group. They run before it enters the event
+//! loop.
 
 use super::layout::TASKS_MAX;
 use super::members::AWAY_EPOCH;

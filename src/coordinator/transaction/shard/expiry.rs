@@ -1,10 +1,12 @@
-//! Expires idle ids: after `transactional.id.expiration.ms`, or early at the memory limit.
+//! Expires idle transactional ids: after `transactional.id.expiration.ms`, or early at the memory
+//! limit.
 //!
 //! Both write the same tombstone. The id's producers can then neither write nor commit, and the
 //! next InitProducerId gets a new producer id. So an id never has two producers that can commit.
 //!
-//! A request that would exceed the limit expires the oldest ids of one holder in its own shard. A
-//! large holder has ids in every shard. The candidates are, in this order:
+//! A request that would exceed the limit expires the oldest ids of one *holder* (the application
+//! that an id is attributed to) in its own shard (partition of `__transaction_state`). A large
+//! holder has ids in every shard. The candidates are, in this order:
 //!
 //! 1. The heaviest holders that are large, down to half the size of the first.
 //! 2. The request's own holder, if it is large and would otherwise be refused.

@@ -1,4 +1,5 @@
-//! The calls of partition leaders. After a coordinator error, repeat the same request.
+//! The calls with which partition leaders load and write the state of share-partitions. After a
+//! coordinator error, repeat the same request.
 
 use super::ranges;
 use super::types::{
@@ -15,8 +16,9 @@ use rookery_raft::ids::TopicIdPartition;
 
 type Out = ShardOutput<GroupShard>;
 
-/// Even a repeated write waits, because the first attempt may not be committed yet. The size of the
-/// records depends on the stored pages, so the event loop counts it afterwards.
+/// The access of every write. Even a repeated one waits, because the first attempt may not be
+/// committed yet. The size of the records depends on the stored pages, so the event loop counts it
+/// afterwards.
 pub const WRITE: Access = Access::Write { bytes: 0 };
 
 impl<L: CoordinatorLog> GroupCoordinator<L> {
@@ -65,8 +67,9 @@ impl<L: CoordinatorLog> GroupCoordinator<L> {
         self.call(&id, Access::Read, move |shard, _, _| Ok(shard.check_share_states(&group_id, &tokens))).await?
     }
 
-    /// The share-partitions with records that await their dead-letter topic, in all shards of this
-    /// broker. The flag is set if a shard did not respond, for example because it is loading.
+    /// The share-partitions with records that await their dead-letter topic, in all of this
+    /// broker's `__consumer_offsets` partitions. The flag is set if one did not respond, for
+    /// example because it is loading.
     pub async fn archiving_share_partitions(&self) -> (Vec<SharePartitionKey>, bool) {
         let list =
             |partition| self.runtime.call(partition, Access::Read, |shard, _, _| shard.archiving_share_partitions());

@@ -1,8 +1,8 @@
 //! The unfinished ranges of one share-partition, divided into pages like the leaves of a B-tree.
 //!
 //! A page is named by its *bound*, and holds the ranges from the previous bound up to its own. The
-//! last page, the *tail*, is part of the head record, so most writes are one small record. Pages
-//! stay encoded in memory.
+//! last page, the *tail*, is part of the share-partition's main (*head*) record, so most writes are
+//! one small record. Pages stay encoded in memory.
 //!
 //! # Invariants
 //! - The tail always exists.

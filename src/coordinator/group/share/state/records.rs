@@ -1,4 +1,8 @@
-//! The records of delivery state. Their types are far above Kafka's, whose tools skip them.
+//! The records that store the state of share-partitions. Their types are far above Kafka's, whose
+//! tools skip them.
+//!
+//! A share-partition has one *head* record. Its unfinished ranges are divided into *pages*, each
+//! named by the offset at which it ends (its *bound*). The last page, the *tail*, is in the head.
 //!
 //! A key begins with the type and the group id, and a value with its version, 0. Numbers are
 //! big-endian, and ranges (see `range_codec`) fill the rest of a value.
@@ -32,7 +36,8 @@ const HEAD_BYTES: usize = 32;
 pub(super) struct TrackedTopic {
     /// Partitions from this number on were added later, and start at offset 0.
     pub partition_count: i32,
-    /// A coordinator with older metadata cannot conclude that the topic was deleted.
+    /// The metadata offset at which the topic existed. A coordinator with older metadata cannot
+    /// conclude that the topic was deleted.
     pub seen_at: MetadataOffset,
 }
 
@@ -93,7 +98,7 @@ impl StateRecord {
     }
 }
 
-/// `None` writes a tombstone.
+/// Writes a topic's record, or for `None` its tombstone.
 pub(super) fn put_topic(cx: &mut GroupContext<'_>, topic_id: TopicId, topic: Option<TrackedTopic>) {
     let value = topic.map(|topic| [&topic.partition_count.to_be_bytes()[..], &topic.seen_at.0.to_be_bytes()].concat());
     cx.put_fields(TOPIC, topic_id.0.as_bytes(), value.as_deref());
@@ -114,7 +119,7 @@ pub(super) fn delete_head(cx: &mut GroupContext<'_>, partition: TopicIdPartition
     cx.put_fields(HEAD, &partition_key(partition), None);
 }
 
-/// `None` writes a tombstone. The tail has no record of its own.
+/// Writes a page, or for `None` its tombstone. The tail has no record of its own.
 pub(super) fn put_page(cx: &mut GroupContext<'_>, partition: TopicIdPartition, bound: i64, page: Option<&Page>) {
     if bound != TAIL {
         let mut key = partition_key(partition);

@@ -1,4 +1,6 @@
 //! The share-partitions of one group. Each change is made in memory and written in the same event.
+//! A share-partition is stored as a *head* record and *pages* of unfinished ranges; the last page,
+//! the *tail*, is part of the head.
 //!
 //! Writes also apply at `group.state.max.bytes`, or a full queue could not drain. The response
 //! reports the shortage, and the leader then reads new records only into small share-partitions.
@@ -43,7 +45,7 @@ struct StoredPartition {
     pages: Pages,
 }
 
-/// Invariant: the topic of every partition is tracked.
+/// The state of a group's share-partitions. The topic of every partition is tracked.
 #[derive(Debug)]
 pub(in crate::group::share) struct DeliveryState {
     topics: BTreeMap<TopicId, TrackedTopic>,
@@ -380,7 +382,8 @@ impl DeliveryState {
     }
 }
 
-/// Older brokers limit the memory of a group, and the ranges of a share-partition.
+/// Whether `metadata.version` 7 is finalized. Older brokers limit the memory of a group, and the
+/// ranges of a share-partition.
 fn allows_large_state(image: &MetadataImage) -> bool {
     image.features.is_finalized(FeatureLevel::METADATA_7)
 }

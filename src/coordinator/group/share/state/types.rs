@@ -1,4 +1,5 @@
-//! What a partition leader and the coordinator exchange. The serde names are a peer format.
+//! What a partition leader and the coordinator exchange to load and write a share-partition's
+//! state. The serde names are sent between nodes.
 
 pub use super::range_codec::EncodedRanges;
 use crate::group::types::GroupId;

@@ -1,4 +1,5 @@
-//! Captures and imports the state of share-partitions; see [`crate::group::saved`].
+//! Captures and imports the state of share-partitions for a restore point (a backup in the tiered
+//! storage bucket); see [`crate::group::saved`].
 
 use super::{DeliveryState, StoredPartition};
 use crate::group::mirrored::Origin;
@@ -12,7 +13,7 @@ use crate::{Now, ShardOutput};
 use rookery_raft::ids::TopicIdPartition;
 
 impl GroupShard {
-    /// Returns where the next page starts.
+    /// Adds share-group state to a page, and returns where the next page starts.
     pub(in crate::group) fn capture_queues(
         &self,
         first_group: &str,
@@ -28,7 +29,8 @@ impl GroupShard {
     }
 
     pub(in crate::group) fn import_queue(&mut self, now: Now, saved: &SavedQueue, out: &mut ShardOutput<Self>) {
-        let imported = self.with_share_group_unchecked(now, &saved.group, true, out, |group, cx| {
+        let create = true;
+        let imported = self.with_share_group_unchecked(now, &saved.group, create, out, |group, cx| {
             group.state.import(cx, saved);
             Ok(())
         });
