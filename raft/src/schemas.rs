@@ -1,5 +1,9 @@
 //! The built-in schema registry's claim on `_schemas`, and the configs of schema validation.
 //!
+//! While the registry *claims* the topic, only it may write there. The claim's *id epoch* changes
+//! whenever records may have been lost, so that the registry skips the schema ids that it may
+//! already have assigned. The epoch is a *stamp*, which identifies one controller decision.
+//!
 //! | the topic is | becomes | by |
 //! |---|---|---|
 //! | absent | claimed | [`SchemasCommand::Create`] |

@@ -35,7 +35,7 @@ pub fn command(template: &str, values: &[&dyn Display]) -> String {
     [leading, options, trailing].concat().join(" ")
 }
 
-/// `console/lib/shell-word.js` is the inverse.
+/// Quotes `word` for a shell, if it needs that. `console/lib/shell-word.js` is the inverse.
 fn quote(word: &str) -> String {
     let is_plain = |c: char| c.is_alphanumeric() || "-_.,:/@+=".contains(c);
     let is_printable = |c: char| c.is_alphanumeric() || c == ' ' || (c.is_ascii_graphic() && c != '`');

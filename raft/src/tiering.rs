@@ -1,5 +1,9 @@
 //! The metadata of tiered storage (KIP-405): the claim on a bucket, and one pointer per partition.
 //!
+//! A cluster *claims* a bucket to become its only writer. A partition's *pointer* names the part of
+//! its log that is in the bucket. A *rehearsal* is a restored cluster that only reads the bucket.
+//! The *sweep* deletes the objects that are no longer needed.
+//!
 //! Nothing here contacts the bucket. Segments are listed in manifests, which are objects too.
 //!
 //! | the bucket is | becomes | by |

@@ -27,11 +27,12 @@ use std::time::Duration;
 use tokio::time::timeout;
 
 const BODY_BYTES_MAX: usize = 1 << 20;
-/// A schema of 1 MiB grows when it is quoted in JSON.
+/// The body limit of the schema registry. A schema of 1 MiB grows when it is quoted in JSON.
 const SCHEMA_BODY_BYTES_MAX: usize = 2 << 20;
-/// About 6,000 objects, or 65,000 other values.
+/// The memory limit of a parsed JSON tree: about 6,000 objects, or 65,000 other values.
 const TREE_BYTES_MAX: usize = 4 << 20;
-/// Clients that have not logged in must not use up the memory for requests.
+/// The body limit of clients that have not logged in, which must not use up the memory for
+/// requests.
 const PUBLIC_BODY_BYTES_MAX: usize = 16 << 10;
 const GZIP_STEP_BYTES: u64 = 32 << 10;
 const DISCARD_TIMEOUT: Duration = Duration::from_secs(2);
@@ -150,7 +151,8 @@ pub fn too_large(subject: &str, bytes_max: usize) -> Problem {
     Problem::new(StatusCode::PAYLOAD_TOO_LARGE, format!("{subject} is larger than {bytes_max} bytes{hint}"))
 }
 
-/// Fails for another compression. Other values pass, because some clients name a charset here.
+/// Whether the `Content-Encoding` is gzip. Fails for another compression. Other values pass,
+/// because some clients name a charset here.
 pub fn is_gzip(headers: &HeaderMap) -> Result<bool, Problem> {
     let encoding = headers.get(header::CONTENT_ENCODING).and_then(|value| value.to_str().ok());
     match encoding.unwrap_or_default().to_ascii_lowercase().as_str() {

@@ -72,12 +72,12 @@ impl Bounds {
         self.connections - self.connections / 8
     }
 
-    /// The number of receives that may wait for records.
+    /// The number of share group receives (long polls) that may wait for records.
     pub fn long_polls(self) -> usize {
         self.connections / 2
     }
 
-    /// The number of tails of one client that may wait for records.
+    /// The number of one client's tails (searches that follow a topic's end) that may wait.
     pub fn tails(self) -> usize {
         self.connections.div_ceil(8)
     }

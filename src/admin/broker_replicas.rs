@@ -122,7 +122,7 @@ async fn list_broker_replicas(
     listing.await?
 }
 
-/// In the order of topic names and partition numbers.
+/// The partitions with a replica on `broker`, in the order of topic names and partition numbers.
 fn hosted(image: &MetadataImage, broker: NodeId) -> impl Iterator<Item = (&str, i32, &PartitionRegistration)> {
     let topics = image.topics.iter_by_name();
     let all = topics.flat_map(|topic| topic.iter().map(move |(number, state)| (&*topic.name, number, &**state)));

@@ -55,7 +55,7 @@ pub struct Caller {
     identity: Identity,
     /// Such as `GET /metrics`.
     route: Arc<str>,
-    /// `None` without an authorizer.
+    /// Decides the caller's ACL checks; `None` without an authorizer.
     access: Option<Arc<Access>>,
     kafka: Arc<Kafka>,
 }
@@ -274,7 +274,7 @@ impl Caller {
         self.node.authenticator()
     }
 
-    /// Fails with SECURITY_DISABLED if there is none.
+    /// The authorizer. Fails with SECURITY_DISABLED if there is none.
     pub fn authorizer(&self) -> Result<&Arc<Authorizer>, Problem> {
         self.access.as_deref().map(Access::authorizer).ok_or_else(|| {
             Problem::refused(ErrorCode::SecurityDisabled, "no authorizer is configured: set authorizer.class.name")

@@ -38,7 +38,8 @@ use tokio_util::sync::CancellationToken;
 
 /// The grace period at shutdown. A probe would not wait longer for its response anyway.
 const DRAIN_MAX: Duration = Duration::from_secs(2);
-/// A probe sends its request as soon as it connects. A silent client would block the next probe.
+/// The time limit for a probe's request head. A probe sends it as soon as it connects, and a silent
+/// client would block the next probe.
 const PROBE_HEAD_TIME: Duration = Duration::from_secs(1);
 /// The size of a connection's read buffer, which limits the head of a request.
 pub(super) const BUFFER_BYTES: usize = 32 << 10;

@@ -2,8 +2,8 @@
 //!
 //! Routes send ordinary Kafka requests, so each check and each error exists once, in the handlers.
 //! They name a broker, a partition or a group; addresses and connections stay in this file. Leaders
-//! and coordinators come from this node's metadata. Requests travel in envelopes, with the caller's
-//! principal.
+//! and coordinators come from this node's metadata. Requests travel in envelopes, which add the
+//! caller's principal.
 //!
 //! [`Kafka::send_once`], [`Kafka::describe_groups`] and [`Kafka::log_dirs`] make one attempt at a
 //! given broker. The other requests are retried until the client's retry timeout. Requests for
@@ -35,15 +35,17 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
 
-/// Longer than the timeouts inside Kafka requests, and shorter than that of a whole HTTP request.
+/// The wait for one response. Longer than the timeouts inside Kafka requests, and shorter than that
+/// of a whole HTTP request.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(15);
 const CONNECTIONS_MAX: usize = 16;
 /// Bounds the brokers that one attempt tries, in case the whole cluster is down.
 const BROKERS_TRIED_MAX: usize = 3;
-/// With several log directories, a new leader serves only after a few controller round trips.
-/// Commands wait 10 s for a response.
+/// How long an operation is retried. With several log directories, a new leader serves only after a
+/// few controller round trips. Commands wait 10 s for a response.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(8);
-/// Covers a failover. A leader that is missing or unreachable for longer will not be back soon.
+/// How long a missing or unreachable leader is retried. That covers a failover; a leader that is
+/// gone for longer will not be back soon.
 const OUTAGE_TIMEOUT: Duration = Duration::from_secs(3);
 const CATCH_UP_POLL_INTERVAL: Duration = Duration::from_millis(50);
 const LOG_DIRS_TIMEOUT: Duration = Duration::from_secs(5);
@@ -100,7 +102,8 @@ impl Kafka {
         }
     }
 
-    /// For diagnostics, which report a failure instead of waiting for its end.
+    /// A client that makes one attempt, for diagnostics, which report a failure instead of waiting
+    /// for its end.
     pub fn without_retries(&self) -> Self {
         self.with_retry_timeout(Duration::ZERO)
     }
@@ -125,7 +128,8 @@ impl Kafka {
         self.retries().run(&allows, attempt).await
     }
 
-    /// Only a leader or a coordinator that is getting ready gets the whole retry timeout.
+    /// Whether to retry after `error`. Only a leader or a coordinator that is getting ready gets
+    /// the whole retry timeout.
     pub fn keeps_waiting(&self, error: &ClientError, began: Instant) -> bool {
         began.elapsed() < self.outage_timeout
             || Repeat::IfLeaderChanges.allows(error, true)

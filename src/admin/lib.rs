@@ -149,7 +149,8 @@ pub trait NodeView: Send + Sync + 'static {
     fn performance_warnings(&self) -> Vec<String> {
         Vec::new()
     }
-    /// The progress of the scrub, as JSON; `None` if the node has no partition logs.
+    /// The progress of the scrub (the check of the logs for corruption), as JSON; `None` if the
+    /// node has no partition logs.
     fn scrub(&self) -> Option<serde_json::Value>;
     /// The cluster as this node sees it. Probes the voters.
     fn cluster(&self) -> BoxFuture<'_, ClusterView>;
@@ -160,7 +161,7 @@ pub trait NodeView: Send + Sync + 'static {
     fn image(&self) -> Arc<MetadataImage>;
     /// The active controller, if this node knows one.
     fn controller(&self) -> Option<NodeId>;
-    /// The input of an explanation or a health check. Probes the voters.
+    /// This node's view of the cluster, for an explanation or a health check. Probes the voters.
     fn scene(&self) -> BoxFuture<'_, Scene>;
     /// The peer addresses of the other nodes that gossip considers alive.
     fn live_peers(&self) -> Vec<(NodeId, std::net::SocketAddr)> {
@@ -253,13 +254,14 @@ struct Api {
     streams: Arc<Slots<ClientKey>>,
     /// Permits for receives that wait.
     long_polls: Arc<Semaphore>,
-    /// Permits for tails that wait.
+    /// Permits for tails (searches that follow a topic's end) that wait.
     tails: Arc<Slots<ClientKey>>,
     /// Permits for threads that run the filter of a record search.
     filter_threads: Arc<Slots<Tenant>>,
     /// Permits for previews, which any Kafka client may request.
     previews: Arc<Semaphore>,
-    /// Held for each step of a redrive, so that a retried request does not overlap the first.
+    /// Held for each step of a redrive of dead letters, so that a retried request does not overlap
+    /// the first.
     redrive: Arc<Mutex<()>>,
     known_groups: Arc<v3::KnownGroups>,
     bounds: Bounds,

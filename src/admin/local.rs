@@ -1,4 +1,5 @@
-//! [`LocalAdmin`]: applies declared resources from inside a node.
+//! [`LocalAdmin`]: applies the resources that the files of `apply.files` declare, such as topics,
+//! from inside a node.
 //!
 //! It acts as the node itself, so it needs no credentials, and works without an HTTP listener.
 

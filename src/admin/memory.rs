@@ -29,7 +29,8 @@ const SMALL: usize = 32 << 10;
 /// Bytes of memory per byte of a body: the body, its parsed form, and the Kafka request built from
 /// it.
 pub const BODY_COST: usize = 3;
-/// Even the smallest node takes one of Fluent Bit's chunks, which have about 2 MB before encoding.
+/// The lowest size limit of a produce request. Even the smallest node takes one of Fluent Bit's
+/// chunks, which have about 2 MB before encoding.
 const PRODUCE_BYTES_MIN: usize = 4 << 20;
 const FETCH_WAIT_MAX: Duration = Duration::from_secs(5);
 

@@ -1,4 +1,5 @@
-//! Operations on the responding node only: its scrub and its log level.
+//! Operations on the responding node only: its scrub (a check of its logs for corruption) and its
+//! log level.
 
 use crate::extract::JsonBody;
 use crate::routing::routes;

@@ -152,7 +152,8 @@ pub struct Listing<F> {
 }
 
 impl<F: DeserializeOwned> Listing<F> {
-    /// With `#[serde(flatten)]` instead, numbers would not parse and unknown names would pass.
+    /// Parses the query. With `#[serde(flatten)]` instead, numbers would not parse and unknown
+    /// names would pass.
     fn parse(uri: &Uri) -> Result<Self, Problem> {
         let Query(mut query) = Query::<SummaryQuery>::try_from_uri(uri)?;
         named::limit(query.limit)?;

@@ -48,7 +48,8 @@ async fn in_sync(caller: Caller) -> Response {
     readiness(&caller, caller.view().not_in_sync())
 }
 
-/// The status is public. Reasons and warnings name topics and files, so they are not.
+/// The response to a readiness probe. Its status is public. Reasons and warnings name topics and
+/// files, so they need Describe on the cluster.
 fn readiness(caller: &Caller, reasons: Vec<String>) -> Response {
     let (code, status) =
         if reasons.is_empty() { (StatusCode::OK, "ready") } else { (StatusCode::SERVICE_UNAVAILABLE, "not ready") };

@@ -20,7 +20,8 @@ use utoipa::ToSchema;
 
 pub(super) const PROBLEM_JSON: &str = "application/problem+json";
 pub(super) const JSON: &str = "application/json";
-/// An error may quote a large request, and no memory pool covers its response.
+/// The length limit of `detail`. An error may quote a large request, and no memory pool covers its
+/// response.
 const DETAIL_CHARS_MAX: usize = 64 << 10;
 
 /// An error, as `application/problem+json` (RFC 9457).

@@ -16,7 +16,8 @@ use tokio::time::{Instant, timeout_at};
 
 /// Concurrent requests to leaders for one HTTP request.
 pub const CONCURRENCY: usize = 16;
-/// A leader that hangs must not hide the other partitions.
+/// The time limit for the leaders' reports, so that one that hangs does not hide the other
+/// partitions.
 const REPORTS_TIMEOUT: Duration = Duration::from_secs(5);
 pub const RETENTION_REMEDY: &str = "start more consumers, raise the topic's retention, or delete an unused queue";
 /// Bytes of a key in a sentence.

@@ -16,7 +16,7 @@ use std::time::Duration;
 use tokio::time::{sleep, timeout};
 use utoipa_axum::router::OpenApiRouter;
 
-/// Shorter than the time for which a broker waits for a controller.
+/// The wait for DescribeQuorum. Shorter than the time for which a broker waits for a controller.
 const CONTROLLER_TIMEOUT: Duration = Duration::from_secs(5);
 /// The voters are probed only if the controller has not responded within this time.
 const PROBE_AFTER: Duration = Duration::from_millis(500);

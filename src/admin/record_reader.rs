@@ -97,7 +97,8 @@ pub async fn fetch(
     within(FETCH_TIMEOUT, fetched).await?.ok_or_else(used_up)
 }
 
-/// `expected` is the memory to reserve. `None` means that it did not become free in time.
+/// Fetches after reserving `expected` bytes of memory. `None` means that they did not become free
+/// in time.
 async fn fetch_within_memory(
     api: &Api,
     leader: &Leader<'_>,
@@ -193,7 +194,8 @@ pub struct PlainBatches {
 }
 
 impl PlainBatches {
-    /// `fetched` is the response to a fetch at the start of `range`.
+    /// Decompresses the first batches of `fetched`, the response to a fetch at the start of
+    /// `range`.
     pub async fn decompress(
         decompressors: &Decompressors,
         fetched: PartitionData,
@@ -299,7 +301,7 @@ impl<'a> RecordReader<'a> {
         Ok(page)
     }
 
-    /// Also returns the memory that the page takes.
+    /// Fetches a page, and also returns the memory that it takes.
     async fn read(&mut self, id: &TopicPartition, offset: i64) -> Result<(RecordPage, usize), Problem> {
         let Fetched { data: fetched, memory: _fetch_memory, .. } =
             fetch(self.api, self.kafka, id, Some(offset), READER_FETCH_BYTES, IsolationLevel::ReadUncommitted).await?;

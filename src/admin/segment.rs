@@ -1,4 +1,4 @@
-//! The names `.` and `..` in request paths.
+//! Lets a request path contain a resource that is named `.` or `..`.
 
 use axum::http::Uri;
 

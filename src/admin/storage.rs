@@ -48,7 +48,8 @@ struct StorageQuery {
 }
 
 impl StorageQuery {
-    /// Includes fenced brokers, because a failed disk may be why they are fenced.
+    /// The brokers to query. Includes fenced ones, because a failed disk may be why they are
+    /// fenced.
     fn brokers(&self, image: &MetadataImage) -> Result<Vec<NodeId>, Problem> {
         match self.broker.map(NodeId) {
             None => Ok(image.cluster.brokers().map(|broker| broker.id()).collect()),

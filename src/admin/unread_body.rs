@@ -39,8 +39,9 @@ impl UnreadBody {
         (request.map(|body| WatchedBody { body: Body::new(body), rest: Some(sender) }), unread)
     }
 
-    /// If the body is too large or too late, the response announces the end of the connection. A
-    /// body that a streamed response still reads is left alone.
+    /// Reads and drops the rest of the body. If the body is too large or too late, the response
+    /// announces the end of the connection. A body that a streamed response still reads is left
+    /// alone.
     pub async fn discard(mut self, response: &mut HeaderMap) {
         let Ok(rest) = self.rest.try_recv() else { return };
         let is_discarded = !self.expects_continue

@@ -1,4 +1,5 @@
-//! Mirrors (`/admin/v1/mirrors`).
+//! The bodies of `/admin/v1/mirrors`. A mirror copies topics from another cluster at the same
+//! offsets.
 
 use crate::AclBinding;
 use rookery_base::untrusted_json;

@@ -1,4 +1,4 @@
-//! Decides which of the waiting moves start now.
+//! Decides which of the balancer's planned reassignments (*moves*) start now, within its limits.
 
 use super::config::Config;
 use super::copies::Copies;
@@ -8,9 +8,10 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 const HOUR: Duration = Duration::from_secs(3600);
-/// Keeps each command short, because heartbeats wait for it in the controller.
+/// The most moves in one command. Heartbeats wait for it in the controller, so it must be short.
 const STARTS_PER_STEP: usize = 500;
-/// Each new leader interrupts the partition's clients briefly.
+/// The rate limit of moves that only reorder replicas. Each new leader interrupts the partition's
+/// clients briefly.
 const REORDERS_PER_SECOND: usize = 100;
 /// A follower cannot throttle a partition that fits into one fetch, so starts are spaced out by the
 /// time that this first fetch may take.
@@ -26,6 +27,7 @@ pub(super) struct Candidate<'a> {
     pub is_budgeted: bool,
 }
 
+/// What the limits remember between passes.
 #[derive(Default)]
 pub(super) struct Admission {
     /// When each broker may start its next copy.

@@ -196,7 +196,8 @@ pub enum MetadataRecord {
     RecoveryFinished,
     /// A log directory that the finished recovery never listed has returned.
     RecoveryResumed,
-    /// A broker has synced a stamp with this offset to its directory.
+    /// A broker has synced a stamp, which identifies the controller decision at this offset, to its
+    /// directory.
     StampSynced { broker: NodeId, directory: DirectoryId, offset: MetadataOffset },
     /// A voter has no broker role.
     DedicatedController(NodeId),
@@ -210,9 +211,10 @@ pub enum MetadataRecord {
     SlowDisk { broker: NodeId, is_slow: bool },
     /// A change of a mirror, or of one of its topics or partitions.
     Mirror(Box<MirrorRecord>),
-    /// The schema registry claims this topic, or none. `skips_ids` replaces its id epoch.
+    /// The schema registry becomes the only writer of this topic, or of none. `skips_ids` replaces
+    /// its id epoch, so that it skips the schema ids that it may have assigned.
     SchemaRegistry { topic: Option<TopicId>, skips_ids: bool },
-    /// A change of the bucket claim, or of a partition's remote pointer.
+    /// A change of the cluster's ownership of its bucket, or of the part of a partition in it.
     Tiering(TieringRecord),
     /// Replaces the stored groups of a user.
     Memberships { user: String, groups: UserGroups },

@@ -1,4 +1,4 @@
-//! A partition's state as the log carries it.
+//! A partition's state and its changes, as the metadata log stores them.
 
 use super::codec::{Decoder, Encoder, RecordError};
 use crate::ids::{DirectoryId, LeaderEpoch, NodeId, PartitionEpoch, TopicId};

@@ -124,11 +124,12 @@ pub enum Cause {
     MirrorCoordinator,
     /// The leader of a mirrored partition reported its log.
     MirrorLeader,
-    /// An operator changed the schema registry's claim or id epoch.
+    /// An operator changed the schema registry's ownership of `_schemas`, or made it skip ids.
     RegistryChanged,
-    /// Remote pointers changed, or records were restored. A pointer change alone creates no event.
+    /// The part of a log that is in the bucket changed, or records were restored. The former alone
+    /// creates no event.
     TieringChanged,
-    /// The bucket was claimed or released.
+    /// The cluster took or gave up the ownership of its tiered storage bucket.
     BucketClaimChanged,
 }
 
@@ -159,7 +160,7 @@ impl FenceReason {
         Self::ALL.into_iter().find(|reason| *reason as u8 == id)
     }
 
-    /// For metrics.
+    /// The name in metrics.
     pub fn name(self) -> &'static str {
         match self {
             Self::ConnectionClosedAndRefused => "connection_closed_and_refused",
@@ -272,8 +273,9 @@ impl fmt::Display for Cause {
 }
 
 impl Cause {
-    /// Released nodes know only the tags up to 23. Further causes are therefore stored like
-    /// `IsrProposed`, with a leader id below -1, which no broker has.
+    /// Writes the cause's tag and fields. Released nodes know only the tags up to 23. Further
+    /// causes are therefore stored like `IsrProposed`, with a leader id below -1, which no broker
+    /// has.
     fn encode(self, out: &mut Encoder) {
         let leader_id = |out: &mut Encoder, id: i32| {
             out.u8(13);

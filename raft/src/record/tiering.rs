@@ -1,5 +1,8 @@
 //! The records of tiered storage, in the log and in snapshots (`metadata.version` 7).
 //!
+//! A cluster *claims* a bucket to become its only writer. Each partition then has a *pointer* to
+//! the manifest, an object that lists its uploaded segments.
+//!
 //! A record is MessagePack with structs as arrays. So field order is a stored format, and an
 //! unknown field or variant is an error.
 
@@ -12,7 +15,8 @@ use uuid::Uuid;
 pub enum TieringRecord {
     Claim(BucketClaim),
     Released(Uuid),
-    /// Only in snapshots. Replay derives it from the record that makes the topic tiered.
+    /// The metadata offset since which a topic is tiered. Only in snapshots: replay derives it from
+    /// the record that makes the topic tiered.
     Topic {
         id: TopicId,
         since: MetadataOffset,

@@ -34,7 +34,7 @@ impl UserGroups {
     /// The user is in further groups, none of which an ACL names at present.
     pub const UNLISTED: &'static str = "(others)";
 
-    /// The names have no prefix. An error quotes none of them.
+    /// Validates group names, which have no `Group:` prefix. An error quotes none of them.
     pub fn new<S: AsRef<str>>(names: impl IntoIterator<Item = S>) -> Result<Self, String> {
         let mut principals = BTreeSet::new();
         let mut bytes = 0;

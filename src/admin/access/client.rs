@@ -15,7 +15,7 @@ pub struct ClientConnection {
     pub is_tls: bool,
     /// The principal of the client's certificate.
     pub certificate: Option<Principal>,
-    /// The principal and listener of the Kafka connection, for a request through the tunnel.
+    /// The principal and listener of the Kafka connection, for a request that is tunneled over one.
     pub(super) kafka_login: Option<(Principal, Arc<str>)>,
     /// Cancelled when the connection is no longer a pending login.
     pub admitted: CancellationToken,
@@ -46,9 +46,9 @@ pub struct Remote {
 }
 
 impl Remote {
-    /// Only a trusted proxy's `X-Forwarded-*` headers count. Each proxy appends to them, so
-    /// everything before the last untrusted address is the client's own claim. `None` if the
-    /// proxy's entry is not an address.
+    /// Determines the client of a request. Only a trusted proxy's `X-Forwarded-*` headers count.
+    /// Each proxy appends to them, so everything before the last untrusted address is the client's
+    /// own claim. `None` if the proxy's entry is not an address.
     pub fn of(connection: &ClientConnection, headers: &HeaderMap, is_trusted: impl Fn(IpAddr) -> bool) -> Option<Self> {
         let mut remote = Self {
             address: connection.address,

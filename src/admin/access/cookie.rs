@@ -26,12 +26,12 @@ use std::sync::Arc;
 
 const NAME: &str = "rookery-session";
 const PART_BYTES: usize = 3800;
-/// More parts would not fit into the head of a request.
+/// The most cookies that one value is split into. More would not fit into the head of a request.
 const PARTS_MAX: usize = 9;
 
 pub type SetCookies = AppendHeaders<Vec<(HeaderName, String)>>;
 
-/// Changes with a user's password. It is secret.
+/// A secret value that changes with a user's password.
 pub type Fingerprint = [u8; 32];
 
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -143,7 +143,8 @@ impl Cookies {
     }
 }
 
-/// JSON has no zero byte, so no byte can move between the claims and the digests.
+/// The input of the HMAC. JSON has no zero byte, so no byte can move between the claims and the
+/// digests.
 fn signed_message(claims: &[u8], digests: &[u8], password: Option<Fingerprint>) -> Vec<u8> {
     let separator: &[u8] = if digests.is_empty() { &[] } else { &[0] };
     [&password.unwrap_or_default(), claims, separator, digests].concat()

@@ -18,7 +18,8 @@ pub enum Freshness {
 }
 
 impl Freshness {
-    /// `route` is the path with its placeholders. Probes and sessions do not pass this check.
+    /// The metadata that a route needs. `route` is the path with its placeholders. Probes and
+    /// sessions do not pass this check.
     pub fn of(route: &str) -> Self {
         match route.strip_prefix("/admin/v1/").unwrap_or(route) {
             "/metrics" | "health" | "cluster" | "scrub" | "log/level" => Self::Any,
@@ -41,7 +42,7 @@ impl Freshness {
     }
 }
 
-/// Outdated metadata cannot prove that something does not exist.
+/// Turns a 404 into a 503: outdated metadata cannot prove that something does not exist.
 pub fn check_outdated_response(status: StatusCode) -> Result<(), Problem> {
     if status == StatusCode::NOT_FOUND { Err(not_caught_up()) } else { Ok(()) }
 }

@@ -10,7 +10,8 @@ use rookery_raft::image::{AclsImage, AclsRevision};
 use rookery_raft::record::UserGroups;
 use std::collections::HashMap;
 
-/// A user who can name a group at the provider must not find a name with another group's digest.
+/// The length of a digest. A user who can name a group at the provider must not be able to find a
+/// name with another group's digest.
 const DIGEST_BYTES: usize = 10;
 /// Up to this size, the cookie holds the names themselves.
 const NAMES_BYTES_MAX: usize = 2000;

@@ -206,7 +206,7 @@ impl Authenticator {
         Ok(())
     }
 
-    /// `None` for a caller that may stay anonymous.
+    /// Verifies the request's credential. `None` for a caller that may stay anonymous.
     async fn authenticate(
         &self,
         connection: &ClientConnection,
@@ -307,7 +307,7 @@ pub(super) enum Authorization<'a> {
     Bearer(&'a str),
 }
 
-/// RFC 7617 and RFC 6750.
+/// Parses a Basic (RFC 7617) or Bearer (RFC 6750) header value.
 pub(super) fn parse_authorization(value: &str) -> Option<Authorization<'_>> {
     let (scheme, credentials) = value.split_once(' ')?;
     match scheme.to_ascii_lowercase().as_str() {

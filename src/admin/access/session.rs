@@ -26,7 +26,8 @@ use tokio::time::{Instant, sleep_until};
 use utoipa::ToSchema;
 use utoipa_axum::router::OpenApiRouter;
 
-/// A logout needs no ACL, so this limits the metadata writes that any user can cause.
+/// The interval between stored logouts. A logout needs no ACL, so this limits the metadata writes
+/// that any user can cause.
 const LOGOUT_INTERVAL: Duration = Duration::from_millis(50);
 const TIMEOUT: Duration = Duration::from_secs(8);
 

@@ -1,9 +1,11 @@
-//! What each route needs. A route that is not listed here is denied to everyone.
+//! The login and the ACLs that each HTTP route needs. A route that is not listed here is denied to
+//! everyone.
 
 use Need::{Cluster, Group, Subject, Topic, Transaction};
 use Rule::{AsCaller, AsNode, Public, Session};
 use rookery_raft::record::AclOperation::{self, Alter, AlterConfigs, Delete, Describe, DescribeConfigs, Read, Write};
 
+/// Who may call a route, and with whose rights its Kafka requests run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Rule {
     /// Needs no login.
@@ -28,14 +30,15 @@ pub enum Need {
     Subject(AclOperation),
 }
 
-/// As in Kafka, Describe on the cluster reveals the names of all topics and groups.
+/// The rule of diagnostic routes. As in Kafka, Describe on the cluster reveals the names of all
+/// topics and groups.
 pub const DIAGNOSTIC: Rule = AsNode(&[Cluster(Describe)]);
 /// The route shows what Kafka shows to every client, or only what the caller may describe.
 const FILTERED: Rule = AsCaller(&[]);
 /// Either of two ACLs allows it, which the Kafka handler checks before anything else.
 const BROKER_DECIDES: Rule = AsCaller(&[]);
 
-/// `route` is the path with its placeholders.
+/// The rule of a route. `route` is the path with its placeholders.
 pub fn rule(method: &str, route: &str) -> Option<Rule> {
     if let Some(route) = route.strip_prefix("/admin/v1/") {
         return admin(method, route);
@@ -201,8 +204,8 @@ fn consumer_group(method: &str, route: &str) -> Option<Rule> {
     })
 }
 
-/// Most of these bypass the Kafka handlers. They check Read on every topic that the body, a
-/// receipt, a dead letter or the group's config names.
+/// The rules of the share group routes. Most of them bypass the Kafka handlers, and check Read on
+/// every topic that the body, a receipt, a dead letter or the group's config names.
 fn share_group(method: &str, route: &str) -> Option<Rule> {
     Some(match (method, route) {
         ("GET", "" | "/partitions" | "/dead-letters") => AsCaller(&[Group(Describe)]),

@@ -1,4 +1,5 @@
-//! Runs a request that a Kafka listener has authenticated (`security/tunnel.rs`).
+//! Runs an HTTP API request that arrived over an authenticated Kafka connection
+//! (`security/tunnel.rs`).
 
 use super::ClientConnection;
 use axum::Router;
@@ -13,7 +14,7 @@ use rookery_security::tunnel::{RESPONSE_BYTES_MAX, Routes, TunnelRequest, Tunnel
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// No memory pool covers a streamed response once it is gathered.
+/// The size limit of a streamed response, which is buffered here outside any memory pool.
 const STREAM_BYTES_MAX: usize = 64 << 10;
 
 /// Offers `app` to the Kafka handlers until the result is dropped.

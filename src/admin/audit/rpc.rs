@@ -11,7 +11,8 @@ use serde::{Deserialize, Serialize};
 use std::time::Duration;
 use tokio::time::timeout;
 
-/// From `metadata.version` 5. The response is a `Result<T, String>`; `T` depends on the request.
+/// The request to another node. From `metadata.version` 5. The response is a `Result<T, String>`;
+/// `T` depends on the request.
 const AUDIT: Rpc<Request, Raw> = Rpc::repeatable(Lane::Replication, kind::AUDIT);
 const SEARCH_MAX: Duration = Duration::from_secs(8);
 const VERIFY_MAX: Duration = Duration::from_secs(50);
@@ -21,7 +22,8 @@ const FLUSH_MAX: Duration = Duration::from_secs(2);
 #[derive(Serialize, Deserialize)]
 enum Request {
     Search(AuditQuery),
-    /// The calling node supplies the anchor from its own metadata.
+    /// Checks the log against its anchor: the last known entry, which the calling node takes from
+    /// its own metadata.
     Verify(Option<AuditAnchor>),
 }
 

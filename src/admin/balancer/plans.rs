@@ -82,7 +82,8 @@ fn planned_move(planned: &Move, is_applicable: bool) -> PlannedMove {
     }
 }
 
-/// The controller checks the rest, against its own metadata.
+/// Validates one move of a submitted plan. The controller checks the rest, against its own
+/// metadata.
 fn proposal(planned: &PlannedMove, image: &MetadataImage) -> Result<ProposedMove, Problem> {
     let invalid = |why: &str| Problem::bad_request(format!("{}-{}: {why}", planned.topic, planned.partition));
     let epoch =

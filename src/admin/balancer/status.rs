@@ -111,6 +111,7 @@ async fn set_balancer_mode(
 ) -> Result<StatusCode, Problem> {
     let change = (SmolStr::new("balancer.mode"), Some(SmolStr::new(mode)));
     let cluster = ConfigResource::cluster();
-    caller.kafka().alter_configs(&cluster, &configs::alter(&cluster, [change], false)).await?;
+    let validate_only = false;
+    caller.kafka().alter_configs(&cluster, &configs::alter(&cluster, [change], validate_only)).await?;
     Ok(StatusCode::NO_CONTENT)
 }

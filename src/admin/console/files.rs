@@ -26,7 +26,7 @@ pub struct ConsoleFile {
     pub gzip: Option<Bytes>,
 }
 
-/// `path` is relative to `console/`.
+/// The file at `path`, which is relative to `console/`.
 pub async fn get(path: &str) -> Option<ConsoleFile> {
     static CACHE: Mutex<BTreeMap<String, ConsoleFile>> = Mutex::new(BTreeMap::new());
     // One spelling per file bounds the cache, and keeps a debug build inside the directory.
@@ -47,7 +47,7 @@ pub async fn get(path: &str) -> Option<ConsoleFile> {
     Some(file)
 }
 
-/// `None` for files that only developers need, such as type declarations.
+/// The media type of a file; `None` for those that only developers need, such as type declarations.
 fn content_type(path: &str) -> Option<&'static str> {
     Some(match path.rsplit_once('.') {
         Some((_, "html")) => "text/html; charset=utf-8",

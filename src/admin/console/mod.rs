@@ -48,7 +48,8 @@ async fn serve(request: Parts) -> Response {
     (headers, close.then_some([(header::CONNECTION, "close")]), response).into_response()
 }
 
-/// Reusing a connection saves a TLS handshake per file, but its login deadline could cut one off.
+/// Whether the connection's login deadline is near. Reusing a connection saves a TLS handshake per
+/// file, but that deadline could cut a file off.
 fn nears_login_deadline(connection: &ClientConnection) -> bool {
     !connection.admitted.is_cancelled() && connection.opened.elapsed() > LOGIN_TIME / 2
 }

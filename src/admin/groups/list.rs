@@ -1,5 +1,5 @@
-//! `GET /admin/v1/groups`. It takes one request for each partition of `__consumer_offsets` and one
-//! ListOffsets for each broker, however many groups there are.
+//! Lists groups with their lag: `GET /admin/v1/groups`. It takes one request for each partition of
+//! `__consumer_offsets` and one ListOffsets for each broker, however many groups there are.
 //!
 //! In the order of names and without a filter, a coordinator sends only the groups up to the end of
 //! the page, and counts the others. A filter, another order or the caller's ACLs need every group.
@@ -217,13 +217,14 @@ pub(super) async fn progress_of(
 #[derive(Default)]
 struct Shards {
     responses: Vec<Result<Bytes, String>>,
-    /// The memory that is reserved to decode them.
+    /// The memory that is reserved to decode the responses.
     bytes: usize,
-    /// The groups that they leave out.
+    /// The number of groups that the responses leave out.
     omitted: usize,
 }
 
-/// With `count`, a shard may send only its first groups. `topic` must then be `None`.
+/// Reads the groups of each shard (partition of `__consumer_offsets`). With `count`, a shard may
+/// send only its first groups. `topic` must then be `None`.
 async fn read_shards(
     caller: &Caller,
     topic: Option<TopicName>,

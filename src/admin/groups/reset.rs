@@ -128,7 +128,8 @@ pub async fn preview_offset_reset(
     plan(&api, &caller, &group, &current, targets).await.map(Json)
 }
 
-/// All `targets` that name a time must name the same one.
+/// Computes the preview of a reset to `targets`. All `targets` that name a time must name the same
+/// one.
 pub(super) async fn plan(
     api: &Api,
     caller: &Caller,
@@ -240,7 +241,8 @@ impl ResetPreviewRequest {
 }
 
 impl OffsetChange {
-    /// A share group has `deliveries`, because it also delivers records beyond its start offset.
+    /// The change of one partition's offset. A share group has `deliveries`, because it also
+    /// delivers records beyond its start offset.
     fn new(
         id: &TopicPartition,
         input: ResetInput,
@@ -319,7 +321,8 @@ pub(super) async fn current_offsets(caller: &Caller, group: &Group) -> Result<Of
     group.committed(caller).await
 }
 
-/// The broker's entry for OffsetCommit lacks the old offsets. `changes` are sorted.
+/// Commits the offsets and audits them, because the broker's entry for OffsetCommit lacks the old
+/// offsets. `changes` are sorted.
 async fn commit_audited(caller: &Caller, group: &Group, changes: &[OffsetChange]) -> Result<(), Problem> {
     let resource = format!("Group:{}", group.id);
     let mut entries = Vec::new();
@@ -346,7 +349,7 @@ async fn commit_audited(caller: &Caller, group: &Group, changes: &[OffsetChange]
     result
 }
 
-/// One request for all topics, so that the coordinator applies it in one event.
+/// Commits all topics in one request, so that the coordinator applies them in one event.
 async fn commit(caller: &Caller, group: &Group, changes: &[OffsetChange]) -> Result<(), ClientError> {
     let id = group.id.as_str();
     let coordinator = caller.kafka().coordinator(id)?;

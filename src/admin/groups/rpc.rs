@@ -1,4 +1,4 @@
-//! Reads the groups in one partition of `__consumer_offsets` from its leader.
+//! Reads the groups in one partition of `__consumer_offsets` (a *shard*) from its leader.
 //!
 //! A response is a small fraction of the shard's own memory. Its fields are encoded by position to
 //! keep it so; a change to them needs a new request kind. The service checks no ACL.
@@ -31,7 +31,7 @@ struct FirstRequest {
     count: usize,
 }
 
-/// The error is a message for the operator.
+/// The groups of a shard, or an error message for the operator.
 type ShardResponse = Result<Vec<GroupSummary>, String>;
 
 /// The response to a [`FirstRequest`].

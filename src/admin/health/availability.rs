@@ -56,7 +56,8 @@ pub fn voters(scene: &Scene, lagging: &[NodeId]) -> HealthCheck {
     HealthCheck::new("voters", status, found.join("; ")).with_repair(repairs.join("; "))
 }
 
-/// A drained broker may stop, as in a scale-down. [`voters`] reports it if it also has a vote.
+/// Checks that all brokers are in service. A drained one may stop, as in a scale-down; [`voters`]
+/// reports it if it also has a vote.
 pub fn brokers(scene: &Scene) -> HealthCheck {
     let all: Vec<NodeId> = scene.image.cluster.brokers().map(|broker| broker.id()).collect();
     if all.is_empty() {

@@ -6,7 +6,8 @@ use rookery_balancer::State;
 
 const NAME: &str = "balancer";
 
-/// `None` if the balancer is not running; the other checks report a missing controller.
+/// The `balancer` check. `None` if the balancer is not running; the other checks report a missing
+/// controller.
 pub async fn check(caller: &Caller) -> Option<HealthCheck> {
     let status = caller.balancer().ok()?.status().await.ok()?;
     let found = format!("{} in mode {}", status.state.as_str(), status.mode.as_str());

@@ -1,4 +1,5 @@
-//! Reports replicas that hold records which their leader lacks, and saved tails.
+//! Reports replicas that hold records which their leader lacks, and *saved tails*: files with the
+//! records that a follower has truncated.
 //!
 //! Saved tails do not fail the check, because most contain no acknowledged record.
 

@@ -1,9 +1,10 @@
 //! Cluster-wide health: `GET /admin/v1/health`, behind `rookery health --cluster` and `doctor`.
 //!
-//! From a [`Scene`], [`availability`] reports what has failed, and [`tolerance`] what would not
-//! survive the loss of one node. [`transactions`] reports what holds back `read_committed`
-//! consumers, [`queues`] stalled share groups, and [`stalls`] work that keeps failing on any node.
-//! [`other_nodes`] reports the other findings of all nodes. Only [`balancer`] needs a controller.
+//! From a [`Scene`], this node's view of the cluster, [`availability`] reports what has failed, and
+//! [`tolerance`] what would not survive the loss of one node. [`transactions`] reports what holds
+//! back `read_committed` consumers, [`queues`] stalled share groups, and [`stalls`] work that keeps
+//! failing on any node. [`other_nodes`] reports whatever else needs an operator on any node. Only
+//! [`balancer`] needs a controller.
 
 mod availability;
 mod balancer;

@@ -1,5 +1,5 @@
-//! Reports the states that need attention on other nodes. The `node` check covers the responding
-//! one, so every node arrives at the same status.
+//! Reports the findings of other nodes: states that need an operator, such as an old certificate.
+//! The `node` check covers the responding one, so every node arrives at the same status.
 
 use super::{HealthCheck, HealthStatus};
 use crate::stalls::ClusterStalls;
@@ -13,7 +13,7 @@ const NAME: &str = "other nodes";
 const QUOTED_MIN: usize = 4;
 const QUOTED_MAX: usize = Code::ALL.len();
 
-/// Only the checks that have something to report.
+/// The `memory` and `other nodes` checks, each only if it has something to report.
 pub fn checks(stalls: &ClusterStalls, own_id: NodeId) -> Vec<HealthCheck> {
     let has_code = |finding: &NodeFinding, code: Code| finding.code == code.entry().name;
     // The `queues` check lists the stalled queues of all brokers.
@@ -25,7 +25,8 @@ pub fn checks(stalls: &ClusterStalls, own_id: NodeId) -> Vec<HealthCheck> {
     summarize("memory", &memory).into_iter().chain(summarize(NAME, &others)).collect()
 }
 
-/// Always `at risk`, so that no state holds up a rolling restart.
+/// One check that quotes `findings`. It is always `at risk`, so that no state holds up a rolling
+/// restart.
 fn summarize(name: &str, findings: &[&NodeFinding]) -> Option<HealthCheck> {
     // A setting that is wrong on every node must not hide the damage on one.
     let mut codes = BTreeSet::new();

@@ -1,4 +1,4 @@
-//! Reports stalled share-partitions, and queues that lose records to retention.
+//! Reports stalled share-partitions, and queues (share groups) that lose records to retention.
 
 use super::{HealthCheck, HealthStatus};
 use crate::Caller;
@@ -14,7 +14,8 @@ use std::collections::BTreeSet;
 
 const NAME: &str = "queues";
 
-/// `None` where share groups are not enabled.
+/// Asks the unfenced brokers for their stalled share-partitions. `None` where share groups are not
+/// enabled.
 pub async fn check(caller: &Caller) -> Option<HealthCheck> {
     let image = caller.image();
     let router = caller.share_router().ok().filter(|_| image.features.is_finalized(FeatureLevel::SHARE_1))?;

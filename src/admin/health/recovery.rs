@@ -1,9 +1,10 @@
-//! Reports an unfinished quorum recovery.
+//! Reports an unfinished quorum recovery, with which an operator replaces a lost majority of
+//! voters.
 
 use super::{HealthCheck, HealthStatus};
 use rookery_raft::image::MetadataImage;
 
-/// `at risk`, because the disks fill up until it is finished.
+/// Reports `at risk` during a recovery, because the disks fill up until it is finished.
 pub fn check(image: &MetadataImage) -> Option<HealthCheck> {
     image.cluster.history().is_recovering().then(|| {
         let found = "a quorum recovery is unfinished, so retention, compaction and the balancer are suspended";

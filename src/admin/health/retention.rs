@@ -5,7 +5,7 @@ use rookery_raft::image::MetadataImage;
 use rookery_raft::image::retention_defaults::{self, OF_OFFSETS, OF_RECORDS};
 use rookery_raft::shell;
 
-/// `at risk`, because removing a broker can shorten the retention.
+/// Reports `at risk` if the defaults differ, because removing a broker can shorten the retention.
 pub fn check(image: &MetadataImage) -> Option<HealthCheck> {
     let names = OF_RECORDS.into_iter().chain([OF_OFFSETS]);
     let (found, repairs): (Vec<_>, Vec<_>) = names.filter_map(|name| difference(image, name)).unzip();
@@ -13,7 +13,7 @@ pub fn check(image: &MetadataImage) -> Option<HealthCheck> {
         .then(|| HealthCheck::new("retention", HealthStatus::AtRisk, found.join("; ")).with_repair(repairs.join("; ")))
 }
 
-/// The finding and its repair.
+/// How the brokers' values of the config `name` differ, and the repair.
 fn difference(image: &MetadataImage, name: &str) -> Option<(String, String)> {
     let limits = || retention_defaults::limits(image, name);
     let (holder, longest) = limits().max_by_key(|(_, limit)| *limit)?;

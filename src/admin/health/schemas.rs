@@ -9,7 +9,7 @@ use rookery_base::text::escape;
 
 const NAME: &str = "schemas";
 
-/// `None` if the registry is not in use.
+/// Checks the registry's status. `None` if the registry is not in use.
 pub fn check(status: &RegistryStatus) -> Option<HealthCheck> {
     let quote = |text: &Option<String>| escape(text.as_deref().unwrap_or_default()).to_string();
     if status.error.is_some() {

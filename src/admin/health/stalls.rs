@@ -1,4 +1,4 @@
-//! Reports work that keeps failing on any node, and reassignments that make no progress.
+//! Reports *stalls* (work that keeps failing) on any node, and reassignments that make no progress.
 //!
 //! Both are `at risk`. The other checks decide whether the cluster is degraded, so a stall alone
 //! never holds up a rolling restart.

@@ -1,7 +1,8 @@
 //! Reports the problems of tiered storage, without a request to the bucket. `why` shows them too.
 //!
 //! They are `at risk`, so the bucket never holds up a rolling restart. Only a leader or coordinator
-//! that serves nothing is `unavailable`. A rehearsal or a released bucket has no uploads to miss.
+//! that serves nothing is `unavailable`. A cluster that only reads the bucket (a *rehearsal* of a
+//! restore), or has released it, has no uploads to miss.
 
 use super::list;
 use crate::Caller;
@@ -17,7 +18,8 @@ use rookery_raft::tiering::BucketClaim;
 use std::collections::BTreeSet;
 
 const NAME: &str = "tiering";
-/// A round starts every interval, and may wait another one for uploads.
+/// The intervals after which a restore point is overdue. One starts every interval, and may wait
+/// another one for uploads.
 const OVERDUE_INTERVALS: u64 = 3;
 const OVERDUE_MS_MIN: u64 = 30_000;
 const QUOTED_MAX: usize = 3;

@@ -17,7 +17,7 @@ pub struct Sum<const N: usize> {
 }
 
 impl<const N: usize> Sum<N> {
-    /// `None` stands for a broker that has no sample.
+    /// Sums one row per broker. `None` stands for a broker that has no sample.
     pub fn of(rows: impl IntoIterator<Item = Option<[f32; N]>>) -> Self {
         let mut is_partial = false;
         let row = rows.into_iter().inspect(|row| is_partial |= row.is_none()).flatten().reduce(add);
@@ -44,7 +44,8 @@ fn rounded(mut values: Vec<Option<f32>>) -> Vec<Option<f32>> {
     values
 }
 
-/// A series that several brokers may have, such as that of a group whose coordinator has changed.
+/// One point of a series that several brokers may have, such as that of a group whose coordinator
+/// has changed.
 pub fn overlay<const N: usize>(copies: &[&Rows<N>], point: usize) -> Option<[f32; N]> {
     copies.iter().find_map(|rows| rows.get(point))
 }

@@ -1,4 +1,4 @@
-//! The routes below `/admin/v1/history`.
+//! The routes below `/admin/v1/history`: the last hour of throughput, produce latency and lag.
 
 use super::merge::{self, LoadSeries, Sum, TrafficSeries};
 use super::rpc::{Gathering, NAMES_MAX, PARTITIONS_MAX, Request};

@@ -1,4 +1,4 @@
-//! Reads the history of other brokers, and serves this broker's.
+//! Reads the last hour of metric samples from other brokers, and serves this broker's.
 
 use super::History;
 use super::series::Span;
@@ -142,7 +142,7 @@ impl Gathering {
         Ok(Self { history, image, missing, is_truncated: false, held: memory.hold(), bytes: 0 })
     }
 
-    /// Fails only for lack of memory.
+    /// Sends `request` to each broker that is not `missing`. Fails only for lack of memory.
     pub async fn request<T: DeserializeOwned + Send + 'static>(
         &mut self,
         request: Request,

@@ -1,4 +1,5 @@
-//! The task that samples a broker, and copies the totals of its neighbors.
+//! The task that samples a broker's traffic and lag in each *slot* of 10 s. It also copies the
+//! totals of its neighbors in id order, so that they survive a restart.
 
 use super::History;
 use super::rpc::{Request, TIMEOUT};
@@ -57,7 +58,8 @@ impl History {
         })
     }
 
-    /// `None` if the runtime is shutting down.
+    /// Measures the lag of the groups that this broker coordinates. `None` if the runtime is
+    /// shutting down.
     async fn sample_lag(&self, image: Arc<MetadataImage>, groups: &GroupCoordinator<ReplicaLog>) -> Option<LagSample> {
         let mut sample = LagSample::default();
         let mut summaries = Vec::new();
@@ -96,7 +98,8 @@ impl History {
         spawn_blocking(subtract).await.ok()
     }
 
-    /// Omits the partitions whose leader does not respond.
+    /// Requests the high watermarks from the leaders. Omits the partitions whose leader does not
+    /// respond.
     async fn high_watermarks(
         &self,
         image: &MetadataImage,
@@ -121,7 +124,8 @@ impl History {
         ends
     }
 
-    /// `copied` and the result hold the last slot that was requested from each neighbor.
+    /// Copies the neighbors' new totals. `copied` and the result hold the last slot that was
+    /// requested from each neighbor.
     async fn copy_from_neighbors(
         &self,
         image: &MetadataImage,

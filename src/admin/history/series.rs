@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
 pub const STEP_MS: i64 = 10_000;
-/// One hour.
+/// The number of samples in one hour.
 pub const POINTS: usize = 360;
-/// A series' weight halves in about six minutes.
+/// The factor by which a series' weight shrinks per sample. It halves in about six minutes.
 const DECAY: f32 = 0.98;
 /// A new key replaces a series only if it is this much larger, so that series do not alternate.
 const ADMISSION_FACTOR: f32 = 2.0;
@@ -67,7 +67,8 @@ impl<const N: usize> Series<N> {
         self.newest
     }
 
-    /// A slot before the retained hour means that the clock was set back, and restarts the series.
+    /// Stores the row of `slot`. A slot before the retained hour means that the clock was set back,
+    /// and restarts the series.
     pub fn set(&mut self, slot: Slot, row: [f32; N]) {
         if self.rows.is_empty() || self.is_expired(slot) {
             *self = Self { newest: slot, rows: Vec::new() };
@@ -119,7 +120,8 @@ impl<const N: usize> Entry<N> {
     }
 }
 
-/// Positive, so that a live series of zeros replaces one that has ended.
+/// The size of a row, by which series compete for the table. It is positive, so that a live series
+/// of zeros replaces one that has ended.
 fn weight(row: &[f32]) -> f32 {
     1.0 + row.iter().sum::<f32>()
 }

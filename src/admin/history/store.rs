@@ -1,4 +1,4 @@
-//! One broker's samples, without I/O.
+//! Stores one broker's last hour of traffic, latency and lag samples. It does no I/O.
 
 use super::merge::add;
 use super::series::{Rows, Series, Slot, Span, Table};
@@ -17,13 +17,14 @@ pub const TOTALS: usize = LATENCY_AT + BUCKETS;
 pub const LAG_AT: usize = TRAFFIC;
 pub const LATENCY_AT: usize = LAG_AT + 1;
 
-/// This broker, its neighbors and former neighbors; 64 KiB each.
+/// The brokers whose totals are kept, at 64 KiB each: this one, its neighbors in id order, and
+/// former neighbors.
 const BROKERS_MAX: usize = 6;
 /// A group with a longer id counts in the totals, but has no series.
 const GROUP_ID_BYTES_MAX: usize = 255;
-/// A series' map entry and group id.
+/// The memory for a series' map entry and group id.
 const KEY_BYTES: usize = 400;
-/// One offset while it is sampled.
+/// The memory for one offset while it is sampled.
 const OFFSET_BYTES: usize = 64;
 
 /// What each broker keeps, if it has the responding node's `memory.budget`. Beyond these limits it

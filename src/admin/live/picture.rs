@@ -1,4 +1,5 @@
-//! The response of `GET /admin/v1/live`, computed from a [`Scene`] in one pass over the partitions.
+//! The response of `GET /admin/v1/live`: the state of nodes and replication. It is computed from
+//! this node's view of the cluster (a [`Scene`]), in one pass over the partitions.
 
 use crate::why::{Scene, broker_troubles};
 use rookery_gossip::Liveness;

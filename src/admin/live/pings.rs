@@ -11,7 +11,7 @@ use tokio::time::Instant;
 /// The pause between two pings of a node, however many clients poll.
 const PAUSE: Duration = Duration::from_millis(400);
 const TIMEOUT: Duration = Duration::from_secs(1);
-/// An older failure says nothing about the present.
+/// How long a failed ping counts. An older failure says nothing about the present.
 const RESULT_AGE_MAX: Duration = Duration::from_secs(10);
 
 #[derive(Default)]

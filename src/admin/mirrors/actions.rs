@@ -1,5 +1,6 @@
-//! Actions on a mirror's topics. A response means that the action has begun, and the mirror's
-//! status shows when it has ended.
+//! The routes that act on a mirror's topics (copies of another cluster's), such as pause, promote
+//! and failover. A response means that the action has begun, and the mirror's status shows when it
+//! has ended.
 
 use super::{disclosure, failover};
 use crate::extract::{JsonBody, NoQuery, Path};
@@ -143,7 +144,8 @@ async fn fail_over_mirror(caller: Caller, target: ActionTarget) -> Result<Status
     responses((status = 200, body = ChangePreview))
 )]
 async fn preview_mirror_failover(caller: Caller, target: ActionTarget) -> Result<Json<ChangePreview>, Problem> {
-    let mirror = disclosure::status(&caller, &target.mirror, false).await?;
+    let with_partitions = false;
+    let mirror = disclosure::status(&caller, &target.mirror, with_partitions).await?;
     let names = &target.body.topics;
     if let Some(name) = names.iter().find(|name| mirror.topics.iter().all(|topic| topic.name != **name)) {
         return Err(Problem::not_found(format!("mirror {} has no topic {name}", mirror.name)));

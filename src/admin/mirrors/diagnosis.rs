@@ -1,4 +1,5 @@
-//! What health and `why` report about mirrors, derived from their status.
+//! What health and `rookery why` report about mirrors, which copy topics from another cluster. It
+//! is derived from their status.
 //!
 //! A mirror's problem is `at risk`, never `degraded`: an unreachable source must not hold up a
 //! rolling restart of this cluster.
@@ -92,7 +93,8 @@ fn remedy(mirror: &str, topic: &MirrorTopicStatus) -> Option<String> {
 /// Explain why a mirror is behind, has stopped or waits
 #[utoipa::path(get, path = "/admin/v1/why/mirrors/{mirror}", responses((status = 200, body = Why)))]
 async fn why_mirror(caller: Caller, Path(name): Path<String>) -> Result<Json<Why>, Problem> {
-    let mirror = disclosure::status(&caller, &name, false).await?;
+    let with_partitions = false;
+    let mirror = disclosure::status(&caller, &name, with_partitions).await?;
     let mut reasons = problems(&mirror);
     let omitted = reasons.len().saturating_sub(REASONS_MAX);
     reasons.truncate(REASONS_MAX);
@@ -126,7 +128,8 @@ impl TopicInMirror {
     pub async fn find(caller: &Caller, topic: &str) -> Option<Self> {
         let image = caller.image();
         let mirror = image.mirrors().topic(image.topics.by_name(topic)?.id)?.mirror.clone();
-        let status = timeout(STATUS_TIMEOUT, disclosure::status(caller, &mirror, false)).await.ok()?.ok()?;
+        let with_partitions = false;
+        let status = timeout(STATUS_TIMEOUT, disclosure::status(caller, &mirror, with_partitions)).await.ok()?.ok()?;
         Some(Self { mirror, topic: status.topics.into_iter().find(|status| status.name == topic)? })
     }
 

@@ -1,7 +1,8 @@
 //! Reads the status of mirrors, without the configs and quotas that the caller may not describe.
 //!
 //! The rest of a status needs only Describe on the cluster. The responding node applies the ACLs.
-//! Findings are redacted but never dropped, so every caller sees the same health.
+//! The problems that a status lists (its *findings*) are redacted but never dropped, so every
+//! caller sees the same health.
 
 use crate::{Caller, Problem};
 use rookery_api::{MirrorFinding, MirrorStatus};

@@ -1,4 +1,5 @@
-//! What a failover of a mirror would lose, by its last known status. The source is not contacted.
+//! What a failover of a mirror would lose: it makes the local copies writable without waiting for
+//! the source cluster. This uses the last known status, and does not contact the source.
 
 use crate::previews::words::counted;
 use rookery_api::{ChangePreview, MirrorStatus, MirrorTopicStatus};
@@ -7,7 +8,7 @@ use std::cmp::Reverse;
 
 const LAGS_MAX: usize = 20;
 
-/// No `names` means the whole mirror.
+/// Previews the failover of the topics in `names`, or of the whole mirror if it is empty.
 ///
 /// Only the lags are abridged: after the failover, the status no longer has the other causes.
 pub(super) fn preview(mirror: &MirrorStatus, names: &[String], now_ms: i64) -> ChangePreview {

@@ -1,4 +1,5 @@
-//! `/admin/v1/mirrors`: the routes of mirrors. Any node serves them through its `MirrorService`.
+//! `/admin/v1/mirrors`: the routes of mirrors, which copy topics from another cluster. Any node
+//! serves them through its `MirrorService`.
 //!
 //! | file | job |
 //! |---|---|

@@ -64,6 +64,7 @@ async fn drain_broker(
     let broker = broker(&image, &id?.0)?;
     let id = broker.id();
     let leaving = BTreeSet::from([id]);
+    // Moves only the replicas that must leave, without balancing the others.
     let plan_drain = |image: &MetadataImage| plan(image, &leaving, false).map_err(|e| Problem::conflict(e.to_string()));
     // A fenced broker cannot change its own configs, and gets no new partitions while other brokers
     // are available.
@@ -134,5 +135,6 @@ fn replicas_on(image: &MetadataImage, id: NodeId) -> usize {
 async fn cordon(kafka: &Kafka, id: NodeId, directories: Option<&str>) -> Result<(), ClientError> {
     let resource = ConfigResource::broker(id);
     let change = (CORDONED_LOG_DIRS.into(), directories.map(SmolStr::new));
-    kafka.alter_configs(&resource, &configs::alter(&resource, [change], false)).await
+    let validate_only = false;
+    kafka.alter_configs(&resource, &configs::alter(&resource, [change], validate_only)).await
 }

@@ -1,4 +1,4 @@
-//! Sends the executor's requests as Kafka requests of the HTTP caller.
+//! Sends the requests of the reassignment `Executor` as Kafka requests of the HTTP caller.
 
 use crate::kafka::Kafka;
 use rookery_client::reassignment::{ClusterAdmin, ConfigUpdate, Refusals};
@@ -42,7 +42,8 @@ impl ClusterAdmin for Kafka {
         let mut request = IncrementalAlterConfigsRequest { resources: Vec::new(), validate_only: false };
         for update in updates {
             let change = (SmolStr::new(update.name), update.change.clone());
-            request.resources.extend(configs::alter(update.resource, [change], false).resources);
+            let validate_only = false;
+            request.resources.extend(configs::alter(update.resource, [change], validate_only).resources);
         }
         let Some(first) = updates.first() else { return Ok(()) };
         Kafka::alter_configs(self, first.resource, &request).await

@@ -1,7 +1,9 @@
 //! What a broker without assigned replicas still has on its disks.
 //!
 //! An operator discards those disks after a drain, so the assignments alone prove too little. A
-//! broker deletes a removed replica's log only once the leader has its records or they are saved.
+//! broker deletes a removed replica's log only once the leader has its records, or they are in a
+//! file (a *saved tail*). It *holds* a log whose records the leader lacks until an operator
+//! decides.
 //!
 //! | the broker | the drain |
 //! |---|---|
@@ -24,7 +26,7 @@ pub(super) struct Leftovers {
 }
 
 impl Leftovers {
-    /// Fails if the logs stay until an operator decides.
+    /// Checks the disks of broker `id`. Fails if the logs stay until an operator decides.
     pub async fn of(caller: &Caller, id: NodeId) -> Result<Self, Problem> {
         let Some(listing) = list_logs(caller, id).await else {
             let warning = format!(

@@ -104,7 +104,8 @@ impl MovesToBegin {
             if self.version.is_some() {
                 return Err(Problem::bad_request("partitions: missing from the plan"));
             }
-            return plan(image, &BTreeSet::new(), true).map_err(|e| Problem::conflict(e.to_string()));
+            let balance = true;
+            return plan(image, &BTreeSet::new(), balance).map_err(|e| Problem::conflict(e.to_string()));
         };
         if requested.len() > PLAN_MAX {
             let count = requested.len();

@@ -1,4 +1,4 @@
-//! Reassignments and the executor's errors, as the HTTP API shows them.
+//! Reassignments, and the errors of starting or cancelling them, as the HTTP API shows them.
 
 use crate::Problem;
 use rookery_api::Move;

@@ -56,7 +56,8 @@ pub async fn preview(
     }
 
     let edits = change.configs.iter().map(|(name, value)| (SmolStr::new(name), value.as_deref().map(SmolStr::new)));
-    let validation = configs::alter(&resource, edits, true);
+    let validate_only = true;
+    let validation = configs::alter(&resource, edits, validate_only);
     match caller.kafka().alter_configs(&resource, &validation).await {
         Err(error) if error.kafka().is_some() && !error.is_retriable() => preview.obstacles.push(error.to_string()),
         result => result?,
@@ -103,7 +104,8 @@ fn parsed(resource: &ConfigResource, name: &str, value: &str) -> Option<ParsedCo
 struct Comparison<'a> {
     before: &'a MetadataImage,
     after: &'a MetadataImage,
-    /// Any of them can lead. Of the others' static settings, only the retention is known.
+    /// The configs of each broker, since any can lead. Of the other brokers' static settings, only
+    /// the retention is known.
     brokers: Vec<TopicConfigs>,
 }
 
@@ -143,7 +145,8 @@ impl Comparison<'_> {
         cutoffs
     }
 
-    /// An inherited `retention.ms` waits for a queue, so even a longer one on the topic keeps less.
+    /// The loss from setting `retention.ms` on a queue's topic. An inherited value waits for the
+    /// share group to finish the records, so even a longer one on the topic keeps less.
     fn ended_wait(&self, topic: &str, name: &str) -> Option<rules::Loss> {
         let own = self.after.configs.topic(topic, name).filter(|_| name == "retention.ms")?;
         let id = self.before.topics.id_of(topic)?;

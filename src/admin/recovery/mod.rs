@@ -1,5 +1,8 @@
 //! `/admin/v1/quorum/recovery`: lists and adopts the logs that recovered metadata lacks, and
 //! finishes the recovery. Starting one is an offline command (`cli::quorum_recover`).
+//!
+//! A quorum recovery replaces a lost majority of voters, and can lose the newest metadata. Brokers
+//! may then have logs of topics that it does not list.
 
 pub mod rpc;
 

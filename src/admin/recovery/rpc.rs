@@ -1,5 +1,5 @@
-//! What a quorum recovery reads from running nodes: their state, metadata and unknown logs. A drain
-//! reads the same listing of logs.
+//! What a quorum recovery, which replaces a lost majority of voters, reads from running nodes:
+//! their state, metadata and unknown logs. A drain reads the same listing of logs.
 //!
 //! No request changes anything or needs a controller.
 
@@ -39,11 +39,12 @@ pub(crate) struct LogListing {
     pub is_partial: bool,
     /// The number of logs that the broker's own metadata assigns to it.
     pub assigned: usize,
-    /// The partitions that have saved tails. `None` stands for unreadable files.
+    /// The partitions that have saved tails (files of truncated records). `None` stands for
+    /// unreadable files.
     pub saved_tails: BTreeSet<Option<TopicIdPartition>>,
 }
 
-/// `None` if the broker does not respond.
+/// Requests a broker's listing of logs. `None` if it does not respond.
 pub(crate) async fn list_logs(caller: &Caller, broker: NodeId) -> Option<LogListing> {
     let mut listing = match broker == caller.node_id() {
         true => timeout(LOGS_TIMEOUT, caller.recovery().ok()?.unknown_logs()).await.ok()?.ok()?,

@@ -1,4 +1,4 @@
-//! Applies topic ACLs to subjects.
+//! Applies topic ACLs to the schema registry's subjects.
 //!
 //! `orders-key`, `orders-value` and `orders-com.shop.Order` map to the topic `orders`, and any
 //! other subject to a topic of its name. The context plays no part, so no spelling avoids a Deny.
@@ -87,7 +87,8 @@ pub fn may_read_schema(caller: &Caller, state: &State, schema: &StoredSchema) ->
     reaches(state, state.uses(schema, Deleted::Include), |action| caller.may(action))
 }
 
-/// For the whole subject, so references do not count. A denial is logged and audited.
+/// Authorizes an operation on the whole subject, so references do not count. A denial is logged and
+/// audited.
 pub(super) fn authorize(caller: &Caller, operation: AclOperation, subject: &Subject) -> Result<(), Problem> {
     caller.authorize(action(operation, subject))
 }
@@ -162,7 +163,8 @@ pub fn read_subject(
     Ok(ReadableSubject { subject, only: Some(only) })
 }
 
-/// The audit log names a subject of the schema, but the error does not.
+/// Authorizes reading a schema through any version that has it. The audit log names a subject of
+/// the schema, but the error does not.
 pub(super) fn authorize_schema(caller: &Caller, state: &State, schema: &StoredSchema) -> Result<(), Problem> {
     let uses = || state.uses(schema, Deleted::Include);
     if reaches(state, uses(), |action| caller.is_granted(action))
@@ -174,7 +176,8 @@ pub(super) fn authorize_schema(caller: &Caller, state: &State, schema: &StoredSc
     Err(Code::Forbidden.error(format!("{principal} lacks Describe on the topics of this schema's subjects")).into())
 }
 
-/// Lookups and compatibility tests need this too, because their errors quote referenced schemas.
+/// Checks that the caller may read what `schema` references. Lookups and compatibility tests need
+/// this too, because their errors quote referenced schemas.
 ///
 /// Replaces version -1 with the number that it has authorized, since the latest can change.
 pub(super) fn authorize_references(

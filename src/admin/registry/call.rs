@@ -1,4 +1,4 @@
-//! [`RegistryCall`]: the steps that the registry's routes share.
+//! [`RegistryCall`]: the steps that the schema registry's routes share.
 
 use super::access;
 use super::dialect::UrlContext;
@@ -69,7 +69,8 @@ impl RegistryCall {
         Ok(Version::parse(&self.path.version)?)
     }
 
-    /// Below `/contexts/NAME`, a list of all contexts has only that one.
+    /// The subject prefix that a list selects. Below `/contexts/NAME`, a list of all contexts has
+    /// only that one.
     pub fn prefix(&self, query: &SubjectPrefix) -> String {
         let prefix = query.subject_prefix.as_deref().unwrap_or(":*:");
         match self.url_context {

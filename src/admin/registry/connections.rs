@@ -1,4 +1,4 @@
-//! Limits the connections that the registry's clients take of a listener.
+//! Limits the connections that the schema registry's clients take of a listener.
 //!
 //! Every application keeps an idle connection, and all of them wait while `_schemas` has no leader.
 //! Neither may lock out operators, or the applications that come later.

@@ -1,4 +1,5 @@
-//! Translates between the HTTP of Confluent's clients and that of the API's shared layers.
+//! Translates between the HTTP of Confluent's schema registry clients and that of the API's shared
+//! layers.
 //!
 //! A path is rewritten before it is routed, so access control sees the route that runs.
 
@@ -13,10 +14,12 @@ use axum::response::{IntoResponse, Response};
 use serde_json::{Value, json};
 
 const REGISTRY_JSON: &str = "application/vnd.schemaregistry.v1+json";
-/// As with JSON, a browser sends none of these to another origin without a preflight request.
+/// The accepted content types. As with JSON, a browser sends none of these to another origin
+/// without a preflight request.
 const REQUEST_TYPES: [&str; 3] = [REGISTRY_JSON, "application/vnd.schemaregistry+json", "application/octet-stream"];
 const SERVED: [&str; 7] = ["subjects", "schemas", "compatibility", "config", "mode", "contexts", "v1"];
-/// Clients probe for these, and continue only after a 404 in Confluent's format.
+/// Confluent's APIs that this registry lacks. Clients probe for them, and continue only after a 404
+/// in Confluent's format.
 const UNSUPPORTED: [&str; 3] = ["associations", "exporters", "dek-registry"];
 
 /// Whether a path or a route belongs to Confluent's API.

@@ -1,4 +1,4 @@
-//! Compares two versions of a subject line by line.
+//! Compares two schema versions of a subject line by line.
 
 use super::access::{authorize_version, read_subject};
 use super::call::RegistryCall;
@@ -15,7 +15,7 @@ use utoipa::IntoParams;
 use utoipa_axum::router::OpenApiRouter;
 
 const LINES_MAX: usize = 50_000;
-/// After this time the result is still correct, but no longer the shortest.
+/// The time limit of a diff. After it the result is still correct, but no longer the shortest.
 const SEARCH_TIME: Duration = Duration::from_millis(200);
 
 pub(super) fn routes() -> OpenApiRouter<Api> {
@@ -33,7 +33,7 @@ struct DiffQuery {
 }
 
 impl DiffQuery {
-    /// Soft-deleted versions count only if they are named.
+    /// The two versions to compare. Soft-deleted versions count only if they are named.
     fn select(&self, state: &State, subject: &Subject) -> Result<[StoredVersion; 2], Problem> {
         let named = |number| state.version(subject, Version::Number(number), Deleted::Include);
         let to = self.to.map_or_else(|| state.version(subject, Version::Latest, Deleted::Exclude), named)?;
@@ -73,7 +73,8 @@ async fn compare_subject_versions(
     .await
 }
 
-/// Includes all that makes up a schema's identity, so that different schemas never look equal.
+/// The text to compare. It includes all that makes up a schema's identity, so that different
+/// schemas never look equal.
 fn readable(version: &StoredVersion) -> Result<String, Problem> {
     let body = version.body();
     let mut parts = vec![version.schema.format.pretty(&body.schema).trim_end().to_owned()];

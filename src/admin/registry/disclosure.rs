@@ -1,4 +1,4 @@
-//! The registry's status, as a caller with Describe on the cluster may see it.
+//! The schema registry's status, as a caller with Describe on the cluster may see it.
 
 use super::access::may_list;
 use crate::Caller;
@@ -8,7 +8,8 @@ use rookery_raft::schemas::SCHEMAS_TOPIC;
 use rookery_registry::{Catalog, Registry, Subject};
 use rookery_security::acl::Action;
 
-/// The cause of a skipped record quotes its key, and can quote its value.
+/// The status, with the cause of a skipped record only if the caller may read `_schemas`. That
+/// cause quotes the record's key, and can quote its value.
 pub fn visible_status(caller: &Caller, registry: &Registry) -> RegistryStatus {
     let mut status = registry.status();
     if status.last_skipped.is_some() && !caller.may(Action::topic(Read, SCHEMAS_TOPIC)) {
@@ -17,7 +18,8 @@ pub fn visible_status(caller: &Caller, registry: &Registry) -> RegistryStatus {
     status
 }
 
-/// A reason can quote the schema and its references. Blocks while it parses.
+/// A page of the unusable versions. A reason can quote the schema and its references, so it needs
+/// Describe on the subject. Blocks while it parses.
 pub(super) fn visible_unusable(caller: &Caller, catalog: &Catalog, after: Option<(Subject, i32)>) -> UnusableVersions {
     let mut page = catalog.unusable_versions(after);
     for version in page.versions.iter_mut().filter(|version| !may_list(caller, &Subject::parse(&version.subject))) {

@@ -1,4 +1,7 @@
-//! `/schemas`: lookups by id and GUID, and the list of all versions.
+//! The schema registry's `/schemas`: lookups by id and GUID, and the list of all versions.
+//!
+//! The *catalog* is a node's copy of the registry's state. It can lag until it catches up with
+//! `_schemas`.
 
 use super::access::{authorize_schema, may_list, may_read_schema};
 use super::call::RegistryCall;

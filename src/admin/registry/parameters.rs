@@ -1,10 +1,12 @@
-//! The query parameters of Confluent's API. A route ignores those that it does not know.
+//! The query parameters of Confluent's schema registry API. A route ignores those that it does not
+//! know.
 
 use rookery_registry::Deleted;
 use serde::{Deserialize, Deserializer};
 use utoipa::IntoParams;
 
-/// Python sends `True` and `False`, and JavaScript can send `undefined`.
+/// Parses a boolean parameter. Python sends `True` and `False`, and JavaScript can send
+/// `undefined`.
 pub fn flag<'de, D: Deserializer<'de>>(deserializer: D) -> Result<bool, D::Error> {
     Ok(String::deserialize(deserializer)?.eq_ignore_ascii_case("true"))
 }

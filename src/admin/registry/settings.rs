@@ -1,4 +1,4 @@
-//! `/config`, `/mode`, `/contexts` and `/v1/metadata`.
+//! The schema registry's settings: `/config`, `/mode`, `/contexts` and `/v1/metadata`.
 //!
 //! A config or a mode belongs to a scope: a subject, a context (`:.NAME:`) or the whole registry.
 //! These routes do not follow aliases, or an alias could not be removed.
@@ -52,7 +52,7 @@ struct Force {
     force: bool,
 }
 
-/// Any login may read the settings that all subjects inherit.
+/// Authorizes a read of the scope's settings. Any login may read those that all subjects inherit.
 async fn open_to_read(call: &RegistryCall) -> Result<(Arc<Catalog>, Subject), Problem> {
     let catalog = call.current().await?;
     let scope = call.scope();
@@ -68,7 +68,8 @@ fn scope_to_change(call: &RegistryCall) -> Result<Subject, Problem> {
     Ok(scope)
 }
 
-/// Metadata, rules and unknown fields can hold secrets, so the entry has only their names.
+/// Describes a config for the audit log. Metadata, rules and unknown fields can hold secrets, so it
+/// has only their names.
 fn audit_detail(config: &SchemaConfig) -> String {
     const SHOWN: [&str; 6] =
         ["compatibility", "compatibilityLevel", "compatibilityPolicy", "normalize", "compatibilityGroup", "alias"];

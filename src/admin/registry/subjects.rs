@@ -64,8 +64,9 @@ fn find_referenced(
     authorize(&call.caller, Describe, &readable.subject).map(|()| None)
 }
 
-/// Always the subject in the path, so an alias that is set meanwhile cannot redirect the deletion.
-/// A known alias is refused, because reads have shown the caller the versions of its target.
+/// Authorizes a deletion and returns its subject. That is always the one in the path, so an alias
+/// that is set meanwhile cannot redirect the deletion. A known alias is refused, because reads have
+/// shown the caller the versions of its target.
 async fn subject_to_delete(call: &RegistryCall) -> Result<Subject, Problem> {
     let subject = call.scope();
     authorize(&call.caller, Delete, &subject)?;

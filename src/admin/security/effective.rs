@@ -16,7 +16,8 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use utoipa::{IntoParams, ToSchema};
 
-/// No literal ACL matches a name that ends in this.
+/// Appended to a prefix, it stands for any name with that prefix: no literal ACL matches the
+/// result.
 const ANY_SUFFIX: &str = "\0";
 
 #[derive(Deserialize, IntoParams)]

@@ -87,7 +87,7 @@ pub async fn alter_user_groups(
     Ok(Json(member(user, &groups)))
 }
 
-/// Accepts `Group:NAME` too, which as a name would silently match no ACL.
+/// Validates group names. Strips a `Group:` prefix, which in a name would silently match no ACL.
 fn names(given: &[String]) -> Result<Vec<String>, Problem> {
     let names = given.iter().map(|name| name.strip_prefix(UserGroups::PREFIX).unwrap_or(name));
     Ok(UserGroups::new(names).map_err(Problem::bad_request)?.names().map(str::to_owned).collect())

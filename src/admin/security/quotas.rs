@@ -1,4 +1,4 @@
-//! Client quotas.
+//! `/admin/v1/quotas`: lists and changes client quotas.
 
 use crate::extract::{JsonBody, NoQuery, Query};
 use crate::pages::{self, PageQuery};

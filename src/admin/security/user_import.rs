@@ -84,7 +84,7 @@ pub async fn import_users(
     Ok(Json(ImportedUsers::new(results)))
 }
 
-/// Writes one audit entry for each user.
+/// Creates the users, with one audit entry and one result for each.
 async fn create(caller: &Caller, users: Vec<ScramUser>) -> Result<Vec<Result<(), SecurityError>>, Problem> {
     let resources: Vec<String> = users.iter().map(|user| format!("User:{}", user.name)).collect();
     let items = resources.iter().map(|resource| (resource.as_str(), "import"));
@@ -106,7 +106,8 @@ async fn create(caller: &Caller, users: Vec<ScramUser>) -> Result<Vec<Result<(),
     Ok(results)
 }
 
-/// Names only the field, because the parser's message could quote a key.
+/// The error for an invalid body. It names only the field, because the parser's message could quote
+/// a key.
 fn without_values(error: JsonRejection) -> Problem {
     let JsonRejection::JsonDataError(error) = error else { return error.into() };
     let text = error.body_text();

@@ -1,4 +1,4 @@
-//! Users with SCRAM credentials.
+//! `/admin/v1/users`: lists, sets and deletes the SCRAM credentials of users.
 
 use crate::pages::PageQuery;
 use crate::{Caller, Problem};
@@ -95,7 +95,7 @@ pub async fn delete_user(caller: Caller, name: Result<Path<String>, PathRejectio
     alter(caller, users::delete(&name, &credentials)).await
 }
 
-/// The message for a wrong type or field could quote the password.
+/// The error for an invalid body, without the parser's message, which could quote the password.
 fn without_values(error: JsonRejection) -> Problem {
     let JsonRejection::JsonDataError(error) = error else { return error.into() };
     let detail = match error.body_text().contains(" iterations: ") {
@@ -109,7 +109,8 @@ async fn all(caller: &Caller) -> Result<BTreeMap<String, users::Credentials>, Pr
     Ok(caller.kafka().send_idempotent(&users::describe_all(), users::described).await?)
 }
 
-/// Runs in a task, so that a client that disconnects does not leave one mechanism unchanged.
+/// Sends the requests from a task, so that a client that disconnects does not leave one mechanism
+/// unchanged.
 async fn alter(caller: Caller, requests: Vec<AlterUserScramCredentialsRequest>) -> Result<StatusCode, Problem> {
     let task = tokio::spawn(async move {
         for request in requests {

@@ -1,5 +1,6 @@
 //! Describes replicas that hold records which their leader lacks ("held" replicas), and the log
-//! tails that nodes saved before a truncation.
+//! tails that nodes saved before a truncation. A held replica is reported as a *stall*: work that
+//! keeps failing.
 
 use super::ClusterStalls;
 use rookery_api::rfc3339;

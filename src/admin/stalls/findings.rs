@@ -1,4 +1,6 @@
-//! Lists stalls and states in one form, and adds a node's states to its explanation.
+//! Lists what needs an operator (*findings*) in one form, and adds a node's states to its
+//! explanation. A finding is a *stall* (work that keeps failing) or a *state*, such as an old
+//! certificate.
 
 use super::rpc::{Report, State};
 use super::{ClusterStalls, LISTED_MAX};
@@ -16,13 +18,15 @@ impl ClusterStalls {
         self.states.extend(states.iter().map(|state| displayed(node, state)));
     }
 
-    /// The states come first, because one cause can stall many partitions.
+    /// The findings, up to `FINDINGS_MAX`. The states come first, because one cause can stall many
+    /// partitions.
     pub fn findings(&self) -> Vec<NodeFinding> {
         let stalls = self.reports.iter().filter_map(|(node, report)| self.stall_finding(*node, report));
         self.states.iter().cloned().chain(stalls).take(FINDINGS_MAX).collect()
     }
 
-    /// `None` for a kind of a newer version, which only the `stalls` check shows.
+    /// A stall as a finding. `None` for a kind of a newer version, which only the `stalls` check
+    /// shows.
     fn stall_finding(&self, node: NodeId, report: &Report) -> Option<NodeFinding> {
         let code = Kind::ALL.into_iter().find(|kind| kind.as_str() == report.kind)?.code();
         let partition = report.partition.map(|id| self.partition_name(id));

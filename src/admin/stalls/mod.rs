@@ -1,5 +1,6 @@
-//! Gathers the [findings](rookery_base::findings) of several nodes, which are stalls and states,
-//! and puts them into words for health, `why` and the list of reassignments.
+//! Gathers the [findings](rookery_base::findings) of several nodes, and puts them into words for
+//! health, `why` and the list of reassignments. A finding needs an operator: it is a *stall* (work
+//! that keeps failing) or a *state*, such as an old certificate.
 //!
 //! Nodes are queried directly, so this works without a quorum.
 

@@ -1,4 +1,6 @@
-//! Reads the findings of another node.
+//! Reads another node's *findings*, which need an operator: its *stalls* (work that keeps failing)
+//! and *states*, such as an old certificate. Also reads its *saved tails*, the files of records
+//! that it has truncated.
 
 use rookery_base::findings::Finding;
 use rookery_base::stalls::{SavedTailNote, Stall, Stalls, shorten};
@@ -95,7 +97,7 @@ pub(super) fn serve(stalls: &Stalls, request: Request) -> Response {
     Response { reports, omitted, saved_tails, states }
 }
 
-/// `None` if the node does not respond.
+/// Requests the findings of `node`. `None` if it does not respond.
 pub(super) async fn read(peers: &PeerPool, node: NodeId, request: Request) -> Option<Response> {
     STALLS.call(peers, node, &request, TIMEOUT).await.ok().map(bounded)
 }

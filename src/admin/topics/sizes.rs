@@ -14,9 +14,9 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::timeout;
 
-/// The other replicas stand in for a broker that takes longer.
+/// The wait for one broker. The other replicas stand in for one that takes longer.
 const BROKER_TIMEOUT: Duration = Duration::from_secs(1);
-/// For more topics, the brokers list all their replicas.
+/// The most topics that a request names. For more, the brokers list all their replicas.
 const NAMED_TOPICS_MAX: usize = 1000;
 /// The memory for one replica, encoded and decoded.
 const REPLICA_BYTES: usize = 96;
@@ -30,8 +30,8 @@ pub struct LogSizes {
 }
 
 impl LogSizes {
-    /// Checks no ACL, because DescribeLogDirs would need Describe on the whole cluster. Without
-    /// free memory, no size is known.
+    /// Requests the sizes of `topics`. Checks no ACL, because DescribeLogDirs would need Describe
+    /// on the whole cluster. Without free memory, no size is known.
     pub async fn fetch(caller: &Caller, memory: &Memory, topics: &[Arc<TopicImage>]) -> Self {
         let image = caller.image();
         let mut brokers = BTreeSet::<NodeId>::new();

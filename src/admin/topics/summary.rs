@@ -37,7 +37,7 @@ impl ReplicationHealth {
     }
 }
 
-/// The lowest among a topic's partitions.
+/// The lowest replication factor among a topic's partitions.
 pub fn replication_factor(topic: &TopicImage) -> usize {
     topic.partitions.iter().map(|partition| partition.replication_factor()).min().unwrap_or(0)
 }

@@ -25,7 +25,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::timeout;
 
-/// For each step, so that one silent broker does not hide what the others report.
+/// The time limit of each step, so that one silent broker does not hide what the others report.
 const STEP_TIMEOUT: Duration = Duration::from_secs(1);
 /// A coordinator that is moving omits its ids for a moment, so step 3 is repeated after this delay.
 const RECHECK_DELAY: Duration = Duration::from_millis(250);
@@ -142,7 +142,8 @@ async fn owners(
     Ok(described.into_iter().map(|transaction| (transaction.producer_id, transaction)).collect())
 }
 
-/// `unstable` has the number of unstable records of each partition to examine.
+/// The oldest open transaction of each partition in `unstable`, which has their numbers of unstable
+/// records.
 async fn oldest_open(
     kafka: &Kafka,
     leader: NodeId,

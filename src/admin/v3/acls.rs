@@ -1,4 +1,5 @@
-//! ACLs. Without an authorizer every request gets SECURITY_DISABLED, as from Kafka.
+//! The `/v3` routes that list, create and delete ACLs. Without an authorizer every request gets
+//! SECURITY_DISABLED, as from Kafka.
 
 use super::resource::{List, Metadata, Page};
 use super::scope::Scope;
@@ -221,7 +222,8 @@ async fn create_acls(
     create(&scope, &new).await.map(|()| StatusCode::NO_CONTENT)
 }
 
-/// SECURITY_DISABLED takes precedence, as in release 0.1.0, and also names a mistake in the body.
+/// The parsed body. Without an authorizer, SECURITY_DISABLED takes precedence, as in release 0.1.0,
+/// and also names a mistake in the body.
 fn accepted<T>(scope: &Scope, body: Result<JsonBody<T>, Problem>) -> Result<T, Problem> {
     let Err(mut disabled) = scope.caller.authorizer() else { return Ok(body?.0) };
     if let Err(invalid) = body {

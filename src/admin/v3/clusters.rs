@@ -1,4 +1,4 @@
-//! The cluster and its brokers.
+//! The `/v3` routes that describe the cluster and its brokers.
 
 use super::super::kafka::listener;
 use super::super::pages::PartitionKey;

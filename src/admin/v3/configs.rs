@@ -230,14 +230,16 @@ async fn update(
     let (owner, JsonBody(request)) = (Owner::of(scope)?, body?);
     let value = request.value.ok_or_else(|| Problem::bad_request("value is missing; DELETE resets a config"))?;
     let name = SmolStr::new(scope.text("name"));
-    owner.alter(scope, [(name, Some(value.into()))], false).await
+    let validate_only = false;
+    owner.alter(scope, [(name, Some(value.into()))], validate_only).await
 }
 
 async fn reset(scope: &Scope) -> Result<StatusCode, Problem> {
     // Returns 404 for an unknown config. Kafka itself would accept the reset.
     let Json(_) = get(scope).await?;
     let name = SmolStr::new(scope.text("name"));
-    Owner::of(scope)?.alter(scope, [(name, None)], false).await
+    let validate_only = false;
+    Owner::of(scope)?.alter(scope, [(name, None)], validate_only).await
 }
 
 async fn alter(

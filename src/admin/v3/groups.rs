@@ -140,7 +140,7 @@ impl Group {
 pub struct GroupKinds {
     /// As in ListGroups.
     pub types: &'static [&'static str],
-    /// Takes the id and the protocol type.
+    /// Whether a group is listed, given its id and its protocol type.
     pub is_listed: fn(&str, &str) -> bool,
 }
 

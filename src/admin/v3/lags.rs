@@ -97,7 +97,7 @@ async fn add_lag_seconds(scope: &Scope, group: &Group, lags: &mut [ConsumerLagDa
     }
 }
 
-/// `None` if the lag is unknown in a partition that has an offset.
+/// The group's largest lag in seconds. `None` if it is unknown in a partition that has an offset.
 async fn max_lag_seconds(scope: &Scope, group: &Group, lags: &BTreeMap<PartitionKey, ConsumerLagData>) -> Option<f64> {
     let assigned = group.described.assignments.values().flatten();
     let assigned = assigned.filter(|id| scope.caller.may(Action::topic(Describe, &id.topic)));

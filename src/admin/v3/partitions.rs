@@ -1,4 +1,4 @@
-//! Partitions and their replicas.
+//! The `/v3` routes that describe partitions and their replicas.
 
 use super::super::{Api, Problem};
 use super::resource::{Link, List, Metadata, Page};

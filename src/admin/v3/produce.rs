@@ -152,7 +152,7 @@ async fn produce_records(
     Ok(([(header::CONTENT_TYPE, "application/json")], Body::from_stream(lines)).into_response())
 }
 
-/// `None` if a record is written.
+/// The error of the whole request; `None` if a record is written.
 pub(super) fn failure_of(results: &[Result<WrittenRecord, Problem>]) -> Option<Problem> {
     let problems: Option<Vec<&Problem>> = results.iter().map(|result| result.as_ref().err()).collect();
     Problem::of_all("records", problems?.into_iter().cloned())
@@ -201,7 +201,7 @@ impl ProduceStream {
         false
     }
 
-    /// `None` at the end of the body.
+    /// Reads and writes one round. `None` at the end of the body.
     async fn next_round(&mut self) -> Option<Results> {
         let (records, problem) = self.gather().await;
         if records.is_empty() && problem.is_none() { None } else { Some(self.write(records, problem).await) }

@@ -1,4 +1,4 @@
-//! What all resources have in common, and how a long list is cut into pages.
+//! What all `/v3` resources have in common, and how a long list is cut into pages.
 
 use super::super::{Api, Problem, pages, segment};
 use super::scope::Scope;

@@ -279,7 +279,8 @@ async fn delete_topic(scope: Scope, Query(query): Query<DeletionQuery>) -> Resul
     Ok(StatusCode::NO_CONTENT)
 }
 
-/// A caller that may not delete the topic does not learn whether it exists.
+/// Checks that `id` is the topic's current id. A caller that may not delete the topic does not
+/// learn whether it exists.
 fn id_to_delete(scope: &Scope, name: &str, id: &str) -> Result<TopicId, Problem> {
     named::topic_id(&scope.image, name, id).map_err(|problem| {
         let may_delete = scope.caller.may(Action::topic(AclOperation::Delete, name))

@@ -215,7 +215,8 @@ impl V2Record {
     }
 }
 
-/// Stops after the first round with a failure that is not the fault of a record.
+/// Writes the records in rounds of limited size. Stops after the first round with a failure that is
+/// not the fault of a record.
 async fn write(
     mut writer: Writer,
     format: EmbeddedFormat,

@@ -1,5 +1,5 @@
 //! Validates the JSON records of a produce request, chooses their partitions, writes them, and
-//! returns their offsets.
+//! returns their offsets. The records that are written together are a *round*.
 
 use super::super::Problem;
 use super::super::producers::{NewRecord, ProducerLease, Written};
@@ -20,9 +20,9 @@ use utoipa::ToSchema;
 
 /// The size limit of a round with several records. It is below the default `max.message.bytes`.
 const ROUND_BYTES: usize = 512 << 10;
-/// The smallest records are much larger in memory, and in the response.
+/// The most records in a round. The smallest ones are much larger in memory, and in the response.
 const ROUND_RECORDS: usize = 1000;
-/// An empty header is ten times as large in memory as in JSON.
+/// The limit on headers. An empty one is ten times as large in memory as in JSON.
 const HEADERS_MAX: usize = 1 << 15;
 
 /// Whether a call of [`Writer::write`] with `records` may take another that brings it to `bytes`.
@@ -89,7 +89,7 @@ impl ProduceRequestData {
         self.schema_id.is_some() || self.names_subject()
     }
 
-    /// A null stays a null, so that it can be a tombstone.
+    /// Whether a schema must encode the data. A null stays a null, so that it can be a tombstone.
     pub fn needs_encoding(&self) -> bool {
         self.names_schema() && self.data.is_some()
     }

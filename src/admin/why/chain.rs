@@ -1,4 +1,4 @@
-//! The steps of an explanation: events in chronological order, then the current state.
+//! The steps of a `rookery why` explanation: events in chronological order, then the current state.
 
 use super::{Reason, Scene, Why};
 use crate::events::{because, view, what};

@@ -1,8 +1,9 @@
 //! `GET /admin/v1/why/…`: what is wrong with a partition, a broker or a group, and what caused it.
 //!
-//! `routes` gathers a [`Scene`], and pure functions turn it into a [`Why`]. The metadata shows what
-//! is wrong, and its event log since when and why. Gossip and the voters add failures that the
-//! controller has not acted on yet. Any node responds from its own image.
+//! `routes` gathers this node's view of the cluster (a [`Scene`]), and pure functions turn it into
+//! a [`Why`]. The metadata shows what is wrong, and its event log since when and why. Gossip and
+//! the voters add failures that the controller has not acted on yet. Any node responds from its own
+//! image.
 //!
 //! Events may have expired, or list only the first of many partitions. The response then has fewer
 //! timestamps, but is still correct.

@@ -13,7 +13,8 @@ use rookery_raft::image::events::{Event, EventDetail, PartitionChangeKind};
 use rookery_raft::record::{FeatureLevel, Finding, LeaderRecoveryState, PartitionRegistration};
 use rookery_raft::shell;
 
-/// Explains a partition's state. A replica that `stalls` names is not reported as catching up.
+/// Explains a partition's state. A replica whose replication keeps failing, according to `stalls`,
+/// is not reported as catching up.
 pub(crate) fn partition(scene: &Scene, topic: &str, number: i32, stalls: &ClusterStalls) -> Result<Why, Problem> {
     let image = &scene.image;
     let found = image.topics.by_name(topic);

@@ -1,4 +1,5 @@
-//! The routes of the event log and of the explanations, which quote it.
+//! The routes of the event log (`/admin/v1/events`) and of the explanations that quote it
+//! (`/admin/v1/why`).
 
 use crate::backlog::{Backlog, OVERDUE_MINUTES, skip_markers};
 use crate::events::{self, EventPage, EventQuery};
@@ -53,7 +54,7 @@ fn visible_events(caller: &Caller, image: &MetadataImage) -> EventsImage {
         .with_configs_of(|of| caller.may(Action::configs(AclOperation::DescribeConfigs, Some(of.kind), &of.name)))
 }
 
-/// The scene for an explanation, which quotes events.
+/// This node's view of the cluster, with only the events' values that the caller may see.
 async fn visible_scene(caller: &Caller) -> Scene {
     let mut scene = caller.view().scene().await;
     Arc::make_mut(&mut scene.image).events = visible_events(caller, &scene.image);

@@ -27,7 +27,7 @@ use tokio::time::timeout;
 const PARTITIONS_MAX: usize = 5;
 const READ_TIMEOUT: Duration = Duration::from_secs(2);
 const OVERDUE_MS: i64 = OVERDUE_MINUTES * 60_000;
-/// A state write normally takes milliseconds.
+/// The duration from which a state write counts as slow. It normally takes milliseconds.
 const SLOW_WRITE_MS: i64 = 2_000;
 
 struct Trouble {

@@ -1,4 +1,5 @@
-//! Explains tiered storage, in the cluster and in one partition, with the health check's findings.
+//! Explains the state of tiered storage, in the cluster and in one partition, with the problems
+//! that the health check finds.
 
 use super::chain::Chain;
 use super::{Reason, Scene, Why};
@@ -22,7 +23,7 @@ fn concerns_tiering(event: &Event) -> bool {
     }
 }
 
-/// `status` is `None` on a node without a bucket.
+/// Explains the whole cluster's tiered storage. `status` is `None` on a node without a bucket.
 pub(super) fn cluster(scene: &Scene, status: Option<&TieringStatus>) -> Why {
     let (problems, facts) = match status {
         Some(status) => (findings(status, scene.image.bucket_claim()), figures(status)),

@@ -1,11 +1,12 @@
-//! The size limits of mirrors. With them, any change of one topic fits into one log entry.
+//! The size limits of mirrors, which copy topics from another cluster (the *source*). With these
+//! limits, any change of one topic fits into one metadata log entry.
 
 use super::MirrorSpec;
 
 pub(crate) const MIRRORS_MAX: usize = 64;
 /// The length of a mirror's name, and of its source's cluster id.
 pub(crate) const NAME_BYTES_MAX: usize = 128;
-/// For a mirror's addresses and patterns together, and for the configs of one topic.
+/// The size of a mirror's addresses and patterns together, and of the configs of one topic.
 pub(crate) const SETTINGS_BYTES_MAX: usize = 256 << 10;
 /// A longer message of a stopped topic is truncated.
 pub(crate) const MESSAGE_BYTES_MAX: usize = 1024;
@@ -29,7 +30,8 @@ pub(crate) const SOURCE_EPOCHS_KEPT: usize = 16;
 /// The source epochs in one report. They lie ahead of the log end, and must not displace its epoch.
 pub const REPORTED_EPOCHS_MAX: usize = SOURCE_EPOCHS_KEPT / 2;
 
-/// The topics of one promotion. Their switch must fit into one command, and into one log entry.
+/// The topics that one `promote` makes writable together. That change must fit into one command,
+/// and into one log entry.
 pub(crate) const PROMOTED_TOPICS_MAX: usize = 25_000;
 
 pub fn check_promotion_size(topics: usize) -> Result<(), String> {

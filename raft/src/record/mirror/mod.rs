@@ -1,4 +1,5 @@
-//! The records of mirrors, in the log and in snapshots (`metadata.version` 7).
+//! The metadata records of mirrors, which copy topics from another cluster. They are stored in the
+//! log and in snapshots (`metadata.version` 7).
 //!
 //! A record is MessagePack with structs as arrays, so an unknown field or variant is an error.
 
@@ -24,7 +25,8 @@ pub enum MirrorRecord {
     Removed {
         name: String,
     },
-    /// Separate from `Mirror`, because an idle mirror writes it too.
+    /// When the source's group offsets were last read. Separate from `Mirror`, because an idle
+    /// mirror writes it too.
     GroupsRead {
         name: String,
         at_ms: i64,

@@ -1,4 +1,9 @@
 //! What the metadata stores about mirrors. Variant names and field order are a stored format.
+//!
+//! A mirror copies topics from another cluster, its *source*, at the same offsets. The *switch*
+//! ends that and makes a topic writable: after it has caught up (a *promotion*), or at once (a
+//! *failover*). A *resync* truncates it to the records that both clusters have. A *fence* keeps
+//! producers from writing to the source's topic.
 
 use crate::ids::{LeaderEpoch, NodeId};
 use serde::{Deserialize, Serialize};
@@ -20,7 +25,8 @@ pub struct MirrorSpec {
     pub throttle: Option<u64>,
     /// Applies the topic's retention here, instead of following the source's log start.
     pub local_retention: bool,
-    /// Needs `metadata.version` 8. Left out if false, so that older nodes can read the record.
+    /// Whether users are copied too. Needs `metadata.version` 8. Left out if false, so that older
+    /// nodes can read the record.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub users: bool,
 }
@@ -32,13 +38,15 @@ pub struct Mirror {
     pub phase: MirrorPhase,
     /// The broker that polls the source.
     pub coordinator: Option<NodeId>,
-    /// Grows with each claim, also across mirrors that had the same name.
+    /// Grows each time a broker becomes the coordinator, also across mirrors that had the same
+    /// name.
     pub coordinator_epoch: i64,
     /// When the last completely applied group offsets were read. Updated about once a minute.
     pub groups_read_ms: Option<i64>,
 }
 
-/// Follows the last action on the whole mirror, and decides what happens to new source topics.
+/// The state of a whole mirror. It follows the last action on it, and decides what happens to new
+/// source topics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MirrorPhase {
     Active,

@@ -1,4 +1,8 @@
-//! How phases, topic states and partition histories change. The table is in [`crate::mirror`].
+//! How a mirror's phase, its topics' states and its partitions' histories change. The table is in
+//! [`crate::mirror`].
+//!
+//! The *switch* ends the copying of a topic and makes it writable. A *resync* truncates the topic
+//! to the records that the source cluster has too.
 
 use super::limits::{MESSAGE_BYTES_MAX, REPORTED_EPOCHS_MAX, SOURCE_EPOCHS_KEPT, TRUNCATIONS_MAX};
 use super::{MirrorHistory, MirrorPhase, MirroredTopic, SourceEpoch, StopCause, SwitchKind, TopicState, Truncation};

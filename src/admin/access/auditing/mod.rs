@@ -29,7 +29,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use table::{Fields, Recording};
 
-/// The middleware.
+/// The middleware. Runs the request, and writes the audit entries that its route needs.
 pub async fn record(caller: Caller, request: Request, next: Next) -> Result<Response, Problem> {
     let recording = caller.route().split_once(' ').and_then(|(method, route)| table::recording(method, route));
     let recording = recording.ok_or_else(|| Problem::new(StatusCode::FORBIDDEN, "this route has no audit rule"))?;
@@ -116,7 +116,7 @@ struct Subject {
 }
 
 impl Subject {
-    /// `None` for a dry run.
+    /// Extracts the fields in `names` from the path and the body. `None` for a dry run.
     fn of<'a>(names: &[&str], parameters: impl Iterator<Item = (&'a str, &'a str)>, body: &[u8]) -> Option<Self> {
         let rewritten = addresses::without_credentials(names, body);
         let body = rewritten.as_deref().unwrap_or(body);

@@ -4,6 +4,7 @@
 use crate::registry::dialect::is_registry_path;
 use Recording::{ByBroker, InHandler, Logout, NoChange};
 
+/// Whether a route's requests get audit entries, and who writes them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Recording {
     /// The route only reads, or produces or consumes records.
@@ -28,7 +29,7 @@ pub struct Fields {
     pub refused: Option<&'static str>,
 }
 
-/// `route` is the path with its placeholders.
+/// How requests to a route are recorded. `route` is the path with its placeholders.
 pub fn recording(method: &str, route: &str) -> Option<Recording> {
     if matches!(
         (method, route),

@@ -46,7 +46,7 @@ impl<O: FromStr> FromStr for ConfigKey<O> {
     }
 }
 
-/// The configs of a page, and those of its last owners that are beyond it.
+/// The configs of a page, and those of its last owners (topics or brokers) that are beyond it.
 struct Found<'a, O> {
     scope: &'a Scope,
     page: &'a Page,
@@ -59,12 +59,13 @@ impl<'a, O: Clone + Ord + fmt::Display + FromStr> Found<'a, O> {
         Ok(Self { scope, page, after: page.after()?, configs: Vec::new() })
     }
 
-    /// One entry beyond the page size shows that there is a next page.
+    /// The number of configs still needed. One beyond the page size shows that there is a next
+    /// page.
     fn missing(&self) -> usize {
         (self.page.size() + 1).saturating_sub(self.configs.len())
     }
 
-    /// Owners must be added in their order.
+    /// Adds an owner's configs that follow the previous page. Owners must be added in their order.
     fn add(&mut self, owner: &O, mut configs: Vec<Config>) {
         configs.sort_by(|a, b| a.name.cmp(&b.name));
         for config in configs {

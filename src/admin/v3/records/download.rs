@@ -1,4 +1,4 @@
-//! The key or the value of one record, as it was produced.
+//! Downloads the key or the value of one record, as it was produced.
 
 use super::super::scope::Scope;
 use crate::extract::Query;

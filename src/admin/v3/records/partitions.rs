@@ -1,4 +1,4 @@
-//! The partitions that a request names, and their failures.
+//! Validates the partitions that a record search or deletion names, and reports their failures.
 
 use crate::{Problem, named};
 use rookery_raft::image::TopicImage;
@@ -6,7 +6,8 @@ use serde::Serialize;
 use std::collections::BTreeSet;
 use utoipa::ToSchema;
 
-/// Keeps a search's cursor within the size of a request body.
+/// The most partitions in one request. This keeps a search's cursor within the size of a request
+/// body.
 const PARTITIONS_MAX: usize = 10_000;
 
 /// The failure of one partition in a request that covers several.

@@ -1,8 +1,8 @@
 //! Decodes records to JSON.
 //!
-//! A *pass* decodes some records on a blocking thread, with the node's local catalog. If it misses
-//! a schema, the request catches up with the registry and repeats the pass. It catches up at most
-//! once, and never for records without a schema id.
+//! A *pass* decodes some records on a blocking thread, with the node's copy of the schema registry
+//! (its *catalog*). If it misses a schema, the request catches up with the registry and repeats the
+//! pass. It catches up at most once, and never for records without a schema id.
 
 use super::{catch_up, readable_version, topic_subject, unknown};
 use crate::{Caller, Problem};
@@ -123,7 +123,7 @@ struct Lookup {
     found: Option<(StoredVersion, Result<Arc<Schema>, String>)>,
 }
 
-/// Its methods block.
+/// One pass over some records. Its methods block.
 pub struct DecodingPass {
     decoder: Arc<Decoder>,
     /// The newest first.
@@ -210,7 +210,8 @@ fn both_parts(decode: impl FnMut(Part) -> Option<DecodedData>) -> Decoded {
     (key.is_some() || value.is_some()).then(|| Box::new(DecodedRecord { key, value }))
 }
 
-/// A 64-bit number below 2^24 reads as id 0, which no registry assigns.
+/// Whether `id` can be a schema's. A 64-bit number below 2^24 reads as id 0, which no registry
+/// assigns.
 fn is_plausible(id: SchemaId) -> bool {
     !matches!(id, SchemaId::Number(..=0))
 }
@@ -220,7 +221,7 @@ fn failure(id: SchemaId, error: String, is_retriable: bool) -> Option<DecodedDat
     is_plausible(id).then(|| DecodedData { schema_id, error: Some(error), is_retriable, ..DecodedData::default() })
 }
 
-/// For a record that must be returned although no pass has decoded it.
+/// A retriable error, for a record that must be returned although no pass has decoded it.
 pub fn temporary_failure(record: &Encoded, reason: &str) -> Decoded {
     both_parts(|part| failure(record.framed(part)?.id, reason.to_owned(), true))
 }

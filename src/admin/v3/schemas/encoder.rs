@@ -1,4 +1,5 @@
-//! Encodes the keys and values of one produce round from JSON, with the schema id as a prefix.
+//! Encodes keys and values from JSON, with the schema id as a prefix. It works on one *round*: the
+//! records of a produce request that are written together.
 
 use super::super::writer::{EmbeddedFormat, ProduceRequest, ProduceRequestData, ProduceResponseData};
 use super::{catch_up, readable_version, topic_subject, unknown};
@@ -16,7 +17,7 @@ use utoipa::ToSchema;
 
 /// How much larger than its JSON a round may become. Defaults can make `{}` as large as a schema.
 const GROWTH_BYTES_MAX: usize = 8 << 20;
-/// A costly schema must not hold a thread that other topics need.
+/// The time limit of a round. A costly schema must not hold a thread that other topics need.
 const ROUND_TIME_MAX: Duration = Duration::from_secs(5);
 
 /// Derives the subject: `TOPIC-key` or `TOPIC-value`, `MESSAGE`, or `TOPIC-MESSAGE`.
@@ -166,7 +167,8 @@ impl Encoder {
     }
 }
 
-/// Always 400, because the registry's codes have other meanings in the REST Proxy's API.
+/// The error for a key or value that cannot be encoded. Always 400, because the registry's codes
+/// have other meanings in the REST Proxy's API.
 fn invalid(part: Part, detail: &str) -> Problem {
     Problem::bad_request(format!("{}.{detail}", part.name()))
 }

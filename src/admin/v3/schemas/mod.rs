@@ -19,7 +19,7 @@ use tokio::time::timeout;
 
 const BARRIER_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The catalog with all that was registered before this call.
+/// This node's copy of the schema registry, once it has all that was registered before this call.
 async fn catch_up(registry: &Arc<Registry>) -> Result<Arc<Catalog>, Problem> {
     let late = |_| Problem::unavailable("the schema registry is unavailable: see /admin/v1/schemas");
     Ok(timeout(BARRIER_TIMEOUT, registry.current()).await.map_err(late)??)

@@ -1,5 +1,8 @@
-//! `POST …/acknowledge`. A malformed request changes nothing. Otherwise each receipt succeeds or
-//! fails by itself, and the status is 200 only if all succeed.
+//! `POST …/acknowledge`: acknowledges a share group's records. Each is identified by the *receipt*
+//! that `receive` returned with it.
+//!
+//! A malformed request changes nothing. Otherwise each receipt succeeds or fails by itself, and the
+//! status is 200 only if all succeed.
 
 use super::{LOCK_MS, RECORDS_MAX, Scope, authorize_topic_id, duration, group_id, in_range};
 use crate::Problem;

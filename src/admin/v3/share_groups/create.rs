@@ -1,4 +1,5 @@
-//! Creates and configures queues, with the steps of [`queue_setup`] and the caller's ACLs.
+//! Creates and configures queues, with the steps of [`queue_setup`] and the caller's ACLs. A queue
+//! is a share group, the topic that it consumes, and usually a dead-letter topic.
 
 use super::{Scope, group_id, in_range};
 use crate::extract::{JsonBody, NoQuery};
@@ -34,7 +35,8 @@ use utoipa::ToSchema;
 
 /// How long a step waits for a new topic, its leaders or the group's coordinator.
 const STEP_TIMEOUT: Duration = Duration::from_secs(10);
-/// Longer than a receive can wait, so that a polling worker keeps its group known.
+/// How long a group stays in `KnownGroups`. Longer than a receive can wait, so that a polling
+/// worker keeps its group known.
 const KNOWN_FOR: Duration = Duration::from_secs(30);
 const KNOWN_GROUPS_MAX: usize = 1024;
 
@@ -191,7 +193,8 @@ async fn add_defaults(caller: &Caller, group: &str, topics: &[String]) -> Result
     let defaults = [READ_COMMITTED, (DELAY_HEADER_ENABLE, "true"), (DEAD_LETTER_TOPIC, name.as_str())];
     let mut changes: Configs = defaults.into_iter().map(|(name, value)| (name.into(), value.into())).collect();
     changes.retain(|name, _| image.configs.of(&resource).is_none_or(|set| !set.contains_key(name.as_str())));
-    steps.alter_configs(queue_setup::set(&resource, &changes, false)).await
+    let validate_only = false;
+    steps.alter_configs(queue_setup::set(&resource, &changes, validate_only)).await
 }
 
 /// The type and the member count of a group, if it exists.
@@ -232,7 +235,8 @@ impl QueueAdmin for Steps {
         Ok(Some(QueueGroup { members, topics: share_groups::topics(&offsets) }))
     }
 
-    /// Needs no ACL on the cluster: every dead-letter topic shows the values that the steps read.
+    /// Reads a broker config as the node. The caller needs no ACL on the cluster: every dead-letter
+    /// topic shows the values that the steps read.
     async fn broker_config(&mut self, name: &str) -> Result<SmolStr, Problem> {
         let node = self.0.acting_as_node();
         let image = node.image();

@@ -1,4 +1,5 @@
-//! The redrive cursor of one group in one partition of its dead-letter topic.
+//! The redrive cursor of one group in one partition of its dead-letter topic. A *redrive* delivers
+//! dead letters again, and the cursor is the offset up to which it has done so.
 //!
 //! It is the start offset of the share group `__redrive.GROUP`, which nothing consumes. Unlike a
 //! committed offset, that does not expire. The node reads and writes it, so callers need no ACL for
@@ -18,7 +19,7 @@ use rookery_protocol::messages::offset_for_leader_epoch::{OffsetForLeaderPartiti
 use rookery_raft::ids::{LeaderEpoch, TopicIdPartition, TopicPartition};
 use std::collections::BTreeMap;
 
-/// A concurrent reader of the cursor fences the write of its epoch.
+/// The attempts to store a cursor. A concurrent reader of it fences the write of its epoch.
 const WRITE_ATTEMPTS: usize = 5;
 
 /// The cursors of one group.

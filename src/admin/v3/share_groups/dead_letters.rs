@@ -1,7 +1,7 @@
-//! The dead letters of one group that were not redriven yet.
+//! Lists the dead letters of one share group that were not *redriven* (delivered again) yet.
 //!
-//! Each group has its own cursor in each partition of its dead-letter topic, and ignores the dead
-//! letters of other groups.
+//! Each group has its own cursor in each partition of its dead-letter topic, which a redrive
+//! advances. It ignores the dead letters of other groups.
 
 use super::cursor::Cursors;
 use super::{List, Page, RECORDS_MAX, Scope, authorize_read, existing_group, group_path};

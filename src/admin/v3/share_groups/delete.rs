@@ -1,4 +1,5 @@
-//! Purges and deletes queues. Both are safe to repeat after a failure.
+//! Purges and deletes queues: share groups with their topics. Both are safe to repeat after a
+//! failure.
 //!
 //! A deletion checks all ACLs first. It then removes the topics, the group and its configs in this
 //! order, because each is found through the next. It removes only topics that the queue created and
@@ -127,7 +128,8 @@ pub async fn delete_queue(
         // A redrive has created this group as the node.
         delete_group(&caller.acting_as_node(), &format!("{CURSOR_PREFIX}{queue}")).await?;
         delete_group(caller, queue).await?;
-        steps.alter_configs(configs::alter(&configs::of_group(queue), removals, false)).await?;
+        let validate_only = false;
+        steps.alter_configs(configs::alter(&configs::of_group(queue), removals, validate_only)).await?;
     }
     Ok(Json(plan))
 }

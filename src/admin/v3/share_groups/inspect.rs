@@ -1,4 +1,5 @@
-//! The unfinished records of a share group: counted by partition, and listed. Nothing is locked.
+//! The records that a share group has not finished (acknowledged or archived): counted by
+//! partition, and listed. Nothing is locked.
 
 use super::{List, Page, RECORDS_MAX, Scope, existing_group, group_path};
 use crate::extract::Query;
@@ -156,7 +157,8 @@ pub async fn list_unfinished_records(
     Ok(Json(list))
 }
 
-/// Decodes one record at a time, because each keeps its whole batch in memory.
+/// Adds the decoded keys and values, one record at a time, because each keeps its whole batch in
+/// memory.
 async fn with_decoded(
     mut shown: UnfinishedRecord,
     decoder: Option<&Arc<Decoder>>,
@@ -169,7 +171,7 @@ async fn with_decoded(
     Ok(shown)
 }
 
-/// An unread record has no `summary`, and a deleted one no `record`.
+/// A record as the list shows it. An unread one has no `summary`, and a deleted one no `record`.
 fn shown_record(
     scope: &Scope,
     id: &TopicPartition,

@@ -1,4 +1,4 @@
-//! `POST …/receive`: a long poll that locks records.
+//! `POST …/receive`: a long poll that locks records for a share group and returns them.
 //!
 //! Waiting receives hold at most half of the node's HTTP connections, and no memory for records.
 //! Beyond that limit a receive still returns available records, so idle queues starve no other.
@@ -33,7 +33,7 @@ const TOPICS_MAX: usize = 100;
 const CONSUMER_BYTES_MAX: usize = 128;
 /// Bytes of records in one response, unless the first record is larger.
 const BYTES_MAX: usize = 1 << 20;
-/// With `decode`, so that the JSON nearly always fits the response.
+/// The lower limit that applies with `decode`, so that the JSON nearly always fits the response.
 const ENCODED_BYTES_MAX: usize = 256 << 10;
 /// Bytes of JSON for a record and for a header, besides their content.
 const RECORD_OVERHEAD: usize = 300;
@@ -107,7 +107,8 @@ pub async fn receive(
     Ok((close, respond(&api, &scope, received, decode).await?).into_response())
 }
 
-/// Access may have been revoked during the wait. The records then return when their locks expire.
+/// Checks the login and the ACLs again, which may have been revoked during the wait. The records
+/// then return when their locks expire.
 fn authorize_delivery(scope: &Scope, received: &[Received]) -> Result<(), Problem> {
     scope.caller.check_login()?;
     scope.caller.authorize(Action::group(AclOperation::Read, group_id(scope)?))?;
@@ -170,7 +171,7 @@ async fn default_topics(scope: &Scope, group: &str) -> Result<Vec<String>, Probl
     Ok(vec![group.to_owned()])
 }
 
-/// Waits for memory, because a refusal would cost each record a delivery.
+/// Builds the response. It waits for memory, because a refusal would cost each record a delivery.
 async fn respond(api: &Api, scope: &Scope, received: Vec<Received>, decode: Option<bool>) -> Result<Response, Problem> {
     let bytes: usize = received.iter().map(|received| size(&received.record)).sum();
     scope.caller.charge_consumed(bytes - RECORD_OVERHEAD * received.len());
@@ -199,7 +200,8 @@ async fn respond(api: &Api, scope: &Scope, received: Vec<Received>, decode: Opti
     Ok(([(header::CONTENT_TYPE, "application/json")], memory.into_body(json)).into_response())
 }
 
-/// The records are locked, so one that cannot be decoded now is returned with the reason.
+/// Decodes the records. They are locked, so one that cannot be decoded now is returned with the
+/// reason.
 async fn decode_all(
     decoder: &Arc<Decoder>,
     records: Arc<[Encoded]>,

@@ -1,7 +1,9 @@
-//! `POST …/redrive`: one bounded step through a group's dead letters.
+//! `POST …/redrive`: delivers a share group's dead letters again, one bounded step per request. The
+//! group's *cursor* in the dead-letter topic records the progress.
 //!
-//! A source record that is still in its log becomes unfinished again, for this group only. If it is
-//! gone, the dead letter's copy goes to a topic that the operator names, or the redrive stops.
+//! A source record that is still in its log is *revived*: it becomes deliverable again, for this
+//! group only. If it is gone, the dead letter's copy goes to a topic that the operator names, or
+//! the redrive stops.
 //!
 //! # Invariants
 //!
@@ -126,7 +128,7 @@ struct Step {
     skip: bool,
     max_records: usize,
     deadline: Instant,
-    /// A failover can write a dead letter twice.
+    /// The source records that were revived. A failover can write a dead letter twice.
     revived: BTreeSet<(TopicIdPartition, i64)>,
     response: RedriveResponse,
 }
@@ -209,7 +211,8 @@ impl Step {
         Ok(())
     }
 
-    /// Reads the source, which compaction may have removed and an unclean election replaced.
+    /// Decides what to do with a dead letter. Reads its source, which compaction may have removed
+    /// and an unclean election replaced.
     async fn choose(&self, reader: &mut RecordReader<'_>, origin: &Origin) -> Result<Action, Problem> {
         let id = TopicPartition { topic: origin.topic.as_str().into(), partition: origin.partition };
         // Any producer of the dead-letter topic can write an origin. A false one can be skipped.

@@ -1,4 +1,5 @@
-//! Scans the batches of one fetch, forwards or backwards.
+//! Scans the batches of one fetch for a record search, forwards or backwards. A *chunk* is the
+//! result.
 
 use super::filter::Matcher;
 use super::found::{FoundRecord, length};
@@ -42,7 +43,8 @@ pub struct Chunk {
 }
 
 impl Chunk {
-    /// `plain` must cover `offsets`. Scans at least one record, if there is any.
+    /// Collects the matches in `offsets`, which `plain` must cover. Scans at least one record, if
+    /// there is any.
     pub fn scan(
         plain: &PlainBatches,
         partition: i32,
@@ -109,7 +111,8 @@ fn readable<'a>(record: RecordRef<'a>, decoded: Option<&'a DecodedRecord>) -> Re
     RecordRef { key: json(key).or(record.key), value: json(value).or(record.value), ..record }
 }
 
-/// Records can only be parsed forwards, and a batch may hold millions, so they reverse in blocks.
+/// The records in scan order. They can only be parsed forwards, and a batch may hold millions, so
+/// they reverse in blocks.
 fn in_order<'a>(
     mut records: RecordRefs<'a>,
     is_backward: bool,

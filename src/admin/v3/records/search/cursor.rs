@@ -1,4 +1,4 @@
-//! The state of a search between two pages. The client holds it, so any node can continue.
+//! The state of a record search between two pages. The client holds it, so any node can continue.
 
 use crate::Problem;
 use base64::Engine;
@@ -53,7 +53,7 @@ pub struct Cursor {
     pub topic_id: TopicId,
     pub order: RecordOrder,
     pub started_ms: i64,
-    /// Lacks the partitions whose leaders have not responded yet.
+    /// What is left of each partition. Lacks those whose leaders have not responded yet.
     pub partitions: BTreeMap<i32, Unread>,
 }
 
@@ -62,7 +62,7 @@ impl Cursor {
         BASE64.encode(rmp_serde::to_vec(self).expect("a cursor holds only numbers"))
     }
 
-    /// A cursor grants nothing, so it needs no signature.
+    /// Parses and validates a client's cursor. It grants nothing, so it needs no signature.
     pub fn decode(text: &str, topic_id: TopicId, order: RecordOrder) -> Result<Self, Problem> {
         let cursor = BASE64.decode(text).ok().and_then(|bytes| rmp_serde::from_slice::<Self>(&bytes).ok());
         let is_valid = |unread: &Unread| unread.low >= 0 && unread.high >= 0 && unread.window > 0;

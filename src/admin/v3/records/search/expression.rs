@@ -31,7 +31,7 @@ pub enum Expression<T> {
 type Compile<'a, T> = &'a dyn Fn(String, JsonOperator, String) -> Result<T, String>;
 
 impl<T> Expression<T> {
-    /// The error says what was expected, and where.
+    /// Parses `text`. The error says what was expected, and where.
     pub fn parse(text: &str, compile: Compile<'_, T>) -> Result<Self, String> {
         let mut parser = Parser { rest: text.trim(), depth: 0, comparisons: 0, compile };
         let expression = parser.any()?;

@@ -1,4 +1,4 @@
-//! Decides whether a record matches, in time linear in its size.
+//! Decides whether a record matches a search's filter, in time linear in its size.
 
 use super::expression::Expression;
 use crate::Problem;
@@ -136,8 +136,8 @@ impl Matcher {
         Ok(Self { parts, condition })
     }
 
-    /// If `is_decoded`, numbers in strings compare by value: that is how Protobuf's 64-bit integers
-    /// and Avro's decimals appear.
+    /// Whether the record passes the filter. If `is_decoded`, numbers in strings compare by value:
+    /// that is how Protobuf's 64-bit integers and Avro's decimals appear.
     pub fn matches(&self, record: RecordRef<'_>, is_decoded: bool) -> bool {
         match &self.condition {
             Condition::Bytes(pattern) => self.any_part(record, |bytes| pattern.is_match(bytes)),
@@ -204,7 +204,8 @@ impl Comparison {
         Ok(Self { pattern: literal(&text, ignore_case)?, path, operator, text })
     }
 
-    /// The children do not overlap, so each byte is parsed at most once for each field of the path.
+    /// Whether the comparison holds at `path` in `json`. The children do not overlap, so each byte
+    /// is parsed at most once for each field of the path.
     fn holds_below(&self, json: &str, path: &str, is_decoded: bool) -> bool {
         let children = serde_json::Deserializer::from_str(json).deserialize_any(Children(path)).unwrap_or_default();
         children.into_iter().any(|(length, child)| match path.get(length + 1..) {
@@ -238,7 +239,7 @@ impl Comparison {
     }
 }
 
-/// Excludes codes such as `007` and `12e4`.
+/// Whether `text` is a plain decimal number, unlike codes such as `007` and `12e4`.
 fn is_decimal(text: &str) -> bool {
     let unsigned = text.strip_prefix('-').unwrap_or(text);
     let (whole, fraction) = unsigned.split_once('.').unwrap_or((unsigned, "0"));
@@ -246,7 +247,7 @@ fn is_decimal(text: &str) -> bool {
     is_digits(whole) && is_digits(fraction) && (whole == "0" || !whole.starts_with('0'))
 }
 
-/// Exact for integers, which `f64` would round beyond 2^53.
+/// Compares two numbers. Exact for integers, which `f64` would round beyond 2^53.
 fn compare_numbers(left: &str, right: &str) -> Option<Ordering> {
     match (left.parse::<i128>(), right.parse::<i128>()) {
         (Ok(left), Ok(right)) => Some(left.cmp(&right)),

@@ -1,4 +1,4 @@
-//! A matching record, copied out of its batch and truncated.
+//! A record that a search has found, copied out of its batch and truncated.
 
 use super::super::Data;
 use crate::record_reader::escape_bytes;
@@ -8,7 +8,7 @@ use rookery_protocol::batch::{RecordBatchHeader, RecordRef};
 use serde::Serialize;
 use utoipa::ToSchema;
 
-/// A header of two stored bytes takes about a hundred in a response.
+/// The most headers shown of a record. One of two stored bytes takes about a hundred in a response.
 const HEADERS_MAX: usize = 1 << 14;
 
 /// A record that a search has found.

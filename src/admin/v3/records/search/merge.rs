@@ -1,4 +1,4 @@
-//! Fills one page by merging the partitions on their timestamps.
+//! Fills one page of a record search by merging the partitions on their timestamps.
 //!
 //! Partitions wait in a queue, ordered by [`Unread::timestamp`]. If the first one has a buffered
 //! match, that is the next record. Otherwise the first few without a buffer are read, in one round.

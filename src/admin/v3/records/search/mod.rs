@@ -47,9 +47,10 @@ pub fn routes() -> OpenApiRouter<Api> {
     OpenApiRouter::default().routes(routes!(search_records))
 }
 
-/// Without a filter, a page needs few records of each partition.
+/// The fetch size without a filter, when a page needs few records of each partition.
 const BROWSE_FETCH_BYTES: usize = 256 << 10;
-/// A tail polls, because a waiting Fetch would hold one of its principal's few requests in flight.
+/// The poll interval of a tail. It polls, because a waiting Fetch would hold one of its principal's
+/// few requests in flight.
 const TAIL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Selects the records of a topic.

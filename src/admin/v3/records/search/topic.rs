@@ -1,4 +1,4 @@
-//! The Kafka requests of a search, and where it starts in each partition.
+//! The Kafka requests of a record search, and where it starts in each partition.
 
 use super::cursor::{Cursor, RecordOrder, Unread};
 use super::merge::RecordSource;
@@ -51,7 +51,8 @@ pub struct TopicReader<'a> {
 }
 
 impl TopicReader<'_> {
-    /// Resolves `seek` only for the partitions that `cursor` lacks.
+    /// Requests the offsets of each partition. Resolves `seek` only for the partitions that
+    /// `cursor` lacks.
     pub async fn offsets(
         &self,
         partitions: &BTreeSet<i32>,
