@@ -41,9 +41,10 @@
 //! | [`open_files`] | how many files and connections the process may have open |
 //!
 //! **Group commit.** An append assigns offsets, queues the write and returns. The log end offset
-//! advances at once, so followers can fetch while the leader's disk works. The synced end advances
-//! when the commit is on disk, and only it counts for the high watermark. A topic may choose to
-//! count a write as soon as the operating system has it: see [`Durability`].
+//! advances at once, so followers can fetch while the leader's disk works. The *synced end*, below
+//! which all records are on disk, advances when the commit is on disk, and only it counts for the
+//! high watermark. A topic may choose to count a write as soon as the operating system has it: see
+//! [`Durability`].
 //!
 //! **A failed commit is final.** After a failed fsync the store is offline, and returns the same
 //! error for every write and read. Only [`LogStore::reopen`] ends that, under a new

@@ -1,5 +1,5 @@
-//! Groups logs by retention. Logs of one class share a column family, and their relocated batches
-//! share files.
+//! Groups logs by retention. Logs of one class share a RocksDB column family, and their batches
+//! share files once garbage collection has copied them.
 //!
 //! A file can be freed without copying once all its batches have expired. If a log with unlimited
 //! retention shared files with logs that are kept for a day, it would be copied again and again. So

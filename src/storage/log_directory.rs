@@ -1,4 +1,5 @@
-//! All logs of one store generation.
+//! All logs of one data directory, for one *store generation*: from an open of its store until that
+//! store closes or fails.
 //!
 //! One lock guards the map. Only creating or deleting a log, or adopting a copy from another store,
 //! changes it. After a store fails, its owner reopens it and loads a new `LogDirectory`. The logs
@@ -89,8 +90,9 @@ impl LogDirectory {
         Ok(log)
     }
 
-    /// Adds a sealed copy. The caller ensures that the partition gets no other log here from before
-    /// the seal until this returns. **Blocks.**
+    /// Adds a log that was copied from another store, and finished by `LogCopy::seal`. The caller
+    /// ensures that the partition gets no other log here from before the seal until this returns.
+    /// **Blocks.**
     pub fn adopt(&self, copy: &mut LogCopy, now_ms: i64) -> Result<Arc<PartitionLog>, StorageError> {
         let log = copy.load(self.generation, now_ms)?;
         log.count_producers_in(Some(self.producers.clone()));

@@ -1,5 +1,9 @@
 //! [`LogStore`]: the contract between partition logs and the disk.
 //!
+//! A *stamp* identifies the newest cluster metadata that the store's broker has acted on. A log's
+//! *class ranges* say which of its offsets are in which retention class (`LogClass`). A *salvage*
+//! rebuilds a damaged index from what is readable.
+//!
 //! **Order.** Writes are atomic, and are committed in the order of their submission. A commit holds
 //! one or more writes. After a crash, the store holds a prefix of the submitted writes, with all
 //! that completed under [`Durability::Fsync`]. The prefix also has those that completed under
@@ -192,7 +196,8 @@ pub struct StagedBatch {
 
 /// Notified when a write has reached its requested durability, or has failed.
 pub trait WriteCompletion: Send + Sync {
-    /// Runs on the thread that commits, which may be a follower's. Must be short and not block.
+    /// Reports the result of the write that was submitted with the number `ticket`. Runs on the
+    /// thread that commits, which may be a follower's. Must be short and not block.
     fn complete(&self, ticket: u64, result: &Result<(), StorageError>);
 }
 
@@ -275,8 +280,8 @@ pub trait LogStore: Send + Sync + 'static {
     /// registration that reported the loss. Does nothing if `generation` has been closed. Blocks.
     fn acknowledge_loss(&self, generation: StoreGeneration) -> Result<(), StorageError>;
 
-    /// Queues a write and returns at once. On `Err` nothing was queued and nothing will be
-    /// completed.
+    /// Queues a write and returns at once. `ticket` is any number by which `done` recognizes the
+    /// write. On `Err` nothing was queued and nothing will be completed.
     fn submit(
         &self,
         generation: StoreGeneration,
@@ -423,7 +428,7 @@ pub trait LogStore: Send + Sync + 'static {
         None
     }
 
-    /// Why small batches stay unsorted, if an operator should know. Never blocks.
+    /// Why small batches are not being regrouped by log, if an operator should know. Never blocks.
     fn sorting_problem(&self) -> Option<String> {
         None
     }

@@ -63,7 +63,7 @@ struct Inner {
     loss: Loss,
     next_id: u32,
     durable_next_id: u32,
-    /// Always written with a sync.
+    /// The newest cluster metadata that the broker has acted on. Always written with a sync.
     stamp: Option<Stamp>,
     /// The state that reads see, including unsynced writes.
     data: BTreeMap<LocalPartitionId, PartitionData>,

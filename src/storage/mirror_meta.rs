@@ -1,11 +1,11 @@
-//! The part of a partition's [`MirrorHistory`] that its log stores, because a replay runs before
-//! the broker has any metadata.
+//! Which leader epochs of a log were mirrored from another cluster. The log stores this part of the
+//! partition's [`MirrorHistory`], because a replay runs before the broker has any metadata.
 
 use bytes::{Buf, BufMut};
 use rookery_raft::ids::LeaderEpoch;
 use rookery_raft::mirror::{EpochRange, MirrorHistory};
 
-/// The default is the state of a log that was never mirrored.
+/// A log's stored mirror state. The default is that of a log that was never mirrored.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct MirrorMeta {
     epochs: Box<[EpochRange]>,

@@ -1,4 +1,4 @@
-//! The simulations that `mutations.tsv` names.
+//! Checks that the storage simulations catch each deliberate bug (mutation) in `mutations.tsv`.
 
 use rookery_testing::mutations::{Simulation, check};
 

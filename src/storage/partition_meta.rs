@@ -9,12 +9,13 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use rookery_raft::ids::{TopicId, TopicIdPartition};
 use uuid::Uuid;
 
-/// Version 1, which is read too, has no `acks_from_cache`.
+/// The oldest format that is written. Version 1, which is read too, has no `acks_from_cache`.
 const FORMAT: u8 = 2;
 /// Adds `cleaner`. It is written only if that is not the default, so that a release without
 /// compaction can read every other log.
 const CLEANER_FORMAT: u8 = 3;
-/// Adds `held_from`. It is written only while a log is held, and so from `metadata.version` 7.
+/// Adds `held_from`. It is written only while a log keeps committed records that a leader lacked,
+/// and so from `metadata.version` 7.
 const HELD_FORMAT: u8 = 4;
 /// Adds `mirror`, and has -1 for no `held_from`. It is written only if the log was ever mirrored.
 const MIRROR_FORMAT: u8 = 5;

@@ -1,7 +1,8 @@
 //! Removes the permissions of other OS accounts from directories that hold records.
 //!
-//! One closed directory protects everything below it, whatever the modes of the files. If a log
-//! directory cannot be closed, as for a Kubernetes volume, the folders in it are closed instead.
+//! That *closes* a directory. One closed directory protects everything below it, whatever the modes
+//! of the files. If a log directory cannot be closed, as for a Kubernetes volume, the folders in it
+//! are closed instead.
 //!
 //! Invariant: an account that may write to a directory keeps its access. The rights of the owner,
 //! the group and ACL entries never change, and neither does the setgid bit.

@@ -1,7 +1,7 @@
 //! The file that `rookery restore` leaves in a data directory until the node has caught up.
 //!
-//! While it exists, a voter waits for all other voters, and a broker permits an unclean election
-//! where no complete replica remains.
+//! While it exists, a metadata quorum voter waits for all other voters, and a broker permits an
+//! unclean election where no complete replica remains.
 //!
 //! Invariant: a restore ends once. A marker that returned after a power loss would permit an
 //! unclean election that the operator has not accepted.
@@ -12,7 +12,8 @@ use rookery_base::stalls::{Kind, Stalls, Work};
 use std::path::{Path, PathBuf};
 
 pub(super) const RESTORED: &str = "restored.json";
-/// Left by `rookery salvage` after a loss. It has the same effect on a broker, and none on a voter.
+/// Left by `rookery salvage`, which rebuilds a damaged index, after a loss. It has the same effect
+/// on a broker, and none on a voter.
 pub(super) const SALVAGED: &str = "log.salvaged";
 /// Left by an open that finds synced data missing, so that a salvage can accept the loss later. It
 /// permits nothing, and is removed with the others.
@@ -47,7 +48,8 @@ impl RestoreMarker {
         self.restored.iter().filter(|is_restored| **is_restored).count()
     }
 
-    /// Returns whether the removal is durable. A failure is reported as a stall.
+    /// Removes the marker's files, and returns whether that is durable. A failure is reported to
+    /// `stalls`, the node's list of work that keeps failing.
     pub async fn remove(&self, stalls: &Stalls) -> bool {
         let work = Work::new(Kind::Storage, format!("remove {}", self.paths[0].display()));
         let paths = self.paths.clone();

@@ -1,5 +1,5 @@
-//! The reports that result from salvaging a store with a damaged index. `rocksdb/salvage` does the
-//! work.
+//! The reports of a *salvage*, which builds a new store from what is readable of one with a damaged
+//! index. `rocksdb/salvage` does the work.
 
 pub use super::rocksdb::salvage::{
     OldStoreReader, discard, has_unaccepted_loss, note_replicated, old_stores, salvage, topic_names,
@@ -83,7 +83,8 @@ impl LogLoss {
         serde_json::to_vec(self).expect("it has no maps")
     }
 
-    /// The value has passed its block's checksum, so an error means a format that is unknown here.
+    /// Parses a stored loss. The value has passed its block's checksum, so an error means a format
+    /// that is unknown here.
     pub(crate) fn decode(json: &[u8]) -> Result<Self, crate::StorageError> {
         let unknown =
             |error| crate::StorageError::Offline(format!("a newer version has salvaged a log: {error}").into());

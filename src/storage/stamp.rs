@@ -1,5 +1,8 @@
 //! [`StoreStamp`]: the newest metadata that a store's broker has acted on (`metadata.version` 7).
 //!
+//! A *stamp* identifies a metadata image by its last controller decision, and so the whole metadata
+//! log before it.
+//!
 //! Invariant: **a store that holds a write also holds the stamp of the image that caused it**, or
 //! a later one. The broker queues the stamp before it acts on an image, a full queue still takes
 //! it, and after a crash a store holds a prefix of its queue. The controller compares the stamp
@@ -12,7 +15,7 @@ use rookery_raft::history::Stamp;
 use smallvec::SmallVec;
 use std::sync::Arc;
 
-/// The stamp of one store generation.
+/// The stamp of a store, until that is reopened.
 pub struct StoreStamp {
     store: Arc<dyn LogStore>,
     generation: StoreGeneration,

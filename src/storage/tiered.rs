@@ -1,7 +1,9 @@
 //! What a log exchanges with remote storage (KIP-405). `partition_log/export.rs` produces these
 //! types, and `partition_log/restart.rs` consumes them.
 //!
-//! A checkpoint is stored in the bucket, and its segment has the checksum. Numbers are big-endian.
+//! A *checkpoint* has what a replica needs to continue the log after a remote segment. It is stored
+//! in that segment, which has the checksum. `CompactionState` explains the compaction fields.
+//! Numbers are big-endian.
 //!
 //! ```text
 //! format u8 (1), end offset i64

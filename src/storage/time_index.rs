@@ -9,7 +9,8 @@
 //!
 //! Compaction builds the entries of the cleaned range again, and may end that range with a smaller
 //! chunk. In the entries above it, timestamps are upper bounds, and positions still count the
-//! removed bytes (see `cleaner_meta`). After a backfill, the running maximum is an upper bound too.
+//! removed bytes (see `cleaner_meta`). After a backfill from remote storage, the running maximum is
+//! an upper bound too.
 
 use rookery_protocol::batch::RecordBatchHeader;
 

@@ -1,4 +1,4 @@
-//! [`TieringError`].
+//! The error of tiered storage operations.
 
 use rookery_broker::ChannelError;
 use rookery_remote::RemoteError;

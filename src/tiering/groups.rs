@@ -1,4 +1,5 @@
-//! Moves the groups' offsets and queue state between the coordinators and restore points.
+//! Moves the groups' offsets and queue state between the coordinators and *restore points*: the
+//! copies of the cluster's metadata in the bucket.
 //!
 //! [`rookery_coordinator::group::saved`] has the invariants. Nothing here writes to the bucket.
 

@@ -13,7 +13,8 @@
 //!
 //! `rookery-remote` has the formats. Reads, local retention and restarts from the bucket are in
 //! `rookery-replica`. No producer or consumer waits for this crate. A partition's *pointer* is its
-//! entry in the cluster metadata that names its manifest in the bucket.
+//! entry in the cluster metadata that names its manifest in the bucket. A *restore point* is a copy
+//! of that metadata and of the groups' state in the bucket. A *stall* is work that keeps failing.
 
 mod error;
 mod groups;

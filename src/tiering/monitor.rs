@@ -1,4 +1,5 @@
-//! Turns a node's status into metrics, and into the stalls that health and `rookery why` show.
+//! Turns a node's tiering status into metrics, and into the *stalls* (work that keeps failing) that
+//! health and `rookery why` show.
 
 use crate::ownership;
 use crate::service::Tiering;
@@ -38,7 +39,8 @@ pub async fn run(tiering: &Tiering) {
     }
 }
 
-/// A rehearsal or a released bucket is no failure.
+/// Whether the state is a failure. A read-only bucket, in the rehearsal of a restore or after a
+/// release, is none.
 fn has_failed(state: BucketState) -> bool {
     matches!(state, BucketState::Foreign | BucketState::Denied | BucketState::Unavailable)
 }

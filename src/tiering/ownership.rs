@@ -1,5 +1,9 @@
-//! Whether this node may write to the bucket. Every node compares the owner object with the claim
-//! in its image, and the active controller's node claims an empty prefix.
+//! Whether this node may write to the bucket. The bucket's *owner object* names the cluster that
+//! may write, and the *claim* in the cluster's metadata names its bucket. Every node compares the
+//! two, and the active controller's node claims an empty prefix.
+//!
+//! The *sweep* deletes the objects that no *restore point* (a copy of the metadata in the bucket)
+//! needs. A *rehearsal* is a restored cluster that only reads the bucket.
 //!
 //! # Invariants
 //!
@@ -72,7 +76,8 @@ impl Claimant {
         owner.cluster_id == self.cluster_id.to_string()
     }
 
-    /// [`BucketState::Starting`] means that the prefix may be claimed if it is empty.
+    /// What this cluster may do under `owner`. [`BucketState::Starting`] means that the prefix may
+    /// be claimed if it is empty.
     fn access(&self, owner: Option<&Owner>) -> BucketAccess {
         match owner {
             _ if self.claimed.is_some() && self.claimed != owner.map(|owner| owner.bucket_id) => blocked(

@@ -1,6 +1,9 @@
-//! Publishes restore points, on the active controller's node.
+//! Publishes *restore points*, on the active controller's node. A point is a copy of the cluster's
+//! metadata and the groups' state in the bucket, from which the cluster can be restored.
 //!
-//! A round captures the groups, flushes the partitions, takes an image and writes the point.
+//! A *round* captures the groups, flushes the partitions to the bucket, takes an image and writes
+//! the point. A rollback of the metadata starts another *history*, and abandons the old one, whose
+//! deletion of unused objects (*sweep*) may have removed manifests.
 //!
 //! # Invariants
 //!
@@ -42,7 +45,8 @@ const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a requested round waits for uploads.
 const REQUEST_WAIT: Duration = Duration::from_secs(60);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(240);
-/// How long a round waits for a new claim, an unavailable coordinator, or the last schemas.
+/// How long a round waits for a new claim on the bucket, an unavailable coordinator, or the last
+/// schemas.
 const STEP_WAIT: Duration = Duration::from_secs(15);
 /// An estimate of a partition's share of a compressed image.
 const PARTITION_BYTES: usize = 64;
@@ -78,7 +82,8 @@ impl Tiering {
         Ok(point::kept(&self.bucket).await?.iter().map(|name| describe(name, None)).collect())
     }
 
-    /// `None` on a node that never publishes a point. **Blocks.**
+    /// A fingerprint of the keys that encrypt points. `None` on a node that never publishes one.
+    /// **Blocks.**
     pub(crate) fn key_fingerprint(&self) -> Option<String> {
         let cluster_id = self.metadata.cluster_id().filter(|_| self.config.is_controller)?;
         match self.settings.restore_keys() {
@@ -88,7 +93,8 @@ impl Tiering {
     }
 }
 
-/// Never returns. It is dropped when this node stops being the active controller.
+/// Publishes points on schedule, and runs topic restores. Never returns: it is dropped when this
+/// node stops being the active controller.
 pub async fn run(tiering: &Arc<Tiering>) {
     *tiering.points.state.lock() = State::default();
     tiering.points.manifests.clear();
@@ -187,7 +193,8 @@ pub async fn publish(tiering: &Arc<Tiering>) -> Result<RestorePointInfo, Tiering
         }
         // In this order, no scheduled round can start between the two.
         let (_turn, ()) = join(points.turn.lock(), async { points.requested.notify_waiters() }).await;
-        round(tiering, true).await
+        let is_requested = true;
+        round(tiering, is_requested).await
     };
     let late = |_| TieringError::Unavailable(format!("no restore point was published within {REQUEST_TIMEOUT:?}"));
     timeout(REQUEST_TIMEOUT, publishing).await.map_err(late)?

@@ -1,8 +1,10 @@
-//! Restores one topic from a restore point, on the active controller's node.
+//! Restores one topic from a restore point (an earlier copy of the metadata in the bucket), on the
+//! active controller's node.
 //!
 //! A request returns the plan. [`run`] then reserves a topic id, copies the objects into its
-//! folder, and creates the topic with its pointers. The topic thus appears whole or not at all.
-//! One restore runs at a time, and a controller failover abandons it.
+//! folder, and creates the topic with its *pointers*, which name each partition's manifest. The
+//! topic thus appears whole or not at all. One restore runs at a time, and a controller failover
+//! abandons it.
 
 use crate::error::TieringError;
 use crate::points;

@@ -1,4 +1,7 @@
-//! The calls between nodes. [`Tiering::call`] sends them.
+//! The tiered storage calls between nodes. [`Tiering::call`] sends them.
+//!
+//! A partition's *pointer* is its entry in the cluster metadata that names its manifest (its list
+//! of segments) in the bucket.
 
 use crate::error::TieringError;
 use crate::groups::{CaptureGroups, ImportGroups};
@@ -91,7 +94,8 @@ impl Call for Flush {
     }
 }
 
-/// Publishes a restore point. It is sent to the active controller's node, like the calls below.
+/// Publishes a restore point (a copy of the metadata in the bucket). It is sent to the active
+/// controller's node, like the calls below.
 #[derive(Serialize, Deserialize)]
 pub struct Publish;
 

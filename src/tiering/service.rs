@@ -46,7 +46,8 @@ pub(crate) struct TieringBroker {
     pub uploader: Arc<Uploader>,
 }
 
-/// Exists on every node with a bucket. The caller of an operation authorizes and audits it.
+/// A node's tiered storage. Exists on every node with a bucket. The caller of an operation
+/// authorizes and audits it.
 pub struct Tiering {
     pub settings: RemoteSettings,
     pub bucket: Bucket,
@@ -67,7 +68,7 @@ pub struct Tiering {
 }
 
 impl Tiering {
-    /// Sends no request to the bucket.
+    /// Creates the service. Sends no request to the bucket.
     pub fn new(parts: TieringParts) -> Arc<Self> {
         let TieringParts { config, settings, bucket, metadata, pool, clock } = parts;
         Arc::new(Self {
@@ -127,7 +128,8 @@ impl Tiering {
         Box::pin(async move { running.uploader.run().await })
     }
 
-    /// Uploads the committed records of all tiered partitions, and publishes a restore point.
+    /// Uploads the committed records of all tiered partitions, and publishes a restore point: a
+    /// copy of the metadata in the bucket.
     pub async fn flush(self: &Arc<Self>) -> Result<RestorePointInfo, TieringError> {
         self.call_controller(Publish).await
     }
@@ -137,7 +139,7 @@ impl Tiering {
         self.call_controller(ChangeOwner::TakeOver).await
     }
 
-    /// Removes this cluster's claim on the bucket.
+    /// Ends this cluster's use of the bucket, whose objects stay as they are.
     pub async fn release(self: &Arc<Self>) -> Result<(), TieringError> {
         self.call_controller(ChangeOwner::Release).await
     }
@@ -160,7 +162,8 @@ impl Tiering {
         broker.ok_or_else(|| TieringError::Unavailable(format!("broker {} is starting or stopping", self.node)))
     }
 
-    /// Returns once the local image shows the result, unless this node lags for the whole timeout.
+    /// Sends a command to the controller. Returns once the local image shows the result, unless
+    /// this node lags for the whole timeout.
     pub(crate) async fn command(&self, command: TieringCommand) -> Result<CommandResponse, TieringError> {
         Ok(self.channel.command(ControllerCommand::Tiering(command), COMMAND_TIMEOUT).await?)
     }

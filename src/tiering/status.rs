@@ -1,4 +1,4 @@
-//! The status of one node and of the cluster. Neither sends a request to the bucket.
+//! The tiered storage status of one node and of the cluster. Neither sends a request to the bucket.
 
 use crate::error::TieringError;
 use crate::ownership;
@@ -53,7 +53,7 @@ impl Call for ReadStatus {
 }
 
 impl Tiering {
-    /// Lists the partitions of `topic`. Fails only if there is no such topic.
+    /// The cluster's status, with the partitions of `topic`. Fails only if there is no such topic.
     pub async fn status(self: &Arc<Self>, topic: Option<&str>) -> Result<TieringStatus, TieringError> {
         let image = self.image();
         let unknown = |name: &str| TieringError::NotFound(format!("there is no topic {name:?}"));
@@ -112,7 +112,7 @@ impl Tiering {
         Ok(status)
     }
 
-    /// Visits each led partition, but does no I/O.
+    /// This node's status. Visits each led partition, but does no I/O.
     pub(crate) fn report(&self, topic: Option<TopicId>) -> NodeReport {
         let image = self.image();
         let note = |problems: &mut TieringProblems, id: TopicIdPartition, cause: Option<String>| {

@@ -43,7 +43,7 @@ const CONFIRM_AFTER: Duration = Duration::from_millis(if cfg!(test) { 50 } else 
 const RETRY_AFTER: Duration = Duration::from_secs(30);
 /// A sector that no read has met for this long leaves the list.
 const FORGET_AFTER: Duration = Duration::from_secs(86_400);
-/// Files that are tried to see whether the disk responds. Some of them may be damaged too.
+/// The most files that are tried to see whether the disk responds. Some of them may be damaged too.
 const PROBES_MAX: usize = 4;
 
 /// The unreadable sectors of each file, by position.

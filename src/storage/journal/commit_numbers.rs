@@ -1,6 +1,7 @@
-//! The numbers by which recovery detects that a synced commit is missing.
+//! The numbers by which recovery detects that a synced commit is missing. A commit is one atomic
+//! write to the store's journal.
 
-/// Bytes of the value under `COMMIT`.
+/// Bytes of the value under the index key `COMMIT`.
 pub const COMMIT_VALUE: usize = 16;
 
 /// The two commit numbers that are stored with every commit.

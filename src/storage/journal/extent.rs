@@ -1,4 +1,5 @@
-//! The index value that locates many consecutive batches of one log. Part of the disk format.
+//! An *extent*: one value of the store's index that locates many consecutive batches of one log in
+//! a segment file. Part of the disk format.
 //!
 //! ```text
 //! ff 45 58 01 | segment u32 | entries | CRC-32C of all preceding bytes u32
@@ -9,8 +10,8 @@
 //! file from the end of the previous batch, or from the start. The key has the last batch's last
 //! offset. No batch begins with the tag, because base offsets are not negative.
 //!
-//! The table takes about 7 bytes per batch. It is in the index and not in the file, so a cut needs
-//! no file, and damage to a file never affects more than the batches that it hits.
+//! The table takes about 7 bytes per batch. It is in the index and not in the file, so splitting an
+//! extent needs no file, and damage to a file never affects more than the batches that it hits.
 //!
 //! Segments in the bucket are indexed by extents too. Both tiers read a batch in the same steps:
 //! [`starting_at`], `Location::find_in` and [`checked_batch`].
@@ -25,7 +26,7 @@ use rookery_protocol::checksum::crc32c;
 use smallvec::SmallVec;
 
 const TAG: [u8; 4] = *b"\xffEX\x01";
-/// Every read of an extent decodes its whole table.
+/// The most batches in one extent. Every read of an extent decodes its whole table.
 const BATCHES_MAX: usize = 1024;
 const BYTES_MAX: u64 = 1 << 20;
 

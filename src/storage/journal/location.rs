@@ -1,10 +1,11 @@
-//! The index's pointer to a batch in a segment. Part of the disk format.
+//! Where a batch lies in a segment file, as the store's index records it. Part of the disk format.
 
 use super::segment_id::SegmentId;
 use crate::checksum::batch_crc;
 use std::ops::Range;
 
-/// A batch of this size is worth a read of its own, so it is never sorted.
+/// A batch of this size is worth a read of its own, so it is never moved just to lie beside its
+/// log's other batches.
 pub const LARGE_BATCH: u64 = 64 << 10;
 
 /// The position of a batch in a segment, encoded as four big-endian `u32`.

@@ -66,7 +66,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Instant;
 
-/// Appends to the journal during one store generation.
+/// Appends to the journal during one store generation: from an open to the next close.
 pub struct Journal {
     segments: Arc<Segments>,
     active: SegmentId,

@@ -47,7 +47,8 @@ fn batch_bytes(locations: &[Location]) -> usize {
     locations.iter().map(|location| location.length as usize).sum()
 }
 
-/// While a reader exists, no segment is removed that the index has pointed into since its creation.
+/// Reads batches by location. While it exists, no segment is removed that the index has pointed
+/// into since its creation.
 pub struct Reader<'a> {
     segments: &'a Segments,
     _reading: RunningRead<'a>,

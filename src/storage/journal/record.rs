@@ -1,4 +1,6 @@
-//! The format of a commit on disk, and its replay. Numbers are big-endian.
+//! The format of a journal *record*, which holds one commit of the store: batches of any logs, and
+//! the index changes that locate them. Also the replay of records after a crash. Numbers are
+//! big-endian.
 //!
 //! ```text
 //! salt u64 | commit u64 | synced u64 | bytes of batches u32 | bytes of changes u32
@@ -27,9 +29,9 @@
 //!
 //! **Detecting loss.** After damage, replay keeps searching for headers. Each header names the last
 //! commit that was synced before it was written. If replay has not reached that commit, synced data
-//! is lost. Each store generation has a random salt that never leaves the directory. So replay
-//! accepts neither a record of an earlier generation nor a header that a producer has embedded in a
-//! batch.
+//! is lost. Each store generation (one open of the store) has a random salt that never leaves the
+//! directory. So replay accepts neither a record of an earlier generation nor a header that a
+//! producer has embedded in a batch.
 //!
 //! **A recycled segment** has old records after the new ones, and in place of any that a power loss
 //! dropped. They may have the same salt. But the segment was removed after a checkpoint, so their

@@ -12,7 +12,7 @@ pub(super) struct RunningReads {
 #[derive(Default)]
 struct Tickets {
     next: u64,
-    /// Ascending.
+    /// The numbers of the reads in progress, ascending.
     running: Vec<u64>,
 }
 

@@ -1,5 +1,5 @@
-//! Checks whether the index changes of a journal record can be trusted although its body does not
-//! match its CRC.
+//! Checks whether the index changes of a journal record (one commit of the store) can be trusted
+//! although its body does not match its CRC.
 //!
 //! The body is record batches, each with a CRC of its own, followed by the index changes.
 

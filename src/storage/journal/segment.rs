@@ -1,8 +1,10 @@
-//! The files that hold batches. They share a directory with the index, so that an operator moves
+//! Creates, lists and removes segments: the files that hold batches. Unlike in Kafka, a segment has
+//! batches of many logs. The files share a directory with the index, so that an operator moves
 //! both together.
 //!
-//! `<even number>.journal` holds records. `<odd number>.moved` holds only batches, which `reclaim`
-//! has copied or compaction has rewritten. A number is reused only if nothing points to it.
+//! `<even number>.journal` holds the journal's records, one per commit. `<odd number>.moved` holds
+//! only batches, which `reclaim` has copied or compaction has rewritten. A number is reused only if
+//! nothing points to it.
 
 use super::appender::{Appender, takes_direct_io};
 use super::bad_sectors::{self, Readable};
@@ -48,7 +50,7 @@ pub struct Segments {
 }
 
 impl Segments {
-    /// The parent of `directory` must exist.
+    /// The segments of `directory`, whose parent must exist. Starts emptying its trash.
     pub fn new(directory: &Path) -> io::Result<Self> {
         Ok(Self {
             directory: directory.to_owned(),
@@ -155,8 +157,8 @@ impl Segments {
         file.sync_data()
     }
 
-    /// Call this before looking up locations. Their segments then exist until the reader is
-    /// dropped.
+    /// A reader of batches. Call this before looking up their locations: their segments then exist
+    /// until the reader is dropped.
     pub fn reader(&self) -> Reader<'_> {
         Reader::new(self, self.reading.begin())
     }
@@ -185,7 +187,8 @@ impl Segments {
         needed: &[Range<u64>],
         recently: Duration,
     ) -> io::Result<Bytes> {
-        let segment = self.open_file(id, false)?;
+        let uses_page_cache = false;
+        let segment = self.open_file(id, uses_page_cache)?;
         let OpenSegment { ref file, bytes, block, .. } = segment;
         if bytes < range.end && age_of(&file.metadata()?)? < recently {
             return Err(io::Error::other(format!("{} is shorter than its batches need", id.name())));

@@ -10,10 +10,10 @@
 //! frees and allocates no blocks, the disk discards nothing, and no sync has to record a new file
 //! size. PostgreSQL recycles its WAL in the same way.
 //!
-//! The sorter frees a few segments at once, and a slow writer takes minutes to use them. Such a
-//! writer gains most from recycling, because it would fill a new file with zeros first
-//! (`appender`). So the newest [`RESERVED`] spares stay for as long as the writer needs to fill
-//! that many.
+//! The sorter, which regroups batches by log, frees a few segments at once, and a slow writer takes
+//! minutes to use them. Such a writer gains most from recycling, because it would fill a new file
+//! with zeros first (`appender`). So the newest [`RESERVED`] spares stay for as long as the writer
+//! needs to fill that many.
 //!
 //! Deleting the other files at full speed would occupy the disk for seconds and delay commits. So
 //! each file has a deadline of [`WITHIN`], and the thread uses the lowest rate that meets all
@@ -47,15 +47,16 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 const ENDING: &str = "deleted";
-/// Longer than the 10 s between two retention checks.
+/// How long a spare waits to be reused: longer than the 10 s between two retention checks.
 const SPARE_FOR: Duration = Duration::from_secs(15);
 /// The number of spares that may stay longer, up to [`RESERVED_FOR_MAX`].
 const RESERVED: u32 = 4;
 const RESERVED_FOR_MAX: Duration = Duration::from_secs(600);
-/// Together with the retention check and [`SPARE_FOR`], this frees all but the reserved spares
-/// within a minute.
+/// The deadline for deleting a doomed file. Together with the retention check and [`SPARE_FOR`],
+/// this frees all but the reserved spares within a minute.
 const WITHIN: Duration = Duration::from_secs(20);
-/// Recycling a smaller file would save little, and much of a larger one would stay unused.
+/// The sizes of files that are recycled. Recycling a smaller file would save little, and much of a
+/// larger one would stay unused.
 const SPARE_BYTES: RangeInclusive<u64> = SEGMENT_BYTES / 2..=SEGMENT_BYTES / 4 * 5;
 /// How often the thread checks for low disk space while there are spares.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -86,7 +87,7 @@ struct Bin {
     changed: Condvar,
 }
 
-/// Both lists are ordered oldest first.
+/// The files in the trash. Both lists are ordered oldest first.
 #[derive(Default)]
 struct Files {
     /// Files that may be reused as new segments.

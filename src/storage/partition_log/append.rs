@@ -126,7 +126,8 @@ impl PartitionLog {
         for (mut header, batch) in sent {
             if let Some(original) = producers.check_in(&header, options.origin, check)? {
                 let append_time = log_append_time.map_or(-1, |_| original.timestamp);
-                let info = info(original.first_offset, original.last_offset, true);
+                let is_duplicate = true;
+                let info = info(original.first_offset, original.last_offset, is_duplicate);
                 return Ok(AppendInfo { log_append_time_ms: append_time, ..info });
             }
             header.base_offset = offset;
@@ -147,7 +148,8 @@ impl PartitionLog {
             let stamped = batch.stamped(header.base_offset, options.leader_epoch.0);
             batches.push((header, stamped.map_err(corrupt)?));
         }
-        let info = info(first_offset, offset - 1, false);
+        let is_duplicate = false;
+        let info = info(first_offset, offset - 1, is_duplicate);
         let changed = producers.finish();
         let bytes = self.queue_batches(&mut state, batches, changed, options.now_ms)?;
         markers.iter().for_each(|marker| state.fences.record(marker, check));
@@ -168,7 +170,8 @@ impl PartitionLog {
         expected: OffsetAndEpoch,
         now_ms: i64,
     ) -> Result<OffsetAndEpoch, AppendError> {
-        let fetched = split_batches(records, true)?;
+        let ignore_partial_tail = true;
+        let fetched = split_batches(records, ignore_partial_tail)?;
         let mut state = self.state.lock();
         state.check_online()?;
         state.check_end(expected)?;

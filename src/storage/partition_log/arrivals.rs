@@ -1,8 +1,8 @@
 //! Tracks when this replica stored its records. Retention and compaction need that, because
 //! producers choose the record timestamps.
 //!
-//! The times are wall-clock times and are kept in memory only. Records that an open finds on disk
-//! count as stored at that open.
+//! The times are wall-clock times, kept in memory only as *marks*: an end offset and its time.
+//! Records that an open finds on disk count as stored at that open.
 //!
 //! # Invariants
 //!
@@ -90,7 +90,8 @@ impl Arrivals {
         self.marks[..old].last().map_or(0, |mark| mark.end_offset)
     }
 
-    /// By invariant 3, a record arrived in its mark's interval, and after the previous mark.
+    /// The times between which the record at `offset` arrived. By invariant 3, that was in its
+    /// mark's interval, and after the previous mark.
     pub(super) fn interval_of(&self, offset: i64, now_ms: i64) -> RangeInclusive<i64> {
         let (earlier, later) = self.marks.split_at(self.marks.partition_point(|mark| mark.end_offset <= offset));
         let latest = later.first().map_or(now_ms, |mark| mark.time_ms);

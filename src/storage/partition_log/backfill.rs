@@ -1,5 +1,5 @@
 //! [`LogBackfill`]: copies batches from remote storage back to the disk, below the log's local
-//! start and newest first. A *piece* is the batches of one write.
+//! start (its first offset on disk) and newest first. A *piece* is the batches of one write.
 //!
 //! | a piece is | the stored metadata | readers | becomes |
 //! |---|---|---|---|
@@ -35,7 +35,7 @@ use std::sync::atomic::Ordering;
 
 /// Entries of the time index that one step raises.
 const ENTRIES_MAX: usize = 1024;
-/// More than any disk holds.
+/// The byte positions that invariant 4 adds: more than any disk holds.
 const ADDED_POSITIONS: i64 = 1 << 56;
 
 type Batch = (RecordBatchHeader, Bytes);
@@ -87,7 +87,8 @@ impl LogState {
         }
     }
 
-    /// The first extent of each class may still list batches that retention has deleted.
+    /// Deletes `offsets` in each retention class of the log, because the first extent (an index
+    /// entry for many batches) of each may still list batches that retention has deleted.
     fn delete_in_all_classes(&self, offsets: Range<i64>) -> SmallVec<StoreOp, 4> {
         let classes: BTreeSet<_> = self.class_ranges.iter().map(|range| range.class).collect();
         classes.into_iter().map(|class| StoreOp::DeleteBatches { class, last_offsets: offsets.clone() }).collect()
@@ -121,7 +122,8 @@ impl PartitionLog {
 }
 
 impl LogBackfill {
-    /// `range` must end at the local start. **Blocks** (checksums).
+    /// Prepares to store a downloaded range. `range` must end at the local start. **Blocks**
+    /// (checksums).
     pub fn begin(log: Arc<PartitionLog>, range: DownloadedRange) -> Result<Self, AppendError> {
         let with_header = |batch: Bytes| checked(&batch).map(|header| (header, batch)).map_err(super::append::corrupt);
         let batches = range.batches.into_iter().map(with_header).collect::<Result<Vec<_>, _>>()?;
@@ -204,7 +206,8 @@ impl LogBackfill {
         })
     }
 
-    /// `end_position` is that of the local start, with its shifts.
+    /// Queues the write of a piece that begins at `start`. `end_position` is that of the local
+    /// start, with its shifts.
     fn queue(
         &self,
         state: &mut LogState,
@@ -272,8 +275,8 @@ impl LogBackfill {
     }
 }
 
-/// A restore appends the markers beyond the remote end again, possibly at other offsets. Remote
-/// storage then lists those transactions twice.
+/// Whether the piece has the abort marker of `entry`. A restore appends the markers beyond the
+/// remote end again, possibly at other offsets. Remote storage then lists those transactions twice.
 fn has_marker(piece: &[Batch], entry: &AbortedTransaction) -> bool {
     piece.binary_search_by_key(&entry.marker_offset, |(header, _)| header.last_offset()).is_ok_and(|at| {
         let (header, batch) = &piece[at];

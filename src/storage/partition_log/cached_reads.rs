@@ -26,7 +26,7 @@ use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::time::Instant;
 
-/// One read of this size costs a fifth less than four of 1 MiB.
+/// The size of a read-ahead. One read of this size costs a fifth less than four of 1 MiB.
 const AHEAD_BYTES: usize = 4 << 20;
 /// Smaller fetches get no enlarged read-ahead: they would take too long to consume it.
 const BULK_FETCH_BYTES: usize = 256 << 10;

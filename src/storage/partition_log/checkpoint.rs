@@ -1,7 +1,8 @@
 //! Occasional writes: the high watermark, producer snapshots, config changes, and the creation and
 //! deletion of a log.
 //!
-//! A snapshot holds all producers, so it waits for an amount of work that matches its size:
+//! A *checkpoint* is the periodic write of the high watermark. A snapshot holds all producers, so
+//! it waits for an amount of work that matches its size:
 //!
 //! | written by | when |
 //! |---|---|

@@ -31,7 +31,7 @@ use std::sync::atomic::Ordering;
 /// Entries of each index that one step copies.
 const ENTRIES_MAX: usize = 4096;
 
-/// A copy in progress. Await [`Self::settled`] before each step, and after the seal.
+/// A copy in progress. Await [`Self::settled`] before each step, and after `seal`, the last write.
 pub struct LogCopy {
     source: Arc<PartitionLog>,
     version: (LogVersion, u64),
@@ -66,7 +66,7 @@ impl PartitionLog {
 }
 
 impl LogCopy {
-    /// Does not block.
+    /// Starts a copy of `source` in `store`. Does not block.
     pub fn begin(source: Arc<PartitionLog>, store: Arc<dyn LogStore>) -> Result<Self, StorageError> {
         let target = PartitionLog::fresh(store, UNFINISHED_COPY, source.class(), source.config.clone());
         target.create_in_store()?;

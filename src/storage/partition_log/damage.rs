@@ -1,8 +1,9 @@
 //! Tracks a log's damaged batches. `recheck.rs` confirms them, and `repair.rs` replaces them.
 //!
 //! A stored batch is damaged if it disagrees with its CRC, its key or the leader epoch cache. The
-//! last two cover the header fields outside the CRC. When a read or the scrub finds such a batch,
-//! the log **notes** it, so that the replica layer can fetch a copy.
+//! last two cover the header fields outside the CRC. When a read or the scrub (a background check
+//! of all batches) finds such a batch, the log **notes** it, so that the replica layer can fetch a
+//! copy.
 //!
 //! | a noted batch | becomes | when |
 //! |---|---|---|
@@ -211,7 +212,8 @@ impl PartitionLog {
         Ok(())
     }
 
-    /// Marks a log that a salvage has left incomplete as unreadable, so that it is copied again.
+    /// Marks a log that a salvage (the rebuild of a damaged index) has left incomplete as
+    /// unreadable, so that it is copied again.
     pub(super) fn note_salvaged(&self, loss: &LogLoss) {
         let clauses = Vec::from_iter(loss.clauses().take(CLAUSES_MAX)).join("; ");
         let what: Arc<str> = format!("{}, which was salvaged: {clauses}", self.partition).into();
@@ -236,7 +238,8 @@ impl PartitionLog {
 
     /// Forgets a salvage's lost offsets below `offset`, up to which the log was replaced.
     pub fn forget_lost_below(&self, offset: i64) {
-        self.reduce_salvage_loss(offset, false);
+        let forgets_accepted = false;
+        self.reduce_salvage_loss(offset, forgets_accepted);
     }
 
     fn reduce_salvage_loss(&self, start: i64, forgets_accepted: bool) -> bool {
@@ -251,7 +254,7 @@ impl PartitionLog {
         has_ended
     }
 
-    /// The saved tails of this log's store.
+    /// The files in which this log's store keeps the records that followers have truncated.
     pub fn saved_tails(&self) -> Option<SavedTails> {
         self.store.saved_tails()
     }

@@ -93,7 +93,8 @@ pub enum TailCopyError {
     File(#[from] io::Error),
 }
 
-/// Copies the end of a log to a saved tail. It holds no lock and no open file between its steps.
+/// Copies the end of a log to a file, the *saved tail*. It holds no lock and no open file between
+/// its steps.
 pub struct TailCopy {
     log: Arc<PartitionLog>,
     files: SavedTails,

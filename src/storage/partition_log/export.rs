@@ -1,4 +1,5 @@
-//! Reads a range of a log for remote storage, with the checkpoint at its end.
+//! Reads a range of a log for remote storage, with the *checkpoint* at its end: the leader epochs,
+//! producers and compaction state that a replica needs to continue the log there.
 //!
 //! An export takes no `removal` lock and changes nothing. Its cost depends on the range and on the
 //! number of producers, not on the rest of the log.
@@ -11,7 +12,7 @@
 //!    aborted-transaction index says so, and has otherwise committed.
 //! 3. A range comes from one version of the log. It is discarded if a truncation, a deletion or the
 //!    cleaner may have changed its batches meanwhile.
-//! 4. A checkpoint's horizon and basis describe the exported batches, which the cleaner's later
+//! 4. A checkpoint's compaction state describes the exported batches, which the cleaner's later
 //!    passes do not change.
 
 use super::rebuild::replay_batch;

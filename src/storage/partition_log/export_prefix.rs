@@ -1,5 +1,5 @@
-//! Shortens a range from remote storage whose later batches belong to a history that a rollback has
-//! abandoned.
+//! Shortens a range from remote storage whose later batches were abandoned when the cluster was
+//! rolled back to older metadata. The old and the new history share only the range's prefix.
 //!
 //! Invariant: the new end was uploaded before the histories parted. So a transaction that is open
 //! there was already decided, and has the same outcome in both.
@@ -11,8 +11,9 @@ use crate::{ExportedRange, LogCheckpoint, StorageError};
 use std::collections::BTreeSet;
 
 impl PartitionLog {
-    /// The part of `range` below `end`, where one of its batches ends. `previous` is the checkpoint
-    /// at the start of `range`. This log need not have the batches. **Blocks** (replays them).
+    /// The part of `range` below `end`, where one of its batches ends. `previous` has the leader
+    /// epochs and producers at the start of `range`. This log need not have the batches. **Blocks**
+    /// (replays them).
     pub fn export_prefix(
         &self,
         range: ExportedRange,

@@ -1,4 +1,4 @@
-//! Advances a log's start offset, or only its local start.
+//! Advances a log's start offset, or only its *local start* (Kafka: local log start offset).
 //!
 //! Like a truncation, this reads first and then changes the log in one step. The write has range
 //! tombstones, and after each new one RocksDB sorts all those in its memtable at the next read. So
@@ -50,7 +50,7 @@ struct NewStart {
 
 /// The advances of the log start whose writes have not all completed.
 pub(super) struct UnwrittenStart {
-    /// Of the last write.
+    /// The number of the last write.
     pub ticket: u64,
     /// The log start before the first.
     previous: i64,

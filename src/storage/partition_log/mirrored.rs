@@ -1,7 +1,8 @@
 //! Batches that a mirror copies from another cluster, at the source's offsets.
 //!
-//! A mirrored leader epoch accepts gaps in the offsets under any cleanup policy. An empty batch or
-//! an unknown control type is stored, and neither opens nor ends a transaction.
+//! A leader epoch is *mirrored* if its batches come from that cluster. It accepts gaps in the
+//! offsets under any cleanup policy. An empty batch or an unknown control type is stored, and
+//! neither opens nor ends a transaction.
 //!
 //! # Invariants
 //!
@@ -71,7 +72,8 @@ impl PartitionLog {
         let producers = self.producers();
         let open = producers.producers().iter().filter(|(_, entry)| entry.transaction_first_offset.is_some());
         let markers = open.zip(log_end..).map(|((id, entry), offset)| {
-            let marker = TransactionMarker::new(*id, entry.epoch, 0, false).to_batch(now_ms);
+            let committed = false;
+            let marker = TransactionMarker::new(*id, entry.epoch, 0, committed).to_batch(now_ms);
             into_parts(marker.assign_offsets(offset, leader_epoch.0))
         });
         self.queue_mirrored(markers.collect(), leader_epoch, log_end, now_ms)
@@ -224,7 +226,8 @@ pub fn gap_batch(offsets: Range<i64>, leader_epoch: LeaderEpoch) -> Result<Recor
     Ok(builder.last_offset_delta(delta).build().map_err(corrupt)?.without_records())
 }
 
-/// Fails only for the first batch, so that a mirror stops exactly at an invalid one.
+/// Copies the leading valid batches. Fails only for the first batch, so that a mirror stops exactly
+/// at an invalid one.
 fn valid_prefix(mut rest: &[u8], leader_epoch: LeaderEpoch) -> Result<LogBatches, AppendError> {
     let mut batches = LogBatches::new();
     loop {

@@ -1,6 +1,10 @@
 //! Repairs damaged batches from a replica that may have compacted its log differently, and reads
 //! the copies on that replica.
 //!
+//! A log is *clean* as far as it is compacted. Its *basis* is the offset below which records may
+//! have caused the removal of others. Its *horizon* is the offset below which tombstones and
+//! markers may be removed. A *run* is the damaged batches that one write repairs.
+//!
 //! | the peer's version | is taken if |
 //! |---|---|
 //! | has the checksum or the contents of the damaged batch | always |

@@ -1,7 +1,8 @@
-//! Byte positions of offsets between the entries of the time index.
+//! Computes the byte position of an offset that lies inside a *chunk*: the batches between two
+//! entries of the time index.
 //!
 //! Each function reads about one chunk of batches, or all whose entries are unreadable, and
-//! **blocks**. The caller holds `removal`.
+//! **blocks**. The caller holds the log's `removal` lock.
 
 use super::super::error::StorageError;
 use super::PartitionLog;

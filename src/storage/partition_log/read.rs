@@ -1,4 +1,5 @@
-//! Reads: from the tail without touching the disk, or from the disk and on into the tail.
+//! Reads a log: from the *tail* (its newest batches, in memory) without touching the disk, or from
+//! the disk and on into the tail.
 
 use super::super::batch_header::header_of;
 use super::super::error::StorageError;
@@ -197,8 +198,8 @@ impl PartitionLog {
         }
     }
 
-    /// Reads and validates batches from the first class range that has any in the range. Returns
-    /// the first batch even if it exceeds `max_bytes`.
+    /// Reads and validates batches from the first retention class that has any in the range.
+    /// Returns the first batch even if it exceeds `max_bytes`.
     pub(super) fn read_disk(&self, pass: &DiskPass, max_bytes: usize) -> Result<Vec<DiskBatch>, StorageError> {
         let mut found = Vec::new();
         for (i, class_range) in pass.class_ranges.iter().enumerate() {

@@ -1,4 +1,5 @@
-//! Reads a log from a noted batch on, to confirm the note and to find the rest of the damaged run.
+//! Reads a log again from a batch that it has *noted* as damaged, to confirm the note and to find
+//! the damaged batches that follow.
 //!
 //! A note is stale if the batch was repaired between the read and the note, or if the read failed
 //! only once. Repairing an intact batch would only write the same bytes again, but a stale note

@@ -1,5 +1,7 @@
 //! Replaces damaged batches with intact copies. A run of them takes one write.
 //!
+//! A batch is *noted* once a read has found it damaged. `removal` and `state` are the log's locks.
+//!
 //! Each copy is checked alone, and one that fails does not affect the others.
 //!
 //! # Invariants

@@ -1,5 +1,9 @@
 //! Continues a log from remote storage: at a checkpoint, or by downloading a compacted log.
 //!
+//! A *checkpoint* has the leader epochs, producers and compaction state at the end of a remote
+//! segment. A log's *basis* is the offset below which records may have caused the removal of
+//! others.
+//!
 //! No step stores its progress. After a crash, the log itself shows what is left to do:
 //!
 //! | the log | next step |
@@ -21,7 +25,8 @@ use std::ops::Range;
 use std::sync::Arc;
 
 impl LogState {
-    /// A mirror gets its markers from the source, at the source's offsets.
+    /// Whether a transaction that began below `remote_end` needs a marker from this cluster. A
+    /// mirror gets its markers from the source, at the source's offsets.
     fn lacks_markers(&self, remote_end: i64) -> bool {
         !self.mirror.is_mirrored() && self.producers.open_below(remote_end).next().is_some()
     }

@@ -1,8 +1,9 @@
 //! Retention by time and by size.
 //!
-//! A check first looks at whole chunks of the time index, which costs no read of a batch. If no
-//! chunk can go, it looks at the batches of the first one: a quiet log takes months to fill a
-//! chunk. The log remembers the first batch that stayed, and reads no batch until that one is due.
+//! A check first looks at whole *chunks* (the batches under one entry of the time index, about 64
+//! KiB), which costs no read of a batch. If no chunk can go, it looks at the batches of the first
+//! one: a quiet log takes months to fill a chunk. The log remembers the first batch that stayed,
+//! and reads no batch until that one is due.
 //!
 //! # Invariants
 //!

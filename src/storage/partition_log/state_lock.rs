@@ -17,7 +17,7 @@ pub(crate) type ProducerTotal = Arc<Mutex<ProducerSums>>;
 #[derive(Default)]
 pub(crate) struct ProducerSums {
     pub usage: StateUsage,
-    /// Has no zeros.
+    /// The bytes of each topic that has any.
     pub bytes_by_topic: BTreeMap<TopicId, usize>,
 }
 

@@ -1,4 +1,5 @@
-//! Reads the time index, also where it is damaged.
+//! Reads the time index, also where it is damaged. Each entry describes a *chunk*: about 64 KiB of
+//! consecutive batches.
 //!
 //! A damaged block fails every query that touches it, also for entries that were written later. It
 //! does not reveal which entries it held. So nothing is repaired here: each read goes around it.

@@ -1,4 +1,5 @@
-//! ListOffsets by timestamp: the time index finds the chunk, the batches' headers find the batch.
+//! ListOffsets by timestamp: the time index finds the *chunk* (about 64 KiB of batches), and the
+//! batches' headers find the batch.
 //!
 //! The results are batches. The caller decompresses them to find the record.
 

@@ -143,7 +143,8 @@ impl PartitionLog {
         }
     }
 
-    /// `replay` is called if the index is damaged, and begins at the start of `offsets`.
+    /// Collects the wanted aborted transactions. `replay` is called if the index is damaged, and
+    /// begins at the start of `offsets`.
     fn scan_aborted(
         &self,
         offsets: Range<i64>,

@@ -1,8 +1,8 @@
 //! Truncates a log.
 //!
-//! A truncation reads first, holding `removal` and not `state`, and then changes the log in one
-//! step under `state`. A read that fails leaves the log as it was: the operation can be tried
-//! again, and the replica can lead or be deleted meanwhile.
+//! A truncation reads first, holding the log's `removal` lock and not its `state` lock, and then
+//! changes the log in one step under `state`. A read that fails leaves the log as it was: the
+//! operation can be tried again, and the replica can lead or be deleted meanwhile.
 
 use super::super::cleaner_meta::CleanerMeta;
 use super::super::error::StorageError;
@@ -220,7 +220,8 @@ impl PartitionLog {
     }
 }
 
-/// The class ranges after a truncation to `end`. New batches keep the current class.
+/// The offset ranges of the log's retention classes after a truncation to `end`. New batches keep
+/// the current class.
 fn truncated_classes(class_ranges: &[ClassRange], end: i64) -> Vec<ClassRange> {
     let class = class_ranges.last().expect("a log always has a class").class;
     let mut kept: Vec<ClassRange> = class_ranges.iter().copied().filter(|e| e.from_offset < end).collect();

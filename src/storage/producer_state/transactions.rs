@@ -58,7 +58,8 @@ pub(super) enum TransactionChange {
 
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(super) struct Transactions {
-    /// By first offset; one for each producer that has a `transaction_first_offset`.
+    /// The open transactions, by first offset; one for each producer that has a
+    /// `transaction_first_offset`.
     pub open: BTreeMap<i64, OngoingTransaction>,
     /// By producer id; of known producers only.
     pub last_markers: BTreeMap<i64, LastMarker>,

@@ -1,4 +1,4 @@
-//! Corrects one flipped bit in a block or its checksum, in the table's file.
+//! Corrects one flipped bit in a block of a RocksDB table or in its checksum, in the table's file.
 //!
 //! Evidence: with that bit flipped back, the block matches its checksum. Other damage is left as it
 //! is, because nothing can prove that the block's keys are intact.
@@ -18,7 +18,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// The search for a flipped bit takes quadratic time: about 30 ms for 4 KiB, and a second for this.
+/// The largest block that is searched. The search for a flipped bit takes quadratic time: about 30
+/// ms for 4 KiB, and a second for this.
 const SEARCHED_BYTES_MAX: usize = 32 << 10;
 /// Bounds the memory for a block that an error names.
 const BLOCK_BYTES_MAX: usize = 1 << 20;

@@ -1,4 +1,5 @@
-//! The catalog: a second copy of the keys that no batch can restore, for `salvage`.
+//! The catalog: a file with a second copy of the index keys that no batch can restore. `salvage`
+//! uses it to rebuild a damaged index.
 //!
 //! One block of the index holds the metadata of dozens of logs, and only that metadata maps their
 //! batches to partitions. The file has those keys as of one commit: encoded [`Changes`], and their

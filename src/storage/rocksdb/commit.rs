@@ -1,4 +1,4 @@
-//! The commit queue and the commit thread.
+//! The commit queue and the commit thread, which write all changes of a store to its journal.
 //!
 //! The thread takes a group of queued writes (at most [`GROUP_BYTES`]), commits them together
 //! (`writer`), and completes them in order. The next group accumulates while it waits for the disk.
@@ -95,7 +95,7 @@ impl State {
     }
 }
 
-/// The commit queue of one store generation.
+/// The commit queue of one store generation (one open of the store).
 pub struct CommitQueue {
     state: Mutex<State>,
     wake: Condvar,

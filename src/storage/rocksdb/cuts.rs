@@ -1,4 +1,5 @@
-//! Cuts extents where a write deletes or replaces only some of their batches. Changes only keys.
+//! Cuts extents where a write deletes or replaces only some of their batches. An *extent* is one
+//! index entry for many consecutive batches, so a cut changes only keys.
 //!
 //! # Invariants
 //!
@@ -7,8 +8,8 @@
 //!    cut, because it would rewrite an extent of every log every few seconds. No log reads below
 //!    its start, and a later cut or rewrite drops those batches.
 //!
-//! Appends need no lookup. So a write that replaces a batch must also delete or stage one, which
-//! tells it from an append.
+//! Appends need no lookup. So a write that replaces a batch must also delete or stage one
+//! (`StoreOp::PutStaged`), which tells it from an append.
 
 use super::changes::Changes;
 use super::edits::Edits;

@@ -22,7 +22,8 @@ use std::path::{Path, PathBuf};
 /// The newest format that this build reads. A directory takes a format with the first write that
 /// needs it, so that an upgrade can be rolled back until it is finalized.
 pub const FORMAT_VERSION: u32 = STAMP_FORMAT;
-/// Adds the metadata stamp, held logs and saved tails.
+/// Adds the metadata stamp (the newest metadata that the broker has acted on), logs that are held
+/// because a leader lacked their records, and the files of truncated records.
 pub(super) const STAMP_FORMAT: u32 = 4;
 /// Adds transactions and compaction.
 pub(super) const COMPACTION_FORMAT: u32 = 3;
@@ -364,7 +365,8 @@ impl DataDirectory {
     }
 }
 
-/// The copy comes first, so that it is never the older of the two.
+/// Writes `directory.json` and its second copy. The copy comes first, so that it is never the older
+/// of the two.
 fn write_properties(directory: &Path, json: &[u8]) -> io::Result<()> {
     second_copy::write(directory, json)?;
     write_durably(&directory.join(PROPERTIES), json)

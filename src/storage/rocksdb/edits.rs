@@ -1,9 +1,10 @@
 //! Records which offset ranges of the index have changed. Does no I/O.
 //!
-//! The writer notes each change. A rewrite uses the notes to detect that its input is out of date.
-//! In a store with extents they are also committed, as the **edit log**, so that a census reads
-//! only what has changed. An append counts as a change up to the end of its log, so further appends
-//! cost no entry until the notes are [reset](Edits::reset).
+//! The writer notes each change. A *rewrite*, which copies batches to other files, uses the notes
+//! to detect that its input is out of date. In a store with extents (index entries for many
+//! batches) they are also committed, as the **edit log**, so that a *census* of the live batches
+//! reads only what has changed. An append counts as a change up to the end of its log, so further
+//! appends cost no entry until the notes are [reset](Edits::reset).
 //!
 //! Invariant: **every change since the last reset lies in a noted range**, and that range is in the
 //! edit log from the change's commit on.
@@ -17,7 +18,7 @@ use std::collections::{BTreeSet, HashMap};
 use std::ops::Range;
 use std::sync::mpsc;
 
-/// A log's further ranges widen the last one.
+/// The most ranges noted for one log. Further ones widen the last.
 const RANGES_MAX: usize = 16;
 
 /// The batches of one log whose last offsets are in a range.
@@ -85,7 +86,8 @@ impl Edits {
         self.log_only(&LogRange { log, offsets });
     }
 
-    /// For a rewrite's own changes, which must not invalidate its other input.
+    /// Adds a range to the edit log without noting it. That is for a rewrite's own changes, which
+    /// must not invalidate its other input.
     pub fn log_only(&mut self, range: &LogRange) {
         range.encode(&mut self.uncommitted);
     }

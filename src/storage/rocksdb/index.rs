@@ -5,9 +5,9 @@
 //! next read, or when the writer requests it. A crash loses nothing by that, because the journal
 //! has the changes, and replay begins at the last flush in any case.
 //!
-//! The writer applies one piece at a time, after it has completed a commit's writes. It waits for a
-//! reader that is applying changes only at [`PENDING_BYTES_MAX`], for a checkpoint, or to cut an
-//! extent.
+//! The writer applies one *piece* (about 4 KiB of changes) at a time, after it has completed a
+//! commit's writes. It waits for a reader that is applying changes only at [`PENDING_BYTES_MAX`],
+//! for a checkpoint, or to split an index entry that locates many batches.
 //!
 //! | state | becomes | when |
 //! |---|---|---|
@@ -78,7 +78,8 @@ pub struct Index {
 }
 
 impl Index {
-    /// `on_failure` runs when a reader finds the index failed. It has to take the store offline.
+    /// An index without pending changes. `on_failure` runs when a reader finds the index failed. It
+    /// has to take the store offline.
     pub fn new(db: Arc<Database>, on_failure: impl Fn(StorageError) + Send + Sync + 'static) -> Self {
         let classes = LogClass::ALL.map(|class| (class, FamilyId::of(&class_family(&db, class))));
         let time = FamilyId::of(&time_index(&db));

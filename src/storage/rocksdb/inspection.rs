@@ -6,8 +6,8 @@
 //! putting the missing file back is a full recovery.
 //!
 //! A missing manifest, table or segment that replay needs refuses the start. If all of `log/` or
-//! `sync.mark` is missing, the node starts and reports a loss. A missing older segment shows as
-//! damaged batches when it is read.
+//! `sync.mark` (the record of the last synced commit) is missing, the node starts and reports a
+//! loss. A missing older segment shows as damaged batches when it is read.
 
 use super::super::error::StorageError;
 use super::database::{Database, family_names};
@@ -107,7 +107,8 @@ fn open(database: &Path, mut options: Options) -> Result<Database, StorageError>
     Database::open_cf_descriptors_read_only(&options, database, families, false).map_err(open_error)
 }
 
-/// RocksDB reports a missing table as a manifest that may be corrupt.
+/// Converts the error of an open. RocksDB reports a missing table as a manifest that may be
+/// corrupt.
 fn open_error(error: rocksdb::Error) -> StorageError {
     let text = error.to_string();
     let table = text.split(": ").find(|part| part.ends_with(".sst")).map(Path::new);

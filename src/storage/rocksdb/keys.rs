@@ -1,6 +1,10 @@
 //! The index's keys. Numbers are big-endian, so RocksDB sorts them numerically. Part of the disk
 //! format.
 //!
+//! The *metadata stamp* identifies the newest cluster metadata that the broker has acted on. An
+//! *extent* locates many consecutive batches. A *salvage* rebuilds a damaged index. The edit log,
+//! runs and usages are the garbage collector's accounts (`reclaim`).
+//!
 //! | column family | key | value |
 //! |---|---|---|
 //! | `log.<class>` | partition u32, last offset u64 | the batch's `Location`; a small batch itself, as on the wire; an `extent` that ends with the batch |

@@ -8,9 +8,10 @@
 //!
 //! RocksDB's blob files would write each batch twice and copy it four times, which halves the
 //! throughput of a disk. The journal writes it once. In return, the store needs its own garbage
-//! collector, and the batches of different logs are interleaved until `reclaim` sorts them. A
-//! compacted log's batches below 512 bytes are first stored in RocksDB itself. BookKeeper's
-//! DbLedgerStorage and WiscKey (Lu et al., FAST 2016) also separate values from their index.
+//! collector, and the batches of different logs are interleaved until `reclaim` sorts them. One
+//! index entry, an *extent*, then locates many of them. A compacted log's batches below 512 bytes
+//! are first stored in RocksDB itself. BookKeeper's DbLedgerStorage and WiscKey (Lu et al., FAST
+//! 2016) also separate values from their index.
 //!
 //! ```text
 //! DIR/directory.json   format version, node id, directory id, cluster id

@@ -35,8 +35,9 @@ impl OpenMark {
         Self { path: directory.join("log.open"), doubted: Arc::default() }
     }
 
-    /// Call this when the store opens, with `again` if this process has opened it before. Returns
-    /// whether earlier unsynced writes may be lost, which persists until [`trust`](Self::trust).
+    /// Checks the file. Call this when the store opens, with `again` if this process has opened it
+    /// before. Returns whether earlier unsynced writes may be lost, which persists until
+    /// [`trust`](Self::trust).
     pub fn begin(&self, again: bool) -> io::Result<bool> {
         if self.doubted.load(Ordering::Acquire) {
             self.doubt()?;

@@ -2,9 +2,9 @@
 //!
 //! One owner makes every call (see `QuorumStorage`), so there is no lock and no thread except that
 //! of `sync_mark`. Every synced write is one write batch with one fsync. Commit numbers and
-//! `sync.mark` work as in the partition store, so loss of synced data is
-//! [`QuorumStorageError::Lost`] at open, never a shorter log. RocksDB replays its WAL in order, so
-//! a buffered write is lost only with everything after it.
+//! `sync.mark`, the file that records the last synced commit, work as in the partition store, so
+//! loss of synced data is [`QuorumStorageError::Lost`] at open, never a shorter log. RocksDB
+//! replays its WAL in order, so a buffered write is lost only with everything after it.
 //!
 //! Keys, in the default column family: `c` commit numbers; `f` the format byte; `m`, key u8: a
 //! single value; `e`, index u64 BE: an entry.

@@ -50,7 +50,8 @@ pub enum RecoverError {
 }
 
 impl RecoverError {
-    /// A missing table or snapshot shows as an I/O error.
+    /// Whether the error means that the stored metadata is damaged. A missing table or snapshot
+    /// shows as an I/O error.
     fn is_damage(&self) -> bool {
         use QuorumStorageError::{Corrupt, Io, Lost};
         match self {

@@ -1,5 +1,6 @@
 //! The store's garbage collector: returns the space of deleted batches to the file system, and
-//! sorts the small batches of each log into extents. A pass
+//! sorts the small batches of each log into *extents*: batches that lie together in a file, under
+//! one index entry. A pass
 //!
 //! 1. **counts** the bytes that the index points to in each segment (`census`, or else `walk`), and
 //!    **removes** the sealed segments that have none.
@@ -125,7 +126,8 @@ pub struct Reclaimer {
     moved_files: Mutex<MovedFiles>,
     /// The buffer of the last rewrite, and when that ended. Held only briefly.
     idle_buffer: Mutex<Option<(Buffer, Instant)>>,
-    /// Whether the next slice of the conversion is due, or will be with the first stamp.
+    /// Whether the next slice of the conversion to extents (`census`) is due, or will be once the
+    /// store has its first metadata stamp.
     is_converting: AtomicBool,
     has_finished_job: Arc<AtomicBool>,
     /// When a pass is due if a table is damaged. Held only briefly.

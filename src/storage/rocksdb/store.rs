@@ -1,5 +1,7 @@
 //! [`RocksDbStore`]: the [`LogStore`] of a data directory.
 //!
+//! Each open begins a *generation*, and the store refuses writes from logs of an earlier one.
+//!
 //! | state | becomes | when |
 //! |---|---|---|
 //! | open | failed | a commit fails (see `commit`), or reads keep failing (`bad_sectors`) |
@@ -109,7 +111,7 @@ pub struct RocksDbStore {
     open_mark: OpenMark,
     /// Column families of which a table is damaged.
     damaged: Mutex<BTreeSet<String>>,
-    /// What a salvage could not restore.
+    /// What a salvage (the rebuild of a damaged index) could not restore.
     losses: RwLock<BTreeMap<LocalPartitionId, LogLoss>>,
     may_salvage: AtomicBool,
     is_salvage_requested: AtomicBool,

@@ -1,4 +1,5 @@
-//! Builds an [`IndexSummary`] with one iterator per column family, which visits each log once.
+//! Builds an [`IndexSummary`], the last offsets of all logs, for a fast startup. It uses one
+//! iterator per column family, which visits each log once.
 
 use super::database::Database;
 use super::keys;
@@ -10,7 +11,8 @@ use std::collections::BTreeMap;
 /// Keys to step over before seeking instead. A seek rereads a block of every table.
 const STEPS_MAX: usize = 8;
 
-/// `None` after any error: the queries for single logs then find out which of them it affects.
+/// The summary, or `None` after any error: the queries for single logs then find out which of them
+/// it affects.
 pub fn summarize(db: &Database) -> Option<IndexSummary> {
     let of_class = |class: LogClass| Some((class, last_offsets(db, class.column_family(), &[])?));
     Some(IndexSummary {

@@ -41,7 +41,8 @@ impl Witnessed {
             self.mark.write(synced).map_err(io_error)?;
         }
         if synced > self.recovered && !std::mem::replace(&mut self.lost, true) {
-            report_loss(self.db.path(), self.recovered, synced, false);
+            let witness_gone = false;
+            report_loss(self.db.path(), self.recovered, synced, witness_gone);
         }
         Ok(())
     }
@@ -169,7 +170,7 @@ pub fn last_commit(db: &Database) -> Result<u64, StorageError> {
     Ok(CommitNumbers::decode(&value).ok_or_else(|| damaged("the commit number"))?.commit)
 }
 
-/// `db` must have been opened without its WAL.
+/// The state of a database's tables. `db` must have been opened without its WAL.
 fn flushed(db: &Database) -> Result<Flushed, StorageError> {
     let first_file = db.property_int_value(properties::MIN_LOG_NUMBER_TO_KEEP).map_err(store_error)?.unwrap_or(0);
     // A damaged number does not keep the store closed: the WAL has a newer one.

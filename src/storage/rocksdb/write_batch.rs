@@ -13,9 +13,10 @@ use std::ops::Range;
 /// Smaller batches may be stored in the index itself: see [`is_for_journal`].
 const INLINE_BATCH_MAX: usize = 512;
 
-/// The index keeps the batches of one log together and reads them with their keys, but doubles the
-/// bytes that are written for them. That pays for compacted logs, which a coordinator or an
-/// application loads whole, and in a store without extents, which nothing sorts.
+/// Whether a batch goes to the journal, and not into the index itself. The index keeps the batches
+/// of one log together and reads them with their keys, but doubles the bytes that are written for
+/// them. That pays for compacted logs, which a coordinator or an application loads whole, and in a
+/// store without extents (index entries for many batches), whose journal nothing sorts by log.
 fn is_for_journal(engine: &Engine, class: LogClass, batch: &[u8]) -> bool {
     let is_inline = batch.len() < INLINE_BATCH_MAX && (class == LogClass::Compacted || !engine.has_extents());
     !is_inline || batch.len() == Location::BYTES || extent::is_extent(batch)

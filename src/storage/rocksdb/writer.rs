@@ -1,5 +1,8 @@
 //! Keeps journal and index in step. All commits go through the one [`Writer`] of a store.
 //!
+//! A *store generation* lasts from one open to the next. An *extent* is one index entry for many
+//! batches, and a *cut* splits one. *Staged* batches are written ahead of their commit.
+//!
 //! A commit goes to the journal, then to the `index`, in memory, together with its number and where
 //! it ends in the journal. A **checkpoint** flushes the index: replay begins there from then on.
 //! The writer starts one when the memtables reach their limit, [`CHECKPOINT_WITHIN`] after a
@@ -87,7 +90,8 @@ pub struct Engine {
     pub small_written: AtomicU64,
     /// The time that large commits have taken.
     pub bulk_micros: AtomicU64,
-    /// Set for good by the first metadata stamp, which has raised the directory's format.
+    /// Set for good by the first metadata stamp (the id of the metadata that the broker has acted
+    /// on), which has raised the directory's format.
     pub has_extents: AtomicBool,
 }
 
@@ -295,7 +299,8 @@ impl Writer {
         Ok(took)
     }
 
-    /// Discards any runs, and starts an empty edit log. The next census reads the whole index.
+    /// Discards the lists of what each segment holds, and starts an empty edit log. The next census
+    /// reads the whole index.
     pub fn begin_conversion(&mut self) -> Result<(), StorageError> {
         let mut changes = Changes::default();
         changes.delete_range(FamilyId::DEFAULT, &[EDITS_PREFIX], &[USAGE_PREFIX + 1]);

@@ -14,7 +14,7 @@ use std::io::{self, BufReader, Read};
 use std::path::Path;
 
 const MAGIC: &[u8] = b"rookery saved tail 1\n";
-/// Not empty, so that a block of zeros cannot end a file.
+/// The payload of the last frame. Not empty, so that a block of zeros cannot end a file.
 pub const END: &[u8] = b"end";
 /// In place of batches that the store could not read. To a reader, it is one damaged batch.
 pub(crate) const UNREADABLE: &[u8] = b"unreadable";
@@ -40,12 +40,14 @@ pub struct TailHeader {
     /// In the file, so that a restored copy and an offline reader need no settings.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub retention_ms: Option<i64>,
-    /// The records belong to the log, and return to it when its rebuild ends.
+    /// The records belong to the log, and return to it once it has been rebuilt from remote
+    /// storage.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_set_aside: bool,
 }
 
-/// Uses the topic id, because a topic name can be almost as long as a file name.
+/// The start of a tail's file name. Uses the topic id, because a topic name can be almost as long
+/// as a file name.
 pub(super) fn name_prefix(id: TopicIdPartition, start_offset: i64) -> String {
     format!("{}-{}-{start_offset}-", id.topic_id.0.simple(), id.partition)
 }

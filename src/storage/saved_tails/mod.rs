@@ -1,6 +1,7 @@
 //! Saved tails: the records that a follower removed from the end of a log, one file per truncation.
 //!
-//! The files are in `saved-tails/` in the data directory. [`mod@format`] describes their content.
+//! The files are in `saved-tails/` in the data directory. [`mod@format`] describes their content. A
+//! tail is *set aside* if its records return to the log after a rebuild from remote storage.
 //!
 //! | file | becomes | when |
 //! |---|---|---|
@@ -116,7 +117,8 @@ impl SavedTails {
         tails.try_for_each(|tail| self.remove(&(tail.header.name() + COMPLETE)))
     }
 
-    /// A file that cannot be read is an error, because it may be such a tail.
+    /// The tails that were set aside at `start_offset`. A file that cannot be read is an error,
+    /// because it may be such a tail.
     fn set_aside(&self, id: TopicIdPartition, start_offset: i64) -> io::Result<Vec<TailReader>> {
         let prefix = format::name_prefix(id, start_offset);
         let mut tails = Vec::new();

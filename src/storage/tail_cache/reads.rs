@@ -1,8 +1,8 @@
 //! Caches validated batches from disk that a consumer will fetch soon.
 //! `partition_log/cached_reads.rs` decides which those are.
 //!
-//! They take up to a quarter of the cache. Consumers that are further apart than that each read the
-//! disk.
+//! They take up to a quarter of the node's batch cache (`TailCache`). Consumers that are further
+//! apart than that each read the disk.
 
 use crate::batch_header::header_of;
 use crate::partition_log::{LogRead, ReadLimit};

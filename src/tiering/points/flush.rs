@@ -1,4 +1,8 @@
-//! Makes the leaders upload to their high watermarks, and watches the pointers until they have.
+//! Before a restore point is published, makes the leaders upload to their high watermarks, and
+//! watches the pointers until they have.
+//!
+//! A partition's *pointer* is its entry in the cluster metadata that names its manifest (its list
+//! of segments) in the bucket.
 
 use crate::rpc::{Flush, FlushTarget};
 use crate::service::Tiering;
@@ -18,7 +22,7 @@ const PARTITIONS_PER_REQUEST: usize = 10_000;
 /// Each partition with its target, and the leader epoch in which that was requested.
 type Pending = BTreeMap<TopicIdPartition, Option<(LeaderEpoch, FlushTarget)>>;
 
-/// The flush of one round.
+/// The flush for one restore point (one *round*).
 pub(super) struct Flushed {
     /// The image in which the partitions were selected.
     began: Arc<MetadataImage>,
@@ -29,7 +33,8 @@ pub(super) struct Flushed {
     deferred: Pending,
 }
 
-/// Waits at most `wait`. An operator's request overrides `remote.copy.lag.*`.
+/// Flushes all tiered partitions, and waits at most `wait`. An operator's request overrides
+/// `remote.copy.lag.*`.
 pub(super) async fn all(tiering: &Arc<Tiering>, wait: Duration, is_requested: bool) -> Flushed {
     let image = tiering.image();
     let mut pending = Pending::new();

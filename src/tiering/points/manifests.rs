@@ -1,7 +1,9 @@
-//! Checks that the pointers of a restore point name manifests that exist.
+//! Checks that the pointers of a restore point (a copy of the metadata in the bucket) name
+//! manifests that exist. A partition's *pointer* is its entry in the cluster metadata that names
+//! its manifest (its list of segments) in the bucket.
 //!
-//! After a rollback, a pointer can name one that the abandoned history has swept, until the
-//! partition's leader replaces it (`upload/adopt.rs`).
+//! After a rollback of the metadata, a pointer can name one that the abandoned history has deleted,
+//! until the partition's leader replaces it (`upload/adopt.rs`).
 
 use crate::error::TieringError;
 use futures_util::{StreamExt, stream};
@@ -16,7 +18,8 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 const CONCURRENT_READS: usize = 16;
-/// A leader that takes longer needs an operator, and must not hold back the other partitions.
+/// How long a missing manifest is awaited. A leader that takes longer needs an operator, and must
+/// not hold back the other partitions.
 const ADOPTION_WAIT: Duration = Duration::from_secs(300);
 
 /// What this node has found as the active controller.

@@ -1,7 +1,10 @@
-//! Deletes the unused objects of one partition.
+//! Deletes the unused objects in one partition's folder of the bucket. An object is unused if the
+//! *floor* (the oldest restore point that is kept) does not name it, and it is not newer than the
+//! floor's manifest.
 //!
-//! Manifests are deleted first, so one that exists has all its objects. A takeover and a leader
-//! with rolled-back metadata rely on that. A key that does not parse is never deleted.
+//! Manifests are deleted first, so one that exists has all its objects. A cluster that takes over
+//! the bucket and a leader with rolled-back metadata rely on that. A key that does not parse is
+//! never deleted.
 
 use rookery_raft::ids::TopicIdPartition;
 use rookery_raft::tiering::ObjectId;
@@ -32,7 +35,7 @@ pub(super) struct FolderSweep {
 }
 
 impl FolderSweep {
-    /// Returns false if the folder has to wait for a later floor.
+    /// Deletes the unused objects. Returns false if the folder has to wait for a later floor.
     pub async fn run(&mut self, bucket: &Bucket) -> Result<bool, RemoteError> {
         let folder = keys::folder(self.partition);
         let generation = self.floor_manifest.map_or(self.floor_offset, |id| id.generation);

@@ -1,9 +1,11 @@
-//! Measures the bucket, and deletes the objects of partitions that this history does not tier.
+//! Measures the bucket, and deletes the objects of partitions that this cluster's metadata does not
+//! tier.
 //!
 //! A restore or a rollback leaves such *strays*: the topics and partitions that were created later.
-//! Their generations come from another metadata log, so the floor's offset may never pass them.
-//! Instead, each is dated by the offset of an image that was taken after it had been listed. A new
-//! controller dates them again.
+//! Their *generations* (the metadata offsets in their keys) come from another metadata log, so the
+//! offset of the *floor* (the oldest restore point that is kept) may never pass them. Instead, each
+//! is dated by the offset of an image that was taken after it had been listed. A new controller
+//! dates them again.
 
 use super::{folder, is_unused, listing_interval, may_delete};
 use crate::service::Tiering;
@@ -25,7 +27,7 @@ pub(super) struct Inventory {
 }
 
 impl Inventory {
-    /// Never returns.
+    /// Lists the bucket at every listing interval. Never returns.
     pub async fn run(&self, tiering: &Tiering) {
         loop {
             while !may_delete(tiering) {
@@ -38,7 +40,7 @@ impl Inventory {
         }
     }
 
-    /// Returns the size of all objects.
+    /// Lists the bucket to find strays, and returns the size of all objects.
     async fn take(&self, tiering: &Tiering) -> Result<u64, RemoteError> {
         let mut folders = vec![keys::OWNER.to_owned(), keys::POINTS.to_owned(), keys::PROBE.to_owned()];
         for name in tiering.bucket.folders(keys::TOPICS).await? {
@@ -96,7 +98,8 @@ fn is_untiered(image: &MetadataImage, key: &str) -> bool {
     })
 }
 
-/// Omits the objects that the sweep of an unused topic deletes by their generation.
+/// Whether a key is a stray. Omits the objects that the sweep of an unused topic deletes by their
+/// generation.
 fn is_stray(image: &MetadataImage, key: &str) -> bool {
     is_untiered(image, key)
         && keys::parse_object(key).zip(partition_of(key)).is_some_and(|((object, _), id)| {

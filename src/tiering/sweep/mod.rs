@@ -1,9 +1,12 @@
-//! Deletes the objects in the bucket that no restore point needs. It runs on the active
-//! controller's node, and nothing else deletes records or points from the bucket.
+//! Deletes the objects in the bucket that no restore point (a copy of the metadata in the bucket)
+//! needs. It runs on the active controller's node, and nothing else deletes records or points from
+//! the bucket.
 //!
 //! The *floor* is the oldest point that stays restorable. A pass raises it, deletes the points
 //! below it, and then deletes the objects that were already unused in the floor's image. Leaders
-//! check that the used ones exist (`upload/check.rs`).
+//! check that the used ones exist (`upload/check.rs`). An object's *generation* is a number in its
+//! key, above the metadata offset that its writer had read. A partition's *pointer* names its
+//! manifest.
 //!
 //! # Invariants
 //!
@@ -74,7 +77,7 @@ pub(crate) fn listing_interval(tiering: &Tiering) -> Duration {
     pass_interval(tiering).max(tiering.settings.upload_interval.min(INTERVAL_MAX))
 }
 
-/// Never returns, and may be dropped at any time.
+/// Runs the passes and the inventory. Never returns, and may be dropped at any time.
 pub(crate) async fn run(tiering: &Arc<Tiering>) {
     let inventory = Inventory::default();
     join(run_passes(tiering, &inventory), inventory.run(tiering)).await;
@@ -117,7 +120,7 @@ fn may_delete(tiering: &Tiering) -> bool {
         && tiering.points.topic_restores.status().is_none_or(|last| last.state != TopicRestoreState::Copying)
 }
 
-/// Continues after a folder fails, and returns the first error.
+/// Runs one pass. Continues after a folder fails, and returns the first error.
 async fn pass(tiering: &Arc<Tiering>, inventory: &Inventory, swept: &mut SweptFolders) -> Result<(), RemoteError> {
     let Some(floor) = raise_floor(tiering).await? else { return Ok(()) };
     swept.retain(|id, manifest| floor.remote_pointer(*id).is_some_and(|pointer| pointer.manifest == *manifest));
@@ -175,8 +178,9 @@ async fn raise_floor(tiering: &Arc<Tiering>) -> Result<Option<Arc<MetadataImage>
     Ok(Some(if planted!(SweepIgnoresFloor) { image } else { floor_image }))
 }
 
-/// `kept` is ascending. Clocks can be wrong, so a point that is dated too early retires none within
-/// the retention, and one that is dated in the future does not hold the floor back.
+/// The next floor among `kept`, which is ascending. Clocks can be wrong, so a point that is dated
+/// too early retires none within the retention, and one that is dated in the future does not hold
+/// the floor back.
 fn choose_floor(
     kept: &[PointName],
     now_ms: i64,
@@ -201,7 +205,8 @@ async fn sweep_topic(
     tiering.bucket.remove_leftovers(folder).await
 }
 
-/// In the floor, each partition must have a pointer, or else belong to an unused topic.
+/// Sweeps the folders of `partitions`. In the floor, each partition must have a pointer, or else
+/// belong to an unused topic.
 async fn sweep_folders(
     tiering: &Tiering,
     floor: &MetadataImage,
@@ -219,7 +224,7 @@ async fn sweep_folders(
     result
 }
 
-/// Returns the entry for [`SweptFolders`], if later passes can skip the folder.
+/// Sweeps one folder. Returns the entry for [`SweptFolders`], if later passes can skip it.
 async fn sweep_folder(
     tiering: &Tiering,
     floor: &MetadataImage,

@@ -1,6 +1,11 @@
 //! Replaces a pointer whose manifest is gone, or that ends below the local start. Both follow a
 //! rollback, after which the folder also has the uploads of the abandoned history.
 //!
+//! A partition's *pointer* is its entry in the cluster metadata that names its manifest (its list
+//! of segments) in the bucket. To *adopt* records is to take them over from another manifest in the
+//! partition's folder. An object's *generation* is a number in its key that rises with each new
+//! pointer. The *sweep* deletes unused objects.
+//!
 //! # Invariants
 //!
 //! 1. **Only offsets that this history has uploaded are adopted**: those below the local start or
@@ -135,7 +140,8 @@ impl<'a> Adoption<'a> {
         )))
     }
 
-    /// Prefers to end with the old pointer, so that fewer records are uploaded again.
+    /// The part of `whole` that belongs to this log, if it reaches `needed_end`. Prefers to end
+    /// with the old pointer, so that fewer records are uploaded again.
     async fn own_prefix(
         &self,
         lineage: &mut Lineage<'_>,

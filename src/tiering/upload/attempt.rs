@@ -1,5 +1,11 @@
 //! One attempt to write a partition's next pointer: retention, new segments, a merge, the manifest.
 //!
+//! A partition's *pointer* is its entry in the cluster metadata that names its manifest (its list
+//! of segments) in the bucket. A *checkpoint* has the leader epochs and producers at a segment's
+//! end. The cleaner's *basis* is the offset below which records may have caused the removal of
+//! others. An object's *generation* is a number in its key that rises with each new pointer. The
+//! *sweep* deletes unused objects.
+//!
 //! | damage | repair |
 //! |---|---|
 //! | the manifest, while the whole log is on the disk | upload the whole log again |
@@ -224,7 +230,8 @@ impl Attempt<'_> {
         Ok(())
     }
 
-    /// A segment without timestamps ages from its upload. Otherwise it would expire at once.
+    /// Waits for an upload. A segment without timestamps ages from then, or it would expire at
+    /// once.
     async fn finish(&self, put: Put) -> Result<SegmentEntry, TieringError> {
         let mut entry = put.finish().await?;
         if entry.max_timestamp < 0 {

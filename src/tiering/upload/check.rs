@@ -1,4 +1,9 @@
-//! The leader's part of the sweep: compares the folder of each led partition with its pointer.
+//! Finds the objects that the bucket has lost: compares the folder of each led partition with its
+//! pointer.
+//!
+//! A partition's *pointer* is its entry in the cluster metadata that names its manifest (its list
+//! of segments) in the bucket. An object's *generation* is a number in its key that rises with each
+//! new pointer.
 //!
 //! A leader checks after its election, at every [listing interval](crate::sweep::listing_interval),
 //! and sooner while an object is lost. It does so itself because it has the records for a repair.
@@ -37,7 +42,8 @@ pub struct Findings {
 }
 
 impl Findings {
-    /// `pointer` returns the current one, which an upload may replace meanwhile.
+    /// Compares a partition's folder with its pointer. `pointer` returns the current one, which an
+    /// upload may replace meanwhile.
     pub async fn collect(
         bucket: &Bucket,
         partition: TopicIdPartition,
@@ -127,7 +133,7 @@ impl Checks {
 }
 
 impl Uploader {
-    /// Never returns.
+    /// Checks the folders that are due. Never returns.
     pub(super) async fn check_folders(&self) {
         let mut stall = self.replicas.stalls().guard(Work::new(Kind::Storage, "check the objects in the bucket"));
         loop {

@@ -1,4 +1,7 @@
 //! Sends pointers to the controller. Those that arrive during one command form the next.
+//!
+//! A partition's *pointer* is its entry in the cluster metadata that names its manifest (its list
+//! of segments) in the bucket.
 
 use super::stopping;
 use crate::error::TieringError;
@@ -23,7 +26,8 @@ pub struct Committer {
 }
 
 impl Committer {
-    /// After an error, the commit may still take effect.
+    /// Queues a pointer, and waits for the controller's response. After an error, the commit may
+    /// still take effect.
     pub async fn commit(&self, commit: PointerCommit) -> Result<(), TieringError> {
         let (reply, result) = oneshot::channel();
         self.waiting.lock().push((commit, reply));

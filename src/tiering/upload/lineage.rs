@@ -1,4 +1,8 @@
-//! Decides whether a manifest's records below an offset are those of a replica's history.
+//! Decides whether the records of a manifest in the bucket, below an offset, are this replica's
+//! own, or come from a history that a rollback has abandoned.
+//!
+//! A partition's *pointer* is its entry in the cluster metadata that names its manifest (its list
+//! of segments) in the bucket.
 //!
 //! After a rollback, offsets and leader epochs are used again, and a rollback to a disk snapshot
 //! leaves no trace. So the segment before the offset is downloaded, and compared with each
@@ -81,7 +85,8 @@ impl<'a> Lineage<'a> {
         Self { transfer, log, pointer, compacted, compared: BTreeMap::new() }
     }
 
-    /// `None` if the records are refuted or unreadable. `whole` must have the offset before `end`.
+    /// The records of `whole` below `end`, or `None` if they are refuted or unreadable. `whole`
+    /// must have the offset before `end`.
     pub async fn prefix(&mut self, whole: &Manifest, end: i64) -> Result<Option<Prefix>, TieringError> {
         let bucket = &self.transfer.bucket;
         let mut manifest = whole.clone();
@@ -136,7 +141,7 @@ impl<'a> Lineage<'a> {
     }
 }
 
-/// **Blocks.**
+/// Compares a downloaded segment with the log at offset `end`. **Blocks.**
 fn compare(
     log: Option<&PartitionLog>,
     mut entry: SegmentEntry,
@@ -179,7 +184,7 @@ fn by_epochs(log: &PartitionLog, headers: &[RecordBatchHeader], end: i64) -> Evi
     Evidence::Consistent
 }
 
-/// **Blocks.**
+/// What the local batch at `offset` shows about `remote`. **Blocks.**
 fn by_local_batch(log: &PartitionLog, offset: i64, remote: &Bytes) -> Result<Evidence, StorageError> {
     let log_end = log.offsets().log_end;
     if !(log.local_start()..log_end).contains(&offset) {
@@ -213,7 +218,7 @@ fn by_producers(log: &PartitionLog, headers: &[RecordBatchHeader], end: i64) -> 
     evidence
 }
 
-/// `found` describes the offsets of `own`, or some of them.
+/// What the lost pointer `own` shows. `found` describes the offsets of `own`, or some of them.
 fn by_pointer(own: &RemotePointer, found: &RemotePointer, has_timestamps: bool) -> Evidence {
     let has_end = found.end == own.end;
     let has_all = has_end && found.log_start == own.log_start;

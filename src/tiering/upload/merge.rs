@@ -1,5 +1,6 @@
-//! Rewrites the newest segments of a manifest: drops the producers that a later checkpoint repeats,
-//! and merges small segments. A quiet partition adds one with every flush.
+//! Rewrites the newest segments of a manifest: drops the producers that a later *checkpoint* (the
+//! log's state, stored with each segment) repeats, and merges small segments. A quiet partition
+//! adds one with every flush.
 
 use super::survey::Survey;
 use super::transfer::Transfer;
@@ -24,7 +25,8 @@ struct Candidate {
     max_timestamp: i64,
 }
 
-/// After an error, the manifest is still valid.
+/// Drops superseded producers, and merges small segments. After an error, the manifest is still
+/// valid.
 pub async fn rewrite_tail(
     transfer: &Transfer,
     id: TopicIdPartition,

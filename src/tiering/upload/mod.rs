@@ -1,4 +1,6 @@
-//! [`Uploader`]: keeps the pointers of the partitions that this broker leads up to date.
+//! [`Uploader`]: uploads the partitions that this broker leads, and keeps their pointers up to
+//! date. A partition's *pointer* is its entry in the cluster metadata that names its manifest (its
+//! list of segments) in the bucket.
 //!
 //! | module | job |
 //! |---|---|
@@ -94,7 +96,8 @@ struct LedPartition {
     checks: Checks,
     /// Queued, or in an attempt.
     is_busy: bool,
-    /// The cause of the last failure, and the guard that reports it as a stall.
+    /// The cause of the last failure, and the guard that reports it as a stall (work that keeps
+    /// failing).
     failure: Option<Box<(String, StallGuard)>>,
 }
 
@@ -146,7 +149,7 @@ impl Uploader {
         join5(scanning, committing, small, large, self.check_folders()).await;
     }
 
-    /// See [`Flush`](crate::rpc::Flush). **Blocks.**
+    /// Serves a [`Flush`](crate::rpc::Flush) request. **Blocks.**
     pub fn flush(&self, partitions: &[TopicIdPartition], is_requested: bool) -> Vec<FlushTarget> {
         let request = |&partition: &TopicIdPartition| {
             let leader = self.leader(partition)?;
@@ -259,7 +262,7 @@ impl Uploader {
         leaders.len()
     }
 
-    /// **Blocks.**
+    /// Surveys a partition, and queues it if an attempt is due. **Blocks.**
     fn queue_if_due(&self, leader: &TieredLeader, may_write: bool) {
         let id = leader.partition.id();
         let survey = self.survey(leader);
@@ -289,7 +292,8 @@ impl Uploader {
         });
     }
 
-    /// Repairs come first. During a quorum recovery, only a lost manifest is replaced.
+    /// The job that is due, if any. Repairs come first. During a quorum recovery, only a lost
+    /// manifest is replaced.
     fn due(&self, led: &LedPartition, survey: &Survey) -> Option<Job> {
         let plan = led.schedule.due(survey, &self.limits, Instant::now());
         if survey.pointer.is_some_and(|pointer| led.checks.findings.lost_manifest == Some(pointer.manifest)) {
@@ -305,7 +309,7 @@ impl Uploader {
         repair.filter(|_| !self.image().cluster.history().is_recovering()).or(plan.map(Job::Upload))
     }
 
-    /// **Blocks.**
+    /// Reads a partition's offsets, sizes and configs. **Blocks.**
     fn survey(&self, leader: &TieredLeader) -> Result<Survey, StorageError> {
         let previous = self.with_led(leader, |led| led.survey);
         let survey = survey::take(self, leader, &previous)?;
@@ -407,8 +411,9 @@ impl Uploader {
     }
 }
 
-/// Once the local log alone exceeds `retention.bytes`, every remote record before it has expired.
-/// The two starts are then equal, and the replica's own retention bounds the disk. **Blocks.**
+/// Applies `retention.bytes` while uploads are impossible or failing. Once the local log alone
+/// exceeds `retention.bytes`, every remote record before it has expired. The two starts are then
+/// equal, and the replica's own retention bounds the disk. **Blocks.**
 fn expire_without_bucket(leader: &TieredLeader, survey: &Survey) -> Result<(), ReplicaError> {
     if survey.retention.bytes.is_none_or(|limit| survey.local_bytes.saturating_sub(SIZE_ERROR) <= limit) {
         return Ok(());

@@ -1,6 +1,9 @@
 //! Finds another manifest (see `adopt`) for a replica that is elected leader, but cannot rebuild
-//! its log because the pointer's manifest is gone. That follows the restore of old backups in which
-//! the metadata is newer than the log.
+//! its log from the bucket because the pointer's manifest is gone. That follows the restore of old
+//! backups in which the metadata is newer than the log.
+//!
+//! A partition's *pointer* is its entry in the cluster metadata that names its manifest (its list
+//! of segments) in the bucket.
 //!
 //! The new pointer has the end of the old one. Until then, health reports the failing rebuild.
 
@@ -19,7 +22,7 @@ use std::time::Duration;
 const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(30));
 const CONCURRENT_PARTITIONS: usize = 32;
 
-/// Never returns.
+/// Keeps trying to replace the pointer of each failing rebuild. Never returns.
 pub async fn run(uploader: &Uploader) {
     let mut backoff = BACKOFF;
     loop {

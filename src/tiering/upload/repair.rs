@@ -1,4 +1,9 @@
-//! Writes a pointer that resolves the [`Findings`] of a check. It uploads no new records.
+//! Repairs the differences ([`Findings`]) that a check has found between a partition's folder in
+//! the bucket and its pointer, and writes a new pointer. It uploads no new records.
+//!
+//! A partition's *pointer* is its entry in the cluster metadata that names its manifest (its list
+//! of segments) in the bucket. An object's *generation* is a number in its key that rises with each
+//! new pointer.
 //!
 //! | finding | repair |
 //! |---|---|
@@ -6,7 +11,8 @@
 //! | objects above the pointer's generation | write the manifest again, above theirs |
 //!
 //! Objects above the pointer come from a failed attempt, or from a history that a restore has left.
-//! The sweep must keep them for as long as they could be committed, which the new pointer ends.
+//! The sweep, which deletes unused objects, must keep them for as long as they could be committed,
+//! which the new pointer ends.
 //!
 //! An ordinary attempt replaces a lost manifest. It also replaces a compacted log as a whole,
 //! because a part from the disk could lack a tombstone that the older objects need.

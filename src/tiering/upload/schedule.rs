@@ -1,4 +1,6 @@
-//! Decides when a partition needs an attempt. Does no I/O, and reads no clock.
+//! Decides when a partition needs an *attempt*: one round of uploads and retention in the bucket.
+//! Does no I/O, and reads no clock. Records are *ready* once they are stable and the topic's
+//! configs allow their upload.
 //!
 //! | the attempt uploads | when |
 //! |---|---|
@@ -146,7 +148,7 @@ impl Schedule {
         if takes_all { SEGMENTS_MAX } else { full.min(SEGMENTS_MAX) }
     }
 
-    /// `began` is the time of `survey`.
+    /// Records a successful attempt. `began` is the time of `survey`.
     pub fn succeeded(&mut self, survey: &Survey, plan: Plan, written: &Written, began: Instant) {
         if written.pointer.end >= survey.ready_end {
             self.arrivals.iter_mut().for_each(|arrival| arrival.since = arrival.since.max(began));
@@ -160,7 +162,8 @@ impl Schedule {
         self.damaged_manifest = None;
     }
 
-    /// A long attempt may have read much, so its pause is as long, up to one interval.
+    /// Records a failed attempt. A long attempt may have read much, so its pause is as long, up to
+    /// one interval.
     pub fn failed(&mut self, began: Instant, limits: &Limits, now: Instant) {
         let backoff = BACKOFF.delay_after(self.failures);
         self.retry_at = now + backoff.max(now - began).min(limits.interval);

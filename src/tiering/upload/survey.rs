@@ -1,4 +1,7 @@
 //! [`Survey`]: all that an upload decision needs to know of a led partition.
+//!
+//! A partition's *pointer* is its entry in the cluster metadata that names its manifest (its list
+//! of segments) in the bucket.
 
 use super::Uploader;
 use rookery_protocol::topics::is_internal;
@@ -51,7 +54,8 @@ pub struct Survey {
     /// Bytes from [`Self::next_offset`] to `ready_end`.
     pub ready_bytes: u64,
     pub compacted: bool,
-    /// A salvage has lost records that the bucket has, so this log must not replace the bucket's.
+    /// A salvage (the rebuild of a damaged index) has lost records that the bucket has, so this log
+    /// must not replace the bucket's.
     pub lacks_uploaded: bool,
     pub copy_disabled: bool,
     pub local_retention: RetentionLimits,

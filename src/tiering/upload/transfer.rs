@@ -1,4 +1,5 @@
-//! [`Transfer`]: reads and writes segments within a node's limits on memory, disk I/O and rate.
+//! [`Transfer`]: reads and writes the bucket's segments within a node's limits on memory, disk I/O
+//! and rate.
 //!
 //! Each PUT is a task that owns its memory. So it overlaps the next read, and a caller that waits
 //! for memory holds none.
@@ -21,7 +22,8 @@ use tokio_util::task::AbortOnDropHandle;
 pub const SMALL_BYTES: usize = 1 << 20;
 /// The most bytes that are read in one turn of the I/O budget.
 const STEP_BYTES: usize = 4 << 20;
-/// The I/O budget charges a read afterwards, so concurrent reads pass it together.
+/// The most concurrent disk reads. The I/O budget charges a read afterwards, so concurrent reads
+/// pass it together.
 const READERS: usize = 2;
 
 pub struct Transfer {

@@ -1,4 +1,8 @@
-//! How much of a log may be cleaned, and whether a pass is due.
+//! How much of a log the cleaner may compact, and whether a pass is due.
+//!
+//! The *head* is the log's newest records, which no pass touches, like Kafka's active segment. The
+//! log is compacted below its *clean offset*. Tombstones and markers may be removed only below the
+//! *horizon*, which the replica layer sets.
 
 use super::super::{LogState, PartitionLog};
 use super::head::AgedPrefix;
@@ -116,7 +120,8 @@ impl LogState {
 }
 
 impl PartitionLog {
-    /// **Blocks**, but repeated calls read nothing until a pass may be due.
+    /// The cleaner's work on this log. **Blocks**, but repeated calls read nothing until a pass may
+    /// be due.
     pub fn cleaner_backlog(
         &self,
         policy: &CleanerPolicy,

@@ -1,4 +1,5 @@
-//! Decides which records of each batch a compaction pass keeps. Does no I/O.
+//! Decides which records of each batch a compaction pass keeps. Does no I/O. The numbered
+//! invariants are those of `compaction/mod.rs`.
 
 use super::offset_map::OffsetMap;
 use crate::producer_state::ProducerState;

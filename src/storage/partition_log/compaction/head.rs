@@ -1,4 +1,5 @@
-//! The head of a log: its newest records, which a pass neither maps nor changes.
+//! The head of a log: its newest records, which a compaction pass neither reads keys from nor
+//! changes.
 //!
 //! It stands for Kafka's active segment, but slides instead of rolling. So replicas need not agree
 //! on boundaries, nothing is stored, and no moment exposes the records that have just arrived.

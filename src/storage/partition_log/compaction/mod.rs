@@ -132,7 +132,8 @@ impl LogState {
         CompactionState { clean_offset: durable, ..stored }
     }
 
-    /// See [`PartitionLog::cleaner_rewrites`].
+    /// Counts the queueing and the completion of rewriting steps. See
+    /// [`PartitionLog::cleaner_rewrites`].
     pub(super) fn cleaner_rewrites(&self) -> u64 {
         2 * self.cleaner.writes - u64::from(self.step_in_flight().is_some())
     }

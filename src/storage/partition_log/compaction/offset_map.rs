@@ -1,4 +1,5 @@
-//! The newest offset of each dirty key, in a table that starts small and doubles.
+//! The log cleaner's offset map: the newest offset of each dirty key, in a table that starts small
+//! and doubles.
 //!
 //! A key is stored as its 128-bit SipHash. Each map has its own random hash key, so a client can
 //! neither make one key delete another nor cause long probe sequences.
@@ -42,7 +43,7 @@ impl OffsetMap {
         Self { hasher, slots, slots_max, keys: 0, keys_max }
     }
 
-    /// The other methods take a copy of this that was fed a key.
+    /// The map's hasher. The other methods take a copy of it that was fed a key.
     pub fn hasher(&self) -> SipHasher13 {
         self.hasher
     }
@@ -52,7 +53,7 @@ impl OffsetMap {
         self.slots.fill([0; 3]);
     }
 
-    /// Returns `false` if the key is new and the map is full.
+    /// Records the offset of a key. Returns `false` if the key is new and the map is full.
     pub fn put(&mut self, key: &SipHasher13, offset: i64) -> bool {
         let (high, low) = key.finish128().as_u64();
         let index = self.probe(high, low);

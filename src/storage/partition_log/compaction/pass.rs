@@ -1,4 +1,7 @@
 //! One compaction pass over a log, as a sequence of bounded steps.
+//!
+//! A pass *maps* each dirty key to its newest offset, *seeks* backwards for the last record if it
+//! has mapped none, and then *rewrites* the batches from the log start on.
 
 mod clean_prefix;
 
@@ -24,10 +27,11 @@ const SEEK_OFFSETS_MIN: i64 = 8;
 pub enum CleanerError {
     #[error(transparent)]
     Storage(#[from] StorageError),
-    /// Skipping the batch is not safe: it may hold an old value of a deleted key.
+    /// A batch's records cannot be read. Skipping it is not safe: it may hold an old value of a
+    /// deleted key.
     #[error("cannot read the records of the batch at offset {offset}: {source}")]
     Records { offset: i64, source: BatchError },
-    /// For the same reason, the batch cannot stay as it is.
+    /// The filtered batch is too large to replicate. For the same reason, it cannot stay as it is.
     #[error("the batch at offset {offset} would grow to {bytes} bytes, which is too large to replicate")]
     Grown { offset: i64, bytes: usize },
     #[error("the log was truncated or repaired during the pass, or another pass began")]

@@ -1,9 +1,10 @@
-//! A rewriting step: filters a span of batches and queues the result as one write.
+//! A rewriting step of a compaction pass: filters a *span* of consecutive batches and queues the
+//! result as one write.
 //!
 //! The step also builds the span's time index again from the survivors, so the index shrinks with
-//! the log. Its last chunk is closed provisionally, and the next step replaces that entry. The
-//! entries above the span are left alone: the partition's metadata records by how much their
-//! positions are too large.
+//! the log. Its last chunk (the batches under one entry) is closed provisionally, and the next step
+//! replaces that entry. The entries above the span are left alone: the partition's metadata records
+//! by how much their positions are too large.
 
 use super::super::LogState;
 use super::StepWrite;
@@ -26,7 +27,8 @@ use std::ops::Range;
 /// If one byte in this many changes, the step moves the other batches too. Their old file then
 /// holds only garbage. Otherwise the store would read them again later, to copy them out of it.
 const BYTES_PER_CHANGED: u64 = 8;
-/// In a store without extents, smaller batches are usually in the index, and keep no file alive.
+/// In a store without extents (index entries for many batches), smaller batches are usually in the
+/// index, and keep no file alive.
 const MOVED_BATCH_MIN: usize = 512;
 
 /// How far a pass has rewritten the log.
@@ -49,7 +51,7 @@ impl Cursor {
         Self { offset, chunk, chunk_start: offset, position: None, seen: Seen::default() }
     }
 
-    /// Retention may overtake a pass.
+    /// This cursor or `local_start`, whichever is further: retention may overtake a pass.
     pub fn or_later(&self, local_start: Self) -> Self {
         if local_start.offset >= self.offset { local_start } else { self.clone() }
     }
@@ -80,7 +82,7 @@ struct Changes {
 }
 
 impl CleanerPass {
-    /// The caller holds `removal`.
+    /// Runs one rewriting step from `from`. The caller holds the log's `removal` lock.
     pub(super) fn rewrite(
         &mut self,
         from: Cursor,
@@ -164,8 +166,8 @@ impl CleanerPass {
         Ok(position.wrapping_add(bytes).wrapping_add_signed(shifts))
     }
 
-    /// Stops early once the survivors take `max_bytes`: a batch can grow when it is compressed
-    /// again.
+    /// Filters the batches of a span. Stops early once the survivors take `max_bytes`: a batch can
+    /// grow when it is compressed again.
     fn filter_span(
         &self,
         span: &Span,
@@ -220,8 +222,8 @@ impl CleanerPass {
         Ok(changes)
     }
 
-    /// Stages the survivors, and returns the operations on batches and on the aborted index:
-    /// those that begin the write, and those that end it.
+    /// Stages the survivors (writes them ahead of the commit), and returns the operations on
+    /// batches and on the aborted index: those that begin the write, and those that end it.
     fn batch_ops(
         &self,
         span: Range<i64>,
@@ -273,7 +275,8 @@ impl CleanerPass {
     }
 }
 
-/// The basis is the high watermark, not the end of the pass: the pass also relies on later markers.
+/// Raises the log's *basis*, the offset below which records may have caused the removal of others.
+/// It is the high watermark, not the end of the pass: the pass also relies on later markers.
 fn raise_basis(state: &LogState, meta: &mut CleanerMeta) {
     if meta.committed_end > meta.state.basis_offset
         && let Some(epoch) = state.epochs.epoch_of(meta.committed_end - 1)

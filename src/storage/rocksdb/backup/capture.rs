@@ -1,4 +1,4 @@
-//! Chooses the files, and their lengths, that form one state of a data directory.
+//! Chooses the files, and their lengths, that a backup copies to get one state of a data directory.
 //!
 //! A stopped directory is locked, and its files are taken as they are. In a running one, tables are
 //! immutable, and segments, write-ahead logs and RocksDB's manifest only grow. The node removes or
@@ -8,8 +8,8 @@
 //!
 //! The linked journal keeps growing, and new commits may point into files that are not linked. So
 //! its end is found first, the files are linked again, and the journal is cut at that end or at the
-//! new checkpoint, whichever is later. A `sync.mark` is read before its log, so it names no commit
-//! beyond the cut.
+//! new checkpoint (the index's last flush), whichever is later. A `sync.mark`, which records the
+//! last synced commit, is read before its log, so it names no commit beyond the cut.
 
 use super::super::data_directory::{LOCK, PROPERTIES, RESTORING};
 use super::super::{inspection, salvage, witness, writer};

@@ -1,4 +1,4 @@
-//! Opens a fresh copy as a node would, and reads all of it.
+//! Checks a fresh backup: opens the copied data directory as a node would, and reads all of it.
 //!
 //! The open replays the journal, so the copy is left closed cleanly, with a new checkpoint.
 
@@ -32,7 +32,8 @@ pub struct Checked {
     pub first_damage: Option<String>,
 }
 
-/// Fails if a node could not start on the copy. Damage that a node tolerates is only counted.
+/// Opens and reads the copy. Fails if a node could not start on the copy. Damage that a node
+/// tolerates is only counted.
 pub fn check(copy: &Path, report: OnProgress) -> Result<Checked, Box<dyn Error>> {
     let total = files_below(copy, |_| false)?.iter().map(|(_, bytes)| bytes).sum();
     let mut step = Step::begin("checking records", total, report);

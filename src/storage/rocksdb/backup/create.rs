@@ -60,7 +60,8 @@ pub fn create(data_dir: &Path, to: &Path, allows_damage: bool, report: OnProgres
     Ok(summary)
 }
 
-/// Returns the checksums of the files that opening the logs neither checks nor changes.
+/// Copies the node's files. Returns the checksums of the files that opening the logs neither checks
+/// nor changes.
 fn copy(data_dir: &Path, source: &Source, target: &Target, report: OnProgress) -> io::Result<FileSums> {
     let captured = source.capture()?;
     let others = source.other_files()?;

@@ -40,7 +40,8 @@ impl<'a> Step<'a> {
 
     /// Copies a file into a new one, which is synced.
     pub fn copy(&mut self, from: &Path, to: &Path) -> io::Result<FileSum> {
-        self.copy_part(from, to, u64::MAX, false)
+        let skips_unreadable = false;
+        self.copy_part(from, to, u64::MAX, skips_unreadable)
     }
 
     /// Copies at most `limit` bytes. With `skips_unreadable`, unreadable sectors become zeros: they
@@ -67,7 +68,8 @@ impl<'a> Step<'a> {
 
     /// Reads a whole file from the disk.
     pub fn sum(&mut self, path: &Path) -> io::Result<FileSum> {
-        self.read(UncachedFile::open(path).map_err(at(path))?, path, u64::MAX, false, |_| Ok(()))
+        let skips_unreadable = false;
+        self.read(UncachedFile::open(path).map_err(at(path))?, path, u64::MAX, skips_unreadable, |_| Ok(()))
     }
 
     fn read(

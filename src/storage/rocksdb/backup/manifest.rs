@@ -1,4 +1,5 @@
-//! `backup.json`. `tests/fixtures/backup-1.json` pins its format.
+//! The manifest of a backup, `backup.json`, which lists its files with their sizes and checksums.
+//! `tests/fixtures/backup-1.json` pins its format.
 //!
 //! Readers ignore unknown fields. A change that they must not ignore needs a new `format_version`.
 
@@ -21,7 +22,8 @@ pub struct Manifest {
     format_version: u64,
     #[serde(flatten)]
     pub summary: BackupSummary,
-    /// Whether either log has a stamp, which shows that `metadata.version` 7 was finalized.
+    /// Whether either log has a stamp (the id of a controller decision), which shows that
+    /// `metadata.version` 7 was finalized.
     pub is_stamped: bool,
     /// By their paths below `data/`.
     pub files: BTreeMap<PathBuf, FileSum>,
@@ -50,7 +52,7 @@ impl Manifest {
         Ok((serde_json::to_string_pretty(self)? + "\n").into_bytes())
     }
 
-    /// The error continues a sentence about the file.
+    /// Parses a manifest. The error continues a sentence about the file.
     fn decode(text: &[u8]) -> Result<Self, String> {
         #[derive(Deserialize)]
         struct Version {

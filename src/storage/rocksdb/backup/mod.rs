@@ -23,7 +23,8 @@
 //!
 //! 1. **Each of a backup's two logs is in a state that a crash could have left**, with all that the
 //!    node had written when the command began (`capture`).
-//! 2. **The metadata log is captured after the partition logs**, so it contains their stamp.
+//! 2. **The metadata log is captured after the partition logs**, so it contains their stamp: the
+//!    newest metadata that their broker has acted on.
 //! 3. **The manifest of a backup, and `directory.json` of a restored directory, appear last**, when
 //!    all else is verified and synced. Without them, neither can be used (`target`).
 //! 4. **A backup holds the node's disk space only while it runs and the disk has space** (`pins`).

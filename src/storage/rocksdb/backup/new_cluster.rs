@@ -1,7 +1,7 @@
 //! Moves a copy of a data directory into a new cluster: `rookery restore --new-cluster`.
 //!
 //! This is a quorum recovery under a new cluster id. One copy supplies the metadata, and the others
-//! give up theirs, because logs of different ages would fork if each were rewritten.
+//! give up theirs, because logs of different ages would diverge if each were rewritten.
 //!
 //! A marker file exists from before the first change until after the last. A node refuses to start
 //! while it does, and each step can be repeated. `restored.json` records the request, so that a

@@ -20,7 +20,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 pub const PINS: &str = "backup.pins";
-/// The node holds the lock while it removes abandoned links.
+/// How long a backup waits for the lock. The node holds the lock while it removes abandoned links.
 const LOCK_WAIT: Duration = Duration::from_secs(3);
 
 /// The locked directory. Dropping it removes the links.

@@ -1,6 +1,9 @@
 //! Fills an empty directory with the metadata of a restore point: `rookery restore --from URL`.
 //!
-//! It gets no `restored.json`, because there is no other voter and no partition log to compare.
+//! A *restore point* is a copy of a cluster's metadata in its tiered storage bucket.
+//!
+//! The directory gets no `restored.json` marker, because there is no other voter and no partition
+//! log to compare.
 
 use super::super::data_directory::{DataDirectory, PROPERTIES};
 use super::super::quorum_log::QuorumLog;

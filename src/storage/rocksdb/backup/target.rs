@@ -1,5 +1,7 @@
 //! A directory that a backup or a restore fills.
 //!
+//! The *last file* completes it: a backup's manifest, or a restored node's `directory.json`.
+//!
 //! | state | the directory holds | another run |
 //! |---|---|---|
 //! | empty | nothing | begins |
@@ -61,7 +63,8 @@ impl TargetKind {
     }
 }
 
-/// Dropping it before [`complete`](Self::complete) removes what was written.
+/// A directory that is being filled. Dropping it before [`complete`](Self::complete) removes what
+/// was written.
 pub struct Target {
     path: PathBuf,
     kind: TargetKind,

@@ -1,7 +1,8 @@
 //! Lets a thread queue several writes for one commit. One that may block can also commit them
 //! itself, which saves two thread hand-offs.
 //!
-//! While the commit thread sleeps, it leaves the [`Committer`] in the queue.
+//! While the commit thread sleeps, it leaves the [`Committer`], which a thread needs in order to
+//! commit, in the queue. A *chore* is a closure that the commit thread runs between two commits.
 //!
 //! | the committer is | moves to | when |
 //! |---|---|---|

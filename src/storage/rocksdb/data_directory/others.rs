@@ -22,7 +22,7 @@ use std::{fs, io, thread};
 
 /// The file with which an operator confirms that an empty directory is a new disk.
 const REPLACED: &str = ".replaced";
-/// For locking and identifying one directory.
+/// The time limit for locking and identifying one directory.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(30);
 
 impl DataDirectory {

@@ -35,7 +35,8 @@ fn read_copy(directory: &Path) -> Option<Vec<u8>> {
     (crc32c(copy) == u32::from_be_bytes(*crc)).then(|| copy.to_vec())
 }
 
-/// Evidence: the file has the copy's length, and is no JSON or differs in one bit.
+/// Whether `directory.json` is provably damaged: it has the copy's length, and is no JSON or
+/// differs in one bit.
 fn is_damaged(first: &[u8], copy: &[u8]) -> bool {
     let format = |json| serde_json::from_slice::<serde_json::Value>(json).map(|it| it["format_version"].as_u64()).ok();
     let bits: u32 = first.iter().zip(copy).map(|(one, other)| (one ^ other).count_ones()).sum();

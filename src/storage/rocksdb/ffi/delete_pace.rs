@@ -21,7 +21,7 @@ use ::rocksdb::{AsRawPtr, Options};
 const DELETED_PER_LIVE: f64 = 1.0;
 
 unsafe extern "C" {
-    /// `delete_pace.cc`.
+    /// Defined in `delete_pace.cc`.
     fn rookery_options_delete_in_pieces(
         options: *mut librocksdb_sys::rocksdb_options_t,
         piece_bytes: u64,

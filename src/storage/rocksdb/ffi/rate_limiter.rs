@@ -25,7 +25,7 @@ const PERIOD: Duration = Duration::from_millis(1000 / PERIODS_PER_SECOND as u64)
 const FAIRNESS: u32 = 10;
 
 unsafe extern "C" {
-    /// `rate_limiter.cc`.
+    /// Defined in `rate_limiter.cc`.
     fn rookery_options_limit_rate(
         options: *mut librocksdb_sys::rocksdb_options_t,
         limiter: *const c_void,

@@ -18,9 +18,9 @@ use std::sync::Arc;
 use std::{ptr, slice};
 
 unsafe extern "C" {
-    /// `tables.cc`.
+    /// Defined in `tables.cc`.
     fn rookery_block_checksum(data: *const c_char, size: usize) -> u32;
-    /// `tables.cc`. Returns null, or an error message.
+    /// Defined in `tables.cc`. Returns null, or an error message.
     fn rookery_replace_tables(
         db: *mut sys::rocksdb_t,
         family: *mut sys::rocksdb_column_family_handle_t,

@@ -5,7 +5,7 @@ use crate::rocksdb::database::Database;
 use ::rocksdb::{AsRawPtr, Options};
 
 unsafe extern "C" {
-    /// `unwrapped.cc`.
+    /// Defined in `unwrapped.cc`.
     fn rookery_options_never_resume(options: *mut librocksdb_sys::rocksdb_options_t);
 }
 

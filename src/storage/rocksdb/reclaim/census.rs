@@ -1,5 +1,9 @@
-//! The census updates the `runs`, which list what each segment holds. It reads only the ranges in
-//! the edit log (`edits`), so its cost follows what has changed, not what is stored.
+//! The *census* is the garbage collector's count of live batches. It updates the `runs`, which list
+//! what each segment holds, and their sums, the *usages*. It reads only the changed ranges in the
+//! edit log (`edits`), so its cost follows what has changed, not what is stored.
+//!
+//! An *extent* is one index entry for many batches. A store may have them once it has a *metadata
+//! stamp*, which a broker writes from `metadata.version` 7.
 //!
 //! | a store | becomes | when |
 //! |---|---|---|
@@ -100,12 +104,13 @@ impl Pass<'_> {
         self.history.is_converted && self.can_have_runs()
     }
 
-    /// After a failure, the usages in memory may be ahead of the index. So they are not put back.
+    /// Takes the usages from memory, or else reads them. After a failure, those in memory may be
+    /// ahead of the index, so they are not put back.
     fn take_usages(&mut self) -> Result<Usages, StorageError> {
         self.history.usages.take().map_or_else(|| runs::read_usages(self.engine.index.current()?), Ok)
     }
 
-    /// Keeps the edit log from growing while no census reads it.
+    /// Discards the runs and the edit log, which would grow while no census reads it.
     pub(super) fn discard_runs(&mut self) -> Result<(), StorageError> {
         self.history.usages = None;
         self.history.is_converted = false;

@@ -1,4 +1,5 @@
-//! Tracks which segments are losing their live batches. Does no I/O.
+//! Tracks which segments are *draining*: losing their live batches, so that the garbage collector
+//! should wait before it copies (relocates) the rest. Does no I/O.
 //!
 //! The log cleaner works through one log at a time, and a journal segment holds batches of all of
 //! them. Relocating it halfway would copy batches that the cleaner replaces seconds later. The same
@@ -24,7 +25,7 @@ struct Level {
 pub(super) struct Draining(HashMap<SegmentId, Level>);
 
 impl Draining {
-    /// Records the result of a walk, and forgets all other segments.
+    /// Records the result of a count of live bytes, and forgets all other segments.
     pub fn update(&mut self, files: &[File], now: Instant) {
         let level_of = |file: &File| {
             let last = self.0.get(&file.id).copied().unwrap_or(Level { live: file.bytes, reached: None });

@@ -1,4 +1,5 @@
-//! Decides which segments must be kept (*pinned*) because a table block fails its checksum.
+//! Decides which segments the garbage collector must keep (*pin*) because a block of an index table
+//! is *illegible*: it fails its checksum.
 //!
 //! The block may point into any segment that is older than its table, but only live keys matter.
 //! The partitions' metadata says which keys may be live: those from the log start on, in the

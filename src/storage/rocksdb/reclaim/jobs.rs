@@ -1,4 +1,5 @@
-//! Runs long work on the index on a thread of its own, so that passes keep freeing space meanwhile.
+//! Runs long work on the index on a thread of its own, so that the garbage collector's passes keep
+//! freeing space meanwhile.
 //!
 //! A **job** compacts one column family, or recovers a damaged one (`recovery`).
 //!
@@ -37,7 +38,8 @@ use std::time::{Duration, Instant};
 const WAIT: Duration = Duration::from_secs(if cfg!(test) { 60 } else { 1 });
 /// How often a job that waits for the commit thread checks whether the store is closing.
 const POLL_EVERY: Duration = Duration::from_millis(100);
-/// A scan then takes a new cursor, because a cursor keeps memtables and obsolete tables alive.
+/// The keys after which a scan takes a new cursor, because a cursor keeps memtables and obsolete
+/// tables alive.
 const KEYS_PER_CURSOR: usize = if cfg!(test) { 100 } else { 4096 };
 /// Keys visited between two chances to yield the CPU.
 const KEYS_PER_YIELD: usize = 16;
@@ -252,8 +254,8 @@ impl Job {
         Ok(None)
     }
 
-    /// A seek reads the first block of a table even if all its keys are larger. Evidence for
-    /// skipping it: RocksDB's manifest has its smallest key.
+    /// Whether a table begins after `keys`, by its smallest key in RocksDB's manifest. It can then
+    /// be skipped: a seek reads the first block of a table even if all its keys are larger.
     fn begins_after(&self, table: u64, keys: &KeyRange) -> Result<bool, StorageError> {
         let tables = self.engine.index.live_files()?;
         let found = tables.into_iter().find(|file| table_number(&file.name) == Some(table));
@@ -263,7 +265,8 @@ impl Job {
     /// Compacts the column family unless a table is damaged, which would take the store offline.
     /// So would a disk that has filled up meanwhile, and cannot take the `output_bytes`.
     pub fn check_and_compact(&self, output_bytes: u64) -> Result<Outcome, StorageError> {
-        if let Some(what) = self.scan(&mut all_keys(), true, &mut |_, _| Ok(()))? {
+        let includes_deleted = true;
+        if let Some(what) = self.scan(&mut all_keys(), includes_deleted, &mut |_, _| Ok(()))? {
             return Ok(Outcome::FoundDamage(what));
         }
         if output_bytes > self.usable()? / 2 {

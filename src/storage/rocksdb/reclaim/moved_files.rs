@@ -1,11 +1,12 @@
-//! Creates the `*.moved` segments, and appends the log cleaner's survivors to them. Cleaner threads
-//! that write at the same time use different files, so none waits for the sync of another.
+//! Creates the `*.moved` segments, and appends the batches that the log cleaner keeps (*survivors*)
+//! to them. Cleaner threads that write at the same time use different files, so none waits for the
+//! sync of another.
 //!
 //! Survivors are **staged**: written and synced on the cleaner's thread, so that the commit thread
-//! only has to store their locations. Until it has, a walk of the index would take them for
-//! garbage. So each staged batch holds a **lease** on its segment, and a reclaim pass leaves out
-//! the segments that had a lease before its walk. Staged batches that are never committed, after an
-//! error or a crash, are ordinary garbage.
+//! only has to store their locations. Until it has, the garbage collector's scan (*walk*) of the
+//! index would take them for garbage. So each staged batch holds a **lease** on its segment, and a
+//! reclaim pass leaves out the segments that had a lease before its walk. Staged batches that are
+//! never committed, after an error or a crash, are ordinary garbage.
 //!
 //! The cleaner is **busy** for a while after it has filled a segment. It then frees files about as
 //! fast as it fills them, so it writes over those in the trash instead of allocating more space.

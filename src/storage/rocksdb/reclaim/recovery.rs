@@ -1,4 +1,5 @@
-//! Returns a column family with a damaged table to normal, as a job (`jobs`).
+//! Recovers a column family of the index that has a damaged table. This runs on a background
+//! thread (`jobs`), which a pass of the garbage collector starts.
 //!
 //! | a column family | becomes | when |
 //! |---|---|---|
@@ -9,7 +10,7 @@
 //!
 //! The **needed** keys are those that a log can read, according to its metadata. So retention, the
 //! deletion of a topic, and a replica that copies its log again all unblock a column family. The
-//! lists of what each segment holds are never needed, because a census derives them again.
+//! lists of what each segment holds are never needed, because `census` derives them again.
 //!
 //! # Invariants
 //!

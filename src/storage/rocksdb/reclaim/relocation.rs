@@ -1,8 +1,11 @@
 //! Rewrites the live batches of segments that also hold garbage, and removes the segments.
 //!
+//! A *portion* is the segments of one such relocation, and its *budget* the bytes that the copies
+//! may take. *Runs* list what each segment holds; other entries are found by a *walk* of the index.
+//!
 //! If a segment holds more than the budget allows, only the batches at its end are copied, and the
 //! file is shortened. That returns at least the space that the copies took, so repeated passes
-//! empty a segment with any free space that fits a few extents.
+//! empty a segment with any free space that fits a few index entries' batches.
 
 use super::rewrite::{CHUNK_BYTES_PER_KEY, Entries, Entry, RETRY_AFTER, Rewrite};
 use super::selection::Portion;
@@ -17,7 +20,7 @@ use std::cmp::Reverse;
 use std::time::Instant;
 
 impl Pass<'_> {
-    /// Returns `false` if the budget does not fit the segment's last entry.
+    /// Relocates a portion. Returns `false` if the budget does not fit the segment's last entry.
     pub(super) fn relocate(&mut self, mut portion: Portion) -> Result<bool, StorageError> {
         self.watch()?;
         let mut parts = Vec::new();

@@ -1,8 +1,9 @@
 //! Copies batches into `*.moved` files, log by log, and **swaps** the copies into the index.
 //! Sorting, merging, conversion and garbage collection differ only in the entries that they pass.
 //!
-//! A chunk is read in file order and arranged in memory, so reads and writes are both sequential.
-//! In a store with extents, consecutive entries become one.
+//! A *chunk* (as many batches as fit the buffer) is read in file order and arranged in memory, so
+//! reads and writes are both sequential. If the store allows it, consecutive index entries become
+//! one *extent*.
 //!
 //! # Invariants
 //!
@@ -363,7 +364,8 @@ impl Pass<'_> {
     }
 }
 
-/// Covers all of a batch but its leader epoch, which only its log knows.
+/// Whether a copy matches its CRC and its index entry. That covers all of a batch but its leader
+/// epoch, which only its log knows.
 fn is_intact(indexed: &LocatedBatch, copy: &[u8]) -> bool {
     let fits = |header: RecordBatchHeader| {
         header.size() == copy.len()

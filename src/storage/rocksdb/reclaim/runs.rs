@@ -1,4 +1,5 @@
-//! Lists what each segment holds. Part of the disk format; `keys` has the keys.
+//! The garbage collector's lists of what each segment holds. Part of the disk format; `keys` has
+//! the keys.
 //!
 //! A **run** is a range of one log whose index entries all point into the same segment, or are
 //! batches themselves. It is stored under its log and under its segment, and counts towards that
@@ -19,7 +20,8 @@ use bytes::Buf;
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-/// An edit anywhere in a run has all of it counted again, so runs are limited.
+/// The most bytes in a run. An edit anywhere in a run has all of it counted again, so runs are
+/// limited.
 const RUN_BYTES_MAX: u64 = 8 * MIB;
 const RUN_KEYS_MAX: u64 = 4096;
 /// Fewer bytes of consecutive batches stay in the index.
@@ -79,8 +81,8 @@ impl Run {
         joins
     }
 
-    /// The bytes that the sorter should put into extents. A few small batches among large ones are
-    /// not worth it.
+    /// The bytes that the sorter should put into extents (index entries for many adjacent batches).
+    /// A few small batches among large ones are not worth it.
     pub fn unsorted_bytes(&self) -> u64 {
         let has_work = self.small_bytes > 0 || self.inline_bytes >= INLINE_BYTES_MAX;
         if has_work && self.bytes < self.keys * LARGE_BATCH { self.small_bytes + self.inline_bytes } else { 0 }
@@ -96,7 +98,8 @@ impl Run {
         }
     }
 
-    /// Runs in the index are listed under it only for the sorter.
+    /// The run's keys: under its log, and under its segment. A run of batches in the index has the
+    /// second only while the sorter needs it.
     fn keys(&self) -> impl Iterator<Item = Vec<u8>> {
         let by_log = log_key(self.range.log, self.range.offsets.end - 1);
         let is_listed = self.segment != SegmentId::INDEX || self.unsorted_bytes() > 0;

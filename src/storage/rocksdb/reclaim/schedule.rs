@@ -1,4 +1,5 @@
-//! Decides when a pass is due, and whether it walks the index. Does no I/O.
+//! Decides when a pass of the garbage collector is due, and whether it *walks* (scans) the index.
+//! Does no I/O. A pass also *sorts* small batches by log. A *shortage* is a lack of disk space.
 //!
 //! | a pass is due when | so that |
 //! |---|---|
@@ -9,9 +10,9 @@
 //! | a segment's worth of small batches is written | they are sorted |
 //! | small batches have stopped coming, or ten minutes have passed | a **flush** seals the journal and sorts the rest |
 //!
-//! Other passes follow deletions. In a store without runs they have to walk the whole index, so
-//! they walk a large one only if enough was deleted, or space is scarce. Otherwise they set a time.
-//! The counts are estimates, and never decide what is removed.
+//! Other passes follow deletions. In a store without runs (lists of what each segment holds) they
+//! have to walk the whole index, so they walk a large one only if enough was deleted, or space is
+//! scarce. Otherwise they set a time. The counts are estimates, and never decide what is removed.
 
 use super::selection::{AGE_MIN, GARBAGE_MIN, is_too_much_garbage};
 use super::sorter::{SORTED_MIN, WAIT_MAX};
@@ -80,7 +81,7 @@ impl Schedule {
         }
     }
 
-    /// `changes` is `Engine::changes_written`.
+    /// Whether a pass is due. `changes` is `Engine::changes_written`.
     pub fn is_due(&mut self, space: SpaceState, changes: u64, now: Instant) -> bool {
         self.usable = self.usable.max(space.usable());
         // Garbage that cannot be freed must not cause one walk after another.

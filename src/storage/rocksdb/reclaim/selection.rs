@@ -1,4 +1,5 @@
-//! Chooses the segments to relocate. Does no I/O.
+//! Chooses the segments to *relocate*: to copy their live batches, and then remove them. Does no
+//! I/O.
 //!
 //! A journal segment holds batches of every log, so one log that stays keeps the space of those
 //! that go early: a shorter retention, a deleted topic, a reassigned replica, DeleteRecords. The
@@ -90,8 +91,8 @@ impl File {
         (u128::from(self.live) * u128::from(other.bytes)).cmp(&(u128::from(other.live) * u128::from(self.bytes)))
     }
 
-    /// A small store seals its journal segments early, and they usually expire whole. So only tiny
-    /// ones count.
+    /// Whether the file counts towards a merge of small files. A small store seals its journal
+    /// segments early, and they usually expire whole. So only tiny ones count.
     fn is_small(&self) -> bool {
         if self.id.is_journal() { self.bytes < MIB && self.age >= AGE_MIN } else { self.bytes < SEGMENT_BYTES / 4 }
     }

@@ -1,4 +1,6 @@
-//! Chooses the batches that `rewrite` puts into extents.
+//! Chooses the batches that `rewrite` puts into *extents*: consecutive batches of one log that lie
+//! together in a file, under one index entry. A *run* is a range of one log in one file, and a
+//! *chunk* is what one rewrite holds in memory.
 //!
 //! **Sorting** takes the small batches of the oldest sealed segments, or those in the index. It
 //! waits until they fill a chunk or make long runs, until they are [`WAIT_MAX`] old, or for a
@@ -157,7 +159,8 @@ impl Pass<'_> {
         if !is_merge {
             self.swap(&take_contiguous(&mut entries.list))?;
         }
-        let mut rewrite = Rewrite::new(bytes_max, false);
+        let is_urgent = false;
+        let mut rewrite = Rewrite::new(bytes_max, is_urgent);
         self.rewrite(entries, &mut rewrite)?;
         metrics::counter!("rookery_storage_sorted_bytes_total").increment(rewrite.copied_bytes);
         Ok(())
@@ -291,7 +294,7 @@ impl Pass<'_> {
     }
 }
 
-/// The runs are in the order of logs and offsets.
+/// Whether a merge of these runs is worth its I/O. The runs are in the order of logs and offsets.
 fn is_worth_merging(runs: &[Run], long_run: u64) -> bool {
     let merged = runs.chunk_by(|one, next| one.range.is_followed_by(&next.range)).count() as u64;
     let become_long = runs.iter().map(|run| run.bytes).sum::<u64>() > merged * long_run;

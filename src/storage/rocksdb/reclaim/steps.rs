@@ -1,5 +1,6 @@
-//! Runs the steps of a reclaim pass in order: seals segments, counts their live bytes, removes the
-//! unused ones, compacts the index, and then sorts or relocates batches.
+//! Runs the steps of a garbage collection pass in order: seals segments, counts their live bytes,
+//! removes the unused ones, compacts the index, and then sorts batches by log, or relocates the
+//! live ones out of segments with garbage.
 
 use super::schedule::SpaceState;
 use super::selection::{
@@ -23,7 +24,7 @@ use std::time::{Duration, Instant};
 /// A pass seals the active segment unless all segments together are this many times as large. So
 /// small stores get their space back, and large ones have few small files.
 const SEALED_PER_ACTIVE: u64 = 64;
-/// A pass that only checks again waits this many times as long as the last walk took.
+/// A pass that only checks again waits this many times as long as the last scan of the index took.
 const REST_PER_WALK: u32 = 10;
 
 /// What a pass may copy.
@@ -47,7 +48,7 @@ impl Pass<'_> {
         self.reclaimer.schedule.lock().is_worth_a_walk(space, index, index + segments)
     }
 
-    /// Returns how soon there is more to do.
+    /// Runs the steps. Returns how soon there is more to do.
     pub(super) fn run(&mut self) -> Result<Option<Duration>, StorageError> {
         let used_runs = self.uses_runs();
         let mut outcome = self.run_steps();
@@ -103,8 +104,9 @@ impl Pass<'_> {
         Ok(next.into_iter().chain(sorts_next).min())
     }
 
-    /// Removes the segments without live batches, and takes them and the pinned ones off the list.
-    /// Returns whether the store has lost most of its size.
+    /// Removes the segments without live batches, and takes them and the pinned ones, which a
+    /// damaged table may point into, off the list. Returns whether the store has lost most of its
+    /// size.
     fn remove_unused(&mut self, files: &mut Files) -> Result<bool, StorageError> {
         let stored: u64 = files.sealed.iter().map(|file| file.bytes).sum();
         let frees_space =
@@ -198,7 +200,8 @@ impl Pass<'_> {
         Ok((active, seals_later))
     }
 
-    /// The classes whose batches this pass does not find through runs.
+    /// The classes whose batches this pass does not find through `runs`, but by a scan of the
+    /// index.
     pub(super) fn walked_classes(&self) -> Vec<LogClass> {
         if self.usages.is_some() { self.damaged_classes.clone() } else { LogClass::ALL.into() }
     }

@@ -1,4 +1,4 @@
-//! Compacts the index where RocksDB would not.
+//! Compacts the tables of the store's RocksDB index where RocksDB would not.
 //!
 //! | when | what |
 //! |---|---|
@@ -91,13 +91,15 @@ impl TableRun {
         }
     }
 
-    /// Level 0 grows only where RocksDB's own compaction is off. There, tables of any size are
-    /// merged, which brings keys and their tombstones together.
+    /// Whether the tables are small, or in level 0. Level 0 grows only where RocksDB's own
+    /// compaction is off. There, tables of any size are merged, which brings keys and their
+    /// tombstones together.
     fn is_mergeable(&self) -> bool {
         self.level == 0 || self.bytes < SMALL_TABLE * self.numbers.len() as u64
     }
 
-    /// The more a merge in level 0 has to write, the longer it waits.
+    /// Whether there are enough tables for a merge. The more a merge in level 0 has to write, the
+    /// longer it waits.
     fn needs_merge(&self) -> bool {
         let allowance = if self.level == 0 { self.bytes / SMALL_TABLE } else { 0 };
         self.numbers.len() >= SMALL_TABLES_MAX + allowance as usize
@@ -163,7 +165,8 @@ impl Pass<'_> {
         let mut candidates = Vec::new();
         let mut purged = HashSet::new();
         for unit in compaction_units(&self.engine.index.live_files()?, family) {
-            let Some(live) = self.read_tables(family, &unit, false)? else { continue };
+            let includes_deleted = false;
+            let Some(live) = self.read_tables(family, &unit, includes_deleted)? else { continue };
             let deleted = unit.values.saturating_sub(live.count);
             let share = deleted as f64 / unit.values.max(1) as f64;
             let garbage = (share * unit.bytes as f64) as u64;
@@ -273,7 +276,7 @@ impl Pass<'_> {
         Ok(damage.is_none().then_some(keys))
     }
 
-    /// Returns whether the run was rewritten.
+    /// Rewrites the tables of a run, and returns whether it did.
     fn rewrite_tables(
         &mut self,
         family: &str,
@@ -281,7 +284,8 @@ impl Pass<'_> {
         drop_key: Option<DropKey>,
     ) -> Result<bool, StorageError> {
         self.check_running()?;
-        if self.read_tables(family, run, true)?.is_none() {
+        let includes_deleted = true;
+        if self.read_tables(family, run, includes_deleted)?.is_none() {
             return Ok(false);
         }
         let rewritten =

@@ -1,4 +1,5 @@
-//! Scans the whole index to find the live batches of each segment, and skips its damaged blocks.
+//! A *walk* scans the whole index to find the live batches of each segment, and skips its damaged
+//! blocks. A segment that such a block may point into is *pinned*: it is not freed.
 //!
 //! A block that fails its checksum stops an iterator. It leaves a **gap**: the keys from the last
 //! one returned to the first one at which a seek no longer reads that block. Every location in the

@@ -1,6 +1,7 @@
-//! Damages one random place in a random file of a small store: a flipped bit, a zeroed sector or an
-//! unreadable one. The store must open, and never serve an altered record or skip one in silence.
-//! After one `rookery salvage`, all that it lacks is in the report.
+//! A randomized test of salvage, the rebuild of a damaged index. It damages one random place in a
+//! random file of a small store: a flipped bit, a zeroed sector or an unreadable one. The store
+//! must open, and never serve an altered record or skip one in silence. After one
+//! `rookery salvage`, all that it lacks is in the report.
 
 use super::history::{
     Content, Contents, Ending, RELEASES, assert_as_reported, assert_has_all_logs, open_like_a_node, released,
@@ -32,7 +33,7 @@ fn store_of_kind(kind: usize) -> (TempDir, Contents) {
     }
 }
 
-/// Returns what it has done.
+/// Damages one place, and returns a description of that.
 fn damage(directory: &Path, disk: &Disk, random: &mut StdRng) -> String {
     let entries = [directory.to_owned(), directory.join("log")].into_iter().flat_map(|it| fs::read_dir(it).unwrap());
     let is_target = |path: &PathBuf| {

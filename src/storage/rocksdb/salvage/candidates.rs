@@ -1,7 +1,8 @@
-//! Turns the index entries of one log into batches that are read and checked, in offset order.
+//! For the rebuild of a damaged index: turns the old entries of one log into batches that are read
+//! and checked, in offset order.
 //!
-//! Where a block is lost, the keys that an extent had replaced return, and precede that extent. So
-//! the batches pass through a window that is larger than any extent.
+//! Where a block is lost, the keys that an extent (one entry for many batches) had replaced return,
+//! and precede that extent. So the batches pass through a window that is larger than any extent.
 
 use super::merge::{Entry, Merge};
 use crate::error::StorageError;

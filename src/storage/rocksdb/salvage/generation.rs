@@ -1,5 +1,6 @@
-//! Reads the commits of the last store generation from the newest segments. An earlier generation
-//! is of no use, because it may have commits that an open has discarded.
+//! For the rebuild of a damaged index: reads the commits of the last store *generation* (since the
+//! store last opened) from the newest journal segments. An earlier generation is of no use, because
+//! it may have commits that an open has discarded.
 
 use crate::error::StorageError;
 use crate::fs::io_error;
@@ -46,7 +47,8 @@ pub struct Generation {
 }
 
 impl Generation {
-    /// Unless it `is_certain`, the real checkpoint may be later than `checkpoint`. **Blocks.**
+    /// Reads the commits around `checkpoint`, the index's last flush. Unless it `is_certain`, the
+    /// real checkpoint may be later. **Blocks.**
     pub fn read(database: &Path, checkpoint: Checkpoint, is_certain: bool) -> Result<Self, StorageError> {
         let segments = Segments::list_in(database).map_err(io_error)?.into_iter().filter(|it| it.id.is_journal());
         let mut found = Self { sizes: segments.map(|it| (it.id, it.bytes)).collect(), ..Self::default() };

@@ -1,4 +1,5 @@
-//! For tests: a store with every kind of removed batch, and the check of its salvage.
+//! For tests: a store with every kind of removed batch, and the check of its salvage (the rebuild
+//! of its damaged index).
 
 use crate::batch_header::header_of;
 use crate::compaction_model::{EAGER, LIMITS, as_leader};
@@ -91,7 +92,8 @@ fn clean(log: &Arc<PartitionLog>) {
     }
 }
 
-/// Older tables still hold the batches that were truncated, deleted and compacted.
+/// Writes the test store. Older tables still hold the batches that were truncated, deleted and
+/// compacted.
 pub fn template(has_extents: bool, ending: Ending) -> (TempDir, Contents) {
     let temp = tempfile::tempdir().unwrap();
     let store = open(temp.path());
@@ -201,7 +203,8 @@ pub fn open_like_a_node(path: &Path) -> Result<Arc<RocksDbStore>, StorageError> 
 
 /// Runs `rookery salvage`.
 pub fn run_command(path: &Path) -> SalvageReport {
-    let prepared = salvage::salvage(path, false, &mut |_| {}).unwrap();
+    let is_dry_run = false;
+    let prepared = salvage::salvage(path, is_dry_run, &mut |_| {}).unwrap();
     prepared.replace.map(|replace| replace().unwrap());
     prepared.report
 }

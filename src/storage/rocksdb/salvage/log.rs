@@ -1,5 +1,8 @@
 //! Decides which batches of one log go into the new index, and fills the offsets that are lost.
 //!
+//! This is part of the rebuild of a damaged index. A key is *suspect* if a lost block may have
+//! deleted or replaced it. Metadata is *exact* if it is known to be current.
+//!
 //! | a batch | is kept if |
 //! |---|---|
 //! | any | it matches its CRC, its key, its class and the leader epoch cache |

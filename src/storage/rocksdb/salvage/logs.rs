@@ -1,6 +1,6 @@
-//! Writes all logs of a survey to the new index. A log that no damaged key range
-//! ([`Doubt`](super::merge::Doubt)) touches is copied key by key, unless the caller wants all
-//! batches checked.
+//! Writes all logs of a *survey*, which is what is readable of a damaged index, to the new index. A
+//! log that no damaged key range ([`Doubt`](super::merge::Doubt)) touches is copied key by key,
+//! unless the caller wants all batches checked.
 
 use super::candidates::Candidates;
 use super::log::{LogBuilder, OldLog};
@@ -47,7 +47,7 @@ struct Keys<'a> {
 }
 
 impl Logs<'_> {
-    /// Returns whether it has found or accepted a loss. **Blocks.**
+    /// Writes the logs, and returns whether it has found or accepted a loss. **Blocks.**
     pub fn write(
         &self,
         output: &mut Output,
@@ -125,7 +125,7 @@ impl Logs<'_> {
         Ok(self.old_logs()?.iter().map(|log| (log.meta.partition, (log.id, log.meta.local_start))).collect())
     }
 
-    /// Whether keys that the catalog has too may be missing.
+    /// Whether keys that the catalog (a second copy of the logs' metadata) has too may be missing.
     fn has_doubt(&self, keys: Range<&[u8]>) -> bool {
         !self.recent.has_exact_catalog && self.survey.has_doubt(DEFAULT, keys)
     }
@@ -177,8 +177,8 @@ impl Logs<'_> {
         Ok(logs)
     }
 
-    /// The stamp, the next partition id, and the start of a census. The lists of what each segment
-    /// holds are not copied.
+    /// Writes the keys that belong to no log: the metadata stamp, the next partition id, and the
+    /// start of a new `census`. The lists of what each segment holds are not copied.
     fn write_store_keys(&self, next_id: u32, output: &mut Output) -> Result<(), StorageError> {
         let get = |key: &[u8]| self.cataloged(key[0]).map(|mut found| found.remove(key).map(|(value, _)| value));
         let stored_next = get(NEXT_PARTITION)?.and_then(|value| Some(u32::from_be_bytes(*value.first_chunk()?)));

@@ -1,5 +1,6 @@
-//! Merges what is readable of all tables and of the journal, as RocksDB would: for each key the
-//! version with the highest sequence number, unless a newer range tombstone covers it.
+//! Merges what is readable of all tables of a damaged index and of the journal, as RocksDB would:
+//! for each key the version with the highest sequence number, unless a newer range tombstone covers
+//! it.
 //!
 //! Damage leaves a [`Doubt`]. Invariant: **a version that is not marked as suspect is the key's
 //! last one**, and a key outside every doubt is returned if it is live.

@@ -1,4 +1,8 @@
-//! Builds a new index from all that is readable of a damaged one, and keeps the old store.
+//! A *salvage* builds a new index from all that is readable of a damaged one, and keeps the old
+//! store.
+//!
+//! A *doubt* is a key range that damage may hide, and a key is *suspect* if something lost may have
+//! deleted or replaced it. The *catalog* is a second copy of the logs' metadata.
 //!
 //! Segments still hold batches that were truncated, deleted or compacted, and only the index says
 //! which are live. So salvage never searches segments for batches. It reads the tables block by
@@ -147,7 +151,8 @@ pub fn can_save_later_commits(data_dir: &Path, db: &Database, recovered: u64) ->
     }
     let numbers = CommitNumbers { commit: recovered, synced: recovered };
     let checkpoint = Checkpoint { numbers, end: writer::journal_end(db, ReadTier::All)? };
-    Ok(Generation::read(db.path(), checkpoint, true)?.commits.range(recovered + 2..).next().is_some())
+    let is_certain = true;
+    Ok(Generation::read(db.path(), checkpoint, is_certain)?.commits.range(recovered + 2..).next().is_some())
 }
 
 /// Salvages the closed store of a directory that this process has locked. **Blocks.**
@@ -245,7 +250,8 @@ fn prepare(data_dir: &Path, mode: Mode, progress: OnProgress<'_>) -> Result<(Pre
     Ok((prepared, OldStoreReader { database, survey, logs: reader_logs }))
 }
 
-/// The new index needs at most the bytes of the old tables, apart from recent commits.
+/// Fails unless `needed` bytes are free. The new index needs at most the bytes of the old tables,
+/// apart from recent commits.
 fn check_space(data_dir: &Path, needed: u64) -> Result<(), StorageError> {
     let available = FileSystemSpace::of(data_dir).map_err(io_error)?.available;
     if available >= needed {

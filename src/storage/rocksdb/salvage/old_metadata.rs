@@ -1,7 +1,8 @@
-//! Finds the metadata of logs in old commits, for a store without a catalog, as before 0.4.0.
+//! Finds the metadata of logs in old journal commits, for the rebuild of a damaged index. That is
+//! needed if the store has no catalog (a second copy of that metadata), as before 0.4.0.
 //!
 //! An open may have discarded such a commit, and given its log id to another partition. But within
-//! one store generation, an id names one log.
+//! one store generation (one open of the store), an id names one log.
 //!
 //! Invariant: **metadata is used only if its generation has also written a batch of that log which
 //! is still live.** That excludes deleted logs too. The metadata may be outdated, so its log is

@@ -1,4 +1,5 @@
-//! Writes the new store, swaps it in, and manages the old ones.
+//! Writes the new store of a salvage (the rebuild of a damaged index), swaps it in, and manages the
+//! old ones.
 //!
 //! | `log.partial` | `log.new` | `log` | state |
 //! |---|---|---|---|
@@ -50,7 +51,7 @@ impl NewStore {
         self.data_dir.join(PARTIAL)
     }
 
-    /// Returns the path of the old store. **Blocks.**
+    /// Replaces the old store, and returns its new path. **Blocks.**
     pub fn swap_in(self, report: &SalvageReport) -> io::Result<PathBuf> {
         let store = self.data_dir.join("log");
         let old = (1..).map(|number| self.data_dir.join(format!("{OLD_PREFIX}{number}"))).find(|path| !path.exists());
@@ -152,7 +153,7 @@ impl Output {
         Ok(Self { db: Some(db.map_err(store_error)?), batch: WriteBatch::default() })
     }
 
-    /// **Blocks.**
+    /// Adds a key to the new index. **Blocks.**
     pub fn put(&mut self, family: Family, key: &[u8], value: &[u8]) -> Result<(), StorageError> {
         let Some(db) = &self.db else { return Ok(()) };
         self.batch.put_cf(&db.cf_handle(family).expect("opened with the database"), key, value);

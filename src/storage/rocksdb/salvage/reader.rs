@@ -1,4 +1,5 @@
-//! Reads the intact batches of one log of the old store, so that a report can name their keys.
+//! Reads the intact batches of one log from a store with a damaged index, so that the report of
+//! `rookery salvage` can name their keys.
 
 use super::candidates::Candidates;
 use super::logs::is_class;

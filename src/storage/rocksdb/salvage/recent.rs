@@ -1,8 +1,9 @@
-//! Adds the journal's commits and the catalog to a survey.
+//! Adds the journal's commits and the *catalog* (a second copy of the logs' metadata) to a
+//! *survey*: what is readable of a damaged index.
 //!
 //! A change sets or deletes keys whatever they held. So any **run** of consecutive commits that
-//! reaches the last checkpoint can be applied on top of the tables, also if it begins earlier. The
-//! further back it goes, the more lost blocks it replaces.
+//! reaches the last checkpoint (flush of the index) can be applied on top of the tables, also if it
+//! begins earlier. The further back it goes, the more lost blocks it replaces.
 //!
 //! An open ends its replay at a lost commit. Salvage can go on, because it checks each log that the
 //! later commits touch. What the lost commit had deleted then returns, so that is reported.
@@ -168,7 +169,8 @@ fn decode_catalog(keys: &[u8]) -> Option<BTreeMap<Key, Bytes>> {
     changes::operations(keys)?.into_iter().map(entry).collect()
 }
 
-/// Drops the doubts about tables that hold only changes of the commits from `first` on.
+/// Drops the doubts (damaged key ranges) about tables that hold only changes of the commits from
+/// `first` on.
 fn forget_replaced_doubts(survey: &mut Survey, first: u64) -> Result<(), StorageError> {
     if first == 1 {
         survey.doubts.clear();

@@ -1,4 +1,4 @@
-//! Finds what is readable of the old index: its live tables, their intact blocks, and the key
+//! Finds what is readable of a damaged index: its live tables, their intact blocks, and the key
 //! ranges that damaged blocks leave in [`Doubt`]. Only reads.
 
 use super::merge::{Doubt, Entry, Family, Key, Merge, Source};
@@ -41,7 +41,8 @@ pub struct Survey {
 }
 
 impl Survey {
-    /// `has_crashed`: the store was not closed, so it may have tables that RocksDB never used.
+    /// Surveys the index in `database`. `has_crashed` means that the store was not closed, so it
+    /// may have tables that RocksDB never used.
     pub fn of(database: &Path, has_crashed: bool, progress: OnProgress<'_>) -> Result<Self, StorageError> {
         let mut survey = Self::default();
         let tables = tables(database)?;
@@ -77,7 +78,7 @@ impl Survey {
         Ok(survey)
     }
 
-    /// `None` if the manifest is missing or damaged.
+    /// The tables that the manifest lists, or `None` if it is missing or damaged.
     fn read_manifest(&mut self, database: &Path) -> Result<Option<BTreeMap<PathBuf, Listed>>, StorageError> {
         let db = match inspection::manifest(database) {
             Err(StorageError::Corrupt(what)) if !inspection::is_too_new(&what) => {

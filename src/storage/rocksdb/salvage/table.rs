@@ -1,4 +1,5 @@
-//! Reads the intact blocks of a table, without its block index, which RocksDB cannot do.
+//! Reads the intact blocks of a damaged RocksDB table, without its block index, which RocksDB
+//! cannot do.
 //!
 //! A table is: data blocks, index blocks, a block of range tombstones if there are any, properties,
 //! a list of those two, and a footer. All but the index blocks consist of entries, the positions of
@@ -55,7 +56,7 @@ struct Block {
 }
 
 impl Block {
-    /// Checks the structure only.
+    /// Parses the block at `start`, and checks only its structure.
     fn parse(file: &[u8], start: usize) -> Option<Self> {
         let mut rest = file.get(start..)?;
         let mut entries: Vec<(Key, Range<usize>)> = Vec::new();
@@ -131,7 +132,7 @@ fn end_of_block(file: &[u8], start: usize, salt: u32) -> Option<usize> {
     (start + 8 + TRAILER..=file.len().min(start + SEARCHED_BYTES_MAX)).find(is_end)
 }
 
-/// Evidence: a block agrees with the footer, or with the block after it.
+/// The table's salt. Evidence: a block agrees with the footer, or with the block after it.
 fn find_salt(file: &[u8]) -> Option<u32> {
     let salts = || {
         let blocks = (0..file.len()).filter_map(|start| Some((start, Block::parse(file, start)?.end)));
@@ -196,7 +197,7 @@ struct Scanner {
 }
 
 impl Scanner {
-    /// Returns the end of the block.
+    /// Records a block, and returns its end.
     fn add(&mut self, file: &[u8], start: usize, block: Block, is_corrected: bool) -> usize {
         let end = block.end;
         let in_memory = || versions(&Bytes::copy_from_slice(&file[start..end]));

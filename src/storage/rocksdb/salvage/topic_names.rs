@@ -30,7 +30,7 @@ impl NamedTopic {
 
 pub type TopicNames = BTreeMap<TopicId, NamedTopic>;
 
-/// Empty if the file is missing or damaged. **Blocks.**
+/// The stored names; none if the file is missing or damaged. **Blocks.**
 pub fn read(data_dir: &Path) -> TopicNames {
     let content = fs::read(data_dir.join(FILE)).unwrap_or_default();
     let intact = content.split_last_chunk().filter(|(json, crc)| crc32c(json) == u32::from_be_bytes(**crc));
@@ -38,7 +38,7 @@ pub fn read(data_dir: &Path) -> TopicNames {
     topics.into_iter().flatten().collect()
 }
 
-/// **Blocks.**
+/// Replaces the stored names. **Blocks.**
 pub fn write(data_dir: &Path, names: &TopicNames) -> io::Result<()> {
     // A file would make the mount point of an unmounted disk look like a foreign directory.
     fs::metadata(data_dir.join(PROPERTIES))?;

@@ -1,7 +1,8 @@
-//! The producers and aborted transactions of a log that is salvaged.
+//! Restores the producers and aborted transactions of a log while its damaged index is rebuilt.
 //!
-//! Stored entries and snapshots that are not suspect are kept, because they also know of lost
-//! batches. Where some may be missing, the batches are replayed for them.
+//! Stored entries and snapshots are kept, because they also know of lost batches, unless they are
+//! *suspect*: something lost may have deleted or replaced them. Where some may be missing, the
+//! batches are replayed for them.
 //!
 //! | a transaction that is open before lost offsets | gets, among those offsets |
 //! |---|---|

@@ -1,4 +1,4 @@
-//! Starts and stops a store generation: recovery, the check for lost data, and the threads.
+//! Opens and closes the store: recovery, the check for lost data, and the threads.
 
 use super::{Open, RocksDbStore, Threads};
 use crate::error::StorageError;

@@ -1,4 +1,6 @@
 //! Queries of the index, and reads of the batches that it points to. All of them block.
+//!
+//! An *extent* is one index entry that locates many consecutive batches.
 
 use crate::aborted_index::AbortedTransaction;
 use crate::error::StorageError;
@@ -31,7 +33,8 @@ pub(super) fn iterator<'a>(
     db.raw_iterator_cf_opt(family, read)
 }
 
-/// Corrects a flipped bit in a table. Other damage ends the result, or is the error if it is first.
+/// Reads a log's batches, and corrects a flipped bit in a table. Other damage ends the result, or
+/// is the error if it is first.
 pub(super) fn batches(
     engine: &Engine,
     family: &impl AsColumnFamilyRef,
@@ -209,7 +212,8 @@ pub(super) fn aborted_transactions(
     Ok(found)
 }
 
-/// Damage to producer snapshots is no error: it is passed to `on_damage`, and marked in the result.
+/// Reads every stored partition. Damage to producer snapshots is no error: it is passed to
+/// `on_damage`, and marked in the result.
 pub(super) fn partitions(
     db: &Database,
     repair: &BlockRepair,

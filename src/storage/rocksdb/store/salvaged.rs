@@ -1,4 +1,5 @@
-//! When a store salvages itself, and how it serves logs that a salvage has left incomplete.
+//! When a store *salvages* itself (rebuilds its damaged index from what is readable), and how it
+//! serves logs that a salvage has left incomplete.
 
 use super::RocksDbStore;
 use crate::error::StorageError;

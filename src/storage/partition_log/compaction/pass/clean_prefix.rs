@@ -1,4 +1,4 @@
-//! Lets a pass skip the keys that another replica has already cleaned.
+//! Lets a compaction pass skip the keys that another replica has already cleaned.
 //!
 //! The pass still rewrites from the log start. So it finds the tombstones and malformed batches
 //! itself, and its last write advances the clean offset as usual.
