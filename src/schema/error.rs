@@ -23,7 +23,8 @@ pub struct Incompatibility {
     pub rule: &'static str,
     /// Such as `Order.items[].price`.
     pub field: String,
-    /// Speaks of "the reader" and "the writer". The caller says which versions those are.
+    /// What is wrong. It speaks of "the reader" and "the writer". The caller says which versions
+    /// those are.
     pub problem: String,
     pub remedy: String,
 }

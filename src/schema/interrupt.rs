@@ -24,7 +24,8 @@ impl Drop for Restore {
     }
 }
 
-/// `None` if `should_stop` has ended `work`, which must therefore not store its results.
+/// Runs `work`, which polls `should_stop`. `None` if that has ended `work`, which must therefore
+/// not store its results.
 pub fn interruptible<T>(should_stop: impl FnMut() -> bool + 'static, work: impl FnOnce() -> T) -> Option<T> {
     let _restore = Restore(CURRENT.replace(Some(Interrupt { should_stop: Box::new(should_stop), has_stopped: false })));
     let result = work();

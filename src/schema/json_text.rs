@@ -46,7 +46,8 @@ pub struct Unquoted<'a> {
     pub is_lossy: bool,
 }
 
-/// `None` without quotes, or for an invalid escape. Only a string with escapes is copied.
+/// Decodes a string token. `None` without quotes, or for an invalid escape. Only a string with
+/// escapes is copied.
 #[inline]
 pub fn unquote(token: &str) -> Option<Unquoted<'_>> {
     let inner = token.strip_prefix('"')?.strip_suffix('"')?;

@@ -1,4 +1,4 @@
-//! [`Schema`]: one interface to the three formats.
+//! [`Schema`]: one interface to Avro, Protobuf and JSON Schema.
 
 use crate::avro::AvroSchema;
 use crate::json::JsonSchema;
@@ -83,8 +83,8 @@ enum Parsed {
 }
 
 impl Schema {
-    /// `references` has the direct and indirect ones, each after those that it uses. A Protobuf
-    /// text may also be a `FileDescriptorProto` in base64.
+    /// Parses and checks a schema. `references` has the direct and indirect ones, each after those
+    /// that it uses. A Protobuf text may also be a `FileDescriptorProto` in base64.
     pub fn parse(
         format: Format,
         text: &str,
@@ -94,7 +94,8 @@ impl Schema {
         Self::parse_within(format, text, references, strictness, &|_| true)
     }
 
-    /// `admits` gets the growing memory of the compiled patterns. It may block, or end the parse.
+    /// Like `parse`, within a memory limit. `admits` gets the growing memory of the compiled
+    /// patterns. It may block, or end the parse.
     pub fn parse_within(
         format: Format,
         text: &str,
@@ -163,7 +164,7 @@ impl Schema {
         }
     }
 
-    /// Empty if a reader with this schema can read all that `writer` allows.
+    /// Lists why a reader with this schema cannot read all that `writer` allows. Empty if it can.
     pub fn check_reads(&self, writer: &Self, policy: Policy) -> Vec<Incompatibility> {
         match (&self.0, &writer.0) {
             (Parsed::Avro(reader), Parsed::Avro(writer)) => reader.check_reads(writer),

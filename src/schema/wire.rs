@@ -17,7 +17,7 @@ pub enum Part {
 }
 
 impl Part {
-    /// Also the suffix of the subject under the topic name strategy.
+    /// `key` or `value`, which is also the suffix of the subject under the topic name strategy.
     pub fn name(self) -> &'static str {
         match self {
             Self::Key => "key",
@@ -25,7 +25,8 @@ impl Part {
         }
     }
 
-    /// If a record has several headers of this name, the last one counts.
+    /// The name of the header with the schema id. If a record has several headers of this name, the
+    /// last one counts.
     pub fn header(self) -> &'static str {
         match self {
             Self::Key => "__key_schema_id",
@@ -36,7 +37,7 @@ impl Part {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum SchemaId {
-    /// Unique within a context.
+    /// Unique within a context, the registry's namespace of subjects.
     Number(i32),
     Guid(Uuid),
 }
@@ -66,7 +67,8 @@ pub struct Body<'a> {
 }
 
 impl<'a> Framed<'a> {
-    /// `header` is the value of [`Part::header`]. Returns `None` if there is no schema id.
+    /// Reads the schema id of a key or value. `header` is the value of [`Part::header`]. Returns
+    /// `None` if there is no schema id.
     #[inline]
     pub fn read(data: &'a [u8], header: Option<&'a [u8]>) -> Option<Self> {
         let (id, after_id) = match header.unwrap_or(data).split_first()? {

@@ -102,7 +102,8 @@ impl HttpSettings {
         !(demands.sasl && self.requires_certificate)
     }
 
-    /// Whether `super.users` names the principal. Without an authorizer, only the tunnel reads it.
+    /// Whether `super.users` names the principal. Without an authorizer, it matters only for HTTP
+    /// requests over a Kafka connection (the *tunnel*).
     pub fn is_super_user(&self, principal: &Principal) -> bool {
         self.super_users.split(';').any(|name| name.trim() == principal.as_str())
     }

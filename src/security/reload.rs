@@ -34,7 +34,8 @@ impl ReloadStatus {
         Self { item, failure: Mutex::new(None) }
     }
 
-    /// `outcome` is whether the item changed, or why it could not be loaded.
+    /// Stores and logs a reload. `outcome` is whether the item changed, or why it could not be
+    /// loaded.
     pub fn record(&self, outcome: Result<bool, String>) {
         let item = &self.item;
         let previous = std::mem::replace(&mut *self.failure.lock(), outcome.clone().err());

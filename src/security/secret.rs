@@ -63,7 +63,7 @@ impl SecretFile {
         Self { current: BASE64_STANDARD.encode(key.as_slice()).into(), rotation: None }
     }
 
-    /// Errors never quote the file.
+    /// Reads and checks the file. Errors never quote it.
     pub fn read(path: &Path) -> Result<Self, String> {
         let content = reload::read(path)?;
         let text = Zeroizing::new(encoding::decode(&content)?);
@@ -193,7 +193,7 @@ impl ClusterSecret {
         let _ = self.ring.subscribe().wait_for(|ring| ring.derived[0].sign(purpose, parts) != *tag).await;
     }
 
-    /// Blocks on the file.
+    /// Applies the file's current content. Blocks.
     pub(super) fn reload(&self) {
         if self.is_stored() {
             self.status.record(SecretFile::read(&self.path).map(|file| self.replace(file)));

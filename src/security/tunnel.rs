@@ -53,7 +53,7 @@ impl TunnelRequest {
         frame(head, &self.body)
     }
 
-    /// Returns the correlation id too. `frame` has no length prefix.
+    /// Returns the correlation id and the request. `frame` has no length prefix.
     pub fn decode(frame: Bytes) -> Option<(i32, Self)> {
         let mut input = Decoder::new(frame);
         input.slice(KEY_AND_VERSION.len()).ok()?;

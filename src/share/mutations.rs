@@ -1,4 +1,5 @@
-//! The simulations that `mutations.tsv` names.
+//! Tests that the share group simulations catch the deliberate bugs (*mutations*) that
+//! `mutations.tsv` lists.
 
 use rookery_testing::mutations::{Simulation, check};
 

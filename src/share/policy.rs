@@ -16,7 +16,7 @@ const UNPACKED_WAITING_MAX: i64 = 1_000_000;
 #[derive(Clone, Debug, PartialEq)]
 pub struct SharePolicy {
     pub lock_duration_ms: i64,
-    /// The longest lock that an HTTP receiver may request.
+    /// The longest lock that an HTTP consumer may request.
     pub max_lock_duration_ms: i64,
     pub max_locks: usize,
     pub max_waiting: usize,

@@ -133,8 +133,8 @@ impl AbortedCache {
         self.start = self.start.max(end);
     }
 
-    /// Compaction has queued the removal of a marker and its entry. The transaction's records must
-    /// have been removed by a write that has completed.
+    /// Removes an entry once compaction has queued its removal with its marker. The transaction's
+    /// records must have been removed by a write that has completed.
     pub fn remove(&mut self, marker_offset: i64) {
         self.entries.retain(|entry| entry.marker_offset != marker_offset);
         self.version += 1;

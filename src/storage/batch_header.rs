@@ -33,7 +33,7 @@ pub fn stamped(
     .into_bytes())
 }
 
-/// A batch that shares no memory, so that a leader can stamp it in place and cache it.
+/// A batch that shares no memory, so that a leader can set its header fields in place and cache it.
 pub enum OwnedBatch {
     Pooled(Buffer),
     Heap { bytes: Bytes, log_append_time: Option<i64> },

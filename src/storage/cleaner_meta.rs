@@ -13,14 +13,16 @@ const RANGES_MAX: usize = 32;
 pub struct CompactionState {
     /// Below it, each key occurs at most once, and no data batch is aborted or transactional.
     pub clean_offset: i64,
-    /// Tombstones and markers are removed only below it. The replica layer sets it.
+    /// Tombstones and markers are removed only below this offset. The replica layer raises it as
+    /// all replicas clean their logs.
     pub horizon: i64,
     /// Records may be missing because of records below this offset. A copy inherits it from its
     /// leader, so it may be above the log end.
     pub basis_offset: i64,
     /// The leader epoch of the record before `basis_offset`.
     pub basis_epoch: i32,
-    /// Stored for the replica layer. The cleaner does not read it.
+    /// The last leader epoch whose leader was elected with a log that lacked its basis. Only the
+    /// replica layer reads it.
     pub lineage: i32,
 }
 
@@ -39,7 +41,7 @@ struct Shift {
     bytes: i64,
 }
 
-/// The default is the state of a log that was never cleaned.
+/// The cleaner's stored state. The default is the state of a log that was never cleaned.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct CleanerMeta {
     pub state: CompactionState,
@@ -72,7 +74,8 @@ impl CleanerMeta {
         self.cleaned.drain(..expired.saturating_sub(1).max(excess));
     }
 
-    /// Above the horizon, the retention starts again when the horizon gets there.
+    /// Cancels `delete.retention.ms` above the horizon. It starts again when the horizon gets
+    /// there.
     pub fn cancel_retention_above_horizon(&mut self) {
         for range in &mut self.cleaned {
             range.end_offset = range.end_offset.min(self.state.horizon);
@@ -105,12 +108,13 @@ impl CleanerMeta {
         self.shifts.insert(0, Shift { offset, bytes });
     }
 
-    /// The log's start position is now that of the entry at `last_offset`, shifts included.
+    /// Drops the shifts up to `last_offset`. The log's start position is now that of the entry
+    /// there, shifts included.
     pub fn forget_shifts(&mut self, last_offset: i64) {
         self.shifts.retain(|shift| shift.offset > last_offset);
     }
 
-    /// The log now ends at `end`.
+    /// Drops the shifts above the log's new `end`.
     pub fn truncate_shifts(&mut self, end: i64) {
         self.shifts.retain(|shift| shift.offset <= end);
     }

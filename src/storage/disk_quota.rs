@@ -1,8 +1,9 @@
 //! [`DiskQuota`]: a limit on the data directory that `statvfs` does not show.
 //!
 //! User quotas and those of btrfs fail writes while the file system reports free space. Without
-//! this module the node would take that space for its own: it would recreate the reserve file that
-//! it has just released, and accept records until the store fails again.
+//! this module the node would take that space for its own: it would recreate the reserve file
+//! (space set aside for recovery) that it has just released, and accept records until the store
+//! fails again.
 //!
 //! | limit | becomes | when |
 //! |---|---|---|

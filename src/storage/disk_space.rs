@@ -5,7 +5,7 @@
 //!
 //! - Memtables that are still to be flushed, because a store fails if a flush runs out of space
 //!   ([`LogStore::unflushed_bytes`](super::log_store::LogStore::unflushed_bytes)).
-//! - The unallocated part of the reserve file
+//! - The unallocated part of the reserve, a file that sets space aside for recovery
 //!   ([`DiskReserve::owed`](super::disk_reserve::DiskReserve::owed)).
 //!
 //! | level | entered when | left for a better level when |

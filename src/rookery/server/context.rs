@@ -164,7 +164,8 @@ impl NodeContext {
         Arc::new(GuardedClock { clock: self.clock, guard: self.pool.stalls().clock().clone() })
     }
 
-    /// `caught_up` completes once the metadata is current. Nothing expires by time before that.
+    /// Starts the clock monitor after `caught_up`, which completes once the metadata is current.
+    /// Nothing expires by time before that.
     pub(super) fn spawn_clock_monitor(&self, caught_up: impl Future<Output = ()> + Send + 'static) {
         let monitor = rookery_broker::clock_monitor::run(self.config.node_id, self.metadata.clone(), self.pool.clone());
         self.tasks.spawn_endless("the clock monitor", async move {
@@ -173,7 +174,8 @@ impl NodeContext {
         });
     }
 
-    /// Call it once the cluster id is known. Neither a start nor a shutdown waits for the bucket.
+    /// Starts tiered storage, if enabled. Call it once the cluster id is known. Neither a start nor
+    /// a shutdown waits for the bucket.
     pub fn spawn_tiering(&self) {
         if let Some(tiering) = self.tiering.clone() {
             self.tasks.spawn_endless("the tiered storage task", tiering.run());

@@ -109,7 +109,8 @@ async fn warn_of_outage(admin: &QuorumAdmin, duration: Duration) {
     );
 }
 
-/// Compares with the commit offset of the previous poll, so that entries in flight are not lag.
+/// The voters that are silent or behind. Compares with the commit offset of the previous poll, so
+/// that entries in flight are not lag.
 fn lagging_voters(quorum: &QuorumDescription, committed_before: MetadataOffset) -> Vec<NodeId> {
     let lags = |voter: &&LogProgress| {
         voter.log_end < committed_before || voter.heard.is_some_and(|age| age > RESPONSE_TIMEOUT)

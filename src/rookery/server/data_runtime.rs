@@ -19,7 +19,7 @@ const THREADS_MIN: usize = 32;
 /// tokio's default.
 const BLOCKING_THREADS_MAX: usize = 512;
 
-/// Must run before the process starts other threads.
+/// Builds the runtime. Must run before the process starts other threads.
 pub fn build() -> io::Result<Runtime> {
     let startable = startable_threads(THREADS_MIN);
     if startable < THREADS_MIN {

@@ -6,7 +6,8 @@
 //! have failed or have different files. An overlap repeats idempotent requests.
 //!
 //! The broker is not ready until its first attempt has ended, so that a client which waits for
-//! readiness finds its topics. A failure is a finding: it must not take a broker out of service.
+//! readiness finds its topics. A failure is only reported, as a *finding* (a problem shown in the
+//! node's status): it must not take a broker out of service.
 
 use super::context::NodeContext;
 use super::endpoints;
@@ -63,7 +64,8 @@ pub struct Declared {
 }
 
 impl Declared {
-    /// Invalid files stop only a new node. One that has data keeps serving it.
+    /// Reads the declarations. Invalid files stop only a new node. One that has data keeps serving
+    /// it.
     pub fn read(config: &ServerConfig, is_new: bool, is_ephemeral: bool) -> Result<Self, StartError> {
         let mut declared = Self { startup: Startup::new(config.node_id), invalid_files: None };
         if !config.is_broker {
@@ -89,13 +91,14 @@ impl Declared {
         Ok(declared)
     }
 
-    /// Call it before the broker serves requests.
+    /// Keeps the broker from auto-creating the declared topics. Call it before the broker serves
+    /// requests.
     pub fn reserve_topics(&mut self, broker: &Broker) {
         broker.declare_topics(std::mem::take(&mut self.startup.topics));
     }
 
-    /// Call it once the broker serves requests, and before it is ready. A failure stops an
-    /// ephemeral node.
+    /// Spawns the task that applies the declarations. Call it once the broker serves requests, and
+    /// before it is ready. A permanent failure stops an ephemeral node.
     pub fn spawn(self, node: &NodeContext, view: &Arc<View>, is_ephemeral: bool) {
         let Self { mut startup, invalid_files } = self;
         *view.applying.invalid_files.lock() = invalid_files;

@@ -38,7 +38,8 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
-/// How often the metadata log's sync mark is updated to its latest commit.
+/// How often the metadata log records its latest commit in its *sync mark*, a file that can reveal
+/// a loss of synced data at the next start.
 pub const MARK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// An additional log directory stays offline if one sync takes longer than this at startup.
@@ -222,7 +223,8 @@ impl Disk {
         }
     }
 
-    /// Releases the disk reserve and waits until there is enough space to open `store`.
+    /// Releases the disk reserve (a file that sets space aside for recovery) and waits until there
+    /// is enough space to open `store`.
     async fn wait_for_space(&self, store: &Path, why: &str, backoff: &mut ReopenBackoff) {
         let waits = format!("{} cannot be opened until space is freed on its disk: {why}", store.display());
         tracing::error!("{waits}");

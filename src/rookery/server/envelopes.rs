@@ -1,5 +1,6 @@
-//! Passes the requests of [`rookery_client::envelope`] to the Kafka handlers, each in a session of
-//! its own.
+//! Passes envelopes to the Kafka handlers, each in a session of its own. An *envelope* is a Kafka
+//! request that another component, such as the HTTP API, sends on behalf of a principal
+//! ([`rookery_client::envelope`]).
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;

@@ -1,5 +1,5 @@
-//! Collects the [findings](rookery_base::findings) that a node's components report about their
-//! current state.
+//! Collects the [findings](rookery_base::findings) of a node's components: their current problems,
+//! each with a code and a cause.
 
 use super::view::View;
 use rookery_admin::{compaction_findings, queue_finding};
@@ -35,7 +35,8 @@ impl Source for View {
 }
 
 impl View {
-    /// Reports the log directories whose background sorting is behind or has stopped.
+    /// Reports the log directories that are behind in sorting stored batches by partition, or have
+    /// stopped doing so.
     pub(super) fn sorting_findings(&self) -> Vec<Finding> {
         let findings = self.directories().filter_map(|(path, logs)| {
             Some(sorting_finding(path, &logs.store().sorting_problem()?, logs.store().damaged_tables() > 0))

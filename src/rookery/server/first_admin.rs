@@ -80,7 +80,8 @@ async fn create(
     }
 }
 
-/// Errors omit the path, in case the setting holds the password itself.
+/// Derives SCRAM credentials from the password file. Errors omit the path, in case the setting
+/// holds the password itself.
 fn read_credentials(user: &str, path: &str) -> Result<Vec<UserScramCredential>, String> {
     let text = Zeroizing::new(read_text(Path::new(path)).map_err(|why| format!("the file cannot be read: {why}"))?);
     let password = text.trim_end_matches('\n');

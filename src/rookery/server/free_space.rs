@@ -1,4 +1,7 @@
 //! The free disk space as seen by the code that opens stores, and the backoff between attempts.
+//!
+//! Below the *soft watermark* of free bytes, a broker refuses new records. The *reserve* is a file
+//! that sets space aside, and is released so that a store on a full disk can reopen.
 
 use futures_util::future::BoxFuture;
 use rookery_base::backoff::Backoff;

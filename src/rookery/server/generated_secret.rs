@@ -1,4 +1,5 @@
-//! Stores the cluster secret that a sole voter has generated.
+//! Stores the cluster secret, with which nodes authenticate each other, that a sole voter has
+//! generated.
 //!
 //! Its settings cannot show that other nodes have joined it. Only the metadata can, so the secret
 //! stays in memory until the broker has registered, and a refused start leaves no file.

@@ -1,4 +1,6 @@
 //! Connects the broker lifecycle (registration and heartbeats) to the stores and the replicas.
+//!
+//! A *store* holds the partition logs of one log directory. Each reopen starts a new *generation*.
 
 use super::NodeClock;
 use futures_util::future::BoxFuture;

@@ -1,4 +1,5 @@
-//! The tasks that only a broker with several log directories runs.
+//! The tasks of a broker with several log directories: they report replica assignments (KIP-858),
+//! resume moves between directories, and monitor each directory's mount and free space.
 
 use super::free_space::FreeSpace;
 use rookery_base::backoff::Backoff;

@@ -1,7 +1,8 @@
 //! The metadata role: every node follows the metadata log, as a voter or as an observer.
 //!
-//! A voter also runs the controller, the failure watch and the balancer. This file is shared with
-//! the cluster simulation; `startup` opens the role from a data directory.
+//! A voter also runs the controller, the failure watch (which detects dead brokers) and the
+//! partition balancer. This file is shared with the cluster simulation; `startup` opens the role
+//! from a data directory.
 
 mod startup;
 

@@ -1,4 +1,5 @@
-//! Copies the quorum's replication stalls into the node's [`Stalls`], for health and `why`.
+//! Copies the quorum's replication stalls into the node's [`Stalls`]: the list of work that keeps
+//! failing, which health checks and `rookery why` show.
 
 use rookery_base::stalls::{Kind, StallGuard, Stalls, Work};
 use rookery_broker::{LocalMetadata, MetadataCell};

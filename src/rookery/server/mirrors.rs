@@ -1,5 +1,6 @@
-//! Starts a broker's mirror tasks when the first mirror appears. Until then they have no timer and
-//! watch no image, so they change nothing in a simulation without mirrors.
+//! Starts a broker's mirror tasks, which copy topics from another cluster, when the first mirror
+//! appears in the metadata. Until then they have no timer and watch no image, so they change
+//! nothing in a simulation without mirrors.
 
 use super::broker_role::BrokerRole;
 use super::context::NodeContext;

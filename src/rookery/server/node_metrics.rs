@@ -15,7 +15,8 @@ use rookery_replica::Role;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{Display, Write};
 
-/// Sets the gauges of the state budgets and the quorum and, on the active controller, the cluster.
+/// Sets the gauges of the state budgets (`*.state.max.bytes`) and the quorum and, on the active
+/// controller, the cluster.
 pub fn measure(view: &View) {
     view.state_budgets.get().into_iter().flatten().for_each(StateBudget::export);
     if let Some(shares) = view.shares.get() {
@@ -119,7 +120,8 @@ pub async fn render_partition_metrics(view: &View, text: &mut String) {
     lines.render(ON_REQUEST, text);
 }
 
-/// The gauges of each queue. They bypass the recorder, which would keep those of deleted queues.
+/// The gauges of each queue (share group). They bypass the recorder, which would keep those of
+/// deleted queues.
 pub fn render_queue_metrics(view: &View, text: &mut String) {
     let mut lines = Lines::default();
     for queue in view.shares.get().map(|shares| shares.backlogs()).unwrap_or_default() {

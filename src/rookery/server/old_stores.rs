@@ -1,5 +1,7 @@
 //! Repairs a log directory's damaged index without an operator, where other replicas make that
-//! safe. A *salvage* rebuilds the index, and keeps the damaged store as an *old store*.
+//! safe. A *salvage* rebuilds the index, and keeps the damaged store as an *old store*. *Reclaim*
+//! is the background work that frees deleted records, and the *reconciler* deletes the logs that
+//! the metadata no longer assigns to this broker.
 //!
 //! | the directory has | the node | when |
 //! |---|---|---|

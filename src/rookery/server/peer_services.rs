@@ -9,7 +9,8 @@ use rookery_broker::{ControllerService, QuorumService, clock_monitor, slow_disk}
 use rookery_peer::{Lane, PeerServices, kind};
 use std::sync::Arc;
 
-/// Every service. Only a moved node's announcement of its address needs no admission.
+/// Builds every service. All are behind `VoterAdmission`, which refuses the clone of a voter,
+/// except the one with which a moved node announces its address.
 pub fn peer_services(node: &NodeContext) -> PeerServices {
     let admission = VoterAdmission::new(node);
     let guarded = services(node).wrapped(|lane, service| admission.guard(lane, service));

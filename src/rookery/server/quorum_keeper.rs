@@ -46,7 +46,8 @@ pub struct QuorumKeeper {
 }
 
 impl QuorumKeeper {
-    /// Returns only if the node cannot continue, with the reason. Never returns after `stop`.
+    /// Reopens the log after each disk failure. Returns only if the node cannot continue, with the
+    /// reason. Never returns after `stop`.
     pub async fn run(self, stop: CancellationToken) -> String {
         metrics::gauge!("rookery_quorum_offline").set(0.0);
         tokio::select! {

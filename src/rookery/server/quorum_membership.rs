@@ -85,8 +85,8 @@ pub async fn describe_quorum(channel: &ControllerChannel) -> Result<QuorumDescri
     }
 }
 
-/// Removes `marker` once this voter has all that an active controller has committed. On a broker,
-/// `broker::log_reports` removes it instead.
+/// Removes `marker`, the file that marks a restored backup, once this voter has all that an active
+/// controller has committed. On a broker, `broker::log_reports` removes it instead.
 pub async fn finish_restore(
     marker: RestoreMarker,
     channel: ControllerChannel,

@@ -1,5 +1,5 @@
-//! Publishes the node's security policy, anchors the audit log and removes expired delegation
-//! tokens. None of the tasks has a timer while idle.
+//! Publishes the node's security policy, anchors the audit log (records its last hash in the
+//! metadata) and removes expired delegation tokens. None of the tasks has a timer while idle.
 
 use super::NodeClock;
 use super::context::NodeContext;
@@ -33,7 +33,7 @@ impl SecurityChannel {
         Self { metadata: node.metadata.clone(), channel: node.controller_channel() }
     }
 
-    /// Waits until the cluster supports the command.
+    /// Sends the command once the cluster's `metadata.version` supports it.
     pub async fn send(&self, command: SecurityCommand) -> Result<SecurityResponse, ChannelError> {
         let _ = self.metadata.images().wait_for(|image| image.features.is_finalized(FeatureLevel::METADATA_5)).await;
         match self.channel.command(ControllerCommand::Security(command), COMMAND_TIMEOUT).await? {
@@ -50,7 +50,8 @@ pub fn start_audit(node: &NodeContext) -> Result<(), StartError> {
     log.start().map_err(StartError::Directory)
 }
 
-/// Call this once the cluster has accepted the node: a second process with its id must not anchor.
+/// Spawns the three tasks. Call this once the cluster has accepted the node: a second process with
+/// its id must not anchor.
 pub fn spawn(node: &NodeContext) -> Result<(), StartError> {
     let authorizer = &node.security.cluster_authorizer;
     for finding in authorizer.findings(&node.metadata.image()) {

@@ -26,7 +26,7 @@ pub fn listed_voters(config: &ServerConfig) -> BTreeMap<NodeId, QuorumNode> {
     config.voters.iter().map(|v| (v.node_id, QuorumNode { address: v.address.to_string() })).collect()
 }
 
-/// `new_cluster_id` is used only if this node forms the cluster.
+/// The Raft settings. `new_cluster_id` is used only if this node forms the cluster.
 pub fn quorum(config: &ServerConfig, me: QuorumNodeId, new_cluster_id: ClusterId) -> QuorumConfig {
     let timing = &config.timing;
     QuorumConfig {

@@ -88,7 +88,8 @@ async fn choose_peer_port(config: &mut ServerConfig) -> Result<(Socket, UdpSocke
     Ok((tcp, udp))
 }
 
-/// `socket` is the UDP port, if it is already bound.
+/// Chooses the peer address and binds the gossip port. `socket` is the UDP port, if it is already
+/// bound.
 async fn bind_peer(
     config: &mut ServerConfig,
     mut socket: Option<UdpSocket>,
@@ -160,7 +161,8 @@ async fn bind_http(config: &mut ServerConfig) -> Result<Option<TcpListener>, Sta
     Err(error.into())
 }
 
-/// The command line finds the admin API through DescribeConfigs, which must give the real port.
+/// Writes the bound port back into the setting, because the command line finds the admin API
+/// through DescribeConfigs.
 fn record_port(settings: &mut Settings, name: &str, address: &mut HostPort, listener: &TcpListener) {
     if let Some(bound) = listener.local_addr().ok().filter(|bound| bound.port() != address.port) {
         address.port = bound.port();
@@ -197,8 +199,8 @@ fn bind_udp(address: SocketAddr) -> io::Result<UdpSocket> {
 }
 
 impl GossipSocket {
-    /// Debian resolves a machine's own name to 127.0.1.1, which nodes on other machines cannot
-    /// use. In that case, advertises the address of the interface that leads to them instead.
+    /// Replaces a loopback address by that of the interface that leads to `peers`. Debian resolves
+    /// a machine's own name to 127.0.1.1, which nodes on other machines cannot use.
     pub async fn reachable_from(mut self, peers: impl IntoIterator<Item = String>) -> Self {
         let Ok(bound) = self.socket.local_addr() else { return self };
         if !self.address.ip().is_loopback() || !bound.ip().is_unspecified() {

@@ -1,4 +1,6 @@
-//! Monitors the free space on the data directory's disk, and maintains the reserve file.
+//! Monitors the free space on the data directory's disk, and maintains the *reserve*: a file that
+//! sets space aside for recovering from a full disk. The *watermarks* are the amounts of free space
+//! below which the broker restricts writes.
 //!
 //! One task measures, and the others use its last reading. Near the watermarks it measures every
 //! [`INTERVAL`], in which a broker can write only a fraction of a watermark. When a writer reports

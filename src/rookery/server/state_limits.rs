@@ -6,8 +6,8 @@ use rookery_raft::image::MetadataImage;
 use rookery_raft::image::broker_configs::BrokerConfigs;
 use std::sync::Arc;
 
-/// Runs before the publishers that load state, so that a starting broker does not expire state
-/// under a limit that the metadata has raised.
+/// Sets each budget's limit from the image. Runs before the publishers that load state, so that a
+/// starting broker does not expire state under a limit that the metadata has raised.
 pub struct StateLimits {
     pub configs: Arc<BrokerConfigs>,
     pub budgets: [StateBudget; 4],

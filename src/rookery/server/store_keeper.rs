@@ -12,8 +12,8 @@
 //! to the controller, which moves the leaderships away. It then closes the store and reopens it as
 //! a new generation:
 //!
-//! - After a full disk, it uses the space of the reserve or, if that is used up, waits until enough
-//!   space is free.
+//! - After a full disk, it uses the space that the reserve file has set aside or, if that is used
+//!   up, waits until enough space is free.
 //! - After any other error, it backs off from [`RETRY`] to `RETRY_MAX`, because a disk that fails
 //!   once is likely to fail again, and every reopen moves leaderships.
 //!
@@ -121,7 +121,8 @@ impl StoreKeeper {
             };
             let is_outdated = recorded.is_some_and(|recorded| !recorded.contains(&self.reports.now()));
             if is_outdated {
-                self.send_report(false, UnreportedLogs::default()).await;
+                let reopened = false;
+                self.send_report(reopened, UnreportedLogs::default()).await;
                 sleep(REPORT_RETRY).await;
                 continue;
             }
@@ -141,7 +142,8 @@ impl StoreKeeper {
             if first.is_some_and(|first| Arc::ptr_eq(first, &self.reports)) {
                 let unreported = self.replicas.unreported_logs();
                 if !unreported.is_empty() {
-                    self.send_report(false, unreported).await;
+                    let reopened = false;
+                    self.send_report(reopened, unreported).await;
                 }
             }
         }
@@ -180,7 +182,8 @@ impl StoreKeeper {
             }
         }
         tracing::info!("the data directory is online again");
-        while !self.send_report(true, UnreportedLogs::default()).await {
+        let reopened = true;
+        while !self.send_report(reopened, UnreportedLogs::default()).await {
             sleep(RETRY).await;
         }
     }

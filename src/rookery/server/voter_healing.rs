@@ -1,4 +1,4 @@
-//! The controller's side of restoring a voter that has lost its metadata log. Needs
+//! The controller's side of *healing*: restoring a voter that has lost its metadata log. Needs
 //! `metadata.version` 7.
 //!
 //! | request | sent by | served by |

@@ -8,7 +8,7 @@ use super::types::{Kind, Node, NodeId};
 use crate::PayloadError;
 use crate::limits::{AVRO_VALUES, AVRO_VALUES_PER_BYTE, PAYLOAD_DEPTH};
 
-/// The error is boxed so that results fit in registers.
+/// The result of reading a payload. The error is boxed so that results fit in registers.
 pub type PayloadResult<T> = Result<T, Box<PayloadError>>;
 
 #[cold]

@@ -1,5 +1,5 @@
-//! Whether a reader can resolve all data of a writer, with the rules of Java's
-//! `SchemaCompatibility`. It also refuses what a reader would fail on or misread: an invalid
+//! Checks whether an Avro reader schema can resolve all data of a writer schema, with the rules of
+//! Java's `SchemaCompatibility`. It also refuses what a reader would fail on or misread: an invalid
 //! default for a field that the writer lacks, another scale of a decimal, and another logical type
 //! of a date or time. A reader's decimal may have a higher precision, which changes no value.
 //!
@@ -95,7 +95,7 @@ struct Pair<'a> {
 struct PairGraph<'a> {
     readers: &'a [Node],
     writers: &'a [Node],
-    /// The first is the root.
+    /// Each compared pair of types. The first is the root.
     pairs: Vec<Pair<'a>>,
     positions: BTreeMap<(NodeId, NodeId), usize>,
     /// The branches of the reader's unions, by the simple names that they may match.

@@ -6,7 +6,7 @@ use super::document::Json;
 use super::types::Kind;
 use crate::limits::AVRO_DIGITS;
 
-/// Enough for [`AVRO_DIGITS`]. Conversion takes quadratic time.
+/// The longest value that is converted, which takes quadratic time. Enough for [`AVRO_DIGITS`].
 const MAX_BYTES: usize = AVRO_DIGITS / 2;
 
 #[derive(Clone, Copy)]
@@ -18,7 +18,8 @@ pub struct Decimal {
 }
 
 impl Decimal {
-    /// An invalid logical type is ignored, as the specification requires.
+    /// The decimal that a type declares, if any. An invalid logical type is ignored, as the
+    /// specification requires.
     pub fn of(kind: &Kind, json: &Json) -> Option<Self> {
         json.text("logicalType").filter(|name| *name == "decimal")?;
         let size = match kind {
@@ -31,7 +32,8 @@ impl Decimal {
         ((1..=AVRO_DIGITS).contains(&precision.into()) && scale <= precision).then_some(Self { precision, scale, size })
     }
 
-    /// `None` if there are too many bytes. Like Java's readers, it does not enforce the precision.
+    /// Formats an encoded value. `None` if there are too many bytes. Like Java's readers, it does
+    /// not enforce the precision.
     pub fn format(self, bytes: &[u8]) -> Option<String> {
         let value = (bytes.len() <= MAX_BYTES).then(|| BigInt::from_signed_bytes_be(bytes))?;
         let scale = usize::from(self.scale);
@@ -43,7 +45,7 @@ impl Decimal {
         Some(text)
     }
 
-    /// `None` unless `text` is a number that fits without rounding.
+    /// Encodes a value. `None` unless `text` is a number that fits without rounding.
     pub fn parse(self, text: &str) -> Option<Vec<u8>> {
         let (mantissa, exponent) = text.split_once(['e', 'E']).unwrap_or((text, "0"));
         let unsigned = mantissa.strip_prefix('-').unwrap_or(mantissa);

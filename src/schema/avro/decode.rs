@@ -10,7 +10,7 @@ use super::document::{Json, KeyOrder, separate, write_key};
 use super::types::{Kind, Node, NodeId, Record, Union};
 use crate::limits::{AVRO_DIGITS, DECODED_BYTES};
 
-/// The payload must be valid, which bounds the recursion.
+/// Returns the payload as JSON. It must be valid, which bounds the recursion.
 pub fn decode(schema: &AvroSchema, payload: &[u8]) -> PayloadResult<String> {
     let mut decoder = Decoder { nodes: &schema.nodes, budget: StepBudget::default(), out: String::new() };
     if schema.is_raw() {

@@ -30,7 +30,7 @@ pub enum KeyOrder {
 }
 
 impl Json {
-    /// An error gives a position, and never quotes the text.
+    /// Parses one value. An error gives a position, and never quotes the text.
     pub fn parse(text: &str, max_depth: usize) -> Result<Self, String> {
         let mut scanner = Scanner { rest: text, max_depth };
         let value = scanner.value(0).and_then(|value| {
@@ -64,7 +64,8 @@ impl Json {
         if let Self::Number(digits) = self { digits.parse().ok() } else { None }
     }
 
-    /// Without whitespace, and with one spelling for each string and floating-point number.
+    /// Appends the JSON without whitespace, and with one spelling for each string and
+    /// floating-point number.
     pub fn write(&self, out: &mut String, order: KeyOrder) {
         match self {
             Self::Null => out.push_str("null"),
@@ -134,7 +135,7 @@ pub fn write_members(out: &mut String, members: &[Member], order: KeyOrder) {
     }
 }
 
-/// Escapes every control character, since the text may reach a terminal.
+/// Appends a JSON string. Escapes every control character, since the text may reach a terminal.
 pub fn write_string(out: &mut String, text: &str) {
     out.push('"');
     for character in text.chars() {

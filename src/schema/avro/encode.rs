@@ -34,7 +34,7 @@ pub fn is_valid_default(nodes: &[Node], id: NodeId, value: &Json, budget: &mut S
 struct Encoder<'a> {
     nodes: &'a [Node],
     notation: Notation,
-    /// Defaults can expand exponentially without producing a byte.
+    /// Bounds the work, because defaults can expand exponentially without producing a byte.
     budget: StepBudget,
     out: Vec<u8>,
 }

@@ -52,7 +52,7 @@ impl AvroSchema {
         print::print(self, self.first_own, KeyOrder::Sorted)
     }
 
-    /// With the definitions of the referenced types that it uses.
+    /// The canonical text with the definitions of the referenced types that it uses.
     pub fn resolved(&self) -> String {
         print::print(self, 0, KeyOrder::Written)
     }
@@ -84,7 +84,8 @@ impl AvroSchema {
         Ok(payload)
     }
 
-    /// Confluent's serializers write a top-level `bytes` without its length.
+    /// Whether the schema is a top-level `bytes`, which Confluent's serializers write without its
+    /// length.
     fn is_raw(&self) -> bool {
         matches!(self.nodes[self.root].kind, Kind::Bytes)
     }

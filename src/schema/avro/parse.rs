@@ -24,7 +24,7 @@ const TYPE_ATTRIBUTES: [&str; 10] =
     ["type", "name", "namespace", "aliases", "doc", "fields", "symbols", "size", "items", "values"];
 const FIELD_ATTRIBUTES: [&str; 6] = ["type", "name", "aliases", "doc", "default", "order"];
 
-/// Leaves the canonical text empty.
+/// Parses a schema with its references, and leaves its canonical text empty.
 pub fn parse(text: &str, references: &[Reference<'_>], strictness: Strictness) -> Result<AvroSchema, String> {
     let mut parser = Parser::default();
     parser.nodes.extend(PRIMITIVES.map(|kind| Node { kind, ..Node::default() }));
@@ -201,7 +201,8 @@ impl Parser {
         Ok(field)
     }
 
-    /// A floating-point field can give its default as a string, which Java's parser must convert.
+    /// A field's default as it is stored. A floating-point field can give its default as a string,
+    /// which Java's parser must convert.
     fn default_value(&self, node: NodeId, default: &Json) -> Result<Json, String> {
         let is_float = matches!(self.nodes[node].kind, Kind::Float | Kind::Double);
         match default.as_str().filter(|_| is_float).map(|text| text.trim().parse::<f64>()) {
@@ -227,7 +228,8 @@ impl Parser {
         check_length(name)
     }
 
-    /// Ignores docs and aliases. It never follows a name, so the text's depth bounds the recursion.
+    /// Whether two definitions are equal, apart from docs and aliases. It never follows a name, so
+    /// the text's depth bounds the recursion.
     fn same_structure(&self, a: &Node, b: &Node) -> bool {
         let same = |a: NodeId, b: NodeId| {
             a == b || self.nodes[a].name.is_none() && self.same_structure(&self.nodes[a], &self.nodes[b])

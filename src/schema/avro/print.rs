@@ -7,7 +7,7 @@ use super::AvroSchema;
 use super::document::{KeyOrder, separate, write_key, write_members, write_string};
 use super::types::{Field, Kind, Name, Node, NodeId, PRIMITIVES, primitive};
 
-/// Named types before the node `first_defined` appear only by name.
+/// Returns the schema's JSON. Named types before the node `first_defined` appear only by name.
 pub fn print(schema: &AvroSchema, first_defined: NodeId, order: KeyOrder) -> String {
     let named = schema.nodes[..first_defined].iter().filter(|node| node.name.is_some());
     let mut printer = Printer {

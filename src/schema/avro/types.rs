@@ -1,4 +1,5 @@
-//! The parsed form of a schema. A named type has one node, which all its uses share.
+//! The parsed form of an Avro schema: a list of nodes, the *arena*. A named type has one node,
+//! which all its uses share.
 
 use std::fmt;
 use std::sync::Arc;
@@ -167,7 +168,7 @@ impl Union {
 }
 
 impl Name {
-    /// A `text` without a dot inherits `space`.
+    /// Splits a full name. A `text` without a dot inherits `space`.
     pub fn new(text: &str, space: &Arc<str>) -> Self {
         match text.rsplit_once('.') {
             Some((space, simple)) => Self { simple: simple.into(), space: space.into() },
@@ -183,7 +184,7 @@ impl fmt::Display for Name {
 }
 
 impl SortedIndex {
-    /// Fails with the position of a key that repeats.
+    /// Sorts the positions `0..len` by `key`. Fails with the position of a key that repeats.
     pub fn new<K: Ord>(len: usize, key: impl Fn(usize) -> K) -> Result<Self, usize> {
         let mut positions: Box<[usize]> = (0..len).collect();
         positions.sort_by_key(|at| key(*at));

@@ -1,4 +1,4 @@
-//! Rewrites a pattern so that each character is one byte.
+//! Rewrites a regular expression so that each character is one byte.
 //!
 //! An automaton for UTF-8 has hundreds of states for `\p{L}`, and `{1,50}` copies them 50 times.
 //! Here, characters that a pattern does not distinguish share a byte, so each class is one state.
@@ -15,7 +15,8 @@ type Set = Vec<(u32, u32)>;
 pub struct Alphabet(Box<[(u32, u8)]>);
 
 impl Alphabet {
-    /// `None` for a pattern with word boundaries, or with over 128 kinds of character.
+    /// Returns the alphabet and the rewritten pattern. `None` for a pattern with word boundaries,
+    /// or with over 128 kinds of character.
     pub fn rewrite(pattern: &Hir) -> Option<(Self, String)> {
         let mut sets = Vec::new();
         print(pattern, &mut |set| {

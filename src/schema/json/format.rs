@@ -1,4 +1,5 @@
-//! The values of `format` that can be checked, each in linear time. All drafts have all of them.
+//! Checks strings against JSON Schema's `format` keyword, in linear time. The same formats apply in
+//! every draft.
 //!
 //! Dates and times follow RFC 3339, and URIs and IRIs RFC 3986 and 3987. An email address or a host
 //! name is ASCII without a final dot. An IP address has no prefix length or zone.

@@ -257,7 +257,8 @@ impl Graph {
         self.targets[id]
     }
 
-    /// Like [`Self::target`], but it passes no optional keyword.
+    /// Like [`Self::target`], but stops at a subschema with keywords that are unchecked by default
+    /// (`Optional`).
     pub fn payload_target(&self, id: NodeId) -> NodeId {
         self.payload_targets[id]
     }

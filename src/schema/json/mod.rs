@@ -88,7 +88,7 @@ impl JsonSchema {
         validate::validate(&self.graph, &Payload::parse(text(payload)?)?, payload.len(), formats)
     }
 
-    /// Any JSON is readable, also if it does not match the schema.
+    /// Returns the minified payload. Any JSON is readable, also if it does not match the schema.
     pub fn decode(&self, payload: &[u8]) -> Result<String, PayloadError> {
         let text = text(payload)?;
         json_text::check_brackets(text, PAYLOAD_DEPTH).map_err(PayloadError::new)?;
@@ -110,7 +110,7 @@ fn document(text: &str) -> Result<Value, String> {
     }
 }
 
-/// Unlike a round trip through `Value`, this rounds no number.
+/// Sorts the keys of all objects. Unlike a round trip through `Value`, this rounds no number.
 fn sort_keys(minified: &str) -> serde_json::Result<Box<RawValue>> {
     if minified.starts_with('{') {
         let mut sorted = BTreeMap::new();

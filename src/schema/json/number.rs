@@ -35,7 +35,7 @@ impl Number {
         Self { float: -self.float, whole: self.exact().map_or(-self.float as i128, |whole| -whole) }
     }
 
-    /// Divides in decimal, so that 0.07 is a multiple of 0.01.
+    /// Checks `multipleOf`. Divides in decimal, so that 0.07 is a multiple of 0.01.
     pub fn is_multiple_of(self, divisor: Self) -> bool {
         let remainder = || {
             let (digits, exponent) = self.decimal()?;

@@ -1,10 +1,12 @@
-//! Keywords that a producer's validator may check, although this one by default does not:
+//! Records the JSON Schema keywords that a producer's validator may check, although this one by
+//! default does not:
 //!
 //! - `format` and the `content` keywords;
 //! - a keyword with an invalid value, which only a stored schema has;
 //! - without a known `$schema`, what later drafts add to draft 7, and the siblings of a `$ref`.
 //!
-//! In a payload's validation, they make a success a guess. The compatibility check ignores them.
+//! In a payload's validation, they make a success uncertain, so that `not` or `oneOf` cannot turn
+//! it into a failure. The compatibility check ignores them.
 
 use serde_json::Value;
 

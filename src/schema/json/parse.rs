@@ -73,7 +73,8 @@ struct Parser<'a> {
     places: Vec<Place<'a>>,
     ids: HashMap<*const Value, NodeId>,
     patterns: Patterns<'a>,
-    /// A `$ref` into a `const` makes the parser copy the same text again.
+    /// The size of all `enum` and `const` values. It is limited, because a `$ref` into a `const`
+    /// makes the parser copy the same text again.
     value_bytes: usize,
 }
 
@@ -139,7 +140,7 @@ impl<'a> Parser<'a> {
         Ok(node)
     }
 
-    /// `None` if the value is invalid.
+    /// Stores a keyword that has no subschema. `None` if its value is invalid.
     fn assertion(&mut self, node: &mut Node, keyword: &str, value: &Value) -> Option<()> {
         let asserts = &mut node.asserts;
         let count = || value.as_f64().filter(|count| *count >= 0.0 && count.fract() == 0.0).map(|count| count as usize);
@@ -192,7 +193,7 @@ impl<'a> Parser<'a> {
         Some(())
     }
 
-    /// `None` if the value is invalid.
+    /// Stores a keyword that has subschemas. `None` if its value is invalid.
     fn applicator(&mut self, node: &mut Node, keyword: &str, value: &'a Value) -> Option<()> {
         match keyword {
             "properties" => {

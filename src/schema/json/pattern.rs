@@ -1,4 +1,4 @@
-//! Regular expressions that match in linear time.
+//! Compiles JSON Schema's regular expressions to matchers that take linear time.
 //!
 //! A pattern that needs backtracking or exceeds the limits is *unchecked*. The schema stays usable,
 //! and no payload is refused because of that pattern.
@@ -35,7 +35,7 @@ impl PartialEq for Pattern {
 }
 
 impl Pattern {
-    /// `None` if the pattern is unchecked.
+    /// Whether `text` matches. `None` if the pattern is unchecked.
     pub fn matches(&self, text: &str) -> Option<bool> {
         let matcher = self.matcher.as_ref()?;
         Some(match &self.alphabet {
@@ -44,7 +44,8 @@ impl Pattern {
         })
     }
 
-    /// At worst, a match takes time in proportion to both the text and the automaton.
+    /// The cost of a match. At worst, it takes time in proportion to both the text and the
+    /// automaton.
     pub fn steps(&self, text: &str) -> usize {
         1 + text.len() * (self.size / SIZES[0])
     }
@@ -52,7 +53,7 @@ impl Pattern {
 
 /// The patterns of one schema.
 pub struct Patterns<'a> {
-    /// Once it refuses `memory_bytes`, nothing more is compiled.
+    /// The caller's memory limit. Once it refuses `memory_bytes`, nothing more is compiled.
     admits: &'a dyn Fn(usize) -> bool,
     known: HashMap<String, Arc<Pattern>>,
     attempted: usize,
@@ -64,7 +65,8 @@ impl<'a> Patterns<'a> {
         Self { admits, known: HashMap::new(), attempted: 0, memory_bytes: 0 }
     }
 
-    /// `None` if brackets are unbalanced. Other errors may be valid syntax in Java or Python.
+    /// Compiles a pattern. `None` if brackets are unbalanced. Other errors leave it unchecked,
+    /// because they may be valid syntax in Java or Python.
     pub fn compile(&mut self, source: &str) -> Option<Arc<Pattern>> {
         if let Some(pattern) = self.known.get(source) {
             return Some(pattern.clone());

@@ -1,4 +1,4 @@
-//! A parsed payload: one flat list of tokens that borrow from the text.
+//! A parsed JSON payload: one flat list of tokens that borrow from the text.
 //!
 //! A value is identified by the index of its token. Every occurrence of a repeated key is kept,
 //! because consumers differ in which one they use.
@@ -16,7 +16,8 @@ use crate::PayloadError;
 use crate::json_text::{self, Unquoted};
 use crate::limits::{JSON_VALUES, PAYLOAD_DEPTH};
 
-/// `end` is the index after a container's contents. A member is a string followed by a value.
+/// One JSON value. `end` is the index after a container's contents. A member is a string followed
+/// by a value.
 pub enum Token<'a> {
     Null,
     Boolean(bool),
@@ -72,7 +73,7 @@ impl<'a> Token<'a> {
     }
 }
 
-/// An error has a position, and quotes no input.
+/// Checks that `text` is JSON. An error has a position, and quotes no input.
 pub fn check_syntax(text: &str) -> Result<(), PayloadError> {
     serde_json::from_str::<IgnoredAny>(text).map(|_| ()).map_err(invalid)
 }

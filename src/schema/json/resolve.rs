@@ -1,5 +1,5 @@
-//! Finds the target of a `$ref` in the schema, its references, or else the drafts' meta-schemas.
-//! A URI is only a name.
+//! Finds the target of a `$ref` in the schema, its references, or else the drafts' meta-schemas. A
+//! URI is only a name, and is never fetched.
 
 use std::collections::HashMap;
 
@@ -129,7 +129,7 @@ impl<'a> Resolver<'a> {
         Place { value, resource: self.resource_of(value).unwrap_or(parent.resource) }
     }
 
-    /// `keyword` is `$ref`, `$recursiveRef` or `$dynamicRef`.
+    /// The subschema that `reference` names. `keyword` is `$ref`, `$recursiveRef` or `$dynamicRef`.
     pub fn resolve(&mut self, from: Place<'a>, keyword: &str, reference: &'a str) -> Result<Place<'a>, String> {
         let error = |problem| format!("{keyword} \"{}\" {problem}", excerpt(reference));
         let (name, fragment) = split(reference);
@@ -216,7 +216,8 @@ fn join(base: &Uri<String>, relative: &str) -> Option<Uri<String>> {
     (base.as_str().len() + relative.len() <= URI_BYTES).then(|| uri::resolve_against(&base.borrow(), relative).ok())?
 }
 
-/// Tolerates what generators leave unencoded, as in `#/definitions/List<Item>`.
+/// Decodes a URI fragment. Tolerates what generators leave unencoded, as in
+/// `#/definitions/List<Item>`.
 fn percent_decode(text: &str) -> String {
     let mut pieces = text.split('%');
     let mut bytes = pieces.next().unwrap_or_default().as_bytes().to_vec();

@@ -1,4 +1,4 @@
-//! Validates a payload in time that is linear in its size.
+//! Validates a payload against a JSON Schema, in time that is linear in its size.
 //!
 //! All work is counted in steps. A payload that exceeds the steps or the depth is refused. The
 //! results of expensive subschemas are cached, so recursive unions stay far below the limit.
@@ -87,8 +87,8 @@ fn within<'a>(count: usize, bounds: Count, at: usize, keywords: [&'static str; 2
     ensure(count >= bounds.min, at, keywords[0]).and(ensure(count <= bounds.max, at, keywords[1]))
 }
 
-/// In the methods, `at` is a value, and `evaluated` has a flag for each of its children. It is
-/// empty unless an `unevaluated` keyword needs it.
+/// The state of one validation. In the methods, `at` is a value's token index, and `evaluated` has
+/// a flag for each of its children. It is empty unless an `unevaluated` keyword needs it.
 pub struct Validation<'a> {
     graph: &'a Graph,
     payload: &'a Payload<'a>,
@@ -424,7 +424,7 @@ impl<'a> Validation<'a> {
         branch.map_or(Ok(()), |id| self.apply(id, at, evaluated))
     }
 
-    /// After a guess for `if`, a value fails only if it fails both `then` and `else`.
+    /// Applies `then` and `else` after a guess for `if`. The value fails only if it fails both.
     fn either_branch(&mut self, node: &Node, at: usize, evaluated: &mut [bool]) -> Checked<'a> {
         self.guessed = true;
         evaluated.fill(true);
@@ -433,7 +433,8 @@ impl<'a> Validation<'a> {
         if result.is_err() && self.apply(otherwise, at, &mut []).is_ok() { Ok(()) } else { result }
     }
 
-    /// If only one branch allows the value's type, its failure is the most precise to report.
+    /// Applies `anyOf`, or `oneOf` if `exclusive`. If only one branch allows the value's type, its
+    /// failure is the most precise to report.
     fn union(&mut self, branches: &[NodeId], exclusive: bool, at: usize, evaluated: &mut [bool]) -> Checked<'a> {
         if branches.is_empty() {
             return Ok(());

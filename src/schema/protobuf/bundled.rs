@@ -27,7 +27,8 @@ pub fn source(name: &str) -> Option<Result<Source, SchemaError>> {
     }
 }
 
-/// The linker's `FeatureSet` predates edition 2023, and has another number for `NONE`.
+/// `descriptor.proto` with a current `FeatureSet`. That of the linker (`prost-reflect`) predates
+/// edition 2023, and has another number for `NONE`.
 pub fn descriptor() -> Result<Source, SchemaError> {
     let mut file = well_known(DESCRIPTOR).map(|file| file.file_descriptor_proto().clone()).unwrap_or_default();
     file.message_type.retain(|message| message.name() != "FeatureSet");
@@ -59,7 +60,8 @@ const FEATURE_SET: &str = "message FeatureSet { extensions 1000 to 10000;
     message VisibilityFeature { enum DefaultSymbolVisibility { DEFAULT_SYMBOL_VISIBILITY_UNKNOWN = 0;
       EXPORT_ALL = 1; EXPORT_TOP_LEVEL = 2; LOCAL_ALL = 3; STRICT = 4; } } }";
 
-/// The folder of each path is its package, except for the features of a language.
+/// The path and the body of each file. The folder is its package, except for the features of a
+/// language.
 pub const FILES: &[(&str, &str)] = &[
     (
         "confluent/meta",

@@ -1,4 +1,4 @@
-//! Whether a reader can read what a writer may have written.
+//! Checks whether a Protobuf reader can read what a writer may have written.
 //!
 //! The schema's own messages are paired by name and their fields by number, and so on through the
 //! types of those fields, also in imports. Beyond Protobuf's wire rules, a changed package, a

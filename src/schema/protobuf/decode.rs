@@ -130,7 +130,7 @@ impl Decoder<'_> {
         self.push("]")
     }
 
-    /// Sorts the entries by key. The last entry of a key wins.
+    /// Writes a map, sorted by key. The last entry of a key wins.
     fn map(&mut self, entry: &Message, parts: &[&[u8]], depth: usize) -> Written {
         let mut entries = BTreeMap::new();
         for part in parts {
@@ -153,7 +153,7 @@ impl Decoder<'_> {
         }
     }
 
-    /// Empty content means the default value.
+    /// The JSON of a scalar. Empty content means the default value.
     fn scalar(&self, field: &Field, mut content: &[u8]) -> Result<String, PayloadError> {
         Ok(match field.kind {
             Type::String => serde_json::Value::from(String::from_utf8_lossy(content)).to_string(),

@@ -59,7 +59,7 @@ pub type Dialects = BTreeMap<String, Dialect>;
 #[derive(Clone, Copy)]
 pub struct Dialect {
     pub syntax: Syntax,
-    /// See [`super::lower`].
+    /// Whether the file was rewritten as proto2 for the linker ([`super::lower`]).
     pub is_lowered: bool,
     pub required: bool,
     pub packed: bool,

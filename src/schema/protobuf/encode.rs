@@ -185,7 +185,7 @@ impl Encoder<'_> {
     }
 }
 
-/// Also accepts `1.0` and `1e3`, within the range where a double is exact.
+/// Parses an integer. Also accepts `1.0` and `1e3`, within the range where a double is exact.
 fn integer<T: TryFrom<i128>>(text: &str) -> Option<T> {
     let whole = || text.parse::<f64>().ok().filter(|value| value.fract() == 0.0 && value.abs() < 1e15);
     text.parse::<i128>().ok().or_else(|| whole().map(|value| value as i128))?.try_into().ok()
@@ -208,7 +208,7 @@ fn put(bytes: &mut Vec<u8>, number: u32, wire: WireType, content: &[u8]) {
     }
 }
 
-/// Drops the parser's error, which would quote the value.
+/// Parses one JSON value. Drops the parser's error, which would quote the value.
 fn parse<'a, T: serde::Deserialize<'a>>(json: &'a str, what: &str) -> Result<T, PayloadError> {
     serde_json::from_str(json).map_err(|_| expected(what))
 }

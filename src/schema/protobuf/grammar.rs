@@ -24,7 +24,7 @@ macro_rules! add_floats {
     )+};
 }
 
-/// `text` has passed [`super::source::scan`].
+/// Returns the file's descriptor and syntax. `text` must have passed [`super::source::scan`].
 pub fn parse(text: &str) -> Result<(FileDescriptorProto, Syntax), SchemaError> {
     let mut rewriter = Rewriter::default();
     statements(text).try_for_each(|statement| rewriter.statement(statement))?;
@@ -54,7 +54,7 @@ struct Rewriter<'a> {
     edition: Option<Syntax>,
     /// The first word of each open block.
     blocks: Vec<&'a str>,
-    /// By placeholder.
+    /// The reserved names, by placeholder.
     reserved: BTreeMap<String, String>,
 }
 
@@ -172,14 +172,16 @@ fn push_with_plain_values(text: &mut String, statement: &str) {
     }
 }
 
-/// The identifier stays, since only the linker knows whether it names an enum value.
+/// Gives `inf` and `nan` their numeric value. The identifier stays, since only the linker knows
+/// whether it names an enum value.
 fn add_float(option: &mut UninterpretedOption) {
     if matches!(option.identifier_value(), "inf" | "nan") {
         option.double_value = option.identifier_value().parse().ok();
     }
 }
 
-/// The oneof of proto3's `optional id` is `_id`. Like `protoc`, prepends `X` until that is free.
+/// Names the synthetic oneofs. That of proto3's `optional id` is `_id`. Like `protoc`, prepends `X`
+/// until that is free.
 fn name_synthetic_oneofs(message: &mut DescriptorProto) {
     let optional = message.field.iter().filter(|field| field.proto3_optional());
     let declared = message.oneof_decl.len().saturating_sub(optional.clone().count());
@@ -199,7 +201,7 @@ fn name_synthetic_oneofs(message: &mut DescriptorProto) {
     }
 }
 
-/// Clients read the features of a map from its key and its value.
+/// Copies the features of each map to its key and its value, where clients read them.
 fn copy_features_to_entries(message: &mut DescriptorProto) {
     let maps = message.field.iter().filter(|field| field.r#type.is_some());
     let mut maps: BTreeMap<_, _> =

@@ -1,7 +1,8 @@
 //! Validates the names and limits the size of each Protobuf file before it is linked.
 //!
-//! The linker accepts any string as a name, copies each scope into the names within it, and
-//! searches some lists linearly. The counts here cover a schema together with its imports.
+//! The linker (`prost-reflect`) accepts any string as a name, copies each scope into the names
+//! within it, and searches some lists linearly. The counts here cover a schema together with its
+//! imports.
 
 use super::grammar::is_name;
 use super::source::Source;
@@ -159,7 +160,8 @@ fn check_reserved<'a>(
     }
 }
 
-/// The linker can panic on other characters than ASCII, and on an octal escape above 255.
+/// Whether the default of a `bytes` field is safe to link. The linker can panic on other characters
+/// than ASCII, and on an octal escape above 255.
 fn is_escaped(default: &str) -> bool {
     let overflows = |text: &[u8]| matches!(text, [b'\\', b'4'..=b'7', b'0'..=b'7', b'0'..=b'7']);
     default.is_ascii() && !default.split(r"\\").any(|part| part.as_bytes().windows(4).any(overflows))

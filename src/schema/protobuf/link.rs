@@ -19,7 +19,8 @@ const ROOT: &str = "default";
 const META: &str = "confluent/meta.proto";
 
 pub struct Linked {
-    /// If it is lowered, its own syntax, JSON names, presence and packing are wrong.
+    /// The linked file. If it was rewritten as proto2 (*lowered*), its own syntax, JSON names,
+    /// presence and packing are wrong.
     pub file: FileDescriptor,
     /// The file's name, and its imports as declared.
     pub header: FileDescriptorProto,

@@ -58,7 +58,8 @@ fn unmasked(field: &FieldDescriptorProto) -> &str {
     field.json_name().split_once(' ').map_or("", |(_, name)| name)
 }
 
-/// Edits the bytes of a file or a message, since decoding them would lose the custom options.
+/// Replaces the JSON names in a file or a message. It edits the bytes, since decoding them would
+/// lose the custom options.
 fn rename(scope: &[u8], messages: u32, name: Rename) -> Encoded {
     edit(scope, |number, content, result| {
         let content = if number == messages {

@@ -112,7 +112,7 @@ impl ProtobufSchema {
         self.model.at(message).map(|message| message.name.clone())
     }
 
-    /// `name` may omit the package.
+    /// The indexes of the message `name`, by default of the first. `name` may omit the package.
     pub fn message_indexes(&self, name: Option<&str>) -> Result<Vec<u32>, PayloadError> {
         let Some(name) = name else { return self.message(&[0]).map(|_| vec![0]) };
         [name.trim_start_matches('.'), &format!("{}.{name}", self.model.package)]

@@ -1,4 +1,4 @@
-//! Prints options and constants, in an order that does not depend on their spelling.
+//! Prints Protobuf options and constants, in an order that does not depend on their spelling.
 
 use super::at_most;
 use super::model::{Field, Model};
@@ -87,7 +87,8 @@ impl<'a> OptionPrinter<'a> {
         })
     }
 
-    /// A field's real presence and encoding, which the linker does not know in a lowered file.
+    /// A field's real presence and encoding, which the linker does not know in a file that was
+    /// rewritten as proto2.
     fn declaration(
         &self,
         message: &DynamicMessage,

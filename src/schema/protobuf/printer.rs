@@ -132,7 +132,8 @@ impl Printer<'_> {
         self.close()
     }
 
-    /// Each block in `fields` is one field, or the fields of a oneof.
+    /// Prints the fields, extensions and nested messages. Each block in `fields` is one field, or
+    /// the fields of a oneof.
     fn members(
         &mut self,
         fields: Vec<Vec<Member>>,
@@ -243,7 +244,7 @@ impl Printer<'_> {
         self.close()
     }
 
-    /// Both ends of a range are inclusive.
+    /// Prints a `keyword` statement for each range. Both ends are inclusive.
     fn ranges(&mut self, keyword: &str, ranges: impl Iterator<Item = (i32, i32)>, max: i32) -> Printed {
         self.ordered(ranges, |range| *range).into_iter().try_for_each(|range| match range {
             (first, last) if first == last => self.line(&format!("{keyword} {first};")),

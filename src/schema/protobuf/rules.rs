@@ -1,4 +1,5 @@
-//! The rules of `protoc` that the linker cannot apply to a [lowered](super::lower) file.
+//! Checks the rules of `protoc` that the linker cannot apply, because it sees the file
+//! [rewritten](super::lower) as proto2.
 //!
 //! Invariant: only a file and a field can set the features that decide a field's encoding. So
 //! [`super::model`] need not look at the scopes between them.

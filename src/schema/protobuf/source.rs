@@ -61,7 +61,8 @@ fn edition(file: &[u8]) -> Result<Syntax, SchemaError> {
     Ok(syntax)
 }
 
-/// `messages` and `enums` are the numbers of those lists in `scope`, a file or a message.
+/// Whether a message or enum is declared `export` or `local`. `messages` and `enums` are the
+/// numbers of those lists in `scope`, a file or a message.
 fn has_visibility(scope: &[u8], messages: u32, enums: u32) -> bool {
     let is_set = |declaration, number| values(declaration, number).any(|value| value != [0]);
     values(scope, enums).any(|enumeration| is_set(enumeration, ENUM_VISIBILITY))
@@ -73,7 +74,7 @@ fn values(mut encoded: &[u8], field_number: u32) -> impl Iterator<Item = &[u8]> 
         .filter_map(move |(number, content)| (number == field_number).then_some(content))
 }
 
-/// Without a byte order mark and carriage returns.
+/// The text without a byte order mark and carriage returns.
 pub fn plain(text: &str) -> String {
     text.trim_start_matches('\u{feff}').replace("\r\n", "\n").replace('\r', "\n")
 }

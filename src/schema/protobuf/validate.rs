@@ -33,7 +33,7 @@ impl From<Malformed> for PayloadError {
     }
 }
 
-/// `depth` counts the messages around this one.
+/// Checks that `payload` is a valid `message`. `depth` counts the messages around this one.
 pub fn validate(model: &Model, message: &Message, mut payload: &[u8], depth: usize) -> Result<(), PayloadError> {
     walk(model, message, &mut payload, None, depth)
 }

@@ -53,7 +53,8 @@ impl ClusterAuthorizer {
         self.own.as_ref().filter(|own| own.is_enforcing).map(|own| &own.policy.settings)
     }
 
-    /// `None` if this node has no authorizer, and no other enforces ACLs.
+    /// The authorizer to use with `image`. `None` if this node has no authorizer, and no other
+    /// enforces ACLs.
     pub fn current(&self, image: &MetadataImage) -> Option<Arc<Authorizer>> {
         let last = self.last.load();
         let earlier = last.as_deref().and_then(|last| last.authorizer.clone());
@@ -65,7 +66,8 @@ impl ClusterAuthorizer {
         authorizer
     }
 
-    /// Returns `earlier` if it still applies, so that connections keep their cached decisions.
+    /// Builds the authorizer for `image`. Returns `earlier` if it still applies, so that
+    /// connections keep their cached decisions.
     fn combine(&self, image: &MetadataImage, earlier: Option<Arc<Authorizer>>) -> Option<Arc<Authorizer>> {
         let (settings, is_enforcing) = match self.stricter(image) {
             Some(settings) => (settings, true),
@@ -86,7 +88,8 @@ impl ClusterAuthorizer {
         }))
     }
 
-    /// `None` if this node's own settings are the strictest.
+    /// The combined settings of this node and the stricter ones. `None` if this node's own settings
+    /// are the strictest.
     fn stricter(&self, image: &MetadataImage) -> Option<AuthorizerSettings> {
         let others = self.stricter_nodes(image);
         let mut settings = others.first()?.1.clone();

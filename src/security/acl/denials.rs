@@ -36,7 +36,8 @@ impl Denials {
         }
     }
 
-    /// Skips a denial that was logged recently, so a reconnecting client does not hide the others.
+    /// Logs a denial. Skips one that was logged recently, so a reconnecting client does not hide
+    /// the others.
     pub fn log(&self, is_enforced: bool, describe: impl FnOnce() -> String) {
         let now = Instant::now();
         let mut log = self.log.lock();

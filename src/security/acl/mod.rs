@@ -119,7 +119,7 @@ impl Authorizer {
         self.denials.recent()
     }
 
-    /// `None` if ACLs are enforced.
+    /// The warning for operators about the log-only mode. `None` if ACLs are enforced.
     pub fn finding(&self) -> Option<Finding> {
         let cause =
             || format!("ACLs are not enforced (authorizer.mode=log); operations they would deny: {}", self.denials());

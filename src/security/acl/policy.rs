@@ -274,7 +274,7 @@ pub(super) fn forbids(acl: &AccessControlEntry, operation: AclOperation) -> bool
     acl.permission == AclPermission::Deny && (acl.operation == operation || acl.operation == AclOperation::All)
 }
 
-/// Unlike a Deny, an Allow implies other operations.
+/// Whether the ACL allows the operation. Unlike a Deny, an Allow implies other operations.
 pub(super) fn grants(acl: &AccessControlEntry, operation: AclOperation) -> bool {
     use AclOperation::{All, Alter, AlterConfigs, Delete, Describe, DescribeConfigs, Read, Write};
     let is_implied = matches!(

@@ -37,7 +37,7 @@ impl fmt::Display for SchemasNeed {
     }
 }
 
-/// `rules` are those of `_schemas`.
+/// Decides an operation on `_schemas`, from the `rules` of that topic.
 pub(super) fn decide(rules: &Rules<'_>, operation: AclOperation) -> Decision {
     let decision = rules.decide_as_kafka(operation);
     if !matches!(decision, Decision::Allowed(_) | Decision::NoAclOnResource) {

@@ -1,4 +1,5 @@
-//! Appends entries to the files, starts new files and deletes the oldest. All calls block.
+//! Appends entries to the audit files, starts new files and deletes the oldest. The lines form a
+//! *chain*, because each holds the hash of the one before. All calls block.
 
 use super::entry::{self, AuditEntry, AuditEvent, AuditOutcome, FileHeader, Link, UNVERIFIED_HISTORY};
 use super::files::{self, ReverseLines};
@@ -119,7 +120,8 @@ impl Chain {
         Ok(())
     }
 
-    /// A file appears together with its header, and old files go only once that is durable.
+    /// Starts the next file and deletes the oldest. A file appears together with its header, and
+    /// old files go only once that is durable.
     fn start_file(&mut self) -> io::Result<()> {
         let number = self.head.file + 1;
         let oldest_kept = self.config.oldest_kept(number);

@@ -1,5 +1,5 @@
 //! [`Change`]: reserves queue space for the audit entries of an administrative change before it
-//! runs, and queues them when it ends.
+//! runs, and queues them when it ends. A *series* is the changes of one resource by one client.
 
 use super::entry::{CHANGE_TEXT_BYTES_MAX, TEXT_BYTES_MAX, shorten};
 use super::{Actor, Audit, AuditEvent, AuditKind, AuditLog, AuditOutcome, SeriesId};
@@ -21,14 +21,14 @@ pub struct Change {
     log: Option<Arc<AuditLog>>,
     events: Vec<AuditEvent>,
     reserved_bytes: usize,
-    /// Whether the entries are limited like those of logins, even after a success.
+    /// Whether the entries are rate-limited like those of logins, even after a success.
     is_limited: bool,
     series: Option<SeriesId>,
 }
 
 impl Audit {
-    /// Call this after authorization and before the change takes effect.
-    /// Each item is a resource and the details of its change.
+    /// Reserves space for the entries of a change. Call this after authorization and before the
+    /// change takes effect. Each item is a resource and the details of its change.
     pub fn begin_changes<'a>(
         &self,
         actor: Actor<'_>,

@@ -20,7 +20,8 @@ const MAC_FIELD: &str = ",\"mac\":\"";
 
 /// The action of an entry that follows one whose HMAC the node could not verify.
 pub(super) const UNVERIFIED_HISTORY: &str = "unverified_history";
-/// The action of an entry that reports that the anchored entry was not in the files.
+/// The action of an entry that reports that the files lack the entry whose hash is recorded
+/// (*anchored*) in the metadata log.
 pub(super) const ANCHOR_MISSING: &str = "anchor_missing";
 
 /// What an entry is about. `log` is the audit log itself.
@@ -145,7 +146,7 @@ impl AuditEvent {
 }
 
 impl AuditEntry {
-    /// The chain fills in the node and the sequence number.
+    /// An entry with the current time. The writer fills in the node and the sequence number.
     pub(super) fn now(event: AuditEvent) -> Self {
         Self { node: 0, sequence: 0, time_ms: clock::unix_ms(), event, count: 1 }
     }

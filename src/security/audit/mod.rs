@@ -1,4 +1,5 @@
-//! The audit log: logins, denials and administrative changes, in files that show tampering.
+//! The audit log: logins, denials and administrative changes, in files that show tampering. The
+//! hash of the last entry (the *head*) is regularly stored in the metadata log, as the *anchor*.
 //!
 //! ```text
 //! request → Audit → queue (bounded) → writer thread → chain of files → head → metadata log
@@ -87,7 +88,7 @@ pub struct AuditLog {
 }
 
 impl Audit {
-    /// Touches no file. Events are queued until [`AuditLog::start`].
+    /// Reads the audit settings, and touches no file. Events are queued until [`AuditLog::start`].
     pub fn new(config: &ServerConfig, secret: Option<Arc<ClusterSecret>>) -> Result<Self, ConfigError> {
         const ENABLE: &str = "audit.log.enable";
         let settings = config.settings.node();
@@ -192,7 +193,7 @@ impl Audit {
         log.update(|queue| queue.push(event.on(resource, "")));
     }
 
-    /// `None` unless the last write has failed.
+    /// The problem to report to operators, if the last write has failed.
     pub fn finding(&self) -> Option<Finding> {
         let error = self.0.as_ref()?.write_error.lock().clone()?;
         let effect = "administrative changes are refused once its queue is full";

@@ -2,7 +2,7 @@
 //! entries instead would let it hide a change behind others.
 //!
 //! The limit is 100 changes a second. It covers OffsetDelete, AlterShareGroupOffsets,
-//! DeleteShareGroupOffsets, and HTTP operations such as a redrive.
+//! DeleteShareGroupOffsets, and HTTP operations such as redelivering dead letters.
 
 use super::{Audit, CHANGE_TEXT_BYTES_MAX};
 use parking_lot::Mutex;

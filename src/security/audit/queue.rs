@@ -1,4 +1,4 @@
-//! The entries that wait for the writer.
+//! The audit entries that wait for the writer thread.
 //!
 //! Any client can cause logins, denials and failed changes, so these are limited in each window of
 //! time. The first of equal events is queued at once, and its repeats become one entry when the

@@ -1,4 +1,4 @@
-//! Lists a node's entries, newest first. It does not verify them.
+//! Lists a node's audit entries, newest first. It does not verify them.
 
 use super::files::{self, ReverseLines};
 use super::{AuditEntry, AuditKind, AuditLog, AuditOutcome};
@@ -36,7 +36,7 @@ impl AuditLog {
 }
 
 impl AuditQuery {
-    /// Blocks.
+    /// Reads one page of matching entries from the files. Blocks.
     pub(super) fn run(&self, directory: &Path) -> io::Result<SearchResult> {
         let mut entries = Vec::new();
         let mut bytes = 0;

@@ -1,4 +1,5 @@
-//! Checks that a node's audit files are as the node wrote them.
+//! Checks that a node's audit files are as the node wrote them. An *anchor* is the hash of a recent
+//! entry, which the metadata log stores.
 //!
 //! | tampering | shown by |
 //! |---|---|
@@ -52,7 +53,8 @@ impl AuditLog {
     }
 }
 
-/// Blocks. The node may be writing meanwhile. `anchors` are entries that are known to have existed.
+/// Checks the audit files in `directory`. Blocks. The node may be writing meanwhile. `anchors` are
+/// entries that are known to have existed.
 pub fn verify_directory(
     directory: &Path,
     secrets: &[Arc<ClusterSecret>],

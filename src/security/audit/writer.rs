@@ -1,4 +1,4 @@
-//! The thread that moves entries from the queue to the files, and the calls that control it.
+//! The thread that moves audit entries from the queue to the files, and the calls that control it.
 
 use super::chain::Chain;
 use super::entry::{self, ANCHOR_MISSING};
@@ -69,8 +69,8 @@ impl AuditLog {
         }
     }
 
-    /// Checks that the files have the anchored entry, and durably records it if they do not. After
-    /// that, the caller may replace the anchor.
+    /// Checks that the files have the entry whose hash the metadata log stores (the `anchor`), and
+    /// durably records it if they do not. After that, the caller may replace the anchor.
     pub async fn reconcile(self: &Arc<Self>, anchor: &AuditAnchor) -> io::Result<()> {
         let AuditAnchor { file, sequence, hash } = anchor.clone();
         let is_intact = self.read(move |log| {

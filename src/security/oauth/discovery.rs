@@ -15,7 +15,7 @@ pub(super) struct ProviderMetadata {
 }
 
 impl ProviderMetadata {
-    /// Blocks.
+    /// Fetches and checks the issuer's discovery document. Blocks.
     pub fn load(agent: &Agent, issuer: &str) -> Result<Self, String> {
         let url = format!("{}/.well-known/openid-configuration", issuer.trim_end_matches('/'));
         let uri = confidential_uri(&url).ok_or("the issuer is not a valid URL")?;

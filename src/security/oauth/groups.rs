@@ -33,7 +33,7 @@ enum ClaimProblem {
 }
 
 impl GroupsClaim {
-    /// `None` if `setting`, which names the claim, is empty.
+    /// Reads the claim's settings. `None` if `setting`, which names the claim, is empty.
     pub fn new(scope: &Scope, setting: &str) -> Result<Option<Self>, ConfigError> {
         let name = scope.text(setting);
         if name.is_empty() {
@@ -53,7 +53,7 @@ impl GroupsClaim {
         }))
     }
 
-    /// `None` if `claims` lack the claim.
+    /// The groups in a token's `claims`. `None` if the claim is absent.
     pub fn find(&self, claims: &Map<String, Value>) -> Result<Option<UserGroups>, AuthError> {
         let name = self.path.join(".");
         // OpenID Connect Core 1.0, section 5.6.2. Entra ID sends this for more than 200 groups.
@@ -115,7 +115,8 @@ impl GroupsClaim {
     }
 }
 
-/// A key may contain dots, so it may span several parts of the path. The longest one wins.
+/// The value at `path`. A key may contain dots, so it may span several parts of the path. The
+/// longest one wins.
 fn follow<'a>(object: &'a Map<String, Value>, path: &[String]) -> Option<&'a Value> {
     (1..=path.len()).rev().find_map(|length| {
         let (key, rest) = path.split_at(length);

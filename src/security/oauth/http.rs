@@ -39,7 +39,7 @@ pub(super) fn agent(
         .map_err(|error| ConfigError::Conflict(format!("TLS for {}: {error}", scope.key(setting))))
 }
 
-/// Blocks.
+/// GETs a JSON document. Blocks.
 pub(super) fn get_json(agent: &Agent, uri: &Uri) -> Result<Value, String> {
     let response = agent.get(uri).call().map_err(|error| error.to_string())?;
     if !response.status().is_success() {
@@ -48,14 +48,15 @@ pub(super) fn get_json(agent: &Agent, uri: &Uri) -> Result<Value, String> {
     read_json(response.into_body().into_reader())
 }
 
-/// Blocks. The error never quotes the document.
+/// Reads and parses a JSON document. Blocks. The error never quotes the document.
 pub(super) fn read_json(reader: impl Read) -> Result<Value, String> {
     let mut text = String::new();
     reader.take(DOCUMENT_BYTES_MAX).read_to_string(&mut text).map_err(|error| error.to_string())?;
     untrusted_json::parse(text.trim_start_matches('\u{feff}')).map_err(|_| "not JSON of at most 1 MiB".to_owned())
 }
 
-/// Uses a thread of its own, because a runtime waits for its blocking tasks when it shuts down.
+/// Runs blocking `work` on a thread of its own, because a runtime waits for its blocking tasks when
+/// it shuts down.
 pub(super) async fn in_background<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, String> + Send + 'static,
 ) -> Result<T, String> {

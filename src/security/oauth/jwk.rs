@@ -16,7 +16,7 @@ pub(super) enum Algorithm {
 }
 
 impl Algorithm {
-    /// Knows only asymmetric algorithms.
+    /// Looks up the value of `alg`. Knows only asymmetric algorithms.
     pub fn from_name(name: &str) -> Option<Self> {
         Some(match name {
             "RS256" => Self::Rsa(&signature::RSA_PKCS1_2048_8192_SHA256),
@@ -47,7 +47,8 @@ pub(super) struct SigningKey {
 }
 
 impl SigningKey {
-    /// `None` for keys that are symmetric, meant for encryption or of an unknown type.
+    /// Reads one key. `None` for keys that are symmetric, meant for encryption or of an unknown
+    /// type.
     fn parse(jwk: &Value) -> Option<Self> {
         let text = |name: &str| jwk[name].as_str();
         let may_verify = jwk["key_ops"].as_array().is_none_or(|operations| operations.contains(&"verify".into()));
@@ -80,7 +81,8 @@ impl SigningKey {
         has_right_type && self.algorithm.as_deref().is_none_or(|only| only == algorithm)
     }
 
-    /// The caller has checked that the key [supports](Self::supports) the algorithm.
+    /// Verifies a signature. The caller has checked that the key [supports](Self::supports) the
+    /// algorithm.
     pub fn has_signed(&self, algorithm: Algorithm, message: &[u8], signature: &[u8]) -> bool {
         match (&self.key, algorithm) {
             (PublicKey::Rsa(key), Algorithm::Rsa(parameters)) => key.verify(parameters, message, signature).is_ok(),
@@ -97,13 +99,13 @@ pub(super) fn parse_set(document: &Value) -> Option<Vec<Arc<SigningKey>>> {
     Some(document["keys"].as_array()?.iter().filter_map(SigningKey::parse).map(Arc::new).collect())
 }
 
-/// As Kafka does, accepts both base64 alphabets, padding and line breaks.
+/// Decodes base64. As Kafka does, accepts both alphabets, padding and line breaks.
 fn bytes(text: &str) -> Option<Vec<u8>> {
     let url_safe = text.replace('+', "-").replace('/', "_").replace(char::is_whitespace, "");
     BASE64_URL_SAFE_NO_PAD.decode(url_safe.trim_end_matches('=')).ok()
 }
 
-/// Without leading zeros, such as the sign byte that Java's `BigInteger` adds.
+/// Decodes an integer, without leading zeros, such as the sign byte that Java's `BigInteger` adds.
 fn integer(text: &str) -> Option<Vec<u8>> {
     Some(bytes(text)?.into_iter().skip_while(|byte| *byte == 0).collect())
 }

@@ -49,7 +49,7 @@ impl Endpoint {
         Ok(Self::Http(http::agent(scope, JWKS_URL, &uri, ssl)?, uri))
     }
 
-    /// Blocks.
+    /// Fetches and parses the keys. Blocks.
     fn load(&self) -> Result<Loaded, String> {
         let (document, provider) = match self {
             Self::File(path) => (http::read_json(File::open(path).map_err(|error| error.to_string())?)?, None),
@@ -126,7 +126,7 @@ impl KeySet {
         }
     }
 
-    /// Never returns.
+    /// Reloads the keys periodically, and when a login misses one. Never returns.
     pub async fn refresh(&self) {
         let mut backoff = self.backoff;
         loop {
@@ -144,7 +144,7 @@ impl KeySet {
         }
     }
 
-    /// Returns whether it has loaded usable keys.
+    /// Loads the keys once, and returns whether there are usable ones.
     async fn reload(&self) -> bool {
         let endpoint = self.endpoint.clone();
         let result = http::in_background(move || endpoint.load()).await;

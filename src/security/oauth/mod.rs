@@ -42,7 +42,7 @@ use std::sync::Arc;
 pub(super) const JWKS_URL: &str = "sasl.oauthbearer.jwks.endpoint.url";
 const SKEW: &str = "sasl.oauthbearer.clock.skew.seconds";
 const SKEW_MAX_SECONDS: i64 = 86_400;
-/// The header is parsed before the signature is verified.
+/// Limits a token's header, which is parsed before the signature is verified.
 const HEADER_BYTES_MAX: usize = 16 << 10;
 const SUBJECT_BYTES_MAX: usize = 1 << 10;
 const MALFORMED: &str = "malformed or unsigned bearer token";
@@ -50,9 +50,9 @@ const BAD_CLAIMS: &str = "the bearer token lacks exp or iat, or has a claim twic
 
 pub(crate) struct JwtVerifier {
     pub(super) keys: KeySet,
-    /// `None` accepts any.
+    /// The expected `iss`; `None` accepts any.
     issuer: Option<String>,
-    /// `None` accepts any.
+    /// The accepted values of `aud`; `None` accepts any.
     audiences: Option<Vec<String>>,
     skew_ms: i64,
     subject_claim: String,

@@ -53,7 +53,7 @@ pub enum ClientExchange {
 }
 
 impl ClientExchange {
-    /// Also returns the first message to send.
+    /// Starts a login, and returns its state and the first message to send.
     pub fn start(credentials: &ClientCredentials) -> (Self, Vec<u8>) {
         Self::with_nonce(credentials, scram::random_nonce())
     }

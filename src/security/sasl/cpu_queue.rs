@@ -35,7 +35,7 @@ pub(super) struct CpuQueue {
     workers: Arc<Semaphore>,
 }
 
-/// The head of the queues of a user and an address, until it is dropped.
+/// Keeps a login first in the queues of its user and its address, until it is dropped.
 pub(super) struct Turn<'a> {
     _heads: [MutexGuard<'a, ()>; 2],
     workers: &'a Arc<Semaphore>,

@@ -1,4 +1,6 @@
-//! Verifies clients against the SCRAM credentials and delegation tokens in the metadata.
+//! Verifies clients against the SCRAM credentials and delegation tokens in the metadata. An unknown
+//! user is checked against a made-up credential (a *decoy*), so that a client cannot tell whether a
+//! user exists.
 
 use super::cpu_queue::CpuQueue;
 use super::scram::{self, ITERATIONS_MIN, ScramKeys};

@@ -94,7 +94,7 @@ impl HttpLogins {
         })
     }
 
-    /// What this node publishes.
+    /// What this node's listeners require of a login, as it publishes that in the metadata.
     pub fn own_demands(&self) -> LoginDemands {
         self.own_demands.unwrap_or_default()
     }

@@ -133,7 +133,8 @@ impl SaslServer {
         self.credentials.revoked(identity).await;
     }
 
-    /// Waits for its turn on the CPU, unless this password has been verified before.
+    /// Checks a clear-text password. Waits for its turn on the CPU, unless this password has been
+    /// verified before.
     pub async fn verify_password(&self, user: &str, password: &str, from: IpAddr) -> Result<Identity, AuthError> {
         // HMAC pads its key with zeros, so trailing zeros would not change the derived keys.
         if user.is_empty() || password.is_empty() || password.contains('\0') {
@@ -149,7 +150,8 @@ impl SaslServer {
         if fixed.is_some() { Err(AuthError::of(user, WRONG_PASSWORD)) } else { stored }
     }
 
-    /// May wait a few seconds for the provider, if the token names an unknown key.
+    /// Checks a bearer token. May wait a few seconds for the provider, if the token names an
+    /// unknown key.
     pub async fn verify_bearer(&self, token: &str, from: IpAddr) -> Result<Identity, AuthError> {
         let verifier = self.jwt.clone().ok_or("bearer tokens are not enabled")?;
         let keys = verifier.keys_for(token).await?;

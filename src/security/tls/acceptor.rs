@@ -268,7 +268,8 @@ impl Acceptor {
         }
     }
 
-    /// Blocks on the files.
+    /// Reads the stores and revocation lists again, and closes the connections that they no longer
+    /// allow. Blocks.
     pub fn reload(&self) {
         let previous = self.loaded.load().trust.clone();
         self.status.record(self.reload_stores());
@@ -282,7 +283,8 @@ impl Acceptor {
             .set(self.loaded.load().identity.expires as f64);
     }
 
-    /// A bad truststore changes nothing. With a bad keystore, a new truststore still takes effect.
+    /// Returns whether new stores were loaded. A bad truststore changes nothing. With a bad
+    /// keystore, a new truststore still takes effect.
     fn reload_stores(&self) -> Result<bool, String> {
         let current = self.loaded.load_full();
         let (options, contents) = Contents::read(&self.settings, self.client_auth)?;

@@ -27,7 +27,8 @@ impl fmt::Debug for ClientTls {
 }
 
 impl ClientTls {
-    /// `get` returns a property. Without a truststore, the system's certificates are trusted.
+    /// Loads the stores. `get` returns a property. Without a truststore, the system's certificates
+    /// are trusted.
     pub fn new(get: &dyn Fn(&str) -> Option<String>) -> Result<Self, String> {
         let options = TlsOptions::new(&|name| get(name).filter(|value| !value.is_empty()).map(Secret::from))?;
         let mut trust = match &options.truststore {
@@ -56,8 +57,8 @@ impl ClientTls {
         Ok(Self { config: config(!skips_host), http: config(true) })
     }
 
-    /// A refused handshake is [`io::ErrorKind::InvalidData`]. In TLS 1.3, the server's refusal of
-    /// the client's certificate arrives with the first read.
+    /// Runs the handshake. A refusal is [`io::ErrorKind::InvalidData`]. In TLS 1.3, the server's
+    /// refusal of the client's certificate arrives with the first read.
     pub async fn connect(&self, host: &str, tcp: TcpStream) -> io::Result<TlsStream> {
         Ok(verifier::observe(TlsStream::connect(self.config.clone(), server_name(host)?, tcp)).await?.0)
     }

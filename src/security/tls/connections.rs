@@ -1,4 +1,5 @@
-//! The open connections of a listener that have a client certificate.
+//! Tracks a listener's connections that have a client certificate, so that a reload can close
+//! (*sweep*) those that have lost access.
 //!
 //! Invariant: none stays open once a certificate in its path is revoked, or its own certificate is
 //! removed from the truststore. The acceptor registers a connection before its last check, and
@@ -32,7 +33,7 @@ impl Connection {
 pub(super) struct Connections(Mutex<Vec<Arc<Connection>>>);
 
 impl Connections {
-    /// `trust` is the one that has verified `path`.
+    /// Tracks a new connection. `trust` is the one that has verified `path`.
     pub fn register(&self, closer: Weak<Closer>, path: VerifiedPath, trust: &Trust) -> Arc<Connection> {
         let is_pinned = path.first().is_some_and(|leaf| trust.entry(leaf).is_some());
         let connection = Arc::new(Connection { closer, path, is_pinned });

@@ -13,7 +13,7 @@ use ureq::unversioned::transport::{
 };
 use ureq::{Agent, Error};
 
-/// Called for each connection.
+/// Returns the TLS config. Called for each connection.
 type ConfigSource = Box<dyn Fn() -> Result<Arc<ClientConfig>, String> + Send + Sync>;
 
 pub(super) fn agent(config: ureq::config::Config, tls: ConfigSource) -> Agent {

@@ -18,7 +18,7 @@ pub(super) struct JksEntry<'a> {
     pub chain: Vec<&'a [u8]>,
 }
 
-/// As in Java, the digest is not checked without a password.
+/// Returns the entries of a store. As in Java, the digest is not checked without a password.
 pub(super) fn parse<'a>(content: &'a [u8], password: Option<&Secret>) -> Result<Vec<JksEntry<'a>>, &'static str> {
     let (body, digest) = content.split_last_chunk::<20>().ok_or(MALFORMED)?;
     if let Some(password) = password {

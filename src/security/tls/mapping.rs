@@ -43,7 +43,7 @@ impl MappingRules {
         if rules.is_empty() { Err("there is no rule".to_owned()) } else { Ok(Self(rules)) }
     }
 
-    /// `None` if no rule matches, or if the name would be empty.
+    /// The user name for a subject. `None` if no rule matches, or if the name would be empty.
     pub fn apply(&self, subject: &str) -> Option<String> {
         for rule in &self.0 {
             if rule.matches(subject)? {
@@ -71,7 +71,8 @@ impl Rule {
         Ok(Self::Replace { whole, pattern: compile(pattern)?, replacement, change_case })
     }
 
-    /// `None` if Java's result is unknown, as after too much backtracking. No later rule may apply.
+    /// Whether the rule matches. `None` if Java's result is unknown, as after too much
+    /// backtracking; then no later rule may apply.
     fn matches(&self, subject: &str) -> Option<bool> {
         match self {
             Self::Default => Some(true),

@@ -18,7 +18,7 @@ pub(super) struct TlsOptions {
 }
 
 impl TlsOptions {
-    /// `get` returns the value of a setting, unless it is empty.
+    /// Parses the settings. `get` returns the value of a setting, unless it is empty.
     pub fn new(get: &dyn Fn(&str) -> Option<Secret>) -> Result<Self, String> {
         let input = |setting: &'static str| Some(Input { setting, value: get(setting)? });
         let store = |location, inline: &[&'static str], password, key_password| {
@@ -59,7 +59,7 @@ impl TlsOptions {
     }
 }
 
-/// Prefers AES-128-GCM, which needs the least CPU.
+/// The AWS-LC provider. It prefers AES-128-GCM, which needs the least CPU.
 pub(super) fn provider() -> CryptoProvider {
     let mut provider = aws_lc_rs::default_provider();
     provider.cipher_suites.sort_by_key(|suite| !iana_name(suite).contains("AES_128"));
@@ -70,7 +70,7 @@ fn iana_name(suite: &SupportedCipherSuite) -> String {
     suite.suite().as_str().unwrap_or_default().replace("TLS13_", "TLS_")
 }
 
-/// Older versions may be listed but are never used, as in current JVMs.
+/// The enabled TLS versions. Those before 1.2 may be listed but are never used, as in current JVMs.
 fn versions(names: Option<Secret>) -> Result<Vec<&'static SupportedProtocolVersion>, String> {
     let is_enabled =
         |name| names.as_ref().is_none_or(|names| names.expose().split(',').any(|item| item.trim() == name));

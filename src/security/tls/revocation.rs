@@ -67,7 +67,7 @@ impl Revocations {
         Arc::new(Self { file, loaded: ArcSwap::default(), status })
     }
 
-    /// Returns whether the file has changed. Blocks on it.
+    /// Reads the lists, and returns whether the file has changed. Blocks.
     pub fn load(&self, trusted: &[Certificate]) -> Result<bool, String> {
         let contents = self.file.read()?;
         if contents == self.loaded.load().contents {
@@ -86,7 +86,8 @@ impl Revocations {
         Ok(true)
     }
 
-    /// Returns whether the lists have changed.
+    /// Like `load`, but keeps a failure for the health report. Returns whether the lists have
+    /// changed.
     pub fn reload(&self, trusted: &[Certificate]) -> bool {
         let outcome = self.load(trusted);
         self.status.record(outcome.clone());

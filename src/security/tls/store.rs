@@ -27,7 +27,8 @@ pub(super) struct Input {
 }
 
 impl Input {
-    /// PEM text in a setting for a path must not be printed as a file name.
+    /// The file that the setting names, if any. PEM text in a setting for a path must not be
+    /// printed as a file name.
     fn path(&self) -> Option<&str> {
         Some(self.value.expose()).filter(|value| self.setting.ends_with(".location") && !value.contains(PEM_BEGIN))
     }

@@ -4,7 +4,8 @@
 use x509_parser::asn1_rs::{Any, Tag, ToDer};
 use x509_parser::x509::{AttributeTypeAndValue, X509Name};
 
-/// Other attributes, `emailAddress` included, appear as `OID=#HEX`.
+/// The attributes that have a short name, by OID. Others, `emailAddress` included, appear as
+/// `OID=#HEX`.
 const KEYWORDS: &[(&str, &str)] = &[
     ("2.5.4.3", "CN"),
     ("2.5.4.6", "C"),
@@ -35,7 +36,7 @@ fn attribute(attribute: &AttributeTypeAndValue<'_>) -> String {
     format!("{}=#{hex}", keyword.unwrap_or(&oid))
 }
 
-/// Never lossy: two different names must not become one principal.
+/// Decodes an ASN.1 string. It is never lossy: two different names must not become one principal.
 fn decode(value: &Any<'_>) -> Option<String> {
     match value.tag() {
         Tag::Utf8String | Tag::PrintableString | Tag::Ia5String | Tag::GeneralString => {

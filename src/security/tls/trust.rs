@@ -36,7 +36,8 @@ pub(super) enum Purpose {
 }
 
 impl Purpose {
-    /// Has placeholders, because text from a peer must not reach an operator's shell.
+    /// The `openssl` command that issues such a certificate. It has placeholders, because text from
+    /// a peer must not reach an operator's shell.
     pub fn reissue_command(self) -> String {
         let extension = match self {
             Self::Client => "extendedKeyUsage=clientAuth",
@@ -78,7 +79,7 @@ impl Trust {
         Self { entries, revocations: None, is_system: false }
     }
 
-    /// Leaves out malformed certificates.
+    /// The system's CAs, without malformed certificates.
     pub fn system() -> Self {
         let found = rustls_native_certs::load_native_certs().certs;
         Self { is_system: true, ..Self::new(found.iter().filter_map(|der| Certificate::parse(der)).collect()) }
@@ -88,7 +89,8 @@ impl Trust {
         self.entries.iter().find(|entry| entry.der[..] == der[..])
     }
 
-    /// Java clients present a certificate only if the server names its issuer.
+    /// The issuers that a server announces. Java clients present a certificate only if the server
+    /// names its issuer.
     pub fn issuer_names(&self) -> Vec<DistinguishedName> {
         let name = |entry: &Certificate| {
             let parsed = store::parse(&entry.der).ok()?;
@@ -136,7 +138,8 @@ impl Trust {
         Ok(path)
     }
 
-    /// A path ends at any entry, but the revocation of an entry above that one must count too.
+    /// Extends `path` with its issuers in the truststore. A path ends at any entry, but the
+    /// revocation of an entry above that one must count too.
     fn add_trusted_issuers(&self, path: &mut Vec<CertificateDer<'static>>) {
         while let Some(last) = self.entries.iter().find(|entry| Some(&entry.der) == path.last())
             && !last.names_as_issuer(last)
@@ -207,8 +210,9 @@ impl Trust {
     }
 }
 
-/// RFC 5280, section 6.1.4. AWS-LC ignores the limit of a CA that has its issuer's name, and allows
-/// one more CA above a leaf that has. `below` begins with the leaf.
+/// Whether a CA has more CAs below it than it allows (RFC 5280, section 6.1.4). AWS-LC ignores the
+/// limit of a CA that has its issuer's name, and allows one more CA above a leaf that has. `below`
+/// begins with the leaf.
 fn exceeds_path_length(certificate: &Certificate, below: &[&Certificate]) -> bool {
     let count = below.iter().skip(1).filter(|link| !link.names_as_issuer(link)).count();
     let Ok(parsed) = store::parse(&certificate.der) else { return count > 0 };

@@ -41,7 +41,8 @@ fn report(outcome: Result<VerifiedPath, Refusal>) -> Result<(), Error> {
     result
 }
 
-/// Signatures are checked with the bare key, because rustls cannot parse a version 1 certificate.
+/// The certificate's public key. Signatures are checked with the bare key, because rustls cannot
+/// parse a version 1 certificate.
 fn public_key<'a>(certificate: &'a [u8]) -> Result<SubjectPublicKeyInfoDer<'a>, Error> {
     let parsed = store::parse(certificate).map_err(|_| CertificateError::BadEncoding)?;
     let raw: &'a [u8] = parsed.tbs_certificate.subject_pki.raw;

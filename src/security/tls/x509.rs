@@ -29,7 +29,7 @@ impl<T> Owned<T> {
         succeeded(!pointer.is_null()).then(|| Self(pointer, free))
     }
 
-    /// Refuses trailing bytes.
+    /// Parses DER, and refuses trailing bytes.
     ///
     /// # Safety
     /// `d2i` and `free` are AWS-LC's functions for `T`.
@@ -75,7 +75,7 @@ impl Certificate {
         succeeded(unsafe { lc::X509_check_ca(self.x509.0) == 1 })
     }
 
-    /// Compares only the names.
+    /// Whether this certificate's issuer name is the subject of `other`. Checks no signature.
     pub fn names_as_issuer(&self, other: &Self) -> bool {
         // SAFETY: both objects are alive, and a parsed certificate has both names.
         unsafe {
@@ -83,7 +83,7 @@ impl Certificate {
         }
     }
 
-    /// Null if the algorithm is unknown. The certificate owns the key.
+    /// The public key, or null if its algorithm is unknown. The certificate owns the key.
     fn key(&self) -> *mut lc::EVP_PKEY {
         // SAFETY: the object is alive.
         unsafe { lc::X509_get0_pubkey(self.x509.0) }
@@ -112,7 +112,8 @@ impl Certificate {
         [lc::NID_sha1WithRSAEncryption, lc::NID_sha1WithRSA, lc::NID_ecdsa_with_SHA1].contains(&algorithm)
     }
 
-    /// With `allows_common_name`, the CN counts if the certificate has no alternative DNS name.
+    /// Whether the certificate names `host`. With `allows_common_name`, the CN counts if the
+    /// certificate has no alternative DNS name.
     pub fn is_for_host(&self, host: &ServerName<'_>, allows_common_name: bool) -> bool {
         let flags = if allows_common_name { 0 } else { lc::X509_CHECK_FLAG_NEVER_CHECK_SUBJECT.unsigned_abs() };
         // SAFETY: the object is alive, and the length is that of the slice.
@@ -154,7 +155,7 @@ impl Crl {
         succeeded(!issuer.key().is_null() && unsafe { lc::X509_CRL_verify(self.0.0, issuer.key()) == 1 })
     }
 
-    /// Compares the issuer's name and the serial number.
+    /// Whether the list revokes the certificate, by its issuer's name and serial number.
     pub fn lists(&self, certificate: &Certificate) -> bool {
         let mut entry = null_mut();
         // SAFETY: both objects are alive. The list owns `entry`.
@@ -220,7 +221,8 @@ pub(super) fn validate<'a>(
     }
 }
 
-/// In RFC 5280 and in Java, the dates and unknown extensions of a trusted CA do not count.
+/// The callback that waives some errors of the trust anchor. In RFC 5280 and in Java, the dates and
+/// unknown extensions of a trusted CA do not count.
 unsafe extern "C" fn exempt_anchor(is_ok: c_int, context: *mut lc::X509_STORE_CTX) -> c_int {
     const EXEMPT: [c_int; 3] = [
         lc::X509_V_ERR_UNHANDLED_CRITICAL_EXTENSION,

@@ -1,7 +1,8 @@
 //! Builds dead letters from the source log.
 //!
 //! Each is a batch of its own, so that it keeps its codec and meets `max.message.bytes` alone. Its
-//! timestamp is the time of the copy, so that retention does not count the record's age.
+//! timestamp is the time of the copy, so that retention does not count the record's age. A record
+//! that cannot be copied becomes a *reference*: a dead letter with only headers.
 
 use super::topic::DeadLetterTopic;
 use super::{DeadLetter, DeadLetters, origin};
@@ -61,8 +62,8 @@ impl Copier {
         Ok(result.unwrap_or_else(Ok)?.batches)
     }
 
-    /// `read` returns the batch that spans an offset, or `None` if that is deleted. A batch may
-    /// decompress to `limit` bytes.
+    /// Builds the dead letters of one write. `read` returns the batch that spans an offset, or
+    /// `None` if that is deleted. A batch may decompress to `limit` bytes.
     pub fn pass(
         &self,
         read: impl Fn(i64) -> Result<Option<RecordBatch>, RpcError>,
@@ -165,7 +166,7 @@ impl Copier {
     }
 }
 
-/// **Blocks.**
+/// The batch that spans `offset`, or `None` if that is deleted. **Blocks.**
 fn read_batch(source: &Partition, offset: i64) -> Result<Option<RecordBatch>, RpcError> {
     let failed = |error: RpcError| RpcError::new(error.code, format!("cannot read offset {offset}: {error}"));
     let fetch = ConsumerFetch { offset, current_leader_epoch: -1, last_fetched_epoch: -1, max_bytes: 1 };

@@ -17,7 +17,7 @@ pub(super) const MESSAGE: &str = "__dlq.errors.message";
 pub(super) const TOPIC_ID: &str = "rookery.dlq.topic.id";
 /// Only in a copy: the source record's timestamp, in Unix milliseconds.
 pub(super) const TIMESTAMP: &str = "rookery.dlq.timestamp";
-/// Only in a reference: why the record was not copied.
+/// Only in a dead letter without the record's content: why it was not copied.
 pub(super) const NOT_COPIED: &str = "rookery.dlq.not.copied";
 
 type Header = (Bytes, Option<Bytes>);
@@ -41,7 +41,7 @@ pub struct Origin {
 }
 
 impl Origin {
-    /// The error names the header that is missing or malformed.
+    /// Reads the added headers. The error names the header that is missing or malformed.
     pub fn parse(headers: &[Header]) -> Result<Self, String> {
         let own_headers = headers.iter().rposition(|(name, _)| name == TOPIC).unwrap_or(0);
         let added = &headers[own_headers..];

@@ -1,4 +1,5 @@
-//! Acknowledgements, and the end of a member's session.
+//! Applies acknowledgements and confirms them once their state write, which a `Ticket` names, is
+//! committed. Also releases a member's records at the end of its session.
 
 use super::ShareManager;
 use super::slot::Active;
@@ -15,7 +16,8 @@ use tokio::time::{Instant, timeout_at};
 /// How long a request waits for its commit. The write continues afterwards.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// The sender of an acknowledgement.
+/// The sender of an acknowledgement: a group member, or an HTTP client with the receipt of its
+/// delivery.
 #[derive(Debug, Clone, Copy)]
 pub enum Claimant<'a> {
     Member(&'a str),

@@ -1,4 +1,5 @@
-//! One fetch on one share-partition: reads batches, and locks the records of those that fit.
+//! One fetch on one loaded share-partition (a `Slot`): reads batches, and locks the records of
+//! those that fit.
 
 use super::batches::{Decoded, is_compressed, is_worth_trimming};
 use super::fetch::{Acquired, ShareFetch};
@@ -70,7 +71,8 @@ impl Drop for Acquisition<'_> {
 }
 
 impl<'a> Acquisition<'a> {
-    /// `None` if no record was acquired. An error after the first record is left to the next fetch.
+    /// Acquires the records that fit into `space`. `None` if no record was acquired. An error after
+    /// the first record is left to the next fetch.
     pub async fn run(slot: &'a Slot, request: &ShareFetch<'_>, space: &mut Space) -> Result<Option<Self>, RpcError> {
         let _turn = slot.reader.turn().await;
         let lock_ms = request.lock.map(|lock| i64::try_from(lock.as_millis()).unwrap_or(i64::MAX));
@@ -123,7 +125,8 @@ impl<'a> Acquisition<'a> {
         {
             if let Some(cached) = self.slot.reader.decoded_at(from, self.isolation) {
                 let batch = cached.compressed.as_ref().unwrap_or(&cached.plain);
-                self.take_batch(from, batch, Some(&cached), false, space).await?;
+                let is_hidden = false;
+                self.take_batch(from, batch, Some(&cached), is_hidden, space).await?;
                 continue;
             }
             let chunk = match current.take().filter(|chunk| chunk.batch_at(from).is_some()) {

@@ -1,4 +1,5 @@
-//! Inspection, redrive and metrics. The serde names are a peer format.
+//! Operators' access to the share-partitions of this broker: inspection, metrics, and *redrive*,
+//! which delivers finished records again. The serde names are sent between nodes.
 
 use super::ShareManager;
 use super::acknowledge::Confirmation;
@@ -63,7 +64,8 @@ pub struct Stalled {
 }
 
 impl ShareManager {
-    /// Loads the share-partition if necessary. `GroupIdNotFound` if it has no stored state.
+    /// Describes a share-partition, and loads it if necessary. `GroupIdNotFound` if it has no
+    /// stored state.
     pub async fn inspect(
         &self,
         group: &str,

@@ -16,13 +16,14 @@ pub trait StateBackend: Send + Sync {
     fn load(&self, request: LoadState) -> Reply<'_, LoadedState>;
     /// Returns after the commit. A write that is repeated applies once.
     fn write(&self, request: WriteState) -> Reply<'_, StateMemory>;
-    /// A result for each token: `None` if the coordinator knows a newer one. Writes nothing.
+    /// Checks the fencing tokens that loads have returned. A result for each: `None` if the
+    /// coordinator knows a newer one. Writes nothing.
     fn check(
         &self,
         group: Arc<str>,
         tokens: Vec<(TopicIdPartition, FencingToken)>,
     ) -> Reply<'_, Vec<Option<StateMemory>>>;
-    /// Returns how many records, from the first on, are durable in the dead-letter topic.
+    /// Writes to the dead-letter topic. Returns how many records, from the first on, are durable.
     fn dead_letter(&self, letters: DeadLetters) -> Reply<'_, usize>;
 }
 

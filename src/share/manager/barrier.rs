@@ -1,4 +1,6 @@
-//! Decides whether a share-partition's state is current enough for a request.
+//! Decides whether a share-partition's state is current enough for a request. A *write* or *load*
+//! stores or reads the state at the group coordinator, and a *check* only confirms its fencing
+//! token there.
 //!
 //! The state can be stale in two ways, and nothing notifies the leader reliably of either:
 //!
@@ -20,7 +22,7 @@ use tokio::time::Instant;
 
 /// How often a quiet share-partition is checked, so that a deleted group frees its memory.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
-/// The interval while only HTTP receivers use it: about every tick.
+/// The interval while only HTTP consumers (*receivers*) use it: about every one-second tick.
 const RECEIVER_CHECK_INTERVAL: Duration = Duration::from_millis(900);
 /// The memory of a member's entry and its parked fetch.
 const MEMBER_BYTES: usize = 128;

@@ -1,7 +1,7 @@
 //! Detects a reset, purge or deletion of a group, by having its coordinator check fencing tokens.
 //!
-//! A broker has at most one check in flight for a group, whatever the number of its partitions.
-//! The slots that are added meanwhile share the next.
+//! A broker has at most one check in flight for a group, whatever the number of its partitions. The
+//! slots (loaded share-partitions) that are added meanwhile share the next.
 
 use super::context::Context;
 use super::slot::Slot;

@@ -33,7 +33,8 @@ pub struct ShareManagerParts {
 pub struct Arrival(u64);
 
 impl Arrival {
-    /// An evenly spread number. The plain counter could fall in step with a member's requests.
+    /// An evenly spread number, to choose a fetch's first partition. The plain counter could fall
+    /// in step with a member's requests.
     pub(super) fn scattered(self) -> usize {
         (self.0.wrapping_mul(0x9E37_79B9_7F4A_7C15) >> 40) as usize
     }

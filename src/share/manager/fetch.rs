@@ -17,7 +17,7 @@ use std::time::Duration;
 
 pub struct ShareFetch<'a> {
     pub group: &'a str,
-    /// A receiver gets only uncompressed batches.
+    /// The owner of the locks. An HTTP consumer (a *receiver*) gets only uncompressed batches.
     pub holder: Holder,
     /// Without duplicates, in any order.
     pub partitions: &'a [TopicIdPartition],

@@ -83,7 +83,8 @@ impl ShareManager {
         reading(&group.into(), subscription, &self.context.monitor.first_assignments.lock(), now_ms)
     }
 
-    /// Never returns.
+    /// Measures in rounds, one `__consumer_offsets` partition (*shard*) after another. Never
+    /// returns.
     pub(super) async fn monitor_groups(&self, groups: &GroupCoordinator<ReplicaLog>, router: &ShareRouter) {
         let mut samples = Samples::new();
         loop {

@@ -4,8 +4,8 @@
 //! offset order, and can deliver each once it has read it. A backoff is stored as a wall-clock
 //! time. A load caps its remainder at the maximum backoff, so a wrong clock strands no record.
 //!
-//! A slot lasts through consecutive leader epochs of one broker. If the broker skips an epoch,
-//! another may have led, so it loads the state again.
+//! The loaded state (a *slot*) lasts through consecutive leader epochs of one broker. If the broker
+//! skips an epoch, another may have led, so it loads the state again.
 
 use super::memory::{OUT_OF_MEMORY, out_of_memory};
 use super::slot::{Active, Slot, isolation};
@@ -26,7 +26,7 @@ const RECORDS_MAX: u64 = 1 << 24;
 const INLINE_RECORDS_MAX: u64 = 10_000;
 /// Spaces the loads of a state that does not fit in memory, for each million of its records.
 const REFUSAL_DELAY: Duration = Duration::from_secs(1);
-/// The longest that a search in the bucket delays a load. A group with stored state ignores it.
+/// The longest that a search in tiered storage delays a load. A group with stored state ignores it.
 const BUCKET_SEARCH_WAIT: Duration = Duration::from_secs(5);
 
 /// What a load may create. Each purpose may do more than the one before.
@@ -36,7 +36,7 @@ pub(super) enum Purpose {
     Administration,
     /// Decides where the group starts.
     Member,
-    /// Also creates the group, and by default starts at the earliest offset.
+    /// An HTTP consumer. Also creates the group, and by default starts at the earliest offset.
     Receiver,
 }
 

@@ -6,7 +6,8 @@
 //! | that reads ahead for free keys | its group holds less than half of what is still free |
 //! | any other | its group is below its threshold, which is lowest for the heaviest group |
 //!
-//! Records that it has read are always delivered, which frees their memory.
+//! With key ordering, a key is *free* if no earlier record of it is unfinished. Records that a
+//! share-partition has read are always delivered, which frees their memory.
 
 use super::slot::Slot;
 use crate::partition::SharePartition;

@@ -1,7 +1,8 @@
 //! [`ShareManager`]: runs the share-partitions of the partitions that this broker leads.
 //!
 //! Each share-partition in use has a `Slot` and one task. Requests change its state directly, under
-//! a mutex. The task does all that must outlive a request.
+//! a mutex. The task does all that must outlive a request. A *redrive* delivers finished records
+//! again.
 //!
 //! | file | job |
 //! |---|---|

@@ -1,4 +1,6 @@
-//! A request's wait until one of its partitions has records and has passed the barrier.
+//! A request's wait until one of its partitions has records and has passed the *barrier*: the proof
+//! that its loaded state (its *slot*) is still current. A *receiver* is an HTTP consumer, which is
+//! not a member of the group.
 
 use super::checks::Unchecked;
 use super::context::Arrival;

@@ -1,11 +1,11 @@
-//! Reads the log for one share-partition.
+//! Reads the log for one loaded share-partition (a *slot*).
 //!
 //! Fetches take turns, because concurrent ones would all read the same batches. What came from disk
 //! stays for the next fetches for up to a second, and a decoded batch with undelivered records for
 //! up to ten, in spare response memory. Both are below the high watermark, so only compaction can
 //! outdate them, and a slow consumer may see a compacted record anyway.
 //!
-//! No fetch waits here for the bucket. During a download the slot has no backlog, and its task
+//! No fetch waits here for tiered storage. During a download the slot has no backlog, and its task
 //! wakes a fetch afterwards. Records are acquired only once read, so an outage counts no delivery.
 
 use super::batches::Decoded;
@@ -63,7 +63,8 @@ impl DecodedCache {
         self.bytes -= self.batches.remove(&last_offset).map_or(0, |(decoded, ..)| decoded.bytes());
     }
 
-    /// Fetches pass the batches in offset order, so the one just passed is needed last.
+    /// The batch to evict. Fetches pass the batches in offset order, so the one just passed is
+    /// needed last.
     fn victim(&self, offset: i64) -> Option<i64> {
         self.batches.range(..offset).next_back().or(self.batches.first_key_value()).map(|(last, _)| *last)
     }
@@ -121,7 +122,7 @@ impl Reader {
         self.turn.acquire().await.expect("the semaphore is never closed")
     }
 
-    /// Called at each tick of the slot.
+    /// Drops the cached reads, and periodically the decoded batches. Called once a second.
     pub fn expire_cache(&self) {
         *self.cache.lock() = Cache::default();
         let mut decoded = self.decoded.lock();

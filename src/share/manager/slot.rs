@@ -79,7 +79,7 @@ pub(super) struct Active {
     pub barrier: Barrier,
     /// As of the last write or check.
     pub coordinator_memory: StateMemory,
-    /// The requests that wait for a commit.
+    /// The requests that wait for a commit, each with the ticket that names its state write.
     pub commits: Vec<(Ticket, oneshot::Sender<()>)>,
     /// When the write in flight began.
     pub writing_since: Option<Instant>,
@@ -262,7 +262,8 @@ impl Slot {
         }
     }
 
-    /// Adds this slot to `unchecked`, unless a check is on its way for a request that `arrived`.
+    /// Adds this slot to `unchecked`, whose fencing tokens the coordinator will confirm, unless a
+    /// check that covers a request at `arrived` is on its way.
     pub fn request_check(self: &Arc<Self>, active: &mut Active, arrived: Arrival, unchecked: &mut Unchecked) {
         if active.barrier.request_check(arrived) {
             unchecked.insert((self.key.partition, active.token), Arc::downgrade(self));

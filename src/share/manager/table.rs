@@ -1,4 +1,4 @@
-//! The slots of one broker, by group and partition.
+//! The loaded share-partitions (*slots*) of one broker, by group and partition.
 
 use super::checks::{Checks, Unchecked};
 use super::context::{Context, PolicyCache};

@@ -1,5 +1,6 @@
-//! The task of one slot. It loads the state, then runs the loops for state writes, timers, dead
-//! letters, downloads and the high watermark. The first error of any loop closes the slot.
+//! The task of one loaded share-partition (a *slot*). It loads the state, then runs the loops for
+//! state writes, timers, dead letters, downloads and the high watermark. The first error of any
+//! loop closes the slot.
 
 use super::admin::count_records;
 use super::backend::Reply;
@@ -168,7 +169,8 @@ async fn run_timers(table: &Table, slot: &Slot) -> Ended {
     }
 }
 
-/// Fails if the slot must be unloaded.
+/// Expires caches, updates metrics and starts a due check of the fencing token. Fails if the slot
+/// must be unloaded.
 fn tick(table: &Table, slot: &Slot) -> Result<(), RpcError> {
     slot.current_epoch()?;
     slot.reader.expire_cache();

@@ -15,7 +15,7 @@ pub(super) struct Waiter {
 #[derive(Default)]
 pub(super) struct Waiters {
     for_records: BTreeMap<Arrival, Arc<Notify>>,
-    /// For the load or the barrier.
+    /// Wait for the state to be loaded, or to be confirmed as current.
     for_coordinator: BTreeMap<Arrival, Arc<Notify>>,
 }
 

@@ -1,4 +1,7 @@
 //! Ends and renews locks: acknowledgements, and the end of a share session.
+//!
+//! A `Claim` identifies the sender's locks: by member id, or by the *receipt* of an HTTP delivery.
+//! A `Ticket` names the state write that makes a change durable.
 
 use super::locks::Lock;
 use super::records::{Outcome, Record, State};

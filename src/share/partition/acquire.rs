@@ -36,7 +36,8 @@ impl Fetch {
         self.count
     }
 
-    /// The number for [`Claim::Receipt`]. It stays valid when a lock is renewed.
+    /// Identifies this fetch's locks in the receipts of an HTTP consumer ([`Claim::Receipt`]). It
+    /// stays valid when a lock is renewed.
     pub fn acquisition(&self) -> u64 {
         self.acquisition
     }

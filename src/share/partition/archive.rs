@@ -1,4 +1,5 @@
-//! Records on their way to the dead-letter topic, and their return by redrive.
+//! Records on their way to the dead-letter topic, and *redrive*, which delivers a finished record
+//! again.
 
 use super::records::{Outcome, Record, State};
 use super::{DeadLetter, REASON_BYTES_MAX, ReviveError, SharePartition, Ticket};
@@ -30,7 +31,7 @@ impl SharePartition {
     }
 
     /// Makes a finished record unfinished, with a delivery count of 0. Also returns whether it was
-    /// finished. Either result holds once the ticket is committed.
+    /// finished. Either result holds once the state write that the ticket names is committed.
     pub fn revive(&mut self, offset: i64) -> Result<(Ticket, bool), ReviveError> {
         if offset < self.log_start {
             return Err(ReviveError::Deleted);

@@ -1,4 +1,5 @@
-//! A few hundred neighbouring records, packed into rows of one width.
+//! The delivery state of a few hundred neighbouring records of a share-partition, packed into rows
+//! of one width.
 //!
 //! Each field is stored as its distance from a base, in as few bytes as the block's values need. A
 //! field that no record uses takes none, so a delayed record takes about 7 bytes. A value that does

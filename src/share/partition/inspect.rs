@@ -1,4 +1,5 @@
-//! Describes a share-partition for metrics and `rookery why`. The serde names are a peer format.
+//! Describes a share-partition for metrics and `rookery why`. The serde names are sent between
+//! nodes.
 //!
 //! Only hashes of keys are in memory. To name a key, read the record at the reported offset.
 

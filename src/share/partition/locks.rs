@@ -10,7 +10,7 @@ use std::ops::RangeInclusive;
 /// One entry, with B-tree nodes at their minimum occupancy.
 const LOCK_BYTES: usize = 152;
 
-/// Times are on the monotonic clock.
+/// The lock on one record. Times are on the monotonic clock.
 #[derive(Clone, Debug)]
 pub(super) struct Lock {
     pub holder: Holder,

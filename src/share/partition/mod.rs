@@ -4,7 +4,8 @@
 //! writes that it emits, and discards it if a write fails or its outcome is unknown.
 //!
 //! Only unfinished records below the *end offset* have an entry. Every other offset below the end
-//! is finished, so a slow record costs one entry and does not hold back the records after it.
+//! is finished, so a slow record costs one entry and does not hold back the records after it. An
+//! operator's *redrive* makes a finished record unfinished again.
 //!
 //! | from | event | to |
 //! |---|---|---|

@@ -1,4 +1,5 @@
-//! Learns from the log which records exist, and their keys and delays.
+//! Updates a share-partition from the log's batches: which records exist, and their keys and
+//! delays. Keys are not stored, so after a load they are *restored* by reading the log again.
 
 use super::records::{Outcome, Record, State};
 use super::{DUE_MALFORMED, DUE_MS_MAX, LogBatch, Now, RecordInfo, SharePartition};
@@ -71,8 +72,8 @@ impl SharePartition {
         self.records.starting_at(self.unkeyed_from?.max(self.log_start)).next().map(|(offset, _)| offset)
     }
 
-    /// The memory limit does not apply while all records wait and one is due: no delivery would
-    /// free memory before a delay ends.
+    /// Whether more keys may be read. The memory limit does not apply while all records wait and
+    /// one is due: no delivery would free memory before a delay ends.
     pub(super) fn can_restore_keys(&self) -> bool {
         let counts = self.counts();
         let waiting = counts.blocked + counts.delayed + counts.backing_off + counts.archiving;
@@ -121,7 +122,8 @@ impl SharePartition {
         }
     }
 
-    /// Keys are restored in offset order, so a record can be delivered as soon as its own is known.
+    /// Sets the keys of the records in `offsets`. Keys are restored in offset order, so a record
+    /// can be delivered as soon as its own is known.
     fn restore_keys(&mut self, offsets: Range<i64>, decoded: &[RecordInfo]) {
         self.unkeyed_from = Some(offsets.end);
         self.change_each(offsets, |this, offset, mut record| {
@@ -162,7 +164,7 @@ impl SharePartition {
         }
     }
 
-    /// Returns `false` if a limit is reached.
+    /// Adds one record and moves the end offset past it. Returns `false` if a limit is reached.
     fn admit_record(&mut self, batch: &LogBatch<'_>, info: RecordInfo, due_ms: i64, now: Now) -> bool {
         if !self.can_admit() {
             return false;

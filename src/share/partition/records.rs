@@ -1,4 +1,5 @@
-//! The table of unfinished records, and the indexes that spare requests from scanning it.
+//! The table of a share-partition's unfinished records, and the indexes that spare requests from
+//! scanning it.
 //!
 //! Records are packed into [`Block`]s, which split and merge like the leaves of a B-tree. Except
 //! for keys, the indexes list blocks and not records, so a lookup scans one block.
@@ -67,7 +68,8 @@ impl Record {
     pub const NEW: Self =
         Self { state: State::Available, delivery_count: 0, redriven: false, key: None, due_ms: 0, retry_ms: i64::MIN };
 
-    /// The remaining backoff is capped, because the previous leader's clock may have been wrong.
+    /// Builds a record from its stored form. The remaining backoff is capped, because the previous
+    /// leader's clock may have been wrong.
     pub fn restore(stored: Unfinished, max_backoff_ms: i64, now: Now) -> Self {
         let Unfinished { delivery_count, due_unix_ms: due_ms, redriven, .. } = stored;
         let mut record = Self { delivery_count, due_ms, redriven, ..Self::NEW };

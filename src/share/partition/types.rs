@@ -1,4 +1,4 @@
-//! The inputs and outputs of a share-partition. The serde names are a peer format.
+//! The inputs and outputs of a share-partition. The serde names are sent between nodes.
 
 use rookery_api::parse_rfc3339;
 use rookery_base::DELIVER_AT_HEADER;
@@ -42,7 +42,8 @@ impl Now {
 pub enum Holder {
     /// A member of the group, by member id.
     Member(Arc<str>),
-    /// An HTTP receiver. Its name is only a label: it acknowledges by receipt.
+    /// A consumer over HTTP. Its name is only a label: it acknowledges with the *receipt* that came
+    /// with the record.
     Receiver(Arc<str>),
 }
 
@@ -79,7 +80,7 @@ pub(crate) struct RecordInfo {
 }
 
 impl RecordInfo {
-    /// Of several headers with one name, the last counts.
+    /// Reads the ordering key and the delay. Of several headers with one name, the last counts.
     pub fn new<'h>(
         offset: i64,
         key: Option<&[u8]>,

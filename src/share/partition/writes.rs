@@ -1,4 +1,5 @@
-//! Collects changes into state writes, and completes transitions when a write commits.
+//! Collects a share-partition's changes into state writes for the group coordinator, and completes
+//! transitions when a write commits.
 //!
 //! One write is in flight at a time. The changes made meanwhile form the next one.
 
@@ -74,7 +75,7 @@ impl Writes {
 }
 
 impl SharePartition {
-    /// Ensures that a write starts after this call, even an empty one.
+    /// Ensures that a write starts after this call, even an empty one. The ticket names it.
     pub fn request_write(&mut self) -> Ticket {
         self.writes.is_requested = true;
         Ticket(self.writes.started + 1)

@@ -50,8 +50,8 @@ impl LocalBroker {
         Ok(())
     }
 
-    /// Checks that the group's [`DeadLetterOwner`] could copy the records itself. Without an owner,
-    /// checks the readers of the dead-letter topic.
+    /// Checks that the user who configured the dead letters ([`DeadLetterOwner`]) could copy the
+    /// records itself. Without an owner, checks the readers of the dead-letter topic.
     pub(crate) async fn authorize_dead_letters(&self, letters: &DeadLetters, source: &str) -> Result<(), RpcError> {
         let image = self.broker.image();
         let Some(authorizer) = self.authorizer(&image).filter(|authorizer| authorizer.is_enforcing()) else {

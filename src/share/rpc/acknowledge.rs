@@ -1,4 +1,5 @@
-//! Acknowledgements by receipt.
+//! Sends the acknowledgements of HTTP consumers (*receivers*) to the partition leaders. Each has a
+//! *receipt*, which names one delivery of one record.
 //!
 //! They are sent once. A repeat of one that was applied would be refused as stale, which the
 //! receiver would read as "not applied".

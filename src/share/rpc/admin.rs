@@ -1,4 +1,5 @@
-//! Operators' calls for lag, inspection, redrive, purging and health.
+//! Operators' calls between nodes for share groups: lag, inspection, purging, health, and
+//! *redrive*, which delivers finished records again.
 
 use super::router::by_leader;
 use super::{Call, LocalBroker, RpcError, ShareRouter, Target, Traffic, kind};

@@ -1,4 +1,6 @@
-//! The calls of the backlog monitor. They read logs, and load no share-partition.
+//! The calls with which a coordinator has the partition leaders measure the age and size of a
+//! group's *backlog*: its unfinished or unread records. They read logs, and load no
+//! share-partition.
 
 use super::admin::LOOKUP_TIMEOUT;
 use super::oldest::{Oldest, Search};
@@ -15,7 +17,7 @@ use std::time::Duration;
 use tokio::time::{Instant, timeout};
 
 const PROBES_PER_CALL: usize = 256;
-/// How long a call waits for the bucket, and then for the disk. Later calls find the rest.
+/// How long a call waits for tiered storage, and then for the disk. Later calls find the rest.
 const DOWNLOAD_WAIT: Duration = Duration::from_secs(1);
 const READ_WAIT: Duration = Duration::from_secs(2);
 /// A leader refuses calls while those of other coordinators hold its memory.
@@ -236,7 +238,7 @@ fn bytes_from(replica: &Partition, offset: i64) -> Option<u64> {
     Some((pointer.bytes as f64 * share.min(1.0)) as u64 + replica.log().bytes_from(pointer.end).ok()?)
 }
 
-/// **Blocks.**
+/// Builds the sample from the result of a search. **Blocks.**
 fn sample(search: &Search, reader: ReaderKind, retention_ms: i64, retention_bytes: i64) -> Option<LogSample> {
     let Search { log_start, high_watermark, oldest, cost, .. } = *search;
     let (timestamp, bytes) = match oldest {

@@ -1,5 +1,6 @@
 //! All calls between nodes for share groups. Every node has a [`ShareRouter`], also a dedicated
-//! controller. It finds the target in the metadata, and serves a call to itself without encoding.
+//! controller. It finds the target in the metadata, and serves a call to itself without encoding. A
+//! *queue* is a share group, and a *receive* is a fetch over HTTP, without a share session.
 //!
 //! | file | calls | target |
 //! |---|---|---|

@@ -1,4 +1,5 @@
-//! The partition leader's search for the first record of a backlog, in either tier.
+//! The partition leader's search for a group's first unread or unfinished record (the start of its
+//! *backlog*), in the local log or in tiered storage (the *bucket*).
 //!
 //! | state | becomes | when |
 //! |---|---|---|

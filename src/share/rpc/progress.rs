@@ -1,6 +1,8 @@
-//! A partition leader's request for the progress of a queue, at which retention by time stops.
+//! Gets the start offsets of a queue (a share group) for a partition leader, whose retention by
+//! time stops at them.
 //!
-//! It is DescribeShareGroupOffsets in an envelope, which the coordinators of every release serve.
+//! The request is DescribeShareGroupOffsets, relayed over the peer port (in an *envelope*), which
+//! the coordinators of every release serve.
 
 use super::{ShareRouter, Target};
 use futures_util::future::BoxFuture;

@@ -85,7 +85,8 @@ impl ShareRouter {
         lags
     }
 
-    /// Empty if the coordinator does not respond, so that every committed offset counts.
+    /// Requests the group's topics from its coordinator. Empty if that does not respond, so that
+    /// every committed offset counts.
     async fn reading(&self, group: &str) -> Reading {
         if !self.metadata.image().features.is_finalized(FeatureLevel::METADATA_9) {
             return Reading::default();

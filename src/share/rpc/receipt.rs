@@ -1,4 +1,5 @@
-//! [`Receipt`]: names one delivery of one record to a receiver that has no share session.
+//! [`Receipt`]: names one delivery of one record to an HTTP consumer, which has no share session
+//! and acknowledges with it.
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;

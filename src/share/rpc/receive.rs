@@ -1,4 +1,5 @@
-//! A long poll over the partitions of several leaders, for receivers that have no share session.
+//! A *receive*: the long poll of an HTTP consumer, which has no share session, over the partitions
+//! of several leaders.
 //!
 //! 1. Try to acquire at one leader, a different one each time, so that no backlog starves another.
 //! 2. Check the other leaders together, and try each one that has records.

@@ -1,4 +1,5 @@
-//! [`ShareRouter`]: finds the target of a call, sends the call, and follows a target that moves.
+//! [`ShareRouter`]: finds the node that serves a share group call, sends the call, and follows a
+//! target that moves.
 
 use super::watch::Watches;
 use super::{Call, LocalBroker, ReaderKind, RpcError, Samples, Traffic};

@@ -1,4 +1,4 @@
-//! Serves the calls of other nodes, within the memory of each class of traffic.
+//! Serves the share group calls of other nodes, within the memory of each class of traffic.
 
 use super::acknowledge::Acknowledge;
 use super::admin::{EndOffsets, Inspect, ListStalled, Purge, Revive};

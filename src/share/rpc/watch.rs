@@ -1,4 +1,5 @@
-//! Waits until a leader has records, without acquiring any.
+//! Lets an HTTP consumer's long poll (a *receive*) wait until a leader has records, without
+//! acquiring any.
 //!
 //! A peer call cannot be cancelled, and a receive abandons its waits at all leaders but one. So the
 //! receivers of a node share one call for the same partitions, and a call is short. Only one of

@@ -101,7 +101,8 @@ impl ShareSessions {
         if update.epoch == INITIAL_EPOCH {
             // The client has lost that connection, perhaps with a response that held records.
             if table.sessions.get(key).is_some_and(|old| old.connection != update.connection) {
-                self.end(&mut table, key, false);
+                let orderly = false;
+                self.end(&mut table, key, orderly);
             }
             table.remove(key);
             let holder = Holder::of_id(&key.group);
@@ -130,7 +131,8 @@ impl ShareSessions {
         // One session must leave memory for the others.
         if bytes > self.bytes_max / 2 || bytes > old_bytes && is_full {
             memory::was_spent("share_groups");
-            self.end(&mut table, key, false);
+            let orderly = false;
+            self.end(&mut table, key, orderly);
             return Err(ErrorCode::ShareSessionLimitReached);
         }
         Ok(fetch)
@@ -148,7 +150,8 @@ impl ShareSessions {
 
     /// Ends a session at its member's request.
     pub fn close(&self, key: &SessionKey) {
-        self.end(&mut self.table.lock(), key, true);
+        let orderly = true;
+        self.end(&mut self.table.lock(), key, orderly);
     }
 
     /// Ends the sessions that the connection opened.
@@ -157,7 +160,8 @@ impl ShareSessions {
         let following = table.by_connection.range((connection, SessionKey::default())..);
         let keys: Vec<_> = following.take_while(|(id, _)| *id == connection).map(|(_, key)| key.clone()).collect();
         for key in keys {
-            self.end(&mut table, &key, false);
+            let orderly = false;
+            self.end(&mut table, &key, orderly);
         }
     }
 
@@ -194,7 +198,8 @@ impl SessionTable {
         }
     }
 
-    /// Counts the new size of a session, and returns the bytes of all sessions of its holder.
+    /// Counts the new size of a session, and returns the bytes of all sessions of its `holder`: the
+    /// groups whose ids differ only in numbers or random words.
     fn resize(&mut self, holder: &Holder, old_bytes: usize, new_bytes: usize) -> usize {
         self.bytes = self.bytes - old_bytes + new_bytes;
         self.bytes_by_holder.replace(holder, old_bytes, new_bytes);

@@ -2,7 +2,8 @@
 //!
 //! Commits and readers never wait here. Background work runs in steps, and waits for its
 //! [turn](IoBudget::turn) before each, while it holds no lock. The store charges each read and
-//! write to the [class](IoClass::run) of the calling thread. `pacer` has the rules.
+//! write to the [class](IoClass::run) of the calling thread. `pacer` has the rules. *Reclaim* frees
+//! the space of deleted records, and *scrub* verifies stored batches.
 //!
 //! An operator's limits, such as `log.cleaner.io.max.bytes.per.second`, apply in addition. Index
 //! flushes and file deletions have deadlines, and set their own rates (`flush_pace`, `trash`).

@@ -1,4 +1,5 @@
-//! The compatibility rules for `allOf`, `anyOf`, `oneOf`, `not` and `if`.
+//! The compatibility rules for `allOf`, `anyOf`, `oneOf`, `not` and `if`. `Written` is a set of
+//! values that the writer allows, and `Findings` are the incompatibilities.
 
 use super::finding::{Findings, Rule};
 use super::{Check, Union, Written};

@@ -1,4 +1,5 @@
-//! The rules that a change can break, and their messages.
+//! The compatibility rules that a change of a JSON Schema can break, and their messages. A
+//! *finding* is one broken rule at one path.
 
 use crate::Incompatibility;
 use crate::error::excerpt;

@@ -1,5 +1,6 @@
 //! The compatibility rules for objects. A content model is *open* if undeclared properties may have
-//! any value, *closed* if there may be none, and otherwise *partially open*.
+//! any value, *closed* if there may be none, and otherwise *partially open*. `Written` is a set of
+//! values that the writer allows, and `Findings` are the incompatibilities.
 
 use std::collections::BTreeSet;
 

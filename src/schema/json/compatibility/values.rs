@@ -1,4 +1,5 @@
-//! The compatibility rules for types, enums, bounds and arrays.
+//! The compatibility rules for types, enums, bounds and arrays. `Written` is a set of values that
+//! the writer allows, and `Findings` are the incompatibilities.
 
 use super::finding::{Findings, Rule};
 use super::{Check, DEPTH, Written};
@@ -29,7 +30,8 @@ impl<'a> Check<'a> {
         Some(values.filter(|json| written.parts.iter().all(|id| allows(*id, *json))).collect())
     }
 
-    /// Validates each of the writer's values. `None` without a list, or if a result is a guess.
+    /// Validates each of the writer's values. `None` without a list, or if a result depends on
+    /// something unchecked.
     pub(super) fn enumerated(&mut self, id: NodeId, written: &Written) -> Option<Findings> {
         let mut findings = Findings::default();
         for json in self.values(written)? {

@@ -1,7 +1,7 @@
 //! The console's login through an OpenID Connect provider: the authorization code flow (OpenID
 //! Connect Core 1.0, section 3.1) with PKCE (RFC 7636).
 //!
-//! 1. [`OidcClient::start`] returns a random secret, the attempt, and the provider's login URL.
+//! 1. [`OidcClient::start`] returns a random secret (the *attempt*) and the provider's login URL.
 //!    The state, the nonce and the PKCE verifier are derived from the attempt.
 //! 2. The browser tab keeps the attempt, visits the URL, and returns with a code and the state.
 //! 3. [`OidcClient::finish`] takes all three, redeems the code and verifies the ID token.
@@ -50,7 +50,7 @@ const QUEUES: usize = 1024;
 /// Shorter than the time that an HTTP connection has to log in.
 const EXCHANGE_TIMEOUT: Duration = Duration::from_secs(7);
 
-/// The reasons are for the log, and contain no secret.
+/// A failed login. The reasons are for the log, and contain no secret.
 #[derive(Debug)]
 pub enum OidcError {
     Refused(String),
@@ -164,7 +164,7 @@ impl OidcClient {
         Ok((attempt.into(), format!("{endpoint}{separator}{query}")))
     }
 
-    /// The identity expires with the ID token.
+    /// Completes a login (step 3). The identity expires with the ID token.
     pub async fn finish(&self, callback: &Callback<'_>) -> Result<Identity, OidcError> {
         require(callback.state == derive(callback.attempt, "state"), "the state belongs to another login")?;
         let deadline = Instant::now() + EXCHANGE_TIMEOUT;
@@ -223,13 +223,13 @@ impl OidcClient {
         text(name).filter(|_| name != "email" || is_verified).map(str::to_owned)
     }
 
-    /// `None` if the groups claim is set, and `claims` lack it.
+    /// The user's groups. `None` if the groups claim is set, and `claims` lack it.
     fn groups_in(&self, claims: &Map<String, Value>) -> Result<Option<UserGroups>, AuthError> {
         self.verifier.groups.as_ref().map_or(Ok(Some(UserGroups::NONE)), |claim| claim.find(claims))
     }
 
-    /// Empty if the provider has no such endpoint. `None` if it refuses the request, or does not
-    /// describe the same user (section 5.3.2).
+    /// The claims from the UserInfo endpoint. Empty if the provider has no such endpoint. `None` if
+    /// it refuses the request, or does not describe the same user (section 5.3.2).
     async fn user_info(&self, access_token: &Secret, id: &Claims) -> Result<Option<Map<String, Value>>, String> {
         let provider = self.verifier.keys.provider().await;
         let Some(endpoint) = provider.and_then(|it| it.userinfo_endpoint.clone()) else { return Ok(Some(Map::new())) };
@@ -252,8 +252,9 @@ impl OidcClient {
         })
     }
 
-    /// `None` unless the provider has signed the token for the same user. It came with the ID
-    /// token, so its audience, which is some other service, does not matter.
+    /// The claims of the access token. `None` unless the provider has signed the token for the same
+    /// user. It came with the ID token, so its audience, which is some other service, does not
+    /// matter.
     async fn access_claims(&self, access_token: &Secret, id: &Claims) -> Option<Map<String, Value>> {
         let keys = self.verifier.keys_for(access_token.expose()).await.ok()?;
         let claims = self.verifier.claims_for_any_audience(access_token.expose(), &keys).ok()?;
