@@ -1,8 +1,10 @@
-//! Follows the running moves: their progress, their rate, and whether to cancel them.
+//! Follows the balancer's running moves (reassignments): their progress, their rate, and whether to
+//! cancel them. A *copy* is one new replica of a move, which its *receiver* fetches.
 //!
 //! A receiving broker copies at a fraction of the configured rate. The fraction halves after each
-//! poll in which a broker of one of its moves is strained, and otherwise grows by an eighth. The
-//! partitions' produce rate comes on top, so that a busy partition catches up too.
+//! poll in which a broker of one of its moves reports strain (slower produces or a shrunken ISR),
+//! and otherwise grows by an eighth. The partitions' produce rate comes on top, so that a busy
+//! partition catches up too.
 //!
 //! A receiver keeps the full rate while it repairs a partition that has one in-sync replica left,
 //! or fewer than `min.insync.replicas`.
@@ -67,7 +69,8 @@ impl Copies {
         self.running.len()
     }
 
-    /// Adopts the moves that run according to the image, including those of an earlier controller.
+    /// Adopts the running moves from their `marks`, their records in the metadata log, including
+    /// those of an earlier controller.
     pub fn follow(&mut self, image: &MetadataImage, marks: Vec<(TopicIdPartition, MoveMark)>, now: Duration) {
         let mut before = std::mem::take(&mut self.running);
         for (id, mark) in marks {

@@ -2,6 +2,9 @@
 //!
 //! The caller repeats three steps: [`Engine::observe`] the newest image; if [`Engine::due_polls`]
 //! returns any, send them and [`Engine::record`] the reports; submit the [`Engine::commands`].
+//!
+//! A *move* is a reassignment, and its *mark* is its record in the metadata log. A *poll* requests
+//! a broker's load report. An *obstacle* is a reason why a plan does not reach a goal.
 
 use super::admission::{Admission, Candidate, receivers};
 use super::config::Config;
@@ -212,9 +215,9 @@ impl Engine {
             Agenda { moves, obstacles: plan.obstacles, advised, overridden, is_current: true, is_over_budget: false };
     }
 
-    /// A round visits every partition, so a large cluster has fewer rounds while only its load can
-    /// make a move necessary: no move is planned or running, no delay is counting down, and no disk
-    /// nears its limit.
+    /// The number of intervals until the next plan. Planning visits every partition, so a large
+    /// cluster plans less often while only its load can make a move necessary: no move is planned
+    /// or running, no delay is counting down, and no disk nears its limit.
     fn intervals_after(&self, plan: &Plan, conditions: &Conditions) -> u32 {
         let used_max = f64::from(self.config.planner.disk_limit_percent) / 100.0 * DISK_NEAR_LIMIT;
         let has_room = |disk: &DiskLoad| disk.free_bytes as f64 >= disk.capacity_bytes as f64 * (1.0 - used_max);

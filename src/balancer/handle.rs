@@ -99,7 +99,8 @@ impl Balancer {
         self.0.reporter.get_or_init(|| Reporter::new(replicas, space));
     }
 
-    /// Reflects the metadata that this node has, unless the balancer is busy with a long plan.
+    /// The active balancer's status. It reflects this node's metadata, unless the balancer is busy
+    /// with a long plan.
     pub async fn status(&self) -> Result<Status, BalancerError> {
         self.call_controller(kind::BALANCER_STATUS, to_bytes(&self.0.metadata.image().offset), STATUS_TIMEOUT).await
     }
@@ -119,7 +120,8 @@ impl Balancer {
         self.stop_check(BalancerCommand::CanStop { broker, lagging_voters }).await
     }
 
-    /// Maintenance has begun if `force` is set or the returned check is safe.
+    /// Puts `broker` into maintenance if `force` is set or the returned check says that it can
+    /// stop.
     pub async fn begin_maintenance(
         &self,
         broker: NodeId,

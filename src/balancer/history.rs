@@ -1,4 +1,5 @@
-//! What has changed in the metadata and when, on this controller's monotonic clock.
+//! Records when brokers went down or returned and when partitions were reassigned, on this
+//! controller's monotonic clock. The balancer's delays and cooldowns count from these times.
 
 use super::config::Config;
 use super::planner::Conditions;

@@ -1,4 +1,5 @@
-//! The balancer: rebuilds the replicas of failed brokers and evens out load.
+//! The balancer: rebuilds the replicas of failed brokers and evens out load. It does so with
+//! *moves*, which are partition reassignments. A *copy* is one new replica of a move.
 //!
 //! It runs on the active controller's node, on the data runtime, and changes the cluster only
 //! through [`rookery_raft::controller::balancer_control`]. `docs/internals/balancer.md` has the

@@ -1,4 +1,5 @@
-//! Averages the leaders' reports per partition, so that a rate survives a change of leader.
+//! The balancer's view of the load. It averages the leaders' reports per partition, so that a rate
+//! survives a change of leader.
 
 use super::planner::{ClusterLoad, PartitionLoad};
 use super::report::Report;
@@ -23,7 +24,8 @@ struct Samples {
 }
 
 impl LoadTracker {
-    /// A partition without a report keeps its last values.
+    /// Blends the reports into averages over `window`. A partition without a report keeps its last
+    /// values.
     pub fn update(&mut self, image: &MetadataImage, reports: &BTreeMap<NodeId, Report>, window: Duration) {
         self.cluster.disks = reports.iter().map(|(broker, report)| (*broker, report.disk)).collect();
         for sample in reports.values().flat_map(|report| &report.partitions) {

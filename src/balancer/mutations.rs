@@ -1,4 +1,5 @@
-//! The simulations that `mutations.tsv` names.
+//! Checks that the balancer's simulations catch each mutation (a deliberate bug that a test can
+//! switch on) that `mutations.tsv` lists for them.
 
 use rookery_testing::mutations::{Simulation, check};
 

@@ -1,7 +1,8 @@
-//! The controller's load poll, and a broker's report. A broker has no timer for it.
+//! The balancer's load poll, and the report with which a broker responds. A broker reports only
+//! when it is polled.
 //!
 //! A broker reports strain if one of its ISRs has lost an active follower, or if its mean produce
-//! latency is both 50% and 2 ms above the level before the moves.
+//! latency is both 50% and 2 ms above the level before the balancer's moves (reassignments).
 
 use super::planner::DiskLoad;
 use parking_lot::Mutex;
@@ -48,7 +49,8 @@ impl Reporter {
         Self { replicas, space, state: Mutex::default() }
     }
 
-    /// **Blocks**: it takes the lock of every log.
+    /// Applies the poll's copy rate and measures the load. **Blocks**: it takes the lock of every
+    /// log.
     pub fn report(&self, poll: Poll) -> Report {
         let (capacity, strain) = &mut *self.state.lock();
         self.replicas.set_balancer_rate(poll.bytes_per_second);

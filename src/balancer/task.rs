@@ -147,7 +147,8 @@ impl Task {
 
     async fn dry_run(&self, what_if: WhatIf, responder: oneshot::Sender<Plan>) -> Option<()> {
         if !responder.is_closed() {
-            self.poll(self.compute(|engine, _| engine.polls(true)).await?).await?;
+            let is_full = true;
+            self.poll(self.compute(move |engine, _| engine.polls(is_full)).await?).await?;
             let _ = responder.send(self.compute(move |engine, now| engine.dry_run(&what_if, now)).await?);
         }
         Some(())

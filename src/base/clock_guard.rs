@@ -1,8 +1,8 @@
 //! [`ClockGuard`]: whether a node may delete data by its wall clock (invariants 11 and 16).
 //!
 //! Each node has one, in its [`Stalls`](crate::stalls::Stalls). The node's clock monitor feeds it
-//! with the clocks of its peers. A clock is represented by its *offset*, the wall time minus this
-//! node's monotonic time, which changes only when the clock jumps.
+//! with the clocks of its peers, the *witnesses*. A clock is represented by its *offset*, the wall
+//! time minus this node's monotonic time, which changes only when the clock jumps.
 //!
 //! | observation | effect |
 //! |---|---|
@@ -66,7 +66,7 @@ pub struct Witnesses {
     pub offsets: Vec<Option<i64>>,
 }
 
-/// Why the clock is not trusted. Prints as a finding with its remedy.
+/// Why the clock is not trusted. Prints as a message for the operator, with the remedy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Doubt {
     Unconfirmed,
@@ -125,8 +125,8 @@ impl ClockGuard {
         is_trusted || planted!(TrustOwnClock)
     }
 
-    /// `now_ms`, or the confirmed time if the clock has fallen behind it. Data that is stamped with
-    /// too early a time would expire as soon as the clock is right again.
+    /// `now_ms`, or the confirmed time if the clock has fallen behind it. Data that gets too early
+    /// a timestamp would expire as soon as the clock is right again.
     pub fn not_behind(&self, now_ms: i64) -> i64 {
         let floor = self.0.floor.load(Ordering::Relaxed);
         if floor == NO_FLOOR || planted!(TrustOwnClock) {

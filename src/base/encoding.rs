@@ -46,7 +46,7 @@ pub fn read(input: impl Read, bytes_max: u64) -> Result<String, String> {
     }
 }
 
-/// The result has no byte-order mark, and its lines end in `\n`.
+/// Decodes UTF-8, UTF-16 or UTF-32. The result has no byte-order mark, and its lines end in `\n`.
 pub fn decode(bytes: &[u8]) -> Result<String, String> {
     let text = match bytes {
         [0xFF, 0xFE, 0, 0, ..] => utf32(bytes, u32::from_le_bytes),

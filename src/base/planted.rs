@@ -1,5 +1,7 @@
 //! Mutations: deliberate bugs that show whether the tests would notice them. As in
 //! `rookery_raft::planted`, production code checks `planted!(Name)`, which is `false` in releases.
+//! A test *plants* a mutation to switch it on. The module that checks a mutation explains its
+//! terms.
 
 /// `true` while the named [`Mistake`](crate::planted::Mistake) is planted on this thread.
 #[cfg(any(test, feature = "testing"))]
@@ -65,7 +67,7 @@ mod switch {
         CleanAboveRemoteEnd,
         /// Local retention deletes records that are not uploaded.
         OffloadBeforeUpload,
-        /// The sweep keeps only the objects of the current pointers.
+        /// The sweep keeps only the objects that the partitions currently refer to.
         SweepIgnoresFloor,
         /// A restore point is published without waiting for its uploads.
         PointBeforeUploads,
@@ -73,7 +75,7 @@ mod switch {
         LowerStoredHighWatermark,
         /// A rewrite replaces batches that were edited after it read them.
         SwapEditedBatches,
-        /// A census forgets the part of a run that lies outside the edited range.
+        /// A census of live bytes forgets the part of a run that lies outside the edited range.
         CountOnlyEditedRange,
         /// A segment is removed before a checkpoint follows its last reference.
         RemoveBeforeCheckpoint,
@@ -379,7 +381,8 @@ mod switch {
         IgnoreLease,
         /// A damaged batch is repaired with one from another leader epoch.
         RepairFromAnotherEpoch,
-        /// The leader raises the horizon to its own clean offset.
+        /// The leader raises the horizon, below which tombstones may expire, to its own clean
+        /// offset.
         HorizonIgnoresFollowers,
         /// A replica that the horizon has passed continues with its old log.
         KeepLeftOutLog,

@@ -17,7 +17,8 @@ pub struct Principal {
     text: Arc<str>,
     /// The user for whom a node acts. Only the audit log reads it.
     initiator: Option<Arc<Principal>>,
-    /// Comparisons ignore them: a user with a new token keeps its connection, sessions and quotas.
+    /// The groups in the user's token. Comparisons ignore them: a user with a new token keeps its
+    /// connection, sessions and quotas.
     claimed_groups: UserGroups,
 }
 
@@ -48,7 +49,7 @@ impl Principal {
         Self { claimed_groups, ..self }
     }
 
-    /// Without the groups that the metadata stores for the user.
+    /// The groups in the user's token, without those that the metadata stores for the user.
     pub fn claimed_groups(&self) -> &UserGroups {
         &self.claimed_groups
     }

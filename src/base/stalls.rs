@@ -1,8 +1,9 @@
 //! [`Stalls`]: the work that keeps failing on one node, since when and why.
 //!
 //! A component that retries without a limit reports each failure here. One that has lasted for
-//! [`SHOWN_AFTER`] is a [finding](crate::findings). The table also leads to the node's [`Source`],
-//! so one handle returns all findings of the node.
+//! [`SHOWN_AFTER`] is a [finding](crate::findings): a problem that the node reports to its
+//! operator. The table also holds the [`Source`] of the node's other findings, so one handle
+//! returns them all.
 //!
 //! | the work | report with | ends |
 //! |---|---|---|
@@ -32,11 +33,13 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Longer than an election or a failover, whose failures need no attention.
+/// How long work must fail before it is shown. Longer than an election or a failover, whose
+/// failures need no attention.
 pub const SHOWN_AFTER: Duration = Duration::from_secs(10);
-/// Longer than the retry backoff of the common Kafka clients.
+/// Ends a stall that has no guard. Longer than the retry backoff of the common Kafka clients.
 pub(crate) const EXPIRES_AFTER: Duration = Duration::from_secs(20);
-/// Longer than that backoff plus an attempt, which clients allow 30 to 60 s.
+/// The same after a timeout. Longer than that backoff plus an attempt, which clients allow 30 to 60
+/// s.
 const TIMEOUT_EXPIRES_AFTER: Duration = Duration::from_secs(90);
 const ENTRIES_MAX: usize = 1000;
 const TEXT_MAX: usize = 400;

@@ -15,11 +15,12 @@
 //! The two reserves keep existing clients working while a faulty one holds usage at the limit. If
 //! more than the limit was loaded, or the limit was lowered, they begin at the usage of that time.
 //!
-//! The table applies to an application that alone holds the whole limit. For any other, each
-//! threshold is higher by an eighth of the limit minus what that application holds. So the heaviest
-//! is refused first, and one that grows until it is refused leaves a ninth of its margin free.
-//! The heaviest can also fill the reserves. While the others together fit into the limit, those
-//! that hold under a sixteenth of it therefore have the last threshold for all growth.
+//! State is attributed to a *holder*: an application, as far as its names reveal it. The table
+//! applies to an application that alone holds the whole limit. For any other, each threshold is
+//! higher by an eighth of the limit minus what that application holds. So the heaviest is refused
+//! first, and one that grows until it is refused leaves a ninth of its margin free. The heaviest
+//! can also fill the reserves. While the others together fit into the limit, those that hold under
+//! a sixteenth of it therefore have the last threshold for all growth.
 //!
 //! A client can evade that by varying its names, but not its principal. So new producer ids and
 //! transactional ids are also [charged](StateBudget::charge) to their principal, and those of a

@@ -30,7 +30,8 @@ impl Default for Throttle {
 }
 
 impl Throttle {
-    /// Without a credit, the time of each fetch adds to its pause, and the rate is not reached.
+    /// A throttle in which up to `credit` of idle time counts towards the next pause. Without a
+    /// credit, the time of each fetch adds to its pause, and the rate is not reached.
     pub fn with_credit(credit: Duration) -> Self {
         Self { credit, ..Self::default() }
     }

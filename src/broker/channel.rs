@@ -5,6 +5,10 @@
 //!
 //! A client's change returns only once this node has applied it, or at the timeout, so that the
 //! client's next request to this node sees it.
+//!
+//! A *lane* is a separate peer connection for one kind of traffic. A *stamp* identifies a
+//! controller decision and the metadata log before it, so the controller can detect that its log
+//! was rolled back.
 
 use super::Metadata;
 use super::service::{ControllerResult, KIND_COMMAND, KIND_CONTROLLER};
@@ -128,7 +132,8 @@ impl ControllerChannel {
         timeout_at(deadline, self.metadata.applied(quorum.committed)).await.is_ok()
     }
 
-    /// Boxed and not generic, like the next one, so that only this crate compiles the decoder.
+    /// `call` for a request. Boxed and not generic, like `call_command`, so that only this crate
+    /// compiles the decoder.
     fn call_request(&self, lane: Lane, request: ControllerRequest, timeout: Duration) -> Sent<'_, ControllerResponse> {
         Box::pin(self.call(lane, request, timeout))
     }

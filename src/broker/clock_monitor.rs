@@ -1,8 +1,9 @@
 //! Compares this node's wall clock with those of its peers, for its
-//! [`ClockGuard`](rookery_base::clock_guard::ClockGuard), and reports while expiry is paused.
+//! [`ClockGuard`](rookery_base::clock_guard::ClockGuard), and reports while that distrusts the
+//! clock and so pauses expiry by time.
 //!
-//! The witnesses are the next `WITNESSES_MAX` unfenced members by node id, so the traffic per
-//! node does not grow with the cluster.
+//! The peers that it compares with (*witnesses*) are the next `WITNESSES_MAX` unfenced members by
+//! node id, so the traffic per node does not grow with the cluster.
 
 use crate::{Metadata, MetadataCell};
 use futures_util::future::join_all;
@@ -67,7 +68,7 @@ async fn read_offset(pool: &PeerPool, node: NodeId) -> Option<i64> {
     Some(pool.stalls().clock().offset_of(unix_ms))
 }
 
-/// `None` if the cluster has no other member, fenced or not.
+/// The nodes to compare clocks with; `None` if the cluster has no other member, fenced or not.
 fn choose_witnesses(image: &MetadataImage, me: NodeId) -> Option<Vec<NodeId>> {
     let cluster = &image.cluster;
     let members = cluster.brokers().map(|broker| broker.id()).chain(cluster.voters().iter().map(|it| it.id.node_id));

@@ -1,4 +1,5 @@
-//! What an isolated broker advertises. `links` decides whether it is isolated.
+//! What a broker advertises to clients while it is isolated: cut off from all other nodes, or
+//! fenced without receiving that metadata. `links` decides whether it is isolated.
 //!
 //! It reports its own partitions as leaderless. That is not enough for a client with no other
 //! connection, which would request metadata here forever. So it also omits itself from the broker

@@ -32,10 +32,10 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-/// Longer than a controller and leader failover on a busy machine. Then the response is sent
-/// anyway.
+/// The longest delay of a response. It exceeds a controller and leader failover on a busy machine.
 pub(super) const PATIENCE: Duration = Duration::from_secs(2);
-/// Covers a client's first Metadata requests after the failure.
+/// How long a fenced broker stays listed. Covers a client's first Metadata requests after the
+/// failure.
 const LISTED_FOR: Duration = Duration::from_secs(10);
 /// The time to notice that all connections of a dead process have closed.
 const OTHERS_FOLLOW: Duration = Duration::from_millis(50);
@@ -149,7 +149,8 @@ impl Departures {
 }
 
 impl Tables {
-    /// The fences stay: they come from the metadata log, not from the connections.
+    /// Discards what the connections have shown. The fences stay: they come from the metadata log,
+    /// not from the connections.
     fn forget_connections(&mut self) {
         self.open.clear();
         self.lost.clear();

@@ -1,4 +1,5 @@
-//! Drives the pure [`FailureWatcher`]: feeds it evidence, sends its pings and proposes fencing.
+//! Detects dead brokers before their sessions expire. It drives the pure [`FailureWatcher`]: feeds
+//! it evidence, sends its pings and proposes fencing.
 //!
 //! Brokers are watched only while this node is the active controller. Each activation starts a new
 //! watcher, because earlier heartbeat times are stale; a brief lapse of the lease only pauses it. A
@@ -7,9 +8,10 @@
 //!
 //! One lock protects both watchers. It is never held across a ping or a proposal.
 //!
-//! Findings are counted (`rookery_broker_failure_findings_total`) and passed to the event log, in
-//! at most one submission per tick and per fencing. Only the active controller counts cluster
-//! events (`rookery_cluster_events_total`), so the sum over all nodes is the cluster's total.
+//! *Findings*, the signs of failure that a watcher has seen, are counted
+//! (`rookery_broker_failure_findings_total`) and passed to the event log, in at most one submission
+//! per tick and per fencing. Only the active controller counts cluster events
+//! (`rookery_cluster_events_total`), so the sum over all nodes is the cluster's total.
 
 use super::{Departures, MetadataQuorum};
 use futures_util::future::BoxFuture;
@@ -173,7 +175,8 @@ impl FailureWatch {
         self.watching.lock().brokers.as_mut().map_or_else(Vec::new, |watcher| act(watcher, now))
     }
 
-    /// Also returns whether the next tick can wait for a heartbeat interval.
+    /// Ticks the current watcher. Returns its actions, and whether the next tick can wait for a
+    /// heartbeat interval.
     fn tick(&self, quorum: &MetadataQuorum) -> (Vec<WatchAction>, bool) {
         let (heard, image) = (quorum.leader_heard(), quorum.image());
         let now = self.began.elapsed();
@@ -249,9 +252,9 @@ impl FailureWatch {
             }
             return Vec::new();
         }
-        let discount_standby_time = watching.paused_since.take();
+        let paused_since = watching.paused_since.take();
         if let Some(watcher) = &mut watching.brokers {
-            if let Some(since) = discount_standby_time {
+            if let Some(since) = paused_since {
                 watcher.discount_standby_time(since, now);
             }
             return Vec::new();

@@ -13,7 +13,7 @@ use std::time::Duration;
 const RETRY: Duration = Duration::from_secs(5);
 
 impl Broker {
-    /// Runs for as long as the node receives metadata.
+    /// Requests the topic's missing replicas, for as long as the node receives metadata.
     pub async fn grow_internal_topic(self: Arc<Self>, topic: InternalTopic) {
         let mut images = self.metadata.images();
         while images.wait_for(|image| self.leads_partition_to_grow(image, &topic)).await.is_ok() {
@@ -22,8 +22,9 @@ impl Broker {
         }
     }
 
-    /// Only leaders send the request, so that a broker that joins with the default setting does not
-    /// override an explicit one.
+    /// Whether this broker leads a partition that needs more replicas. Only leaders send the
+    /// request, so that a broker that joins with the default setting does not override an explicit
+    /// one.
     fn leads_partition_to_grow(&self, image: &MetadataImage, internal: &InternalTopic) -> bool {
         if internal.name == SCHEMAS_TOPIC && image.schema_registry().is_none() {
             return false;

@@ -212,7 +212,8 @@ impl Broker {
         self.declared_topics.get_or_init(|| names);
     }
 
-    /// A declared topic is never created automatically, because it would get other configs.
+    /// Whether `apply.files` declares the topic. It is then never created automatically, because it
+    /// would get other configs.
     pub fn is_declared(&self, topic: &str) -> bool {
         self.declared_topics.get().is_some_and(|names| names.contains(topic))
     }

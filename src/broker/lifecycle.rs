@@ -128,7 +128,9 @@ pub trait BrokerHooks: Send + Sync + 'static {
     /// The controller accepted the heartbeat **sent** at this time, and its metadata is applied
     /// here.
     fn confirmed(&self, sent: Instant);
-    /// The stamp that each of the `directories` has synced.
+    /// The stamp that each of the `directories` has synced. A stamp identifies a controller
+    /// decision and the metadata log before it, so the controller can detect that its log was
+    /// rolled back.
     fn stamps(&self) -> Vec<Option<Stamp>> {
         Vec::new()
     }
@@ -227,7 +229,7 @@ impl Lifecycle {
         }
     }
 
-    /// The stall that says why this broker is not registered.
+    /// The key under which `Stalls`, the table of failing work, has the last registration error.
     pub fn registration_work() -> Work {
         Work::new(Kind::Metadata, "register with the controller")
     }
@@ -353,7 +355,8 @@ impl Lifecycle {
         }
     }
 
-    /// Returns true when the broker has left, false when its epoch is no longer known.
+    /// Sends heartbeats. Returns true when the broker has left, false when its epoch is no longer
+    /// known.
     async fn heartbeat_until_refused(&self, registration: Registration, stop: &CancellationToken) -> bool {
         let mut next_beat = Instant::now();
         let mut leave_by: Option<Instant> = None;

@@ -1,4 +1,5 @@
-//! Reports the logs of partitions without a leader, so that the controller can elect one.
+//! Reports the state of this broker's logs for partitions without a leader, so that the controller
+//! can compare the replicas and elect one.
 //!
 //! The controller keeps reports only in memory, and decides when one arrives
 //! ([`rookery_raft::controller::log_election`]). So they are repeated until there is a leader.
@@ -30,7 +31,8 @@ pub struct LogReporter {
     pub metadata: Arc<dyn Metadata>,
     pub channel: ControllerChannel,
     pub registration: watch::Receiver<Option<Registration>>,
-    /// Removed once every local replica has been in its ISR.
+    /// Marks a node that was restored or has lost data. Removed once every local replica has been
+    /// in its ISR.
     pub restore_marker: Option<RestoreMarker>,
 }
 
@@ -65,7 +67,8 @@ impl LogReporter {
         })
     }
 
-    /// A fenced broker cannot be elected, so its report would not end the election.
+    /// The registration, if this broker is active. A fenced broker cannot be elected, so its report
+    /// would not end the election.
     fn active_registration(&self) -> Option<Registration> {
         let registration = (*self.registration.borrow())?;
         let image = self.metadata.image();

@@ -78,7 +78,8 @@ impl LocalMetadata {
         }
     }
 
-    /// Passes on the stamp with which the broker opened its store, as evidence of a rollback.
+    /// Passes on the stamp with which the broker opened its store, as evidence of a rollback. A
+    /// stamp identifies a controller decision and the metadata log before it.
     pub fn note_store(&self, incarnation: IncarnationId, directory: DirectoryId, stamp: Stamp) {
         match self {
             LocalMetadata::Voter { quorum, .. } => quorum.note_store(incarnation, directory, stamp),

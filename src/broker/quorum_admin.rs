@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
-/// The kind of a request to change the voters, on the lane `Controller`.
+/// The kind of the peer request that changes the voters, on the `Controller` lane (connection).
 pub const KIND_CHANGE_VOTERS: u16 = kind::CHANGE_VOTERS;
 /// The kind of a request to hand controller leadership to another voter, on the same lane.
 pub const KIND_TRANSFER_CONTROLLER: u16 = kind::TRANSFER_CONTROLLER;
@@ -259,7 +259,8 @@ impl QuorumAdmin {
         }
     }
 
-    /// Tries another node next time only if this one is unreachable or not the controller.
+    /// Converts a failed call's error. The next attempt goes to another node only if this one is
+    /// unreachable or not the controller.
     fn refused_by(&self, controller: NodeId, error: &PeerError, node: NodeId) -> QuorumChangeError {
         let refusal = QuorumChangeError::from_service(error, node);
         if matches!(refusal, QuorumChangeError::NoController(_) | QuorumChangeError::Interrupted(_)) {
@@ -298,7 +299,8 @@ impl QuorumAdmin {
         Ok(quorum)
     }
 
-    /// Runs in its own task, so that a caller's timeout cannot interrupt it between two steps.
+    /// Applies the change on this controller. It runs in its own task, so that a caller's timeout
+    /// cannot interrupt it between two steps.
     fn change_here<'a>(&'a self, change: &'a VoterChange) -> BoxFuture<'a, Result<Changed, QuorumChangeError>> {
         Box::pin(async move {
             let (this, change) = (self.clone(), change.clone());
@@ -412,7 +414,8 @@ fn failed(error: QuorumError) -> QuorumChangeError {
     }
 }
 
-/// Without an `expected` identity from the metadata, the node's own report decides.
+/// A voter's state from its `report`. Without an `expected` identity from the metadata, the node's
+/// own report decides.
 fn state(expected: Option<QuorumNodeId>, report: Option<&Report>) -> VoterState {
     match report {
         None => VoterState::Unreachable,

@@ -1,4 +1,5 @@
-//! Carries quorum messages on their own lane, so that no other traffic delays a vote.
+//! Carries the metadata quorum's messages on their own *lane*, a separate peer connection, so that
+//! no other traffic delays a vote.
 
 use super::metadata::{LocalMetadata, MetadataCell};
 use bytes::Bytes;

@@ -15,7 +15,8 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::sync::Arc;
 
-/// The kind of a request to the controller, on the lanes `Controller` and `Heartbeat`.
+/// The kind of a request to the controller, on the `Controller` and `Heartbeat` lanes (separate
+/// peer connections).
 pub const KIND_CONTROLLER: u16 = kind::CONTROLLER;
 /// The kind of a [`ControllerCommand`], on the same lanes.
 pub const KIND_COMMAND: u16 = kind::COMMAND;

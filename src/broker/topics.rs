@@ -111,8 +111,9 @@ impl TopicCreator {
         }
     }
 
-    /// A Metadata response has no message, so only the log names the rule. Java's clients fail at
-    /// once on INVALID_TOPIC_EXCEPTION, but would retry POLICY_VIOLATION until they time out.
+    /// Logs that a topic rule has refused a creation, and returns the error code. A Metadata
+    /// response has no message, so only the log names the rule. Java's clients fail at once on
+    /// INVALID_TOPIC_EXCEPTION, but would retry POLICY_VIOLATION until they time out.
     fn refused_by_rule(&self, error: &ControllerError) -> ErrorCode {
         let mut logged_at = self.refusal_logged_at.lock();
         if logged_at.is_none_or(|at| at.elapsed() >= REFUSAL_LOG_INTERVAL) {

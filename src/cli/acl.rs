@@ -153,7 +153,8 @@ impl Resources {
     }
 }
 
-/// An ACL for `user:alice` would be stored, and match no client.
+/// Parses a principal, and refuses other types: an ACL for `user:alice` would be stored, and match
+/// no client.
 fn principal(text: &str) -> Result<String, &'static str> {
     match text.split_once(':') {
         None if !text.is_empty() => Ok(format!("User:{text}")),
@@ -212,7 +213,8 @@ async fn create(mut client: KafkaClient, new: &NewAcls, permission: &str) -> Res
     Ok(created)
 }
 
-/// `pattern` is how a resource name matches without `--prefixed`.
+/// The ACLs that match the selection. `pattern` is how a resource name matches without
+/// `--prefixed`.
 async fn find(client: &mut KafkaClient, selection: &Selection, pattern: &str) -> Result<Vec<AclBinding>> {
     let mut resources: Vec<_> = selection.resources.all().into_iter().map(Some).collect();
     if resources.is_empty() {

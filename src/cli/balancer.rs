@@ -1,4 +1,5 @@
-//! `rookery balancer`: the status, mode and plans of the controller's balancer.
+//! `rookery balancer`: the status, mode and plans of the controller's balancer, which replaces lost
+//! replicas and evens out load with *moves* (reassignments).
 
 use super::http::{CHANGE_MAX, HttpAddress};
 use super::output::{OutputArgument, counted, joined, or_dash, row, say, size, table};
@@ -127,7 +128,7 @@ struct SavedPlan {
     move_count: usize,
 }
 
-/// Returns the number of queued moves.
+/// Queues the moves of a saved plan, and returns their number.
 fn apply(http: &HttpAddress, file: &Path) -> Result<usize> {
     let SavedPlan { moves, move_count } = plan_file::read_as(file)?;
     if moves.is_empty() {
@@ -195,7 +196,7 @@ fn plan_text(plan: &BalancerPlan) -> String {
     format!("{}\n\n{brokers}", lines.join("\n"))
 }
 
-/// `None` without moves. `why` is the heading of the last column.
+/// Formats the moves as a table; `None` without moves. `why` is the heading of the last column.
 fn moves_table(moves: Vec<Vec<String>>, why: &str) -> Option<String> {
     let more = if moves.len() > ROWS_MAX { "\n--output json lists more" } else { "" };
     let mut shown = table(["partition", "from", "to", "copy", why]);

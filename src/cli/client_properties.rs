@@ -71,7 +71,8 @@ impl ClientProperties {
         Ok((properties, ignored))
     }
 
-    /// Returns whether the setting applies. Alternative names and values are librdkafka's.
+    /// Stores one setting, and returns whether it has an effect. Alternative names and values are
+    /// librdkafka's.
     fn set(&mut self, name: &str, value: &str) -> Result<bool, String> {
         let lower = value.to_ascii_lowercase();
         let number = |min: i32| {

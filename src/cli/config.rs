@@ -207,7 +207,7 @@ async fn change(
     let proposed = ProposedChange::of_configs(&resource, values);
     let may_lose = proposed.may_lose();
     if dry_run || may_lose {
-        // A refusal comes first, with its own exit code.
+        // Only validates, so that a refusal comes first, with its own exit code.
         send(true).await?;
         let preview = match preview::of(cluster, proposed, may_lose && !confirm.is_given()).await {
             Ok(preview) => preview,

@@ -94,7 +94,8 @@ impl Confirm {
     }
 }
 
-/// A process in the background, such as one under `timeout` in a script, stops if it reads a reply.
+/// Whether this process is in the terminal's background, as under `timeout` in a script. It would
+/// then stop if it read a reply.
 fn is_in_background() -> bool {
     let stat = std::fs::read_to_string("/proc/self/stat").unwrap_or_default();
     // After the name: state, parent, process group, session, terminal, its foreground group.

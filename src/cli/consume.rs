@@ -100,7 +100,8 @@ pub struct ConsumeArguments {
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl ConsumeArguments {
-    /// Inspecting a position with an application's properties file must not move its offsets.
+    /// The group to join, from `--group` or the properties file. Inspecting a position with an
+    /// application's properties file must not move its offsets.
     fn group(&self) -> Option<&str> {
         let mut from_file = self.address.cluster.properties.group.as_deref();
         let inspects =

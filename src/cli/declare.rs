@@ -156,7 +156,8 @@ fn read(arguments: &ApplyArguments) -> Result<Declarations> {
 }
 
 pub async fn export(ExportArguments { only, output, address }: ExportArguments) -> Result<()> {
-    let mut session = Session::connect(address, false).await?;
+    let deletes_users = false;
+    let mut session = Session::connect(address, deletes_users).await?;
     // An export works without the HTTP API, so it does not wait for one.
     session.alternatives.clear();
     let is_selected = |section: &str| only.is_empty() || only.iter().any(|selected| selected == section);

@@ -1,8 +1,9 @@
 //! Finds a broker's admin API through its Kafka port.
 //!
-//! An admin with a login stays on the Kafka port (`security/tunnel.rs`). For other clients,
-//! DescribeConfigs reports `http.listener`. From this machine that address may lead to another
-//! node, above all if it is a loopback address, so the cluster id and node id there must match.
+//! An admin with a login tunnels its HTTP requests through the Kafka port (`security/tunnel.rs`).
+//! For other clients, DescribeConfigs reports `http.listener`. From this machine that address may
+//! lead to another node, above all if it is a loopback address, so the cluster id and node id there
+//! must match.
 
 use super::ClusterAddress;
 use super::client::CLIENT_ID;

@@ -341,7 +341,8 @@ fn health(http: &HttpAddress, view: &ClusterView) -> Vec<Finding> {
     cluster(view).into_iter().chain([unchecked]).collect()
 }
 
-/// Only a warning: an operator may postpone finalization to be able to roll back.
+/// Reports an upgrade that is not finalized. It is only a warning: an operator may postpone
+/// finalization to be able to roll back.
 fn pending_upgrade(http: &HttpAddress) -> Option<Finding> {
     let status = upgrade::status(http).ok().filter(|status| status.state != UpgradeState::Finalized)?;
     Some(Finding { what: "upgrade".to_owned(), verdict: Verdict::Warning, found: upgrade::describe(&status) })

@@ -101,7 +101,8 @@ fn confirm_loss(losses: Vec<String>, is_accepted: bool) -> Result<()> {
     Ok(())
 }
 
-/// Ignores ROOKERY_HTTP, which could name another cluster than the other elections reach.
+/// The admin API for `--broker`. Ignores ROOKERY_HTTP, which could name another cluster than the
+/// other elections reach.
 fn admin_api(flag: Option<String>, cluster: super::ClusterAddress) -> HttpAddress {
     let properties = cluster.properties.clone();
     let from_file = properties.http_url.clone().filter(|_| properties.bootstrap.as_ref() == Some(&cluster.bootstrap));

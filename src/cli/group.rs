@@ -96,7 +96,8 @@ fn describe(address: &HttpAddress, id: &str, output: OutputArgument) -> Result<(
 /// The lag in seconds by topic and partition, where it is known.
 type LagSeconds = BTreeMap<(String, i32), f64>;
 
-/// `/v3` lists only the partitions that have a committed offset.
+/// Reads the lag from `/admin/v1`, because `/v3` lists only the partitions that have a committed
+/// offset.
 fn fetch_lag_seconds(address: &HttpAddress, id: &str) -> LagSeconds {
     let Ok(details) = address.get::<Value>(&format!("/admin/v1/groups/{}", segment(id))) else {
         return LagSeconds::new();
@@ -108,7 +109,7 @@ fn fetch_lag_seconds(address: &HttpAddress, id: &str) -> LagSeconds {
     details.body["partitions"].as_array().into_iter().flatten().filter_map(entry).collect()
 }
 
-/// `unread` has the assigned partitions without a committed offset.
+/// The text of `describe`. `unread` has the assigned partitions without a committed offset.
 fn described(
     group: &ConsumerGroupData,
     members: usize,

@@ -225,7 +225,7 @@ async fn snapshot(client: &mut KafkaClient, group: &str) -> Result<GroupSnapshot
     Ok(GroupSnapshot { exists, members: members.unwrap_or(0), offsets, ..Default::default() })
 }
 
-/// Fails if the group exists and is not a share group.
+/// The state of a share group. Fails if the group exists and is not a share group.
 pub async fn share_snapshot(client: &mut KafkaClient, group: &str) -> Result<GroupSnapshot> {
     let found = client.patiently(async |client| snapshot(client, group).await).await?;
     ensure!(found.is_share || !found.exists, "group `{group}` exists and is not a share group: choose another name");

@@ -42,7 +42,8 @@ pub struct HealthArguments {
 }
 
 impl HealthArguments {
-    /// A list in ROOKERY_BOOTSTRAP names no single node, so a check of one node ignores it.
+    /// The node to query. A list in ROOKERY_BOOTSTRAP names no single node, so a check of one node
+    /// ignores it.
     fn address(&self) -> &HttpAddress {
         let HttpAddresses { usual, local } = &self.addresses;
         if self.local || (!self.cluster && usual.is_ambiguous()) { local } else { usual }

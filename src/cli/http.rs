@@ -120,7 +120,8 @@ impl HttpAddress {
         })
     }
 
-    /// `url` has passed [`checked_url`]. Without a scheme, it is HTTPS if the client uses TLS.
+    /// The admin API at `url`, which has passed [`checked_url`]. Without a scheme, it is HTTPS if
+    /// the client uses TLS.
     pub fn new(url: &str, security: &ClientSecurity) -> Self {
         let url =
             if url.contains("://") { url.to_owned() } else { format!("{}://{url}", scheme(security.tls.is_some())) };
@@ -150,7 +151,8 @@ impl HttpAddress {
         matches!(&self.target, Target::Bootstrap(cluster, _) if cluster.bootstrap.addresses().len() > 1)
     }
 
-    /// After this succeeds, `self` displays as its base URL.
+    /// Finds the node through the Kafka port, if needed. After this succeeds, `self` displays as
+    /// its base URL.
     pub fn discover(&self) -> Result<()> {
         if let Target::Bootstrap(cluster, url) = &self.target
             && url.get().is_none()

@@ -168,7 +168,8 @@ const HTTP_VARIABLE: &str = "ROOKERY_HTTP";
 const DEFAULT_CONFIG_VARIABLE: &str = "ROOKERY_DEFAULT_CONFIG";
 const CONFIG_VARIABLE: &str = "ROOKERY_COMMAND_CONFIG";
 
-/// An offline restore ignores the client's variables, which may name files of the lost node.
+/// Parses the command line. An offline restore ignores the client's variables, which may name files
+/// of the lost node.
 fn parse_arguments() -> Arguments {
     let mut command = overview::grouped(Arguments::command());
     let mut words = std::env::args_os().skip(1);

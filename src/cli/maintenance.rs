@@ -1,4 +1,5 @@
-//! `rookery broker maintenance` and `rookery broker can-stop`.
+//! `rookery broker maintenance` moves leadership off a broker before a planned stop. `rookery
+//! broker can-stop` checks that the stop keeps `min.insync.replicas` and the quorum's majority.
 
 use super::http::{CHANGE_MAX, HttpAddress, Typed};
 use super::output::{OutputArgument, row, say, table};
@@ -48,7 +49,7 @@ pub fn run(http: &HttpAddress, arguments: &MaintenanceArguments) -> Result<()> {
     output.show_json(&json!({ "node_id": id, "maintenance": true, "can_stop": check.can_stop }))
 }
 
-/// Fails if the broker cannot stop, so that a script can wait for it.
+/// Prints the check. Fails if the broker cannot stop, so that a script can wait for it.
 pub fn can_stop(http: &HttpAddress, id: i32, output: OutputArgument) -> Result<()> {
     let check = http.get::<CanStop>(&format!("/admin/v1/brokers/{id}/can-stop"))?;
     let shown = output.show(&check, || {

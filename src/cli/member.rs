@@ -1,4 +1,4 @@
-//! Membership of a consumer group: the classic protocol with eager rebalancing.
+//! The group membership of `rookery consume --group`: the classic protocol with eager rebalancing.
 //!
 //! The consumer calls [`Member::join`], reads its partitions while it polls [`Member::heartbeats`],
 //! and joins again when that returns. Commits carry the generation, so the coordinator rejects
@@ -195,7 +195,7 @@ impl Member {
         encoded.collect()
     }
 
-    /// A topic that does not exist has no partitions.
+    /// The partition count of each topic; 0 if it does not exist.
     async fn count_partitions(&self, topics: BTreeSet<&SmolStr>) -> Result<BTreeMap<SmolStr, usize>> {
         let named = |name: &SmolStr| MetadataRequestTopic { name: Some(name.clone()), ..Default::default() };
         let topics = Some(topics.into_iter().map(named).collect());

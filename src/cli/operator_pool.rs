@@ -9,7 +9,8 @@ use rookery_security::secret::ClusterSecret;
 use std::path::Path;
 use std::sync::Arc;
 
-/// The peer handshake needs a node id that is not negative and differs from the node's.
+/// The node id that a command presents. The peer handshake needs one that is not negative and
+/// differs from the node's.
 pub const OPERATOR: NodeId = NodeId(i32::MAX);
 
 /// A pool that proves the cluster secret in `secret_file`, if there is one.

@@ -113,7 +113,7 @@ impl OutputArgument {
     }
 }
 
-/// Not generic, so that it is compiled once and not for each command.
+/// Prints each line escaped. Not generic, so that it is compiled once and not for each command.
 fn print_lines(text: &str) -> anyhow::Result<()> {
     let mut out = Results::new();
     // Tables pad their lines with spaces.

@@ -16,8 +16,8 @@ pub enum Place {
     Time(i64),
 }
 
-/// A number with a sign is a shift, never an offset. The other names of the ends are those of kcat
-/// and rpk.
+/// Parses an end of the log, an offset, a time or an age. A number with a sign is a shift, never an
+/// offset. The other names of the ends are those of kcat and rpk.
 pub fn parse(text: &str) -> Result<ResetTarget> {
     if let Some(time) = text.strip_prefix('@') {
         return parse_timestamp(time).map(ResetTarget::Time);
@@ -33,7 +33,7 @@ pub fn parse(text: &str) -> Result<ResetTarget> {
     target.context("expected earliest, latest, an offset, a time such as 2026-03-01T14:00:00Z, or an age such as 15m")
 }
 
-/// For a command that has no offset to shift.
+/// Like `parse`, for a command that has no offset to shift.
 pub fn place(text: &str) -> Result<Place> {
     match parse(text)? {
         ResetTarget::Offset(offset) => Ok(Place::Offset(offset)),

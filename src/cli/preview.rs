@@ -1,4 +1,5 @@
-//! Gets the cluster's preview of a change that a command is about to make.
+//! Gets the cluster's preview of a change that a command is about to make: what it would lose, and
+//! what would prevent it.
 
 use super::ClusterAddress;
 use super::client::KafkaClient;
@@ -12,7 +13,8 @@ use rookery_protocol::error::ErrorCode;
 use std::time::Duration;
 use tokio::time::timeout;
 
-/// A broker that hangs must not prevent a change that needs no preview to proceed.
+/// Limits an optional preview. A broker that hangs must not prevent a change that needs no preview
+/// to proceed.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// One attempt, on the Kafka connection unless the broker keeps its HTTP API off it.
@@ -30,7 +32,8 @@ pub async fn request(
     }
 }
 
-/// Fails if there is no preview. With `is_needed`, it waits for a cluster that cannot give one yet.
+/// The preview of one change. Fails if there is none. With `is_needed`, it waits for a cluster that
+/// cannot give one yet.
 pub async fn of(cluster: &ClusterAddress, change: ProposedChange, is_needed: bool) -> Result<ChangePreview> {
     let http = HttpAddress::through(cluster.clone());
     let body = PreviewRequest { changes: vec![change], ..Default::default() };

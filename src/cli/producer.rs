@@ -217,7 +217,8 @@ impl Producer {
         Err(ClientError::Refused { code: ErrorCode::MessageTooLarge.code(), message: Some(message.into()) }.into())
     }
 
-    /// Records with one key stay in one partition, whichever client wrote them.
+    /// Chooses a record's partition. Records with one key stay in one partition, whichever client
+    /// wrote them.
     fn partition_for(&self, record: &NewRecord) -> Result<usize> {
         if let Some(partition) = record.partition {
             return self.check_partition(partition);
@@ -282,7 +283,8 @@ impl Producer {
     }
 }
 
-/// A failure is not fatal: without the limit, rejected batches are halved until they fit.
+/// Reads `max.message.bytes`. A failure is not fatal: without the limit, rejected batches are
+/// halved until they fit.
 async fn read_topic_limit(client: &mut KafkaClient, topic: &str) -> Option<usize> {
     client.topic_config(topic, "max.message.bytes").await.ok()??.parse().ok()
 }

@@ -227,7 +227,8 @@ impl Request {
     }
 }
 
-/// A node of 0.4.0 reports no losses, but its plan shows whether it removes copies.
+/// What the plan would lose. A node of 0.4.0 reports no losses, but its plan shows whether it
+/// removes copies.
 fn losses_of(plan: &Moves) -> Vec<String> {
     plan.losses.clone().unwrap_or_else(|| {
         let shrinking = plan.moves.iter().filter(|planned| planned.removing.len() > planned.adding.len());

@@ -32,7 +32,8 @@ pub fn object(topic: &str, partition: i32, record: &Record, encodings: Encodings
     object
 }
 
-/// The field's name shows its encoding, so a reader cannot mistake base64 for text.
+/// Sets a field to `bytes`. The field's name shows its encoding, so a reader cannot mistake base64
+/// for text.
 fn put(object: &mut Value, name: &str, bytes: Option<&Bytes>, encoding: Encoding) {
     let Some(bytes) = bytes else { return object[name] = Value::Null };
     match std::str::from_utf8(&encoding.encode(bytes)) {
@@ -100,7 +101,7 @@ fn partition(json: &RawValue) -> Result<Option<i32>> {
     serde_json::from_str(scalar(json)).ok().context("expected a partition number")
 }
 
-/// Exports often write the number 3 as `"3"` or `3.0`.
+/// The text without quotes or `.0`. Exports often write the number 3 as `"3"` or `3.0`.
 fn scalar(json: &RawValue) -> &str {
     let text = json.get().trim_matches('"');
     text.strip_suffix(".0").unwrap_or(text)
@@ -112,7 +113,7 @@ fn split_suffix(name: &str) -> (&str, Encoding) {
     found.filter(|(field, _)| matches!(*field, "key" | "value")).unwrap_or((name, Encoding::Raw))
 }
 
-/// JSON other than a string or null stands for its own text.
+/// Decodes a key or value. JSON other than a string or null stands for its own text.
 fn bytes(json: &RawValue, encoding: Encoding) -> Result<Option<Bytes>> {
     match json.get() {
         "null" => Ok(None),

@@ -14,7 +14,8 @@ use rookery_schema::wire::Part;
 use std::io::{self, Write};
 use std::str::FromStr;
 
-/// Decoded records can be much larger than the fetch response.
+/// Output is written at this size, because decoded records can be much larger than the fetch
+/// response.
 const WRITE_BYTES: usize = 1 << 20;
 
 /// A parsed `--format`. The placeholders are kcat's, plus rpk's `%v`, `%V` and `%d`.
@@ -92,7 +93,8 @@ pub struct Unwritten {
 }
 
 impl Printer {
-    /// Formats at once unless that can block, because records take more memory than their text.
+    /// Adds records to `unwritten`. Formats them at once unless that can block, because records
+    /// take more memory than their text.
     pub fn add(&self, unwritten: &mut Unwritten, id: &TopicPartition, records: Vec<Record>) {
         match self.decoder {
             Some(_) => unwritten.undecoded.push((id.clone(), records)),
@@ -100,7 +102,7 @@ impl Printer {
         }
     }
 
-    /// Blocks on `out` and on the schema registry.
+    /// Decodes and writes the records. Blocks on `out` and on the schema registry.
     pub fn write(&self, mut out: impl Write, Unwritten { mut text, undecoded }: Unwritten) -> io::Result<()> {
         for (id, records) in &undecoded {
             for record in records {
@@ -157,7 +159,8 @@ impl Printer {
         self.decoder.as_ref()?.lock().decode(&id.topic, record, part)
     }
 
-    /// Decoded JSON is inserted as text, which keeps its field order and its numbers.
+    /// A record as one line of JSON. Decoded JSON is inserted as text, which keeps its field order
+    /// and its numbers.
     fn json(&self, id: &TopicPartition, record: &Record) -> String {
         let mut line = record_json::object(&id.topic, id.partition, record, self.encodings).to_string();
         for part in [Part::Key, Part::Value] {

@@ -1,4 +1,5 @@
-//! `rookery saved-tails`: reads files in a data directory, whether or not its node is running.
+//! `rookery saved-tails`: lists and exports *saved tails*, the records that a replica saved before
+//! it truncated its log. It reads files in a data directory, whether or not its node is running.
 
 use super::output::{OutputArgument, Results, counted, say, table};
 use super::record_encoding::Encodings;
@@ -96,7 +97,8 @@ fn list(data_dir: &Path, output: OutputArgument) -> Result<()> {
     output.show(&tails, || if tails.is_empty() { "No saved tails.".to_owned() } else { rows.to_string() })
 }
 
-/// Reads the file twice, so a damaged file prints nothing.
+/// Prints a saved tail's records as JSON lines. Reads the file twice, so a damaged file prints
+/// nothing.
 fn export(file: &Path, isolation: IsolationLevel, mut out: impl Write) -> Result<()> {
     let outcomes = Outcomes::read(TailReader::open(file)?)?;
     let mut reader = TailReader::open(file)?;

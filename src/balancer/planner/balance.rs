@@ -1,8 +1,9 @@
-//! Goals 4 to 6: evens out each [`Metric`] in turn.
+//! The planner's load balancing (goals 4 to 6): evens out each [`Metric`] in turn, in *steps* that
+//! each move one replica or one leadership.
 //!
-//! Load only flows from a broker above its share to a broker below it, and one of the two must have
-//! an imbalance that is due. A pass visits each replica at most once and tries a bounded number of
-//! receivers for it.
+//! Load only flows from a broker above its fair share to a broker below it, and one of the two must
+//! have an imbalance that is *due*: it has lasted long enough, or this plan has caused it. A pass
+//! visits each replica at most once and tries a bounded number of receivers for it.
 
 use super::model::{Model, Step};
 use super::ranking::Ranking;

@@ -26,7 +26,7 @@
 //!   cluster is not balanced, except to fill a nearly empty broker.
 //! - **The operator wins.** Running reassignments count as finished. Only a dead broker that keeps
 //!   one from restoring a lost replica is replaced in its target. Cordoned brokers receive nothing.
-//!   Held partitions move only off dead brokers and full disks.
+//!   Recently reassigned (*held*) partitions move only off dead brokers and full disks.
 
 mod balance;
 mod forecast;

@@ -1,4 +1,5 @@
-//! Receiving brokers in the order of their load, grouped by rack.
+//! Finds the least loaded brokers that can receive a replica. It keeps them in the order of their
+//! load, grouped by rack. Brokers and racks are indexes into the planner's model.
 //!
 //! A search skips an unsuitable rack in one step, however many brokers it has.
 

@@ -1,4 +1,5 @@
-//! Goals 1 to 3: replaces dead replicas, separates replicas in one rack, and relieves full disks.
+//! The planner's repairs (goals 1 to 3): replaces dead replicas, separates replicas in one rack,
+//! and relieves full disks. A *step* moves one replica, and a *slot* is an index in a replica list.
 
 use super::model::{Model, NO_RACK, Step};
 use super::ranking::Ranking;
@@ -15,8 +16,9 @@ const HEALING_DISK_PERCENT: u8 = 90;
 /// The least loaded brokers of a rack that are checked for space.
 const CANDIDATES_PER_RACK: usize = 64;
 
-/// So large an outage is more likely a network failure than lost disks, and copying would overload
-/// the remaining brokers.
+/// The obstacle that stops all planning if over a third of the brokers are down. So large an outage
+/// is more likely a network failure than lost disks, and copying would overload the remaining
+/// brokers.
 pub(super) fn outage(model: &Model<'_>) -> Option<Obstacle> {
     let down = model.brokers.iter().filter(|broker| broker.is_missed()).count();
     let brokers = down + model.brokers.iter().filter(|broker| broker.is_up).count();
@@ -181,7 +183,8 @@ impl Repair<'_, '_> {
         still_full.map(|broker| Obstacle::FullDisk(broker.id))
     }
 
-    /// Moves the largest partitions first, and held ones last.
+    /// Moves the largest partitions first, and those that are out of sync or were reassigned
+    /// recently last.
     fn relieve(&mut self, broker: usize, partitions: &mut [usize]) {
         let all = &self.model.partitions;
         partitions.sort_by_cached_key(|index| Reverse((all[*index].is_settled, all[*index].size)));

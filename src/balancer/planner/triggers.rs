@@ -1,4 +1,5 @@
-//! Hysteresis: the planner's only memory between plans.
+//! Tracks how long each imbalance has lasted, so that a load spike moves nothing. An *imbalance* is
+//! a broker's distance from its fair share of a metric. This is the planner's only memory.
 //!
 //! | state of an imbalance | becomes | when |
 //! |---|---|---|

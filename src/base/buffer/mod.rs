@@ -18,7 +18,8 @@
 //!
 //! 1. **A buffer's range is mapped, and overlaps no other buffer and no free range.** Only the pool
 //!    and [`Buffer::split_off`] create ranges, and a slab is unmapped only when all of it is free.
-//! 2. **Only free ranges of retired slabs are discarded**, and no buffer is taken from those.
+//! 2. **Only free ranges of retired slabs are discarded** (returned to the kernel). A slab is
+//!    *retired* once the pool takes no more buffers from it.
 //!
 //! A new buffer has the bytes of earlier ones, which may belong to other clients. Its user must
 //! overwrite every byte that it passes on.
@@ -63,7 +64,8 @@ struct Mapping {
 }
 
 impl Mapping {
-    /// Aborts like any failed allocation. The [`range`](Self::range) touches no other mapping's.
+    /// Maps `bytes`, or aborts like any failed allocation. The [`range`](Self::range) is not
+    /// adjacent to that of any other mapping.
     fn new(bytes: usize) -> Self {
         let layout = Layout::from_size_align(bytes, HUGE_PAGE).expect("a buffer is smaller than 4 GiB");
         let Ok(memory) = MmapMut::map_anon(bytes + HUGE_PAGE) else { handle_alloc_error(layout) };
@@ -82,7 +84,7 @@ impl Mapping {
         start..start + self.bytes
     }
 
-    /// If the kernel refuses, small pages are used.
+    /// Advises the kernel for or against huge pages. If it refuses, small pages are used.
     fn use_huge_pages(&self, uses: bool) {
         let advice = if uses { Advice::HugePage } else { Advice::NoHugePage };
         let _refused = self.memory.advise_range(advice, self.range().start - self.address(), self.bytes);

@@ -1,4 +1,5 @@
-//! Tracks the free ranges of all slabs, and hands out the smallest that fits.
+//! The allocator behind `Buffer`. It tracks the free ranges of all slabs (large memory mappings),
+//! and hands out the smallest that fits.
 //!
 //! | a slab | becomes | when |
 //! |---|---|---|
@@ -74,18 +75,20 @@ impl Pool {
         self.0.lock().spare_bytes = bytes.max(SPARE_BYTES_MIN);
     }
 
-    /// `alignment` is at most [`BLOCK`].
+    /// Allocates a buffer of exactly `bytes`. `alignment` is at most [`BLOCK`].
     pub fn take(&'static self, bytes: usize, alignment: usize) -> Buffer {
         if bytes == 0 || bytes > SLAB_BYTES {
             return self.take_alone(bytes);
         }
         let reused = self.0.lock().take_smallest(bytes, alignment);
-        let range = reused.unwrap_or_else(|| self.map(SLAB_BYTES, bytes, false));
+        let is_retired = false;
+        let range = reused.unwrap_or_else(|| self.map(SLAB_BYTES, bytes, is_retired));
         Buffer { pool: self, range }
     }
 
     pub fn take_alone(&'static self, bytes: usize) -> Buffer {
-        let range = if bytes == 0 { BLOCK..BLOCK } else { self.map(bytes, bytes, true) };
+        let is_retired = true;
+        let range = if bytes == 0 { BLOCK..BLOCK } else { self.map(bytes, bytes, is_retired) };
         Buffer { pool: self, range }
     }
 

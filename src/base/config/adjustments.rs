@@ -1,4 +1,4 @@
-//! Values that Kafka accepts and that this node cannot use as they are.
+//! Adjusts the values that Kafka accepts and that this node cannot use as they are.
 //!
 //! A tuning value outside the usable range is replaced by the nearest usable one, with a warning.
 //! No valid value that decides durability, retention or placement is adjusted.
@@ -49,8 +49,8 @@ pub(super) fn apply(s: &mut Settings) -> Result<(), ConfigError> {
     clamp(s, "broker.heartbeat.interval.ms", &(10..=session / 3))
 }
 
-/// Only warns, because release 0.1.0 started with such values. Neither is replaced, because a topic
-/// may override the other one.
+/// Warns if the minimum lag exceeds the maximum. It is no error, because release 0.1.0 started with
+/// such values. Neither is replaced, because a topic may override the other one.
 fn check_compaction_lags(s: &mut Settings) {
     if let (Ok(min), Ok(max)) = (s.number::<i64>(MIN_LAG), s.number::<i64>(MAX_LAG))
         && min > max
@@ -59,7 +59,8 @@ fn check_compaction_lags(s: &mut Settings) {
     }
 }
 
-/// A mistyped class turns follower fetching off. Earlier releases started with it.
+/// Replaces an unknown selector class by `leader`, which turns follower fetching off. It is no
+/// error, because earlier releases started with it.
 fn check_replica_selector(s: &mut Settings) {
     if !matches!(s.text(SELECTOR), "" | "leader" | RACK_AWARE_SELECTOR) {
         s.warn(format!("{SELECTOR} is neither `leader` nor {RACK_AWARE_SELECTOR}; this node uses `leader`"));

@@ -23,7 +23,7 @@ pub fn read_text(path: &Path) -> Result<String, String> {
     encoding::read(File::open(path).map_err(|error| error.to_string())?, FILE_BYTES_MAX)
 }
 
-/// Errors never quote the file, which may hold passwords.
+/// Reads and parses the file. Errors never quote the file, which may hold passwords.
 pub(super) fn read(path: &Path) -> Result<ConfigFile, String> {
     let text = read_text(path)?;
     let has_extension = |expected: &str| path.extension().is_some_and(|found| found.eq_ignore_ascii_case(expected));
@@ -42,16 +42,17 @@ pub(super) fn read(path: &Path) -> Result<ConfigFile, String> {
     Ok(ConfigFile { pairs: properties::parse(&text), is_properties: true })
 }
 
-/// A table header, a quoted name or value, an array or a table. An IPv6 address starts with a
-/// bracket too.
+/// Whether a property looks like TOML: a table header, a quoted name or value, an array or a table.
+/// An IPv6 address starts with a bracket too.
 fn is_toml(name: &str, value: &str) -> bool {
     let is_array = value.starts_with('[') && (!value.contains("]:") || value.contains(['"', '\'']));
     let is_table = value.starts_with('{') && value.contains('=');
     name.starts_with(['"', '\'', '[']) || is_array || is_table || value.starts_with(['"', '\''])
 }
 
-/// In TOML, `log.dirs` cannot be both a value and the table that holds `log.dirs.reserve.bytes`.
-/// Both are settings, so a document that does not parse is read one statement at a time.
+/// Flattens TOML into dotted names. In TOML, `log.dirs` cannot be both a value and the table that
+/// holds `log.dirs.reserve.bytes`. Both are settings, so a document that does not parse is read one
+/// statement at a time.
 fn parse_toml(text: &str) -> Result<Pairs, String> {
     let mut pairs = Pairs::new();
     if let Ok(table) = text.parse::<toml::Table>() {

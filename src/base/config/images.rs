@@ -66,7 +66,8 @@ pub(super) fn variable(s: &Settings, name: &str) -> Result<Option<Secret>, Confi
     Ok(value.filter(|value| !value.is_empty()))
 }
 
-/// The error omits the path, in case the variable holds the password itself.
+/// Reads the value in the file that `variable` names. The error omits the path, in case the
+/// variable holds the password itself.
 fn read_value(variable: &str, path: &Path) -> Result<Secret, ConfigError> {
     let failed = |why| ConfigError::Conflict(format!("the file that {variable} names cannot be read: {why}"));
     let text = Secret::from(read_text(path).map_err(failed)?);
@@ -123,8 +124,9 @@ pub(super) fn check_unused(s: &mut Settings) -> Result<(), ConfigError> {
     Ok(())
 }
 
-/// Where the script reads a variable, it overrides `KAFKA_SSL_KEYSTORE_LOCATION` and the like.
-/// Elsewhere the variable is only a default, and its file need not exist.
+/// Sets the stores from the variables of Apache's image. Where its script reads a variable, that
+/// overrides `KAFKA_SSL_KEYSTORE_LOCATION` and the like. Elsewhere the variable is only a default,
+/// and its file need not exist.
 fn apache_stores(s: &mut Settings) -> Result<(), ConfigError> {
     let reads_keystore = s.text("advertised.listeners").contains("SSL://");
     let reads_truststore = reads_keystore && ["required", "requested"].contains(&s.text("ssl.client.auth"));
@@ -209,7 +211,7 @@ fn supply_client_auth(s: &mut Settings, key: &str, value: &str, variable: &str) 
     Ok(())
 }
 
-/// The image requires client certificates by default.
+/// Sets `ssl.client.auth` from Bitnami's variables. That image requires certificates by default.
 fn bitnami_client_auth(s: &mut Settings) -> Result<(), ConfigError> {
     const SETTING: &str = "ssl.client.auth";
     if let Some(value) = variable(s, CLIENT_AUTH)? {

@@ -34,7 +34,8 @@ impl LoginModule {
         Self { class: class.to_owned(), options: BTreeMap::new() }
     }
 
-    /// Kerberos counts too: its module affects only GSSAPI, which is refused where it is enabled.
+    /// Whether this is one of Kafka's own modules. Kerberos counts too: its module affects only
+    /// GSSAPI, which is refused where it is enabled.
     pub(super) fn is_standard(&self) -> bool {
         [PLAIN, SCRAM, OAUTH].contains(&self.class.as_str()) || self.class.ends_with(".auth.module.Krb5LoginModule")
     }
@@ -51,7 +52,7 @@ impl LoginModule {
 pub(super) struct JaasFile(BTreeMap<String, Vec<LoginModule>>);
 
 impl JaasFile {
-    /// The error names a line and never quotes `text`.
+    /// Parses a whole JAAS file. The error names a line and never quotes `text`.
     pub fn parse(text: &str) -> Result<Self, String> {
         let mut entries = BTreeMap::new();
         let mut scanner = Scanner(text);
@@ -67,13 +68,14 @@ impl JaasFile {
         Ok(Self(entries))
     }
 
-    /// As in Java, an entry without modules does not exist.
+    /// The modules of the entry `name`. As in Java, an entry without modules does not exist.
     pub fn entry(&self, name: &str) -> Option<&[LoginModule]> {
         self.0.get(name).map(Vec::as_slice).filter(|modules| !modules.is_empty())
     }
 }
 
-/// The error describes the expected syntax and never quotes `text`.
+/// Parses exactly one login module. The error describes the expected syntax and never quotes
+/// `text`.
 pub fn parse(text: &str) -> Result<LoginModule, &'static str> {
     let mut scanner = Scanner(text);
     scanner.module().filter(|_| scanner.is_at_end()).ok_or(SYNTAX)

@@ -8,7 +8,7 @@ use super::{ConfigError, Secret, Settings, Source, images, properties, read_text
 use std::collections::BTreeMap;
 use std::path::Path;
 
-/// In rising order of precedence.
+/// The environment variables that hold JVM options, in rising order of precedence.
 pub(super) const VARIABLES: &[&str] = &[
     "JAVA_TOOL_OPTIONS",
     "JDK_JAVA_OPTIONS",
@@ -82,7 +82,7 @@ impl JvmProperties {
         format!("-D{name} in {}", self.variable(name))
     }
 
-    /// Java takes a path or a URL, and a second `=` before either.
+    /// The file that a property names. Java takes a path or a URL, and a second `=` before either.
     fn path(&self, name: &str) -> Option<&Path> {
         let value = self.get(name)?.trim_start_matches('=');
         let path = value.strip_prefix("file://").or_else(|| value.strip_prefix("file:")).unwrap_or(value);
@@ -105,7 +105,7 @@ impl JvmProperties {
         own.or(modules.first()).map(|module| self.expanded(module).map(|module| module.text())).transpose()
     }
 
-    /// In a JAAS file, `${NAME}` stands for a system property.
+    /// Replaces each `${NAME}` in the module's options by that system property.
     fn expanded(&self, module: &LoginModule) -> Result<LoginModule, String> {
         let mut result = LoginModule::new(&module.class);
         for (name, value) in &module.options {
@@ -197,8 +197,9 @@ impl JvmProperties {
         if uses_tls { self.check_tls() } else { Ok(()) }
     }
 
-    /// As in Kafka, a prefixed `sasl.jaas.config` takes precedence over the entry
-    /// `LISTENER.KafkaServer`, and that over `KafkaServer`.
+    /// Takes a listener's login module from the JAAS file. As in Kafka, a prefixed
+    /// `sasl.jaas.config` takes precedence over the entry `LISTENER.KafkaServer`, and that over
+    /// `KafkaServer`.
     fn apply_jaas_file(&self, s: &mut Settings, listener: &str, mechanism: &str) -> Result<(), String> {
         let path = self.path(JAAS_FILE).map(Path::to_owned).or_else(|| images::jaas_file(s));
         let (Some(path), Some(class), None) = (path, jaas::class_of(mechanism), s.login_module(listener, mechanism))
@@ -224,7 +225,8 @@ impl JvmProperties {
         Ok(())
     }
 
-    /// The login module's options configure the connection to the JWKS endpoint.
+    /// Adds the JVM's truststore to the OAUTHBEARER login module, unless that names its own. The
+    /// module's options configure the connection to the JWKS endpoint.
     fn apply_truststore(&self, s: &mut Settings, listener: &str) {
         let truststore = self.truststore();
         let text = s.login_module(listener, "OAUTHBEARER");

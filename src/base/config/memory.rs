@@ -14,10 +14,11 @@
 //! | `commit_queue` | writers get REQUEST_TIMED_OUT at once |
 //! | `http` | status 503 |
 //!
-//! # The ceiling
+//! # The ceiling: the most memory that the process can use
 //!
-//! The budget does not limit the process, because other limits overlap the shares. The manual's
-//! total is this sum, for a budget of B MiB and S = B - 64. Update both when a limit changes.
+//! The budget does not limit the process, because other limits *overlap* the shares: their memory
+//! is not subtracted from the budget. The manual's total is this sum, for a budget of B MiB and S =
+//! B - 64. Update both when a limit changes.
 //!
 //! | use | MiB |
 //! |---|---|

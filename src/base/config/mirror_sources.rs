@@ -1,4 +1,5 @@
-//! `mirror.sources`: the addresses that this node may contact for a mirror.
+//! `mirror.sources`: the addresses that this node may contact for a mirror, which copies topics
+//! from another Kafka cluster.
 
 use super::{ConfigError, Settings};
 use std::net::{Ipv4Addr, Ipv6Addr};

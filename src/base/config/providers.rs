@@ -40,7 +40,8 @@ fn resolve_named(s: &mut Settings, names: &[&str]) -> Result<(), ConfigError> {
 fn resolve_scoped(s: &mut Settings) -> Result<(), ConfigError> {
     let mut scoped = s.scoped.clone();
     for (key, entry) in scoped.iter_mut().filter(|(_, entry)| matches!(entry.definition.effect, Effect::Does(_))) {
-        let resolved = substitute(s, entry.value.expose(), true).map_err(|why| {
+        let allows_literals = true;
+        let resolved = substitute(s, entry.value.expose(), allows_literals).map_err(|why| {
             // The reason quotes the reference, which may be part of a password.
             let why = if entry.is_password() { "its provider, path or key is not available" } else { &why };
             entry.invalid(key, format!("a reference that resolves, but {why}"))
@@ -51,7 +52,8 @@ fn resolve_scoped(s: &mut Settings) -> Result<(), ConfigError> {
     Ok(())
 }
 
-/// With `allows_literals`, a `${` that names no provider is text, as in a password or a pattern.
+/// Replaces the references in a value. With `allows_literals`, a `${` that names no provider is
+/// text, as in a password or a pattern.
 pub fn substitute(s: &Settings, mut rest: &str, allows_literals: bool) -> Result<String, String> {
     let mut result = String::new();
     while let Some((before, after)) = rest.split_once("${") {

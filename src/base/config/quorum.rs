@@ -90,8 +90,8 @@ fn is_localhost(host: &str) -> bool {
     matches!(host, "localhost" | "127.0.0.1")
 }
 
-/// In Kafka's example file, node 1 names itself as `localhost:9093`. That still describes a single
-/// node when Rookery's settings replace that listener.
+/// Whether `servers` is the `localhost:9093` by which node 1 names itself in Kafka's example file.
+/// That still describes a single node when Rookery's settings replace that listener.
 fn is_example_server(s: &Settings, servers: &[HostPort], controller: Option<&Listener>) -> bool {
     let is_replaced = controller.is_none() || s.is_set(PEER);
     let is_example = matches!(servers, [only] if is_localhost(&only.host) && only.port == 9093);
@@ -152,7 +152,7 @@ fn check_standalone(s: &Settings, is_controller: bool) -> Result<(), ConfigError
     Ok(())
 }
 
-/// Kafka allows, and ignores, a listener name before the address.
+/// Parses `HOST:PORT`. Kafka allows, and ignores, a listener name before it.
 fn parse_endpoint(text: &str) -> Option<HostPort> {
     let address = text.split_once("://").map_or(text, |(_, address)| address);
     HostPort::parse_as_kafka(address).filter(|address| address.port != 0)

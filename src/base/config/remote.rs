@@ -102,8 +102,9 @@ impl RemoteSettings {
         }))
     }
 
-    /// The keys of restore points: the first encrypts, and all decrypt. Never empty. Each call
-    /// reads the file, which may have the format of a cluster secret in rotation.
+    /// The keys of restore points, the cluster's backups in the bucket. The first encrypts, and all
+    /// decrypt. Never empty. Each call reads the file, which may have the format of a cluster
+    /// secret in rotation.
     pub fn restore_keys(&self) -> Result<Vec<Secret>, ConfigError> {
         let (name, text) = match &self.restore_key {
             RestoreKeySource::Value(value) => (RESTORE_KEY.to_owned(), Ok(value.clone())),

@@ -9,7 +9,7 @@ fn is_renewable(definition: &ConfigDef) -> bool {
     definition.name.starts_with("ssl.") && matches!(definition.effect, Effect::Does(_))
 }
 
-/// Runs before the references are replaced by their values.
+/// Saves the text of the `ssl.*` settings that have references, before those are resolved.
 pub(super) fn keep_references(s: &mut Settings) {
     let plain = definitions::all().map(|definition| (definition, definition.name, s.text(definition.name)));
     let scoped = s.scoped.iter().map(|(key, entry)| (entry.definition, key.as_str(), entry.value.expose()));
@@ -42,7 +42,8 @@ impl RenewableSettings {
         let mut values: BTreeMap<_, _> = self.initial.iter().map(|(name, value)| (*name, Ok(value.clone()))).collect();
         for (definition, reference) in &self.references {
             let name = definition.name;
-            let value = match providers::substitute(&self.settings, reference.expose(), true) {
+            let allows_literals = true;
+            let value = match providers::substitute(&self.settings, reference.expose(), allows_literals) {
                 Ok(value) => Ok(definition.normalize(&value).into()),
                 // A file with passwords may be removed after the start.
                 Err(_) if name.ends_with(".password") => continue,

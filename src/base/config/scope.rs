@@ -128,7 +128,7 @@ impl<'a> Scope<'a> {
         })
     }
 
-    /// Empty for a password.
+    /// The text of a setting; empty for a password.
     pub fn text(&self, name: &str) -> &'a str {
         match self.scoped(name) {
             Some(entry) if !entry.is_password() => entry.value.expose(),

@@ -59,7 +59,8 @@ impl Settings {
         }
     }
 
-    /// Includes the advertised listeners, from which `listeners` may be derived.
+    /// The protocol of each listener. Includes the advertised listeners, from which `listeners` may
+    /// be derived.
     pub(super) fn listener_protocols(&self) -> impl Iterator<Item = SecurityProtocol> {
         let listeners = self.list("listeners").chain(self.list("advertised.listeners"));
         listeners.filter_map(|listener| listener.split_once("://")).map(|(name, _)| self.security_protocol(name))
@@ -160,7 +161,8 @@ pub(super) fn protect_peers(s: &mut Settings, data_dir: &Path, is_alone: bool) -
     }
 }
 
-/// Traffic that Kafka sends over these listeners uses the peer port here.
+/// Fails if the settings secure Kafka's inter-broker or controller listeners. Their traffic uses
+/// the peer port here.
 fn check_nodes_use_plaintext(s: &Settings) -> Result<(), ConfigError> {
     const REMEDY: &str = "traffic between nodes is protected only with cluster.secret.file and peer.security=require; \
                           `rookery security secret create FILE` writes a secret";
@@ -182,7 +184,8 @@ fn check_nodes_use_plaintext(s: &Settings) -> Result<(), ConfigError> {
     })
 }
 
-/// A name that is neither mapped nor a protocol is PLAINTEXT, unless it has security settings.
+/// The security protocol of a listener. A name that is neither mapped nor a protocol is PLAINTEXT,
+/// unless it has security settings.
 pub(super) fn protocol(s: &Settings, listener: &str) -> Result<SecurityProtocol, ConfigError> {
     let named = |name: &str| (0..4).filter_map(SecurityProtocol::from_id).find(|p| p.name().eq_ignore_ascii_case(name));
     let invalid =

@@ -63,7 +63,7 @@ pub struct Settings {
 /// Settings and their aliases in Kafka. An alias applies only if the setting is not set.
 const ALIASES: &[(&str, &str)] = &[("node.id", "broker.id"), ("log.dirs", "log.dir")];
 
-/// Other options of a config provider may be secrets, and are not kept.
+/// The options of a config provider that are kept. Others may be secrets.
 const PROVIDER_OPTIONS: &[&str] = &[".class", ".param.allowed.paths", ".param.allowlist.pattern"];
 
 impl Default for Settings {
@@ -236,8 +236,9 @@ impl Settings {
         Ok(())
     }
 
-    /// Applies the rules of `ROOKERY_DEFAULT_CONFIG`, after all sources have been read. `is_read`
-    /// is false if `--config` has named another file.
+    /// Decides whether `log.dirs` and `advertised.listeners` come from the file that
+    /// `ROOKERY_DEFAULT_CONFIG` names. Call it after all sources have been read. `is_read` is false
+    /// if `--config` has named another file.
     pub fn apply_default_file(&mut self, path: &Path, is_read: bool) -> Result<(), ConfigError> {
         let is_from_file = |settings: &Self, name| is_read && matches!(settings.source(name), Source::File(_));
         // The file's advertised addresses are those of its own listeners. A variable keeps them, as

@@ -27,14 +27,15 @@ const PLUGINS: &[(&str, &str)] = &[
     ("client.quota.callback.class", "a plugin's quotas, only those of `rookery quota`"),
 ];
 
-/// Strimzi's builder differs from Kafka's only with Strimzi's callback handlers, which are refused.
+/// The accepted values of `principal.builder.class`. Strimzi's builder differs from Kafka's only
+/// with Strimzi's callback handlers, which are refused.
 const PRINCIPAL_BUILDERS: &[&str] = &[
     "",
     "org.apache.kafka.common.security.authenticator.DefaultKafkaPrincipalBuilder",
     "io.strimzi.kafka.oauth.server.OAuthKafkaPrincipalBuilder",
 ];
 
-/// Any other key manager or trust manager comes from a provider, such as SPIFFE's.
+/// The JDK's own key and trust managers. Any other comes from a provider, such as SPIFFE's.
 const JDK_MANAGERS: &[&str] = &["", "pkix", "sunpkix", "sunx509", "newsunx509", "x509", "x.509"];
 
 /// The settings without which a node still starts, but admits more.
@@ -118,7 +119,7 @@ pub(super) fn check(s: &mut Settings) -> Result<(), ConfigError> {
     Ok(())
 }
 
-/// A malformed line may be part of a password or a key.
+/// Whether an error may quote this name. A malformed line may be part of a password or a key.
 fn is_printable(name: &str) -> bool {
     name.len() <= 150 && name.contains('.') && name.chars().all(|c| c.is_ascii_alphanumeric() || "._-".contains(c))
 }
@@ -146,7 +147,8 @@ fn check_plugins(s: &Settings) -> Result<(), ConfigError> {
     Ok(())
 }
 
-/// The controller reads the rules from the metadata, so that a failover cannot change them.
+/// Refuses `topic.rules.*` in a node's settings. The controller reads the rules from the metadata,
+/// so that a failover cannot change them.
 fn check_topic_rules(s: &Settings) -> Result<(), ConfigError> {
     let mut rules = definitions::all().filter(|def| def.name.starts_with(topic_rules::PREFIX));
     rules.find(|def| s.text(def.name) != def.default).map_or(Ok(()), |def| {
@@ -158,7 +160,8 @@ pub(super) fn has_tls(protocol: SecurityProtocol) -> bool {
     matches!(protocol, SecurityProtocol::Ssl | SecurityProtocol::SaslSsl)
 }
 
-/// With only its ACL provider and without groups, it decides as the standard authorizer does.
+/// Replaces Confluent's authorizer, or refuses it. With only its ACL provider and without groups,
+/// it decides as the standard authorizer does.
 fn replace_confluent_authorizer(s: &mut Settings) -> Result<(), ConfigError> {
     if s.text(AUTHORIZER) != CONFLUENT_AUTHORIZER {
         return Ok(());
@@ -179,7 +182,8 @@ fn replace_confluent_authorizer(s: &mut Settings) -> Result<(), ConfigError> {
     Ok(())
 }
 
-/// A client listener's own connection limit is met only if the node's limit is as low.
+/// A hint if `key` is a client listener's own connection limit that would not be met. It is met
+/// only if the node's limit is as low.
 fn listener_limit(s: &Settings, key: &str, value: &str) -> Option<String> {
     let rest = key.strip_prefix("listener.name.")?;
     let limit = ["max.connections", "max.connection.creation.rate"].into_iter().find(|limit| {
@@ -224,7 +228,8 @@ fn unknown_restriction(s: &Settings, key: &str, value: &str) -> Option<String> {
     })
 }
 
-/// Nodes may share a file, so a listener also exists if only the protocol map names it.
+/// Refuses security settings whose prefix matches nothing. Nodes may share a file, so a listener
+/// also exists if only the protocol map names it.
 fn check_prefixes(s: &Settings) -> Result<(), ConfigError> {
     let mapped = s.list("listener.security.protocol.map").filter_map(|item| Some(item.split_once(':')?.0.trim()));
     let own = s.named_listeners().map(|(name, _)| name);
@@ -257,7 +262,8 @@ fn check_prefixes(s: &Settings) -> Result<(), ConfigError> {
     Ok(())
 }
 
-/// Kafka does not enforce these either, and many working configs have them.
+/// Warns of settings without effect. They are not refused, because Kafka does not enforce them
+/// either, and many working configs have them.
 fn warn_of_idle_settings(s: &mut Settings) {
     let mut warnings = Vec::new();
     if s.is_set(CLIENT_AUTH) && s.text(CLIENT_AUTH).eq_ignore_ascii_case("required") {

@@ -1,5 +1,5 @@
-//! The list of all kinds of findings. It generates the second half of
-//! `docs/operate/troubleshooting.md`. A released name never changes.
+//! The list of all kinds of findings, the problems on a node that need an operator. It generates
+//! the second half of `docs/operate/troubleshooting.md`. A released name never changes.
 
 use super::Severity::{self, AtRisk, Degraded, Notice};
 

@@ -73,6 +73,6 @@ impl fmt::Display for Finding {
 
 /// Checks the states of a node's components.
 pub trait Source: Send + Sync {
-    /// Runs for each probe, scrape and health check, so it must not block.
+    /// The current findings. Runs for each probe, scrape and health check, so it must not block.
     fn findings(&self) -> Vec<Finding>;
 }

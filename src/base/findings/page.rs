@@ -1,4 +1,5 @@
-//! Keeps the troubleshooting page and the alerts in line with the catalogue.
+//! Tests that the troubleshooting page and the alerts match the catalogue of findings, the problems
+//! that a node reports to its operator.
 
 use super::catalogue::GENERAL_ALERT;
 use super::{Code, Entry, Severity};

@@ -12,7 +12,8 @@ use tokio::time::Instant;
 /// The longest single wait, so that a mistyped quota does not block a connection for days. The rest
 /// of the debt stays in the bucket.
 const THROTTLE_SECONDS_MAX: f64 = 60.0;
-/// The exporter never forgets a series. Further throttled clients are reported as [`OTHER`].
+/// Limits the metric series, which the exporter never forgets. Further throttled clients are
+/// reported as [`OTHER`].
 const SERIES_MAX: usize = 1000;
 const LABEL_CHARS_MAX: usize = 100;
 pub(super) const OTHER: &str = "(other)";

@@ -1,4 +1,5 @@
-//! The buckets of one connection, valid until the quotas or its client id change.
+//! Caches the quota token buckets of one connection, so that a request needs no lookup. They are
+//! valid until the quotas or its client id change.
 
 use super::{Bucket, Client, QuotaKind, Quotas};
 use parking_lot::Mutex;
@@ -7,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-/// Part of a connection's session.
+/// The cached buckets, kept in a connection's session.
 #[derive(Default)]
 pub struct QuotaCache(Mutex<Option<Arc<ClientBuckets>>>);
 
@@ -21,7 +22,7 @@ pub struct ClientBuckets {
 }
 
 impl QuotaCache {
-    /// `None` if no quota applies to the client.
+    /// The client's buckets; `None` if no quota applies to the client.
     pub fn get(&self, quotas: &Quotas, client: Client<'_>) -> Option<Arc<ClientBuckets>> {
         let generation = quotas.generation.load(Ordering::Acquire);
         let mut cached = self.0.lock();

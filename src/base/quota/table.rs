@@ -1,4 +1,4 @@
-//! The buckets of a node.
+//! Holds a node's token buckets for client quotas, and limits their number.
 
 use super::bucket::{Bucket, OTHER};
 use super::rule::Rule;
@@ -33,7 +33,8 @@ impl BucketTable {
         self.buckets.entry(key).or_insert_with(|| Arc::new(Bucket::new(rule, burst_seconds))).clone()
     }
 
-    /// Includes the rate, so that a changed quota starts without debt.
+    /// The key of a rule's bucket. It includes the rate, so that a changed quota starts without
+    /// debt.
     fn key(&self, rule: Rule<'_>) -> u64 {
         self.buckets.hasher().hash_one((rule.kind, rule.rate.to_bits(), rule.user, rule.client))
     }

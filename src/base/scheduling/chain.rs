@@ -31,9 +31,10 @@ use std::time::Duration;
 use tokio::runtime::{Handle, Id};
 use tokio::time::Instant;
 
-/// Tokio runs three tasks in a row from the LIFO slot.
+/// The length limit of a tail. Tokio runs three tasks in a row from the LIFO slot.
 const TAIL_MAX: usize = 3;
-/// A few times the cost of waking a worker. Unoptimized code takes ten times as long for a request.
+/// The longest mean poll of a chained task: a few times the cost of waking a worker. Unoptimized
+/// code takes ten times as long for a request.
 const QUICK: Duration = Duration::from_micros(if cfg!(debug_assertions) { 2000 } else { 200 });
 
 thread_local! {
@@ -160,7 +161,7 @@ impl Wake for Task {
     }
 }
 
-/// Returns the previous head. A thread that is exiting has none.
+/// Sets this thread's head, and returns the previous one. A thread that is exiting has none.
 #[inline]
 fn set_head(head: Option<Head>) -> Option<Head> {
     HEAD.try_with(|current| current.replace(head)).ok().flatten()

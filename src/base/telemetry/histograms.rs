@@ -32,7 +32,8 @@ impl Series {
         Self { bounds, counts: (0..=bounds.len()).map(|_| AtomicU64::new(0)).collect(), sum: AtomicU64::new(0) }
     }
 
-    /// The count always matches the buckets. The sum may differ by samples being recorded now.
+    /// Appends the series as text. The count always matches the buckets. The sum may differ by
+    /// samples being recorded now.
     fn render(&self, key: &Key, text: &mut String) {
         let labels = LabelSet::from_key_and_global(key, &Default::default());
         let mut line = |suffix: &'static str, bound: Option<&dyn Display>, value: &dyn Display| {

@@ -1,4 +1,5 @@
-//! Decides which follower brokers a leader cannot reach. Pure.
+//! Decides which follower brokers a leader cannot reach. It does no I/O, and counts time in the
+//! link monitor's ticks of 100 ms.
 //!
 //! | state | becomes | when |
 //! |---|---|---|
@@ -13,7 +14,8 @@
 use rookery_raft::ids::NodeId;
 use std::collections::BTreeMap;
 
-/// Twice the controller's 400 ms, so a stall that is too short for a fencing changes no ISR.
+/// Twice the 400 ms of silence after which the controller fences, so a stall that is too short for
+/// a fencing changes no ISR.
 const SILENT_TICKS: u32 = 8;
 
 /// The ticks without a response of each probed follower.

@@ -1,4 +1,5 @@
-//! Decides whether a broker that the controller does not confirm is isolated. Pure.
+//! Decides whether this broker is isolated, while the controller does not confirm its heartbeats.
+//! It does no I/O, and counts time in the link monitor's ticks of 100 ms.
 //!
 //! | state | holds while |
 //! |---|---|
@@ -14,7 +15,8 @@ use crate::Connectivity;
 use rookery_base::planted::planted;
 use rookery_raft::ids::MetadataOffset;
 
-/// Longer than the controller's 400 ms, so that clients find new leaders when they are sent away.
+/// Longer than the 400 ms of silence after which the controller fences, so that clients find new
+/// leaders when they are sent away.
 const SILENT_TICKS: u32 = 6;
 
 #[derive(Debug, Default)]
@@ -43,7 +45,7 @@ impl IsolationDetector {
         }
     }
 
-    /// `applied` is the offset of this broker's metadata.
+    /// Counts one tick, and returns the state. `applied` is the offset of this broker's metadata.
     pub fn tick(&mut self, applied: MetadataOffset) -> Connectivity {
         self.silent_ticks = self.silent_ticks.saturating_add(1);
         self.fenced_at.take_if(|offset| *offset <= applied || planted!(IgnoreReportedFencing));

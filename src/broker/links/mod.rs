@@ -14,8 +14,9 @@
 //! 2. Silence alone decides nothing: it starts probes, which peers serve on their control runtime.
 //!    A healthy cluster sends none.
 //! 3. Timeouts are counted in ticks, so a pause of this process counts as one tick at most.
-//! 4. Only a broker that the controller confirms removes followers. Otherwise the fault may be its
-//!    own, and its proposal would take effect after the network has healed.
+//! 4. Only a *confirmed* broker, whose heartbeats the controller has recently accepted, removes
+//!    followers. Otherwise the fault may be its own, and its proposal would take effect after the
+//!    network has healed.
 
 mod followers;
 mod isolation;

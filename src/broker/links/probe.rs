@@ -1,7 +1,7 @@
 //! The probe with which a broker tests a link, and learns whether it has been fenced.
 //!
-//! The request is empty, because the connection identifies the broker. It uses the probe lane,
-//! where no other traffic can delay it.
+//! The request is empty, because the connection identifies the broker. It uses the probe lane, a
+//! separate peer connection where no other traffic can delay it.
 
 use crate::{Metadata, MetadataCell};
 use futures_util::future::BoxFuture;

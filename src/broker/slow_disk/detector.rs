@@ -1,4 +1,5 @@
-//! Decides when a disk counts as slow, and when it has recovered.
+//! Decides when a disk counts as slow, and when it has recovered. A broker that is *marked* as slow
+//! in the metadata leads and joins ISRs only if needed.
 //!
 //! | state | becomes | when |
 //! |---|---|---|
@@ -97,7 +98,8 @@ async fn await_mark(host: &impl Host) {
     }
 }
 
-/// Samples twice, because the commits of a throttled disk can begin in step with the ticks.
+/// Whether a commit has run for half of the threshold. Samples twice, because the commits of a
+/// throttled disk can begin in step with the ticks.
 async fn has_long_commit(host: &impl Host, threshold: Duration) -> bool {
     let long = threshold / 2;
     let Some(age) = host.commit_age() else { return false };
@@ -151,7 +153,8 @@ async fn await_recovery(host: &impl Host, probation: Duration) {
     }
 }
 
-/// Syncs several times, because an idle disk with a rate limit passes a single sync at once.
+/// Whether the disk is fast enough to recover. Syncs several times, because an idle disk with a
+/// rate limit passes a single sync at once.
 async fn is_fast(host: &impl Host, threshold: Duration) -> bool {
     for _ in 0..=ROUNDS {
         let comparison = host.compare().await;

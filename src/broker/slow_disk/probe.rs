@@ -1,4 +1,5 @@
-//! Syncs one block in the data directory, for this broker or at a peer's request.
+//! Measures the disk's speed by syncing one block in the data directory, for this broker or at a
+//! peer's request.
 //!
 //! The probe bypasses the commit queue, so it measures the device and not the broker's backlog.
 

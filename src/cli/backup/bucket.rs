@@ -1,5 +1,8 @@
 //! `rookery restore --from URL`: makes one empty directory the first voter of a restored cluster.
 //!
+//! It uses a *restore point*: a copy of the cluster's metadata in the tiered storage bucket, which
+//! refers to the uploaded records. The *owner* object names the cluster that may write there.
+//!
 //! | after the step | the bucket | a node in the directory | a repeated command |
 //! |---|---|---|---|
 //! | 1. check the target, the point and its objects; confirm | is unchanged | is empty | starts over |
@@ -7,9 +10,9 @@
 //! | 3. take over | belongs to the new cluster | refuses to start | takes over again |
 //! | 4. complete the directory | the same | is the only voter | is refused |
 //!
-//! A rehearsal skips the probe, the salvage and step 3. A sweep stores its floor in the owner
-//! before it deletes, and step 3 replaces only an owner that keeps the points in use, so their
-//! objects stay.
+//! A rehearsal (`--read-only`) skips the probe, the salvage and step 3. The sweep that deletes
+//! expired objects first stores its *floor*, the oldest point that it keeps, in the owner. Step 3
+//! replaces only an owner that keeps the points in use, so their objects stay.
 
 use super::RestoreArguments;
 use super::damage::DamageCheck;
@@ -136,7 +139,8 @@ fn node_config(arguments: &RestoreArguments, url: &str) -> Result<ServerConfig> 
     Ok(ServerConfig::new(settings)?)
 }
 
-/// Takes no defaults, because the node may get these values from its own flags.
+/// The directory, id and address of the restored node. Takes no defaults, because the node may get
+/// these values from its own flags.
 fn first_voter(arguments: &RestoreArguments, config: &ServerConfig) -> Result<FirstVoter> {
     let ServerConfig { settings, node_id, .. } = config;
     let missing = |flag: &str, name: &str| WrongUsage(format!("pass {flag}, or a --config file that sets {name}"));
@@ -189,7 +193,8 @@ fn takeover_effects(owner: &Owner, newest: &PointName) -> Vec<String> {
     lines
 }
 
-/// Reads the owner again, because its floor may have advanced during the prompt.
+/// Makes the new cluster the owner. Reads the owner again, because its floor may have advanced
+/// during the prompt.
 async fn take_over(
     bucket: &Bucket,
     keys: &PointKeys,

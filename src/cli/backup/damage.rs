@@ -1,4 +1,8 @@
 //! The partitions of a restore point that lack objects, and what `--allow-damage` keeps of them.
+//!
+//! A *restore point* is a copy of the cluster's metadata in the tiered storage bucket. It has a
+//! *pointer* for each tiered partition, which names the *manifest* that lists the partition's
+//! objects.
 
 use crate::confirm::abridged;
 use crate::output::progress;
@@ -13,7 +17,7 @@ use rookery_remote::{Bucket, RemoteError};
 use serde::Serialize;
 use std::ops::Range;
 
-/// Each may hold a whole segment in memory.
+/// The partitions that are checked at once. Each may hold a whole segment in memory.
 const PARALLEL_PARTITIONS: usize = 32;
 
 #[derive(Serialize)]
@@ -96,7 +100,7 @@ pub struct DamageCheck<'a> {
 }
 
 impl DamageCheck<'_> {
-    /// Lists every partition's folder. The result is sorted by name.
+    /// Checks every partition against its folder, and returns the damaged ones, sorted by name.
     pub async fn run(&self) -> Result<Vec<DamagedPartition>> {
         let bar = progress(self.image.remote_pointers().count() as u64, "partitions".to_owned());
         let checks = self.image.remote_pointers().map(|(id, pointer)| self.partition(id, *pointer));

@@ -1,4 +1,6 @@
-//! `rookery backup` and `rookery restore`. Only the restore of a topic uses a node's API.
+//! `rookery backup` copies a node's data directory. `rookery restore` restores a node from such a
+//! copy, or a cluster or topic from the tiered storage bucket. Only the restore of a topic uses a
+//! node's API.
 
 mod bucket;
 mod damage;
@@ -159,7 +161,7 @@ impl RestoreArguments {
     }
 }
 
-/// Returns milliseconds since 1970.
+/// Parses an RFC 3339 time or an age into milliseconds since 1970.
 fn past_time(text: &str) -> Result<i64, &'static str> {
     let by_age = || now_ms().checked_sub(units::duration(text)?.as_millis().try_into().ok()?);
     parse_rfc3339(text).or_else(by_age).ok_or("expected a time such as 2026-03-01T14:00:00Z, or an age such as 2h")

@@ -36,8 +36,8 @@ pub fn expected(arguments: &RestoreArguments) -> Result<ExpectedOrigin> {
     Ok(origin)
 }
 
-/// Without `--config`, the environment counts only if its `log.dirs` is the target: it may be that
-/// of another node.
+/// The settings of the node to restore, if they are known. Without `--config`, the environment
+/// counts only if its `log.dirs` is the target: it may be that of another node.
 fn node_settings(arguments: &RestoreArguments) -> Result<Option<Settings>> {
     let default_file = std::env::var_os(DEFAULT_CONFIG_VARIABLE).map(PathBuf::from).filter(|path| path.exists());
     let mut settings = Settings::default();

@@ -1,4 +1,5 @@
-//! What a restore from the bucket yields.
+//! The report of `rookery restore --from URL`: what the chosen restore point (a backup of the
+//! cluster in the tiered storage bucket) contains, and what is missing or damaged.
 
 use super::damage::DamagedPartition;
 use crate::confirm::abridged;

@@ -1,4 +1,5 @@
-//! `rookery restore --topic`: the running cluster copies the topic, and the command waits for it.
+//! `rookery restore --topic`: the running cluster copies the topic from a restore point (a backup
+//! in the tiered storage bucket), and the command waits for it.
 
 use super::RestoreArguments;
 use crate::exit::Failure;

@@ -1,5 +1,6 @@
 //! Checks consumed batches: offsets are consecutive, checksums are valid, and this run's records
-//! arrive once and in order. Also collects their due times, for latencies.
+//! arrive once and in order. Each of those records starts with a *stamp*: the run's id, the
+//! record's number, and the time at which it was due to be sent, from which latency counts.
 
 use super::pace::Nanos;
 use super::payload::{Run, Stamp};

@@ -1,4 +1,4 @@
-//! A consumer of a whole topic.
+//! The consumer of `rookery bench`, which reads a whole topic.
 //!
 //! Partitions are spread over several connections to their leaders. A connection has one fetch in
 //! flight, whose response gives the offsets of the next. That next fetch is sent before the records
@@ -264,7 +264,7 @@ impl Consumer {
         }
     }
 
-    /// `None` if every partition is at its end.
+    /// The next fetch; `None` if every partition is at its end.
     fn next_request(
         &self,
         positions: &mut [Position],

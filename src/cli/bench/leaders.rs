@@ -1,4 +1,5 @@
-//! Looks up partition leaders: at the start, and whenever a failed request suggests a change.
+//! Looks up partition leaders for `rookery bench`: at the start, and whenever a failed request
+//! suggests a change.
 
 use super::super::client::{Bootstrap, KafkaClient};
 use crate::ClusterAddress;

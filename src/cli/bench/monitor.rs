@@ -1,5 +1,5 @@
-//! Monitors a run. Every second, it adds that second's figures to the series, samples the brokers
-//! and updates the progress bar.
+//! Monitors a run of `rookery bench`. Every second, it adds that second's figures to the series,
+//! samples the brokers and updates the progress bar.
 
 use super::pace::{Clock, Nanos};
 use super::processes::{self, Brokers, BrokersUsage, Usage};

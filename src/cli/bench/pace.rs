@@ -1,4 +1,5 @@
-//! When records are due: the clock of a run, and the schedule of an open loop.
+//! When the records of `rookery bench` are due to be sent: the clock of a run, and the schedule of
+//! an *open loop*, which produces at a fixed rate whatever the cluster does.
 //!
 //! In an open loop, the due time of record `n` depends only on `n`. Any delay, whether from a
 //! stalled broker or a busy generator, is part of its latency. A backlog is only a count, so it

@@ -1,5 +1,5 @@
-//! A producer's state for one partition: queued batches, batches in flight, and how responses
-//! affect them.
+//! The benchmark producer's state for one partition: queued batches, batches in flight, and how
+//! responses affect them.
 //!
 //! A batch gets its sequence number when it is sealed. Retries change neither that nor its bytes. A
 //! batch is in exactly one state: queued, in flight or acknowledged. The queue is ordered by age.

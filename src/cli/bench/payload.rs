@@ -1,9 +1,10 @@
-//! Builds record batches cheaply.
+//! Builds the record batches of `rookery bench` cheaply.
 //!
 //! All records of a run have the same size, so batches differ only in their header and in each
-//! record's number and due time. A buffer is filled once with the records of a full batch. After
-//! that, a record costs 24 bytes written in place, and a batch one checksum. A smaller batch is a
-//! prefix of the same bytes. A buffer is reused once its batch is acknowledged.
+//! record's *stamp*: its number, and the time at which it is due to be sent. A buffer is filled
+//! once with the records of a full batch. After that, a record costs 24 bytes written in place, and
+//! a batch one checksum. A smaller batch is a prefix of the same bytes. A buffer is reused once its
+//! batch is acknowledged.
 //!
 //! With compression, every batch is compressed separately, because its records hold their due
 //! times.

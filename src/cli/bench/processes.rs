@@ -1,4 +1,5 @@
-//! Resource usage of local processes: this one, and the brokers if their ids are given.
+//! Measures the resource usage of local processes for `rookery bench`: this one, and the brokers if
+//! their ids are given.
 
 use super::recorder::round;
 use anyhow::{Context, Result};

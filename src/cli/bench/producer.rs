@@ -1,7 +1,7 @@
-//! A producer with many batches in flight and little overhead.
+//! The producer of `rookery bench`, with many batches in flight and little overhead.
 //!
 //! One task owns all state and reacts to events: due records, responses and timers. Each connection
-//! has its own task, which only transfers bytes.
+//! (*link*) has its own task, which only transfers bytes.
 //!
 //! ```text
 //!  plan ─ due ─▶ open batch ─ full, or lingered ─▶ partition's queue ─▶ request ─▶ recorder
@@ -80,7 +80,7 @@ pub struct ProducerSettings {
 /// When a producer creates records, and when it stops.
 #[derive(Clone, Copy, Debug)]
 pub struct Plan {
-    /// `None` in a closed loop.
+    /// When records are due; `None` in a closed loop, which produces as fast as it can.
     pub schedule: Option<Schedule>,
     /// The end of the warm-up.
     pub measured_from: Nanos,
@@ -355,7 +355,7 @@ impl Producer {
         Ok(self.end())
     }
 
-    /// A record that was due and will never be created counts with its delay so far.
+    /// Counts the records that were due and will never be created, each with its delay so far.
     fn count_unsent(&mut self, plan: &Plan) {
         let Some(schedule) = plan.schedule else { return };
         let now = self.clock.now();

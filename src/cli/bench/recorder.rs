@@ -1,7 +1,7 @@
-//! Records measurements: latency histograms, and counts for each second.
+//! Records the measurements of `rookery bench`: latency histograms, and counts for each second.
 //!
-//! Only records that were due after the warm-up count. They count in the second in which they were
-//! acknowledged or received.
+//! Only records that were due to be sent after the warm-up count. They count in the second in which
+//! they were acknowledged or received.
 
 use super::pace::Nanos;
 use super::payload::Run;

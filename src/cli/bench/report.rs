@@ -1,4 +1,4 @@
-//! The final report: a table or a line of JSON, and whether the run succeeded.
+//! The final report of `rookery bench`: a table or a line of JSON, and whether the run succeeded.
 
 use super::super::output::Results;
 use super::arguments::LoadArguments;
@@ -57,7 +57,7 @@ pub struct ProducedReport {
     pub errors: BTreeMap<String, u64>,
     /// From when a record was due to its acknowledgement.
     pub ack_ms: LatencySummary,
-    /// In an open loop, the time from when a record was due until it was created. `ack_ms` includes
+    /// With `--rate`, the time from when a record was due until it was created. `ack_ms` includes
     /// it.
     pub late_ms: Option<LatencySummary>,
 }
@@ -146,7 +146,7 @@ pub struct LoadReport {
     pub linger_ms: f64,
     pub acks: i16,
     pub idempotent: bool,
-    /// None in a closed loop.
+    /// Records per second; `None` without `--rate`.
     pub rate: Option<f64>,
     pub in_flight_records: u64,
     pub requests_in_flight: u16,

@@ -1,4 +1,5 @@
-//! The phases of a run: prepare, connect, warm up, measure, drain and report.
+//! Drives a run of `rookery bench` through its phases: prepare, connect, warm up, measure, drain
+//! and report.
 
 use super::arguments::{CommonArguments, FetchArguments, LoadArguments};
 use super::check::Depth;

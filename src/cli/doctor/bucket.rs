@@ -1,4 +1,6 @@
-//! Probes the bucket with this node's credentials, and opens the newest restore point with its key.
+//! The tiered storage checks of `rookery doctor`. They probe the bucket with this node's
+//! credentials, and decrypt the newest restore point (a backup of the cluster in the bucket) with
+//! its key.
 
 use super::{Finding, Verdict};
 use crate::block_on;
@@ -10,7 +12,7 @@ use rookery_base::config::remote::RemoteSettings;
 use rookery_remote::point::{self, PointKeys};
 use rookery_remote::{Bucket, owner, probe};
 
-/// `running` is a node of the cluster, if one responds.
+/// Returns the result of each check. `running` is a node of the cluster, if one responds.
 pub(super) fn check(settings: &RemoteSettings, running: Option<&HttpAddress>) -> Vec<Finding> {
     let status = running.and_then(|http| http.get::<TieringStatus>(ROUTE).ok());
     let is_read_only = status.is_some_and(|it| it.nodes.iter().any(|node| node.access.state == BucketState::ReadOnly));

@@ -1,4 +1,5 @@
-//! Finds the directories with records that every account of this machine can read.
+//! The check of `rookery doctor` for directories with records that every account of this machine
+//! can read.
 
 use super::{Finding, Verdict};
 use rookery_base::config::ServerConfig;

@@ -1,4 +1,5 @@
-//! The checks that show whether a cluster that is being secured can start to enforce.
+//! The security checks of `rookery doctor`. They show whether a cluster that is being secured can
+//! start to enforce logins and ACLs. A `Finding` is the result of one check.
 
 use super::{Finding, Verdict};
 use crate::confirm::abridged;
@@ -64,7 +65,7 @@ fn findings(status: &SecurityStatus) -> Vec<Finding> {
     findings
 }
 
-/// Passes only if every node has responded.
+/// A check that passes only if `seen` is empty and every node has responded.
 fn expect_none(status: &SecurityStatus, what: &str, seen: BTreeSet<&String>) -> Finding {
     let mut problems = abridged(seen.into_iter().cloned());
     if !status.unchecked_nodes.is_empty() {

@@ -1,10 +1,10 @@
-//! Creates and deletes the directories of an ephemeral node.
+//! Creates and deletes the directories of an ephemeral node (`rookery server --ephemeral`).
 //!
 //! A directory is deleted only on one of two proofs:
 //!
 //! 1. This process created it.
-//! 2. An ephemeral node of this user created it and was killed: its marker holds the directory's
-//!    own name, and no process locks the marker or the data. So a renamed copy is kept.
+//! 2. An ephemeral node of this user created it and was killed: its marker file holds the
+//!    directory's own name, and no process locks the marker or the data. So a renamed copy is kept.
 //!
 //! A node locks its marker before it writes the name, so a node that is starting is not taken for a
 //! killed one.
@@ -80,7 +80,8 @@ impl Drop for Directories {
     }
 }
 
-/// An ordinary node waits for free space, which a test would see only as a timeout.
+/// Fails if the disk is nearly full. An ordinary node waits for free space, which a test would see
+/// only as a timeout.
 fn check_space(path: &Path, shown: &Path) -> anyhow::Result<()> {
     let shown = shown.display();
     let space = FileSystemSpace::of(path).with_context(|| format!("cannot read the free space of {shown}"))?;
@@ -93,7 +94,8 @@ fn check_space(path: &Path, shown: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The marker goes last, so that the next node can finish an interrupted deletion.
+/// Deletes a node's directory. The marker goes last, so that the next node can finish an
+/// interrupted deletion.
 fn delete(home: &Path) -> io::Result<()> {
     [home.join(DATA).as_path(), home].into_iter().try_for_each(|path| match fs::remove_dir_all(path) {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
@@ -101,7 +103,8 @@ fn delete(home: &Path) -> io::Result<()> {
     })
 }
 
-/// Any error means that proof is missing, and the directory stays.
+/// Deletes the directories of killed nodes. Any error means that proof is missing, and the
+/// directory stays.
 fn delete_abandoned(parent: &Path) {
     for entry in fs::read_dir(parent).into_iter().flatten().flatten() {
         let name = entry.file_name();

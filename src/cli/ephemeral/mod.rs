@@ -20,7 +20,8 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 
 const PARENT_POLL: Duration = Duration::from_millis(50);
-/// An ordinary node waits without a limit, which would hang a test.
+/// How long the node may take to become ready. An ordinary node waits without a limit, which would
+/// hang a test.
 const READY_MAX: Duration = Duration::from_secs(60);
 
 /// `(setting, default, conflicting settings)`. The default applies unless the setting or a
@@ -59,7 +60,8 @@ struct Addresses<'a> {
 }
 
 impl Ephemeral {
-    /// Call it first: a parent that has already ended cannot be detected.
+    /// Records the parent process. Call it first: a parent that has already ended cannot be
+    /// detected.
     pub fn new() -> Self {
         // A huge page takes 2 MiB for the first byte of each buffer. Failure costs only that.
         let _ = nix::sys::prctl::set_thp_disable(true);

@@ -14,7 +14,7 @@ use ureq::{Agent, Proxy, SendBody};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// For requests to the base URL `url`.
+/// Builds the client for requests to the base URL `url`.
 pub fn agent(url: &str, security: &ClientSecurity, timeout: Duration) -> Result<Agent> {
     let mut config = Agent::config_builder()
         .timeout_connect(Some(CONNECT_TIMEOUT))
@@ -43,7 +43,8 @@ pub fn agent(url: &str, security: &ClientSecurity, timeout: Duration) -> Result<
     Ok(tls.http_agent(config.build()))
 }
 
-/// Left to itself, ureq also sends plain HTTP to `HTTPS_PROXY`.
+/// The environment's proxy for plain HTTP. Left to itself, ureq also sends plain HTTP to
+/// `HTTPS_PROXY`.
 fn plain_http_proxy(uri: &Uri) -> Option<Proxy> {
     if Proxy::try_from_env()?.is_no_proxy(uri) {
         return None;

@@ -8,7 +8,8 @@ use ureq::http::{Request, Response};
 use ureq::middleware::MiddlewareNext;
 use ureq::{Agent, Body, SendBody};
 
-/// It ignores the scheme and the host of a URL.
+/// Builds a client that sends every request through `tunnel`. It ignores the scheme and the host of
+/// a URL.
 pub fn agent(tunnel: Tunnel, timeout: Duration) -> Agent {
     let send = move |request: Request<SendBody>, _: MiddlewareNext| -> Result<Response<Body>, ureq::Error> {
         let target =

@@ -1,4 +1,8 @@
 //! `rookery mirror attach`: prints what each topic loses, and makes it follow the source again.
+//!
+//! A mirror copies topics from a source cluster. A topic *switches* when a promotion or failover
+//! makes it writable here, and attaching removes its records since then. A *finding* is an obstacle
+//! or a note.
 
 use super::MirrorScope;
 use super::settings::PLAN_TIMEOUT;

@@ -1,4 +1,8 @@
 //! `rookery mirror failover` and `resync`: each prints what may be lost before it acts.
+//!
+//! A mirror copies topics from a source cluster. A failover *switches* them, which makes them
+//! writable here, without the source. A resync makes stopped topics follow the source again, and
+//! removes the records that differ.
 
 use super::waiting::{self, Goal};
 use super::{MirrorScope, status};
@@ -45,7 +49,8 @@ pub(super) fn fail_over(
     let preview = preview.map_or_else(with_status, |found| found.body);
     confirm.ask(preview.lines(), &format!("Fail over {}?", counted(before.topics.len(), "topic")))?;
     scope.post(http, "failover")?;
-    let after = waiting::until(http, scope, Goal::Switched, true)?;
+    let with_partitions = true;
+    let after = waiting::until(http, scope, Goal::Switched, with_partitions)?;
     output.show(&after, || status::lines(outcome(&after)))
 }
 

@@ -1,5 +1,8 @@
 //! `rookery mirror`: copies topics from another cluster at the same offsets.
 //!
+//! A topic *switches* when a promotion or failover makes it writable here. A *return* copies its
+//! later records back to the source.
+//!
 //! The cluster does the work, so interrupting a command that waits cancels nothing.
 //!
 //! | file | job |

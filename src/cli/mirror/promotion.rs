@@ -1,4 +1,8 @@
 //! `rookery mirror promote`, its dry run, and `resume`, which cancels it.
+//!
+//! A promotion *switches* mirrored topics: it makes them writable here once all their records are
+//! copied. It first *fences* them, which blocks writes on the source cluster, where it can. A
+//! *finding* is an obstacle or a note.
 
 use super::settings::PLAN_TIMEOUT;
 use super::waiting::{self, Goal};
@@ -37,7 +41,8 @@ pub(super) fn run(
     if no_wait {
         return scope.report(http, output, "not waiting");
     }
-    let status = waiting::until(http, scope, Goal::Switched, false)?;
+    let with_partitions = false;
+    let status = waiting::until(http, scope, Goal::Switched, with_partitions)?;
     status.findings.iter().filter(|finding| finding.is_error || finding.kind == "acl").for_each(say);
     let topics = counted(status.topics.iter().filter(|topic| topic.has_switched()).count(), "topic");
     output.show(&status, || format!("Promoted {topics}. Clients can now write to this cluster."))

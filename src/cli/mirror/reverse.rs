@@ -1,5 +1,9 @@
 //! `rookery mirror reverse`: produces new records back to the source, or makes a Rookery source a
 //! mirror of this cluster. The other cluster gets only the credentials of `--to-command-config`.
+//!
+//! It applies to mirrored topics that have *switched*: a promotion or failover has made them
+//! writable here. The new mirror *adopts* the source's existing topics, up to the offsets of that
+//! switch.
 
 use super::settings::PLAN_TIMEOUT;
 use super::waiting::{self, Goal};
@@ -68,7 +72,8 @@ fn produce_back(http: &HttpAddress, scope: &MirrorScope, finish: bool, output: O
     if !finish {
         return scope.report(http, output, "to move the clients, stop them and repeat this command with --finish");
     }
-    let status = waiting::until(http, scope, Goal::Returned, false)?;
+    let with_partitions = false;
+    let status = waiting::until(http, scope, Goal::Returned, with_partitions)?;
     status.findings.iter().for_each(say);
     say("the returned records have other offsets on the source: first clear the state directories of Streams \
          applications, and do not use offsets that are stored outside of groups");
@@ -132,8 +137,9 @@ fn mirror_back(
     output.show(&plan, || format!("Mirror {name} now runs at {other}. To move the clients back, run {promote} there."))
 }
 
-/// An earlier reversal of named topics may copy no users, ACLs or quotas, and an adoption into that
-/// open mirror adds only topic patterns.
+/// Turns on the copying of users, ACLs and quotas in the other cluster's mirror, as `desired`. An
+/// earlier reversal of named topics may copy none, and an adoption into that open mirror adds only
+/// topic patterns.
 fn extend_settings(other: &HttpAddress, scope: &MirrorScope, desired: &MirrorSettings) -> Result<()> {
     let mut settings = scope.status(other, false)?.json["settings"].take();
     for (name, is_desired) in
@@ -147,7 +153,8 @@ fn extend_settings(other: &HttpAddress, scope: &MirrorScope, desired: &MirrorSet
     Ok(())
 }
 
-/// Users, ACLs and quotas keep the first direction while the mirror still copies them.
+/// Whether users, ACLs and quotas are reversed too. They keep the first direction while the mirror
+/// still copies them.
 fn reverses_access(scope: &MirrorScope, mirror: &MirrorStatus) -> bool {
     scope.topics.is_empty() || mirror.phase == "closed"
 }
@@ -165,7 +172,8 @@ fn inherited_access(http: &HttpAddress, scope: &MirrorScope, mirror: &MirrorStat
     Ok((access != MirroredAccess::default()).then_some(access))
 }
 
-/// `existing` is the other cluster's mirror from an earlier `reverse`.
+/// The switch offset of each partition, by topic to reverse. `existing` is the other cluster's
+/// mirror from an earlier `reverse`.
 fn switch_offsets(
     http: &HttpAddress,
     mirror: &MirrorStatus,

@@ -1,4 +1,4 @@
-//! `rookery mirror create` and `alter`.
+//! `rookery mirror create` and `alter`: set what a mirror copies from its source cluster.
 
 use super::{MirrorScope, PATH, status, waiting};
 use crate::exit::WrongUsage;
@@ -12,7 +12,7 @@ use rookery_client::Bootstrap;
 use serde_json::{Value, json};
 use std::time::Duration;
 
-/// A plan reads all topics, groups and ACLs of the source.
+/// The timeout of a plan of what to copy, which reads all topics, groups and ACLs of the source.
 pub(super) const PLAN_TIMEOUT: Duration = Duration::from_secs(300);
 
 #[derive(Args, Default)]
@@ -47,7 +47,8 @@ pub(super) struct SettingFlags {
 }
 
 impl SettingFlags {
-    /// Edits JSON, so that `alter` keeps the settings that only a newer node knows.
+    /// Applies the flags to `settings`. Edits JSON, so that `alter` keeps the settings that only a
+    /// newer node knows.
     fn apply(&self, source: Option<&Bootstrap>, mut settings: Value) -> Value {
         let patterns = |list: &[String]| {
             (!list.is_empty()).then(|| json!(list.iter().filter(|pattern| !pattern.is_empty()).collect::<Vec<_>>()))

@@ -1,4 +1,5 @@
-//! `rookery mirror list`, and the text of a status. Names and causes may come from the source.
+//! `rookery mirror list`, and the text of a mirror's status. Names and causes may come from the
+//! source cluster, so they are escaped.
 
 use super::PATH;
 use crate::http::{CHANGE_MAX, HttpAddress};
@@ -64,7 +65,7 @@ fn with_lag(mut cells: Vec<String>, lag: &MirrorLag) -> Vec<String> {
     cells
 }
 
-/// The errors come last, where a long list does not hide them.
+/// Formats a mirror's notes and errors. The errors come last, where a long list does not hide them.
 pub(super) fn findings(findings: &[MirrorFinding]) -> String {
     let notes = findings.iter().filter(|finding| !finding.is_error).map(|finding| format!("note: {finding}"));
     lines(notes.chain(findings.iter().filter(|finding| finding.is_error).map(|finding| format!("error: {finding}"))))

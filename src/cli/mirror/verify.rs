@@ -1,4 +1,6 @@
-//! `rookery mirror verify`. A run exists only in the memory of the mirror's coordinator.
+//! `rookery mirror verify`: has the cluster compare a mirror's copy with its source, and waits for
+//! the result. A run exists only in the memory of the broker that coordinates the mirror, so it is
+//! started again if that changes.
 
 use super::waiting::Poller;
 use super::{MirrorScope, status};

@@ -1,4 +1,7 @@
 //! Polls a mirror until its topics reach a goal, and prints what it waits for.
+//!
+//! A topic has *switched* once a promotion or failover has made it writable here. It has *returned*
+//! once its later records are copied back to the source cluster.
 
 use super::MirrorScope;
 use crate::http::{HttpAddress, Typed};
@@ -15,7 +18,8 @@ const POLL_MAX: Duration = Duration::from_secs(1);
 const NOTICE_INTERVAL_MIN: Duration = Duration::from_secs(2);
 const NOTICE_INTERVAL_MAX: Duration = Duration::from_secs(30);
 const CREATION_TIMEOUT: Duration = Duration::from_secs(60);
-/// A transaction that stays open on the source holds the offsets back. The status then names it.
+/// The wait for the first group offsets, which an open transaction on the source holds back. The
+/// status then names it.
 const FIRST_OFFSETS_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -47,7 +51,8 @@ impl Poller {
     }
 }
 
-/// Fails if the goal cannot be reached without an operator.
+/// Returns the status once `goal` is reached. Fails if the goal cannot be reached without an
+/// operator.
 pub(super) fn until(
     http: &HttpAddress,
     scope: &MirrorScope,

@@ -1,4 +1,5 @@
-//! `rookery queue create` and `configure`. They need only the Kafka port.
+//! `rookery queue create` and `configure`. A queue is a share group with its topic and usually a
+//! dead-letter topic. The commands need only the Kafka port.
 
 use super::{milliseconds, no_such_queue};
 use crate::address::ClusterAddress;

@@ -1,4 +1,5 @@
-//! `rookery queue purge` and `delete`: show what is lost, confirm, and call the HTTP API.
+//! `rookery queue purge` and `delete`: show what is lost, confirm, and call the HTTP API. A queue
+//! is a share group with its topic and usually a dead-letter topic.
 
 use crate::confirm::Confirm;
 use crate::dual_address::DualAddress;

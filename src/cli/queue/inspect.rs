@@ -1,4 +1,5 @@
-//! `rookery queue list` and `inspect`. Neither locks a record.
+//! `rookery queue list` and `inspect`: show the queues (share groups), and the records that one has
+//! not finished. Neither locks a record.
 
 use super::DualAddress;
 use crate::http::{Typed, segment};

@@ -1,4 +1,5 @@
-//! `rookery queue receive` and `acknowledge`.
+//! `rookery queue receive` and `acknowledge`: consume a queue (a share group) over HTTP. `receive`
+//! locks records and prints a *receipt* for each, by which `acknowledge` names the record.
 
 use super::inspect::{contents, position};
 use super::{DualAddress, milliseconds};

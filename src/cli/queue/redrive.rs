@@ -1,5 +1,6 @@
-//! `rookery queue redrive`: repeats the redrive request until it is done. The cluster stores the
-//! progress, so an interrupted command continues when it is run again.
+//! `rookery queue redrive`: delivers the dead letters of a queue (a share group) again, with as
+//! many requests as that takes. The cluster stores the progress, so an interrupted command
+//! continues when it is run again.
 
 use super::DualAddress;
 use crate::confirm::Confirm;

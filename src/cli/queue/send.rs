@@ -1,4 +1,4 @@
-//! `rookery queue send`: `rookery produce` to the topic of a queue.
+//! `rookery queue send`: `rookery produce` to the topic of a queue (a share group).
 
 use super::{DELAY_HEADER_ENABLE, milliseconds, no_such_queue};
 use crate::client::KafkaClient;

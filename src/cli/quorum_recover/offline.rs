@@ -1,4 +1,5 @@
-//! The steps on the directory of a stopped controller. Every check precedes the first change.
+//! The steps of `rookery quorum recover` on the directory of a stopped controller: make it the only
+//! voter, or let it join the recovered quorum. Every check precedes the first change.
 
 use super::QuorumRecoverArguments;
 use super::plan::{Plan, list};
@@ -151,7 +152,9 @@ fn running_voters(survey: &Survey, image: &MetadataImage) -> Vec<NodeId> {
     image.cluster.voters().iter().map(|voter| voter.id).filter(runs).map(|id| id.node_id).collect()
 }
 
-/// A broker keeps its metadata only in memory, so this is the last chance to use it.
+/// Fails if a running node has metadata that `image` lacks, judged by its *stamp*, which identifies
+/// its last controller decision and the log before it. A broker keeps its metadata only in memory,
+/// so this is the last chance to use it.
 fn check_newest(survey: &Survey, me: NodeId, image: &MetadataImage) -> Result<()> {
     let is_missing = |state: &MetadataState| match state.stamp {
         Some(stamp) => matches!(image.cluster.history().ancestry(stamp), Ancestry::Ahead | Ancestry::Diverged),
@@ -175,7 +178,8 @@ async fn copy_image(survey: &Survey, node: NodeId) -> Result<Arc<MetadataImage>>
     image.map(Arc::new).with_context(|| format!("cannot copy the metadata of node {node}"))
 }
 
-/// A broker registers its current address, while a voter's may be from before a move.
+/// The node's peer address in the metadata. A broker registers its current address, while a voter's
+/// may be from before a move.
 fn stored_address(image: &MetadataImage, node: NodeId) -> Option<String> {
     let registered = image.cluster.broker(node).map(|broker| broker.record.peer_address.to_string());
     registered.or_else(|| Some(image.cluster.voters().iter().find(|voter| voter.id.node_id == node)?.address.clone()))
@@ -203,7 +207,7 @@ fn report(arguments: &QuorumRecoverArguments, directory: &DataDirectory, outcome
     })
 }
 
-/// The message includes its cause; as a source it would be printed twice.
+/// Keeps only the error's message. That includes its cause; as a source it would be printed twice.
 fn flat(error: RecoverError) -> anyhow::Error {
     anyhow!("{error}")
 }

@@ -1,4 +1,6 @@
-//! The steps on the recovered cluster: `--adopt` and `--finish`.
+//! The steps of `rookery quorum recover` on the running, recovered cluster. `--adopt` makes a topic
+//! of logs that the recovered metadata lacks, and `--finish` deletes the other such logs and ends
+//! the recovery.
 
 use super::QuorumRecoverArguments;
 use super::plan::list;

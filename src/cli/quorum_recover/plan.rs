@@ -1,4 +1,4 @@
-//! What a recovery keeps and loses, as far as the surviving metadata shows.
+//! What `rookery quorum recover` keeps and loses, as far as the surviving metadata shows.
 
 use crate::output::counted;
 use rookery_api::rfc3339;
@@ -31,7 +31,8 @@ pub struct Plan {
 }
 
 impl Plan {
-    /// `survivors` are the nodes that are known to have their data.
+    /// Describes a recovery from `stored`. `survivors` are the nodes that are known to have their
+    /// data.
     pub fn new(
         node_id: NodeId,
         peer_address: String,

@@ -1,4 +1,5 @@
-//! Finds the nodes of a cluster that are running, at their peer ports. Changes nothing.
+//! Finds the running nodes of a cluster and the state of their metadata, at their peer ports, for
+//! `rookery quorum recover`. Changes nothing.
 
 use super::QuorumRecoverArguments;
 use crate::operator_pool::operator_pool;
@@ -72,7 +73,8 @@ impl Survey {
     }
 }
 
-/// `None` if nothing listens. A process that does not identify itself may be a voter.
+/// The node at `address`; `None` if nothing listens. Fails for a process that does not identify
+/// itself, because it may be a voter.
 async fn identify(pool: &PeerPool, address: &str) -> Result<Option<PeerIdentity>> {
     let identity = pool.identify(address, TIMEOUT).await;
     if identity.is_none() && matches!(timeout(TIMEOUT, TcpStream::connect(address)).await, Ok(Ok(_))) {

@@ -1,7 +1,8 @@
 //! Names the transactional ids, groups, queues, subjects and keys that a salvage leaves uncertain.
 //!
-//! A record before a hole is no evidence of the present: a later value or tombstone of its key may
-//! be lost. A key that has only lost records cannot be named.
+//! A *salvage* rebuilds a damaged log directory from what is readable, and a *hole* is a range of
+//! offsets that it lost. A record before a hole is no evidence of the present: a later value or
+//! tombstone of its key may be lost. A key that has only lost records cannot be named.
 
 use crate::output::joined;
 use bytes::{Buf, Bytes};
@@ -53,12 +54,13 @@ pub struct Affected {
     names: BTreeMap<Kind, BTreeSet<String>>,
     /// The log has too many keys to list.
     is_partial: bool,
-    /// Records that return from the bucket precede a hole too. Their keys are unknown here.
+    /// Records that return from tiered storage precede a hole too. Their keys are unknown here.
     has_keys_in_bucket: bool,
 }
 
 impl Affected {
-    /// `lacks_commits`: the end of every log is uncertain. **Blocks.**
+    /// Reads a compacted log for the keys that may be outdated. With `lacks_commits`, the end of
+    /// every log is uncertain. **Blocks.**
     pub fn find(
         reader: &OldStoreReader,
         log: &SalvagedLog,

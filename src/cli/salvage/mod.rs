@@ -1,4 +1,5 @@
-//! `rookery salvage`: works on a log directory of a stopped node, not through its API.
+//! `rookery salvage`: builds a new store from all that is readable in a stopped node's damaged log
+//! directory, and lists what is lost. It works on the files, not through the node's API.
 
 mod affected;
 
@@ -120,7 +121,7 @@ impl Topics {
         Some(self.topic(log)?.name.to_string())
     }
 
-    /// The lost offsets that the node reads from the bucket.
+    /// The lost offsets that the node reads from the tiered storage bucket.
     fn in_bucket(&self, log: &SalvagedLog) -> Vec<Range<i64>> {
         let Some(pointer) = self.image.remote_pointer(log.partition) else { return Vec::new() };
         let uploaded = log.loss.lost.iter().map(|lost| lost.start.max(pointer.log_start)..lost.end.min(pointer.end));

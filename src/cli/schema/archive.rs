@@ -1,4 +1,5 @@
-//! Reads a whole registry through the routes that every implementation has.
+//! Reads a whole schema registry, for `rookery schema import` and `export`, through the routes that
+//! every implementation has.
 //!
 //! No such route lists the settings of subjects without versions, or separates a scope's own from
 //! inherited ones. So a source that has Rookery's list of settings is read through that.
@@ -51,8 +52,9 @@ fn is_transient(error: &anyhow::Error) -> bool {
     matches!(status_of(error), Some(429 | 502..=504)) || matches!(error.downcast_ref(), Some(ureq::Error::Io(_)))
 }
 
-/// Other registries and their gateways refuse an unknown path with any client error, with 501, or
-/// with JSON of another shape. A server error does not show that a route is missing.
+/// Whether the error shows that the route is missing. Other registries and their gateways refuse an
+/// unknown path with any client error, with 501, or with JSON of another shape. A server error does
+/// not show that a route is missing.
 fn lacks_route(error: &anyhow::Error) -> bool {
     match status_of(error) {
         Some(408 | 429) => false,
@@ -65,7 +67,7 @@ fn lacks_route(error: &anyhow::Error) -> bool {
 pub struct RegistryReader<'a>(pub &'a (dyn Fn(&str) -> Result<Value> + Sync));
 
 impl RegistryReader<'_> {
-    /// The versions are sorted by subject and number.
+    /// Reads all versions and settings. The versions are sorted by subject and number.
     pub fn read(&self) -> Result<Archive> {
         let archive = Mutex::new(Archive::default());
         self.read_settings("", &archive)?;
@@ -96,7 +98,7 @@ impl RegistryReader<'_> {
         Ok(archive)
     }
 
-    /// Returns `false` if the source lacks the route.
+    /// Reads Rookery's list of settings. Returns `false` if the source lacks the route.
     fn read_listed_settings(&self, archive: &mut Archive) -> Result<bool> {
         const PATH: &str = "/admin/v1/schemas/settings";
         let mut page = match self.get::<Vec<ScopeSettings>>(PATH) {
@@ -170,8 +172,8 @@ impl RegistryReader<'_> {
         serde_json::from_value(response).with_context(|| format!("unexpected response to GET {path}"))
     }
 
-    /// A server may cap a list at any length, or ignore `offset`. Either way, the list ends with
-    /// the first page that adds nothing.
+    /// Reads all pages of a list. A server may cap a list at any length, or ignore `offset`. Either
+    /// way, the list ends with the first page that adds nothing.
     fn list<T: DeserializeOwned + Ord>(&self, path: &str) -> Result<BTreeSet<T>> {
         let separator = if path.contains('?') { '&' } else { '?' };
         let mut items: BTreeSet<T> = self.get(path)?;
@@ -196,7 +198,8 @@ impl RegistryReader<'_> {
         Ok(())
     }
 
-    /// A login may be able to read a referenced subject that it cannot list.
+    /// Reads the referenced subjects that `subjects` lacks. A login may be able to read a
+    /// referenced subject that it cannot list.
     fn read_referenced(&self, subjects: &mut BTreeSet<String>, archive: &Mutex<Archive>) -> Result<()> {
         for index in 0..LIST_ITEMS_MAX {
             let Some(body) = archive.lock().schemas.get(index).cloned() else { break };
@@ -218,7 +221,7 @@ impl RegistryReader<'_> {
         Ok(())
     }
 
-    /// An alias hides a subject's own versions from all routes but `/schemas`.
+    /// A subject's own versions, which its alias hides from all routes but `/schemas`.
     pub fn hidden_versions(&self, subject: &str) -> Result<Vec<SchemaBody>> {
         let list = |deleted: bool| -> Result<BTreeMap<Option<i32>, SchemaBody>> {
             // The subject sorts before the others with its prefix. A page must fit at any size.
@@ -270,7 +273,7 @@ impl RegistryReader<'_> {
     }
 }
 
-/// Some registries report the inherited mode for every subject.
+/// Drops the modes that subjects only inherit, if the registry has reported one for every subject.
 fn drop_inherited(modes: &mut BTreeMap<String, String>, subjects: &BTreeSet<String>) {
     let inherited = |subject: &str| modes.get(&qualify_beside(subject, "")).or(modes.get(""));
     if subjects.iter().all(|subject| modes.contains_key(subject)) {
@@ -279,7 +282,7 @@ fn drop_inherited(modes: &mut BTreeMap<String, String>, subjects: &BTreeSet<Stri
     }
 }
 
-/// Stops at the first failure.
+/// Calls `read` for each subject on several threads. Stops at the first failure.
 fn in_parallel(subjects: &BTreeSet<String>, read: &(dyn Fn(&str) -> Result<()> + Sync)) -> Result<()> {
     let bar = progress(subjects.len() as u64, "subjects read".to_owned());
     let queue = Mutex::new(subjects.iter());

@@ -42,7 +42,8 @@ pub struct Decoder {
     /// By id and the subject that selects the id's context.
     cache: BTreeMap<(SchemaId, String), Lookup>,
     cache_bytes: usize,
-    /// Applies to all ids, or each of them would wait for its own timeout.
+    /// Set if the registry was unreachable. Applies to all ids, or each of them would wait for its
+    /// own timeout.
     outage: Option<FailedLookup>,
 }
 

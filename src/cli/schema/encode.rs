@@ -27,7 +27,7 @@ pub struct SchemaFlags {
     key_schema: Option<String>,
 }
 
-/// The default changes no record.
+/// Encodes JSON keys and values with their schemas. The default changes no record.
 #[derive(Default)]
 pub struct Encoder {
     key: Option<WriterSchema>,
@@ -35,7 +35,7 @@ pub struct Encoder {
 }
 
 impl Encoder {
-    /// Sends no request unless a flag names a subject.
+    /// Fetches the schemas. Sends no request unless a flag names a subject.
     pub async fn load(flags: SchemaFlags, topic: &str, cluster: &ClusterAddress, http: HttpAddress) -> Result<Self> {
         if flags.schema.is_none() && flags.key_schema.is_none() {
             return Ok(Self::default());
@@ -60,7 +60,7 @@ impl Encoder {
         self.value.is_some()
     }
 
-    /// A null key or value stays null.
+    /// Encodes the record in place. A null key or value stays null.
     pub fn encode(&self, record: &mut NewRecord) -> Result<()> {
         let parts =
             [(wire::Part::Key, &self.key, &mut record.key), (wire::Part::Value, &self.value, &mut record.value)];

@@ -15,13 +15,14 @@ pub fn format_of(body: &SchemaBody) -> Result<Format> {
     Format::from_name(name).with_context(|| format!("unknown schema type {name}"))
 }
 
-/// Empty for the default context, and if the user may not read the topic's configs.
+/// The topic's schema context. Empty for the default context, and if the user may not read the
+/// topic's configs.
 pub async fn topic_context(client: &mut KafkaClient, topic: &str) -> String {
     let name = client.topic_config(topic, CONTEXT_NAME).await.ok().flatten();
     name.as_deref().filter(|name| *name != "default").unwrap_or_default().to_owned()
 }
 
-/// The subjects of its references do not depend on its context.
+/// Fetches the schema at `path`. The subjects of its references are qualified with their contexts.
 pub fn body(http: &HttpAddress, path: &str) -> Result<SchemaBody> {
     Ok(http.get_with::<SchemaBody>(path, &[("referenceFormat", "qualified".to_owned())])?.body)
 }
@@ -42,7 +43,7 @@ struct FetchedReferences {
 }
 
 impl FetchedReferences {
-    /// [`REFERENCES`] also bounds the recursion.
+    /// Fetches `references` recursively. [`REFERENCES`] also bounds the recursion.
     fn add(&mut self, http: &HttpAddress, references: &[SchemaReference]) -> Result<()> {
         for reference in references {
             if self.seen.insert(reference.clone()) {
@@ -60,7 +61,7 @@ impl FetchedReferences {
     }
 }
 
-/// Boxed, to keep the frames of the recursion small.
+/// Fetches a referenced version. It is boxed, to keep the frames of the recursion small.
 fn referenced(http: &HttpAddress, subject: &str, version: i32) -> Result<Box<SchemaBody>> {
     let version = if version == LATEST { "latest".to_owned() } else { version.to_string() };
     let found = body(http, &version_path(subject, &version));

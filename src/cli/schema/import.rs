@@ -1,4 +1,4 @@
-//! `rookery schema import` and `export`.
+//! `rookery schema import` and `export`: copy a whole schema registry, with its ids.
 //!
 //! An import reads all of its source first. It then writes versions, configs and modes, in that
 //! order and only where they differ, so it can be repeated.
@@ -23,7 +23,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::{BufWriter, Write};
 use std::path::Path;
 
-/// For input that has no length, such as a pipe. An export can be larger than its registry.
+/// The size limit for input that has no length, such as a pipe. An export can be larger than its
+/// registry.
 const STREAM_BYTES_MAX: u64 = 1 << 30;
 
 /// Copy another registry or an exported file, with the same ids and versions
@@ -140,7 +141,8 @@ fn load(ImportArguments { source, flags, .. }: &ImportArguments) -> Result<Archi
     Ok(archive.map_err(|error| WrongUsage(format!("{source} is not from `rookery schema export`: {error}")))?)
 }
 
-/// A depth-first order. Missing and cyclic references are left for the node to judge.
+/// Orders the versions so that each follows those that it references. Missing and cyclic references
+/// are left for the node to judge.
 fn references_first(schemas: &[SchemaBody]) -> Result<Vec<&SchemaBody>> {
     let mut unvisited = BTreeMap::<(String, i32), &SchemaBody>::new();
     for (index, body) in schemas.iter().enumerate() {
@@ -175,7 +177,7 @@ fn references_first(schemas: &[SchemaBody]) -> Result<Vec<&SchemaBody>> {
     Ok(ordered)
 }
 
-/// Returns whether it differed, or the reason for its refusal.
+/// Writes a config or mode. Returns whether it differed, or the reason for its refusal.
 fn write_setting(
     target: &mut ImportTarget<'_>,
     setting: &str,

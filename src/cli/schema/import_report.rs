@@ -1,4 +1,4 @@
-//! The result of an import or its dry run. Its fields are those of `--output json`.
+//! The result of `rookery schema import` or its dry run. Its fields are those of `--output json`.
 
 use super::unusable;
 use crate::output::{OutputArgument, counted, say};

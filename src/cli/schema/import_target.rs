@@ -1,4 +1,4 @@
-//! Sends the requests of an import, or previews them in a dry run.
+//! Sends the requests of `rookery schema import` to this cluster, or previews them in a dry run.
 //!
 //! The node keeps nothing of a preview. So a dry run remembers the accepted versions, and sends
 //! those again that decide the result for a later one.
@@ -24,7 +24,7 @@ pub struct ImportTarget<'a> {
 }
 
 impl ImportTarget<'_> {
-    /// The node accepts all or none.
+    /// Imports or previews the versions. The node accepts all or none.
     pub fn send_versions(&mut self, bodies: &[SchemaBody]) -> Result<Reply> {
         match &mut self.dry_run {
             Some(dry_run) => dry_run.preview_versions(self.http, bodies),
@@ -32,7 +32,7 @@ impl ImportTarget<'_> {
         }
     }
 
-    /// `settings` is one `ScopeSettings`.
+    /// Imports or previews `settings`, which is one `ScopeSettings`.
     pub fn send_settings(&mut self, settings: &Value) -> Result<Reply> {
         let request = json!({ "schemas": [], "settings": [settings] });
         separate_refusal(match &mut self.dry_run {

@@ -1,4 +1,5 @@
-//! Writes the versions of an import, and restores every id that has no other schema here.
+//! Writes the schema versions of `rookery schema import`. Each keeps its id, unless that id has
+//! another schema in this cluster.
 //!
 //! A node imports all versions of a request or none, so a refused request is halved until the
 //! refused version is known. If only its number is taken, as when a producer has registered a lost
@@ -28,7 +29,7 @@ pub fn key(body: &SchemaBody) -> VersionKey {
     (qualify("", body.subject.as_deref().unwrap_or_default()), body.version.unwrap_or_default())
 }
 
-/// In `versions`, each follows those that it references.
+/// Sends `versions` in batches. Each must follow those that it references.
 pub fn write_versions(
     target: &mut ImportTarget<'_>,
     mut versions: &[&SchemaBody],
@@ -86,7 +87,7 @@ impl VersionWriter<'_, '_> {
         batch.chunks(batch.len().div_ceil(2)).try_for_each(|half| self.write(half))
     }
 
-    /// Returns the reason if the node refuses the versions.
+    /// Sends the versions, and returns the reason if the node refuses them.
     fn send(&mut self, bodies: &[SchemaBody]) -> Result<Option<String>> {
         let done = match self.target.send_versions(bodies)? {
             Ok(done) => done,
@@ -150,7 +151,8 @@ impl VersionWriter<'_, '_> {
         Ok(versions)
     }
 
-    /// Fails if a reference names a refused version, unless its number has the same text here.
+    /// The version with its references renumbered for this cluster. Fails if a reference names a
+    /// refused version, unless its number has the same text here.
     fn with_local_references(&self, body: &SchemaBody) -> Result<SchemaBody, String> {
         let mut body = body.clone();
         let (referrer, _) = key(&body);
@@ -170,7 +172,8 @@ impl VersionWriter<'_, '_> {
         self.source.range((subject.to_owned(), 0)..=(subject.to_owned(), i32::MAX)).map(|(_, body)| *body)
     }
 
-    /// `None` if it does not exist, or if its subject or number is invalid.
+    /// Reads an item of this registry. `None` if it does not exist, or if its subject or number is
+    /// invalid.
     fn get<T: DeserializeOwned>(&self, path: &str) -> Result<Option<T>> {
         match if_present(with_retries(&|| Ok(self.target.http.get::<Value>(path)?.json))) {
             Err(error) if status_of(&error) == Some(422) => Ok(None),

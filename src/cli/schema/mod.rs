@@ -114,7 +114,7 @@ pub fn run(SchemaArguments { command, output, address: http }: &SchemaArguments)
     }
 }
 
-/// An unset shell variable must not select the whole registry.
+/// Refuses an empty subject: an unset shell variable must not select the whole registry.
 fn subject(text: &str) -> Result<String, &'static str> {
     if text.is_empty() { Err("the subject is empty") } else { Ok(text.to_owned()) }
 }
@@ -131,12 +131,13 @@ fn versions_path(subject: &str) -> String {
     format!("/subjects/{}/versions", segment(subject))
 }
 
-/// A number also finds a soft-deleted version; `latest` does not.
+/// The path of a version. A number also finds a soft-deleted version; `latest` does not.
 fn version_path(subject: &str, version: &str) -> String {
     format!("{}/{version}?deleted={}", versions_path(subject), version != "latest")
 }
 
-/// `setting` is `config` or `mode`. The empty scope is the whole registry.
+/// The path of a scope's `setting`, which is `config` or `mode`. The empty scope is the whole
+/// registry.
 fn setting_path(setting: &str, scope: &str) -> String {
     if scope.is_empty() { format!("/{setting}") } else { format!("/{setting}/{}", segment(scope)) }
 }

@@ -1,4 +1,4 @@
-//! `rookery schema register` and `check`.
+//! `rookery schema register` adds a schema file to a subject, and `check` tests its compatibility.
 
 use super::{
     LATEST, alias_target, describe_alias, parse_json, read_alias, read_text, split_context, subject, versions_path,

@@ -1,4 +1,5 @@
-//! `rookery schema status`, `config`, `adopt`, `release` and `skip-ids`.
+//! `rookery schema status`, `config`, `adopt`, `release` and `skip-ids`: the schema registry's
+//! state and settings, and which registry may write to `_schemas`.
 
 use super::{if_present, setting_path, subject, unusable};
 use crate::confirm::Confirm;
@@ -101,7 +102,7 @@ pub fn status(http: &HttpAddress, output: OutputArgument) -> Result<()> {
     output.show(&status, || joined(fields.iter().map(|(name, value)| format!("{name:<16} {value}")), "\n"))
 }
 
-/// Names what will not work before it prompts.
+/// Takes over `_schemas` from another registry. Names what will not work before it prompts.
 pub fn adopt(confirm: Confirm, http: &HttpAddress, output: OutputArgument) -> Result<()> {
     let status = http.get_within::<RegistryStatus>("/admin/v1/schemas", &[], CHANGE_MAX)?;
     let unusable = status.error.is_none().then(|| unusable::list(http)).flatten();
