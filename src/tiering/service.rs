@@ -139,7 +139,7 @@ impl Tiering {
         self.call_controller(ChangeOwner::TakeOver).await
     }
 
-    /// Ends this cluster's use of the bucket, whose objects stay as they are.
+    /// Removes this cluster's claim on the bucket, whose objects stay as they are.
     pub async fn release(self: &Arc<Self>) -> Result<(), TieringError> {
         self.call_controller(ChangeOwner::Release).await
     }

@@ -4,8 +4,8 @@ use super::segment_id::SegmentId;
 use crate::checksum::batch_crc;
 use std::ops::Range;
 
-/// A batch of this size is worth a read of its own, so it is never moved just to lie beside its
-/// log's other batches.
+/// A batch of this size is worth a read of its own, so sorting, which regroups small batches by
+/// log, skips it.
 pub const LARGE_BATCH: u64 = 64 << 10;
 
 /// The position of a batch in a segment, encoded as four big-endian `u32`.

@@ -126,8 +126,8 @@ impl PartitionLog {
         for (mut header, batch) in sent {
             if let Some(original) = producers.check_in(&header, options.origin, check)? {
                 let append_time = log_append_time.map_or(-1, |_| original.timestamp);
-                let is_duplicate = true;
-                let info = info(original.first_offset, original.last_offset, is_duplicate);
+                let duplicate = true;
+                let info = info(original.first_offset, original.last_offset, duplicate);
                 return Ok(AppendInfo { log_append_time_ms: append_time, ..info });
             }
             header.base_offset = offset;
@@ -148,8 +148,8 @@ impl PartitionLog {
             let stamped = batch.stamped(header.base_offset, options.leader_epoch.0);
             batches.push((header, stamped.map_err(corrupt)?));
         }
-        let is_duplicate = false;
-        let info = info(first_offset, offset - 1, is_duplicate);
+        let duplicate = false;
+        let info = info(first_offset, offset - 1, duplicate);
         let changed = producers.finish();
         let bytes = self.queue_batches(&mut state, batches, changed, options.now_ms)?;
         markers.iter().for_each(|marker| state.fences.record(marker, check));

@@ -12,8 +12,8 @@
 //!    aborted-transaction index says so, and has otherwise committed.
 //! 3. A range comes from one version of the log. It is discarded if a truncation, a deletion or the
 //!    cleaner may have changed its batches meanwhile.
-//! 4. A checkpoint's compaction state describes the exported batches, which the cleaner's later
-//!    passes do not change.
+//! 4. A checkpoint's horizon and basis (see `CompactionState`) describe the exported batches, which
+//!    the cleaner's later passes do not change.
 
 use super::rebuild::replay_batch;
 use super::{LogRead, LogState, PartitionLog, ReadLimit};

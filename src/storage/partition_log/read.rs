@@ -198,8 +198,8 @@ impl PartitionLog {
         }
     }
 
-    /// Reads and validates batches from the first retention class that has any in the range.
-    /// Returns the first batch even if it exceeds `max_bytes`.
+    /// Reads and validates batches from the first class range (consecutive offsets in one retention
+    /// class) that has any to read. Returns the first batch even if it exceeds `max_bytes`.
     pub(super) fn read_disk(&self, pass: &DiskPass, max_bytes: usize) -> Result<Vec<DiskBatch>, StorageError> {
         let mut found = Vec::new();
         for (i, class_range) in pass.class_ranges.iter().enumerate() {

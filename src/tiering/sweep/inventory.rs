@@ -2,10 +2,10 @@
 //! tier.
 //!
 //! A restore or a rollback leaves such *strays*: the topics and partitions that were created later.
-//! Their *generations* (the metadata offsets in their keys) come from another metadata log, so the
-//! offset of the *floor* (the oldest restore point that is kept) may never pass them. Instead, each
-//! is dated by the offset of an image that was taken after it had been listed. A new controller
-//! dates them again.
+//! Their *generations* (numbers in their keys, derived from metadata offsets) come from another
+//! metadata log, so the offset of the *floor* (the oldest restore point that is kept) may never
+//! pass them. Instead, each is dated by the offset of an image that was taken after it had been
+//! listed. A new controller dates them again.
 
 use super::{folder, is_unused, listing_interval, may_delete};
 use crate::service::Tiering;

@@ -20,8 +20,8 @@ use bytes::Buf;
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-/// The most bytes in a run. An edit anywhere in a run has all of it counted again, so runs are
-/// limited.
+/// A run stops growing at this size. An edit anywhere in a run has all of it counted again, so runs
+/// are limited.
 const RUN_BYTES_MAX: u64 = 8 * MIB;
 const RUN_KEYS_MAX: u64 = 4096;
 /// Fewer bytes of consecutive batches stay in the index.
