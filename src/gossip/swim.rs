@@ -233,8 +233,8 @@ impl Swim {
     /// Adds members without gossiping about them. For simulations; not a supported API.
     pub fn introduce(&mut self, others: impl Iterator<Item = GossipIdentity>, now: Instant) {
         let members = others.map(|identity| Member::new(identity, 0, State::Alive));
-        let should_broadcast = false;
-        expect_ok(self.foca.apply_many(members, should_broadcast, &mut self.effects));
+        let do_broadcast = false;
+        expect_ok(self.foca.apply_many(members, do_broadcast, &mut self.effects));
         self.finish_input(now);
     }
 
@@ -258,8 +258,8 @@ impl Swim {
         if matches!(message, Message::Ack(_))
             && let Some(timer) = self.timers.take_indirect_probe(&sender)
         {
-            let is_late = false;
-            self.fire(timer, is_late, now);
+            let late = false;
+            self.fire(timer, late, now);
         }
         handled.map_err(|error| {
             tracing::debug!(%error, node = sender.node_id.0, "gossip datagram dropped");
@@ -351,8 +351,8 @@ impl Swim {
         }
         self.note_suspicion(refutations);
         let suspicion = std::iter::once(Member::new(ours, refutations, State::Suspect));
-        let should_broadcast = false;
-        expect_ok(self.foca.apply_many(suspicion, should_broadcast, &mut self.effects));
+        let do_broadcast = false;
+        expect_ok(self.foca.apply_many(suspicion, do_broadcast, &mut self.effects));
         // Any message carries the refutation, but only an announce can be sent to a chosen node.
         if let Some((accuser, _)) = self.seen.get(&accuser) {
             expect_ok(self.foca.announce(*accuser, &mut self.effects));

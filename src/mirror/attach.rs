@@ -3,7 +3,7 @@
 //! source).
 //!
 //! This file checks both clusters, counts what each topic loses, and sends the command with the
-//! topics' *revisions* (counters of their state changes) as it has checked them. `resync` then
+//! topics' *revisions* (the versions of their states) as it has checked them. `resync` then
 //! saves and removes the records since the switch. A *finding* is an error or a notice for the
 //! operator.
 //!

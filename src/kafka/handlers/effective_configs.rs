@@ -20,7 +20,8 @@ pub fn replication_factor(topic: &TopicImage) -> usize {
     topic.partitions.iter().map(|partition| partition.replication_factor()).max().unwrap_or(1)
 }
 
-/// The effective value of a topic config. The topic need not be in the image yet.
+/// The effective value of a topic config, or `None` if the resolved one applies. The topic need not
+/// be in the image yet.
 pub fn of_topic(image: &MetadataImage, topic: &str, replicas: usize, resolved: &SourcedValue<'_>) -> Option<String> {
     match resolved.name {
         MIN_INSYNC_REPLICAS if resolved.source == ConfigSource::Default => {

@@ -21,8 +21,8 @@
 //! These waits cannot deadlock. A *deferred* request reserves memory only when its response is the
 //! next one on its connection, and waits for no other request while it holds the memory. JoinGroup
 //! and SyncGroup do wait for other requests, so they reserve nothing; their data becomes part of
-//! the group's state. An *in-order* request runs as soon as it is read, so it releases the memory
-//! before it queues behind other requests ([`RequestMemory::leave_reader`]).
+//! the group's state. An *in-order* request reserves as soon as it is read, so it releases the
+//! memory before it queues behind other requests ([`RequestMemory::leave_reader`]).
 //!
 //! A client that reads slowly holds its memory until it is disconnected, which happens after 30 s
 //! if another request waits for the pool. Enough such clients delay the pool's other requests for

@@ -20,8 +20,8 @@ impl Handlers {
         self.transactions().is_ok().then_some(TransactionVersion::new(request_is_v2))
     }
 
-    /// Asks the coordinator whether the partitions are in the producer's transaction
-    /// ([`TransactionCoordinator::verify`]).
+    /// Asks the coordinator whether the partitions are in the producer's transaction. With
+    /// transaction version 2, it adds them ([`TransactionCoordinator::verify`]).
     pub(super) async fn verify_transaction(&self, verification: Verification) -> Result<Verified, ErrorCode> {
         let coordinator = self.transactions()?;
         // A producer from a mirror's source sends no FindCoordinator, and would retry forever.

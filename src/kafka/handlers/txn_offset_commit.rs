@@ -99,7 +99,8 @@ async fn commit(
     handlers.groups.commit_transactional_offsets(partition, commit, verification).await
 }
 
-/// Verifies that the partition is in the transaction. `None` if that has already written to it.
+/// Verifies that the partition is in the transaction, or adds it (transaction version 2). `None` if
+/// the transaction has already written to it.
 async fn verify(
     handlers: &Handlers,
     partition: &Partition,

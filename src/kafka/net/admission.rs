@@ -35,7 +35,8 @@ const PENDING_LOGINS_MAX: usize = 2048;
 /// The age at which a pending login may be evicted at `max.connections`. It keeps clients that
 /// compete for the last connection from evicting each other forever.
 const LOGIN_GRACE: Duration = Duration::from_millis(500);
-/// How long the node is full before it is crowded. A burst of connections waits in the backlog.
+/// How long the node must be full to count as crowded. It lets a burst of connections wait in the
+/// TCP backlog.
 const CROWDED_AFTER: Duration = Duration::from_secs(5);
 const CROWD_MIN: usize = 16;
 

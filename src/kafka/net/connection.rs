@@ -2,8 +2,8 @@
 //! the same order.
 //!
 //! The *budget* limits the memory of the node's request frames, and the *backlog* the bytes of its
-//! requests that await a response. A client's *pace* is the least speed at which it must transfer a
-//! frame while others wait for its memory.
+//! requests that await a response. A client's *pace* is the time in which it must transfer a frame
+//! while others wait for its memory.
 
 use super::activity::{Activity, PendingResponse};
 use super::authenticator::{Authenticator, Route};

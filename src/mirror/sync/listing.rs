@@ -59,7 +59,8 @@ impl Listing {
         Self::checked(source.metadata(names).await?)
     }
 
-    /// Converts the response. Fails for a Kafka broker without metadata, which lists no brokers.
+    /// Converts the response. Fails for a Kafka broker that has no metadata yet, which lists
+    /// neither brokers nor topics.
     fn checked(response: MetadataResponse) -> Result<Self, MirrorError> {
         check(response.error_code, None)?;
         if response.brokers.is_empty() {

@@ -1,7 +1,8 @@
 //! Reads the groups of a mirror's source or of this cluster, batched by coordinator. A broker or a
 //! group that fails does not affect the others, and the result says what is missing.
 //!
-//! A *final* read is the last one before topics are *promoted*, that is, made writable here.
+//! A *final* read gets the members and stable offsets. A *promotion*, which makes topics writable
+//! here, needs one. So do its checks, and producing records back to the source.
 
 mod listing;
 mod members;
