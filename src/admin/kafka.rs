@@ -128,8 +128,8 @@ impl Kafka {
         self.retries().run(&allows, attempt).await
     }
 
-    /// Whether to retry after `error`. Only a leader or a coordinator that is getting ready gets
-    /// the whole retry timeout.
+    /// Whether the outage timeout still allows a retry after `error`. Only a leader or a
+    /// coordinator that is getting ready gets the whole retry timeout.
     pub fn keeps_waiting(&self, error: &ClientError, began: Instant) -> bool {
         began.elapsed() < self.outage_timeout
             || Repeat::IfLeaderChanges.allows(error, true)

@@ -18,8 +18,8 @@ use rookery_raft::tiering::BucketClaim;
 use std::collections::BTreeSet;
 
 const NAME: &str = "tiering";
-/// The intervals after which a restore point is overdue. One starts every interval, and may wait
-/// another one for uploads.
+/// The upload intervals after which uploads or a restore point are overdue. A restore point starts
+/// every interval, and may wait another one for uploads.
 const OVERDUE_INTERVALS: u64 = 3;
 const OVERDUE_MS_MIN: u64 = 30_000;
 const QUOTED_MAX: usize = 3;

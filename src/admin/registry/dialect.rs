@@ -14,8 +14,8 @@ use axum::response::{IntoResponse, Response};
 use serde_json::{Value, json};
 
 const REGISTRY_JSON: &str = "application/vnd.schemaregistry.v1+json";
-/// The accepted content types. As with JSON, a browser sends none of these to another origin
-/// without a preflight request.
+/// The content types that are accepted besides `application/json`. As with that, a browser sends
+/// none of these to another origin without a preflight request.
 const REQUEST_TYPES: [&str; 3] = [REGISTRY_JSON, "application/vnd.schemaregistry+json", "application/octet-stream"];
 const SERVED: [&str; 7] = ["subjects", "schemas", "compatibility", "config", "mode", "contexts", "v1"];
 /// Confluent's APIs that this registry lacks. Clients probe for them, and continue only after a 404

@@ -33,7 +33,7 @@ const TOPICS_MAX: usize = 100;
 const CONSUMER_BYTES_MAX: usize = 128;
 /// Bytes of records in one response, unless the first record is larger.
 const BYTES_MAX: usize = 1 << 20;
-/// The lower limit that applies with `decode`, so that the JSON nearly always fits the response.
+/// With `decode`, this replaces `BYTES_MAX`, so that the JSON nearly always fits the response.
 const ENCODED_BYTES_MAX: usize = 256 << 10;
 /// Bytes of JSON for a record and for a header, besides their content.
 const RECORD_OVERHEAD: usize = 300;
