@@ -142,7 +142,8 @@ pub fn run(arguments: &BrokerArguments) -> Result<()> {
     }
 }
 
-/// Prints what a removal loses, and prompts. Skips a removal that the node refuses anyway.
+/// Prints what a removal loses, and prompts if needed. Does neither for a removal that the node
+/// refuses anyway.
 fn confirm_removal(http: &HttpAddress, id: i32, confirm: Confirm) -> Result<()> {
     let (brokers, _) = http.pages::<BrokerState>("/admin/v1/brokers", "brokers")?;
     if !brokers.iter().any(|b| b.broker.node_id == id && b.broker.fenced && b.broker.replicas == 0) {

@@ -31,8 +31,8 @@ impl Format {
     }
 }
 
-/// Estimates the nodes of an Avro schema from its punctuation. Also counts within strings, since a
-/// quote in a comment could otherwise hide the rest.
+/// Estimates the heap bytes of an Avro schema's structure from its punctuation. Also counts within
+/// strings, since a quote in a comment could otherwise hide the rest.
 fn avro(text: &str) -> usize {
     let weight = |byte| match byte {
         b'{' | b'[' => 200,

@@ -144,7 +144,7 @@ impl KeySet {
         }
     }
 
-    /// Loads the keys once, and returns whether there are usable ones.
+    /// Loads the keys once, and returns whether this load has found usable ones.
     async fn reload(&self) -> bool {
         let endpoint = self.endpoint.clone();
         let result = http::in_background(move || endpoint.load()).await;
