@@ -23,8 +23,8 @@ use std::ops::Range;
 use std::sync::Arc;
 use tokio::sync::Semaphore;
 
-/// Concurrent searches by time. One of the [`Decompressors`] stays free for producers, unless a
-/// batch needs them all.
+/// Concurrent searches by time. One seat (a share of the memory) of the [`Decompressors`] stays
+/// free for producers, unless a batch needs them all.
 const SEARCHES_MAX: usize = SEATS_MIN - 1;
 /// Concurrent searches in the bucket. Each holds one batch.
 const REMOTE_SEARCHES_MAX: usize = 16;

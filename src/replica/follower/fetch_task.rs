@@ -236,7 +236,8 @@ struct FetchWrites {
 }
 
 impl FetchWrites {
-    /// Waits for the writes. Ignores errors, because a failed log reports no position.
+    /// Waits for the required writes, and at most [`EARLIER_WRITE_WAIT`] for the earlier ones.
+    /// Ignores errors, because a failed log reports no position.
     async fn finish(self) {
         for written in self.required {
             let _failed = written.await;

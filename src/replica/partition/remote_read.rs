@@ -40,8 +40,8 @@ impl Partition {
         log.offsets().log_start..local_start
     }
 
-    /// The bucket, if the metadata shows uploads up to `offset`. A new replica's metadata can lag
-    /// its log.
+    /// The bucket, if the uploaded range in the metadata contains `offset`. A new replica's
+    /// metadata can lag its log.
     pub(crate) fn remote_tier(&self, offset: i64) -> Result<(&RemoteLogs, RemotePointer), ReplicaError> {
         let remote = self.context.remote().ok_or_else(|| bucket_error("this node has no remote.storage.url"))?;
         match self.remote_pointer() {

@@ -242,7 +242,7 @@ impl Placement {
     }
 
     /// The undecided requests that were made under `epoch`, each with its target's current stamp
-    /// (the last controller decision that the store has seen).
+    /// (the last controller decision that the store has synced).
     pub fn assignments(&self, epoch: BrokerEpoch) -> Vec<DirectoryAssignment> {
         let synced = |id: DirectoryId| Some(self.logs.store(id)?.logs().stamp().synced()?.offset);
         self.pending

@@ -153,8 +153,8 @@ impl Cleaner {
         self.track(id, |log| log.is_cleaning = true);
     }
 
-    /// Records a successful pass. A log whose clean offset has not advanced may still be due, so it
-    /// waits for one backoff.
+    /// Records the end of a pass that has no failure to report. A log whose clean offset has not
+    /// advanced may still be due, so it waits for one backoff.
     pub(super) fn pass_ended(&self, id: TopicIdPartition, has_advanced: bool) {
         let pause = if has_advanced { Duration::ZERO } else { self.settings().backoff.min(RETRY_PAUSE_MAX) };
         self.track(id, |log| {
