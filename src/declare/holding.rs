@@ -90,14 +90,14 @@ impl Planner<'_> {
         let is_created = |mark: &Mark| [Kind::Topic, Kind::Queue, Kind::Subject].iter().any(|kind| mark.is(*kind));
         let adopted = self.ownership.marks().filter(is_created).map(Mark::adopted);
         let held = self.ownership.marks().chain(adopted).collect();
-        let lists_groups = true;
-        self.query_holders(admin, held, lists_groups).await
+        let groups = true;
+        self.query_holders(admin, held, groups).await
     }
 
     pub async fn find_holders(&mut self, admin: &mut impl Admin, mut marks: Vec<Mark>) -> Result<(), Error> {
         marks.retain(|mark| !self.ownership.has(*mark));
-        let lists_groups = false;
-        self.query_holders(admin, marks, lists_groups).await
+        let groups = false;
+        self.query_holders(admin, marks, groups).await
     }
 
     async fn query_holders(&mut self, admin: &mut impl Admin, marks: Vec<Mark>, groups: bool) -> Result<(), Error> {

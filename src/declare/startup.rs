@@ -1,8 +1,8 @@
 //! What a broker applies when it starts: the files of `apply.files`, and `KAFKA_CREATE_TOPICS`.
 //!
-//! The cluster records the [`entries`] that any start has applied. An entry is one resource, config
-//! or ACL of those files. Each node also has a record of what its own files declared when it last
-//! started.
+//! The cluster records the [`entries`] that any start has applied. An entry is one item of those
+//! files, such as an ACL or a topic with its configs. Each node also has a record like that of an
+//! owner (a named set of files), of what its own files declared when it last started.
 //!
 //! # Invariants
 //!

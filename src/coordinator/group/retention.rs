@@ -70,8 +70,8 @@ impl GroupShard {
             };
             let mut expired = Vec::new();
             let mut switched = Vec::new();
-            let reads_latest = true;
-            for (topic, partition, value) in self.offsets.of_group(&id, reads_latest) {
+            let stable = true;
+            for (topic, partition, value) in self.offsets.of_group(&id, stable) {
                 visited += 1;
                 let is_pending = || self.offsets.is_pending(&id, topic, partition);
                 if Origin::of(value) != Origin::Local {

@@ -132,8 +132,8 @@ impl ConsumerGroup {
             return None;
         }
         if owned.is_some_and(|owned| owned.iter().eq(member.current.assigned.keys())) {
-            let is_assignment_changed = false;
-            let delivery = member.delivery.after(heartbeat.epoch, owned, &member.current, is_assignment_changed);
+            let is_changed = false;
+            let delivery = member.delivery.after(heartbeat.epoch, owned, &member.current, is_changed);
             self.roster.set_delivery(id, delivery);
         }
         self.restart_session(cx, id);

@@ -109,8 +109,8 @@ impl GroupShard {
             }
         }
         for ((group, topic, partition), (topic_id, change)) in affected {
-            let reads_latest = true;
-            let mut value = self.offsets.get(&group, &topic, partition, reads_latest).cloned();
+            let stable = true;
+            let mut value = self.offsets.get(&group, &topic, partition, stable).cloned();
             if let Some(value) = &mut value {
                 value.offset = value.offset.min(change.valid_end);
                 value.leader_epoch = -1;

@@ -186,8 +186,8 @@ impl GroupShard {
         let stored = if group.is_share {
             self.stored_start_offset(id, key).map(|(origin, offset)| (origin, offset, offset == source.offset))
         } else {
-            let reads_latest = true;
-            let old = self.offsets.get(id, topic, key.partition, reads_latest);
+            let stable = true;
+            let old = self.offsets.get(id, topic, key.partition, stable);
             old.map(|old| (Origin::of(old), old.offset, old.offset == source.offset && old.metadata == source.metadata))
         };
         if !Self::needs_copy(is_read, stored.map(|(origin, _, is_equal)| (origin, is_equal)))? {

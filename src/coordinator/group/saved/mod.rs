@@ -119,8 +119,8 @@ impl GroupShard {
             self.create_simple_group(&id, Some(now.unix_ms));
         }
         for saved in offsets.partitions {
-            let reads_latest = true;
-            if self.offsets.get(&id, &topic.name, saved.partition, reads_latest).is_some() {
+            let stable = true;
+            if self.offsets.get(&id, &topic.name, saved.partition, stable).is_some() {
                 continue;
             }
             let value = OffsetAndMetadata {
