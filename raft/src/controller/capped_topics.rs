@@ -110,9 +110,11 @@ impl PartitionControl<'_> {
             let plan =
                 plan_replication_factor(&image, growth.factor, |t, p| topics.contains(&t.id) && growth.applies_to(p));
             let plan = plan.inspect_err(|error| tracing::warn!(%error, "cannot add replicas")).unwrap_or_default();
-            let may_grow = true;
+            let allow_replication_factor_change = true;
             // One partition that cannot grow now must not hold up the others.
-            let changes = plan.iter().filter_map(|step| self.reassign_one(&image, step, may_grow).ok().flatten());
+            let changes = plan
+                .iter()
+                .filter_map(|step| self.reassign_one(&image, step, allow_replication_factor_change).ok().flatten());
             records.extend(changes.take(STEP_MAX - running).map(MetadataRecord::PartitionChange));
         }
         batch.push(Cause::CaughtUp, records)

@@ -30,7 +30,8 @@ pub enum ControllerCommand {
     /// Changes automatic reassignments or maintenance mode.
     Balancer(BalancerCommand),
     /// A broker's request with its *stamps*, which identify the last controller decisions that it
-    /// has seen. The controller refuses it unless its own log has those decisions.
+    /// has seen. The controller refuses it if its history lacks one, unless a quorum recovery has
+    /// superseded that stamp and it is a stored one.
     Stamped(Box<StampedRequest>),
     /// Reports that a voter has no broker role.
     DedicatedController(NodeId),

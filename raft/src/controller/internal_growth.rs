@@ -71,8 +71,9 @@ impl PartitionControl<'_> {
             .map_err(|error| ControllerError::NotReady(error.to_string()))?;
         let mut changes = Vec::new();
         for reassignment in plan.iter().take(REASSIGNMENTS_MAX) {
-            let may_grow = true;
-            changes.extend(self.reassign_one(&image, reassignment, may_grow)?.map(MetadataRecord::PartitionChange));
+            let allow_replication_factor_change = true;
+            let change = self.reassign_one(&image, reassignment, allow_replication_factor_change)?;
+            changes.extend(change.map(MetadataRecord::PartitionChange));
         }
         let partitions = changes.len();
         batch.push(Cause::InternalTopicNeeded, changes)?;

@@ -26,8 +26,8 @@ use crate::record::mirror::{EpochRange, MirrorHistory};
 /// The epochs that are reserved above the source's. Half of them remain for elections that the
 /// mirror never sees, such as those after a failover.
 const MARGIN: i32 = 100_000;
-/// The highest source epoch to follow. No real source has a higher one, and following it would use
-/// up the partition's epochs.
+/// The highest source epoch to follow. No real source has a higher one, and following such a one
+/// would use up the partition's epochs.
 const SOURCE_EPOCH_MAX: i32 = i32::MAX / 2;
 
 impl MetadataImage {

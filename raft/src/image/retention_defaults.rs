@@ -1,11 +1,11 @@
 //! The retention defaults of all registered brokers, of which the longest applies.
 //!
-//! A leader or coordinator deletes for all replicas, so its own settings alone must not decide
-//! that. Each broker therefore declares its static defaults in its registration, as features named
-//! `setting:NAME=VALUE` that have only level 0. Every release stores and ignores unknown features,
-//! so this needs no feature level. The values are known before the broker can lead, and count until
-//! it is unregistered. An older broker declares none. The controller reads the durability settings
-//! from the same declarations.
+//! A leader or coordinator deletes for all replicas, so its own settings alone must not decide that
+//! (invariant 16 in `docs/internals/architecture.md`). Each broker therefore declares its static
+//! defaults in its registration, as features named `setting:NAME=VALUE` that have only level 0.
+//! Every release stores and ignores unknown features, so this needs no feature level. The values
+//! are known before the broker can lead, and count until it is unregistered. An older broker
+//! declares none. The controller reads the durability settings from the same declarations.
 
 use super::configs::ResourceConfigs;
 use super::topic_configs::{ConfigSource, SourcedValue};

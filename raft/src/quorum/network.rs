@@ -121,8 +121,8 @@ pub(crate) async fn fetch_report<Rt: AsyncRuntime>(
     }
 }
 
-/// The error of a restarted voter that may not campaign yet. It has forgotten the lease that it
-/// granted, so it waits for it to expire.
+/// The error of a restarted voter that may neither vote nor campaign yet. It has forgotten the
+/// lease that it granted, so it waits for it to expire.
 #[derive(Debug, thiserror::Error)]
 #[error("this voter has just started and does not vote until any previous leader's lease has expired")]
 pub(crate) struct JustStarted;
@@ -261,7 +261,7 @@ impl<Rt: AsyncRuntime> PeerClient<Rt> {
     async fn request_vote(
         &self,
         rpc: VoteRequest<TypeConfig<Rt>>,
-        pre: bool,
+        is_pre_vote: bool,
     ) -> Result<VoteResponse<TypeConfig<Rt>>, RPCError<TypeConfig<Rt>>> {
         // The receiver derives the authorizing leader from the term (`transfer_authority`).
         let transfer = rpc.leadership_transfer_from.is_some();
@@ -274,7 +274,7 @@ impl<Rt: AsyncRuntime> PeerClient<Rt> {
             Err(Objection::Term(term)) => return Ok(VoteResponse::new(abstention(term), None, false)),
             Err(objection) => return Err(RPCError::Unreachable(Unreachable::new(&objection))),
         }
-        let request = Request::Vote { vote: rpc.vote, last: rpc.last_log_id, transfer, pre };
+        let request = Request::Vote { vote: rpc.vote, last: rpc.last_log_id, transfer, pre: is_pre_vote };
         match self.call(&request, self.peers.timeouts.short).await? {
             Reply::Vote { vote, granted, last } => Ok(VoteResponse::new(vote, last, granted)),
             _ => Err(rpc_error(CallError::Unexpected)),

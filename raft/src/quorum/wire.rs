@@ -59,7 +59,7 @@ pub(crate) enum Request {
     Features,
     /// A restarted voter reports its position and requests the receiver's.
     Poll(VoterPosition, Lineage),
-    /// [`Request::Fetch`], served only if the voter's log has `stamp`, the observer's last
+    /// [`Request::Fetch`], served only if the voter's history includes `stamp`, the observer's last
     /// decision.
     FetchAfter { stamp: Stamp, from: u64, wait_ms: u64 },
 }

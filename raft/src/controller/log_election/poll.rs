@@ -1,7 +1,7 @@
 //! Decides when an election has waited long enough for log reports.
 //!
-//! A *member* is a replica in the ELR. It is *in doubt* if it may have lost acknowledged records
-//! that it had not synced.
+//! A *member* is a replica in the ELR, or in the ISR of a partition without a leader. It is *in
+//! doubt* if it may have lost acknowledged records that it had not synced.
 //!
 //! An unclean election does not wait for a replica that is down if an operator has requested it, or
 //! if the topic enables it and the winner has been in the ISR since it started. Without either, it

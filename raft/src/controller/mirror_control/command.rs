@@ -1,4 +1,5 @@
-//! The requests that change mirrors, which copy topics from a source cluster. All can be repeated.
+//! The requests that change mirrors, which copy topics from a source cluster. Each one is safe
+//! to repeat.
 //!
 //! A mirror's *coordinator* is the broker that polls the source. A topic *switches* when it stops
 //! copying and becomes writable, and is *returned* once its local records are back on the source. A

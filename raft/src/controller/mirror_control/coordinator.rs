@@ -193,7 +193,7 @@ impl CoordinatorControl<'_, '_> {
 }
 
 /// The records that mark a topic's new partitions as mirrored from their first leader epoch on.
-/// That epoch is above those of any deleted topic of the same name.
+/// That epoch is the topic name's *epoch floor*, which the deletion of a topic raises.
 fn first_histories(image: &MetadataImage, topic_id: TopicId, from: usize) -> Vec<MetadataRecord> {
     let new = image.topics.by_id(topic_id).into_iter().flat_map(|topic| topic.iter()).skip(from);
     new.map(|(partition, state)| first_history(TopicIdPartition { topic_id, partition }, state.leader_epoch)).collect()

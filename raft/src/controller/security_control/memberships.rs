@@ -53,7 +53,7 @@ impl MembershipChange {
 
 impl SecurityControl<'_> {
     /// Stores a user's groups again, because the record that removes its last credential clears
-    /// them. With `only_denied`, keeps only the groups that a Deny ACL names.
+    /// them. With `only_denied`, keeps only the groups that a Deny ACL names (`Group:*` names all).
     pub(super) fn keep_memberships(&mut self, user: &str, only_denied: bool) {
         let acls = &self.image.acls;
         let has_deny = |name: &str| {
