@@ -800,7 +800,7 @@ export interface paths {
     post: {
       parameters: { path: { user: string }; query?: never };
       requestBody: { content: { "application/json": Schemas["UserGroupChanges"] } };
-      responses: { 200: { content: { "application/json": Schemas["GroupMember"] } } };
+      responses: { 200: { content: { "application/json": Schemas["UserMemberships"] } } };
     };
   };
   "/admin/v1/users/{user}/sessions": {
@@ -2628,7 +2628,7 @@ interface Schemas {
   LoginMethod: "anonymous" | "basic" | "bearer" | "certificate" | "cookie" | "kafka";
   LogsToAdopt: { topic: string; topic_id: string };
   MaintenanceToBegin: { duration_ms?: Int64 | null; force?: boolean };
-  MemberPage: { next?: string | null; users: Array<Schemas["GroupMember"]> };
+  MemberPage: { next?: string | null; users: Array<Schemas["UserMemberships"]> };
   Metadata: { resource_name: string; self: string };
   MirrorActionRequest: { fence?: boolean; finish?: boolean; no_fence?: boolean; topics?: Array<string> };
   MirrorAttachPlan: {
@@ -3475,6 +3475,7 @@ interface Schemas {
     scram_sha_512?: Schemas["SaltedKeys"] | null;
   };
   UserGroupChanges: { add?: Array<string>; remove?: Array<string> };
+  UserMemberships: { groups: Array<string>; name: string };
   UserPage: { next?: string | null; users: Array<Schemas["User"]> };
   V2Offset: {
     error?: string | null;
