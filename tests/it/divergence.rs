@@ -4,7 +4,6 @@ use crate::harness::{Cluster, Role, expected, rookery};
 use crate::salvage::{damage_manifest, has_old_store, warnings};
 use serde_json::Value;
 use std::fs;
-use std::process::Command;
 
 const CONTROLLER: usize = 0;
 const ROLLED_BACK: usize = 1;
@@ -42,10 +41,7 @@ fn with_rolled_back_leader() -> Cluster {
         cluster.produce(topic, 0..10);
     }
     let data = cluster.data_dir(ROLLED_BACK);
-    let snapshot = data.with_extension("snapshot");
-    cluster.pause(ROLLED_BACK);
-    assert!(Command::new("cp").args(["-a", "--sparse=always"]).arg(&data).arg(&snapshot).status().unwrap().success());
-    cluster.resume(ROLLED_BACK);
+    let snapshot = cluster.snapshot_broker(ROLLED_BACK, CONTROLLER);
     // The second write of each topic carries the high watermark of the first to the follower.
     for records in [10..40, 40..50] {
         TOPICS.iter().for_each(|topic| cluster.produce(topic, records.clone()));

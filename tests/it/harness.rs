@@ -377,6 +377,27 @@ impl Cluster {
         });
     }
 
+    /// Copies a running broker's data directory, and returns the copy's path. Only an election can
+    /// detect a rollback to it: the controller would detect one to a copy from before the heartbeat
+    /// that reports the directory's first write.
+    pub fn snapshot_broker(&self, i: usize, controller: usize) -> PathBuf {
+        let last_heard = |replicas: &str, node: usize| {
+            let quorum = self.get(controller, "/admin/v1/quorum")?;
+            let replica = quorum[replicas].as_array()?.iter().find(|replica| replica["node_id"] == node + 1)?;
+            replica["last_fetch_time"].as_str().map(str::to_owned)
+        };
+        let now = self.until("the controller's time", || last_heard("voters", controller));
+        self.until("a heartbeat", || last_heard("observers", i).filter(|heard| *heard > now));
+        let data = self.data_dir(i);
+        let snapshot = data.with_extension("snapshot");
+        self.pause(i);
+        assert!(
+            Command::new("cp").args(["-a", "--sparse=always"]).args([&data, &snapshot]).status().unwrap().success()
+        );
+        self.resume(i);
+        snapshot
+    }
+
     /// SIGCONT.
     pub fn resume(&self, i: usize) {
         self.signal(i, "CONT");

@@ -1,7 +1,6 @@
 //! Elections after all replicas were down, when one of them returns with an older disk.
 
 use crate::harness::{Cluster, Role, expected};
-use std::process::Command;
 
 const TOPIC: &str = "orders";
 const CONTROLLER: usize = 0;
@@ -17,10 +16,7 @@ fn after_a_rollback(min_isr: usize) -> (Cluster, [usize; 3]) {
     let replicas = cluster.describe(TOPIC, "0")[2].clone();
     let brokers: Vec<usize> = replicas.split(',').map(|id| id.parse::<usize>().unwrap() - 1).collect();
     let disk = cluster.data_dir(brokers[0]);
-    let snapshot = disk.with_extension("snapshot");
-    cluster.pause(brokers[0]);
-    assert!(Command::new("cp").args(["-a", "--sparse=always"]).args([&disk, &snapshot]).status().unwrap().success());
-    cluster.resume(brokers[0]);
+    let snapshot = cluster.snapshot_broker(brokers[0], CONTROLLER);
     cluster.wait_in_sync(CONTROLLER);
     cluster.produce(TOPIC, 30..329);
     // With this record, the followers receive a high watermark above the others.
