@@ -14,7 +14,9 @@ METADATA = f"CPU of Metadata for {PARTITIONS:,} partitions"
 
 def suite(load: Loads, warm_up: int, seconds: int) -> Iterator[Figure]:
     """The topic has one replica, because followers take no part in these requests."""
-    topic, pids = create(load, PARTITIONS, replicas=1), load.cluster.pids()
+    # Kafka's controller refuses an operation of more than 10,000 records.
+    topic, pids = create(load, PARTITIONS // 2, replicas=1), load.cluster.pids()
+    load.command("topic", "grow", topic, "--partitions", PARTITIONS)
     run(load, "await-leaders", topic=topic, duration="10m")
     half = {"topic": topic, "partitions": PARTITIONS, "records": PARTITIONS * BATCHES // 2, "rate": 0}
     run(load, "keyed", **half, duration="10m")
