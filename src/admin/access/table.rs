@@ -160,6 +160,8 @@ fn resources(method: &str, route: &str) -> Option<Rule> {
         ("GET", "brokers" | "brokers/{broker_id}" | "brokers/{broker_id}/partition-replicas")
         | ("GET", "topics" | "topics/-/configs" | "consumer-groups" | "share-groups") => FILTERED,
         ("POST", "topics") => BROKER_DECIDES,
+        // The route checks Read on each topic.
+        ("POST", "records:search") => FILTERED,
         ("GET", "brokers/-/configs") => AsCaller(&[Cluster(DescribeConfigs)]),
         ("GET", "acls" | "topics/-/partitions/-/reassignment") => AsCaller(&[Cluster(Describe)]),
         ("POST" | "DELETE", "acls") | ("POST", "acls:batch") => AsCaller(&[Cluster(Alter)]),

@@ -128,7 +128,7 @@ fn registry(method: &str, route: &str) -> Option<Recording> {
 fn resources(method: &str, route: &str) -> Option<Recording> {
     Some(match (method, route) {
         ("POST", "topics/{topic_name}/records" | "topics/{topic_name}/records:batch")
-        | ("POST", "topics/{topic_name}/records:search")
+        | ("POST", "topics/{topic_name}/records:search" | "records:search")
         | ("POST", "share-groups/{share_group_id}/receive" | "share-groups/{share_group_id}/acknowledge") => NoChange,
         ("POST", "topics" | "topics/{topic_name}/records:delete" | "acls" | "acls:batch")
         | ("PATCH" | "DELETE", "topics/{topic_name}")

@@ -87,7 +87,7 @@ async fn delete_records(
     for (partition_id, result) in results {
         match result {
             Ok(before_offset) => response.partitions.push(DeletionBoundary { partition_id, before_offset }),
-            Err(error) => response.errors.push(RecordsError { partition_id, error: error.into() }),
+            Err(error) => response.errors.push(RecordsError::new(&topic.name, partition_id, error.into())),
         }
     }
     if response.partitions.is_empty()

@@ -8,16 +8,21 @@ use utoipa::ToSchema;
 
 /// The most partitions in one request. This keeps a search's cursor within the size of a request
 /// body.
-const PARTITIONS_MAX: usize = 10_000;
+pub const PARTITIONS_MAX: usize = 10_000;
 
 /// The failure of one partition in a request that covers several.
 #[derive(Serialize, ToSchema)]
 pub struct RecordsError {
+    topic_name: String,
     pub partition_id: i32,
     pub error: Problem,
 }
 
 impl RecordsError {
+    pub fn new(topic: &str, partition_id: i32, error: Problem) -> Self {
+        Self { topic_name: topic.to_owned(), partition_id, error }
+    }
+
     /// The problem of a request whose partitions have all failed with `errors`.
     pub fn of_all(errors: &[Self]) -> Option<Problem> {
         let named = |failed: &Self| failed.error.clone().with_note(&format!("in partition {}", failed.partition_id));

@@ -7,6 +7,8 @@ use crate::record_reader::PlainBatches;
 use crate::v3::schemas::truncate;
 use rookery_api::{DecodedData, DecodedRecord};
 use rookery_protocol::batch::{BatchError, RecordRef, RecordRefs};
+use rookery_raft::ids::TopicPartition;
+use rookery_schema::unquote;
 use std::collections::VecDeque;
 use std::ops::Range;
 use std::time::Instant;
@@ -20,12 +22,19 @@ const REVERSED_BLOCK_RECORDS: usize = 1024;
 #[derive(Clone)]
 pub struct PageQuery {
     pub is_backward: bool,
+    pub key: Option<Vec<u8>>,
     pub matcher: Option<Matcher>,
     pub limit: usize,
     pub truncate_bytes: usize,
     pub fetch_bytes: usize,
     pub max_bytes: usize,
     pub deadline: Instant,
+}
+
+impl PageQuery {
+    pub fn is_filtered(&self) -> bool {
+        self.key.is_some() || self.matcher.is_some()
+    }
 }
 
 /// Every match between where the scan began and `boundary`, in scan order.
@@ -47,7 +56,7 @@ impl Chunk {
     /// there is any.
     pub fn scan(
         plain: &PlainBatches,
-        partition: i32,
+        partition: &TopicPartition,
         offsets: Range<i64>,
         query: &PageQuery,
         mut decode: impl FnMut(RecordRef<'_>) -> Option<Box<DecodedRecord>>,
@@ -71,18 +80,21 @@ impl Chunk {
                 chunk.scanned_bytes += length(record.key) + length(record.value) + header_bytes;
                 chunk.scanned_records += 1;
                 chunk.last_timestamp = Some(record.timestamp(header));
-                let mut decoded = decode(record);
+                // Most records have another key, so their values are not decoded.
+                let other_key = query.key.as_deref().filter(|key| record.key != Some(*key));
+                let mut decoded = decode(RecordRef { value: record.value.filter(|_| other_key.is_none()), ..record });
+                let has_key = other_key.is_none_or(|key| has_decoded_key(decoded.as_deref(), key));
+                if has_key && other_key.is_some() {
+                    decoded = decode(record);
+                }
                 let temporary = decoded.as_ref().and_then(|decoded| decoded.parts().find(|data| data.is_retriable));
-                if let Some(data) = temporary.filter(|_| query.matcher.is_some()) {
+                if let Some(data) = temporary.filter(|_| query.matcher.is_some() || !has_key) {
                     return Ok(Self { undecided: data.error.clone(), ..chunk });
                 }
                 // The stored size does not bound the time that decoding takes.
                 let is_decoded = decoded.is_some();
-                if query
-                    .matcher
-                    .as_ref()
-                    .is_none_or(|matcher| matcher.matches(readable(record, decoded.as_deref()), is_decoded))
-                {
+                let passes = |matcher: &Matcher| matcher.matches(readable(record, decoded.as_deref()), is_decoded);
+                if has_key && query.matcher.as_ref().is_none_or(passes) {
                     let mut found = FoundRecord::new(partition, header, record, query.truncate_bytes);
                     truncate(&mut decoded, query.truncate_bytes);
                     found.decoded = decoded;
@@ -102,6 +114,12 @@ impl Chunk {
         }
         Ok(chunk)
     }
+}
+
+/// Whether the key's JSON is `key`, or a string with that content.
+fn has_decoded_key(decoded: Option<&DecodedRecord>, key: &[u8]) -> bool {
+    let Some(json) = decoded.and_then(|decoded| decoded.key.as_ref()?.json.as_deref()) else { return false };
+    json.as_bytes() == key || unquote(json).is_some_and(|content| content.text.as_bytes() == key)
 }
 
 /// The record with JSON in place of each part that was decoded.

@@ -3,9 +3,12 @@
 use crate::Problem;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
-use rookery_raft::ids::TopicId;
+use rookery_client::now_ms;
+use rookery_raft::ids::{TopicId, TopicPartition};
+use rookery_raft::image::TopicImage;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use utoipa::ToSchema;
 
 const INITIAL_WINDOW: u32 = 64;
@@ -48,30 +51,63 @@ impl Unread {
     }
 }
 
+/// One topic's part of a cursor's text. Dots separate the parts.
 #[derive(Debug, Serialize, Deserialize)]
-pub struct Cursor {
+pub struct TopicCursor {
     pub topic_id: TopicId,
+    order: RecordOrder,
+    started_ms: i64,
+    partitions: BTreeMap<i32, Unread>,
+}
+
+impl TopicCursor {
+    /// Parses and validates a client's cursor. It grants nothing, so it needs no signature.
+    pub fn decode_all(text: &str, order: RecordOrder) -> Result<Vec<Self>, Problem> {
+        let is_valid = |unread: &Unread| unread.low >= 0 && unread.high >= 0 && unread.window > 0;
+        let decode = |part: &str| {
+            let cursor = rmp_serde::from_slice::<Self>(&BASE64.decode(part).ok()?).ok()?;
+            (cursor.order == order && cursor.partitions.values().all(is_valid)).then_some(cursor)
+        };
+        let cursors: Option<Vec<_>> = text.split('.').map(decode).collect();
+        cursors.ok_or_else(|| Problem::bad_request("cursor: it does not come from a search in this order"))
+    }
+}
+
+pub struct Cursor {
     pub order: RecordOrder,
     pub started_ms: i64,
     /// What is left of each partition. Lacks those whose leaders have not responded yet.
-    pub partitions: BTreeMap<i32, Unread>,
+    pub partitions: BTreeMap<TopicPartition, Unread>,
 }
 
 impl Cursor {
-    pub fn encode(&self) -> String {
-        BASE64.encode(rmp_serde::to_vec(self).expect("a cursor holds only numbers"))
-    }
-
-    /// Parses and validates a client's cursor. It grants nothing, so it needs no signature.
-    pub fn decode(text: &str, topic_id: TopicId, order: RecordOrder) -> Result<Self, Problem> {
-        let cursor = BASE64.decode(text).ok().and_then(|bytes| rmp_serde::from_slice::<Self>(&bytes).ok());
-        let is_valid = |unread: &Unread| unread.low >= 0 && unread.high >= 0 && unread.window > 0;
-        let cursor = cursor
-            .filter(|cursor| cursor.order == order && cursor.partitions.values().all(is_valid))
-            .ok_or_else(|| Problem::bad_request("cursor: it does not come from a search in this order"))?;
-        if cursor.topic_id != topic_id {
+    /// Continues at the `previous` page's cursor, or starts a search of `topics`.
+    pub fn new(
+        topics: &[Arc<TopicImage>],
+        order: RecordOrder,
+        previous: Option<Vec<TopicCursor>>,
+    ) -> Result<Self, Problem> {
+        let mut cursor = Self { order, started_ms: now_ms(), partitions: BTreeMap::new() };
+        let Some(previous) = previous else { return Ok(cursor) };
+        if !previous.iter().map(|part| part.topic_id).eq(topics.iter().map(|topic| topic.id)) {
             return Err(Problem::conflict("cursor: it belongs to another topic, or the topic was recreated"));
         }
+        for (topic, part) in topics.iter().zip(previous) {
+            let id = |partition| TopicPartition { topic: topic.name.clone(), partition };
+            cursor.started_ms = part.started_ms;
+            cursor.partitions.extend(part.partitions.into_iter().map(|(partition, unread)| (id(partition), unread)));
+        }
         Ok(cursor)
+    }
+
+    pub fn encode(&self, topics: &[Arc<TopicImage>]) -> String {
+        let encode = |topic: &Arc<TopicImage>| {
+            let id = |partition| TopicPartition { topic: topic.name.clone(), partition };
+            let partitions = self.partitions.range(id(0)..=id(i32::MAX)).map(|(id, unread)| (id.partition, *unread));
+            let Self { order, started_ms, .. } = *self;
+            let part = TopicCursor { topic_id: topic.id, order, started_ms, partitions: partitions.collect() };
+            BASE64.encode(rmp_serde::to_vec(&part).expect("a cursor holds only numbers"))
+        };
+        topics.iter().map(encode).collect::<Vec<_>>().join(".")
     }
 }

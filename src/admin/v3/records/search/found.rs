@@ -1,10 +1,12 @@
 //! A record that a search has found, copied out of its batch and truncated.
 
 use super::super::Data;
+use super::groups::RecordGroup;
 use crate::record_reader::escape_bytes;
 use crate::v3::schemas::decoded_bytes;
 use rookery_api::DecodedRecord;
 use rookery_protocol::batch::{RecordBatchHeader, RecordRef};
+use rookery_raft::ids::TopicPartition;
 use serde::Serialize;
 use utoipa::ToSchema;
 
@@ -14,6 +16,7 @@ const HEADERS_MAX: usize = 1 << 14;
 /// A record that a search has found.
 #[derive(Serialize, ToSchema)]
 pub struct FoundRecord {
+    pub topic_name: String,
     pub partition_id: i32,
     pub offset: i64,
     /// Milliseconds since 1970; -1 if the record has no timestamp.
@@ -30,6 +33,9 @@ pub struct FoundRecord {
     /// With `decode=true`, if the key or the value has a schema id.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub decoded: Option<Box<DecodedRecord>>,
+    /// With `groups=true`, unless they could not be listed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub groups: Option<Vec<RecordGroup>>,
 }
 
 /// A key or a value, or its first bytes.
@@ -51,7 +57,7 @@ struct FoundHeader {
 }
 
 impl FoundRecord {
-    pub fn new(partition_id: i32, batch: &RecordBatchHeader, record: RecordRef<'_>, truncate_bytes: usize) -> Self {
+    pub fn new(id: &TopicPartition, batch: &RecordBatchHeader, record: RecordRef<'_>, truncate_bytes: usize) -> Self {
         let data = |bytes: Option<&[u8]>| bytes.map(|bytes| FoundData::new(bytes, truncate_bytes));
         let mut headers = Vec::new();
         let mut header_bytes = 0;
@@ -64,7 +70,8 @@ impl FoundRecord {
         }
         let header_count = record.headers.size_hint().0;
         Self {
-            partition_id,
+            topic_name: id.topic.to_string(),
+            partition_id: id.partition,
             offset: record.offset(batch),
             timestamp_ms: record.timestamp(batch),
             key: data(record.key),
@@ -73,18 +80,22 @@ impl FoundRecord {
             headers,
             header_count,
             decoded: None,
+            groups: None,
         }
     }
 
     pub fn escape_bytes(&self) -> usize {
         let fields = self.headers.iter().map(|header| &header.value).chain([&self.key, &self.value]);
-        escape_bytes(fields.flatten().map(|field| &field.data))
+        let groups = self.groups.iter().flatten().map(|group| &group.name);
+        escape_bytes(fields.flatten().map(|field| &field.data).chain(groups))
     }
 
     pub fn size_in_memory(&self) -> usize {
         let size = |data: &Option<FoundData>| data.as_ref().map_or(0, |data| data.data.len());
         let headers = self.headers.iter().map(|h| size_of::<FoundHeader>() + h.name.len() + size(&h.value));
-        size_of::<Self>() + size(&self.key) + size(&self.value) + headers.sum::<usize>() + decoded_bytes(&self.decoded)
+        let groups = self.groups.iter().flatten().map(|group| size_of::<RecordGroup>() + group.name.len());
+        let content = size(&self.key) + size(&self.value) + decoded_bytes(&self.decoded);
+        size_of::<Self>() + self.topic_name.len() + content + headers.chain(groups).sum::<usize>()
     }
 }
 

@@ -29,6 +29,7 @@ use futures_util::future::{BoxFuture, join_all};
 use parking_lot::Mutex;
 use rookery_protocol::batch::BatchError;
 use rookery_protocol::messages::fetch::PartitionData;
+use rookery_raft::ids::TopicPartition;
 use rookery_replica::Decompressors;
 use rookery_storage::blocking;
 use std::collections::BTreeMap;
@@ -47,9 +48,10 @@ const BUFFERED_BYTES_MAX: usize = 2 << 20;
 const WINDOW_FILL: f64 = 0.85;
 const WINDOW_GROWTH_MAX: f64 = 16.0;
 
-/// The partitions of one topic.
+/// The logs of the searched partitions.
 pub trait RecordSource: Sync {
-    fn fetch(&self, partition: i32, offset: i64, max_bytes: usize) -> BoxFuture<'_, Result<PartitionData, Problem>>;
+    fn fetch(&self, id: TopicPartition, offset: i64, max_bytes: usize)
+    -> BoxFuture<'_, Result<PartitionData, Problem>>;
 }
 
 #[derive(Default)]
@@ -58,17 +60,17 @@ pub struct MergedPage {
     pub record_bytes: usize,
     pub scanned_records: usize,
     pub scanned_bytes: usize,
-    pub errors: BTreeMap<i32, Problem>,
+    pub errors: BTreeMap<TopicPartition, Problem>,
 }
 
 struct PartitionScan<'a> {
-    partition: i32,
+    partition: &'a TopicPartition,
     unread: &'a mut Unread,
     /// Has a match, if present.
     buffer: Option<Chunk>,
 }
 
-type Queue<'a> = BTreeMap<(Option<i64>, i32), PartitionScan<'a>>;
+type Queue<'a> = BTreeMap<(Option<i64>, &'a TopicPartition), PartitionScan<'a>>;
 
 impl<'a> PartitionScan<'a> {
     /// Advances the range to the next buffered match, and queues the partition unless it is done.
@@ -105,7 +107,6 @@ pub struct Merger<'a> {
     pub decompressors: &'a Decompressors,
     pub filter_threads: FilterThreads<'a>,
     pub query: Arc<PageQuery>,
-    pub topic: &'a str,
     pub decoder: Option<Arc<Decoder>>,
 }
 
@@ -113,20 +114,20 @@ impl Merger<'_> {
     /// Reads all `partitions` but those with `errors`.
     pub async fn page(
         &self,
-        partitions: &mut BTreeMap<i32, Unread>,
-        errors: BTreeMap<i32, Problem>,
+        partitions: &mut BTreeMap<TopicPartition, Unread>,
+        errors: BTreeMap<TopicPartition, Problem>,
         held: &mut Reservation,
     ) -> MergedPage {
         let query = &*self.query;
         let mut page = MergedPage { errors, ..MergedPage::default() };
         let mut queue = Queue::new();
-        for (&partition, unread) in partitions {
-            if !page.errors.contains_key(&partition) {
+        for (partition, unread) in partitions {
+            if !page.errors.contains_key(partition) {
                 PartitionScan { partition, unread, buffer: None }.enqueue(&mut queue, query.is_backward);
             }
         }
         let mut read_bytes = 0;
-        let mut shrink = if query.matcher.is_some() { (query.fetch_bytes / SMALL_FETCH_BYTES).max(1) } else { 1 };
+        let mut shrink = if query.is_filtered() { (query.fetch_bytes / SMALL_FETCH_BYTES).max(1) } else { 1 };
         while !queue.is_empty() {
             let kept_bytes = page.record_bytes + trim_buffers(&mut queue);
             let memory = RoundMemory { held: Mutex::new(&mut *held), bytes: AtomicUsize::new(kept_bytes) };
@@ -149,7 +150,7 @@ impl Merger<'_> {
                         scan.enqueue(&mut queue, query.is_backward);
                     }
                     Err(problem) => {
-                        page.errors.insert(scan.partition, problem);
+                        page.errors.insert(scan.partition.clone(), problem);
                     }
                 }
             }
@@ -189,7 +190,7 @@ impl Merger<'_> {
         let full_window = |offsets: f64| (offsets as u32).max(1).saturating_mul(shrink as u32);
         let partition = scan.partition;
         let from = if is_backward { low.max(high - i64::from(window)) } else { low };
-        let fetched = self.source.fetch(partition, from, fetch_bytes).await?;
+        let fetched = self.source.fetch(partition.clone(), from, fetch_bytes).await?;
         let plain = match PlainBatches::decompress(self.decompressors, fetched, from..high).await {
             // The records above a batch that cannot be decoded are still readable.
             Err(_) if is_backward && high - from > 1 => {
@@ -229,17 +230,16 @@ impl Merger<'_> {
     async fn scan(
         &self,
         plain: Arc<PlainBatches>,
-        partition: i32,
+        partition: &TopicPartition,
         offsets: Range<i64>,
         mut pass: Option<DecodingPass>,
     ) -> Result<Option<Result<Chunk, BatchError>>, Problem> {
         let query = self.query.clone();
-        let topic = self.topic.to_owned();
-        let thread =
-            if query.matcher.is_some() || pass.is_some() { Some(self.filter_threads.take().await?) } else { None };
+        let id = partition.clone();
+        let thread = if query.is_filtered() || pass.is_some() { Some(self.filter_threads.take().await?) } else { None };
         let chunk = blocking(move || {
             let _thread = thread;
-            Chunk::scan(&plain, partition, offsets, &query, |record| pass.as_mut()?.record(&topic, record))
+            Chunk::scan(&plain, &id, offsets, &query, |record| pass.as_mut()?.record(&id.topic, record))
         });
         Ok(chunk.await)
     }

@@ -1,15 +1,21 @@
-//! `records:search`: browses, searches and tails a topic, one bounded page per request.
+//! `records:search`: browses, searches and tails topics, one bounded page per request.
 //!
 //! The node keeps nothing between pages. Each page reports the progress, and a client cancels by
-//! not requesting the next. `topic` finds the offsets, `merge` fills the page from `chunk`s that
-//! pass the `filter`, and the `cursor` holds what is left.
+//! not requesting the next. `selection` finds the partitions and `topic` their offsets. `merge`
+//! fills the page from `chunk`s that pass the `filter`, `groups` adds who has passed each record,
+//! and the `cursor` holds what is left.
+//!
+//! A search for a key reads every partition. Producers hash keys differently or choose partitions
+//! themselves, and added partitions move keys.
 
 mod chunk;
 mod cursor;
 mod expression;
 mod filter;
 mod found;
+mod groups;
 mod merge;
+mod selection;
 #[cfg(test)]
 mod tests;
 mod threads;
@@ -17,7 +23,7 @@ mod topic;
 
 use super::super::schemas::Decoder;
 use super::super::scope::Scope;
-use super::partitions::{self, RecordsError};
+use super::partitions::RecordsError;
 use crate::blocking::off_runtime;
 use crate::extract::JsonBody;
 use crate::memory::Reservation;
@@ -28,12 +34,14 @@ use crate::{Api, Problem};
 use axum::extract::State;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD as BASE64;
 use chunk::PageQuery;
-use cursor::{Cursor, RecordOrder, Unread};
+use cursor::{Cursor, RecordOrder, TopicCursor, Unread};
 use filter::{Matcher, RecordFilter};
 use found::FoundRecord;
 use merge::Merger;
-use rookery_client::{IsolationLevel, now_ms};
+use rookery_client::IsolationLevel;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -44,7 +52,7 @@ use utoipa::ToSchema;
 use utoipa_axum::router::OpenApiRouter;
 
 pub fn routes() -> OpenApiRouter<Api> {
-    OpenApiRouter::default().routes(routes!(search_records))
+    OpenApiRouter::default().routes(routes!(search_records)).routes(routes!(search_topics))
 }
 
 /// The fetch size without a filter, when a page needs few records of each partition.
@@ -53,10 +61,13 @@ const BROWSE_FETCH_BYTES: usize = 256 << 10;
 /// few requests in flight.
 const TAIL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Selects the records of a topic.
+/// Selects records.
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 struct RecordSearch {
+    /// Required unless the path names a topic: up to 100 names, in which `*` stands for any
+    /// characters except a leading `_`.
+    topics: Option<Vec<String>>,
     /// Default: `NEWEST`.
     order: Option<RecordOrder>,
     /// Default: all.
@@ -65,12 +76,19 @@ struct RecordSearch {
     offset: Option<i64>,
     /// Starts at this time, inclusive, in milliseconds since 1970.
     timestamp_ms: Option<i64>,
+    /// Only records with exactly this key. A decoded key also matches by its compact JSON, or by
+    /// its content if it is a string.
+    key: Option<String>,
+    /// A binary key, in place of `key`.
+    key_base64: Option<String>,
     filter: Option<RecordFilter>,
     /// Includes the records of open and aborted transactions (default false).
     read_uncommitted: Option<bool>,
     /// Adds `decoded` to records that have a schema id, and applies the filter to that JSON instead
-    /// of their bytes. By default, only a `JSON` filter does.
+    /// of their bytes. By default, only a `JSON` filter or a key does.
     decode: Option<bool>,
+    /// Adds `groups` to each record: those that the caller may describe (default false).
+    groups: Option<bool>,
     /// From the previous page. The fields above must be the same as for that page.
     cursor: Option<String>,
     /// The maximum number of records, from 1 to 1000 (default 100).
@@ -102,10 +120,14 @@ struct RecordSearchPage {
     partitions: Vec<SearchedPartition>,
     /// The partitions that failed. The next page tries them again from the same position.
     errors: Vec<RecordsError>,
+    /// With `groups=true`: why some groups are missing.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    group_errors: Option<Vec<String>>,
 }
 
 #[derive(Serialize, ToSchema)]
 struct SearchedPartition {
+    topic_name: String,
     partition_id: i32,
     /// The log start offset.
     start_offset: i64,
@@ -139,9 +161,32 @@ struct SearchedPartition {
 )]
 async fn search_records(
     State(api): State<Api>,
-    mut scope: Scope,
-    JsonBody(mut request): JsonBody<RecordSearch>,
+    scope: Scope,
+    JsonBody(request): JsonBody<RecordSearch>,
 ) -> Result<Response, Problem> {
+    search(api, scope, request).await
+}
+
+/// Search several topics (not part of Confluent's API)
+///
+/// Like the search of one topic, for up to 1,000 topics with 10,000 partitions in all. A name
+/// without `*` needs Read on that topic. A name with `*` selects the topics that the caller may
+/// read when the search starts, and gets 404 if there is none.
+#[utoipa::path(
+    post,
+    path = "/v3/clusters/{cluster_id}/records:search",
+    request_body = RecordSearch,
+    responses((status = 200, body = RecordSearchPage))
+)]
+async fn search_topics(
+    State(api): State<Api>,
+    scope: Scope,
+    JsonBody(request): JsonBody<RecordSearch>,
+) -> Result<Response, Problem> {
+    search(api, scope, request).await
+}
+
+async fn search(api: Api, mut scope: Scope, mut request: RecordSearch) -> Result<Response, Problem> {
     let threads = FilterThreads { slots: &api.filter_threads, tenant: (&scope.caller).into() };
     let query = Arc::new(page_query(&mut request, threads).await?);
     let mut memory = api.memory.hold_for((&scope.caller).into());
@@ -171,7 +216,8 @@ async fn search_records(
 
 async fn page_query(request: &mut RecordSearch, threads: FilterThreads<'_>) -> Result<PageQuery, Problem> {
     let max_time_ms = in_range("max_time_ms", request.max_time_ms.unwrap_or(1000), 1..=20_000)?;
-    request.decode.get_or_insert(request.filter.as_ref().is_some_and(RecordFilter::compares_fields));
+    let key = key(request)?;
+    request.decode.get_or_insert(key.is_some() || request.filter.as_ref().is_some_and(RecordFilter::compares_fields));
     let matcher = match request.filter.take() {
         Some(filter) => {
             let thread = threads.take().await?;
@@ -187,11 +233,21 @@ async fn page_query(request: &mut RecordSearch, threads: FilterThreads<'_>) -> R
         is_backward: request.order.is_none_or(|order| order == RecordOrder::Newest),
         limit: in_range("limit", request.limit.unwrap_or(super::LIMIT), 1..=super::LIMIT_MAX)?,
         truncate_bytes: request.truncate_bytes.unwrap_or(usize::MAX),
-        fetch_bytes: if matcher.is_some() { FETCH_BYTES as usize } else { BROWSE_FETCH_BYTES },
+        fetch_bytes: if key.is_some() || matcher.is_some() { FETCH_BYTES as usize } else { BROWSE_FETCH_BYTES },
         max_bytes: in_range("max_bytes", request.max_bytes.unwrap_or(64 << 20), 1..=1 << 30)?,
         deadline: Instant::now() + Duration::from_millis(max_time_ms.into()),
+        key,
         matcher,
     })
+}
+
+fn key(request: &RecordSearch) -> Result<Option<Vec<u8>>, Problem> {
+    let invalid = |error| Problem::bad_request(format!("key_base64: {error}"));
+    match (&request.key, &request.key_base64) {
+        (Some(_), Some(_)) => Err(Problem::bad_request("key and key_base64 cannot be used together")),
+        (None, Some(encoded)) => BASE64.decode(encoded).map(Some).map_err(invalid),
+        (text, None) => Ok(text.clone().map(String::into_bytes)),
+    }
 }
 
 fn seek(request: &RecordSearch, cursor: &Cursor) -> Result<Option<Seek>, Problem> {
@@ -212,14 +268,11 @@ async fn read_page(
     query: Arc<PageQuery>,
     memory: &mut Reservation,
 ) -> Result<RecordSearchPage, Problem> {
-    let topic = scope.topic()?;
     let order = request.order.unwrap_or(RecordOrder::Newest);
-    let partitions = request.partitions.clone().unwrap_or_else(|| (0..).take(topic.partitions.len()).collect());
-    let partitions = partitions::validate(topic, &partitions)?;
-    let mut cursor = match &request.cursor {
-        Some(text) => Cursor::decode(text, topic.id, order)?,
-        None => Cursor { topic_id: topic.id, order, started_ms: now_ms(), partitions: BTreeMap::new() },
-    };
+    let previous = request.cursor.as_deref().map(|text| TopicCursor::decode_all(text, order)).transpose()?;
+    let topics = selection::topics(scope, request.topics.as_deref(), previous.as_deref())?;
+    let partitions = selection::partitions(&topics, request.partitions.as_deref())?;
+    let mut cursor = Cursor::new(&topics, order, previous)?;
     if !cursor.partitions.keys().all(|partition| partitions.contains(partition)) {
         return Err(Problem::bad_request("cursor: it comes from a search of other partitions"));
     }
@@ -227,7 +280,7 @@ async fn read_page(
         Some(true) => IsolationLevel::ReadUncommitted,
         _ => IsolationLevel::ReadCommitted,
     };
-    let reader = TopicReader { api, kafka: scope.caller.kafka(), topic, isolation };
+    let reader = TopicReader { api, kafka: scope.caller.kafka(), image: &scope.image, isolation };
     let offsets = reader.offsets(&partitions, &cursor, seek(request, &cursor)?).await;
 
     let is_tail = order == RecordOrder::Tail;
@@ -237,7 +290,7 @@ async fn read_page(
     for (partition, result) in offsets {
         match result {
             Ok(log) => {
-                let unread = cursor.partitions.entry(partition).or_insert_with(|| log.initial_range(order));
+                let unread = cursor.partitions.entry(partition.clone()).or_insert_with(|| log.initial_range(order));
                 if is_tail {
                     unread.high = log.end;
                 }
@@ -251,7 +304,7 @@ async fn read_page(
         }
     }
     if logs.is_empty() && !is_tail && request.cursor.is_none() {
-        let errors = errors.iter().map(|(&partition_id, error)| RecordsError { partition_id, error: error.clone() });
+        let errors = errors.iter().map(|(id, error)| RecordsError::new(&id.topic, id.partition, error.clone()));
         if let Some(problem) = RecordsError::of_all(&errors.collect::<Vec<_>>()) {
             return Err(problem);
         }
@@ -261,29 +314,34 @@ async fn read_page(
         decompressors: &api.decompressors,
         filter_threads: FilterThreads { slots: &api.filter_threads, tenant: (&scope.caller).into() },
         query,
-        topic: &topic.name,
         decoder: Decoder::new(&scope.caller, request.decode),
     };
-    let page = merger.page(&mut cursor.partitions, errors, memory).await;
-    let escapes: usize = page.records.iter().map(FoundRecord::escape_bytes).sum();
-    memory.grow_to(page.record_bytes * SHOWN_COST + escapes)?;
+    let mut page = merger.page(&mut cursor.partitions, errors, memory).await;
+    let group_errors = match request.groups {
+        Some(true) => Some(groups::add_groups(api, &scope.caller, &mut page.records).await),
+        _ => None,
+    };
+    memory
+        .grow_to(page.records.iter().map(|found| found.size_in_memory() * SHOWN_COST + found.escape_bytes()).sum())?;
 
     let remaining_offsets = cursor.partitions.values().map(Unread::count).fold(0, i64::saturating_add);
-    let searched = logs.into_iter().map(|(partition_id, log)| SearchedPartition {
-        partition_id,
+    let searched = logs.into_iter().map(|(id, log)| SearchedPartition {
+        topic_name: id.topic.to_string(),
+        partition_id: id.partition,
         start_offset: log.start,
         end_offset: log.end,
-        remaining_offsets: cursor.partitions.get(&partition_id).map_or(0, Unread::count),
+        remaining_offsets: cursor.partitions.get(&id).map_or(0, Unread::count),
     });
     Ok(RecordSearchPage {
-        cursor: (is_tail || remaining_offsets > 0 || !page.errors.is_empty()).then(|| cursor.encode()),
+        cursor: (is_tail || remaining_offsets > 0 || !page.errors.is_empty()).then(|| cursor.encode(&topics)),
         records: page.records,
         scanned_records: page.scanned_records,
         scanned_bytes: page.scanned_bytes,
         remaining_offsets,
         deleted_offsets,
         partitions: searched.collect(),
-        errors: page.errors.into_iter().map(|(partition_id, error)| RecordsError { partition_id, error }).collect(),
+        errors: page.errors.into_iter().map(|(id, error)| RecordsError::new(&id.topic, id.partition, error)).collect(),
+        group_errors,
     })
 }
 

@@ -12,6 +12,7 @@ use rookery_base::fairness::{Slots, Tenant};
 use rookery_protocol::batch::{RecordBatch, RecordBatchBuilder, TransactionMarker};
 use rookery_protocol::compression::Compression;
 use rookery_protocol::messages::fetch::{AbortedTransaction, PartitionData};
+use rookery_raft::ids::TopicPartition;
 use rookery_replica::Decompressors;
 use serde_json::{Value, json};
 
@@ -69,8 +70,13 @@ struct Logs {
 }
 
 impl RecordSource for Logs {
-    fn fetch(&self, partition: i32, offset: i64, max_bytes: usize) -> BoxFuture<'_, Result<PartitionData, Problem>> {
-        let log = &self.logs[partition as usize];
+    fn fetch(
+        &self,
+        id: TopicPartition,
+        offset: i64,
+        max_bytes: usize,
+    ) -> BoxFuture<'_, Result<PartitionData, Problem>> {
+        let log = &self.logs[id.partition as usize];
         let batches: Vec<&[u8]> =
             log.batches.iter().filter(|b| b.next_offset() > offset).map(|b| &b.bytes()[..]).collect();
         let mut bytes = batches.concat();
@@ -89,12 +95,17 @@ impl RecordSource for Logs {
     }
 }
 
+/// The logs alternate between two topics.
+fn id(partition: i32) -> TopicPartition {
+    TopicPartition { topic: if partition % 2 == 0 { "t" } else { "u" }.into(), partition }
+}
+
 impl Logs {
-    fn unread(&self) -> BTreeMap<i32, Unread> {
-        (0..).zip(self.logs.iter().map(|log| Unread::new(0, log.end))).collect()
+    fn unread(&self) -> BTreeMap<TopicPartition, Unread> {
+        (0..).map(id).zip(self.logs.iter().map(|log| Unread::new(0, log.end))).collect()
     }
 
-    async fn page(&self, unread: &mut BTreeMap<i32, Unread>, query: &PageQuery) -> merge::MergedPage {
+    async fn page(&self, unread: &mut BTreeMap<TopicPartition, Unread>, query: &PageQuery) -> merge::MergedPage {
         let decompressors = &Decompressors::default();
         let slots = Slots::new(self.logs.len(), self.logs.len());
         let merger = Merger {
@@ -102,7 +113,6 @@ impl Logs {
             decompressors,
             filter_threads: share(&slots),
             query: Arc::new(query.clone()),
-            topic: "t",
             decoder: None,
         };
         merger.page(unread, BTreeMap::new(), &mut Memory::new(64 << 20).hold()).await
@@ -193,7 +203,7 @@ async fn a_page_ends_at_its_byte_limit_and_at_its_deadline() {
     for (query, scanned) in [(unlimited, 1000), (few_bytes, 200), (no_time, 16)] {
         let mut unread = source.unread();
         assert_eq!(source.page(&mut unread, &query).await.scanned_records, scanned);
-        assert_eq!(unread[&0].low, scanned as i64);
+        assert_eq!(unread[&id(0)].low, scanned as i64);
     }
 }
 

@@ -11,7 +11,7 @@ use futures_util::future::BoxFuture;
 use rookery_client::{ClientError, EARLIEST, IsolationLevel, LATEST};
 use rookery_protocol::messages::fetch::PartitionData;
 use rookery_raft::ids::{NodeId, TopicPartition};
-use rookery_raft::image::TopicImage;
+use rookery_raft::image::MetadataImage;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -46,7 +46,7 @@ impl LogOffsets {
 pub struct TopicReader<'a> {
     pub api: &'a Api,
     pub kafka: &'a Kafka,
-    pub topic: &'a TopicImage,
+    pub image: &'a MetadataImage,
     pub isolation: IsolationLevel,
 }
 
@@ -55,11 +55,11 @@ impl TopicReader<'_> {
     /// `cursor` lacks.
     pub async fn offsets(
         &self,
-        partitions: &BTreeSet<i32>,
+        partitions: &BTreeSet<TopicPartition>,
         cursor: &Cursor,
         seek: Option<Seek>,
-    ) -> PartitionResults<LogOffsets> {
-        ByLeader::in_topic(self.topic, partitions)
+    ) -> PartitionResults<LogOffsets, TopicPartition> {
+        ByLeader::in_cluster(self.image, partitions.iter())
             .view(self.kafka, &|leader, led| {
                 Box::pin(within(OFFSETS_TIMEOUT, self.leader_offsets(leader, led, cursor, seek)))
             })
@@ -69,15 +69,14 @@ impl TopicReader<'_> {
     async fn leader_offsets(
         &self,
         leader: NodeId,
-        partitions: Vec<i32>,
+        mut ids: Vec<TopicPartition>,
         cursor: &Cursor,
         seek: Option<Seek>,
-    ) -> Result<PartitionResults<LogOffsets>, ClientError> {
+    ) -> Result<PartitionResults<LogOffsets, TopicPartition>, ClientError> {
         let step = i64::from(cursor.order == RecordOrder::Newest);
-        let mut ids: Vec<_> = partitions.iter().map(|partition| self.id(*partition)).collect();
         let mut starts = offsets_on(self.kafka, leader, &ids, EARLIEST, self.isolation).await?;
         let ends = offsets_on(self.kafka, leader, &ids, LATEST, self.isolation).await?;
-        ids.retain(|id| !cursor.partitions.contains_key(&id.partition));
+        ids.retain(|id| !cursor.partitions.contains_key(id));
         let mut splits = match seek {
             Some(Seek::Timestamp(time)) if time <= i64::MAX - step => {
                 offsets_on(self.kafka, leader, &ids, time + step, self.isolation).await?
@@ -94,20 +93,20 @@ impl TopicReader<'_> {
                 let split = splits.remove(&id).transpose()?.map(|split| if split < 0 { end } else { split });
                 Ok(LogOffsets { start, end, split })
             });
-            results.insert(id.partition, offsets);
+            results.insert(id, offsets);
         }
         Ok(results)
-    }
-
-    fn id(&self, partition: i32) -> TopicPartition {
-        TopicPartition { topic: self.topic.name.clone(), partition }
     }
 }
 
 impl RecordSource for TopicReader<'_> {
-    fn fetch(&self, partition: i32, offset: i64, max_bytes: usize) -> BoxFuture<'_, Result<PartitionData, Problem>> {
+    fn fetch(
+        &self,
+        id: TopicPartition,
+        offset: i64,
+        max_bytes: usize,
+    ) -> BoxFuture<'_, Result<PartitionData, Problem>> {
         Box::pin(async move {
-            let id = self.id(partition);
             let Fetched { mut data, memory, .. } =
                 fetch(self.api, self.kafka, &id, Some(offset), max_bytes as i32, self.isolation).await?;
             // Released with the batches, once their matches are copied.
