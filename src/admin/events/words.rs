@@ -2,6 +2,7 @@
 
 use rookery_base::text::escape;
 use rookery_raft::ids::NodeId;
+use rookery_raft::image::config_def::{APPLY_CREATED, APPLY_GROUP_PREFIX, APPLY_PASSWORDS};
 use rookery_raft::image::events::{
     Bounded, ConfigTransition, ConfigValue, DirectoryTransition, Event, EventDetail, PartitionChangeKind,
     PartitionTransition, TopicSize,
@@ -48,10 +49,7 @@ pub fn what(happening: &EventDetail) -> String {
             let mirror = happening.mirror().unwrap_or_default();
             escape(&format!("mirror {mirror}: {}", list(changes, mirror_change))).into_owned()
         }
-        EventDetail::ConfigsChanged(configs) => list(configs, |config| {
-            let (before, after) = (value(&config.before), value(&config.after));
-            escape(&format!("{} of {}: {before} → {after}", config.name, resource(&config.resource))).into_owned()
-        }),
+        EventDetail::ConfigsChanged(configs) => list(configs, |config| escape(&config_change(config)).into_owned()),
         EventDetail::FeatureChanged { name, level } => format!("feature {name} is at level {level}"),
         EventDetail::SecurityChanged { rules, quotas, credentials } => {
             let parts = [(rules, "ACL"), (quotas, "quota"), (credentials, "credential")];
@@ -89,6 +87,17 @@ pub fn because(event: &Event) -> String {
         cause => return cause.to_string(),
     };
     text.to_owned()
+}
+
+fn config_change(change: &ConfigTransition) -> String {
+    let ConfigTransition { resource: changed, name, before, after } = change;
+    // These values are hashes. An owner's record is spread over the groups `__apply.OWNER.PAGE`.
+    match changed.name.strip_prefix(APPLY_GROUP_PREFIX).and_then(|rest| rest.rsplit_once('.')) {
+        Some((owner, page)) if name == APPLY_CREATED || name == APPLY_PASSWORDS => {
+            format!("recorded what owner {owner} has applied (page {page})")
+        }
+        _ => format!("{name} of {}: {} → {}", resource(changed), value(before), value(after)),
+    }
 }
 
 fn mirror_change(change: &ConfigTransition) -> String {
