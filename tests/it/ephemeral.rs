@@ -107,9 +107,9 @@ fn everything_serves_once_the_line_is_printed() {
     let consumed = node.run(&["consume", "orders", "--group", "g", "--from-beginning", "--max-messages", "1"], "");
     assert_eq!(consumed, "one\n");
     // These commands find the HTTP port through the Kafka port.
-    node.run(&["queue", "create", "jobs"], "");
+    node.run(&["queue", "create", "jobs", "--lock", "1s"], "");
     node.run(&["queue", "send", "jobs"], "job\n");
-    assert!(node.run(&["queue", "receive", "jobs", "--accept"], "").contains("job"));
+    assert!(node.run(&["queue", "receive", "jobs", "--lock", "1m", "--accept"], "").contains("job"));
 
     node.terminate();
     other.terminate();

@@ -36,6 +36,7 @@ const DEFAULTS: &[(&str, &str, &[&str])] = &[
     ("log.dirs.free.bytes.hard", "8388608", &[]),
     ("group.initial.rebalance.delay.ms", "0", &[]),
     ("group.streams.initial.rebalance.delay.ms", "0", &[]),
+    ("group.share.min.record.lock.duration.ms", "1000", &[]),
     ("offsets.topic.num.partitions", "1", &[]),
     ("transaction.state.log.num.partitions", "1", &[]),
     // A parent that never reads standard error would block the node on a full pipe.
