@@ -4,6 +4,7 @@
 //! and quote a name only if it has the form of a Kafka setting.
 
 use super::output::say;
+use super::partitioner::Partitioner;
 use rookery_base::config::jvm::JvmProperties;
 use rookery_base::config::read_text;
 use rookery_client::properties::{PropertiesFile, bootstrap};
@@ -27,6 +28,7 @@ pub struct ClientProperties {
     pub compression: Option<Compression>,
     pub linger: Option<Duration>,
     pub batch_bytes: Option<usize>,
+    pub partitioner: Option<Partitioner>,
     pub group: Option<String>,
     pub offset_reset: Option<OffsetReset>,
     pub isolation_level: Option<IsolationLevel>,
@@ -103,6 +105,10 @@ impl ClientProperties {
             "compression.type" | "compression.codec" => self.compression = Some(codec(&lower)?),
             "linger.ms" => self.linger = Some(millis(0)?),
             "batch.size" => self.batch_bytes = Some(number(0)? as usize),
+            "partitioner" => {
+                self.partitioner = clap::ValueEnum::from_str(value, true).ok();
+                return Ok(self.partitioner.is_some());
+            }
             "group.id" => self.group = id()?,
             "enable.auto.commit" => self.auto_commit = Some(boolean()?),
             "session.timeout.ms" => self.session_timeout = Some(millis(1)?),

@@ -5,8 +5,9 @@ use super::consumer::{Consumer, Selection, Start};
 use super::dual_address::RecordAddress;
 use super::exit::WrongUsage;
 use super::member::Member;
-use super::output::{OutputArgument, reader_gone, say};
+use super::output::{reader_gone, say};
 use super::position::{Place, place};
+use super::record_api::RecordOutput;
 use super::record_encoding::Encodings;
 use super::record_output::{Layout, Printer, Template};
 use super::schema::Decoder;
@@ -28,7 +29,7 @@ A POSITION applies to each partition. It is earliest, latest, an offset, a time 
 --format takes %t topic, %p partition, %o offset, %T timestamp, %k key, %v value, %K and %V their lengths (-1 for \
 null), %h headers, and escapes such as \\n.
 
-With --output json each line is an object with topic, partition, offset, timestamp, key, value and headers. Bytes that \
+With --output jsonl or json each line is an object with topic, partition, offset, timestamp, key, value and headers. Bytes that \
 are not UTF-8 appear in key_base64 or value_base64. `rookery produce --input json` reads these lines.
 
 Keys and values go to a pipe or a file unchanged. On a terminal, control characters are escaped.
@@ -91,7 +92,7 @@ pub struct ConsumeArguments {
     #[command(flatten)]
     encodings: Encodings,
     #[command(flatten)]
-    output: OutputArgument,
+    output: RecordOutput,
     #[command(flatten)]
     address: RecordAddress,
 }
@@ -160,7 +161,8 @@ pub async fn run(arguments: ConsumeArguments) -> Result<()> {
     let mut printer = arguments.printer()?;
     let RecordAddress { http, cluster } = arguments.address;
     if arguments.decode {
-        printer.decoder = Some(Decoder::new(&arguments.topics, &cluster, http).await.into());
+        printer.decoder =
+            Some(Decoder::new(&arguments.topics, &cluster, http, arguments.output.is_json()).await.into());
     }
     let starting = Consumer::start(cluster.client(), selection, printer);
     if let Some(member) = member {

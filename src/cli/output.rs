@@ -92,6 +92,11 @@ pub struct OutputArgument {
 }
 
 impl OutputArgument {
+    /// For a command whose `--output` has further values.
+    pub fn json_if(is_json: bool) -> Self {
+        Self { output: if is_json { Output::Json } else { Output::Table } }
+    }
+
     /// Whether programs read the results.
     pub fn is_json(self) -> bool {
         self.output == Output::Json

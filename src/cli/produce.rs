@@ -7,7 +7,7 @@ use super::lines::{Lines, Separator, resembles_utf16};
 use super::output::{OutputArgument, counted, say};
 use super::producer::{Delivery, Producer};
 use super::record_input::{RecordFlags, RecordParser};
-use super::schema::Encoder;
+use super::schema::{Encoder, SubjectMapper};
 use anyhow::{Context, Result, bail};
 use clap::Args;
 use memchr::memmem;
@@ -33,13 +33,18 @@ an empty value, and a line without the key separator gets a null key and a warni
 skipped unless you pass --tombstone, and an unqualified subject is in the topic's context if you have \
 DescribeConfigs on the topic.
 
-Keys map to partitions as in Kafka's Java producer. Batches of records without a key rotate over the partitions.
+Keys map to partitions as in Kafka's Java producer, unless you pass --partitioner. Batches of records without a key \
+rotate over the partitions.
+
+--input json reads the JSON of `consume`, `topic search` and `queue receive`. A decoded key or value gets the id that \
+its subject has in this cluster.
 
   rookery produce orders < lines.txt
   echo 'customer-7=two apples' | rookery produce orders --key-separator =
   rookery produce orders --key-separator '\\t' < orders.tsv
   rookery produce orders --schema orders-value < orders.jsonl
   echo | rookery produce orders --key customer-7 --header reason=closed --tombstone
+  echo | rookery produce orders --key customer-7 --tombstone --partitioner librdkafka
   rookery consume orders --from-beginning -e --output json | rookery produce copy --input json")]
 pub struct ProduceArguments {
     /// Topic to write to
@@ -91,9 +96,12 @@ async fn send(arguments: ProduceArguments, input: impl AsyncRead + Unpin, is_ter
     check_separators(&arguments)?;
     let delivery = delivery(&arguments)?;
     let ProduceArguments { topic, records, line_separator, output, address, .. } = arguments;
-    let encoder = Encoder::load(records.schemas.clone(), &topic, &address.cluster, address.http).await?;
+    let encoder = Encoder::load(records.schemas.clone(), &topic, &address.cluster, address.http.clone()).await?;
     let mut parser = RecordParser::new(records, encoder)?;
-    let mut producer = Producer::start(address.cluster.client(), topic.clone(), delivery).await?;
+    let mut producer = Producer::start(address.cluster.clone().client(), topic.clone(), delivery).await?;
+    if parser.reads_json() {
+        parser.map_subjects(SubjectMapper::new(&topic, &address.cluster, address.http).await);
+    }
     if let Some(partition) = parser.partition() {
         producer.check_partition(partition)?;
     }
@@ -133,6 +141,7 @@ fn delivery(arguments: &ProduceArguments) -> Result<Delivery> {
         compression: arguments.compression.or(properties.compression).unwrap_or_default(),
         batch_bytes: properties.batch_bytes.unwrap_or(BATCH_BYTES),
         linger: properties.linger.unwrap_or(LINGER),
+        partitioner: arguments.records.partitioner.or(properties.partitioner),
     })
 }
 

@@ -5,14 +5,17 @@
 //! batch that the broker rejects for its size or content is halved until one line is at fault.
 
 use super::client::{KafkaClient, check, partition_index};
+use super::output::say;
+use super::partitioner::Partitioner;
 use super::tries::GaveUp;
 use anyhow::{Context, Result};
 use bytes::Bytes;
-use rookery_client::{ClientError, now_ms, partition_of_key};
+use rookery_client::{ClientError, now_ms};
 use rookery_protocol::batch::{HEADER_BYTES, RecordBatchBuilder, RecordHeader};
 use rookery_protocol::compression::Compression;
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::InitProducerIdRequest;
+use rookery_schema::wire::Part;
 use std::future::pending;
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
@@ -22,7 +25,7 @@ const RECORD_OVERHEAD: usize = 36;
 /// Upper bound of a header's framing: two varints.
 const HEADER_OVERHEAD: usize = 10;
 
-/// How records are batched and acknowledged.
+/// How records are partitioned, batched and acknowledged.
 #[derive(Clone, Copy)]
 pub struct Delivery {
     /// -1 or 1.
@@ -33,6 +36,8 @@ pub struct Delivery {
     pub batch_bytes: usize,
     /// How long a record waits for its batch to fill.
     pub linger: Duration,
+    /// `None` if the user has chosen none.
+    pub partitioner: Option<Partitioner>,
 }
 
 /// A record to write.
@@ -45,6 +50,13 @@ pub struct NewRecord {
     pub key: Option<Bytes>,
     pub value: Option<Bytes>,
     pub headers: Vec<RecordHeader>,
+}
+
+impl NewRecord {
+    /// The key or the value, unless it is null.
+    pub fn part_mut(&mut self, part: Part) -> Option<&mut Bytes> {
+        if part == Part::Key { self.key.as_mut() } else { self.value.as_mut() }
+    }
 }
 
 /// Writes to one topic, one request at a time.
@@ -64,6 +76,7 @@ pub struct Producer {
     /// The number of records that were ever queued.
     pushed: u64,
     acknowledged: u64,
+    warned_of_partitioner: bool,
 }
 
 #[derive(Default)]
@@ -114,6 +127,7 @@ impl Producer {
             next_line: 1,
             pushed: 0,
             acknowledged: 0,
+            warned_of_partitioner: false,
         })
     }
 
@@ -183,6 +197,7 @@ impl Producer {
             self.drain(partition).await?;
             partition = self.partition_for(&record.content)?;
         }
+        self.warn_of_partitioner(&record, partition);
         self.partitions[partition].records.push(record);
         self.partitions[partition].bytes += bytes;
         self.due.get_or_insert_with(|| Instant::now() + self.delivery.linger);
@@ -217,14 +232,30 @@ impl Producer {
         Err(ClientError::Refused { code: ErrorCode::MessageTooLarge.code(), message: Some(message.into()) }.into())
     }
 
-    /// Chooses a record's partition. Records with one key stay in one partition, whichever client
-    /// wrote them.
     fn partition_for(&self, record: &NewRecord) -> Result<usize> {
         if let Some(partition) = record.partition {
             return self.check_partition(partition);
         }
-        let count = u32::try_from(self.partitions.len()).unwrap_or(u32::MAX);
-        Ok(record.key.as_ref().map_or(self.sticky, |key| partition_of_key(key, count) as usize))
+        let partitioner = self.delivery.partitioner.unwrap_or_default();
+        let of_key = record.key.as_ref().and_then(|key| partitioner.partition(key, self.partitions.len()));
+        Ok(of_key.unwrap_or(self.sticky))
+    }
+
+    /// Warns once if the default partitioner may have kept a tombstone from its key's records.
+    fn warn_of_partitioner(&mut self, record: &LineRecord, partition: usize) {
+        if let NewRecord { partition: None, key: Some(key), value: None, .. } = &record.content
+            && self.delivery.partitioner.is_none()
+            && !self.warned_of_partitioner
+            && let Some(other) = Partitioner::Librdkafka.partition(key, self.partitions.len())
+            && other != partition
+        {
+            self.warned_of_partitioner = true;
+            say(format_args!(
+                "warning: line {}: the tombstone goes to partition {partition}, as from Java, but librdkafka writes \
+                 its key to partition {other}; choose with --partitioner",
+                record.line
+            ));
+        }
     }
 
     /// Sends the queue of one partition.

@@ -3,15 +3,17 @@
 use super::exit::WrongUsage;
 use super::lines::Separator;
 use super::output::say;
+use super::partitioner::Partitioner;
 use super::producer::NewRecord;
 use super::record_encoding::{Encoding, Encodings};
-use super::record_json::{self, parse_timestamp};
-use super::schema::{Encoder, SchemaFlags};
+use super::record_json::{self, Origin, parse_timestamp};
+use super::schema::{Encoder, SchemaFlags, SubjectMapper};
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use clap::{Args, ValueEnum};
 use memchr::memmem;
 use rookery_protocol::batch::RecordHeader;
+use rookery_schema::wire::Part;
 
 /// Further lines without a key separator are only counted.
 const WARNINGS_MAX: u64 = 5;
@@ -26,7 +28,7 @@ enum Input {
 
 #[derive(Args)]
 pub struct RecordFlags {
-    /// Format of a line; json reads what `consume --output json` prints
+    /// Format of a line; json reads the JSON of `consume`, `topic search` and `queue receive`
     #[arg(long, default_value = "text", value_name = "FORMAT")]
     input: Input,
     /// Split each line into key and value at the first occurrence of TEXT
@@ -50,6 +52,9 @@ pub struct RecordFlags {
     /// Ignore the partition field of JSON input
     #[arg(long, conflicts_with = "partition")]
     repartition: bool,
+    /// Map keys to partitions as this client does by default; implies --repartition [default: java]
+    #[arg(long, value_name = "CLIENT", conflicts_with = "partition")]
+    pub partitioner: Option<Partitioner>,
     #[command(flatten)]
     encodings: Encodings,
     #[command(flatten)]
@@ -68,6 +73,7 @@ impl RecordFlags {
 pub struct RecordParser {
     flags: RecordFlags,
     encoder: Encoder,
+    mapper: Option<SubjectMapper>,
     /// The key, headers and timestamp that the flags give.
     defaults: NewRecord,
     lines_without_key: u64,
@@ -99,7 +105,16 @@ impl RecordParser {
             timestamp: flags.timestamp,
             ..NewRecord::default()
         };
-        Ok(Self { flags, encoder, defaults, lines_without_key: 0, warned_of_seconds: false })
+        Ok(Self { flags, encoder, mapper: None, defaults, lines_without_key: 0, warned_of_seconds: false })
+    }
+
+    pub fn reads_json(&self) -> bool {
+        self.flags.input == Input::Json
+    }
+
+    /// Sets the mapper for decoded keys and values that no flag gives a schema.
+    pub fn map_subjects(&mut self, mapper: SubjectMapper) {
+        self.mapper = Some(mapper);
     }
 
     /// The value of `--partition`.
@@ -107,21 +122,32 @@ impl RecordParser {
         self.flags.partition
     }
 
-    /// The record of a line; `None` for a blank line in JSON input.
+    /// The record of a line; `None` for a line of JSON input that has no object.
     pub fn parse(&mut self, number: u64, line: Bytes) -> Result<Option<NewRecord>> {
-        if self.encoder.encodes_values() && !self.flags.tombstone && line.trim_ascii().is_empty() {
+        if self.encoder.encodes(Part::Value) && !self.flags.tombstone && line.trim_ascii().is_empty() {
             return Ok(None);
         }
-        let mut record = match self.flags.input {
-            Input::Text => self.parse_text(number, line)?,
+        let (mut record, origin) = match self.flags.input {
+            Input::Text => (self.parse_text(number, line)?, Origin::default()),
             // Concatenated files keep their byte-order marks.
-            Input::Json => match line.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&line).trim_ascii_end() {
-                [] => return Ok(None),
-                json => record_json::parse(json, self.defaults.clone())?,
+            Input::Json => match line.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&line).trim_ascii() {
+                // `queue receive --output json` prints an array with one record on each line.
+                b"" | b"[" | b"]" | b"[]" => return Ok(None),
+                json => record_json::parse(json.strip_suffix(b",").unwrap_or(json), self.defaults.clone())?,
             },
         };
-        record.partition = self.flags.partition.or(record.partition.filter(|_| !self.flags.repartition));
+        let keeps_partition = !self.flags.repartition && self.flags.partitioner.is_none();
+        record.partition = self.flags.partition.or(record.partition.filter(|_| keeps_partition));
         record.value.take_if(|value| self.flags.tombstone && value.is_empty());
+        for (part, decoded) in [(Part::Key, &origin.key), (Part::Value, &origin.value)] {
+            if self.encoder.encodes(part) {
+                if let (Some(data), Some(json)) = (record.part_mut(part), &decoded.json) {
+                    *data = json.clone().into();
+                }
+            } else if let Some(mapper) = &mut self.mapper {
+                mapper.map(&mut record, part, &origin.topic, decoded)?;
+            }
+        }
         self.encoder.encode(&mut record)?;
         if !self.warned_of_seconds && record.timestamp.is_some_and(|time| LIKELY_SECONDS.contains(&time)) {
             self.warned_of_seconds = true;

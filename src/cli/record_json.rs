@@ -1,17 +1,49 @@
-//! A record as one line of JSON: what `consume --output json` prints and `produce --input json`
-//! reads. The reader also accepts the field names of kcat and rpk.
+//! A record as one line of JSON: what `consume`, `topic search` and `queue receive` print with
+//! `--output jsonl`, and `produce --input json` reads. The reader also accepts the field names of
+//! kcat and rpk, and records of the HTTP API.
 
 use super::producer::NewRecord;
+use super::record_api::ApiRecord;
 use super::record_encoding::{Encoding, Encodings};
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use bytes::Bytes;
-use rookery_api::parse_rfc3339;
+use rookery_api::{DecodedData, DecodedRecord, parse_rfc3339};
 use rookery_protocol::batch::{Record, RecordHeader};
 use serde::Deserializer;
 use serde::de::{DeserializeOwned, MapAccess, Visitor};
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
 use std::fmt;
+
+/// What a line says about the source of its record.
+#[derive(Default)]
+pub struct Origin {
+    /// Empty if it is unknown.
+    pub topic: String,
+    pub key: DecodedData,
+    pub value: DecodedData,
+}
+
+/// The text of an [`object`] with its decoded parts. Their JSON is inserted as text, which keeps
+/// its field order and its numbers.
+pub fn line(object: Value, decoded: Option<&DecodedRecord>) -> String {
+    let mut line = object.to_string();
+    let Some(DecodedRecord { key, value }) = decoded else { return line };
+    line.pop();
+    for (part, data) in [("key", key), ("value", value)] {
+        let Some(data) = data else { continue };
+        let quoted = |text: &Option<String>| text.as_ref().map(|text| json!(text).to_string());
+        let fields = [
+            ("decoded", data.json.clone()),
+            ("decode_error", quoted(&data.error)),
+            ("subject", quoted(&data.subject)),
+            ("schema_version", data.schema_version.map(|version| version.to_string())),
+            ("message", quoted(&data.message)),
+        ];
+        line.extend(fields.into_iter().filter_map(|(name, json)| Some(format!(r#","{part}_{name}":{}"#, json?))));
+    }
+    line + "}"
+}
 
 /// The JSON of a consumed record.
 pub fn object(topic: &str, partition: i32, record: &Record, encodings: Encodings) -> Value {
@@ -51,12 +83,19 @@ fn suffix(encoding: Encoding) -> &'static str {
 }
 
 /// Parses one line. `record` supplies the fields that the line lacks, and its first headers.
-pub fn parse(line: &[u8], mut record: NewRecord) -> Result<NewRecord> {
+pub fn parse(line: &[u8], mut record: NewRecord) -> Result<(NewRecord, Origin)> {
     ensure!(!line.contains(&0), "the input contains zero bytes; if it is UTF-16, convert it to UTF-8");
     let text = std::str::from_utf8(line).context("JSON input must be UTF-8")?;
-    ensure!(!text.starts_with('['), "expected one JSON object per line; `jq -c '.[]'` converts an array");
+    let is_array = text.starts_with('[') || text == "{";
+    ensure!(!is_array, "expected one JSON object per line; `jq -c` converts objects, and `jq -c '.[]'` an array");
+    let all = fields(text).context("expected one JSON object per line")?;
+    if all.iter().any(|(name, _)| name == "partition_id") {
+        let found: ApiRecord = serde_json::from_str(text).context("`partition_id` marks a record of the HTTP API")?;
+        return parse(found.line()?.as_bytes(), record);
+    }
+    let mut origin = Origin::default();
     let mut seen = Vec::new();
-    for (name, json) in fields(text).context("expected one JSON object per line")? {
+    for (name, json) in all {
         let (field, encoding) = split_suffix(&name);
         let field = match field {
             "payload" => "value",
@@ -71,17 +110,50 @@ pub fn parse(line: &[u8], mut record: NewRecord) -> Result<NewRecord> {
             "headers" => headers(json).map(|headers| record.headers.extend(headers)),
             "partition" => partition(json).map(|partition| record.partition = partition),
             "timestamp" => timestamp(json).map(|timestamp| record.timestamp = Some(timestamp)),
-            "topic" | "offset" | "tstype" | "broker" => Ok(()),
-            "key_decoded" | "value_decoded" | "key_decode_error" | "value_decode_error" => Ok(()),
-            _ => bail!("unknown field `{name}`: expected key, value, headers, timestamp or partition"),
+            "topic" => {
+                origin.topic = typed(json, "a topic name").unwrap_or_default();
+                Ok(())
+            }
+            "offset" | "tstype" | "broker" | "groups" | "receipt" | "delivery_count" | "lock_ms" => Ok(()),
+            "is_truncated" => bail!("the record is truncated; `rookery consume` prints all of it"),
+            _ => {
+                let parsed = match field.split_once('_') {
+                    Some(("key", name)) => decoded_field(&mut origin.key, name, json),
+                    Some(("value", name)) => decoded_field(&mut origin.value, name, json),
+                    _ => None,
+                };
+                parsed.with_context(|| {
+                    format!("unknown field `{name}`: expected key, value, headers, timestamp or partition")
+                })?
+            }
         };
         parsed.with_context(|| format!("invalid `{name}`"))?;
     }
-    ensure!(
-        seen.iter().any(|field| field == "value"),
-        "the record has no value; for a tombstone, write \"value\": null"
-    );
-    Ok(record)
+    let lacks = |field: &str| !seen.iter().any(|other| other == field);
+    if let Some(json) = origin.key.json.as_ref().filter(|_| lacks("key")) {
+        record.key = Some(json.clone().into());
+    }
+    if lacks("value") {
+        let json =
+            origin.value.json.clone().context("the record has no value; for a tombstone, write \"value\": null")?;
+        record.value = Some(json.into());
+    }
+    Ok((record, origin))
+}
+
+/// Stores a field such as `value_subject`, whose `name` is `subject`. `None` if it is unknown.
+fn decoded_field(data: &mut DecodedData, name: &str, json: &RawValue) -> Option<Result<()>> {
+    Some(match name {
+        "decoded" => {
+            data.json = Some(json.get().to_owned());
+            Ok(())
+        }
+        "decode_error" => typed(json, "a string").map(|error| data.error = error),
+        "subject" => typed(json, "a string").map(|subject| data.subject = subject),
+        "schema_version" => typed(json, "a version number").map(|version| data.schema_version = version),
+        "message" => typed(json, "a string").map(|message| data.message = message),
+        _ => return None,
+    })
 }
 
 /// Parses milliseconds since 1970 or an RFC 3339 time.
@@ -181,7 +253,42 @@ fn fields(text: &str) -> Result<Vec<(String, &RawValue)>> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use rand::rngs::StdRng;
+    use rand::{RngExt, SeedableRng};
+    use rookery_api::{Data, RecordHeaderData, rfc3339};
     use rookery_protocol::codec::SmolStr;
+
+    fn random_bytes(rng: &mut StdRng) -> Option<Bytes> {
+        let letters = b"a\"\\\0\n{,\xff";
+        let bytes = (0..rng.random_range(0..4)).map(|_| letters[rng.random_range(0..letters.len())]).collect();
+        rng.random_bool(0.8).then_some(bytes)
+    }
+
+    #[test]
+    fn every_form_of_a_record_parses_to_that_record_and_no_part_of_it_does() {
+        for seed in 0..200 {
+            let rng = &mut StdRng::seed_from_u64(seed);
+            let [key, value, header] = [(); 3].map(|()| random_bytes(rng));
+            let headers = vec![RecordHeader { key: "h".into(), value: header.clone() }];
+            let record = Record { offset: 1, timestamp: rng.random_range(0..1 << 41), key, value, headers };
+            let [key, value, header] = [&record.key, &record.value, &header].map(|data| data.as_deref().map(Data::of));
+            let searched = json!({
+                "partition_id": 3, "offset": 1, "timestamp_ms": record.timestamp, "key": key, "value": value,
+                "headers": [{ "name": "h", "value": header }], "is_truncated": false,
+            });
+            let received = json!({
+                "partition_id": 3, "offset": 1, "timestamp": rfc3339(record.timestamp), "key": key, "value": value,
+                "headers": [RecordHeaderData::of(&record.headers[0])], "receipt": "r",
+            });
+            for text in [object("t", 3, &record, Encodings::default()), searched, received].map(|it| it.to_string()) {
+                let (NewRecord { partition, timestamp, key, value, headers }, _) =
+                    parse(text.as_bytes(), NewRecord::default()).unwrap();
+                let parsed = Record { offset: 1, timestamp: timestamp.unwrap(), key, value, headers };
+                assert_eq!((partition, &parsed), (Some(3), &record), "{text}");
+                assert!(parse(&text.as_bytes()[..rng.random_range(0..text.len())], NewRecord::default()).is_err());
+            }
+        }
+    }
 
     #[test]
     fn bytes_that_are_no_text_are_not_taken_for_text() {

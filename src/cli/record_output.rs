@@ -7,6 +7,7 @@ use super::record_json;
 use super::schema::Decoder;
 use bytes::Bytes;
 use parking_lot::Mutex;
+use rookery_api::{DecodedData, DecodedRecord};
 use rookery_base::text::{escape, escape_bytes};
 use rookery_protocol::batch::Record;
 use rookery_raft::ids::TopicPartition;
@@ -155,32 +156,23 @@ impl Printer {
         }
     }
 
-    fn decode(&self, id: &TopicPartition, record: &Record, part: Part) -> Option<Result<String, String>> {
+    fn decode(&self, id: &TopicPartition, record: &Record, part: Part) -> Option<DecodedData> {
         self.decoder.as_ref()?.lock().decode(&id.topic, record, part)
     }
 
-    /// A record as one line of JSON. Decoded JSON is inserted as text, which keeps its field order
-    /// and its numbers.
     fn json(&self, id: &TopicPartition, record: &Record) -> String {
-        let mut line = record_json::object(&id.topic, id.partition, record, self.encodings).to_string();
-        for part in [Part::Key, Part::Value] {
-            let field = match self.decode(id, record, part) {
-                Some(Ok(json)) => format!(r#","{}_decoded":{json}"#, part.name()),
-                Some(Err(reason)) => format!(r#","{}_decode_error":{}"#, part.name(), serde_json::json!(reason)),
-                None => continue,
-            };
-            line.insert_str(line.len() - 1, &field);
-        }
-        line
+        let [key, value] = [Part::Key, Part::Value].map(|part| self.decode(id, record, part));
+        let object = record_json::object(&id.topic, id.partition, record, self.encodings);
+        record_json::line(object, Some(&DecodedRecord { key, value }))
     }
 
     fn part(&self, out: &mut Vec<u8>, id: &TopicPartition, record: &Record, part: Part, null: &str) {
         match self.decode(id, record, part) {
-            Some(Ok(json)) => return self.data(out, json.as_bytes()),
-            Some(Err(reason)) => {
+            Some(DecodedData { json: Some(json), .. }) => return self.data(out, json.as_bytes()),
+            Some(DecodedData { error: Some(reason), .. }) => {
                 say(format_args!("warning: cannot decode the {} of {id}@{}: {reason}", part.name(), record.offset));
             }
-            None => {}
+            _ => {}
         }
         match part {
             Part::Key => self.field(out, record.key.as_ref(), self.encodings.key(), null),

@@ -1,6 +1,7 @@
 //! `rookery topic create|list|describe|search|grow|delete|elect`.
 
 use super::client::{KafkaClient, check};
+use super::confirm::Confirm;
 use super::exit::WrongUsage;
 use super::output::{OutputArgument, joined, say, table};
 use super::{elect, topic_delete, topic_search};
@@ -86,6 +87,8 @@ enum TopicCommand {
         #[arg(long)]
         partitions: i32,
         #[command(flatten)]
+        confirm: Confirm,
+        #[command(flatten)]
         output: OutputArgument,
         #[command(flatten)]
         cluster: super::ClusterAddress,
@@ -115,7 +118,8 @@ pub async fn run(arguments: TopicArguments) -> Result<()> {
             output.show(&names, || names.join("\n"))
         }
         TopicCommand::Describe { name, output, cluster } => describe(&mut cluster.client(), &name, output).await,
-        TopicCommand::Grow { name, partitions, output, cluster } => {
+        TopicCommand::Grow { name, partitions, confirm, output, cluster } => {
+            confirm_growth(&mut cluster.clone().client(), &name, partitions, confirm).await?;
             let topic = CreatePartitionsTopic { name: SmolStr::new(&name), count: partitions, assignments: None };
             let request =
                 CreatePartitionsRequest { topics: vec![topic], timeout_ms: CHANGE_MAX_MS, validate_only: false };
@@ -132,6 +136,23 @@ pub async fn run(arguments: TopicArguments) -> Result<()> {
         TopicCommand::Elect(arguments) => elect::run(arguments).await,
         TopicCommand::Delete(arguments) => topic_delete::run(arguments).await,
     }
+}
+
+/// Prompts on a terminal before a compacted topic gets more partitions.
+async fn confirm_growth(client: &mut KafkaClient, name: &str, partitions: i32, confirm: Confirm) -> Result<()> {
+    if !confirm.prompts() || i32::try_from(client.topic(name).await?.partitions.len())? >= partitions {
+        return Ok(());
+    }
+    // A user who may not read the policy is not prompted, but gets the warning afterwards.
+    let policy = client.topic_config(name, "cleanup.policy").await.ok().flatten();
+    if !policy.is_some_and(|policy| policy.contains("compact")) {
+        return Ok(());
+    }
+    let effect = format!(
+        "topic {name} is compacted, and most keys will move to other partitions: new values and tombstones will not \
+         replace their old records, and partitions cannot be removed"
+    );
+    confirm.ask_on_terminal([effect], &format!("Grow topic {name} to {partitions} partitions?"))
 }
 
 /// Parses the `NAME=VALUE` of a `--config` flag.

@@ -83,6 +83,7 @@ mod divergence;
 mod ephemeral;
 mod exactly_once_admin;
 mod fetch_sessions;
+mod follow_key;
 mod group_lag;
 mod group_offsets;
 mod harness;

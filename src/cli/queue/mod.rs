@@ -12,7 +12,8 @@ mod redrive;
 mod send;
 
 use super::block_on;
-use super::output::OutputArgument;
+use super::exit::WrongUsage;
+use super::record_api::{RecordFormat, RecordOutput};
 use super::tries::NotThere;
 use crate::dual_address::{DualAddress, RecordAddress};
 use anyhow::Result;
@@ -40,7 +41,7 @@ pub struct QueueArguments {
     #[command(subcommand)]
     command: QueueCommand,
     #[command(flatten)]
-    output: OutputArgument,
+    output: RecordOutput,
     #[command(flatten)]
     address: DualAddress,
 }
@@ -63,7 +64,11 @@ enum QueueCommand {
     Delete(delete::DeleteArguments),
 }
 
-pub fn run(QueueArguments { command, output, address }: QueueArguments) -> Result<()> {
+pub fn run(QueueArguments { command, output: records, address }: QueueArguments) -> Result<()> {
+    if records.format == RecordFormat::Jsonl && !matches!(command, QueueCommand::Receive(_)) {
+        return Err(WrongUsage("only `queue receive` has --output jsonl".to_owned()).into());
+    }
+    let output = records.of_results();
     match command {
         QueueCommand::Create(arguments) => block_on(create::run(arguments, Mode::Create, address.kafka()?, output)),
         QueueCommand::Configure(arguments) => {
@@ -76,7 +81,7 @@ pub fn run(QueueArguments { command, output, address }: QueueArguments) -> Resul
             let address = RecordAddress { http: address.http.clone(), cluster: address.kafka()? };
             block_on(send::run(*arguments, address, output))
         }
-        QueueCommand::Receive(arguments) => receive::receive(&arguments, &address, output),
+        QueueCommand::Receive(arguments) => receive::receive(&arguments, &address, records),
         QueueCommand::Acknowledge(arguments) => receive::acknowledge(&arguments, &address, output),
         QueueCommand::Inspect(arguments) => inspect::run(&arguments, &address, output),
         QueueCommand::Redrive(arguments) => redrive::run(&arguments, &address, output),

@@ -5,7 +5,8 @@ use super::inspect::{contents, position};
 use super::{DualAddress, milliseconds};
 use crate::client::CLIENT_ID;
 use crate::http::{CHANGE_MAX, Typed};
-use crate::output::{OutputArgument, counted, say};
+use crate::output::{OutputArgument, Results, counted, joined, say};
+use crate::record_api::{ApiRecord, RecordFormat, RecordOutput};
 use anyhow::{Result, ensure};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
@@ -13,7 +14,9 @@ use clap::Args;
 use rookery_api::{AcknowledgeResponse, ReceiveResponse, ReceivedRecord};
 use rookery_base::text::{escape, escape_bytes};
 use rookery_raft::shell;
+use serde::Deserialize;
 use serde_json::{Value, json};
+use std::io::Write;
 
 /// The longest wait of one HTTP request.
 const POLL_MAX_MS: u32 = 20_000;
@@ -74,7 +77,7 @@ pub struct AcknowledgeArguments {
     lock: Option<u32>,
 }
 
-pub fn receive(arguments: &ReceiveArguments, address: &DualAddress, output: OutputArgument) -> Result<()> {
+pub fn receive(arguments: &ReceiveArguments, address: &DualAddress, output: RecordOutput) -> Result<()> {
     let path = address.queue_path(&arguments.queue)?;
     let mut remaining_ms = arguments.wait;
     let response = loop {
@@ -98,8 +101,14 @@ pub fn receive(arguments: &ReceiveArguments, address: &DualAddress, output: Outp
     if records.first().is_some_and(|record| Some(record.lock_ms) < arguments.lock.map(u64::from)) {
         say("warning: --lock is shortened to the broker's group.share.max.record.lock.duration.ms");
     }
-    output
-        .show(&response.json["records"], || records.iter().map(|record| block(record, !arguments.accept)).collect())?;
+    match output.format {
+        RecordFormat::Table => {
+            output
+                .of_results()
+                .show(&(), || records.iter().map(|record| block(record, !arguments.accept)).collect())?;
+        }
+        format => print_json(response.json["records"].as_array().map_or(&[], Vec::as_slice), format)?,
+    }
     match records.first() {
         Some(_) if arguments.accept => {
             let accepts = records.iter().map(|record| json!({ "receipt": record.receipt, "action": "accept" }));
@@ -114,6 +123,21 @@ pub fn receive(arguments: &ReceiveArguments, address: &DualAddress, output: Outp
         None => say("no record is available"),
     }
     Ok(())
+}
+
+/// Also the array has one record on each line, so that `produce --input json` can read it.
+fn print_json(records: &[Value], format: RecordFormat) -> Result<()> {
+    let text = match format {
+        RecordFormat::Jsonl => {
+            let line = |record: &Value| Ok(format!("{}\n", escape(&ApiRecord::deserialize(record)?.line()?)));
+            records.iter().map(line).collect::<Result<String>>()?
+        }
+        _ if records.is_empty() => "[]\n".to_owned(),
+        _ => {
+            format!("[\n{}\n]\n", joined(records.iter().map(|record| escape(&record.to_string()).into_owned()), ",\n"))
+        }
+    };
+    Ok(Results::new().write_all(text.as_bytes())?)
 }
 
 fn block(record: &ReceivedRecord, with_receipt: bool) -> String {

@@ -56,8 +56,8 @@ impl Encoder {
         })
     }
 
-    pub fn encodes_values(&self) -> bool {
-        self.value.is_some()
+    pub fn encodes(&self, part: wire::Part) -> bool {
+        if part == wire::Part::Key { self.key.is_some() } else { self.value.is_some() }
     }
 
     /// Encodes the record in place. A null key or value stays null.

@@ -8,6 +8,7 @@
 //! | `import_versions`, `import_target` | resolve conflicts; send or preview the requests |
 //! | `import_report`, `unusable` | print the result, and the versions that do not work |
 //! | `fetch`, `encode`, `decode` | convert records between JSON and their schema's encoding |
+//! | `mapping` | gives copied records the schema ids of their new cluster |
 
 mod archive;
 mod decode;
@@ -17,6 +18,7 @@ mod import;
 mod import_report;
 mod import_target;
 mod import_versions;
+mod mapping;
 mod register;
 mod settings;
 mod source;
@@ -25,6 +27,7 @@ mod unusable;
 
 pub use decode::{Decoder, decoded_text};
 pub use encode::{Encoder, SchemaFlags};
+pub use mapping::SubjectMapper;
 pub use source::{PASSWORD_VARIABLE, TOKEN_VARIABLE};
 
 use crate::confirm::Confirm;

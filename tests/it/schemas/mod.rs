@@ -3,6 +3,7 @@
 mod access;
 mod api;
 mod commands;
+mod copies;
 mod durability;
 mod fairness;
 mod import;
