@@ -1,8 +1,9 @@
 //! Scans RocksDB's write-ahead log (WAL) for damage and lost commits before RocksDB opens it.
 //!
-//! RocksDB stops at the first damaged record. This scan continues in the next block. The start of
-//! each valid commit names the last commit that was synced before it, and recovery must reach the
-//! largest of those numbers.
+//! A *commit* is one atomic write of Rookery's, stored as one RocksDB write batch. It begins with
+//! its own number, and the number of the last commit that was synced before it. Recovery has lost
+//! synced data unless it reaches the largest of those synced numbers. RocksDB stops at the first
+//! damaged record, so this scan continues in the next block to find them all.
 //!
 //! # Damage
 //!
@@ -12,12 +13,15 @@
 //!
 //! # Holes
 //!
-//! If a file is missing, empty or ends early at a record boundary, RocksDB silently continues with
-//! the next one. It then reaches the latest commit number although earlier commits are missing. A
-//! power loss can do that to unsynced data, and a faulty disk to any data. So each file must begin
-//! where the previous file or the tables ([`Flushed`]) end. This module lists the files after a
-//! hole. `witness` removes them, and checks as usual whether synced commits were lost. Files that
-//! RocksDB has already flushed are ignored, because they may be partly deleted.
+//! A *hole* is a run of missing commits that later ones follow. If a file is missing, empty or ends
+//! early at a record boundary, RocksDB silently continues with the next one. It then reaches the
+//! latest commit number despite the hole. A power loss can do that to unsynced data, and a faulty
+//! disk to any data. So each file must begin where the previous file ends, and the first where the
+//! *tables* end: the SST files into which RocksDB has flushed older commits ([`Flushed`]).
+//!
+//! This module lists the files after a hole. [`witness`](super::witness), which detects lost synced
+//! data when a store opens, removes them before its check. Files that RocksDB has already flushed
+//! are ignored, because they may be partly deleted.
 //!
 //! # Format
 //!
@@ -54,10 +58,11 @@ const BATCH_HEADER: usize = 12;
 /// The beginning of a commit up to its numbers: header, operation, key length, key, value length,
 /// value.
 const COMMIT_PREFIX: usize = BATCH_HEADER + 1 + 1 + 1 + 1 + COMMIT_VALUE;
+
 /// A boundary between two commits.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Position {
-    /// The commit number. A store skips numbers when it opens after a loss.
+    /// The commit number. A database skips numbers when it opens after losing commits.
     pub commit: u64,
     /// RocksDB's sequence number. The tables may report a lower one than was reached.
     pub sequence: u64,
@@ -70,7 +75,7 @@ impl Position {
     }
 }
 
-/// The state of a database without its WAL.
+/// How far a database's tables reach without its WAL.
 #[derive(Clone, Copy, Debug)]
 pub struct Flushed {
     /// Files of lower numbers are not replayed.
@@ -100,7 +105,7 @@ impl Wal {
         Ok(Self(files))
     }
 
-    /// The largest commit number that they name as synced; 0 if they name none.
+    /// The largest commit number that any commit in the files names as synced, or 0.
     pub fn synced(&self) -> u64 {
         self.0.values().map(|(_, scan)| scan.synced).max().unwrap_or(0)
     }
@@ -131,11 +136,12 @@ impl Wal {
         let hole = self.files_after_hole(flushed).next();
         let files = self.0.range(flushed.first_file..).map(|(_, file)| file);
         let replayed = files.take_while(|(path, _)| Some(path.as_path()) != hole);
-        Some(replayed.map(|(_, scan)| scan.last_whole).fold(flushed.end?.commit, u64::max))
+        Some(replayed.map(|(_, scan)| scan.last_complete_commit).fold(flushed.end?.commit, u64::max))
     }
 }
 
-/// A manifest has the WAL's format, but cannot be repaired by truncation.
+/// The state of RocksDB's manifest, its list of tables. That file has the WAL's format, but cannot
+/// be repaired by truncation.
 pub struct ManifestScan {
     /// A record is damaged or torn.
     pub is_damaged: bool,
@@ -166,23 +172,25 @@ fn scan_file(path: &Path) -> io::Result<Scan> {
     }
 }
 
-/// Reads blocks in order; keeps only the beginning of the logical record it is in.
+/// The state of a scan through the blocks of one file, and finally its result.
 #[derive(Default)]
 struct Scan {
+    /// The largest commit number that any commit names as synced, also after damage.
     synced: u64,
     /// Bytes that were read.
     length: u64,
     /// Where the first bad record begins.
     damage: Option<u64>,
-    /// Some bad record has a type of [`RECYCLABLE`].
+    /// Some bad record has a type of [`RECYCLABLE`], on which RocksDB would loop forever.
     is_endless: bool,
     /// The position before the first commit, unless damage precedes it.
     start: Option<Position>,
     /// The position after the last commit that begins before any damage.
     end: Option<Position>,
     /// The last of those commits whose every fragment is there; 0 if there is none.
-    last_whole: u64,
-    beginning: Option<Vec<u8>>,
+    last_complete_commit: u64,
+    /// The first bytes of the current write batch, until there are [`COMMIT_PREFIX`] of them.
+    batch_prefix: Option<Vec<u8>>,
 }
 
 impl Scan {
@@ -191,13 +199,13 @@ impl Scan {
         while let Some((kind, payload, rest)) = physical_record(block) {
             self.record(kind, payload);
             if matches!(kind, FULL | LAST) && self.damage.is_none() {
-                self.last_whole = self.end.map_or(0, |end| end.commit);
+                self.last_complete_commit = self.end.map_or(0, |end| end.commit);
             }
             block = rest;
         }
         if block.len() >= HEADER {
             // Damage, or the end of the data. A partial logical record cannot continue after it.
-            self.beginning = None;
+            self.batch_prefix = None;
             self.damage.get_or_insert(self.length - block.len() as u64);
             self.is_endless |= RECYCLABLE.contains(&block[HEADER - 1]);
         }
@@ -205,31 +213,31 @@ impl Scan {
 
     fn record(&mut self, kind: u8, payload: &[u8]) {
         match kind {
-            FULL | FIRST => self.beginning = Some(Vec::with_capacity(COMMIT_PREFIX)),
+            FULL | FIRST => self.batch_prefix = Some(Vec::with_capacity(COMMIT_PREFIX)),
             MIDDLE | LAST => {}
             // RocksDB's internal records.
             _ => return,
         }
-        let Some(beginning) = &mut self.beginning else { return };
-        let missing = COMMIT_PREFIX - beginning.len();
-        beginning.extend_from_slice(&payload[..missing.min(payload.len())]);
-        if beginning.len() == COMMIT_PREFIX {
-            if let Some((numbers, (before, after))) = commit_numbers(beginning).zip(sequences(beginning)) {
+        let Some(prefix) = &mut self.batch_prefix else { return };
+        let missing = COMMIT_PREFIX - prefix.len();
+        prefix.extend_from_slice(&payload[..missing.min(payload.len())]);
+        if prefix.len() == COMMIT_PREFIX {
+            if let Some((numbers, (before, after))) = commit_numbers(prefix).zip(sequences(prefix)) {
                 self.synced = self.synced.max(numbers.synced);
                 if self.damage.is_none() {
                     self.start.get_or_insert(Position { commit: numbers.commit.saturating_sub(1), sequence: before });
                     self.end = Some(Position { commit: numbers.commit, sequence: after });
                 }
             }
-            self.beginning = None;
+            self.batch_prefix = None;
         }
     }
 }
 
-/// The write batches of a WAL file that are whole, also after damage.
+/// The complete write batches of a WAL file, also those after damage.
 pub fn intact_batches(file: &mut [u8]) -> Vec<Vec<u8>> {
     let mut batches = Vec::new();
-    let mut begun: Option<Vec<u8>> = None;
+    let mut batch: Option<Vec<u8>> = None;
     for mut block in file.chunks_mut(BLOCK) {
         let mut follows_record = true;
         while block.len() >= HEADER {
@@ -238,11 +246,11 @@ pub fn intact_batches(file: &mut [u8]) -> Vec<Vec<u8>> {
             }
             let record = physical_record(block).map(|(kind, payload, _)| (kind, payload));
             match record {
-                Some((FULL | FIRST, payload)) => begun = Some(payload.to_vec()),
-                Some((MIDDLE | LAST, payload)) => begun.iter_mut().for_each(|begun| begun.extend_from_slice(payload)),
-                _ => begun = None,
+                Some((FULL | FIRST, payload)) => batch = Some(payload.to_vec()),
+                Some((MIDDLE | LAST, payload)) => batch.iter_mut().for_each(|batch| batch.extend_from_slice(payload)),
+                _ => batch = None,
             }
-            batches.extend(begun.take_if(|_| matches!(record, Some((FULL | LAST, _)))));
+            batches.extend(batch.take_if(|_| matches!(record, Some((FULL | LAST, _)))));
             follows_record = record.is_some();
             let length = record.map_or(1, |(_, payload)| HEADER + payload.len());
             block = &mut block[length..];
@@ -260,7 +268,8 @@ fn correct_record(block: &mut [u8]) {
     }
 }
 
-/// The first record of a piece of a block, if it is whole and its checksum is right.
+/// The type and payload of the first physical record in `block`, and the bytes after it. `None` if
+/// the record is incomplete or its checksum is wrong.
 fn physical_record(block: &[u8]) -> Option<(u8, &[u8], &[u8])> {
     let (header, rest) = block.split_first_chunk::<HEADER>()?;
     let length = usize::from(u16::from_le_bytes([header[4], header[5]]));
@@ -275,14 +284,14 @@ fn physical_record(block: &[u8]) -> Option<(u8, &[u8], &[u8])> {
 }
 
 /// RocksDB's sequence number before a write batch, and after it.
-fn sequences(beginning: &[u8]) -> Option<(u64, u64)> {
-    let (first, rest) = beginning.split_first_chunk()?;
+fn sequences(prefix: &[u8]) -> Option<(u64, u64)> {
+    let (first, rest) = prefix.split_first_chunk()?;
     let before = u64::from_le_bytes(*first).saturating_sub(1);
     Some((before, before.saturating_add(u32::from_le_bytes(*rest.first_chunk()?).into())))
 }
 
-fn commit_numbers(beginning: &[u8]) -> Option<CommitNumbers> {
-    let operation = beginning.get(BATCH_HEADER..)?;
+fn commit_numbers(prefix: &[u8]) -> Option<CommitNumbers> {
+    let operation = prefix.get(BATCH_HEADER..)?;
     let value = operation.strip_prefix(&[PUT, COMMIT.len() as u8])?.strip_prefix(COMMIT)?;
     CommitNumbers::decode(value.strip_prefix(&[COMMIT_VALUE as u8])?)
 }
@@ -313,7 +322,7 @@ mod tests {
     }
 
     #[test]
-    fn commits_behind_damage_are_heard() {
+    fn commits_after_damage_are_found() {
         let mut first = physical(FULL, &commit(1, 0));
         first.extend(physical(FULL, &commit(2, 1)));
         let second = physical(FULL, &commit(9, 8));
@@ -329,12 +338,12 @@ mod tests {
         let damaged = Scan { damage: Some(0), ..Scan::default() };
         let whole = Scan { start: Some(Position { commit: 3, sequence: 6 }), ..Scan::default() };
         let wal = Wal([(4, ("4".into(), damaged)), (9, ("9".into(), whole))].into());
-        let behind = |first_file| wal.files_after_hole(Flushed { first_file, end: None }).count();
-        assert_eq!((behind(4), behind(9)), (1, 0));
+        let after_hole = |first_file| wal.files_after_hole(Flushed { first_file, end: None }).count();
+        assert_eq!((after_hole(4), after_hole(9)), (1, 0));
     }
 
     #[test]
-    fn a_commit_whose_beginning_spans_two_blocks_is_heard_unless_damage_lies_between() {
+    fn a_commit_whose_beginning_spans_two_blocks_is_found_unless_damage_lies_between() {
         let whole = commit(5, 4);
         let blocks = [physical(FIRST, &whole[..20]), physical(LAST, &whole[20..])];
         assert_eq!(scanned(&blocks), 4);
