@@ -17,6 +17,7 @@ use super::kafka::{Brokers, Kafka};
 use super::live::LiveState;
 use super::producers::{ProducerLease, Producers};
 use super::recovery::rpc::RecoveryService;
+use super::support_bundle::reports::Reporter;
 use super::{NodeActions, NodeServices, NodeView, Problem};
 use axum::extract::FromRequestParts;
 use axum::http::StatusCode;
@@ -256,6 +257,10 @@ impl Caller {
 
     pub fn history(&self) -> Result<&History, Problem> {
         Ok(&self.services()?.history)
+    }
+
+    pub fn reporter(&self) -> Result<&Reporter, Problem> {
+        Ok(&self.services()?.reporter)
     }
 
     pub fn live_state(&self) -> Result<&LiveState, Problem> {

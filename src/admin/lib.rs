@@ -32,6 +32,7 @@
 //! | `/admin/v1/audit` | `audit` | the audit logs of all nodes |
 //! | `/admin/v1/quorum/recovery` | `recovery` | unknown logs after a quorum recovery; its end |
 //! | `/admin/v1/upgrade` | `upgrade` | the state of an upgrade, and its finalization |
+//! | `/admin/v1/support-bundle` | `support_bundle` | an archive that describes all nodes |
 //! | `/admin/v1/{login,logout,whoami}` | `access` | sessions |
 //! | `/admin/v1/{users,quotas,acls,security}` | `security` | users, quotas and access checks |
 //! | `/openapi.json` | `openapi` | the description of every route |
@@ -94,6 +95,7 @@ pub mod security;
 mod segment;
 pub mod stalls;
 mod storage;
+pub mod support_bundle;
 mod tiering;
 mod topics;
 mod transactions;
@@ -238,6 +240,7 @@ pub struct NodeServices {
     pub topic_configs: Arc<TopicConfigs>,
     pub history: history::History,
     pub live: live::LiveState,
+    pub reporter: support_bundle::reports::Reporter,
 }
 
 /// The ports that serve only a part of the API.
@@ -263,6 +266,8 @@ struct Api {
     /// Held for each step of a redrive of dead letters, so that a retried request does not overlap
     /// the first.
     redrive: Arc<Mutex<()>>,
+    /// The one permit to collect a support bundle, whose parts are held outside `memory`.
+    support_bundles: Arc<Semaphore>,
     known_groups: Arc<v3::KnownGroups>,
     bounds: Bounds,
     memory: Memory,
@@ -332,6 +337,7 @@ fn router_with(config: AdminConfig, bounds: Bounds, callers: Arc<Callers>, topic
         filter_threads: Arc::new(Slots::new(FILTER_THREADS_MAX, FILTER_THREADS_MAX)),
         previews: Arc::new(Semaphore::new(previews::CONCURRENT_MAX)),
         redrive: Arc::default(),
+        support_bundles: Arc::new(Semaphore::new(1)),
         known_groups: Arc::default(),
         memory: memory.clone(),
         decompressors: config.decompressors,

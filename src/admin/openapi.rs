@@ -58,6 +58,7 @@ pub fn routes() -> OpenApiRouter<Api> {
         .merge(super::topics::routes())
         .merge(security::routes())
         .merge(super::audit::routes())
+        .merge(super::support_bundle::routes())
         .merge(v3::routes())
         .routes(routes!(openapi_json))
 }

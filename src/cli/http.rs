@@ -214,6 +214,16 @@ impl HttpAddress {
         Ok((status.is_success(), body))
     }
 
+    /// `GET` of a file, which may take up to `timeout`.
+    pub fn download(&self, path: &str, timeout: Duration) -> Result<Vec<u8>> {
+        let mut response = self.call(&|agent| agent.get(format!("{self}{path}")).call(), timeout)?;
+        let body = response.body_mut().with_config().limit(RESPONSE_BYTES_MAX).read_to_vec()?;
+        if !response.status().is_success() {
+            succeeded(response.status(), &serde_json::from_slice(&body).unwrap_or_default())?;
+        }
+        Ok(body)
+    }
+
     /// `DELETE` of a path.
     pub fn delete(&self, path: &str) -> Result<Value> {
         self.send(&|agent| agent.delete(format!("{self}{path}")).call(), CHANGE_MAX)
@@ -308,18 +318,22 @@ impl HttpAddress {
         Ok(body)
     }
 
-    fn exchange(&self, request: Call<'_>, timeout: Duration) -> Result<(StatusCode, Value)> {
+    fn call(&self, request: Call<'_>, timeout: Duration) -> Result<ureq::http::Response<ureq::Body>> {
         self.discover()?;
         let agent = match self.target() {
             Target::Tunnel(_, tunnel) => tunnel::agent(tunnel.clone(), timeout),
             _ => agent(&self.to_string(), &self.security, timeout)?,
         };
-        let mut response = request(&agent).with_context(|| {
+        request(&agent).with_context(|| {
             format!(
                 "cannot reach the admin API at {self} (select a node with --bootstrap, --http or {})",
                 super::HTTP_VARIABLE
             )
-        })?;
+        })
+    }
+
+    fn exchange(&self, request: Call<'_>, timeout: Duration) -> Result<(StatusCode, Value)> {
+        let mut response = self.call(request, timeout)?;
         let status = response.status();
         if status == StatusCode::NO_CONTENT {
             return Ok((status, Value::Null));

@@ -56,6 +56,7 @@ mod saved_tails;
 mod schema;
 mod security;
 mod server;
+mod support_bundle;
 mod text_file;
 mod tiering;
 mod topic;
@@ -160,6 +161,7 @@ Writes one page per command, such as rookery-topic-create.1.
     Salvage(salvage::SalvageArguments),
     SavedTails(saved_tails::SavedTailsArguments),
     Events(events::EventsArguments),
+    SupportBundle(support_bundle::SupportBundleArguments),
     Why(why::WhyArguments),
 }
 
@@ -222,6 +224,7 @@ pub fn execute(node: &dyn NodeRunner) -> u8 {
         Command::Salvage(arguments) => salvage::run(&arguments),
         Command::SavedTails(arguments) => saved_tails::run(&arguments),
         Command::Events(arguments) => events::show(&arguments),
+        Command::SupportBundle(arguments) => support_bundle::run(&arguments),
         Command::Why(arguments) => why::show(&arguments),
     };
     match result {

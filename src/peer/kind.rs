@@ -57,6 +57,7 @@ pub const GROUP_SUMMARIES: u16 = 0x720;
 pub const FIRST_GROUP_SUMMARIES: u16 = 0x721;
 pub const STALLS: u16 = 0x740;
 pub const DISK_PROBE: u16 = 0x760;
+pub const SUPPORT_REPORT: u16 = 0x770;
 pub const IMAGE: u16 = 0x7c1;
 pub const UNKNOWN_LOGS: u16 = 0x7c2;
 pub const MIRROR_PROGRESS: u16 = 0x840;

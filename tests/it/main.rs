@@ -52,6 +52,7 @@
 //! | `slow_clients` | slow readers and idle connections do not stall other clients or the store |
 //! | `state_limits` | groups, offsets and producer ids are counted, warned about and limited, and stored state always loads |
 //! | `storage_kill` | the store under kill -9 |
+//! | `support_bundle` | the archive has no secret or record, and is collected with nodes down or hung |
 //! | `tiering` | readers of the bucket, retention, damaged objects, a real S3 server, restores |
 //! | `unclean` | manual leader elections; unclean elections, on request or allowed by config |
 //! | `without_gossip` | failures are found with gossip switched off |
@@ -141,6 +142,7 @@ mod stalls;
 mod state_limits;
 mod storage_kill;
 mod suggested_commands;
+mod support_bundle;
 mod terminal;
 mod tiering;
 mod topic_summaries;

@@ -22,7 +22,7 @@ impl Freshness {
     /// sessions do not pass this check.
     pub fn of(route: &str) -> Self {
         match route.strip_prefix("/admin/v1/").unwrap_or(route) {
-            "/metrics" | "health" | "cluster" | "scrub" | "log/level" => Self::Any,
+            "/metrics" | "health" | "cluster" | "scrub" | "log/level" | "support-bundle" => Self::Any,
             "quorum" | "quorum/add" | "quorum/remove" | "quorum/transfer" => Self::Any,
             "brokers" | "events" | "live" | "history" | "security" | "audit" | "audit/verify" => Self::Stored,
             route if route.starts_with("why/") => Self::Stored,

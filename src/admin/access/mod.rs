@@ -42,6 +42,7 @@ mod tests;
 pub mod tunnel;
 
 pub use client::ClientConnection;
+pub use freshness::Freshness;
 pub use login::{Authenticator, Identity};
 pub use operations::{authorized_operations, operations_on};
 
@@ -53,7 +54,6 @@ use axum::http::request::Parts;
 use axum::http::{HeaderValue, Method, StatusCode, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
-use freshness::Freshness;
 use rookery_security::acl::Action;
 use std::sync::Arc;
 use table::{Need, Rule};

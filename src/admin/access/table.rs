@@ -97,6 +97,8 @@ fn admin(method: &str, route: &str) -> Option<Rule> {
         | ("DELETE", "brokers/{broker}" | "reassignments/{topic}/{partition}")
         | ("PUT", "log/level") => AsNode(&[Cluster(Alter)]),
         ("GET", "audit") | ("POST", "audit/verify") => AsNode(&[Cluster(Alter)]),
+        // The route leaves out the settings and configs that the caller may not describe.
+        ("GET", "support-bundle") => DIAGNOSTIC,
         ("GET", "mirrors" | "mirrors/{mirror}" | "why/mirrors/{mirror}") => DIAGNOSTIC,
         // A difference can quote a config or a quota, so Describe is not enough for a verification.
         ("GET" | "POST", "mirrors/{mirror}/verification")

@@ -6,7 +6,7 @@
 mod words;
 
 pub use rookery_api::{BrokerPart, ConfigPart, DirectoryPart, EventPage, EventView, PartitionPart};
-pub use words::{because, set, transition, what};
+pub use words::{because, resource, set, transition, what};
 
 use super::Problem;
 use axum::http::StatusCode;

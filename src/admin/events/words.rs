@@ -192,7 +192,8 @@ fn value(value: &ConfigValue) -> &str {
     }
 }
 
-pub(super) fn resource(resource: &ConfigResource) -> String {
+/// Names a resource that has configs, such as `topic orders`.
+pub fn resource(resource: &ConfigResource) -> String {
     match (resource.kind, resource.name.as_str()) {
         (ConfigResourceType::Topic, name) => format!("topic {name}"),
         (ConfigResourceType::Broker, "") => "the cluster".to_owned(),

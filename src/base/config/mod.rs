@@ -19,6 +19,7 @@
 //! - `remote`: the bucket of tiered storage
 //! - `scope`: settings by listener and SASL mechanism
 //! - `adjustments`: values that Kafka accepts and that this node replaces, with a warning
+//! - [`shareable`]: the values that a support bundle may show
 //! - [`server`]: the typed result, with the checks that need more than one setting
 //!
 //! No configuration library merges the sources: it would read Kafka's dotted names as nested
@@ -46,6 +47,7 @@ mod renewable;
 mod scope;
 mod security;
 pub mod server;
+pub mod shareable;
 pub mod size;
 pub mod sources;
 #[cfg(test)]

@@ -26,6 +26,9 @@ pub(super) fn resolve(s: &mut Settings, skipped: &[&str]) -> Result<(), ConfigEr
 
 fn resolve_named(s: &mut Settings, names: &[&str]) -> Result<(), ConfigError> {
     for name in names {
+        if s.text(name).contains("${") {
+            s.provided.insert((*name).to_owned());
+        }
         match substitute(s, s.text(name), security::is_conditional(name)) {
             Ok(resolved) => s.replace(name, &resolved),
             Err(why) if formerly_ignored::falls_back(s, name) => {
@@ -40,6 +43,9 @@ fn resolve_named(s: &mut Settings, names: &[&str]) -> Result<(), ConfigError> {
 fn resolve_scoped(s: &mut Settings) -> Result<(), ConfigError> {
     let mut scoped = s.scoped.clone();
     for (key, entry) in scoped.iter_mut().filter(|(_, entry)| matches!(entry.definition.effect, Effect::Does(_))) {
+        if entry.value.expose().contains("${") {
+            s.provided.insert(key.clone());
+        }
         let allows_literals = true;
         let resolved = substitute(s, entry.value.expose(), allows_literals).map_err(|why| {
             // The reason quotes the reference, which may be part of a password.

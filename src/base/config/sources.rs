@@ -45,6 +45,8 @@ pub struct Settings {
     pub(super) scoped: BTreeMap<String, ScopedValue>,
     /// The unresolved text of `ssl.*` settings with provider references, by their full names.
     pub(super) references: BTreeMap<String, super::Secret>,
+    /// The full names of the settings whose values came from a config provider.
+    pub(super) provided: BTreeSet<String>,
     /// Kafka's names that are not settings here, each with the reason.
     foreign: BTreeMap<String, &'static str>,
     /// Names in a properties file or in `KAFKA_*` variables that neither Kafka nor Rookery knows.
@@ -73,6 +75,7 @@ impl Default for Settings {
             values,
             scoped: BTreeMap::new(),
             references: BTreeMap::new(),
+            provided: BTreeSet::new(),
             foreign: BTreeMap::new(),
             unknown: BTreeSet::new(),
             ignored: BTreeMap::new(),
@@ -160,6 +163,9 @@ impl Settings {
     /// Sets `name` to a value that follows from the setting `from`.
     pub(super) fn derive(&mut self, name: &'static str, value: String, from: &str) {
         self.values.insert(name, (value, self.source(from).clone()));
+        if self.provided.contains(from) {
+            self.provided.insert(name.to_owned());
+        }
         if self.is_from_kafka(from) {
             self.from_kafka.insert(name);
         }

@@ -7,6 +7,7 @@ use super::{LatePublishers, NodeClock, settings};
 use rookery_admin::groups::rpc::GroupSummaries;
 use rookery_admin::history::History;
 use rookery_admin::recovery::rpc::RecoveryService;
+use rookery_admin::support_bundle::reports::Reporter;
 use rookery_balancer::Balancer;
 use rookery_base::config::ServerConfig;
 use rookery_base::config::remote::RemoteSettings;
@@ -51,6 +52,7 @@ pub struct NodeContext {
     pub share_router: Arc<ShareRouter>,
     pub balancer: Balancer,
     pub history: History,
+    pub reporter: Reporter,
     pub envelopes: Arc<EnvelopeService>,
     pub mirrors: Arc<MirrorService>,
     pub schemas: Arc<Registry>,
@@ -126,6 +128,7 @@ impl NodeContext {
             ),
             balancer: Balancer::new(config.node_id, Arc::new(metadata.clone()), &pool),
             history: History::new(config.node_id, &pool, config.limits.memory.history()),
+            reporter: Reporter::new(config.clone()),
             quorum_admin: QuorumAdmin::new(config.node_id, voters, metadata.clone(), pool.clone()),
             decompressors,
             transaction_service: Arc::new(TransactionService::new(config.limits.memory.transaction_coordinator())),

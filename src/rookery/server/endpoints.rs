@@ -138,6 +138,7 @@ pub fn admin_parts(node: &NodeContext, view: &Arc<View>) -> (AdminConfig, NodeSe
         recovery: node.recovery_service(),
         history: node.history.clone(),
         live: LiveState::new(config.node_id, gossip),
+        reporter: node.reporter.clone(),
     };
     (admin, services)
 }

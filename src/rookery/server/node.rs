@@ -160,6 +160,7 @@ impl Node {
         security_tasks::start_audit(&context)?;
         let view = Arc::new(View::new(&context, &disk, directory, prometheus));
         view.stalls.set_source(Arc::<View>::downgrade(&view));
+        context.reporter.set_view(Arc::<View>::downgrade(&view));
         view.peer_overload.get_or_init(|| peers.overload());
         let http = HttpApi::serve(&context, ports, &view);
         (launch.on_bound)();

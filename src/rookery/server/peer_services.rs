@@ -43,6 +43,7 @@ fn services(node: &NodeContext) -> PeerServices {
         .and(stalls::rpc::service(node.pool.stalls().clone()))
         .and(node.mirrors.peer_services())
         .and(node.schemas.peer_services())
+        .and(node.reporter.service())
         .and(node.tiering.as_ref().map_or_else(PeerServices::new, |tiering| tiering.peer_services()))
         .and(node.recovery_service().into_services())
 }

@@ -76,7 +76,13 @@ impl Client {
             self.agent.configure_request(request.body(body.to_string()).unwrap()).http_status_as_error(false).build();
         let (head, mut body) =
             self.agent.run(request).unwrap_or_else(|error| panic!("{method} {path}: {error}")).into_parts();
-        Response { status: head.status.as_u16(), headers: head.headers, text: body.read_to_string().unwrap() }
+        // An archive is decompressed, so that tests can search its files.
+        let text = if head.headers.get("content-type").is_some_and(|kind| kind == "application/gzip") {
+            std::io::read_to_string(flate2::read::GzDecoder::new(body.as_reader())).unwrap()
+        } else {
+            body.read_to_string().unwrap()
+        };
+        Response { status: head.status.as_u16(), headers: head.headers, text }
     }
 
     #[track_caller]
