@@ -21,18 +21,20 @@ use std::collections::BTreeMap;
 /// Replaces a text, as in the event log.
 pub const WITHHELD: &str = "(hidden)";
 
-/// The health checks that write only Rookery's own words, numbers and names. Those that summarize
-/// findings are not listed, because the findings are in the file too.
+/// The health checks that write only Rookery's own words, numbers and names. Those that quote
+/// any kind of finding are not listed; the file has the findings themselves.
 const SHAREABLE_CHECKS: &[&str] = &[
     "brokers",
     "divergence",
     "internal topics",
+    "memory",
     "min ISR",
     "partitions",
     "queue retention",
     "quorum size",
     "recovery",
     "replication",
+    "retention",
     "slow disks",
     "transactions",
     "voters",

@@ -5,7 +5,8 @@
 
 use super::{FINALIZE, LoadedCluster, NODES, check, form_old_cluster, new_binary, old_binary, supported_version};
 use crate::harness::{Cluster, ask};
-use crate::released::{command, extract_to, fixtures, metadata_version, planned, try_command};
+use crate::released::{command, extract_to, fixtures, metadata_version, planned, try_command, try_command_at};
+use crate::support_bundle::Bundle;
 use rookery_protocol::ErrorCode;
 use rookery_protocol::messages::update_features::FeatureUpdateKey;
 use rookery_protocol::messages::{UpdateFeaturesRequest, UpdateFeaturesResponse};
@@ -82,6 +83,22 @@ fn a_cluster_with_acls_gets_its_secret_in_three_rounds() {
         (0..NODES).for_each(|i| restart(&mut test, i, &new_binary()));
     }
     test.check_before_finalizing(level);
+}
+
+#[test]
+#[ignore = "needs a released binary: make test-upgrade"]
+fn a_support_bundle_names_the_nodes_that_are_not_upgraded() {
+    let mut cluster = form_old_cluster();
+    cluster.terminate(0);
+    cluster.binary = new_binary();
+    cluster.launch(0);
+    cluster.wait_ready(0);
+    let bundle = Bundle::collect(&cluster, 0);
+    let missing = bundle.missing();
+    assert!(missing.keys().eq(["nodes/2", "nodes/3"]), "{missing:?}");
+    assert!(missing.values().all(|reason| reason.contains("release 0.4.0")), "{missing:?}");
+    let error = try_command_at(&cluster, 1, "support-bundle --http").unwrap_err();
+    assert!(error.contains("select an upgraded node"), "{error}");
 }
 
 fn old_cluster_with_acls() -> Cluster {
