@@ -29,8 +29,8 @@ A POSITION applies to each partition. It is earliest, latest, an offset, a time 
 --format takes %t topic, %p partition, %o offset, %T timestamp, %k key, %v value, %K and %V their lengths (-1 for \
 null), %h headers, and escapes such as \\n.
 
-With --output jsonl or json each line is an object with topic, partition, offset, timestamp, key, value and headers. Bytes that \
-are not UTF-8 appear in key_base64 or value_base64. `rookery produce --input json` reads these lines.
+With --output jsonl or json each line is an object with topic, partition, offset, timestamp, key, value and headers. \
+Bytes that are not UTF-8 appear in key_base64 or value_base64. `rookery produce --input json` reads these lines.
 
 Keys and values go to a pipe or a file unchanged. On a terminal, control characters are escaped.
 

@@ -108,8 +108,9 @@ impl SearchArguments {
     /// The path below the cluster, and the fields that all pages share.
     fn request(&self) -> Result<(String, Value)> {
         let mode = self.fields.then_some("JSON").or(self.regex.then_some("REGEX"));
+        let filter = |text: &String| json!({ "text": text, "mode": mode, "ignore_case": self.ignore_case });
         let mut request = json!({
-            "filter": self.text.as_ref().map(|text| json!({ "text": text, "mode": mode, "ignore_case": self.ignore_case })),
+            "filter": self.text.as_ref().map(filter),
             "order": (self.key.is_some() || self.since.is_some()).then_some("OLDEST"),
             // A search for the time 0 would pass over records without a timestamp.
             "timestamp_ms": self.since.filter(|time| *time > 0),

@@ -128,7 +128,7 @@ impl SubjectMapper {
             }
         }
         bail!(
-            "this cluster has no subject {}: register the schema, or name another subject with --schema or --key-schema",
+            "this cluster has no subject {}: register the schema, or pass --schema or --key-schema",
             candidates.join(" or ")
         )
     }

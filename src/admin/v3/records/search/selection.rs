@@ -59,7 +59,7 @@ fn may_read(scope: &Scope, topic: &TopicImage) -> bool {
     scope.caller.may(Action::topic(Read, &topic.name))
 }
 
-/// Fails unless every pattern selects a topic, because an empty result would pass for an answer.
+/// Fails unless every pattern selects a topic, so that a typing error is not an empty result.
 fn matching(scope: &Scope, patterns: &[String]) -> Result<Vec<Arc<TopicImage>>, Problem> {
     named::in_range("the number of topics", patterns.len(), 1..=PATTERNS_MAX)?;
     let mut topics = BTreeMap::new();
