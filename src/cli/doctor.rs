@@ -117,10 +117,22 @@ pub fn run(mut arguments: DoctorArguments) -> Result<()> {
     named.iter().try_for_each(HttpAddress::discover)?;
     let expects_node = named.is_some();
     let is_https = config.settings.node().boolean("http.ssl.enable")?;
-    let http = named.or_else(|| config.http.as_ref().map(|listener| HttpAddress::of(listener, is_https, client)));
-    let cluster =
-        http.as_ref().map(|http| http.get::<ClusterStatus>("/admin/v1/cluster").map(|status| status.body.view));
-    let is_running = cluster.as_ref().is_some_and(|result| result.as_ref().err().is_none_or(is_access_problem));
+    let own = |is_https| config.http.as_ref().map(|listener| HttpAddress::of(listener, is_https, client));
+    let mut http = named.or_else(|| own(is_https));
+    let mut cluster = http.as_ref().map(cluster_view);
+    // Without the node's config file, only the client's settings tell that the port has TLS.
+    if !expects_node
+        && !is_https
+        && client.tls.is_some()
+        && !cluster.as_ref().is_some_and(has_responded)
+        && let Some(secured) = own(true)
+        && let view = cluster_view(&secured)
+        && has_responded(&view)
+    {
+        http = Some(secured);
+        cluster = Some(view);
+    }
+    let is_running = cluster.as_ref().is_some_and(has_responded);
     let mut findings =
         vec![open_files(storage::open_files::most()), free_space(&config.data_dir), syncs(&config.data_dir)];
     findings.extend(config.log_dirs().iter().skip(1).flat_map(|path| [free_space(path), syncs(path)]));
@@ -182,6 +194,14 @@ pub fn run(mut arguments: DoctorArguments) -> Result<()> {
         0 => shown,
         failed => bail!("{failed} of {} checks failed", findings.len()),
     }
+}
+
+fn cluster_view(http: &HttpAddress) -> Result<ClusterView> {
+    Ok(http.get::<ClusterStatus>("/admin/v1/cluster")?.body.view)
+}
+
+fn has_responded(view: &Result<ClusterView>) -> bool {
+    view.as_ref().err().is_none_or(is_access_problem)
 }
 
 /// Whether a node has responded, but the login or the TLS handshake has failed.
