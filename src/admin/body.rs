@@ -122,6 +122,10 @@ impl WholeBody {
         while let Some(piece) = pieces.next().await {
             let piece =
                 piece.map_err(|error| Problem::bad_request(format!("cannot read the request body: {error}")))?;
+            // On a Kafka listener, the whole body is one piece.
+            if piece.len() > bytes_max {
+                return Err(too_large("the request body", bytes_max));
+            }
             self.bytes.extend_from_slice(&piece);
             self.count("the request body", bytes_max)?;
         }

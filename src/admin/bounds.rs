@@ -6,6 +6,7 @@
 //! | connections of one address: seven eighths | the same, for that address |
 //! | long polls: half of the connections | a receive does not wait, and its connection is closed |
 //! | schema registry clients: a quarter of the connections | the connection is closed after the response; beyond another half, 503 |
+//! | requests on Kafka listeners: as many as connections, and a quarter for one user | 503, except for administrators |
 //! | waiting tails of one client: an eighth of the connections | 429 |
 //! | time from the previous response until the head of a request has arrived | the connection is closed |
 //! | time until its body has arrived; in a stream of records, until each record has | 408 |
@@ -70,6 +71,11 @@ impl Bounds {
 
     pub fn connections_per_address(self) -> usize {
         self.connections - self.connections / 8
+    }
+
+    /// The number of requests that one user may run at a time over its Kafka connections.
+    pub fn kafka_requests_per_user(self) -> usize {
+        self.connections.div_ceil(4)
     }
 
     /// The number of share group receives (long polls) that may wait for records.

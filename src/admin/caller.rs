@@ -40,6 +40,7 @@ use rookery_raft::record::{AclOperation, ResourceType};
 use rookery_security::Security;
 use rookery_security::acl::{Access, Action, Authorizer};
 use rookery_security::http::HttpAuthentication;
+use rookery_security::tunnel::Reach;
 use rookery_share::rpc::ShareRouter;
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -152,6 +153,12 @@ impl Caller {
     pub fn may(&self, action: Action<'_>) -> bool {
         self.identity.is_admitted
             && self.access.as_ref().is_none_or(|access| access.allows_silently(&self.image().acls, action))
+    }
+
+    /// Whether a response may include the cluster's diagnostics, which name the resources of all
+    /// users. Records nothing.
+    pub fn may_diagnose(&self) -> bool {
+        self.identity.reach >= Reach::Granted && self.may(Action::cluster(AclOperation::Describe))
     }
 
     /// Like [`may`](Self::may), but as if the ACLs were enforced. If no alternative is granted, a

@@ -51,7 +51,7 @@ const CATCH_UP_POLL_INTERVAL: Duration = Duration::from_millis(50);
 const LOG_DIRS_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The client id for quotas.
-pub const CLIENT_ID: &str = "rookery-http";
+pub const CLIENT_ID: &str = rookery_security::tunnel::QUOTA_CLIENT_ID;
 const CONFIG: ClientConfig = ClientConfig {
     client_id: CLIENT_ID,
     request_timeout: RESPONSE_TIMEOUT,

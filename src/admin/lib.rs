@@ -297,7 +297,7 @@ pub fn serve(
         let security = services.as_ref().map(|services| services.security.clone());
         let registry_bounds = Bounds::of_registry(shares, config.memory_bytes);
         let app = router(config, bounds, view, actions, services);
-        let _tunnel = security.as_deref().map(|security| access::tunnel::open(security, app.clone()));
+        let _tunnel = security.as_deref().map(|security| access::tunnel::open(security, app.clone(), bounds));
         let registry_port = further.schema_registry.map(|listener| {
             let app = app.clone().layer(middleware::from_fn(registry::dialect::only_registry));
             connections::serve(listener, app, registry_bounds, security.clone(), stop.clone())

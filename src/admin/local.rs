@@ -12,13 +12,14 @@ use axum::Router;
 use axum::http::StatusCode;
 use rookery_api::{ChangePreviews, PreviewRequest};
 use rookery_client::ClientError;
+use rookery_client::envelope::Origin;
 use rookery_client::retry::Retries;
 use rookery_declare::{Admin, Error, Method, Startup};
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::Request;
 use rookery_raft::ids::NodeId;
 use rookery_raft::image::MetadataImage;
-use rookery_security::tunnel::TunnelRequest;
+use rookery_security::tunnel::{KafkaLogin, Reach, TunnelRequest};
 use serde_json::{Value, json};
 use std::sync::Arc;
 
@@ -86,8 +87,9 @@ impl Admin for LocalAdmin {
             Method::Delete => ("DELETE", String::new()),
         };
         let request = TunnelRequest { target: format!("{method} {path}"), body: body.into() };
-        let origin = self.caller.origin();
-        let response = tunnel::run(self.app.clone(), origin.principal, origin.address, origin.listener, request).await;
+        let Origin { principal, address, listener } = self.caller.origin();
+        let login = KafkaLogin { principal, address, listener, reach: Reach::Everything };
+        let response = tunnel::run(self.app.clone(), login, request).await;
         let body: Value = serde_json::from_slice(&response.body).unwrap_or_default();
         if StatusCode::from_u16(response.status).is_ok_and(|status| status.is_success()) {
             return Ok(body);

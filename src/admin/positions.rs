@@ -39,9 +39,19 @@ pub type Positions = BTreeMap<TopicPartition, Position>;
 
 /// Fetches a group's positions. Fails if the end offset of any partition is unavailable.
 pub async fn positions(kafka: &Kafka, group: &str) -> Result<Positions, ClientError> {
+    positions_in(kafka, group, |_| true).await
+}
+
+/// Like [`positions`], in the topics that `selects` accepts. No error names another topic.
+pub async fn positions_in(
+    kafka: &Kafka,
+    group: &str,
+    mut selects: impl FnMut(&str) -> bool,
+) -> Result<Positions, ClientError> {
     let request = groups::fetch_offsets(group);
-    let committed =
+    let mut committed =
         kafka.send_to_coordinator(group, &request, groups::NAMED_TOPICS_VERSION_MAX, groups::committed).await?;
+    committed.retain(|id, _| selects(&id.topic));
     let ends = offsets_at(kafka, committed.keys(), LATEST).await?;
     let position = |(id, committed)| {
         let end = *ends.get(&id)?;

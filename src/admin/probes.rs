@@ -8,8 +8,6 @@ use axum::Json;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use rookery_api::Health;
-use rookery_raft::record::AclOperation;
-use rookery_security::acl::Action;
 use serde::Deserialize;
 use utoipa::IntoParams;
 use utoipa_axum::router::OpenApiRouter;
@@ -53,7 +51,7 @@ async fn in_sync(caller: Caller) -> Response {
 fn readiness(caller: &Caller, reasons: Vec<String>) -> Response {
     let (code, status) =
         if reasons.is_empty() { (StatusCode::OK, "ready") } else { (StatusCode::SERVICE_UNAVAILABLE, "not ready") };
-    let health = match caller.may(Action::cluster(AclOperation::Describe)) {
+    let health = match caller.may_diagnose() {
         true => Health {
             status: status.to_owned(),
             reasons,

@@ -5,7 +5,7 @@ mod tunnel;
 mod typed;
 
 use super::address::{ClusterAddress, DiscoveryFlags, args_from_flags, is_flag};
-use super::discovery;
+use super::discovery::{self, HttpPort};
 use anyhow::{Context, Result};
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Args};
@@ -13,11 +13,11 @@ use rookery_api::{ClusterData, List, parse_http_date};
 use rookery_base::config::listeners::HostPort;
 use rookery_client::tunnel::Tunnel;
 use rookery_client::{ClientSecurity, now_ms};
-use rookery_security::tunnel::TunnelRequest;
+use rookery_security::tunnel::{ONLY_ON_HTTP_PORT, TunnelRequest};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use std::fmt;
-use std::sync::OnceLock;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use ureq::http::{StatusCode, Uri};
 
@@ -68,8 +68,9 @@ enum Target {
     Url(String),
     /// A cluster, and the node that the first request discovers through its Kafka port.
     Bootstrap(ClusterAddress, OnceLock<Box<HttpAddress>>),
-    /// A node's base URL, and the Kafka connection that carries the requests instead.
-    Tunnel(String, Tunnel),
+    /// A node's base URL, the Kafka connection that carries the requests instead, and its HTTP
+    /// port. If the user may not look that port up, the URL has the Kafka address.
+    Tunnel(String, Tunnel, Option<Arc<HttpPort>>),
 }
 
 args_from_flags!(HttpAddress, HttpFlags);
@@ -94,7 +95,7 @@ impl HttpAddresses {
 impl fmt::Display for HttpAddress {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self.target() {
-            Target::Url(url) | Target::Tunnel(url, _) => url,
+            Target::Url(url) | Target::Tunnel(url, ..) => url,
             Target::Bootstrap(..) => "the admin API",
         })
     }
@@ -133,9 +134,10 @@ impl HttpAddress {
         Self { security: cluster.properties.security.clone(), target: Target::Bootstrap(cluster, OnceLock::new()) }
     }
 
-    /// The same node, reached through `tunnel`.
-    pub fn tunneled(&self, tunnel: Tunnel) -> Self {
-        Self { target: Target::Tunnel(self.to_string(), tunnel), security: self.security.clone() }
+    /// The same node, reached through `tunnel`. `port` takes the requests that the broker does not
+    /// serve there, and must have the same URL.
+    pub fn tunneled(&self, tunnel: Tunnel, port: Option<Arc<HttpPort>>) -> Self {
+        Self { target: Target::Tunnel(self.to_string(), tunnel, port), security: self.security.clone() }
     }
 
     /// The discovered target, once there is one.
@@ -170,8 +172,12 @@ impl HttpAddress {
         Self::new(&format!("{}://{}", scheme(is_https), rookery_client::address(host, listener.port)), security)
     }
 
-    /// The same port on another host, where other nodes usually have their admin API.
+    /// The same port on another host, where other nodes usually have their admin API. If that port
+    /// is unknown, this node.
     pub fn on(&self, host: &str) -> Self {
+        if let Target::Tunnel(_, _, None) = self.target() {
+            return self.clone();
+        }
         let url = self.to_string();
         let is_https = url.starts_with("https://");
         let port = url.parse::<Uri>().ok().and_then(|uri| uri.port_u16()).unwrap_or(if is_https { 443 } else { 80 });
@@ -183,7 +189,7 @@ impl HttpAddress {
     /// request takes time.
     pub fn clock_ahead_ms(&self) -> Result<i64> {
         self.discover()?;
-        if let Target::Tunnel(_, tunnel) = self.target() {
+        if let Target::Tunnel(_, tunnel, _) = self.target() {
             let request = TunnelRequest { target: "GET /health/live".to_owned(), body: bytes::Bytes::new() };
             let before = now_ms();
             let unix_ms = tunnel.send(request, REQUEST_TIMEOUT)?.unix_ms;
@@ -321,15 +327,27 @@ impl HttpAddress {
     fn call(&self, request: Call<'_>, timeout: Duration) -> Result<ureq::http::Response<ureq::Body>> {
         self.discover()?;
         let agent = match self.target() {
-            Target::Tunnel(_, tunnel) => tunnel::agent(tunnel.clone(), timeout),
+            Target::Tunnel(_, tunnel, _) => tunnel::agent(tunnel.clone(), timeout),
             _ => agent(&self.to_string(), &self.security, timeout)?,
         };
-        request(&agent).with_context(|| {
+        let mut response = request(&agent).with_context(|| {
             format!(
                 "cannot reach the admin API at {self} (select a node with --bootstrap, --http or {})",
                 super::HTTP_VARIABLE
             )
-        })
+        })?;
+        let port = match self.target() {
+            Target::Tunnel(_, _, port) if response.status() == ONLY_ON_HTTP_PORT => port.as_deref(),
+            _ => return Ok(response),
+        };
+        match port.context(discovery::PORT_IS_HIDDEN).and_then(HttpPort::verified) {
+            Ok(http) => http.call(request, timeout),
+            Err(error) => {
+                let problem: Value = response.body_mut().read_json().unwrap_or_default();
+                let detail = format!("{}; {error:#}", problem["detail"].as_str().unwrap_or("no details"));
+                Err(Refusal { status: StatusCode::FORBIDDEN, detail }.into())
+            }
+        }
     }
 
     fn exchange(&self, request: Call<'_>, timeout: Duration) -> Result<(StatusCode, Value)> {

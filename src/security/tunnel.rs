@@ -1,6 +1,6 @@
 //! Carries requests for the HTTP API over an authenticated Kafka connection.
 //!
-//! An admin's commands then need only the login, certificates and port that Kafka's tools use.
+//! The commands then need only the login, certificates and port that Kafka's tools use.
 //! `client/tunnel.rs` sends a request, `kafka/handlers/tunnel.rs` admits it, and
 //! `admin/access/tunnel.rs` runs it. ApiVersions does not list the key, and an older broker closes
 //! the connection.
@@ -12,13 +12,13 @@
 //!
 //! # Invariants
 //!
-//! 1. Only a super user passes, or a principal to which an enforced ACL gives Alter on the cluster.
-//!    A lack of ACLs admits no client, because the HTTP port may be hidden from Kafka's clients.
-//!    Anonymous clients and delegation tokens never pass. A mirror's request for memberships is no
-//!    part of the HTTP API, and has its own rule (`kafka/handlers/member_export.rs`).
-//! 2. The request is authorized and audited as that principal, like one from the HTTP port.
-//! 3. The one exception to 1 is [`PREVIEW_TARGET`], which every client may send. It changes
-//!    nothing, and authorizes all that it shows (`admin/previews`).
+//! 1. Only an authenticated client passes, and its [`Reach`] limits its routes, because the HTTP
+//!    port may be hidden from Kafka's clients. A mirror's requests for users and memberships are no
+//!    part of the HTTP API, and have their own rules (`kafka/handlers/{user,member}_export.rs`).
+//! 2. The request is authorized and audited with the principal, groups and address of its
+//!    connection, and counts against that principal's quotas.
+//! 3. The one exception to 1 is [`PREVIEW_TARGET`], which an anonymous client may send too. It
+//!    changes nothing, and authorizes all that it shows (`admin/previews`).
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
@@ -33,8 +33,33 @@ use std::sync::{Arc, Weak};
 pub const KEY_AND_VERSION: [u8; 4] = [0x7d, 0, 0, 0];
 /// The preview of a change that the client is about to make with a Kafka request.
 pub const PREVIEW_TARGET: &str = "POST /admin/v1/previews";
+/// The status (Misdirected Request) of a request beyond the client's [`Reach`]. It has not run.
+pub const ONLY_ON_HTTP_PORT: u16 = 421;
+/// The client id under which quotas count the HTTP API's requests.
+pub const QUOTA_CLIENT_ID: &str = "rookery-http";
 pub const RESPONSE_BYTES_MAX: usize = 255 << 20;
 const TARGET_BYTES_MAX: usize = 32 << 10;
+
+/// The routes that a client gets, if its ACLs allow them too. `admin/access/reach.rs` assigns them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Reach {
+    /// What Kafka's protocol offers for topics, groups and transactions, and reading their schemas.
+    Kafka,
+    /// Also the cluster's diagnostics, and changes of schemas. For a cluster on which every right
+    /// comes from an enforced ACL, so that an operator has granted it.
+    Granted,
+    /// For a super user, or a principal to which an enforced ACL gives Alter on the cluster.
+    Everything,
+}
+
+/// The client of a Kafka connection.
+#[derive(Clone)]
+pub struct KafkaLogin {
+    pub principal: Principal,
+    pub address: IpAddr,
+    pub listener: Arc<str>,
+    pub reach: Reach,
+}
 
 pub struct TunnelRequest {
     /// Such as `GET /admin/v1/events?limit=5`.
@@ -103,9 +128,8 @@ fn frame(head: Encoder, body: &Bytes) -> Segments {
     out.into_segments()
 }
 
-/// Runs a request for a principal at an address, which has connected to the named listener.
-pub type Routes =
-    dyn Fn(Principal, IpAddr, Arc<str>, TunnelRequest) -> BoxFuture<'static, TunnelResponse> + Send + Sync;
+/// Runs a request for a client.
+pub type Routes = dyn Fn(KafkaLogin, TunnelRequest) -> BoxFuture<'static, TunnelResponse> + Send + Sync;
 
 /// Where the Kafka handlers find the HTTP API, for as long as it runs.
 #[derive(Default)]

@@ -188,12 +188,12 @@ fn deleting_or_revoking_a_user_ends_only_its_tokens() {
     [deleted, revoked].into_iter().for_each(assert_closed);
 
     let tunnel_status = |mut stream: TcpStream| {
-        stream.write_all(b"\0\0\0\x1c\x7d\0\0\0\0\0\0\x01\0\0\0\x10GET /health/live").unwrap();
+        stream.write_all(b"\0\0\0\x18\x7d\0\0\0\0\0\0\x01\0\0\0\x0cGET /metrics").unwrap();
         let mut head = [0; 10];
         stream.read_exact(&mut head).unwrap();
         u16::from_be_bytes([head[8], head[9]])
     };
-    assert_eq!([plain(port, "admin"), of_admin, plain(port, "eve")].map(tunnel_status), [200, 403, 403]);
+    assert_eq!([plain(port, "admin"), of_admin, plain(port, "eve")].map(tunnel_status), [200, 421, 403]);
 }
 
 #[test]

@@ -3,8 +3,8 @@
 use axum::http::HeaderMap;
 use parking_lot::Mutex;
 use rookery_base::principal::Principal;
+use rookery_security::tunnel::KafkaLogin;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::Arc;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -15,8 +15,8 @@ pub struct ClientConnection {
     pub is_tls: bool,
     /// The principal of the client's certificate.
     pub certificate: Option<Principal>,
-    /// The principal and listener of the Kafka connection, for a request that is tunneled over one.
-    pub(super) kafka_login: Option<(Principal, Arc<str>)>,
+    /// The client of the Kafka connection, for a request that is tunneled over one.
+    pub kafka_login: Option<KafkaLogin>,
     /// Cancelled when the connection is no longer a pending login.
     pub admitted: CancellationToken,
     /// The last principal whose login was audited.

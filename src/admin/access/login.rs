@@ -19,6 +19,7 @@ use rookery_raft::record::UserGroups;
 use rookery_security::Security;
 use rookery_security::audit::Actor;
 use rookery_security::http::{HttpAuthentication, LOGINS_REFUSED};
+use rookery_security::tunnel::{KafkaLogin, Reach};
 use serde::Serialize;
 use std::sync::Arc;
 use utoipa::ToSchema;
@@ -53,6 +54,8 @@ pub struct Identity {
     listener: Arc<str>,
     /// False if the request passed only because its route is public.
     pub is_admitted: bool,
+    /// Limited only on a Kafka listener.
+    pub reach: Reach,
     pub(super) method: LoginMethod,
     pub(super) expires_ms: Option<i64>,
     pub(super) password: Option<Fingerprint>,
@@ -68,6 +71,7 @@ impl Identity {
             remote,
             listener: HTTP_LISTENER.into(),
             is_admitted: true,
+            reach: Reach::Everything,
             method,
             expires_ms: None,
             password: None,
@@ -122,9 +126,10 @@ pub(super) async fn identify(callers: &Callers, head: &Parts, is_public: bool) -
     let is_trusted = |address| callers.security().is_some_and(|security| security.http.is_trusted_proxy(address));
     let remote = Remote::of(connection, &head.headers, is_trusted)
         .ok_or_else(|| Problem::bad_request("X-Forwarded-For: expected IP addresses"))?;
-    if let Some((principal, listener)) = &connection.kafka_login {
+    if let Some(KafkaLogin { principal, listener, reach, .. }) = &connection.kafka_login {
         return Ok(Identity {
             listener: listener.clone(),
+            reach: *reach,
             ..Identity::new(principal.clone(), LoginMethod::Kafka, remote)
         });
     }

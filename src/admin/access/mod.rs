@@ -5,6 +5,7 @@
 //! | this one | the middleware: authenticate and authorize |
 //! | `auditing` | what the audit log records for each route |
 //! | `table` | the operation of each route |
+//! | `reach` | the routes that a client gets on a Kafka listener |
 //! | `freshness` | the metadata that each route needs |
 //! | `client` | the client's connection and address, also behind a proxy |
 //! | `login` | checks passwords, bearer tokens, certificates and cookies |
@@ -35,6 +36,7 @@ mod group_digests;
 mod login;
 pub mod oidc;
 mod operations;
+mod reach;
 pub mod session;
 mod table;
 #[cfg(test)]
@@ -81,18 +83,25 @@ async fn admit(callers: &Arc<Callers>, head: &mut Parts) -> Result<Caller, Probl
     let route = head.extensions.get::<MatchedPath>().cloned();
     let route = route.ok_or_else(|| Problem::not_found("no such resource: see /openapi.json"))?;
     let rule = table::rule(method.as_str(), route.as_str()).ok_or_else(|| undeclared(route.as_str()))?;
-    let needs_current_access = matches!(rule, Rule::AsCaller(_) | Rule::AsNode(_)) && rule != table::DIAGNOSTIC;
+    let is_diagnostic = [table::DIAGNOSTIC, table::TOPIC_DIAGNOSTIC].contains(&rule);
+    let needs_current_access = matches!(rule, Rule::AsCaller(_) | Rule::AsNode(_)) && !is_diagnostic;
     if needs_current_access && callers.may_have_outdated_access() {
         return Err(outdated_access());
     }
     let identity = login::identify(callers, head, rule == Rule::Public).await?;
     let caller = callers.caller(identity, &format!("{method} {}", route.as_str()));
-    let (Rule::AsCaller(needs) | Rule::AsNode(needs)) = rule else { return Ok(caller) };
+    if rule == table::TOPIC_DIAGNOSTIC && !caller.may_diagnose() && callers.may_have_outdated_access() {
+        return Err(outdated_access());
+    }
+    // A denial by an ACL takes precedence, so that it is audited.
+    let in_reach = reach::check(caller.identity().reach, reach::required(method.as_str(), route.as_str(), rule));
+    let (Rule::AsCaller(needs) | Rule::AsNode(needs)) = rule else { return in_reach.map(|()| caller) };
     let is_as_node = matches!(rule, Rule::AsNode(_));
     let parameters = head.extract::<RawPathParams>().await.map_err(|error| Problem::bad_request(error.to_string()))?;
     for need in needs.iter().filter(|need| !matches!(need, Need::Subject(_))) {
-        caller.authorize(action(*need, &parameters).ok_or_else(no_rule)?)?;
+        caller.authorize(action(&caller, *need, &parameters).ok_or_else(no_rule)?)?;
     }
+    in_reach?;
     if Freshness::of(route.as_str()).check(caller.view())? {
         head.extensions.insert(OutdatedMetadata);
     }
@@ -117,11 +126,15 @@ async fn run(caller: Caller, mut request: Request, next: Next) -> Result<Respons
     Ok(response)
 }
 
-fn action(need: Need, parameters: &RawPathParams) -> Option<Action<'_>> {
+fn action<'a>(caller: &Caller, need: Need, parameters: &'a RawPathParams) -> Option<Action<'a>> {
     let named = |names: &[&str]| parameters.iter().find(|(name, _)| names.contains(name)).map(|(_, value)| value);
     Some(match need {
         Need::Cluster(operation) => Action::cluster(operation),
         Need::Topic(operation) => Action::topic(operation, named(&["topic_name"])?),
+        Need::TopicOrCluster(operation) if caller.may_diagnose() && caller.is_granted(Action::cluster(operation)) => {
+            Action::cluster(operation)
+        }
+        Need::TopicOrCluster(operation) => Action::topic(operation, named(&["topic"])?),
         Need::Group(operation) => {
             Action::group(operation, named(&["group", "group_id", "consumer_group_id", "share_group_id"])?)
         }
@@ -158,6 +171,7 @@ pub fn describe(method: &str, route: &str) -> Option<String> {
     let needs = needs.iter().map(|need| match need {
         Need::Cluster(operation) => format!("{operation:?} on the cluster"),
         Need::Topic(operation) => format!("{operation:?} on the topic"),
+        Need::TopicOrCluster(operation) => format!("{operation:?} on the topic or the cluster"),
         Need::Group(operation) => format!("{operation:?} on the group"),
         Need::Transaction(operation) => format!("{operation:?} on the transactional id"),
         Need::Subject(operation) => format!("{operation:?} on the topic of the subject"),

@@ -1,7 +1,7 @@
 //! The login and the ACLs that each HTTP route needs. A route that is not listed here is denied to
 //! everyone.
 
-use Need::{Cluster, Group, Subject, Topic, Transaction};
+use Need::{Cluster, Group, Subject, Topic, TopicOrCluster, Transaction};
 use Rule::{AsCaller, AsNode, Public, Session};
 use rookery_raft::record::AclOperation::{self, Alter, AlterConfigs, Delete, Describe, DescribeConfigs, Read, Write};
 
@@ -24,6 +24,8 @@ pub enum Rule {
 pub enum Need {
     Cluster(AclOperation),
     Topic(AclOperation),
+    /// Either is enough.
+    TopicOrCluster(AclOperation),
     Group(AclOperation),
     Transaction(AclOperation),
     /// The route checks it, because aliases and references count (`registry/access.rs`).
@@ -33,6 +35,8 @@ pub enum Need {
 /// The rule of diagnostic routes. As in Kafka, Describe on the cluster reveals the names of all
 /// topics and groups.
 pub const DIAGNOSTIC: Rule = AsNode(&[Cluster(Describe)]);
+/// A diagnostic that Describe on its topic opens too. `why/disclosure.rs` then limits the response.
+pub const TOPIC_DIAGNOSTIC: Rule = AsNode(&[TopicOrCluster(Describe)]);
 /// The route shows what Kafka shows to every client, or only what the caller may describe.
 const FILTERED: Rule = AsCaller(&[]);
 /// Either of two ACLs allows it, which the Kafka handler checks before anything else.
@@ -85,10 +89,12 @@ fn admin(method: &str, route: &str) -> Option<Rule> {
         ("GET", "cluster" | "brokers" | "events" | "health" | "quorum" | "storage" | "scrub" | "log/level")
         | ("GET", "reassignments" | "upgrade" | "blocking-transactions" | "security" | "quorum/recovery")
         | ("GET", "balancer" | "balancer/plan" | "brokers/{broker}/can-stop" | "brokers/{broker}/replicas")
-        | ("GET", "why/partitions/{topic}/{partition}" | "why/brokers/{broker}" | "why/balancer") => DIAGNOSTIC,
+        | ("GET", "why/brokers/{broker}" | "why/balancer") => DIAGNOSTIC,
+        ("GET", "why/partitions/{topic}/{partition}") => TOPIC_DIAGNOSTIC,
         ("GET", "live" | "history") => DIAGNOSTIC,
         ("GET", "history/topics" | "history/groups" | "history/partitions") => FILTERED,
-        ("GET", "why/groups/{group}") => AsNode(&[Cluster(Describe), Group(Describe)]),
+        // The route leaves out what the caller may not describe (`why/disclosure.rs`).
+        ("GET", "why/groups/{group}") => AsNode(&[Group(Describe)]),
         ("POST", "quorum/add" | "quorum/remove" | "quorum/transfer" | "scrub" | "leaders/elect")
         | ("POST", "quorum/recovery/adopt" | "quorum/recovery/finish")
         | ("POST", "upgrade/finalize" | "blocking-transactions/abort" | "reassignments/replication-factor")

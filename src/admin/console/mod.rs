@@ -55,6 +55,9 @@ fn nears_login_deadline(connection: &ClientConnection) -> bool {
 }
 
 async fn respond(request: &Parts) -> Result<Response, Problem> {
+    if request.extensions.get::<Arc<ClientConnection>>().is_some_and(|connection| connection.kafka_login.is_some()) {
+        return Err(Problem::not_found("the console is served only on the HTTP port"));
+    }
     if !matches!(request.method, Method::GET | Method::HEAD) {
         let problem = Problem::new(StatusCode::METHOD_NOT_ALLOWED, "the console's files are read-only");
         return Ok(([(header::ALLOW, "GET, HEAD")], problem).into_response());

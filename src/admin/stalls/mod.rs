@@ -73,6 +73,14 @@ impl ClusterStalls {
         let id = TopicIdPartition { topic_id: topic.id, partition };
         let mut stalls = Self::on_brokers(caller, state.replicas.iter().copied().collect(), Some(id)).await;
         stalls.reports.retain(|(node, report)| concerns(*node, report, id, state));
+        if !caller.may_diagnose() {
+            // A node's text can name its files, and other users' topics and groups.
+            for (_, report) in &mut stalls.reports {
+                report.action = if report.partition.is_some() { "work on" } else { "replicate" }.to_owned();
+                report.cause = "the cause needs Describe on the cluster".to_owned();
+            }
+            stalls.saved_tails.retain(|(_, tail)| tail.partition == id);
+        }
         stalls.omitted = 0;
         stalls
     }

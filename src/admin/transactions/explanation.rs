@@ -1,6 +1,6 @@
 //! Describes a blocking transaction to an operator: its owner, and how to end it.
 
-use rookery_api::{BlockingTransaction, BlockingTransactions, Ownership, Reason, Why};
+use rookery_api::{BlockingTransaction, BlockingTransactions, Ownership, Reason, Transaction, Why};
 use rookery_base::text::escape;
 use rookery_raft::shell;
 
@@ -14,9 +14,14 @@ pub fn needs_attention(found: &BlockingTransaction) -> bool {
     found.age_ms().is_none_or(|age| age >= OVERDUE_MS)
 }
 
+/// Whether `why/disclosure.rs` has removed the id. No producer can have an empty one.
+fn is_hidden(owner: &Transaction) -> bool {
+    owner.transactional_id.is_empty()
+}
+
 pub fn summary(found: &BlockingTransaction) -> String {
     let BlockingTransaction { topic, partition, first_offset, unstable_records, producer_id, .. } = found;
-    let owner = match &found.owner {
+    let owner = match found.owner.as_ref().filter(|owner| !is_hidden(owner)) {
         Some(owner) => format!("`{}` (producer id {producer_id})", escape(&owner.transactional_id)),
         None => format!("producer id {producer_id}"),
     };
@@ -40,6 +45,9 @@ pub fn remedy(found: &BlockingTransaction) -> String {
                 &[&found.topic, &found.partition, &found.first_offset]
             )
         ),
+        (Ownership::Owned, Some(owner)) if owner.is_ongoing() && is_hidden(owner) => {
+            format!("wait for its producer or its timeout of {} s", owner.timeout_ms / 1000)
+        }
         (Ownership::Owned, Some(owner)) if owner.is_ongoing() => format!(
             "wait for its producer or its timeout of {} s, or run `{}`, which fences the producer",
             owner.timeout_ms / 1000,
@@ -72,7 +80,6 @@ pub fn explain(blocking: &BlockingTransactions, mut why: Why) -> Why {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use rookery_api::Transaction;
 
     fn owned(id: &str, age_ms: i64) -> BlockingTransaction {
         let owner = Transaction {

@@ -42,7 +42,12 @@ fn cluster(scope: &Scope) -> ClusterData {
 }
 
 fn broker(scope: &Scope, broker: &BrokerRegistration) -> BrokerData {
-    let (id, listener) = (broker.id(), listener(broker));
+    let id = broker.id();
+    // As in Metadata responses, a Kafka client learns only the listener that it has connected to.
+    let listener = match scope.caller.identity().kafka_listener() {
+        Some(name) => broker.record.listeners.iter().find(|listener| listener.name == name),
+        None => listener(broker),
+    };
     BrokerData {
         kind: "KafkaBroker".to_owned(),
         metadata: scope.metadata(format_args!("brokers/{id}"), format_args!("broker={id}")),

@@ -10,6 +10,7 @@
 
 mod broker;
 mod chain;
+mod disclosure;
 mod group;
 mod partition;
 pub(crate) mod routes;

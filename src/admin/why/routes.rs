@@ -7,14 +7,16 @@ use crate::extract::{Path, Query};
 use crate::kafka::Kafka;
 use crate::mirrors::diagnosis::TopicInMirror;
 use crate::named::number;
-use crate::positions::{lag_seconds, positions};
+use crate::positions::{lag_seconds, positions_in};
 use crate::routing::routes;
 use crate::stalls::ClusterStalls;
-use crate::transactions::{blocking, explanation};
+use crate::transactions::explanation;
+use crate::why::disclosure::{blocking_transactions, note_omission, shows_topic};
 use crate::why::{self, GroupState, Scene, Why};
 use crate::{Api, Caller, Problem};
 use axum::Json;
 use axum::extract::State;
+use futures_util::future::OptionFuture;
 use rookery_client::ClientError;
 use rookery_client::group_description::{GroupDescription, GroupType};
 use rookery_raft::ids::{NodeId, TopicPartition};
@@ -66,18 +68,27 @@ async fn visible_scene(caller: &Caller) -> Scene {
 async fn why_partition(caller: Caller, Path((topic, partition)): Path<(String, String)>) -> Result<Json<Why>, Problem> {
     let partition = number("partition", &partition)?;
     let id = TopicPartition { topic: topic.as_str().into(), partition };
+    let may_diagnose = caller.may_diagnose();
     let (scene, blocking, stalls, mirrored, tiered) = tokio::join!(
         visible_scene(&caller),
-        blocking::in_partitions(caller.kafka(), vec![id]),
+        blocking_transactions(&caller, vec![id]),
         ClusterStalls::of_partition(&caller, &topic, partition),
-        TopicInMirror::find(&caller, &topic),
-        why::tiering::partition_status(&caller, &topic, partition)
+        OptionFuture::from(may_diagnose.then(|| TopicInMirror::find(&caller, &topic))),
+        OptionFuture::from(may_diagnose.then(|| why::tiering::partition_status(&caller, &topic, partition)))
     );
     let mut why = why::partition(&scene, &topic, partition, &stalls)?;
-    if let Some(mirrored) = mirrored {
+    if let Some(found) = scene.image.topics.by_name(&topic).filter(|_| !may_diagnose) {
+        if scene.image.mirrors().topic(found.id).is_some() {
+            note_omission(&mut why, "the mirror of this topic, which may refuse writes");
+        }
+        if scene.image.is_tiered(found.id) {
+            note_omission(&mut why, "the tiered storage of this topic");
+        }
+    }
+    if let Some(mirrored) = mirrored.flatten() {
         mirrored.explain(&mut why);
     }
-    if let Some(status) = tiered {
+    if let Some(status) = tiered.flatten() {
         why::tiering::explain_partition(&scene, status, &mut why);
     }
     Ok(mark_if_outdated(&caller, explanation::explain(&blocking, stalls.explain(why))))
@@ -102,8 +113,10 @@ async fn why_tiering(caller: Caller) -> Result<Json<Why>, Problem> {
     Ok(mark_if_outdated(&caller, why::tiering::cluster(&scene, status.as_ref())))
 }
 
-/// Marks an explanation that rests on metadata from before this node's start.
+/// Marks an explanation that rests on metadata from before this node's start. Also hides its last
+/// event, which can list other topics, from a caller who may not diagnose the cluster.
 pub fn mark_if_outdated(caller: &Caller, mut why: Why) -> Json<Why> {
+    why.last_event.take_if(|_| !caller.may_diagnose());
     if !caller.view().has_caught_up() {
         let summary = why.summary.trim_start_matches("healthy: ");
         why.summary = format!("node {} has not caught up since its start; last known: {summary}", why.node_id);
@@ -121,26 +134,40 @@ async fn why_group(State(api): State<Api>, caller: Caller, Path(id): Path<String
         with_timeout(kafka.describe_group(&id)),
         ClusterStalls::of_coordinator(&caller, &id)
     );
-    let (_, group) = match described {
+    let (_, mut group) = match described {
         Ok(described) => described,
         Err(error) => return Ok(mark_if_outdated(&caller, stalls.explain(why::group(&scene, &id, Err(error))?))),
     };
     if group.group_type == GroupType::Share {
         return Ok(mark_if_outdated(&caller, stalls.explain(why::share_group(&api, &caller, &scene, &group).await?)));
     }
-    let state = group_state(&caller, &kafka, &group).await;
+    let mut hides_topics = false;
+    for assigned in group.assignments.values_mut() {
+        hides_topics |= assigned.iter().any(|id| !shows_topic(&caller, &id.topic));
+        assigned.retain(|id| shows_topic(&caller, &id.topic));
+    }
+    let state = group_state(&caller, &kafka, &group, &mut hides_topics).await;
     let mut partitions: BTreeSet<_> = group.assignments.values().flatten().cloned().collect();
     partitions.extend(state.positions.iter().flatten().map(|(id, _)| id.clone()));
-    let blocking = blocking::in_partitions(caller.kafka(), Vec::from_iter(partitions)).await;
+    let blocking = blocking_transactions(&caller, Vec::from_iter(partitions)).await;
     let mut why = why::group(&scene, &id, Ok(state))?;
     why.because.extend(why::group_protocol(&group));
+    if hides_topics {
+        note_omission(&mut why, "the topics that you may not describe");
+    }
     Ok(mark_if_outdated(&caller, explanation::explain(&blocking, stalls.explain(why))))
 }
 
-async fn group_state(caller: &Caller, kafka: &Kafka, group: &GroupDescription) -> GroupState {
+/// Sets `hides_topics` if the group has offsets in a topic that the caller may not see.
+async fn group_state(caller: &Caller, kafka: &Kafka, group: &GroupDescription, hides_topics: &mut bool) -> GroupState {
     let mut backlog = Backlog::default();
     let mut positions = with_timeout(async {
-        let mut positions = positions(kafka, &group.common.group_id).await?;
+        let mut positions = positions_in(kafka, &group.common.group_id, |topic| {
+            let is_shown = shows_topic(caller, topic);
+            *hides_topics |= !is_shown;
+            is_shown
+        })
+        .await?;
         skip_markers(kafka, &mut positions).await?;
         backlog = Backlog::fetch(kafka, group, &positions).await?;
         Ok(positions)

@@ -4,6 +4,7 @@
 //! are not members, so an empty group is judged by the age of its records.
 
 use super::chain::Chain;
+use super::disclosure::{note_omission, shows_topic};
 use super::{Scene, Why};
 use crate::backlog::OVERDUE_MINUTES;
 use crate::positions::lag_seconds;
@@ -53,7 +54,9 @@ pub(crate) async fn share_group(
     group: &GroupDescription,
 ) -> Result<Why, Problem> {
     let id = &group.common.group_id;
-    let offsets = caller.kafka().share_offsets(id, WITHOUT_LAG).await?;
+    let mut offsets = caller.kafka().share_offsets(id, WITHOUT_LAG).await?;
+    let hides_topics = offsets.keys().any(|id| !shows_topic(caller, &id.topic));
+    offsets.retain(|id, _| shows_topic(caller, &id.topic));
     let reports = queues::reports(caller, id, offsets.into_keys().collect()).await;
     let facts = |(id, report)| PartitionFacts { id, report, oldest_key: None, hot_key: None, next_age_ms: 0 };
     let mut partitions: Vec<_> = reports.into_iter().map(facts).collect();
@@ -73,8 +76,13 @@ pub(crate) async fn share_group(
         partition.hot_key = None;
     }
     let risks = caller.share_router()?.retention_risks(Some(id.as_str())).await;
-    let risk = risks.first().map(|risk| queues::describe_risk(risk, &scene.image));
-    Ok(explain(scene, group, &partitions, risk.as_deref()))
+    let risk = risks.iter().find(|risk| shows_topic(caller, queues::topic_name(&scene.image, risk.topic_id)));
+    let risk = risk.map(|risk| queues::describe_risk(risk, &scene.image));
+    let mut why = explain(scene, group, &partitions, risk.as_deref());
+    if hides_topics {
+        note_omission(&mut why, "the topics that you may not describe");
+    }
+    Ok(why)
 }
 
 fn explain(scene: &Scene, group: &GroupDescription, partitions: &[PartitionFacts], risk: Option<&str>) -> Why {

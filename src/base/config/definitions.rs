@@ -77,7 +77,7 @@ pub const OWN: &[ConfigDef] = &[
         "http.over.kafka.enable",
         Boolean,
         "true",
-        "lets the commands of users with Alter on the cluster reach the HTTP API over their Kafka connection",
+        "lets the commands of authenticated users reach the HTTP API over their Kafka connection",
     ),
     ConfigDef::setting(
         "http.session.timeout.ms",

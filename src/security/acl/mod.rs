@@ -104,6 +104,11 @@ impl Authorizer {
         self.is_enforcing
     }
 
+    /// Whether a request needs a super user or an ACL that allows it.
+    pub fn denies_by_default(&self) -> bool {
+        self.is_enforcing && !self.policy.settings.allows_without_acl
+    }
+
     /// The number of denials since the node started, enforced or not.
     pub fn denials(&self) -> u64 {
         self.denials.count()

@@ -35,7 +35,7 @@ fn users_acls_and_quotas_are_managed_and_a_lockout_is_recovered() {
         (&admin, "acl allow alice read,write --topic a. --group a. --prefixed", 0, "PREFIXED"),
         (&alice, "produce a.t", 0, ""),
         (&alice, "consume a.t --group a.g --from-beginning -e", 0, PASSWORD),
-        (&alice, "cluster", 1, "rookery.http.url"),
+        (&alice, "cluster", 1, "lacks Describe on the cluster"),
         (&admin, "acl deny alice write --topic a.t --host 192.0.2.0/24", 0, "DENY"),
         (&admin, "acl check alice write --topic a.t", 0, "allowed"),
         (&admin, "acl check alice write --topic a.t --host 192.0.2.1", 1, "192.0.2.0/24"),

@@ -94,9 +94,10 @@ fn a_certificate_runs_admin_commands_only_with_alter_on_the_cluster() {
 
     let guest = "ssl.keystore.location=$DIR/guest.pem";
     node.run(CERTIFICATE, "acl allow CN=guest describe,describe-configs --cluster").unwrap();
-    assert!(node.run(guest, "cluster").unwrap_err().contains("http.ssl.client.auth"));
-    node.run(CERTIFICATE, "acl allow CN=guest alter --cluster").unwrap();
     node.run(guest, "cluster").unwrap();
+    assert!(node.run(guest, "mirror list").unwrap_err().contains("http.ssl.client.auth"));
+    node.run(CERTIFICATE, "acl allow CN=guest alter --cluster").unwrap();
+    node.run(guest, "mirror list").unwrap();
     assert!(node.run(guest, "why group g").unwrap_err().contains("User:CN=guest lacks Describe"));
 }
 
@@ -168,12 +169,12 @@ fn anonymous_clients_need_https_if_all_listeners_use_tls() {
 }
 
 #[test]
-fn only_super_users_reach_the_admin_api_on_a_listener_that_allows_everything() {
+fn only_super_users_reach_the_diagnostics_on_a_listener_that_allows_everything() {
     let guest = "ssl.keystore.location=$DIR/guest.pem";
     for setting in ["authorizer.class.name=", "allow.everyone.if.no.acl.found=true", "authorizer.mode=log"] {
         let node = Node::start("SSL", &[MUTUAL, setting]);
         node.assert_commands_work(CERTIFICATE);
-        node.run(guest, "topic list").unwrap();
+        node.run(guest, "group list").unwrap();
         if setting.ends_with("log") {
             node.run(guest, "acl allow CN=guest alter --cluster").unwrap();
         }

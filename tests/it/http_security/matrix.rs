@@ -4,7 +4,7 @@ use super::{Client, secured_node};
 use std::collections::BTreeSet;
 
 /// Its header explains the format.
-const MATRIX: &str = include_str!("matrix.txt");
+pub(super) const MATRIX: &str = include_str!("matrix.txt");
 const EVERYTHING: [&str; 4] = ["ALL:CLUSTER", "ALL:TOPIC:*", "ALL:GROUP:*", "ALL:TRANSACTIONAL_ID:*"];
 
 #[derive(Debug)]

@@ -12,6 +12,7 @@ mod login;
 pub(crate) mod matrix;
 mod previews;
 mod records;
+mod team;
 mod topics;
 
 use crate::harness::{Cluster, Role};

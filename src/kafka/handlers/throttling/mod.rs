@@ -18,12 +18,13 @@ pub(super) mod mutations;
 
 use super::Handlers;
 use super::context::{Order, RequestContext};
-use crate::net::LoginKind;
+use crate::net::{LoginKind, Session};
 use rookery_base::memory;
 use rookery_base::quota::{Bucket, Client, QuotaKind, Quotas};
 use rookery_protocol::messages::{RequestKind, ResponseKind};
+use rookery_security::tunnel::QUOTA_CLIENT_ID;
 use std::future::poll_fn;
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::time::{Duration, Instant};
 
 const MEMORY_CHECK_INTERVAL: Duration = Duration::from_millis(100);
@@ -90,6 +91,24 @@ pub(super) async fn timed<F: Future>(handlers: &Handlers, mut work: Pin<&mut F>)
         poll
     });
     (polls.await, busy)
+}
+
+/// Runs a request for the HTTP API under the quota for request time. The Kafka requests that its
+/// route sends are charged where they run.
+pub(super) async fn metered<F: Future>(handlers: &Handlers, session: &Session, work: F) -> F::Output {
+    let client = Client { user: session.principal.name(), client_id: QUOTA_CLIENT_ID };
+    let Some(buckets) = active(handlers).and_then(|quotas| session.quotas.get(quotas, client)) else {
+        return work.await;
+    };
+    let delay = session.read_pause.remaining().max(buckets.inherited_debt(QuotaKind::Request));
+    if !delay.is_zero() {
+        wait(delay).await;
+    }
+    let (output, busy) = timed(handlers, pin!(work)).await;
+    if let Some(bucket) = buckets.get(QuotaKind::Request) {
+        session.read_pause.extend(bucket.throttle(busy.as_secs_f64() * 100.0));
+    }
+    output
 }
 
 pub(super) fn charge_time(context: &RequestContext, busy: Duration) {
