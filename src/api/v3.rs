@@ -107,7 +107,7 @@ pub struct ConsumerGroupData {
     /// Whether the group only stores offsets and has never had members.
     pub is_simple: bool,
     pub partition_assignor: String,
-    /// `STABLE`, `EMPTY`, `PREPARING_REBALANCE`, `COMPLETING_REBALANCE`, `ASSIGNING`,
+    /// `STABLE`, `EMPTY`, `PAUSED`, `PREPARING_REBALANCE`, `COMPLETING_REBALANCE`, `ASSIGNING`,
     /// `RECONCILING`, `NOT_READY` or `DEAD`.
     pub state: String,
     /// `CLASSIC`, `CONSUMER` (KIP-848), `STREAMS` (KIP-1071) or `SHARE` (KIP-932).

@@ -466,6 +466,14 @@ mod switch {
         CoordinateBelowMinIsr,
         /// A read-only coordinator accepts a heartbeat whose change it does not store.
         DropHeartbeatChange,
+        /// The offsets of a running group move while its members still have their partitions.
+        MoveBeforeRelease,
+        /// Any JoinGroup counts as evidence that its member has dropped its positions.
+        TrustEagerRejoin,
+        /// A late commit may change a moved offset before its new owner has fetched it.
+        CommitUndoesMove,
+        /// A new coordinator forgets a group's pause and its move of offsets.
+        ForgetPause,
         /// A coordinator imports groups after it has begun to serve clients.
         ImportGroupsLate,
         /// Restored positions are not lowered to the remote end.

@@ -6,6 +6,10 @@
 use std::borrow::Cow;
 use std::fmt::Write;
 
+/// The error message, without an error code, with which a broker describes a paused group. Kafka's
+/// clients know no such state, and ignore the message.
+pub const GROUP_IS_PAUSED: &str = "The group is paused.";
+
 /// Replaces each character that could end a line, control a terminal or reorder the text around it
 /// with its JSON escape: `\n`, `\r`, `\t` or `\u001b`.
 ///

@@ -1,8 +1,8 @@
 //! `rookery group`: lists and describes groups. `group_offsets` has `delete` and `reset`.
 
-use super::group_offsets;
 use super::http::{HttpAddress, Typed, segment};
 use super::output::{OutputArgument, row, table};
+use super::{group_control, group_offsets};
 use anyhow::Result;
 use clap::{Args, Subcommand};
 use rookery_api::{ConsumerAssignmentData, ConsumerData, ConsumerGroupData, ConsumerLagData, rounded_duration};
@@ -16,7 +16,8 @@ use std::collections::BTreeMap;
 `list` and `describe` use the admin API, which they find through --bootstrap unless --http is given.
 
   rookery group describe billing                       show members, offsets and lag
-  rookery group reset billing orders --to earliest     rewind to the start; stop the consumers first
+  rookery group reset billing orders --to earliest     rewind to the start, even while it runs
+  rookery group skip billing orders:3                  skip the next record of a partition
   rookery group reset billing orders --to 2026-03-01T14:00:00Z --dry-run")]
 pub struct GroupArguments {
     #[command(subcommand)]
@@ -43,6 +44,11 @@ enum GroupCommand {
     },
     Delete(group_offsets::DeleteArguments),
     Reset(group_offsets::ResetArguments),
+    /// Stop a group from reading; its members keep running, and its offsets do not expire
+    Pause(group_control::PauseArguments),
+    /// Let a paused group read again
+    Resume(group_control::PauseArguments),
+    Skip(group_control::SkipArguments),
 }
 
 /// Runs a `rookery group` command.
@@ -61,6 +67,9 @@ pub async fn run(arguments: GroupArguments) -> Result<()> {
         GroupCommand::Describe { group, output, address } => describe(&address, &group, output),
         GroupCommand::Delete(arguments) => group_offsets::delete(arguments).await,
         GroupCommand::Reset(arguments) => group_offsets::reset(arguments).await,
+        GroupCommand::Pause(arguments) => group_control::pause(arguments),
+        GroupCommand::Resume(arguments) => group_control::resume(arguments),
+        GroupCommand::Skip(arguments) => group_control::skip(arguments),
     }
 }
 

@@ -2,12 +2,14 @@
 
 use super::client::{KafkaClient, check};
 use super::confirm::{Confirm, abridged};
+use super::group_control::{self, Operation, ReleaseTimeout};
+use super::http::{HttpAddress, Typed};
 use super::output::{OutputArgument, counted, say, table};
 use super::tries::{NotRetriable, NotThere};
 use super::{position, preview};
 use anyhow::{Context, Result, ensure};
 use clap::Args;
-use rookery_api::{ChangePreview, ProposedAction, ProposedChange, ProposedOffset};
+use rookery_api::{ChangePreview, GroupControl, ProposedAction, ProposedChange, ProposedOffset};
 use rookery_client::group_description::GroupType;
 use rookery_client::offset_reset::{self, ResetInput, ResetTarget};
 use rookery_client::{ClientError, EARLIEST, LATEST, groups, share_groups};
@@ -33,7 +35,7 @@ pub struct DeleteArguments {
     cluster: super::ClusterAddress,
 }
 
-/// Reset the offsets of a group without active members
+/// Reset the offsets of a group; its consumers may be running
 #[derive(Args)]
 pub struct ResetArguments {
     /// Group id
@@ -50,6 +52,8 @@ pub struct ResetArguments {
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]
+    timeout: ReleaseTimeout,
+    #[command(flatten)]
     confirm: Confirm,
     #[command(flatten)]
     output: OutputArgument,
@@ -65,6 +69,7 @@ pub struct GroupSnapshot {
     /// The topics of a share group.
     pub topics: Vec<String>,
     is_share: bool,
+    is_streams: bool,
     /// Committed offsets, or the start offsets of a share group.
     offsets: BTreeMap<TopicPartition, i64>,
 }
@@ -118,7 +123,7 @@ pub async fn delete(arguments: DeleteArguments) -> Result<()> {
 
 /// Shows the old and new offsets and, once confirmed, commits the new ones.
 pub async fn reset(arguments: ResetArguments) -> Result<()> {
-    let ResetArguments { group, topic, partition, to, dry_run, confirm, output, cluster } = arguments;
+    let ResetArguments { group, topic, partition, to, dry_run, timeout, confirm, output, cluster } = arguments;
     let mut client = cluster.clone().client();
     let before = client.patiently(async |client| snapshot(client, &group).await).await?;
     let offsets = places(&mut client, &topic, partition, to, &before).await?;
@@ -126,15 +131,18 @@ pub async fn reset(arguments: ResetArguments) -> Result<()> {
         let old_offset = before.offsets.get(&TopicPartition { topic: topic.as_str().into(), partition }).copied();
         OffsetChange { partition, offset, old_offset }
     };
-    let changes: Vec<OffsetChange> = offsets.iter().map(change).collect();
+    let mut changes: Vec<OffsetChange> = offsets.iter().map(change).collect();
     if !before.exists {
         say(format_args!("group {group} does not exist; a reset creates it"));
     }
-    if before.members > 0 {
-        let active =
-            format!("group {group} has {}: stop its consumers first", counted(before.members, "active member"));
+    let members = counted(before.members, "active member");
+    if before.members > 0 && (before.is_share || before.is_streams) {
+        let kind = if before.is_share { "share" } else { "streams" };
+        let active = format!("{kind} group {group} has {members}: stop its consumers first");
         ensure!(dry_run, active);
         say(active);
+    } else if before.members > 0 {
+        say(format_args!("group {group} has {members}: a reset takes their partitions, and then gives them back"));
     }
     let advances = changes.iter().any(|c| c.old_offset.is_some_and(|old| (0..c.offset).contains(&old)));
     let mut preview = ChangePreview::default();
@@ -156,6 +164,7 @@ pub async fn reset(arguments: ResetArguments) -> Result<()> {
     }
     // The start offset of a share group does not tell how many records it has finished.
     let unit = if before.is_share { "offset" } else { "record" };
+    let mut control = None;
     if dry_run {
         preview.lines().for_each(say);
     } else {
@@ -166,17 +175,23 @@ pub async fn reset(arguments: ResetArguments) -> Result<()> {
         confirm.ask_if(!preview.losses.is_empty(), lines, &format!("Reset the offsets of group {group}?"))?;
         if before.is_share || (!before.exists && group.starts_with(share_groups::CURSOR_PREFIX)) {
             client.patiently(async |client| set_start_offsets(client, &group, &topic, &offsets).await).await?;
-        } else {
-            client.patiently(async |client| commit(client, &group, &topic, &offsets).await).await?;
+        } else if before.members > 0
+            || !client.patiently(async |client| commit(client, &group, &topic, &offsets).await).await?
+        {
+            let operation = Operation { address: &HttpAddress::through(cluster), group: &group, timeout };
+            control = move_running(&operation, &topic, &mut changes)?;
         }
     }
-    let result = json!({
+    let mut result = json!({
         "group": group,
         "group_existed": before.exists,
         "topic": topic,
         "dry_run": dry_run,
         "partitions": changes,
     });
+    if let Some(control) = &control {
+        result = group_control::with_control(result, control);
+    }
     output.show(&result, || {
         // Scripts read the new offset from the second column.
         let mut table = table(["partition", "new offset", "old offset", "effect"]);
@@ -189,7 +204,33 @@ pub async fn reset(arguments: ResetArguments) -> Result<()> {
     if dry_run {
         say("nothing was changed");
     }
-    Ok(())
+    let Some(control) = control else { return Ok(()) };
+    let paused = if control.paused_since_ms.is_some() { " stays paused" } else { "" };
+    say(format_args!("group {group}{paused}: {}", group_control::summary(&control)));
+    group_control::verdict(&control)
+}
+
+/// Has the coordinator move the group, and updates the old offsets to the members' last commits.
+/// `None` if the members had left, so that a commit sufficed.
+fn move_running(operation: &Operation<'_>, topic: &str, changes: &mut [OffsetChange]) -> Result<Option<GroupControl>> {
+    let requested = changes.iter().map(
+        |c| json!({ "topic": topic, "partition": c.partition, "current_offset": c.old_offset, "new_offset": c.offset }),
+    );
+    let mut request = json!({ "changes": requested.collect::<Vec<_>>() });
+    // An older node refuses the field, where it should say that the consumers must stop.
+    if let Some(timeout_ms) = operation.timeout.timeout_ms {
+        request["timeout_ms"] = json!(timeout_ms);
+    }
+    let Some(started) = Typed::<Option<GroupControl>>::parse(operation.post("reset", &request)?)?.body else {
+        return Ok(None);
+    };
+    let control = operation.follow_move(started)?;
+    for moved in &control.offsets {
+        if let Ok(index) = changes.binary_search_by_key(&moved.partition, |change| change.partition) {
+            changes[index].old_offset = moved.old_offset;
+        }
+    }
+    Ok(Some(control))
 }
 
 async fn find_coordinator(client: &mut KafkaClient, group: &str) -> Result<i32> {
@@ -216,13 +257,21 @@ async fn snapshot(client: &mut KafkaClient, group: &str) -> Result<GroupSnapshot
             share_groups::described(cluster.send_to_node(coordinator, &request, share_groups::WITHOUT_LAG).await?)?;
         let topics = share_groups::topics(&offsets);
         let offsets = share_groups::start_offsets(offsets)?;
-        return Ok(GroupSnapshot { exists: true, members: members.unwrap_or(0), topics, is_share: true, offsets });
+        return Ok(GroupSnapshot {
+            exists: true,
+            members: members.unwrap_or(0),
+            topics,
+            is_share: true,
+            is_streams: false,
+            offsets,
+        });
     }
     let request = groups::fetch_offsets(group);
     let offsets =
         groups::committed(cluster.send_to_node(coordinator, &request, groups::NAMED_TOPICS_VERSION_MAX).await?)?;
     let exists = members.is_some() || !offsets.is_empty();
-    Ok(GroupSnapshot { exists, members: members.unwrap_or(0), offsets, ..Default::default() })
+    let is_streams = described.iter().any(|group| group.group_type == GroupType::Streams);
+    Ok(GroupSnapshot { exists, members: members.unwrap_or(0), is_streams, offsets, ..Default::default() })
 }
 
 /// The state of a share group. Fails if the group exists and is not a share group.
@@ -300,9 +349,14 @@ async fn add_places(
     Ok(())
 }
 
-async fn commit(client: &mut KafkaClient, group: &str, topic: &str, offsets: &[(i32, i64)]) -> Result<()> {
+/// Returns false if only the coordinator can move the group: a member has joined, or an earlier move
+/// still guards the offsets.
+async fn commit(client: &mut KafkaClient, group: &str, topic: &str, offsets: &[(i32, i64)]) -> Result<bool> {
     let request = offset_reset::commit(group, topic, offsets);
     let coordinator = find_coordinator(client, group).await?;
     let response = client.cluster().send_to_node(coordinator, &request, groups::NAMED_TOPICS_VERSION_MAX).await?;
-    offset_reset::committed(&response).with_context(|| format!("topic {topic}"))
+    match offset_reset::committed(&response) {
+        Err(error) if error.kafka() == Some(ErrorCode::UnknownMemberId) => Ok(false),
+        result => result.map(|()| true).with_context(|| format!("topic {topic}")),
+    }
 }

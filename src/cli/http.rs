@@ -134,6 +134,14 @@ impl HttpAddress {
         Self { security: cluster.properties.security.clone(), target: Target::Bootstrap(cluster, OnceLock::new()) }
     }
 
+    /// The same cluster, whose next request finds a node again.
+    pub fn undiscovered(self) -> Self {
+        match self.target {
+            Target::Bootstrap(cluster, _) => Self::through(cluster),
+            _ => self,
+        }
+    }
+
     /// The same node, reached through `tunnel`. `port` takes the requests that the broker does not
     /// serve there, and must have the same URL.
     pub fn tunneled(&self, tunnel: Tunnel, port: Option<Arc<HttpPort>>) -> Self {

@@ -26,6 +26,7 @@ mod ephemeral;
 mod events;
 mod exit;
 mod group;
+mod group_control;
 mod group_offsets;
 mod health;
 mod http;

@@ -3,6 +3,7 @@
 //! Each type has its own API, which returns GROUP_ID_NOT_FOUND for a group of another type.
 
 use super::{ClientError, Connections, check};
+use rookery_base::text::GROUP_IS_PAUSED;
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::data::ConsumerProtocolAssignment;
@@ -20,6 +21,8 @@ pub const CONSUMER_PROTOCOL: &str = "consumer";
 pub const STREAMS_PROTOCOL: &str = "streams";
 /// The protocol type of share groups.
 pub const SHARE_PROTOCOL: &str = "share";
+/// The state of a group that `rookery group pause` has paused, whatever its members are doing.
+pub const PAUSED_STATE: &str = "Paused";
 /// `MemberType` of a classic member in ConsumerGroupDescribe.
 const CLASSIC_MEMBER: i8 = 0;
 
@@ -67,7 +70,10 @@ impl Connections {
                 Err(ClientError::Invalid(_)) if group_type != GroupType::Classic => break,
                 groups => groups?,
             };
-            for group in groups {
+            for mut group in groups {
+                if group.common.error_message.as_deref() == Some(GROUP_IS_PAUSED) && group.common.error_code == 0 {
+                    group.common.group_state = PAUSED_STATE.into();
+                }
                 let checked = check(group.common.error_code, group.common.error_message.as_ref());
                 let code = checked.as_ref().err().and_then(ClientError::kafka);
                 if matches!(code, Some(ErrorCode::GroupIdNotFound | ErrorCode::UnsupportedVersion))

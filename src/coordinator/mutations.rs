@@ -10,6 +10,7 @@ const SIMULATIONS: &[(&str, Simulation)] = &[
     ("streams", |seed| crate::group::simulate_streams(seed).map(drop)),
     ("offsets", |seed| crate::group::simulate_offsets(seed).map(drop)),
     ("consumers", |seed| crate::group::simulate_consumers(seed).map(drop)),
+    ("control", |seed| crate::group::simulate_control(seed).map(drop)),
 ];
 
 #[test]

@@ -55,6 +55,7 @@ pub const AUDIT: u16 = 0x600;
 pub const HISTORY: u16 = 0x700;
 pub const GROUP_SUMMARIES: u16 = 0x720;
 pub const FIRST_GROUP_SUMMARIES: u16 = 0x721;
+pub const GROUP_CONTROL: u16 = 0x730;
 pub const STALLS: u16 = 0x740;
 pub const DISK_PROBE: u16 = 0x760;
 pub const SUPPORT_REPORT: u16 = 0x770;

@@ -270,6 +270,9 @@ fn impossible() -> Vec<(&'static str, String, Value)> {
     ] {
         all.push(("POST", "/admin/v1/groups/g/reset/preview", body));
     }
+    all.push(("POST", "/admin/v1/groups/g/pause", json!({ "timeout_ms": 0 })));
+    all.push(("POST", "/admin/v1/groups/g/resume", json!({ "timeout_ms": u32::MAX })));
+    all.push(("POST", "/admin/v1/groups/g/skip", json!({ "topic": "orders", "partition": 0, "count": 0 })));
     all.push(("DELETE", "/admin/v1/groups/g?dry_run=true", json!({})));
     for changes in [json!([]), json!([{ "topic": "orders", "partition": 0, "new_offset": i64::MIN }])] {
         all.push(("POST", "/admin/v1/groups/g/reset", json!({ "changes": changes })));

@@ -85,6 +85,7 @@ mod ephemeral;
 mod exactly_once_admin;
 mod fetch_sessions;
 mod follow_key;
+mod group_control;
 mod group_lag;
 mod group_offsets;
 mod harness;

@@ -130,6 +130,8 @@ fn admin(method: &str, route: &str) -> Option<Rule> {
         ("POST", "previews") => FILTERED,
         ("GET", "groups/{group}") | ("POST", "groups/{group}/reset/preview") => AsCaller(&[Group(Describe)]),
         ("POST", "groups/{group}/reset") => AsCaller(&[Group(Read)]),
+        ("GET", "groups/{group}/control") => AsCaller(&[Group(Describe)]),
+        ("POST", "groups/{group}/pause" | "groups/{group}/resume" | "groups/{group}/skip") => AsCaller(&[Group(Read)]),
         ("DELETE", "groups/{group}") => AsCaller(&[Group(Delete)]),
         ("GET", "transactions/{transactional_id}") => AsCaller(&[Transaction(Describe)]),
         ("POST", "transactions/{transactional_id}/abort") => AsCaller(&[Transaction(Write)]),

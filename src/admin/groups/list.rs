@@ -47,7 +47,7 @@ pub struct GroupFilter {
     #[serde(rename = "type")]
     #[param(value_type = Option<String>)]
     protocol: Option<GroupProtocol>,
-    /// `STABLE`, `EMPTY`, or `REBALANCING` for every other state.
+    /// `STABLE`, `EMPTY`, `PAUSED`, or `REBALANCING` for every other state.
     #[param(value_type = Option<String>)]
     state: Option<StateClass>,
 }
@@ -67,6 +67,7 @@ enum GroupSort {
 enum StateClass {
     Stable,
     Empty,
+    Paused,
     Rebalancing,
 }
 
@@ -282,6 +283,7 @@ impl GroupFilter {
         let state = match &*group.state {
             "Stable" => StateClass::Stable,
             "Empty" => StateClass::Empty,
+            "Paused" => StateClass::Paused,
             _ => StateClass::Rebalancing,
         };
         let is_internal = protocol == GroupProtocol::Share && group.id.starts_with(CURSOR_PREFIX);

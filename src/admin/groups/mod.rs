@@ -8,10 +8,12 @@
 //! | `details` | one group's members, and its lag in each partition |
 //! | `previews` | what a deletion or a reset would lose, for `/admin/v1/previews` |
 //! | `reset` | previews and applies an offset reset |
+//! | `control` | pauses and resumes a running group, and skips its records |
 //!
 //! Lag is counted up to the high watermark. An unavailable partition leader makes the lag of its
 //! partitions unknown, and fails nothing else.
 
+mod control;
 mod details;
 mod list;
 mod previews;
@@ -49,6 +51,10 @@ pub(super) fn routes() -> OpenApiRouter<Api> {
         .routes(routes!(delete_group))
         .routes(routes!(reset: preview_offset_reset))
         .routes(routes!(reset: reset_offsets))
+        .routes(routes!(control: get_group_control))
+        .routes(routes!(control: pause_group))
+        .routes(routes!(control: resume_group))
+        .routes(routes!(control: skip_records))
 }
 
 /// The rebalance protocol: classic, KIP-848, KIP-1071 or KIP-932.
@@ -85,6 +91,12 @@ impl Group {
 
     fn is_share(&self) -> bool {
         self.described.group_type == GroupType::Share
+    }
+
+    /// Whether its members must stop before a reset. The coordinator refuses a few more kinds.
+    fn must_stop(&self) -> bool {
+        let has_members = !self.described.common.members.is_empty();
+        has_members && matches!(self.described.group_type, GroupType::Share | GroupType::Streams)
     }
 
     async fn committed(&self, caller: &Caller) -> Result<BTreeMap<TopicPartition, i64>, ClientError> {

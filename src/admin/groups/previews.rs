@@ -55,6 +55,7 @@ pub(crate) async fn preview_reset(
 ) -> Result<ChangePreview, Problem> {
     caller.authorize(Action::topic(Describe, topic))?;
     let (group, mut preview) = begin(caller, id).await?;
+    preview.obstacles.retain(|_| group.must_stop());
     let image = caller.image();
     let topic = named::topic(&image, topic)?;
     let mut targets = BTreeMap::new();

@@ -4,25 +4,29 @@
 //!
 //! 1. A preview changes nothing.
 //! 2. A reset commits exactly the offsets in its body. It never evaluates `latest` or a time again.
-//! 3. It commits nothing unless the caller may read every topic, the group has no members, every
-//!    current offset is the previewed one, and every new offset is in its log. The coordinator
-//!    checks the members again. Kafka has no conditional commit, so a commit that arrives between
-//!    these checks and the reset is overwritten.
-//! 4. It is recorded in the audit log with the old and the new offsets, or refused.
+//! 3. It commits nothing unless the caller may read every topic and every new offset is in its log.
+//! 4. In a group without members, every current offset must be the previewed one. Kafka has no
+//!    conditional commit, so a commit that arrives between this check and the reset is overwritten.
+//! 5. The offsets of a running group change all the time, and its coordinator moves it (`control`).
+//! 6. It is recorded in the audit log with the old and the new offsets, or refused.
 
 use super::list::progress_of;
-use super::{Group, PARTITION_BYTES};
+use super::{Group, PARTITION_BYTES, control};
 use crate::extract::{JsonBody, NoQuery, Path};
 use crate::positions::{PartialOffsets, partial_offsets};
 use crate::{Api, Caller, Problem, named};
 use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
+use axum::response::{IntoResponse, Response};
+use futures_util::future::BoxFuture;
+use rookery_api::GroupControl;
 use rookery_client::groups::NAMED_TOPICS_VERSION_MAX;
 use rookery_client::offset_reset::{self, ResetInput, ResetTarget};
 use rookery_client::retry::Repeat;
 use rookery_client::share_groups::{self, WITHOUT_LAG};
 use rookery_client::{ClientError, EARLIEST, LATEST};
+use rookery_coordinator::group::control::{ControlAction, OffsetMove};
 use rookery_coordinator::group::summary::PartitionProgress;
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::{AlterShareGroupOffsetsRequest, OffsetCommitRequest};
@@ -63,7 +67,7 @@ enum ResetStrategy {
 /// What a reset would do.
 #[derive(Default, Serialize, ToSchema)]
 pub struct ResetPreview {
-    /// The number of members. They must stop before the reset.
+    /// The number of members. Those of a share, streams or Connect group must stop first.
     members: usize,
     /// Send these to `reset`.
     pub(super) changes: Vec<OffsetChange>,
@@ -102,6 +106,8 @@ pub(super) struct ResetError {
 pub struct ResetRequest {
     /// The `changes` of a preview, or some of them.
     changes: Vec<OffsetChange>,
+    /// For a running group, as for a pause.
+    timeout_ms: Option<u32>,
 }
 
 type Offsets = BTreeMap<TopicPartition, i64>;
@@ -157,22 +163,26 @@ pub(super) async fn plan(
 
 /// Apply a previewed offset reset
 ///
-/// Also needs Read on each topic. Returns 409 and changes nothing if the group has members, if its
-/// offsets have changed since the preview, or if a new offset is outside the log. A share group
-/// loses its acknowledgements and delivery counts in these partitions.
+/// Also needs Read on each topic. Returns 409 and changes nothing if a new offset is outside the
+/// log, if the offsets of a group without members have changed since the preview, or if a share,
+/// streams or Connect group has members. A share group loses its acknowledgements and delivery
+/// counts in these partitions.
 #[utoipa::path(
     post,
     path = "/admin/v1/groups/{group}/reset",
     request_body = ResetRequest,
-    responses((status = 204, description = "The offsets are committed"))
+    responses(
+        (status = 202, description = "The group is running, and is being moved", body = GroupControl),
+        (status = 204, description = "The offsets are committed")
+    )
 )]
 pub async fn reset_offsets(
     State(api): State<Api>,
     caller: Caller,
     id: Result<Path<String>, Problem>,
     _: NoQuery,
-    JsonBody(ResetRequest { mut changes }): JsonBody<ResetRequest>,
-) -> Result<StatusCode, Problem> {
+    JsonBody(ResetRequest { mut changes, timeout_ms }): JsonBody<ResetRequest>,
+) -> Result<Response, Problem> {
     let image = caller.image();
     let mut selected = BTreeSet::new();
     for change in &changes {
@@ -186,20 +196,52 @@ pub async fn reset_offsets(
         return Err(Problem::bad_request("changes: expected at least one partition"));
     }
     let group = Group::find(&caller, id).await?;
-    if !group.described.common.members.is_empty() {
+    if group.must_stop() {
         return Err(has_members(&group));
     }
+    let is_running = !group.described.common.members.is_empty();
     let _memory = api.memory.take(selected.len() * PARTITION_BYTES)?;
     let logs = Logs::read(&caller, &selected, None).await;
     let current = current_offsets(&caller, &group).await?;
-    for change in &changes {
-        change.check(logs.input(&change.id(), &current)?)?;
+    for change in &mut changes {
+        let now = logs.input(&change.id(), &current)?;
+        if is_running {
+            change.current_offset = now.current;
+        }
+        change.check(now)?;
     }
     changes.sort_by_cached_key(OffsetChange::id);
-    match commit_audited(&caller, &group, &changes).await {
-        Err(problem) if problem.is(ErrorCode::UnknownMemberId) => Err(has_members(&group)),
-        result => result.map(|()| StatusCode::NO_CONTENT),
+    let applied = apply(&caller, &group, &changes, timeout_ms);
+    Ok(match audited(&caller, &group, "ResetOffsets", audit_details(&changes), Box::pin(applied)).await? {
+        Some(control) => (StatusCode::ACCEPTED, Json(control)).into_response(),
+        None => StatusCode::NO_CONTENT.into_response(),
+    })
+}
+
+/// Commits the offsets of a group without members, or has the coordinator move a running one.
+async fn apply(
+    caller: &Caller,
+    group: &Group,
+    changes: &[OffsetChange],
+    timeout_ms: Option<u32>,
+) -> Result<Option<GroupControl>, Problem> {
+    if group.described.common.members.is_empty() {
+        // After an unknown outcome, consumers may have continued, and the checks no longer hold.
+        match caller.kafka().retry(Repeat::IfNotApplied, None, &|| Box::pin(commit(caller, group, changes))).await {
+            // A member has joined, or the offsets are still guarded after an earlier move.
+            Err(error) if error.kafka() == Some(ErrorCode::UnknownMemberId) => {}
+            result => return Ok(result.map(|()| None)?),
+        }
     }
+    let image = caller.image();
+    let mut moves = Vec::new();
+    for change in changes {
+        let topic = named::topic(&image, &change.topic)?;
+        let (partition, offset) = (change.partition, change.new_offset);
+        moves.push(OffsetMove { topic: topic.name.clone(), topic_id: topic.id, partition, offset, expected: None });
+    }
+    let operation = control::operation(ControlAction::Move(moves), timeout_ms)?;
+    control::send(caller, &group.id, Some(operation)).await.map(Some)
 }
 
 impl ResetPreviewRequest {
@@ -321,16 +363,30 @@ pub(super) async fn current_offsets(caller: &Caller, group: &Group) -> Result<Of
     group.committed(caller).await
 }
 
-/// Commits the offsets and audits them, because the broker's entry for OffsetCommit lacks the old
-/// offsets. `changes` are sorted.
-async fn commit_audited(caller: &Caller, group: &Group, changes: &[OffsetChange]) -> Result<(), Problem> {
+/// The old and the new offsets, which the broker's entry for OffsetCommit lacks. `changes` are
+/// sorted.
+fn audit_details(changes: &[OffsetChange]) -> Vec<String> {
+    let parts = by_topic(changes).flat_map(|of_topic| of_topic.chunks(AUDITED_TOGETHER));
+    let detail = |part: &[OffsetChange]| {
+        let offsets = part.iter().map(|c| format!("{}={}->{}", c.partition, shown(c.current_offset), c.new_offset));
+        format!("topic={} {}", part[0].topic, offsets.collect::<Vec<_>>().join(" "))
+    };
+    parts.map(detail).collect()
+}
+
+/// Runs `change` after an audit entry for each of `details` has begun.
+pub(super) async fn audited<T>(
+    caller: &Caller,
+    group: &Group,
+    operation: &'static str,
+    details: Vec<String>,
+    change: BoxFuture<'_, Result<T, Problem>>,
+) -> Result<T, Problem> {
     let resource = format!("Group:{}", group.id);
     let mut entries = Vec::new();
-    for part in by_topic(changes).flat_map(|of_topic| of_topic.chunks(AUDITED_TOGETHER)) {
-        let offsets = part.iter().map(|c| format!("{}={}->{}", c.partition, shown(c.current_offset), c.new_offset));
-        let detail = format!("topic={} {}", part[0].topic, offsets.collect::<Vec<_>>().join(" "));
+    for detail in &details {
         let items = [(resource.as_str(), detail.as_str())];
-        match caller.security()?.audit.begin_changes(caller.identity().actor(), "ResetOffsets", items) {
+        match caller.security()?.audit.begin_changes(caller.identity().actor(), operation, items) {
             Ok(entry) => entries.push(entry),
             Err(error) => {
                 entries.into_iter().for_each(|entry| entry.finish(Some(&error.to_string())));
@@ -338,9 +394,7 @@ async fn commit_audited(caller: &Caller, group: &Group, changes: &[OffsetChange]
             }
         }
     }
-    // After an unknown outcome, consumers may have continued, and the checks no longer hold.
-    let result = caller.kafka().retry(Repeat::IfNotApplied, None, &|| Box::pin(commit(caller, group, changes))).await;
-    let result = result.map_err(Problem::from);
+    let result = change.await;
     let failure = result.as_ref().err();
     // After a server error, such as a timeout, the outcome stays unknown.
     if failure.is_none_or(|problem| problem.status < 500) {

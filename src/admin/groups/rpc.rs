@@ -111,7 +111,7 @@ impl GroupSummaries {
         FirstGroups { encoded: encode(&first.map(|(groups, _)| groups)), omitted }
     }
 
-    fn coordinator(&self) -> Result<Arc<GroupCoordinator<ReplicaLog>>, String> {
+    pub(super) fn coordinator(&self) -> Result<Arc<GroupCoordinator<ReplicaLog>>, String> {
         self.coordinator.get().and_then(Weak::upgrade).ok_or_else(|| format!("broker {} is not serving", self.node))
     }
 

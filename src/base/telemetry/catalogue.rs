@@ -133,6 +133,7 @@ pub const METRICS: &[Metric] = &[
     metric("rookery_gossip_unsent_datagrams_total", Counter, "", "gossip datagrams that could not be sent"),
     metric("rookery_group_lag_omitted", Gauge, "", "pairs of a group and a topic for which this coordinator has no exact rookery_group_lag_seconds: the lag of a partition is unknown, or they exceed its limits"),
     metric("rookery_group_lag_seconds", Gauge, "group,topic", "how long a consumer group's oldest unread record in a topic has waited; 0 if it has none, absent if unknown or if the running group has left the topic; each coordinator reports its 10,000 largest"),
+    metric("rookery_group_paused", Gauge, "group", "1 for a group that `rookery group pause` has paused, otherwise absent; each coordinator reports up to 10,000"),
     metric("rookery_memory_spent_total", Counter, "part", "allocations that waited or were rejected because their share of memory.budget was exhausted (docs/operate/memory.md)"),
     metric("rookery_memory_state_bytes", Gauge, "kind", "estimated memory of `groups` (with members and offsets), `producers`, `transactions` and `share-partitions`"),
     metric("rookery_memory_state_limit_bytes", Gauge, "kind", "the limits group.state.max.bytes, producer.state.max.bytes, transaction.state.max.bytes and share.state.max.bytes"),

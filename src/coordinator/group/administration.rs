@@ -9,10 +9,19 @@ use bytes::Bytes;
 impl GroupShard {
     /// DescribeGroups. As in Kafka, only a classic group is found: each other type has its own API.
     pub(super) fn describe(&self, group_id: GroupId) -> DescribedGroup {
+        let is_paused = self.controls.is_paused(&group_id);
         let Some(group) = self.groups.get(&group_id) else {
             let error = Some(CoordinatorError::GroupIdNotFound);
             let (protocol_type, protocol) = ("".into(), "".into());
-            return DescribedGroup { group_id, error, state: "Dead", protocol_type, protocol, members: Vec::new() };
+            return DescribedGroup {
+                group_id,
+                error,
+                state: "Dead",
+                is_paused,
+                protocol_type,
+                protocol,
+                members: Vec::new(),
+            };
         };
         let protocol = group.protocol.clone().filter(|_| group.state == GroupState::Stable);
         let members = group.members().map(|member| DescribedMember {
@@ -26,6 +35,7 @@ impl GroupShard {
         DescribedGroup {
             group_id,
             error: None,
+            is_paused,
             state: group.state.name(),
             protocol_type: group.protocol_type.clone().unwrap_or_else(|| "".into()),
             members: members.collect(),
@@ -70,6 +80,7 @@ impl GroupShard {
             return Err(CoordinatorError::NonEmptyGroup);
         }
         self.delete_all_offsets(group_id, out);
+        self.delete_control(group_id, out);
         self.remove_group(now, group_id, out);
         Ok(())
     }

@@ -30,6 +30,7 @@ impl GroupShard {
         if !session.is_ok_and(|session| allowed.contains(&session)) {
             return Err(CoordinatorError::InvalidSessionTimeout);
         }
+        self.note_join(now, &join)?;
         let group_id = self.groups.shared_id(&join.group_id);
         if self.groups.modern(&group_id).is_some_and(|group| !group.is_empty() || !group.group_type().commits_offsets())
         {
@@ -60,15 +61,19 @@ impl GroupShard {
         Ok(())
     }
 
-    pub(super) fn sync(&mut self, now: Now, request: RequestId, sync: SyncGroupRequest, out: &mut Out) {
+    pub(super) fn sync(&mut self, now: Now, request: RequestId, mut sync: SyncGroupRequest, out: &mut Out) {
         let group_id = sync.group_id.clone();
         match self.with_consumer_group(now, &group_id, out, |group, cx| group.classic_sync(cx, &sync)) {
-            Some(Ok(response)) => out.respond_stable(request, GroupResponse::Sync(response)),
+            Some(Ok(response)) => {
+                self.note_sync(&group_id, &sync.member_id);
+                out.respond_stable(request, GroupResponse::Sync(response));
+            }
             Some(Err(error)) => out.refuse(request, error),
             // The Java client does not retry COORDINATOR_LOAD_IN_PROGRESS in a SyncGroup.
             None if !self.admit_sync(&sync) => out.refuse(request, CoordinatorError::CoordinatorNotAvailable),
             None => {
                 let image = self.image.clone();
+                let ends_hold = self.withhold_assignment(&mut sync);
                 let found = self.with_group(now, &group_id, out, |group, cx| {
                     group.note_rejoin(&image, &sync.member_id);
                     group.sync(cx, request, sync);
@@ -76,15 +81,20 @@ impl GroupShard {
                 if found.is_none() {
                     out.refuse(request, CoordinatorError::UnknownMemberId);
                 }
+                if ends_hold {
+                    self.end_hold_with_assignment(now, &group_id, out);
+                }
             }
         }
     }
 
     pub(super) fn heartbeat(&mut self, now: Now, request: RequestId, heartbeat: &HeartbeatRequest, out: &mut Out) {
         let image = self.image.clone();
+        let is_held = self.controls.is_held(&heartbeat.group_id);
+        self.note_heartbeat(&heartbeat.group_id, &heartbeat.member_id);
         let classic = self.with_group(now, &heartbeat.group_id, out, |group, cx| {
             group.heartbeat(cx, heartbeat)?;
-            group.check_assigned_topics(cx, &heartbeat.member_id, &image.topics)
+            if is_held { Ok(()) } else { group.check_assigned_topics(cx, &heartbeat.member_id, &image.topics) }
         });
         match classic.or_else(|| self.classic_heartbeat_to_consumer_group(now, heartbeat, out)) {
             Some(Ok(())) => out.respond(request, GroupResponse::Heartbeat),
@@ -100,6 +110,9 @@ impl GroupShard {
         } else {
             self.with_group(now, &group_id, out, |group, cx| group.leave(cx, members))
         };
+        for member in left.iter().flatten().filter(|member| member.error.is_none()) {
+            self.note_leave(&group_id, &member.identity.member_id);
+        }
         match left {
             Some(left) => out.respond_stable(request, GroupResponse::Leave(left)),
             None => out.refuse(request, CoordinatorError::UnknownMemberId),

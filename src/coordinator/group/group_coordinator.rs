@@ -216,6 +216,7 @@ impl<L: CoordinatorLog> GroupCoordinator<L> {
                     group_id,
                     error: Some(error),
                     state: "",
+                    is_paused: false,
                     protocol_type: "".into(),
                     protocol: "".into(),
                     members: Vec::new(),

@@ -11,6 +11,7 @@
 //! | `streams` | streams groups (KIP-1071), likewise |
 //! | `share` | share groups (KIP-932), and the durable state of their partitions |
 //! | `administration` | lists, describes and deletes groups |
+//! | `control` | pauses a running group, and moves its offsets |
 //! | `summary` | reads all groups of a shard with their offsets |
 //! | `offsets`, `offset_*` | offset commits and fetches |
 //! | `retention` | expires offsets and empty groups |
@@ -88,6 +89,7 @@ mod classic;
 mod classic_requests;
 mod config;
 mod consumer;
+pub mod control;
 mod deleted_topics;
 mod group_coordinator;
 mod group_table;
@@ -126,7 +128,7 @@ mod tests;
 pub use classic::GroupState;
 pub use config::GroupConfig;
 #[cfg(test)]
-pub(crate) use consumer::simulation::simulate_consumers;
+pub(crate) use consumer::simulation::{simulate_consumers, simulate_control};
 pub use group_coordinator::{GroupCoordinator, GroupElections, coordinator_of, partition_of};
 pub use modern::ProtocolConfigs;
 pub use modern::{GroupError, GroupType};

@@ -17,6 +17,7 @@ use rookery_protocol::error::ErrorCode;
 use rookery_raft::ids::{TopicId, TopicName};
 use rookery_raft::record::FeatureLevel;
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 type Out = Output<GroupChange, GroupResponse>;
 
@@ -26,6 +27,8 @@ pub struct FetchingMember {
     pub id: Option<MemberId>,
     /// -1 if the client is not a member.
     pub epoch: i32,
+    /// From the request header.
+    pub client_id: Arc<str>,
 }
 
 /// The response to an OffsetFetch for one group.
@@ -104,7 +107,8 @@ impl GroupShard {
             return Err(ErrorCode::CoordinatorLoadInProgress);
         }
         if self.groups.contains(&commit.group_id) {
-            return self.validate_commit(committer);
+            self.validate_commit(committer)?;
+            return self.check_guards(committer);
         }
         // The group does not exist. Only a non-member, whose generation is negative, may create it.
         match commit.generation {

@@ -4,7 +4,7 @@
 //!
 //! | group | the offset stays |
 //! |---|---|
-//! | a member subscribes to the topic, or the group is rebalancing | always |
+//! | a member subscribes to the topic, or the group is rebalancing or paused | always |
 //! | its members subscribe to other topics | for [`RESTART_GRACE_MS`] after the last rebalance |
 //! | empty | for the retention time after the last member left |
 //!
@@ -111,6 +111,9 @@ impl GroupShard {
     }
 
     fn is_expired(&self, now: Now, retention: i64, group_id: &str, topic: &str, value: &OffsetAndMetadata) -> bool {
+        if self.controls.is_held(group_id) {
+            return false;
+        }
         if now.unix_ms < value.expire_unix_ms.unwrap_or(value.commit_unix_ms.saturating_add(retention)) {
             return false;
         }
@@ -129,6 +132,6 @@ impl GroupShard {
             Some(group) => group.is_empty() && group.group_type().commits_offsets(),
             None => self.groups.is_idle(id),
         };
-        is_empty && !self.offsets.has_pending(id)
+        is_empty && !self.offsets.has_pending(id) && !self.controls.contains(id)
     }
 }

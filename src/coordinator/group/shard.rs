@@ -3,6 +3,7 @@
 
 use super::classic::{ClassicGroup, Context, GroupState};
 use super::config::GroupConfig;
+use super::control::Controls;
 use super::group_table::GroupTable;
 use super::mirrored::MirrorState;
 use super::modern::{LoadedRecords, ProtocolConfigs};
@@ -44,6 +45,7 @@ pub struct GroupShard {
     pub(super) groups: GroupTable,
     pub(super) offsets: OffsetStore,
     pub(super) mirrors: MirrorState,
+    pub(super) controls: Controls,
     pub(super) retention_pass: RetentionPass,
     pub(super) clock_guard: ClockGuard,
     /// The groups without members and offsets, as of the last report of the usage.
@@ -69,6 +71,7 @@ impl GroupShard {
             groups,
             offsets,
             mirrors: MirrorState::default(),
+            controls: Controls::default(),
             retention_pass: RetentionPass::default(),
             clock_guard: ClockGuard::default(),
             disposable: BTreeSet::new(),
@@ -112,7 +115,7 @@ impl GroupShard {
     pub(super) fn forget_if_never_used(&mut self, group_id: &GroupId) {
         let Some(group) = self.groups.get(group_id) else { return };
         let unused = group.state == GroupState::Empty && !group.persisted && group.pending_join().is_empty();
-        if unused && !self.offsets.has_entries(group_id) {
+        if unused && !self.offsets.has_entries(group_id) && !self.controls.contains(group_id) {
             self.groups.remove(group_id);
         }
     }
@@ -150,6 +153,7 @@ impl GroupShard {
             TimerKey::Store(id) => {
                 self.with_group(now, &id, out, |group, cx| group.store_timer(cx));
             }
+            TimerKey::Control(id) => self.advance_control(now, &id, out),
             TimerKey::Modern(id, timer) => {
                 self.with_any_modern(now, &id, out, |group, cx| group.timer(cx, timer));
             }
@@ -218,13 +222,14 @@ impl CoordinatorShard for GroupShard {
     }
 
     fn replay_record(&mut self, record: &CoordinatorRecord) -> Result<bool, DecodeError> {
-        Ok(self.mirrors.replay(record)? || self.loaded_records.replay(record)?)
+        Ok(self.mirrors.replay(record)? || self.controls.replay(record)? || self.loaded_records.replay(record)?)
     }
 
     fn metadata_changed(&mut self, now: Now, image: &Arc<MetadataImage>, out: &mut Out) {
         let previous = std::mem::replace(&mut self.image, image.clone());
         // Session timeouts are group configs, so the sessions start with the first image.
         if !std::mem::replace(&mut self.has_image, true) {
+            self.restart_controls(now, out);
             self.restart_modern_timers(now, out);
         }
         self.drop_offsets_of_deleted_topics(&previous, out);
@@ -310,6 +315,7 @@ impl CoordinatorShard for GroupShard {
 
     fn resumed(&mut self, now: Now, stopped: Duration, out: &mut Out) {
         self.timers.postpone(stopped);
+        self.controls.postpone(stopped);
         for id in self.groups.active_ids() {
             self.with_group(now, &id, out, |group, cx| group.resumed(cx, stopped));
         }

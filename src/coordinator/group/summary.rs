@@ -15,7 +15,7 @@ use std::sync::Arc;
 #[derive(Debug, Serialize, Deserialize)]
 pub struct GroupSummary {
     pub id: GroupId,
-    /// This and the next two fields are as in ListGroups.
+    /// This and the next two fields are as in ListGroups, but the state can also be `Paused`.
     pub group_type: Cow<'static, str>,
     pub protocol_type: Arc<str>,
     pub state: Cow<'static, str>,
@@ -133,7 +133,7 @@ impl GroupShard {
                 id: group.group_id.clone(),
                 group_type: "classic".into(),
                 protocol_type: group.protocol_type.clone().unwrap_or_default(),
-                state: group.state.name().into(),
+                state: self.controls.state_name(&group.group_id, group.state.name()).into(),
                 members: group.size(),
                 subscription: group.subscription(),
             })
@@ -145,7 +145,7 @@ impl GroupShard {
                 id: group.id().clone(),
                 group_type: group.group_type().name().into(),
                 protocol_type: group.group_type().name().into(),
-                state: group.state_name().into(),
+                state: self.controls.state_name(group.id(), group.state_name()).into(),
                 members: group.member_count(),
                 subscription: group.subscription(),
             })

@@ -11,6 +11,8 @@ pub enum TimerKey {
     Sync(GroupId),
     /// The deadline for a group's written assignment to commit.
     Store(GroupId),
+    /// The next step of a pause or of a move of offsets.
+    Control(GroupId),
     Session(GroupId, MemberId),
     Modern(GroupId, GroupTimer),
 }

@@ -281,6 +281,7 @@ pub struct DescribedGroup {
     pub error: Option<CoordinatorError>,
     /// `Empty`, `PreparingRebalance`, `CompletingRebalance`, `Stable`, `Dead`.
     pub state: &'static str,
+    pub is_paused: bool,
     /// Empty if no member has ever joined.
     pub protocol_type: Arc<str>,
     /// The chosen protocol, empty unless the group is stable.

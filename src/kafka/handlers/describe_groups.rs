@@ -4,6 +4,7 @@ use super::Handlers;
 use super::authorized_operations::ON_GROUP;
 use super::context::RequestContext;
 use super::groups::{code_of, shared, text, text_option};
+use rookery_base::text::GROUP_IS_PAUSED;
 use rookery_coordinator::CoordinatorError;
 use rookery_coordinator::group::DescribedGroup as Described;
 use rookery_protocol::codec::SmolStr;
@@ -32,9 +33,10 @@ pub async fn handle(
 fn describe(version: i16, group: Described) -> DescribedGroup {
     // GROUP_ID_NOT_FOUND needs version 6. Older versions report an unknown group as `Dead`.
     let error = group.error.filter(|e| version >= 6 || *e != CoordinatorError::GroupIdNotFound);
+    let message = error.map(|e| SmolStr::new(e.to_string())).or(group.is_paused.then(|| GROUP_IS_PAUSED.into()));
     DescribedGroup {
         error_code: error.map_or(0, code_of),
-        error_message: error.filter(|_| version >= 6).map(|e| SmolStr::new(e.to_string())),
+        error_message: message.filter(|_| version >= 6),
         group_id: text(&group.group_id),
         group_state: group.state.into(),
         protocol_type: text(&group.protocol_type),

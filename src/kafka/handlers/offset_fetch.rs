@@ -30,6 +30,7 @@ use rookery_protocol::topics::TRANSACTION_STATE_TOPIC;
 use rookery_raft::ids::{TopicId, TopicName};
 use rookery_raft::image::MetadataImage;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 /// What earlier entries of the request have selected from one group.
 #[derive(Default)]
@@ -44,6 +45,7 @@ pub async fn handle(
     request: OffsetFetchRequest,
 ) -> OffsetFetchResponse {
     let version = context.version;
+    let client_id = context.client_id();
     let image = handlers.broker.image();
     if version >= 8 {
         let mut groups = Vec::with_capacity(request.groups.len());
@@ -51,7 +53,9 @@ pub async fn handle(
         for group in &request.groups {
             let selected = by_group.entry(&group.group_id).or_default();
             if group.topics.is_some() || !std::mem::replace(&mut selected.everything, true) {
-                groups.push(fetch(handlers, &image, version, (group, selected), request.require_stable).await);
+                groups.push(
+                    fetch(handlers, &image, version, &client_id, (group, selected), request.require_stable).await,
+                );
             }
         }
         return OffsetFetchResponse { groups, ..Default::default() };
@@ -64,7 +68,9 @@ pub async fn handle(
             topics.into_iter().map(renamed).collect()
         });
     let group = OffsetFetchRequestGroup { group_id: request.group_id, topics, ..Default::default() };
-    single(fetch(handlers, &image, version, (&group, &mut Selection::default()), request.require_stable).await)
+    single(
+        fetch(handlers, &image, version, &client_id, (&group, &mut Selection::default()), request.require_stable).await,
+    )
 }
 
 /// Converts one group's result to a response of a version below 8.
@@ -90,6 +96,7 @@ async fn fetch(
     handlers: &Handlers,
     image: &MetadataImage,
     version: i16,
+    client_id: &Arc<str>,
     (group, selected): (&OffsetFetchRequestGroup, &mut Selection),
     require_stable: bool,
 ) -> OffsetFetchResponseGroup {
@@ -101,7 +108,11 @@ async fn fetch(
     }
     let request = FetchOffsets { group_id: shared(&group.group_id), topics: requested, require_stable };
     let mut response = OffsetFetchResponseGroup { group_id: group.group_id.clone(), ..Default::default() };
-    let member = FetchingMember { id: shared_option(group.member_id.as_ref()), epoch: group.member_epoch };
+    let member = FetchingMember {
+        id: shared_option(group.member_id.as_ref()),
+        epoch: group.member_epoch,
+        client_id: client_id.clone(),
+    };
     let uses_transactions = image.topics.by_name(TRANSACTION_STATE_TOPIC).is_some();
     match handlers.groups.offset_fetch(request, member, uses_transactions).await {
         Ok(offsets) => response.topics = found(image, version, offsets),

@@ -146,6 +146,19 @@ pub fn render_group_metrics(view: &View, text: &mut String) {
     lines.render(METRICS, text);
 }
 
+/// The paused groups that this broker coordinates. A shard that hangs must not block a scrape.
+pub async fn render_paused_groups(view: &View, text: &mut String) {
+    const SERIES_MAX: usize = 10_000;
+    const GROUP_ID_BYTES_MAX: usize = 512;
+    let Some(groups) = view.groups.get() else { return };
+    let paused = tokio::time::timeout(std::time::Duration::from_secs(1), groups.paused_groups()).await;
+    let mut lines = Lines::default();
+    for id in paused.iter().flatten().filter(|id| id.len() <= GROUP_ID_BYTES_MAX).take(SERIES_MAX) {
+        lines.add("rookery_group_paused", &group_labels(id), 1);
+    }
+    lines.render(METRICS, text);
+}
+
 /// The gauges of the mirrors that this node coordinates.
 pub fn render_mirror_metrics(view: &View, text: &mut String) {
     let mut lines = Lines::default();

@@ -34,6 +34,7 @@ fn services(node: &NodeContext) -> PeerServices {
         .with(Lane::Replication, kind::ENVELOPE..=kind::ENVELOPE, node.envelopes.clone())
         .with(Lane::Replication, kind::HISTORY..=kind::HISTORY, Arc::new(node.history.clone()))
         .with(Lane::Replication, kind::GROUP_SUMMARIES..=kind::FIRST_GROUP_SUMMARIES, node.group_summaries.clone())
+        .and(node.group_summaries.control_service())
         .and(voter_healing::services(node))
         .and(probe::service(metadata.clone()))
         .and(clock_monitor::service())

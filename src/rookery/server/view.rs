@@ -295,6 +295,7 @@ impl NodeView for View {
             text += &process_metrics::render_cpu_time();
             node_metrics::render_queue_metrics(self, &mut text);
             node_metrics::render_group_metrics(self, &mut text);
+            node_metrics::render_paused_groups(self, &mut text).await;
             node_metrics::render_mirror_metrics(self, &mut text);
             node_metrics::render_schema_metrics(self, &mut text);
             node_metrics::render_tiering_metrics(self, &mut text);

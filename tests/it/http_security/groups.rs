@@ -123,3 +123,24 @@ fn a_reset_commits_exactly_what_was_previewed_or_nothing() {
         });
     }
 }
+
+#[test]
+fn a_pause_and_a_skip_need_the_rights_of_a_commit_and_are_audited() {
+    let cluster = secured_node(&[]);
+    let admin = Client::admin(&cluster, 0);
+    let alice = admin.create_alice();
+    create_topic(&cluster, "hidden");
+    run(&cluster, "group reset g hidden --to 4");
+    let requests =
+        [("pause", json!({})), ("skip", json!({ "topic": "hidden", "partition": 0 })), ("resume", json!({}))];
+    let statuses = || {
+        requests.each_ref().map(|(route, body)| alice.send("POST", &format!("/admin/v1/groups/g/{route}"), body).status)
+    };
+    admin.grant(&["READ:GROUP:g"]);
+    assert_eq!(statuses(), [403; 3]);
+    admin.grant(&["READ:GROUP:g", "READ:TOPIC:hidden"]);
+    assert_eq!(statuses(), [202; 3]);
+    for entry in ["topic=hidden 0=4->5", "SkipRecords", "/pause", "/resume"] {
+        cluster.until(entry, || admin.get("/admin/v1/audit?limit=1000&kind=change").to_string().find(entry));
+    }
+}

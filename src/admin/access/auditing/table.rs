@@ -55,6 +55,8 @@ fn admin(method: &str, route: &str) -> Option<Recording> {
         ("POST", "previews") => NoChange,
         ("POST", "logout") => Logout,
         ("POST", "login/oidc/finish" | "groups/{group}/reset") => InHandler,
+        ("POST", "groups/{group}/skip") => InHandler,
+        ("POST", "groups/{group}/pause" | "groups/{group}/resume") => change(&["group", "timeout_ms"]),
         ("PUT" | "DELETE", "users/{user}") | ("POST", "quotas") | ("DELETE", "groups/{group}") => ByBroker,
         ("POST", "scrub" | "upgrade/finalize") | ("DELETE", "reassignments" | "reassignments/throttle") => change(&[]),
         ("DELETE", "users/{user}/sessions") => change(&["user"]),
@@ -158,7 +160,7 @@ pub fn resource_type(field: &str) -> Option<&'static str> {
         "topic" => Some("Topic"),
         "broker" | "node_id" => Some("Node"),
         "mirror" | "name" => Some("Mirror"),
-        "share_group_id" => Some("Group"),
+        "share_group_id" | "group" => Some("Group"),
         "transactional_id" => Some("TransactionalId"),
         _ => None,
     }

@@ -7,6 +7,7 @@ use crate::group::modern::{GroupError, ModernGroup};
 use crate::group::types::GroupId;
 use crate::group::{GroupCoordinator, GroupShard};
 use crate::{Access, CoordinatorLog};
+use rookery_base::text::GROUP_IS_PAUSED;
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::consumer_group_describe::{Assignment, DescribedGroup, Member, TopicPartitions};
@@ -51,6 +52,7 @@ impl GroupShard {
         let assignor = group.assignor(self.protocol_configs.broker_text(&self.image, Assignor::SETTING));
         Ok(DescribedGroup {
             group_id: id.into(),
+            error_message: self.controls.is_paused(id).then(|| GROUP_IS_PAUSED.into()),
             group_state: group.state_name().into(),
             group_epoch: group.epoch,
             assignment_epoch: group.assignment_epoch,

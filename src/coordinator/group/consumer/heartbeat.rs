@@ -79,7 +79,14 @@ impl GroupShard {
         let handle = |group: &mut ConsumerGroup, cx: &mut GroupContext<'_>| group.heartbeat(cx, &heartbeat);
         if heartbeat.epoch != 0 {
             self.check_not_moved(id)?;
-            self.with_modern(now, id, out, handle)
+            let response = self.with_modern(now, id, out, handle)?;
+            if heartbeat.epoch < 0 {
+                self.note_leave(id, &heartbeat.member_id);
+            } else if heartbeat.owned.is_some() && self.end_hold_after(now, id, &heartbeat.member_id, out) {
+                // Handled like a retry, the heartbeat gets the new assignment an interval earlier.
+                return self.with_modern(now, id, out, handle);
+            }
+            Ok(response)
         } else if self.groups.get(id).is_some_and(|classic| classic.state != GroupState::Empty) {
             self.upgrade(now, &heartbeat, out)
         } else {

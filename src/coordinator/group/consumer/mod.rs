@@ -12,6 +12,7 @@
 //! | `group` | adds, reconciles and removes members; timers; commit validation |
 //! | `member`, `roster` | the members, with indexes and memory counts |
 //! | `target`, `assignor` | when and how the target assignment is computed |
+//! | `hold` | the empty target of a group that is paused, or whose offsets are being moved |
 //! | `pattern` | subscriptions by regular expression |
 //! | `classic_members`, `migration` | members of the classic protocol; conversions both ways |
 //! | `records` | Kafka's record types 3, 5 to 8, and 16 |
@@ -57,6 +58,7 @@ mod delivery;
 mod describe;
 mod group;
 mod heartbeat;
+mod hold;
 mod member;
 mod migration;
 mod pattern;
@@ -72,4 +74,5 @@ pub(super) mod simulation;
 #[cfg(test)]
 mod tests;
 
+pub(super) use group::ConsumerGroup;
 pub(super) use records::KIND;

@@ -45,6 +45,9 @@ impl ConsumerGroup {
     }
 
     fn assign(&mut self, cx: &mut GroupContext<'_>) {
+        if cx.is_held {
+            return self.assign_nothing(cx);
+        }
         let members = self.roster.members().len();
         let computation =
             self.progress.start_assignment(cx, "consumer.assignment.interval.ms", members, self.roster.topics());
@@ -89,6 +92,10 @@ impl ConsumerGroup {
     }
 
     fn install(&mut self, cx: &mut GroupContext<'_>, target: Target) {
+        if target.epoch <= self.assignment_epoch {
+            // A hold has overtaken the computation.
+            return self.progress.assigned(cx);
+        }
         let mut by_member = BTreeMap::new();
         for (subscriber, partitions) in target.members {
             // A static member may have returned under a new id, which starts no new epoch.

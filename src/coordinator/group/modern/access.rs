@@ -83,6 +83,9 @@ impl GroupShard {
         event: impl FnOnce(&mut G, &mut GroupContext<'_>) -> Result<R, GroupError>,
     ) -> Result<R, GroupError> {
         let id = group.id().clone();
+        if self.controls.is_held(&id) && group.group_type() != GroupType::Consumer {
+            return Err(GroupError::new(ErrorCode::CoordinatorLoadInProgress, "The group is paused."));
+        }
         let alive = Arc::new(());
         let (groups, mut cx) = self.context(now, id.clone(), Arc::downgrade(&alive), out);
         cx.new_group_bytes = (!groups.contains(&id)).then(|| GroupTable::empty_group_bytes(&id) + group.memory_bytes());
@@ -118,6 +121,7 @@ impl GroupShard {
     ) -> (&'a mut GroupTable, GroupContext<'a>) {
         let context = GroupContext {
             record_bytes_max: self.record_bytes_max(&group_id),
+            is_held: self.controls.is_held(&group_id),
             now,
             image: &self.image,
             random: &mut self.random,

@@ -34,6 +34,8 @@ pub(in crate::group) struct GroupContext<'a> {
     pub out: &'a mut ShardOutput<GroupShard>,
     /// The largest value that a client may make the group write, in bytes.
     pub record_bytes_max: usize,
+    /// Whether the members must get no partitions (`control/mod.rs`).
+    pub is_held: bool,
     pub(super) group_id: GroupId,
     /// Dangles once the group is removed, even if another one takes its id.
     pub(super) alive: Weak<()>,

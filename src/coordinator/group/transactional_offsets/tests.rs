@@ -74,8 +74,10 @@ impl Fixture {
     async fn fetch(&self, require_stable: bool) -> Result<i64, ErrorCode> {
         let topics = Some(vec![FetchTopic { name: "t".into(), topic_id: TopicId::NONE, partitions: vec![0] }]);
         let request = OffsetFetchRequest { group_id: "g".into(), topics, require_stable };
-        let found =
-            self.groups.offset_fetch(request, FetchingMember { id: None, epoch: -1 }, self.uses_transactions).await?;
+        let found = self
+            .groups
+            .offset_fetch(request, FetchingMember { id: None, epoch: -1, client_id: "".into() }, self.uses_transactions)
+            .await?;
         if found.unstable.is_empty() { Ok(found.topics[0].partitions[0].offset) } else { UNSTABLE }
     }
 }
@@ -244,7 +246,8 @@ async fn after_a_failover_only_offsets_above_the_high_watermark_are_withheld() {
         let topics =
             topic.map(|name| vec![FetchTopic { name: name.into(), topic_id: TopicId::NONE, partitions: vec![0] }]);
         let request = OffsetFetchRequest { group_id: group.into(), topics, require_stable };
-        let found = f.groups.offset_fetch(request, FetchingMember { id: None, epoch: -1 }, false).await;
+        let found =
+            f.groups.offset_fetch(request, FetchingMember { id: None, epoch: -1, client_id: "".into() }, false).await;
         found.map(|found| found.topics[0].partitions[0].offset)
     };
     assert_eq!((fetch("idle", None, false).await, f.fetch(false).await), (Ok(3), WITHHELD));

@@ -48,6 +48,10 @@ pub(super) struct Client {
     pub assigned: Partitions,
     /// It sends heartbeats, but neither consumes nor revokes until it is fenced.
     pub is_hung: bool,
+    /// Where it reads. Only the simulation in `control.rs` adds positions.
+    pub positions: BTreeMap<TopicIdPartition, i64>,
+    /// Like kafka-python, it sends subscription version 0, and keeps its positions when it rejoins.
+    pub keeps_positions: bool,
     instance_id: Option<String>,
     topics: &'static [&'static str],
     uses_pattern: bool,
@@ -69,6 +73,8 @@ impl Client {
             owned: BTreeMap::new(),
             assigned: Partitions::new(),
             is_hung: false,
+            positions: BTreeMap::new(),
+            keeps_positions: false,
             instance_id: (slot == 0).then(|| "static".to_owned()),
             topics: &[],
             uses_pattern: false,
@@ -138,6 +144,7 @@ impl Client {
             },
             None if has_surplus && !self.is_hung && random.random_bool(0.5) => {
                 self.owned.retain(|partition, _| self.assigned.contains(partition));
+                self.positions.retain(|partition, _| self.assigned.contains(partition));
                 self.must_acknowledge = true;
                 self.must_resend |= self.protocol != Protocol::Consumer;
             }
@@ -160,6 +167,7 @@ impl Client {
     fn lose_partitions(&mut self) {
         self.owned.clear();
         self.assigned.clear();
+        self.positions.clear();
     }
 
     fn send_heartbeat(&mut self, fixture: &mut Fixture) {
@@ -212,14 +220,20 @@ impl Client {
             GroupRequest::Sync(bench::sync(GROUP, &joined, assign(fixture, &joined)))
         } else if std::mem::take(&mut self.must_resend) {
             if self.protocol == Protocol::Eager {
+                let kept = self.keeps_positions.then(|| self.positions.clone());
                 self.lose_partitions();
+                self.positions = kept.unwrap_or_default();
             }
             self.must_acknowledge = true;
+            let mut join = fixture.classic_join(&self.id, self.topics, &self.owned());
+            if self.keeps_positions {
+                join.protocols[0].metadata = bench::subscription(self.topics);
+            }
             GroupRequest::Join(JoinGroupRequest {
                 group_instance_id: self.instance_id.as_deref().map(Into::into),
                 requires_known_member_id: true,
                 supports_skipping_assignment: true,
-                ..fixture.classic_join(&self.id, self.topics, &self.owned())
+                ..join
             })
         } else {
             bench::beat(GROUP, self.epoch, &self.id)
@@ -242,6 +256,7 @@ impl Client {
                 self.must_acknowledge = false;
                 self.assigned = parse_assignment(&fixture.bench.image, "range", &synced.assignment).unwrap();
                 self.take_assigned();
+                self.positions.retain(|partition, _| self.owned.contains_key(partition));
             }
             Ok(_) => {}
             Err(error) => {

@@ -15,6 +15,9 @@
 //! | `liveness` | without faults, the running clients come to use all subscribed partitions |
 
 mod client;
+mod control;
+
+pub(crate) use control::simulate_control;
 
 use super::fixture::{Fixture, GROUP};
 use super::group::ConsumerGroup;
@@ -54,15 +57,7 @@ fn ensure(holds: bool, invariant: &'static str, what: impl FnOnce() -> String) -
 }
 
 pub(crate) fn simulate_consumers(seed: u64) -> Result<Seen, Violation> {
-    let mut random = StdRng::seed_from_u64(seed);
-    let mut fixture = Fixture::new(&[
-        ("group.consumer.session.timeout.ms", "10000"),
-        ("group.consumer.assignors", if random.random_bool(0.7) { "uniform" } else { "range" }),
-        // Above one second, even a small group is assigned in the background.
-        ("group.consumer.assignment.interval.ms", if random.random_bool(0.6) { "1000" } else { "1001" }),
-    ]);
-    fixture.grow("b", 3);
-    let mut world = World { fixture, random, clients: Default::default(), consumer_share: 0.0, seen: Seen::default() };
+    let mut world = World::new(seed);
     for step in 0..FAULTY_STEPS {
         if step % 125 == 0 {
             world.consumer_share = [0.0, 0.0, 0.5, 1.0][world.random.random_range(0..4)];
@@ -82,6 +77,18 @@ pub(crate) fn simulate_consumers(seed: u64) -> Result<Seen, Violation> {
 }
 
 impl World {
+    fn new(seed: u64) -> Self {
+        let mut random = StdRng::seed_from_u64(seed);
+        let mut fixture = Fixture::new(&[
+            ("group.consumer.session.timeout.ms", "10000"),
+            ("group.consumer.assignors", if random.random_bool(0.7) { "uniform" } else { "range" }),
+            // Above one second, even a small group is assigned in the background.
+            ("group.consumer.assignment.interval.ms", if random.random_bool(0.6) { "1000" } else { "1001" }),
+        ]);
+        fixture.grow("b", 3);
+        Self { fixture, random, clients: Default::default(), consumer_share: 0.0, seen: Seen::default() }
+    }
+
     fn group(&self) -> Option<&ConsumerGroup> {
         self.fixture.bench.event_loop.shard().modern(GROUP).ok()
     }
@@ -115,12 +122,14 @@ impl World {
     fn reload_shuffled(&mut self) -> Result<(), Violation> {
         self.fixture.bench.release();
         let before = self.fixture.describe();
+        // A new coordinator repeats the hold of a pause or a move, in a new epoch.
+        let is_controlled = self.fixture.bench.event_loop.shard().controls.contains(GROUP);
         if !self.fixture.bench.fail_over_shuffled(&mut self.random) {
             return Ok(());
         }
         self.seen.shuffles += 1;
         let after = self.fixture.describe();
-        ensure(before == after, "restored", || format!("{before:?} became {after:?}"))
+        ensure(before == after || is_controlled, "restored", || format!("{before:?} became {after:?}"))
     }
 
     /// The number of members of the classic and of the consumer group; at least one is 0.

@@ -1,0 +1,63 @@
+//! A consumer group during a *hold*, in which its target assignment is empty, so that it pauses or
+//! its offsets can move (`control/mod.rs`).
+
+use super::group::ConsumerGroup;
+use super::member::{Assignment, Member, STATIC_LEAVE_EPOCH};
+use crate::group::control::{GroupView, MemberView};
+use crate::group::modern::GroupContext;
+use rookery_raft::ids::TopicPartition;
+use rookery_raft::image::MetadataImage;
+use std::sync::Arc;
+
+/// Whether a static member has left. Its successor starts without a position.
+fn is_away(member: &Member) -> bool {
+    member.current.epoch == STATIC_LEAVE_EPOCH
+}
+
+impl ConsumerGroup {
+    /// Starts a new epoch, because a hold has begun or ended.
+    pub(in crate::group) fn reassign(&mut self, cx: &mut GroupContext<'_>) {
+        let away = self.roster.members().iter().filter(|(_, it)| is_away(it) && it.current.held().next().is_some());
+        for id in away.map(|(id, _)| id.clone()).collect::<Vec<_>>() {
+            self.store_current(cx, &id, Assignment { epoch: STATIC_LEAVE_EPOCH, ..Assignment::default() });
+        }
+        self.progress.needs_new_epoch = true;
+        self.advance(cx);
+    }
+
+    /// Stores the empty target at once, even for a large group. It overtakes a computation that is
+    /// still running.
+    pub(super) fn assign_nothing(&mut self, cx: &mut GroupContext<'_>) {
+        let assigned = self.roster.members().iter().filter(|(_, member)| !member.target.is_empty());
+        for id in assigned.map(|(id, _)| id.clone()).collect::<Vec<_>>() {
+            self.store_target(cx, &id, Arc::default());
+        }
+        self.store_assignment_epoch(cx, self.epoch);
+    }
+
+    pub(in crate::group) fn uses_consumer_protocol(&self, id: &str) -> bool {
+        self.roster.members().get(id).is_some_and(|member| member.metadata.classic.is_none())
+    }
+
+    /// The group without the static members that are away.
+    pub(in crate::group) fn view(&self, image: &MetadataImage) -> GroupView {
+        let present = || self.roster.members().iter().filter(|(_, member)| !is_away(member));
+        let members = present().map(|(id, Member { metadata, current, .. })| {
+            let assigned = current.assigned.keys().filter_map(|it| {
+                Some(TopicPartition { topic: image.topics.by_id(it.topic_id)?.name.clone(), partition: it.partition })
+            });
+            let view = MemberView {
+                instance_id: metadata.instance_id.clone(),
+                client_id: metadata.client_id.clone(),
+                client_host: metadata.client_host.clone(),
+                assigned: assigned.collect(),
+                has_revoked: metadata.classic.is_none() && current.held().next().is_none(),
+                is_waiting: false,
+                joining: None,
+            };
+            (id.clone(), view)
+        });
+        let is_settled = present().all(|(_, member)| member.current.is_reconciled_to(self.epoch));
+        GroupView { members: members.collect(), is_recorded: true, is_settled }
+    }
+}

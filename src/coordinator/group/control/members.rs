@@ -1,0 +1,290 @@
+//! What the requests of a group's members show during a hold (in which they get empty assignments)
+//! and after it.
+//!
+//! | member | has released its partitions when |
+//! |---|---|
+//! | of the consumer protocol | it has confirmed their revocation |
+//! | classic, subscription version 1 or later | its JoinGroup lists no owned partition (KIP-429) |
+//! | classic, version 0 | it sends a heartbeat after it was sent an empty assignment |
+//! | any | it leaves, or it has joined during the hold |
+//!
+//! The JoinGroup of version 0 is no evidence: kafka-python 3 keeps its position in a partition that
+//! an eager rebalance gives back to it.
+
+use super::{Control, MemberProgress, MemberReport};
+use crate::group::GroupShard;
+use crate::group::classic::{CONSUMER, ClassicGroup, GroupState};
+use crate::group::consumer::ConsumerGroup;
+use crate::group::offset_rules::Committer;
+use crate::group::timer_key::TimerKey;
+use crate::group::types::{FetchTopic, GroupId, JoinGroupRequest, JoinProtocol, MemberId, SyncGroupRequest};
+use crate::{CoordinatorError, Now};
+use bytes::{Buf, Bytes};
+use rookery_base::planted::planted;
+use rookery_protocol::error::ErrorCode;
+use rookery_protocol::messages::Message;
+use rookery_protocol::messages::data::{ConsumerProtocolAssignment, ConsumerProtocolSubscription};
+use rookery_raft::ids::TopicPartition;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The assignors of Kafka Streams and Faust. They repeat the partitions in their own data, and fail
+/// if the two differ.
+const TASK_ASSIGNORS: [&str; 2] = ["stream", "faust"];
+
+/// A member that may still use the partitions that it had when the hold began.
+#[derive(Debug)]
+pub(super) struct Holder {
+    pub instance_id: Option<Arc<str>>,
+    /// When it last took a step, or waited for the other members.
+    pub active_at: Duration,
+    /// The empty assignments that it was sent.
+    pub rounds: u8,
+    stage: ClassicStage,
+    /// Whether its last JoinGroup listed owned partitions.
+    lists_partitions: bool,
+}
+
+/// How far a member of the classic protocol is.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum ClassicStage {
+    Assigned,
+    Joined,
+    Emptied,
+}
+
+/// A classic or consumer group at one moment.
+#[derive(Default)]
+pub(in crate::group) struct GroupView {
+    pub members: BTreeMap<MemberId, MemberView>,
+    /// Whether the log has exactly these members.
+    pub is_recorded: bool,
+    /// Whether every member was sent its current assignment.
+    pub is_settled: bool,
+}
+
+pub(in crate::group) struct MemberView {
+    pub instance_id: Option<Arc<str>>,
+    pub client_id: Arc<str>,
+    pub client_host: Arc<str>,
+    pub assigned: Vec<TopicPartition>,
+    /// Whether its heartbeats confirm that it holds no partition (KIP-848).
+    pub has_revoked: bool,
+    /// Whether its request waits for the other members.
+    pub is_waiting: bool,
+    /// The protocols of its JoinGroup, while that waits.
+    pub joining: Option<Vec<JoinProtocol>>,
+}
+
+impl MemberView {
+    pub(super) fn report(&self, member_id: &MemberId, progress: MemberProgress) -> MemberReport {
+        let (client_id, client_host) = (self.client_id.clone(), self.client_host.clone());
+        MemberReport { member_id: member_id.clone(), client_id, client_host, progress }
+    }
+}
+
+impl Holder {
+    pub fn new(member: &MemberView, now: Now) -> Self {
+        Self {
+            instance_id: member.instance_id.clone(),
+            active_at: now.monotonic,
+            rounds: 0,
+            stage: ClassicStage::Assigned,
+            lists_partitions: false,
+        }
+    }
+
+    /// Notes that the response to its SyncGroup, which has no partitions, was sent.
+    pub fn emptied(&mut self) {
+        if self.stage == ClassicStage::Joined {
+            self.stage = ClassicStage::Emptied;
+            self.rounds = self.rounds.saturating_add(1);
+        }
+    }
+}
+
+impl Control {
+    /// Applies the JoinGroup of a member.
+    pub(super) fn joined(&mut self, now: Now, member_id: &str, protocols: &[JoinProtocol]) {
+        let Some(holder) = self.holders.get_mut(member_id) else { return };
+        let lists: Vec<_> = protocols.iter().map(|protocol| lists_partitions(&protocol.metadata)).collect();
+        holder.stage = ClassicStage::Joined;
+        holder.active_at = now.monotonic;
+        holder.lists_partitions = lists.contains(&Some(true));
+        if !holder.lists_partitions && (lists.contains(&Some(false)) || planted!(TrustEagerRejoin)) {
+            self.end_holder(member_id, MemberProgress::Released);
+        }
+    }
+
+    pub(super) fn end_holder(&mut self, member_id: &str, progress: MemberProgress) {
+        if self.holders.remove(member_id).is_some()
+            && let Some(report) = self.members.get_mut(member_id)
+        {
+            report.progress = progress;
+            self.removed += u32::from(progress == MemberProgress::Removed);
+        }
+    }
+}
+
+/// Whether a subscription lists owned partitions; `None` if its version cannot.
+fn lists_partitions(subscription: &Bytes) -> Option<bool> {
+    subscription.clone().try_get_i16().ok().filter(|version| *version >= 1)?;
+    let owned = ConsumerProtocolSubscription::from_bytes(subscription.clone()).ok()?.owned_partitions;
+    Some(owned.iter().any(|topic| !topic.partitions.is_empty()))
+}
+
+/// Whether a classic member accepts an assignment from which the partitions were removed.
+pub(super) fn is_controllable(protocol_type: &str, protocols: &[JoinProtocol]) -> bool {
+    protocol_type == CONSUMER && !protocols.iter().any(|protocol| TASK_ASSIGNORS.contains(&&*protocol.name))
+}
+
+/// An assignment without its partitions. The assignor's own data stays.
+fn without_partitions(assignment: Option<&Bytes>) -> Bytes {
+    let mut assignment = assignment.cloned().unwrap_or_default();
+    let user_data = ConsumerProtocolAssignment::from_bytes(assignment.clone()).ok().and_then(|it| it.user_data);
+    let version = assignment.try_get_i16().unwrap_or(0).clamp(0, *ConsumerProtocolAssignment::VERSIONS.end());
+    let empty = ConsumerProtocolAssignment { assigned_partitions: Vec::new(), user_data };
+    empty.to_bytes(version).expect("the data came in the same format")
+}
+
+fn classic_view(group: &ClassicGroup) -> GroupView {
+    let members = group.members().map(|member| {
+        // In CompletingRebalance, this is still the assignment of the previous generation.
+        let assignment = ConsumerProtocolAssignment::from_bytes(member.assignment.clone()).ok();
+        let assignment = assignment.filter(|_| group.state != GroupState::CompletingRebalance);
+        let mut assigned = Vec::new();
+        for it in assignment.into_iter().flat_map(|it| it.assigned_partitions) {
+            let topic = Arc::<str>::from(&*it.topic);
+            assigned.extend(it.partitions.iter().map(|&partition| TopicPartition { topic: topic.clone(), partition }));
+        }
+        let view = MemberView {
+            instance_id: member.group_instance_id.clone(),
+            client_id: member.client_id.clone(),
+            client_host: member.client_host.clone(),
+            assigned,
+            has_revoked: false,
+            is_waiting: member.awaiting_join.is_some() || member.awaiting_sync.is_some(),
+            joining: member.awaiting_join.map(|_| member.protocols.clone()),
+        };
+        (member.member_id.clone(), view)
+    });
+    let is_at_rest = matches!(group.state, GroupState::Empty | GroupState::Stable);
+    GroupView {
+        members: members.collect(),
+        is_recorded: is_at_rest || group.storing,
+        is_settled: is_at_rest && group.pending_sync.is_empty(),
+    }
+}
+
+impl GroupShard {
+    pub(super) fn view(&self, id: &str) -> GroupView {
+        match self.modern::<ConsumerGroup>(id) {
+            Ok(group) => group.view(&self.image),
+            Err(_) => self.groups.get(id).map(|group| classic_view(&group)).unwrap_or_default(),
+        }
+    }
+
+    /// Applies a JoinGroup. A member that cannot take part in a hold must wait for its end.
+    pub(in crate::group) fn note_join(&mut self, now: Now, join: &JoinGroupRequest) -> Result<(), CoordinatorError> {
+        let Some(control) = self.controls.0.get_mut(&join.group_id).filter(|it| it.is_held) else { return Ok(()) };
+        if !is_controllable(&join.protocol_type, &join.protocols) {
+            return Err(CoordinatorError::CoordinatorLoadInProgress);
+        }
+        control.joined(now, &join.member_id, &join.protocols);
+        Ok(())
+    }
+
+    /// Removes the partitions from the leader's SyncGroup during a hold. If nothing else prevents
+    /// its end, they stay, which saves a generation. It then returns true, and the caller must call
+    /// [`Self::end_hold_with_assignment`] in the same event.
+    pub(in crate::group) fn withhold_assignment(&self, sync: &mut SyncGroupRequest) -> bool {
+        let Some(control) = self.controls.0.get(&sync.group_id).filter(|it| it.is_held) else { return false };
+        let Some(group) = self.groups.get(&sync.group_id) else { return false };
+        if group.state != GroupState::CompletingRebalance || group.storing || !group.is_leader(&sync.member_id) {
+            return false;
+        }
+        if control.paused_unix_ms.is_none() && control.holders.is_empty() {
+            return true;
+        }
+        let assignments: BTreeMap<_, _> = std::mem::take(&mut sync.assignments).into_iter().collect();
+        let ids = group.members().map(|member| &member.member_id);
+        sync.assignments = ids.map(|id| (id.clone(), without_partitions(assignments.get(id)))).collect();
+        false
+    }
+
+    /// Applies the successful SyncGroup of a classic member of a consumer group.
+    pub(in crate::group) fn note_sync(&mut self, id: &str, member_id: &str) {
+        if let Some(holder) = self.controls.0.get_mut(id).and_then(|control| control.holders.get_mut(member_id)) {
+            holder.emptied();
+        }
+    }
+
+    /// Applies a Heartbeat. A member that lists its partitions also sends them while it revokes.
+    pub(in crate::group) fn note_heartbeat(&mut self, id: &str, member_id: &str) {
+        if let Some(control) = self.controls.0.get_mut(id)
+            && control
+                .holders
+                .get(member_id)
+                .is_some_and(|it| it.stage == ClassicStage::Emptied && !it.lists_partitions)
+        {
+            control.end_holder(member_id, MemberProgress::Released);
+        }
+    }
+
+    /// Applies the request with which a member has left.
+    pub(in crate::group) fn note_leave(&mut self, id: &str, member_id: &str) {
+        if let Some(control) = self.controls.0.get_mut(id) {
+            control.end_holder(member_id, MemberProgress::Left);
+        }
+    }
+
+    /// Applies an OffsetFetch that names `topics`: ends the guards of the partitions that the
+    /// client owns. Most versions name no member, so the client id tells a member from a monitor.
+    pub(in crate::group) fn note_fetch(&mut self, now: Now, id: &GroupId, client_id: &str, topics: &[FetchTopic]) {
+        if self.controls.0.get(id).is_none_or(|control| control.is_held || control.guards.is_empty()) {
+            return;
+        }
+        let members = self.view(id).members.into_values().filter(|member| *member.client_id == *client_id);
+        let owned: BTreeSet<_> = members.flat_map(|member| member.assigned).collect();
+        let Some(control) = self.controls.0.get_mut(id) else { return };
+        for topic in topics {
+            for &partition in &topic.partitions {
+                let key = TopicPartition { topic: topic.name.clone(), partition };
+                // Evidence: the moved offset is committed in the log, so the response has it.
+                if owned.contains(&key) && !self.offsets.is_unreplicated(id, &topic.name, partition) {
+                    control.guards.remove(&key);
+                }
+            }
+        }
+        // A fetch may not write, so the next step stores the change.
+        self.timers.schedule(TimerKey::Control(id.clone()), now.monotonic);
+    }
+
+    /// Refuses a commit that would change a guarded offset, with an error that its sender expects
+    /// of a commit that comes too late.
+    pub(in crate::group) fn check_guards(&self, committer: &Committer<'_>) -> Result<(), ErrorCode> {
+        let commit = committer.commit;
+        let Some(control) = self.controls.0.get(&commit.group_id) else { return Ok(()) };
+        let changes_guarded = commit.topics.iter().any(|topic| {
+            topic.partitions.iter().any(|it| {
+                let current = self.offsets.get(&commit.group_id, &topic.name, it.partition, true);
+                control.guards.contains_key(&TopicPartition { topic: topic.name.clone(), partition: it.partition })
+                    && current.is_some_and(|current| current.offset != it.offset)
+            })
+        });
+        if !changes_guarded || planted!(CommitUndoesMove) {
+            return Ok(());
+        }
+        let group = self.modern::<ConsumerGroup>(&commit.group_id);
+        Err(if commit.generation < 0 {
+            ErrorCode::UnknownMemberId
+        } else if committer.transactional {
+            ErrorCode::IllegalGeneration
+        } else if group.is_ok_and(|group| group.uses_consumer_protocol(&commit.member_id)) {
+            ErrorCode::StaleMemberEpoch
+        } else {
+            ErrorCode::RebalanceInProgress
+        })
+    }
+}

@@ -1,0 +1,108 @@
+//! The cases that the simulation in `consumer/simulation/control.rs` does not reach.
+
+use super::*;
+use crate::group::bench::{self, Bench};
+use crate::group::records::{GroupChange, OffsetAndMetadata};
+use crate::group::{GroupRequest, JoinGroupRequest, JoinProtocol};
+use crate::{CoordinatorError, CoordinatorShard};
+use rookery_protocol::error::ErrorCode;
+use rookery_raft::ids::TopicId;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+const TOPIC: &str = "orders";
+const SECOND: Duration = Duration::from_secs(1);
+
+fn send(b: &mut Bench, action: Option<ControlAction>) -> Result<ControlStatus, ControlError> {
+    static OPERATIONS: AtomicU64 = AtomicU64::new(1);
+    let operation = action.map(|action| ControlOperation {
+        id: OPERATIONS.fetch_add(1, Ordering::Relaxed),
+        timeout_ms: 2000,
+        action,
+    });
+    b.call(|shard, now, out| shard.control(now, ControlRequest { group_id: "g".into(), operation }, out))
+}
+
+fn move_to(offset: i64, expected: Option<i64>) -> Option<ControlAction> {
+    let moved = OffsetMove { topic: TOPIC.into(), topic_id: TopicId::NONE, partition: 0, offset, expected };
+    Some(ControlAction::Move(vec![moved]))
+}
+
+fn commit_without_generation(b: &mut Bench, offset: i64) -> Result<(), ErrorCode> {
+    b.commit_offsets(bench::commit("g", -1, "", TOPIC, offset)).map(drop)
+}
+
+#[test]
+fn a_stuck_member_is_removed_and_cannot_undo_the_move_even_after_a_failover() {
+    let b = &mut Bench::new();
+    let member = b.stable("g", 1).remove(0);
+    let commit = |offset| bench::commit("g", member.generation, &member.member_id, TOPIC, offset);
+    assert!(send(b, move_to(3, None)).unwrap().is_waiting);
+    b.commit_offsets(commit(9)).unwrap();
+    assert!(matches!(send(b, Some(ControlAction::Pause)), Err(ControlError::Conflict(_))));
+    b.pass(3 * SECOND);
+    let status = send(b, None).unwrap();
+    assert!(status.is_done);
+    assert_eq!((status.moved[0].old, status.members[0].progress), (Some(9), MemberProgress::Removed));
+
+    b.fail_over(false);
+    b.pass(SECOND);
+    assert_eq!(send(b, None).unwrap().removed, 1);
+    assert_eq!(b.commit_offsets(commit(10)), Err(ErrorCode::UnknownMemberId));
+    assert_eq!(commit_without_generation(b, 10), Err(ErrorCode::UnknownMemberId));
+    assert_eq!(b.fetch("g", TOPIC, 0), 3);
+    b.pass(300 * SECOND);
+    assert_eq!(commit_without_generation(b, 10), Ok(()));
+    b.fail_over(false);
+    assert_eq!(send(b, None).unwrap().operation, None);
+}
+
+#[test]
+fn an_open_transaction_prevents_a_skip_and_loses_its_offset_to_a_reset() {
+    let b = &mut Bench::new();
+    commit_without_generation(b, 5).unwrap();
+    assert!(send(b, move_to(5, Some(4))).unwrap().refusal.unwrap().contains("now 5, not 4"));
+    b.call(|shard, _, _| {
+        let committed = shard.offsets.get(&"g".into(), &TOPIC.into(), 0, true).unwrap().clone();
+        let value = Some(OffsetAndMetadata { offset: 8, ..committed });
+        shard.replay_transactional(
+            1,
+            GroupChange::Offset { group_id: "g".into(), topic: TOPIC.into(), partition: 0, value },
+        );
+    });
+    assert!(send(b, move_to(6, Some(5))).unwrap().refusal.unwrap().contains("open transaction"));
+    assert_eq!(send(b, move_to(2, None)).unwrap().refusal, None);
+    assert!(b.call(|shard, _, _| shard.replay_marker(1, true)).is_empty());
+    assert_eq!(b.fetch("g", TOPIC, 0), 2);
+    assert_eq!(commit_without_generation(b, 7), Ok(()), "a group without members needs no guard");
+}
+
+#[test]
+fn a_pause_keeps_the_offsets_and_their_retention_restarts_at_its_end() {
+    let b = &mut Bench::new();
+    b.shorten_retention();
+    commit_without_generation(b, 5).unwrap();
+    assert!(send(b, Some(ControlAction::Pause)).unwrap().is_done);
+    b.fail_over(false);
+    b.pass(600 * SECOND);
+    assert!(b.describe("g").is_paused);
+    send(b, Some(ControlAction::Resume)).unwrap();
+    b.assert_retention_starts("g", TOPIC);
+}
+
+#[test]
+fn members_that_need_their_assignment_are_refused_or_wait_for_the_end_of_a_pause() {
+    let streams = vec![JoinProtocol { name: "stream".into(), metadata: bench::subscription(&[TOPIC]) }];
+    let joins = [
+        JoinGroupRequest { protocol_type: "connect".into(), ..bench::join("g") },
+        JoinGroupRequest { protocols: streams, ..bench::join("g") },
+    ];
+    for join in joins {
+        let b = &mut Bench::new();
+        commit_without_generation(b, 5).unwrap();
+        send(b, Some(ControlAction::Pause)).unwrap();
+        assert_eq!(b.ask_join(join.clone()).error, Some(CoordinatorError::CoordinatorLoadInProgress));
+        send(b, Some(ControlAction::Resume)).unwrap();
+        b.send(GroupRequest::Join(join));
+        assert!(matches!(send(b, Some(ControlAction::Pause)), Err(ControlError::Conflict(_))));
+    }
+}

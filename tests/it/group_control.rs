@@ -1,0 +1,140 @@
+//! `rookery group pause|resume|skip|reset` on a running group. `tests/clients` has the real clients.
+
+use crate::harness::{Cluster, Role};
+use crate::raw_clients::{Producer, join_consumer_group};
+use serde_json::{Value, json};
+use std::fs::{self, File};
+use std::path::PathBuf;
+use std::process::{Child, Command, Stdio};
+
+/// A `rookery consume` of the topic `t` in the group `g`.
+struct Member {
+    process: Child,
+    printed: PathBuf,
+}
+
+impl Member {
+    fn start(cluster: &Cluster) -> Self {
+        let printed = cluster.log(0).with_file_name("member.txt");
+        let config = printed.with_extension("properties");
+        fs::write(&config, "heartbeat.interval.ms=200\n").unwrap();
+        let process = Command::new(&cluster.binary)
+            .args(["consume", "t", "--group", "g", "--from-beginning", "--format", "{offset}"])
+            .args(["--bootstrap", &cluster.bootstrap(), "--command-config", config.to_str().unwrap()])
+            .stdin(Stdio::null())
+            .stdout(File::create(&printed).unwrap())
+            .spawn()
+            .unwrap();
+        Self { process, printed }
+    }
+
+    /// Waits until it has printed exactly these offsets.
+    fn has_read(&self, cluster: &Cluster, offsets: &[i64]) {
+        let read = || -> Vec<i64> {
+            fs::read_to_string(&self.printed).unwrap().lines().filter_map(|line| line.parse().ok()).collect()
+        };
+        cluster.until("the member has read its records", || (read().len() >= offsets.len()).then_some(()));
+        assert_eq!(read(), offsets);
+    }
+}
+
+impl Drop for Member {
+    fn drop(&mut self) {
+        let _ = self.process.kill();
+        let _ = self.process.wait();
+    }
+}
+
+/// The exit code, the JSON output if there is any, and the messages of a command.
+fn run(cluster: &Cluster, line: &str) -> (i32, Value, String) {
+    let output = cluster.rookery_fallible(&Vec::from_iter(line.split(' ').chain(["--output", "json"])), "");
+    let result = serde_json::from_slice(&output.stdout).unwrap_or_default();
+    (output.status.code().unwrap(), result, String::from_utf8_lossy(&output.stderr).into_owned())
+}
+
+/// Runs a command that must succeed and report the only member with this progress.
+#[track_caller]
+fn follows(cluster: &Cluster, line: &str, progress: &str) -> Value {
+    let (code, result, messages) = run(cluster, line);
+    assert_eq!((code, &result["members"][0]["progress"]), (0, &json!(progress)), "{line}: {result} {messages}");
+    result
+}
+
+fn offset(cluster: &Cluster) -> Value {
+    cluster.until("the group is described", || cluster.get(0, "/admin/v1/groups/g"))["partitions"][0]["offset"].clone()
+}
+
+fn one_node() -> Cluster {
+    let mut cluster = Cluster::planned(&[Role::Both]);
+    cluster.launch_all();
+    cluster.rookery(&["topic", "create", "t", "--partitions", "1"], "");
+    cluster
+}
+
+#[test]
+fn a_running_group_is_rewound_and_its_pause_survives_a_failover() {
+    let mut cluster = Cluster::start(3);
+    cluster.rookery(&["topic", "create", "t", "--partitions", "1", "--replication-factor", "3"], "");
+    cluster.produce("t", 0..3);
+    let member = Member::start(&cluster);
+    member.has_read(&cluster, &[0, 1, 2]);
+    let reset = follows(&cluster, "group reset g t --to 1", "moved");
+    assert_eq!(reset["partitions"], json!([{ "partition": 0, "offset": 1, "old_offset": 3 }]));
+    member.has_read(&cluster, &[0, 1, 2, 1, 2]);
+
+    assert_eq!(follows(&cluster, "group pause g", "released")["paused"], true);
+    cluster.produce("t", 3..6);
+    let coordinator = cluster.get(0, "/admin/v1/groups/g").unwrap()["coordinator"].as_u64().unwrap() as usize - 1;
+    cluster.kill(coordinator);
+    let others = [(coordinator + 1) % 3, (coordinator + 2) % 3];
+    cluster.until("the new coordinator reports the pause", || {
+        others.iter().any(|i| cluster.metrics(*i).contains("rookery_group_paused{group=\"g\"} 1")).then_some(())
+    });
+    cluster.until("the list shows the pause", || {
+        let list = cluster.get(others[0], "/admin/v1/groups?state=PAUSED")?;
+        (list["groups"][0]["members"] == 1).then_some(())
+    });
+    for line in ["group list", "group describe g", "why group g"] {
+        cluster.until(line, || run(&cluster, line).1.to_string().to_lowercase().find("paused"));
+    }
+
+    assert_eq!(run(&cluster, "group skip g t:0").0, 1, "a skip needs --yes");
+    let skip = follows(&cluster, "group skip g t:0 --yes", "released");
+    assert_eq!([&skip["old_offset"], &skip["offset"], &skip["paused"]], [&json!(3), &json!(4), &json!(true)]);
+    follows(&cluster, "group resume g", "moved");
+    member.has_read(&cluster, &[0, 1, 2, 1, 2, 4, 5]);
+}
+
+#[test]
+fn a_member_that_keeps_its_partitions_is_reported_and_no_late_commit_undoes_the_reset() {
+    let cluster = one_node();
+    cluster.produce("t", 0..10);
+    join_consumer_group(&cluster, "g", "t");
+    let mut producer = Producer::init(&cluster, "writer");
+    producer.send_offset("g", "t", 9);
+    let (code, result, messages) = run(&cluster, "group reset g t --to 2 --timeout 1s --yes");
+    assert_eq!((code, &result["members"][0]["progress"]), (1, &json!("removed")), "{messages}");
+    assert!(messages.contains("member member of client"), "{messages}");
+    producer.commit();
+    assert_eq!(cluster.commit_offset(0, "t", 9), "UNKNOWN_MEMBER_ID");
+    assert_eq!(offset(&cluster), 2);
+    assert_eq!(run(&cluster, "group reset g t --to 1").0, 0);
+    assert_eq!(offset(&cluster), 1);
+}
+
+#[test]
+fn a_skip_counts_records_and_not_transaction_markers() {
+    let cluster = one_node();
+    let mut producer = Producer::init(&cluster, "writer");
+    for value in ["done", "poison"] {
+        producer.produce("t", value).commit();
+    }
+    cluster.until("the markers are written", || (cluster.consume("t").len() == 2).then_some(()));
+    assert_eq!(run(&cluster, "group skip g t:0 --yes").0, 3);
+    cluster.rookery(&["group", "reset", "g", "t", "--to", "1"], "");
+    assert_eq!(run(&cluster, "group skip g t:0 --dry-run").1["first_skipped_offset"], 2);
+    assert_eq!(run(&cluster, "group skip g t:0 --count 2 --yes").0, 1);
+    assert_eq!(offset(&cluster), 1);
+    assert_eq!(run(&cluster, "group skip g t:0 --yes").0, 0);
+    assert_eq!(offset(&cluster), 3);
+}
