@@ -19,7 +19,7 @@ impl Member {
         let config = printed.with_extension("properties");
         fs::write(&config, "heartbeat.interval.ms=200\n").unwrap();
         let process = Command::new(&cluster.binary)
-            .args(["consume", "t", "--group", "g", "--from-beginning", "--format", "{offset}"])
+            .args(["consume", "t", "--group", "g", "--from-beginning", "--format", "%o\\n"])
             .args(["--bootstrap", &cluster.bootstrap(), "--command-config", config.to_str().unwrap()])
             .stdin(Stdio::null())
             .stdout(File::create(&printed).unwrap())
