@@ -1,6 +1,7 @@
 //! The bodies of `/admin/v1/previews`: what a change would lose, before it is made.
 
 use rookery_raft::image::config_def::topic_config_of_broker_config;
+use rookery_raft::image::retention_hold::{HOLD_BYTES, HOLD_GROUPS};
 use rookery_raft::record::{ConfigResource, ConfigResourceType};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -148,6 +149,7 @@ impl ProposedChange {
                 "retention.ms" | "retention.bytes" => value != Some("-1"),
                 "cleanup.policy" | "delete.retention.ms" | "min.compaction.lag.ms" => true,
                 "max.compaction.lag.ms" | "segment.ms" | "segment.bytes" => true,
+                HOLD_BYTES | HOLD_GROUPS => true,
                 "remote.storage.enable" => value != Some("true"),
                 _ => false,
             }

@@ -494,6 +494,8 @@ mod switch {
         TrustUploadedObjects,
         /// A node expires data by a clock that has jumped or that its peers contradict.
         TrustOwnClock,
+        /// Retention does not wait for a named group whose offset is missing or unknown.
+        MissingOffsetReleasesHold,
         /// A cached read stays valid after a truncation.
         KeepCachedReadAfterTruncation,
         /// A cached read stays valid after a step of the cleaner.

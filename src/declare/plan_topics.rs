@@ -31,6 +31,7 @@ use rookery_protocol::messages::create_topics::{CreatableTopic, CreatableTopicCo
 use rookery_protocol::messages::describe_configs::DescribeConfigsResourceResult as Described;
 use rookery_raft::controller::topic_rules::{self, DELETION_PROTECTION};
 use rookery_raft::image::config_def::{self, ConfigDef, ConfigType, DURABILITY, OFFSET_RESET};
+use rookery_raft::image::retention_hold::{HOLD_BYTES, HOLD_GROUPS};
 use rookery_raft::mirror::{GROWTH_REMEDY, READ_ONLY};
 use rookery_raft::record::{ConfigResource, ConfigResourceType};
 use rookery_raft::tiering::REMOTE_STORAGE_ENABLE;
@@ -39,7 +40,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The warning for a topic that gets more partitions.
 pub const KEYS_MOVE: &str = "most keys now map to other partitions, so their old and new records are not read in order";
 /// Topic configs that are no drift: protections, and what the cluster sets by itself.
-const NEVER_DRIFT: [&str; 3] = [DELETION_PROTECTION, READ_ONLY, REMOTE_STORAGE_ENABLE];
+const NEVER_DRIFT: [&str; 5] = [DELETION_PROTECTION, HOLD_BYTES, HOLD_GROUPS, READ_ONLY, REMOTE_STORAGE_ENABLE];
 /// What the setup of a queue sets on its dead-letter topic.
 const OF_DEAD_LETTERS: [&str; 6] =
     [DEAD_LETTER_ENABLE, DURABILITY, "cleanup.policy", "max.message.bytes", "retention.bytes", "retention.ms"];

@@ -6,7 +6,7 @@ use super::message::{
     ReplicaProgress, RunRequest, RunResponse,
 };
 use super::replica_manager::ReplicaManager;
-use super::replica_manager::leader_epochs;
+use super::replica_manager::{leader_epochs, tight_disks};
 use bytes::Bytes;
 use rookery_peer::{PeerError, PeerIdentity, PeerService, ServiceFuture, kind};
 use std::sync::{Arc, OnceLock};
@@ -80,6 +80,7 @@ impl PeerService for ReplicaLane {
                     _ => Ok(RunResponse::refused(&ReplicaError::InconsistentClusterId).encode()),
                 },
                 kind::DIVERGENCE => Ok(leader_epochs::serve(self.manager.get().map(|manager| &**manager), &body)),
+                kind::TIGHT_DISKS => tight_disks::serve(self.manager.get().map(|manager| &**manager), &body),
                 _ => Err(PeerError::UnknownKind(kind)),
             }
         })

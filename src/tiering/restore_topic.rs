@@ -66,6 +66,8 @@ impl Job {
         // Otherwise the records that retention has deleted would expire again before they are read.
         // A copy never keeps less than its source did: the controller refuses it instead.
         if self.name != source {
+            // The groups read the source.
+            configs.remove(rookery_raft::image::retention_hold::HOLD_GROUPS);
             let current = tiering.image();
             for rule in RETENTION_RULES {
                 configs.insert(rule.config.to_owned(), rule.longest(&current, effective(rule.config)).to_owned());

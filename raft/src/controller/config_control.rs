@@ -15,7 +15,7 @@ use crate::image::mirrors::READ_ONLY;
 use crate::image::queue_topics::{CREATED_TOPIC_IDS, MIRRORED_TOPICS};
 use crate::image::schema_configs::{FORMAT_VALIDATION, VALIDATION_CONFIGS};
 use crate::image::tiering_configs::REMOTE_STORAGE_ENABLE;
-use crate::image::{MetadataImage, config_def};
+use crate::image::{MetadataImage, config_def, retention_hold};
 use crate::record::{Cause, ConfigResource, ConfigResourceType, DeadLetterOwner, FeatureLevel, MetadataRecord};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -183,6 +183,7 @@ impl ConfigControl<'_> {
 fn is_protection(name: &str) -> bool {
     [topic_rules::DELETION_PROTECTION, READ_ONLY, CREATED_TOPIC_IDS, MIRRORED_TOPICS].contains(&name)
         || name.starts_with(topic_rules::PREFIX)
+        || name.starts_with(retention_hold::PREFIX)
 }
 
 /// Refuses a config or a value that a node of an earlier release would not know.
@@ -199,6 +200,7 @@ pub(super) fn check_finalized(image: &MetadataImage, name: &str, value: &str) ->
         (topic_rules::DELETION_PROTECTION, FeatureLevel::METADATA_8),
         (CREATED_TOPIC_IDS, FeatureLevel::METADATA_9),
         (MIRRORED_TOPICS, FeatureLevel::METADATA_9),
+        (retention_hold::PREFIX, FeatureLevel::METADATA_9),
         (config_def::APPLY_PASSWORDS, FeatureLevel::METADATA_9),
     ];
     let limits = config_def::state_limits::CONFIGS.iter().map(|def| (def.name, FeatureLevel::METADATA_7));

@@ -23,6 +23,7 @@ pub mod queue_topics;
 mod replica_index;
 mod reserved_epochs;
 pub mod retention_defaults;
+pub mod retention_hold;
 pub(crate) mod schema_configs;
 pub(crate) mod schemas;
 mod security;

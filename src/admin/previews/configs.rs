@@ -10,6 +10,7 @@ use rookery_client::share_groups::DEAD_LETTER_TOPIC;
 use rookery_protocol::codec::SmolStr;
 use rookery_raft::ids::TopicPartition;
 use rookery_raft::image::config_def::{self, ConfigDef, ConfigType};
+use rookery_raft::image::retention_hold::{self, HOLD_BYTES, HOLD_GROUPS, HoldConfig};
 use rookery_raft::image::topic_configs::{ConfigSource, TopicConfigs};
 use rookery_raft::image::{MetadataImage, queue_topics, retention_defaults};
 use rookery_raft::record::AclOperation::{Describe, DescribeConfigs};
@@ -127,10 +128,15 @@ impl Comparison<'_> {
             if topic.is_some_and(|topic| !rules::takes_effect(def.name, self.after, topic)) {
                 continue;
             }
+            // The cap of a new hold replaces no earlier one.
+            if def.name == HOLD_BYTES && topic.is_some_and(|topic| HoldConfig::of(self.before, topic).is_none()) {
+                continue;
+            }
             let on_broker = |broker| [self.before, self.after].map(|image| effective(broker, image, topic, def));
             let values: Vec<[String; 2]> = self.brokers.iter().map(on_broker).collect();
             let loss = values.iter().find_map(|[old, new]| Some((old, new, rules::loss(def.name, old, new)?)));
             if let Some((old, new, loss)) = loss.filter(|_| change.may_lose()) {
+                let new = if new.is_empty() { "nothing" } else { new.as_str() };
                 preview.losses.push(format!("changing {name} from {old} to {new} deletes {}{scope}", loss.what));
                 cutoffs.push((def.name, loss.cutoff));
             } else if let Some(loss) = topic.and_then(|topic| self.ended_wait(topic, def.name)) {
@@ -142,7 +148,24 @@ impl Comparison<'_> {
             let warning = values.iter().find_map(|[old, new]| rules::warning(def.name, old, new));
             preview.warnings.extend(warning.map(|warning| format!("{warning}{scope}")));
         }
+        let shortens_retention = cutoffs.iter().any(|(name, _)| name.starts_with("retention."));
+        if let Some(topic) = topic.filter(|_| shortens_retention || change.configs.contains_key(HOLD_GROUPS)) {
+            preview.details.extend(self.hold(topic));
+        }
         cutoffs
+    }
+
+    /// What the topic will keep for consumer groups in spite of its retention.
+    fn hold(&self, topic: &str) -> Option<String> {
+        let Some(hold) = HoldConfig::of(self.after, topic) else {
+            retention_hold::groups(self.after.configs.topic(topic, HOLD_GROUPS)?).next()?;
+            return Some(format!("{HOLD_GROUPS} has no effect, because the topic's cleanup.policy lacks delete"));
+        };
+        let cap = words::size(hold.cap_bytes);
+        Some(format!(
+            "each partition keeps up to {cap} of expired records until they are read by {}",
+            hold.groups.join(", ")
+        ))
     }
 
     /// The loss from setting `retention.ms` on a queue's topic. An inherited value waits for the

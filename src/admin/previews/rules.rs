@@ -7,6 +7,7 @@ use super::words::{duration, size};
 use rookery_raft::image::MetadataImage;
 use rookery_raft::image::config_def::{DURABILITY, DURABILITY_OS, MIN_INSYNC_REPLICAS, UNCLEAN_LEADER_ELECTION_ENABLE};
 use rookery_raft::image::retention_defaults::limit;
+use rookery_raft::image::retention_hold::{HOLD_BYTES, HOLD_GROUPS, HoldConfig, groups};
 
 pub struct Loss {
     /// What is lost, worded to follow "deletes" in a sentence.
@@ -42,6 +43,11 @@ pub fn loss(name: &str, old: &str, new: &str) -> Option<Loss> {
         "cleanup.policy" if gains("delete") => {
             "records beyond the retention limits, even the latest of a key".to_owned()
         }
+        HOLD_BYTES => format!("the oldest held records beyond {} in each partition", size(lowered(old, new)?)),
+        HOLD_GROUPS => {
+            let removed = Vec::from_iter(groups(old).filter(|group| !groups(new).any(|kept| kept == *group)));
+            (!removed.is_empty()).then(|| format!("the expired records that are held for {}", removed.join(", ")))?
+        }
         "remote.storage.enable" if old == "true" && new == "false" => "the uploaded records".to_owned(),
         _ => return None,
     };
@@ -51,7 +57,8 @@ pub fn loss(name: &str, old: &str, new: &str) -> Option<Loss> {
 /// Whether the topic's `cleanup.policy` gives the config any effect.
 pub fn takes_effect(name: &str, image: &MetadataImage, topic: &str) -> bool {
     match name {
-        "retention.ms" | "retention.bytes" => image.is_retention_bound(topic),
+        "retention.ms" | "retention.bytes" | HOLD_GROUPS => image.is_retention_bound(topic),
+        HOLD_BYTES => HoldConfig::of(image, topic).is_some(),
         "delete.retention.ms" | "min.compaction.lag.ms" | "max.compaction.lag.ms" | "segment.ms" | "segment.bytes" => {
             image.is_compacted(topic)
         }
@@ -102,6 +109,9 @@ mod tests {
             ("segment.ms", "1000", "2000", false),
             ("segment.bytes", "2097152", "1048576", true),
             ("max.compaction.lag.ms", "9223372036854775807", "1000", true),
+            (HOLD_GROUPS, "a,b", "b", true),
+            (HOLD_GROUPS, "a", "b, a", false),
+            (HOLD_BYTES, "2000", "1000", true),
             ("flush.ms", "2000", "1000", false),
         ] {
             assert_eq!(loss(name, old, new).is_some(), is_loss, "{name}: {old} to {new}");

@@ -181,6 +181,24 @@ catalogue! {
         alert: Some("RookeryCompactionBlocked"),
         page: "../develop/compaction.md#replicas-that-are-away",
     }
+    RetentionHeld {
+        name: "retention_held",
+        severity: Notice,
+        meaning: "A topic keeps expired records, because a group in its rookery.retention.hold.groups has not read \
+            them.",
+        remedy: "let the group catch up, or remove it from rookery.retention.hold.groups",
+        alert: None,
+        page: "../develop/retention.md#holding-records-for-a-group",
+    }
+    RetentionHoldOverridden {
+        name: "retention_hold_overridden",
+        severity: AtRisk,
+        meaning: "In the last hour, retention has deleted records that a topic held for a group, because of the \
+            hold's cap, a topic rule or a lack of disk space.",
+        remedy: "let the group catch up, and raise rookery.retention.hold.bytes or free disk space",
+        alert: Some(GENERAL_ALERT),
+        page: "../develop/retention.md#holding-records-for-a-group",
+    }
     QueueStalled {
         name: "queue_stalled",
         severity: AtRisk,

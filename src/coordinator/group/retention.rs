@@ -14,6 +14,8 @@
 //! - An open transaction keeps its offsets and their group (KAFKA-19163).
 //! - The retention of an offset that a mirror has copied starts after its topic's switch, which
 //!   ends the mirroring.
+//! - An offset stays while its topic's retention waits for the group. Without it, the group could
+//!   skip the records that were kept for it.
 //! - One step of a pass visits [`STEP_ENTRIES`] groups and offsets, and finishes its last group.
 
 use super::classic::GroupState;
@@ -25,6 +27,7 @@ use super::timer_key::TimerKey;
 use super::types::GroupId;
 use crate::{Now, ShardOutput};
 use rookery_raft::image::retention_defaults::{self, OF_OFFSETS};
+use rookery_raft::image::retention_hold;
 use std::time::Duration;
 
 /// The time that the only subscriber of a topic has for a restart, if the retention is longer. A
@@ -115,6 +118,9 @@ impl GroupShard {
             return false;
         }
         if now.unix_ms < value.expire_unix_ms.unwrap_or(value.commit_unix_ms.saturating_add(retention)) {
+            return false;
+        }
+        if retention_hold::waits_for(&self.image, topic, group_id) {
             return false;
         }
         let (since, is_empty) = match (self.groups.modern(group_id), self.groups.get(group_id)) {

@@ -11,7 +11,9 @@ use rookery_protocol::messages::describe_configs::DescribeConfigsResourceResult;
 use rookery_raft::controller::topic_rules::DELETION_PROTECTION;
 use rookery_raft::image::MetadataImage;
 use rookery_raft::image::config_def::{self, Effect};
+use rookery_raft::image::retention_hold::{HOLD_BYTES, HOLD_GROUPS};
 use rookery_raft::mirror::READ_ONLY;
+use rookery_raft::record::FeatureLevel;
 use rookery_raft::schemas::{KEY_VALIDATION, SCHEMAS_TOPIC, VALUE_VALIDATION};
 use std::collections::BTreeMap;
 
@@ -55,6 +57,22 @@ impl DesiredConfigs {
         self
     }
 
+    /// Leaves out a retention hold while this cluster would refuse it, and the topic with it.
+    fn without_unavailable_hold(mut self, image: &MetadataImage) -> Self {
+        if !image.features.is_finalized(FeatureLevel::METADATA_9) {
+            for name in [HOLD_BYTES, HOLD_GROUPS] {
+                if self.values.remove(name).flatten().is_some() {
+                    self.omitted.push(notice(
+                        "config",
+                        "",
+                        format!("{name} is not copied until the upgrade is finalized"),
+                    ));
+                }
+            }
+        }
+        self
+    }
+
     fn omit(&mut self, name: &str, value: &str, why: &str, is_error: bool) {
         if self.omitted.len() < OMISSIONS_PER_TOPIC_MAX {
             let finding = notice("config", "", format!("{name}={value} is not copied: {why}"));
@@ -89,7 +107,8 @@ pub async fn read(
     let described = source.topic_configs(names).await;
     let image = ctx.image();
     let default = |name: &str| local_default(ctx, &image, name).to_owned();
-    let to_desired = |all: Vec<_>| Ok(translate(&all, &default)?.noting_missing_schemas(&image));
+    let to_desired =
+        |all: Vec<_>| Ok(translate(&all, &default)?.noting_missing_schemas(&image).without_unavailable_hold(&image));
     described.into_iter().map(|(name, configs)| (name, configs.and_then(to_desired))).collect()
 }
 

@@ -18,6 +18,7 @@ use crate::error::ReplicaError;
 use parking_lot::Mutex;
 use rookery_protocol::batch::RecordBatchHeader;
 use rookery_raft::ids::TopicIdPartition;
+use rookery_raft::image::retention_hold::HoldConfig;
 use rookery_raft::tiering::TieringConfig;
 use rookery_storage::StorageError;
 use std::collections::BTreeMap;
@@ -110,6 +111,7 @@ impl Partition {
             && config.local_retention_bytes == total("retention.bytes")
             && image.is_retention_bound(&topic.name)
             && !self.follows_source_retention()
+            && HoldConfig::of(&image, &topic.name).is_none()
     }
 
     /// A range that contains the [`missing_offsets`](Self::missing_offsets). Does no I/O.

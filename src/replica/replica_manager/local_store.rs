@@ -18,6 +18,7 @@ pub struct LocalStore {
     pub(super) failure: watch::Sender<Option<StorageError>>,
     pub(super) available_bytes: AtomicU64,
     pub(super) spare_bytes: Mutex<Option<u64>>,
+    pub(super) is_tight: AtomicBool,
     /// Bytes that the broker has deleted, in any directory, since this one last reclaimed space.
     pub(super) deleted_bytes: AtomicU64,
     pub(super) reclaim_requested: AtomicBool,
@@ -32,6 +33,7 @@ impl LocalStore {
             failure: watch::Sender::new(None),
             available_bytes: AtomicU64::new(0),
             spare_bytes: Mutex::new(None),
+            is_tight: AtomicBool::new(false),
             deleted_bytes: AtomicU64::new(0),
             reclaim_requested: AtomicBool::new(false),
             reclaim_stall: Mutex::new(None),
@@ -49,6 +51,11 @@ impl LocalStore {
     /// Sets how many bytes a backfill may write. `None` if that is unknown.
     pub fn set_spare_bytes(&self, bytes: Option<u64>) {
         *self.spare_bytes.lock() = bytes;
+    }
+
+    /// Sets whether the disk is close to refusing records, so that none are held for groups.
+    pub fn set_tight(&self, is_tight: bool) {
+        self.is_tight.store(is_tight, Ordering::Relaxed);
     }
 
     pub fn is_online(&self) -> bool {

@@ -80,7 +80,7 @@ impl Maintenance {
                 tokio::select! {
                     biased;
                     _ = ticks.tick() => {
-                        self.retention.request_queue_reports().await;
+                        self.retention.request_reports().await;
                         let is_urgent = self.context.disk_space() != DiskSpace::Ample;
                         self.run_pass(move |retention| storage::in_background(is_urgent, || retention.retain())).await;
                         retained.iter().for_each(Notify::notify_one);

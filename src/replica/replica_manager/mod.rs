@@ -19,7 +19,7 @@
 //! | `StoreFailure` | `store_failure.rs` | takes a store's replicas offline when it fails |
 //! | `Maintenance` | `maintenance.rs` | the background task and its timers |
 //! | `Retention` | `retention.rs` | deletes expired data and reclaims space |
-//! | `QueueHolds` | `queue_holds.rs` | stops retention by time at the unfinished records of queues |
+//! | `RetentionHolds` | `retention_holds.rs`, `group_hold.rs`, `tight_disks.rs` | stops retention at the unfinished records of queues and named groups |
 //! | `Offload` | `offload.rs`, `uploaded.rs` | deletes the local records that the bucket confirms |
 //! | `Cleaner` | `cleaner/` | schedules log compaction |
 //! | `DivergedLogs` | `diverged.rs`, `leader_epochs.rs` | saves tails before a truncation or deletion; reports held logs |
@@ -60,6 +60,7 @@ mod events;
 mod follower_read_tests;
 #[cfg(test)]
 mod full_response_tests;
+pub(super) mod group_hold;
 #[cfg(test)]
 mod idle_tests;
 pub(super) mod leader_epochs;
@@ -74,7 +75,6 @@ mod placement;
 #[cfg(test)]
 mod placement_tests;
 pub(crate) mod producer_expiry;
-pub(super) mod queue_holds;
 #[cfg(test)]
 mod read_ahead_tests;
 pub(super) mod reconcile;
@@ -82,6 +82,7 @@ pub mod repair;
 #[cfg(test)]
 mod repair_tests;
 mod retention;
+pub(super) mod retention_holds;
 mod retired;
 mod reused_epochs;
 mod rotation;
@@ -98,6 +99,7 @@ mod sync_report_tests;
 #[cfg(test)]
 mod tests;
 mod tiered;
+pub(super) mod tight_disks;
 #[cfg(test)]
 mod transaction_tests;
 mod uploaded;
@@ -270,8 +272,14 @@ impl ReplicaManager {
             reconciler.clone(),
             cleaner.clone(),
             events.signals.clone(),
-            pool,
+            pool.clone(),
         ));
+        let holds = retention_holds::RetentionHolds {
+            context: context.clone(),
+            progress: OnceLock::new(),
+            disks: tight_disks::TightDisks { context: context.clone(), table: table.clone(), logs: logs.clone(), pool },
+            findings: Arc::default(),
+        };
         let retention = Retention {
             context: context.clone(),
             table: table.clone(),
@@ -279,8 +287,8 @@ impl ReplicaManager {
             traffic: traffic.clone(),
             producers_expired_ms: Default::default(),
             failed: Default::default(),
-            queue_holds: Default::default(),
-            queue_reports: Default::default(),
+            holds,
+            reports: Default::default(),
             offload: offload::Offload::new(context.clone(), table.clone()),
             rotation: rotation::Rotation::new().into(),
             topic_configs: config.topic_configs.clone(),

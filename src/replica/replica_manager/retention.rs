@@ -2,8 +2,8 @@
 //!
 //! Only leaders apply `retention.ms` and `retention.bytes`. Followers adopt their leader's log
 //! start offset. Both settings are suspended during a quorum recovery, whose configs may be old.
-//! They apply to a mirrored topic only if its mirror has `local_retention`. An inherited
-//! `retention.ms` [waits for queues](super::queue_holds).
+//! They apply to a mirrored topic only if its mirror has `local_retention`. They can
+//! [wait for queues and consumer groups](super::retention_holds).
 //!
 //! Every replica of a tiered topic applies `local.retention.*` itself, unless its node has no
 //! bucket, another cluster owns the bucket, or the quorum is being recovered. A disk that is short
@@ -15,7 +15,7 @@
 use super::local_store::LocalStore;
 use super::logs::{Logs, has_retention};
 use super::offload::{Offload, Proposal};
-use super::queue_holds::{QueueHolds, QueueReports};
+use super::retention_holds::{Reports, RetentionHolds};
 use super::rotation::Rotation;
 use crate::context::ReplicaContext;
 use crate::error::ReplicaError;
@@ -29,11 +29,12 @@ use rookery_raft::controller::DiskSpace;
 use rookery_raft::ids::TopicIdPartition;
 use rookery_raft::image::broker_configs::BrokerConfigs;
 use rookery_raft::image::queue_topics;
+use rookery_raft::image::retention_hold::HoldConfig;
 use rookery_raft::image::topic_configs::TopicConfigs;
 use rookery_raft::record::StateTable;
 use rookery_raft::tiering::TieringConfig;
 use rookery_storage::StorageError;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 
@@ -52,9 +53,9 @@ pub(super) struct Retention {
     pub producers_expired_ms: AtomicI64,
     /// The partitions on which the last pass failed.
     pub failed: Mutex<BTreeMap<TopicIdPartition, StallGuard>>,
-    pub queue_holds: QueueHolds,
+    pub holds: RetentionHolds,
     /// For the next pass only.
-    pub queue_reports: Mutex<QueueReports>,
+    pub reports: Mutex<Reports>,
     pub offload: Arc<Offload>,
     pub rotation: Mutex<Rotation>,
     pub topic_configs: Arc<TopicConfigs>,
@@ -62,18 +63,11 @@ pub(super) struct Retention {
 }
 
 impl Retention {
-    /// Requests the progress of the queues that hold back a partition which this broker leads.
-    pub async fn request_queue_reports(&self) {
+    /// Requests the progress of the readers that hold back a partition which this broker leads.
+    pub async fn request_reports(&self) {
         let image = self.table.image.load_full();
-        let mut requested = BTreeSet::new();
-        for (topic_id, queues) in queue_topics::holders(&image) {
-            let topic = image.topics.by_id(topic_id);
-            if topic.is_some_and(|topic| topic.iter().any(|(_, partition)| partition.leader == self.context.node)) {
-                requested.extend(queues.into_iter().map(str::to_owned));
-            }
-        }
-        let reports = self.queue_holds.request(requested).await;
-        *self.queue_reports.lock() = reports;
+        let reports = self.holds.request_for_pass(&image).await;
+        *self.reports.lock() = reports;
     }
 
     /// One retention pass. Of very many idle replicas, it checks a [part](Rotation). **Blocks.**
@@ -95,7 +89,9 @@ impl Retention {
             Some((number("retention.ms"), number("retention.bytes")))
         };
         let holders = queue_topics::holders(&image);
-        let reports = std::mem::take(&mut *self.queue_reports.lock());
+        let group_holds = HoldConfig::all(&image);
+        self.holds.findings.begin_pass(&image, self.context.node, &group_holds);
+        let reports = std::mem::take(&mut *self.reports.lock());
         let mut failed_before = std::mem::take(&mut *self.failed.lock());
         let is_short = self.context.disk_space() != DiskSpace::Ample;
         let replicas = self.rotation.lock().next(&self.table, image.offset, is_short, failed_before.keys().copied());
@@ -113,8 +109,14 @@ impl Retention {
             // Evidence: the coordinator of each queue has just reported what it has finished.
             let finished =
                 holders.get(&id.topic_id).map_or(i64::MAX, |queues| reports.finished_below(&image, queues, id));
-            let start = log_start_candidate(partition, now_ms, age_limit(ms), bytes, finished).transpose()?;
-            Some((partition, leader_epoch, start))
+            let mut start = log_start_candidate(partition, now_ms, age_limit(ms), bytes, finished);
+            if let Some(config) = group_holds.get(&id.topic_id) {
+                let tiering = self.topic_configs.tiering(&image, id.topic_id);
+                let may_offload = self.context.relies_on_bucket() && tiering.is_some_and(|it| !it.compacted);
+                let hold = self.holds.group_hold(&reports, config, id);
+                start = start.and_then(|start| hold.limit(partition, start, now_ms, may_offload));
+            }
+            Some((partition, leader_epoch, start.transpose()?))
         });
         let mut results = advance_in_groups(
             candidates,
@@ -131,9 +133,10 @@ impl Retention {
         results.extend(self.advance_local_starts(false, |partition, config, limit| {
             let TieringConfig { local_retention_ms: ms, local_retention_bytes: bytes, .. } = config;
             // The leader applies equal limits more exactly than the uploader could. But what it
-            // keeps for a queue need not stay on the disk.
+            // keeps for a reader need not stay on the disk.
             let topic_id = partition.id().topic_id;
-            let has_equal_limits = retention_of(topic_id) == Some((ms, bytes)) && !holders.contains_key(&topic_id);
+            let is_held = holders.contains_key(&topic_id) || group_holds.contains_key(&topic_id);
+            let has_equal_limits = retention_of(topic_id) == Some((ms, bytes)) && !is_held;
             if has_equal_limits && has_local_total_retention(partition) {
                 return Ok(None);
             }

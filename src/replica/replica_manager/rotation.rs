@@ -16,7 +16,7 @@ use std::sync::Arc;
 const SLICE_REPLICAS: usize = 10_000;
 /// The most passes between two checks of a replica. With the default interval, this is Kafka's five
 /// minutes.
-const PASSES_MAX: usize = 30;
+pub(super) const PASSES_MAX: usize = 30;
 
 pub(super) struct Rotation {
     pub slice_replicas: usize,

@@ -293,8 +293,8 @@ async fn retention_applies_to_a_topic_with_both_cleanup_policies() {
 
 struct Reported(Option<crate::StartOffsets>);
 
-impl crate::QueueProgress for Reported {
-    fn start_offsets<'a>(&'a self, _: &'a str) -> BoxFuture<'a, Option<crate::StartOffsets>> {
+impl crate::ReaderProgress for Reported {
+    fn start_offsets<'a>(&'a self, _: &'a crate::Reader) -> BoxFuture<'a, Option<crate::StartOffsets>> {
         Box::pin(std::future::ready(self.0.clone()))
     }
 }
@@ -326,7 +326,7 @@ async fn inherited_retention_deletes_only_what_the_queue_reports_as_finished() {
         let (store, mut log, clock) = (store(), Log::new(), Arc::new(TestClock::default()));
         let manager = start_with_clock(&store, clock.clone());
         let progress = Arc::new(Reported(report.map(|start| [start].into())));
-        manager.set_queue_progress(Arc::<Reported>::downgrade(&progress));
+        manager.set_reader_progress(Arc::<Reported>::downgrade(&progress));
         log.register(&manager, 1);
         log.append_and_publish(&manager, &alone("t", TOPIC));
         log.append_and_publish(&manager, &configs);
@@ -337,7 +337,7 @@ async fn inherited_retention_deletes_only_what_the_queue_reports_as_finished() {
         let retention = &manager.maintenance.retention;
         retention.retain();
         clock.advance(Duration::from_hours(8 * 24));
-        retention.request_queue_reports().await;
+        retention.request_reports().await;
         retention.retain();
         assert_eq!(manager.partition(P).unwrap().log().offsets().log_start, log_start, "{case}");
         assert_eq!(manager.age_retention_limit(P).await.min(3), log_start, "{case}");

@@ -31,6 +31,8 @@ pub fn of_config(name: &str) -> Option<&'static str> {
         | "confluent.schema.validation.context.name"
         | "confluent.value.schema.validation"
         | "confluent.value.subject.name.strategy" => "an_id_must_belong_to_the_subject_of_its_strategy_and_context",
+        "rookery.retention.hold.bytes" => "the_cap_and_the_topic_rules_override_a_hold",
+        "rookery.retention.hold.groups" => "retention_waits_for_the_slowest_named_group",
         "rookery.schema.validation.format" => "formats_are_checked_only_in_topics_that_enable_it",
         "rookery.schema.validation.payload" => "each_mode_refuses_only_its_records_and_names_the_field",
         "balancer.mode" => "only_mode_full_evens_out_load_and_mode_off_has_no_timer",

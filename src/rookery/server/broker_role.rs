@@ -360,7 +360,7 @@ impl<'a> Wiring<'a> {
         let authorizer = Some(node.security.cluster_authorizer.clone());
         let envelopes = EnvelopeSender::new(node.config.node_id, node.envelopes.clone(), &node.pool);
         node.share_router.open(&shares, broker.clone(), groups.clone(), self.replicas.clone(), envelopes, authorizer);
-        self.replicas.set_queue_progress(Arc::<ShareRouter>::downgrade(&node.share_router));
+        self.replicas.set_reader_progress(Arc::<ShareRouter>::downgrade(&node.share_router));
         node.tasks.spawn(shares.clone().monitor(groups.clone(), node.share_router.clone()));
         node.tasks.spawn(resume_dead_letters(groups.clone(), node.share_router.clone(), node.metadata.images()));
         shares

@@ -21,6 +21,12 @@ pub trait FreeSpace: Send + Sync {
         None
     }
 
+    /// Whether the disk refuses records, or less than twice the soft watermark is free. The node
+    /// then frees what it keeps by choice.
+    fn is_tight(&self) -> bool {
+        false
+    }
+
     /// Equal for directories on the same file system.
     fn device(&self) -> u64 {
         0

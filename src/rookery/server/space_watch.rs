@@ -156,10 +156,7 @@ impl SpaceWatch {
     async fn release_backup_pins(self: Arc<Self>, stalls: Stalls) {
         let mut stall = stalls.guard(Work::new(Kind::Storage, "release the files of a backup"));
         loop {
-            let is_short = {
-                let SpaceReading { level, space, .. } = &*self.reading.borrow();
-                *level != DiskSpace::Ample || space.available / 2 < self.watermarks.within(space.total).soft
-            };
+            let is_short = self.is_tight();
             let path = self.path.clone();
             match rookery_storage::blocking(move || backup::release_pins(&path, is_short)).await {
                 Some(Err(error)) => stall.failed(error),
@@ -285,6 +282,11 @@ impl FreeSpace for SpaceWatch {
 
     fn spare_bytes(&self) -> Option<u64> {
         Some(self.spare_bytes.load(Ordering::Relaxed))
+    }
+
+    fn is_tight(&self) -> bool {
+        let SpaceReading { level, space, .. } = *self.reading.borrow();
+        level != DiskSpace::Ample || space.available / 2 < self.watermarks.within(space.total).soft
     }
 
     fn device(&self) -> u64 {

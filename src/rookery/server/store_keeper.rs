@@ -152,6 +152,7 @@ impl StoreKeeper {
     fn set_space(&self, level: DiskSpace) {
         let available = self.space.reading().borrow().space.available;
         self.reports.local.set_spare_bytes(self.space.spare_bytes());
+        self.reports.local.set_tight(self.space.is_tight());
         self.replicas.set_space_of(&self.reports.local, level, available);
     }
 

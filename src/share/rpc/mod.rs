@@ -5,7 +5,7 @@
 //! | file | calls | target |
 //! |---|---|---|
 //! | `state.rs` | load, write and check the state of a share-partition | group coordinator |
-//! | `progress.rs` | the start offsets of a queue, for retention | group coordinator |
+//! | `progress.rs` | the progress of a queue or a consumer group, for retention | group coordinator |
 //! | `receive.rs`, `watch.rs` | acquire records over HTTP, and wait for some | partition leaders |
 //! | `acknowledge.rs` | acknowledge by [`Receipt`] | partition leaders |
 //! | `admin.rs` | end offsets, inspect, revive, stalls; purge | partition leaders; coordinator |

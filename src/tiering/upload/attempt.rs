@@ -37,6 +37,7 @@ use rookery_raft::tiering::RemotePointer;
 use rookery_remote::manifest::Manifest;
 use rookery_remote::segment::{self, SegmentEntry};
 use rookery_remote::{Bucket, RemoteError, intact};
+use rookery_replica::GroupHold;
 use rookery_storage::{CleanerPause, LogCheckpoint, PartitionLog};
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -52,6 +53,8 @@ pub trait Leadership: Send + Sync {
     fn check(&self) -> Result<(), TieringError>;
     /// The highest log start that retention by time may set, given the progress of queues.
     fn age_retention_limit(&self) -> BoxFuture<'_, i64>;
+    /// The hold of consumer groups on the partition, if its topic names any.
+    fn group_hold(&self) -> BoxFuture<'_, Option<GroupHold>>;
     /// Advances the log start, unless retention has changed since `decided`. **Blocks.**
     fn expire(&self, offset: i64, decided: &Survey) -> Result<(), TieringError>;
 }
@@ -67,7 +70,7 @@ pub struct Attempt<'a> {
 pub struct Written {
     /// The old pointer if nothing has changed.
     pub pointer: RemotePointer,
-    /// The bytes that remain above `retention.bytes`.
+    /// The bytes that remain above `retention.bytes`. 0 during a hold, which must be checked again.
     pub excess_left: u64,
 }
 
@@ -86,7 +89,7 @@ impl Attempt<'_> {
             None => Manifest::new(self.id(), self.survey.log_start),
         };
         let damage = self.trim(&mut manifest, continues).await?;
-        let excess_left = self.survey.excess_bytes(manifest.bytes());
+        let excess_left = if self.survey.is_held { 0 } else { self.survey.excess_bytes(manifest.bytes()) };
         let unchanged =
             old.filter(|old| continues && self.plan.segments == 0 && old.log_start == self.survey.log_start);
         if let Some(pointer) = unchanged {
@@ -136,7 +139,13 @@ impl Attempt<'_> {
         let oldest_ms = survey.pointer.map_or(i64::MAX, |pointer| pointer.oldest_segment_ms);
         let before_ms = survey.expired_before_ms().filter(|before_ms| oldest_ms < *before_ms);
         if retains && (excess > 0 || before_ms.is_some()) {
-            let start = self.retention_start(manifest, before_ms, excess).await;
+            let mut start = self.retention_start(manifest, before_ms, excess).await;
+            if let Ok(expired_end) = start
+                && let Some(hold) = self.leadership.group_hold().await
+            {
+                start = self.held_start(&hold, manifest, expired_end).await;
+                self.survey.is_held = start.as_ref().is_ok_and(|start| *start < expired_end);
+            }
             result = match start.map(|start| start.min(survey.local_start)) {
                 Ok(start) if start > survey.log_start => {
                     // Evidence: whole segments exceed the topic's retention, which `expire` reads

@@ -7,6 +7,7 @@
 //! | `survey` | reads a partition's offsets, sizes and configs |
 //! | `schedule` | decides whether it is due, without a request to the bucket |
 //! | `attempt` | writes the objects of its next pointer |
+//! | `hold` | limits retention in the bucket for consumer groups |
 //! | `adopt`, `lineage` | find the log's own records in the bucket after a rollback |
 //! | `rebuilding` | does that for a replica that cannot lead without them |
 //! | `transfer` | copies batches from the disk to the bucket, within the node's limits |
@@ -30,6 +31,7 @@ mod adopt;
 mod attempt;
 mod check;
 mod commit;
+mod hold;
 mod lineage;
 mod merge;
 mod rebuilding;
@@ -268,7 +270,7 @@ impl Uploader {
         let survey = self.survey(leader);
         if let Ok(survey) = &survey
             && (!may_write || self.with_led(leader, |led| led.failure.is_some()))
-            && let Err(error) = expire_without_bucket(leader, survey)
+            && let Err(error) = expire_without_bucket(leader, survey, self.replicas.held_bytes_max(id))
         {
             tracing::debug!(partition = %id, %error, "failed to apply retention.bytes");
         }
@@ -412,10 +414,11 @@ impl Uploader {
 }
 
 /// Applies `retention.bytes` while uploads are impossible or failing. Once the local log alone
-/// exceeds `retention.bytes`, every remote record before it has expired. The two starts are then
-/// equal, and the replica's own retention bounds the disk. **Blocks.**
-fn expire_without_bucket(leader: &TieredLeader, survey: &Survey) -> Result<(), ReplicaError> {
-    if survey.retention.bytes.is_none_or(|limit| survey.local_bytes.saturating_sub(SIZE_ERROR) <= limit) {
+/// exceeds it by what consumer groups may hold, every remote record before it has expired. The two
+/// starts are then equal, and the replica's own retention bounds the disk. **Blocks.**
+fn expire_without_bucket(leader: &TieredLeader, survey: &Survey, held_bytes_max: u64) -> Result<(), ReplicaError> {
+    let local_bytes = survey.local_bytes.saturating_sub(SIZE_ERROR).saturating_sub(held_bytes_max);
+    if survey.retention.bytes.is_none_or(|limit| local_bytes <= limit) {
         return Ok(());
     }
     // Evidence: the later records on this disk alone exceed the operator's limit.
@@ -442,6 +445,10 @@ impl Leadership for CurrentLeader {
 
     fn age_retention_limit(&self) -> BoxFuture<'_, i64> {
         Box::pin(self.uploader.replicas.age_retention_limit(self.leader.partition.id()))
+    }
+
+    fn group_hold(&self) -> BoxFuture<'_, Option<rookery_replica::GroupHold>> {
+        Box::pin(self.uploader.replicas.group_hold(self.leader.partition.id()))
     }
 
     fn expire(&self, offset: i64, decided: &Survey) -> Result<(), TieringError> {

@@ -23,7 +23,7 @@ pub struct RetentionLimits {
 }
 
 impl RetentionLimits {
-    fn new(ms: i64, bytes: i64) -> Self {
+    pub fn new(ms: i64, bytes: i64) -> Self {
         Self { ms: ms.try_into().ok(), bytes: bytes.try_into().ok() }
     }
 }
@@ -62,6 +62,8 @@ pub struct Survey {
     /// Total retention. It has no limits while retention is suspended, or the whole log is on the
     /// disk.
     pub retention: RetentionLimits,
+    /// The attempt has kept expired records for a consumer group.
+    pub is_held: bool,
     pub merge_span_ms: i64,
 }
 

@@ -101,6 +101,10 @@ impl Leadership for AlwaysLeader {
         Box::pin(std::future::ready(self.finished_below))
     }
 
+    fn group_hold(&self) -> futures_util::future::BoxFuture<'_, Option<rookery_replica::GroupHold>> {
+        Box::pin(std::future::ready(None))
+    }
+
     fn expire(&self, offset: i64, _: &Survey) -> Result<(), TieringError> {
         Ok(self.log.advance_log_start(offset, Default::default()).map(drop)?)
     }

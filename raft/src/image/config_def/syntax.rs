@@ -3,6 +3,7 @@
 use super::{APPLY_CREATED, APPLY_PASSWORDS, OFFSET_RESET, OffsetReset};
 use crate::ids::TopicId;
 use crate::image::queue_topics::{CREATED_TOPIC_IDS, MIRRORED_TOPICS, parse_mirrored_topic};
+use crate::image::retention_hold::{HOLD_GROUPS, check_groups};
 use crate::image::schema_configs::CONTEXT_NAME;
 use crate::record::DeadLetterOwner;
 
@@ -34,6 +35,7 @@ pub(super) fn check(name: &str, value: &str) -> Result<(), &'static str> {
         MIRRORED_TOPICS if value.split_terminator(',').any(|entry| parse_mirrored_topic(entry).is_none()) => {
             Err("must be a list of TOPIC_ID:RETENTION_MS")
         }
+        HOLD_GROUPS => check_groups(value),
         _ => Ok(()),
     }
 }

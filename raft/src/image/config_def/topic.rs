@@ -9,6 +9,7 @@ use super::{
 };
 use crate::image::config_def::topic_rules::DELETION_PROTECTION;
 use crate::image::mirrors::READ_ONLY;
+use crate::image::retention_hold::{HOLD_BYTES, HOLD_GROUPS};
 use crate::image::schema_configs::{
     CONTEXT_NAME, FORMAT_VALIDATION, KEY_STRATEGY, KEY_VALIDATION, PAYLOAD_VALIDATION, STRATEGIES, VALUE_STRATEGY,
     VALUE_VALIDATION,
@@ -71,6 +72,8 @@ pub const TOPIC_CONFIGS: &[ConfigDef] = &[
     def("remote.storage.enable", "", Boolean, "false", Does("upload the topic to the bucket of `remote.storage.url`; unlike in Kafka, the topic may be compacted")),
     def("retention.bytes", "log.retention.bytes", Long(i64::MIN, LONG), "-1", Does("how many bytes are kept per partition; -1 for no limit")),
     def("retention.ms", "log.retention.ms", Long(-1, LONG), "604800000", Does("how long records are kept, in milliseconds; -1 for no limit")),
+    def(HOLD_BYTES, "", Long(0, LONG), "1073741824", Does("Rookery extension: how many bytes of expired records each partition may keep for `rookery.retention.hold.groups`")),
+    def(HOLD_GROUPS, "", List, "", Does("Rookery extension: consumer groups whose unread records retention keeps, up to `rookery.retention.hold.bytes` and while the disks have room")),
     def(FORMAT_VALIDATION, "", Boolean, "false", Does("Rookery extension: when payloads are validated, also check JSON Schema's `format`, such as `date-time` or `uuid`")),
     def(PAYLOAD_VALIDATION, "", OneOf(&["off", "log", "enforce"]), "off", Does("Rookery extension: check keys and values whose schema ids are validated against their schemas. `log` reports a mismatch, and `enforce` rejects it. Without id validation it applies to values, and `log` rejects nothing")),
     def("segment.bytes", "log.segment.bytes", Int(1 << 20, INT), "1073741824", Does("size of the newest part of a log, which compaction leaves alone, in bytes; it does not affect retention")),

@@ -6,7 +6,8 @@ use rookery_protocol::codec::SmolStr;
 use rookery_protocol::messages::describe_configs::DescribeConfigsResult;
 use rookery_protocol::messages::*;
 use rookery_raft::image::config_def::normalize;
-use rookery_raft::record::AclOperation::{self, AlterConfigs, DescribeConfigs, Write};
+use rookery_raft::image::retention_hold::{HOLD_GROUPS, groups};
+use rookery_raft::record::AclOperation::{self, AlterConfigs, Describe, DescribeConfigs, Write};
 use rookery_raft::record::{ConfigResourceType, DeadLetterOwner};
 use rookery_security::acl::Action;
 
@@ -76,10 +77,13 @@ fn change_denial<'a>(
     caller: &Caller<'_>,
     config_resource_type: i8,
     name: &str,
-    values: impl Iterator<Item = (&'a SmolStr, Option<&'a str>)>,
+    values: impl Iterator<Item = (&'a SmolStr, Option<&'a str>)> + Clone,
 ) -> Option<(i16, Option<SmolStr>)> {
     if let Some(error_code) = caller.denial(action(AlterConfigs, config_resource_type, name)) {
         return Some((error_code, message(error_code)));
+    }
+    if let Some(reason) = hold_denial(caller, Some(name), values.clone()) {
+        return Some((TOPIC_DENIED, Some(reason)));
     }
     // The group's topics can change, so their leaders check Read when they copy a record.
     let may_use = |topic: &str| {
@@ -91,4 +95,18 @@ fn change_denial<'a>(
     let is_allowed = stored.all(|topic| topic.is_empty() || may_use(&topic));
     let reason = "setting a dead-letter topic needs Write on it, and Create if it does not exist";
     (!is_allowed).then(|| (TOPIC_DENIED, Some(SmolStr::new_static(reason))))
+}
+
+/// Why the caller may not make a topic's retention wait for the groups in these values. The
+/// log start would show their offsets, so a group that the topic does not name yet needs Describe.
+pub(super) fn hold_denial<'a>(
+    caller: &Caller<'_>,
+    existing_topic: Option<&str>,
+    values: impl Iterator<Item = (&'a SmolStr, Option<&'a str>)>,
+) -> Option<SmolStr> {
+    let lists = values.filter_map(|(config, value)| value.filter(|_| config == HOLD_GROUPS));
+    let present = existing_topic.and_then(|topic| caller.image.configs.topic(topic, HOLD_GROUPS)).unwrap_or_default();
+    let mut added = lists.flat_map(groups).filter(|group| !groups(present).any(|named| named == *group));
+    let reason = "adding a group to rookery.retention.hold.groups needs Describe on that group";
+    added.any(|group| !caller.may(Action::group(Describe, group))).then(|| SmolStr::new_static(reason))
 }

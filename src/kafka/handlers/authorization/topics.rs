@@ -1,6 +1,7 @@
 //! Authorizes the requests that describe, create and delete topics.
 
 use super::caller::Caller;
+use super::configs::hold_denial;
 use super::{Ruling, TOPIC_DENIED, message, take_denied};
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::error::ErrorCode;
@@ -66,10 +67,15 @@ pub(super) fn describe_topic_partitions(
 
 pub(super) fn create_topics(caller: &Caller<'_>, request: &mut CreateTopicsRequest) -> Ruling<CreateTopicsResponse> {
     let denied = take_denied(&mut request.topics, |topic| {
-        (!caller.may_create_topic(&topic.name)).then(|| CreatableTopicResult {
+        let values = topic.configs.iter().map(|config| (&config.name, config.value.as_deref()));
+        let error_message = match caller.may_create_topic(&topic.name) {
+            true => Some(hold_denial(caller, None, values)?),
+            false => message(TOPIC_DENIED),
+        };
+        Some(CreatableTopicResult {
             name: topic.name.clone(),
             error_code: TOPIC_DENIED,
-            error_message: message(TOPIC_DENIED),
+            error_message,
             ..Default::default()
         })
     });
