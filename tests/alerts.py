@@ -125,6 +125,8 @@ threshold("WritesRefused", CLUSTER, "replica_under_min_isr", good=BLIP)
 threshold("UnderReplicated", CLUSTER, "replica_under_replicated", good="1x9 0x30")
 threshold("Stalled", f"{NODE},kind=peer", "stalls{kind=peer}", good=BLIP)
 threshold("Finding", f"{NODE},code=audit_log_failing", "findings{code=audit_log_failing}", good=BLIP)
+fires("Finding", f"{NODE},code=retention_hold_overridden", "findings{code=retention_hold_overridden} 1x40")
+quiet("Finding", "findings{code=retention_held} 1x40")
 quiet("Finding", "findings{code=sorting_behind} 1x40", "findings{code=peer_stalled} 1x40")
 brokers = ["cluster_brokers{state=in service} 3x40", "cluster_brokers{state=retired} 1x40"]
 threshold("BrokerFenced", CLUSTER, "cluster_brokers{state=fenced}", good=BLIP, beside=brokers)

@@ -47,7 +47,7 @@
 //! | `reclaim` | a deletion frees space on a full disk (root), and leaves a hard-linked backup intact |
 //! | `record_search` | browsing, tailing, downloading and deleting records over HTTP |
 //! | `released` | released data directories open; the released interface still exists |
-//! | `retention` | a trickle of records expires; a backfill stays, also after a restart or a failover |
+//! | `retention` | a trickle of records expires; a backfill stays, also after a restart or a failover; holds for groups |
 //! | `scrub` | flipped bits, in segments and in tables, are detected, and repaired or copied again from another replica |
 //! | `slow_clients` | slow readers and idle connections do not stall other clients or the store |
 //! | `state_limits` | groups, offsets and producer ids are counted, warned about and limited, and stored state always loads |

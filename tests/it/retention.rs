@@ -1,5 +1,7 @@
 //! Retention by time on real nodes: a trickle expires, and a backfill can be read first.
 
+mod holds;
+
 use crate::harness::{Cluster, Role, ask};
 use crate::settings::{TOPIC, alter};
 use rookery_protocol::batch::RecordBatchBuilder;

@@ -137,6 +137,8 @@ fn an_upgrade_waits_for_the_brokers_and_the_operator_and_is_then_permanent() {
     assert!(!receive_adds_dead_letters(&cluster, "early"));
     let created = cluster.rookery(&["queue", "create", "unrecorded"], "");
     assert!(String::from_utf8_lossy(&created.stderr).contains("needs metadata.version 9"), "{created:?}");
+    let held = cluster.rookery_fallible(&["config", "set", "topic", "table", "rookery.retention.hold.groups=g"], "");
+    assert!(String::from_utf8_lossy(&held.stderr).contains("is not available yet"), "{held:?}");
     assert_eq!(set_lock(&cluster, 3_600_000), Ok(()));
     assert!(set_lock(&cluster, 3_600_001).unwrap_err().contains("cannot exceed 3600000 yet"));
 

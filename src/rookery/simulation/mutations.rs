@@ -22,6 +22,7 @@ const SIMULATIONS: &[(&str, Simulation)] = &[
     ("old_snapshots", |seed| cluster::irreversible::old_snapshots(seed).map(drop)),
     ("lost_object", |seed| cluster::irreversible::lost_object(seed).map(drop)),
     ("wrong_clock", |seed| cluster::irreversible::wrong_clock(seed).map(drop)),
+    ("held_records", |seed| cluster::irreversible::held_records(seed).map(drop)),
     ("cloned", |seed| cluster::cloning::cloned(seed).map(drop)),
     ("pending_offset", |seed| cluster::schedules::pending_offset(seed).map(drop)),
     ("majority", |seed| cluster::schedules::without_majority(seed).map(drop)),

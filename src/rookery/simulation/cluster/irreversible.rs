@@ -8,9 +8,10 @@ mod ledger;
 use super::machine::Machine;
 use super::tests::assert_seeds_cover;
 use super::{HEALED_WITHIN, Seen, Violation, World, run_world, tiering};
-use ledger::Ledger;
+use ledger::{GROUP, Ledger};
 use rand::RngExt;
 use rand::seq::IndexedRandom;
+use rookery_raft::image::retention_hold::HOLD_GROUPS;
 use rookery_raft::quorum::seeded_runtime::paused_runtime;
 use rookery_remote::keys::{self, ObjectKind};
 use rookery_remote::testing::FaultyBucket;
@@ -46,6 +47,11 @@ pub(crate) fn lost_object(seed: u64) -> Result<Seen, Violation> {
 /// A leader's wall clock jumps far beyond the retention of its topic.
 pub(crate) fn wrong_clock(seed: u64) -> Result<Seen, Violation> {
     run_world(seed, false, World::run_wrong_clock).0
+}
+
+/// Leaders and coordinators fail while retention waits for a group.
+pub(crate) fn held_records(seed: u64) -> Result<Seen, Violation> {
+    run_world(seed, false, World::run_held_records).0
 }
 
 impl World {
@@ -182,6 +188,27 @@ impl World {
         self.end_with_ledger(ledger)
     }
 
+    fn run_held_records(&mut self) -> Result<Seen, Violation> {
+        self.settings.push(("log.retention.check.interval.ms", "100"));
+        let machines = self.draw_machines();
+        let mut ledger = Ledger::create(self, &machines, &[("retention.ms", "200"), (HOLD_GROUPS, GROUP)])?;
+        ledger.write(self, 20..30)?;
+        self.pass(1_000)?;
+        ledger.check(self)?;
+        for offset in [5, 15] {
+            ledger.commit(self, offset)?;
+            self.lossless_faults(1_500)?;
+            self.heal();
+            self.until(HEALED_WITHIN, "expiry of the records that were read", |world| {
+                let log_start = |machine: &Machine| Some(machine.replica(ledger.id)?.log().offsets().log_start);
+                world.machines.iter().all(|machine| log_start(machine) >= Some(offset))
+            })?;
+            self.until_whole()?;
+            ledger.check(self)?;
+        }
+        self.end_with_ledger(ledger)
+    }
+
     /// The audit of the tiering runs allows neither a missing object nor a second history.
     fn add_unaudited_bucket(&mut self) -> FaultyBucket {
         self.settings.extend(tiering::SETTINGS);
@@ -233,4 +260,15 @@ fn a_lost_object_is_uploaded_again_before_its_local_copy_is_deleted() {
 #[test]
 fn one_wrong_clock_expires_nothing_early() {
     assert_seeds_cover(seeds(2, 20), wrong_clock, &["expired_records"]);
+}
+
+#[test]
+fn records_that_are_held_for_a_group_survive_failovers() {
+    assert_seeds_cover(seeds(2, 20), held_records, &["expired_records", "readable_records"]);
+}
+
+#[test]
+fn a_hold_that_ends_without_an_offset_is_caught() {
+    let _planted = rookery_base::planted::plant(rookery_base::planted::Mistake::MissingOffsetReleasesHold);
+    assert!(format!("{:?}", held_records(0).map(drop)).contains("unaccounted_record"));
 }

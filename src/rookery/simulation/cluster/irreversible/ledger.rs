@@ -4,7 +4,7 @@
 //! |---|---|
 //! | readable | a fetch returns it at its offset |
 //! | saved | a saved tail has it |
-//! | expired | it is out of range, and older than `retention.ms` by the true time |
+//! | expired | it is out of range, older than `retention.ms` by the true time, and not held for a group |
 //! | reported | it lies in the injected damage, and a fetch returns CORRUPT_MESSAGE |
 //!
 //! Any other record violates `unaccounted_record`.
@@ -13,11 +13,13 @@ use crate::simulation::cluster::machine::Machine;
 use crate::simulation::cluster::{HEALED_WITHIN, START_UNIX_MS, Violation, World, stuck};
 use bytes::Bytes;
 use rand::RngExt;
+use rookery_coordinator::group::coordinator_of;
 use rookery_protocol::batch::{RecordBatchBuilder, RecordBatches};
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::fetch::{FetchPartition, FetchTopic};
+use rookery_protocol::messages::offset_commit::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
 use rookery_protocol::messages::produce::{PartitionProduceData, TopicProduceData};
-use rookery_protocol::messages::{FetchRequest, ProduceRequest, Request};
+use rookery_protocol::messages::{FetchRequest, OffsetCommitRequest, ProduceRequest, Request};
 use rookery_raft::controller::log_election::ElectionCommand;
 use rookery_raft::controller::{
     AlterPartitionReassignmentsRequest, ControllerCommand, ControllerRequest, CreateTopicsRequest, NewTopic,
@@ -25,10 +27,13 @@ use rookery_raft::controller::{
 };
 use rookery_raft::ids::{NodeId, TopicIdPartition, TopicPartition};
 use rookery_raft::image::PartitionRegistration;
+use rookery_raft::image::retention_hold::HOLD_GROUPS;
 use rookery_storage::LogStore;
 use std::ops::Range;
 
 const TOPIC: &str = "ledger";
+/// The group that the topic may name in its retention hold.
+pub(super) const GROUP: &str = "ledger-reader";
 /// The last version of Produce and Fetch that identifies topics by name.
 const VERSION: i16 = 12;
 /// Milliseconds for which a request is retried.
@@ -49,6 +54,8 @@ pub(super) struct Ledger {
     /// The offset of which no running node has an intact copy.
     pub damaged: Option<i64>,
     retention_ms: Option<i64>,
+    /// The first offset that is held for [`GROUP`].
+    held_from: i64,
     acknowledged: Vec<Entry>,
 }
 
@@ -78,6 +85,7 @@ impl Ledger {
             id: TopicIdPartition { topic_id, partition: 0 },
             damaged: None,
             retention_ms: retention.map(|(_, value)| value.parse().expect("it is a number")),
+            held_from: if configs.contains(&(HOLD_GROUPS, GROUP)) { 0 } else { i64::MAX },
             acknowledged: Vec::new(),
         };
         ledger.until(world, "a full ISR", |p| p.isr.len() == machines.len() && p.leader == p.replicas[0])?;
@@ -104,6 +112,20 @@ impl Ledger {
         let Some(response) = self.request(world, &request)? else { return Ok(None) };
         let written = &response.responses[0].partition_responses[0];
         Ok((written.error_code == 0).then_some(Entry { offset: written.base_offset, timestamp }))
+    }
+
+    /// Commits an offset for [`GROUP`], which is no lower than its last one.
+    pub fn commit(&mut self, world: &mut World, committed_offset: i64) -> Result<(), Violation> {
+        self.held_from = committed_offset;
+        let partitions = vec![OffsetCommitRequestPartition { committed_offset, ..Default::default() }];
+        let topics = vec![OffsetCommitRequestTopic { name: TOPIC.into(), partitions, ..Default::default() }];
+        let request = OffsetCommitRequest { group_id: GROUP.into(), topics, ..Default::default() };
+        retry(world, "a commit", |world| {
+            let coordinator = world.history.newest().and_then(|image| coordinator_of(image, GROUP));
+            let Some(at) = world.machines.iter().position(|it| Some(it.id) == coordinator) else { return Ok(None) };
+            let response = world.request(at, 8, &request)?;
+            Ok(response.filter(|response| response.topics[0].partitions[0].error_code == 0).map(drop))
+        })
     }
 
     /// Returns once the reassignment has started.
@@ -151,7 +173,8 @@ impl Ledger {
             let deadline = world.now + FOUND_WITHIN;
             // An expiry that comes too early must not become right during the retries.
             let age_ms = START_UNIX_MS + world.now as i64 - entry.timestamp;
-            let may_expire = self.retention_ms.is_some_and(|retention_ms| age_ms >= retention_ms);
+            let may_expire =
+                entry.offset < self.held_from && self.retention_ms.is_some_and(|retention_ms| age_ms >= retention_ms);
             let fate = loop {
                 if !fetched.as_ref().is_ok_and(|entries| entries.contains(entry)) {
                     fetched = self.fetch(world, entry.offset)?;
