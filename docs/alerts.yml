@@ -149,7 +149,7 @@ groups:
       # The findings that no other rule covers.
       - alert: RookeryFinding
         expr: >-
-          rookery_findings{code=~"batches_damaged|logs_damaged|index_damaged|voters_outdated|apply_failed|peer_port_open|peer_security_incomplete|revocation_list_invalid|jwks_unavailable|fixed_passwords_remain|audit_log_failing|acls_not_enforced|authorizers_differ|allow_everyone_ineffective"} > 0
+          rookery_findings{code=~"batches_damaged|logs_damaged|index_damaged|retention_hold_overridden|voters_outdated|apply_failed|peer_port_open|peer_security_incomplete|revocation_list_invalid|jwks_unavailable|fixed_passwords_remain|audit_log_failing|acls_not_enforced|authorizers_differ|allow_everyone_ineffective"} > 0
         for: 15m
         labels: { severity: warning }
         annotations:
