@@ -47,6 +47,7 @@ pub const MEASURE_BACKLOGS: u16 = 0x20c;
 pub const LIST_RETENTION_RISKS: u16 = 0x20d;
 pub const PURGE: u16 = 0x20e;
 pub const DESCRIBE_READING: u16 = 0x220;
+pub const DESCRIBE_HISTORY: u16 = 0x228;
 pub const BALANCER_POLL: u16 = 0x300;
 pub const BALANCER_STATUS: u16 = 0x301;
 pub const BALANCER_DRY_RUN: u16 = 0x302;

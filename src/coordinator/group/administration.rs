@@ -82,6 +82,7 @@ impl GroupShard {
         self.delete_all_offsets(group_id, out);
         self.delete_control(group_id, out);
         self.remove_group(now, group_id, out);
+        self.rebalances.forget(group_id);
         Ok(())
     }
 }

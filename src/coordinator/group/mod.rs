@@ -13,6 +13,7 @@
 //! | `administration` | lists, describes and deletes groups |
 //! | `control` | pauses a running group, and moves its offsets |
 //! | `summary` | reads all groups of a shard with their offsets |
+//! | `rebalances` | remembers how often and why each group has rebalanced |
 //! | `offsets`, `offset_*` | offset commits and fetches |
 //! | `retention` | expires offsets and empty groups |
 //! | `deleted_topics` | deletes the offsets of deleted topics |
@@ -102,6 +103,7 @@ mod offset_rules;
 mod offset_store;
 mod offsets;
 mod re2;
+pub mod rebalances;
 mod record_limit;
 mod records;
 mod retention;

@@ -8,6 +8,7 @@ use super::group_table::GroupTable;
 use super::mirrored::MirrorState;
 use super::modern::{LoadedRecords, ProtocolConfigs};
 use super::offset_store::OffsetStore;
+use super::rebalances::RebalanceLog;
 use super::record_limit::RecordLimit;
 use super::records::{self, GroupChange};
 use super::retention::RetentionPass;
@@ -48,6 +49,7 @@ pub struct GroupShard {
     pub(super) controls: Controls,
     pub(super) retention_pass: RetentionPass,
     pub(super) clock_guard: ClockGuard,
+    pub(super) rebalances: RebalanceLog,
     /// The groups without members and offsets, as of the last report of the usage.
     pub(super) disposable: BTreeSet<GroupId>,
     pub(super) account: StateAccount,
@@ -74,6 +76,7 @@ impl GroupShard {
             controls: Controls::default(),
             retention_pass: RetentionPass::default(),
             clock_guard: ClockGuard::default(),
+            rebalances: RebalanceLog::default(),
             disposable: BTreeSet::new(),
             account: budget.account(),
         }
@@ -106,8 +109,8 @@ impl GroupShard {
     ) -> Option<R> {
         let (config, timers, random) = (&self.config, &mut self.timers, &mut self.random);
         let record_bytes_max = self.record_limit.value_bytes(config, group_id);
-        self.groups
-            .update(group_id, |group| event(group, &mut Context { now, config, record_bytes_max, timers, random, out }))
+        let mut cx = Context { now, config, record_bytes_max, timers, random, out, rebalances: &mut self.rebalances };
+        self.groups.update(group_id, |group| event(group, &mut cx))
     }
 
     /// Drops an empty group that has no record and no offsets, so that refused joins cannot fill
@@ -246,6 +249,7 @@ impl CoordinatorShard for GroupShard {
     }
 
     fn loaded(&mut self, now: Now, out: &mut Out) {
+        self.rebalances.begin(now);
         // Each replaces the simple group that its offsets created.
         for group in std::mem::take(&mut self.loaded_records).into_groups() {
             self.groups.insert_modern(group, Arc::default());

@@ -111,7 +111,7 @@ impl ClassicGroup {
 }
 
 impl GroupShard {
-    fn subscription(&self, id: &str) -> Subscription {
+    pub(super) fn subscription(&self, id: &str) -> Subscription {
         match self.groups.modern(id) {
             Some(group) => group.subscription(),
             None => self.groups.get(id).map(|group| group.subscription()).unwrap_or_default(),
@@ -153,7 +153,7 @@ impl GroupShard {
         classic.take(count).chain(modern.take(count)).collect()
     }
 
-    fn committed_progress(&self, id: &GroupId, stable: bool) -> Vec<(TopicName, Vec<PartitionProgress>)> {
+    pub(super) fn committed_progress(&self, id: &GroupId, stable: bool) -> Vec<(TopicName, Vec<PartitionProgress>)> {
         let mut topics: Vec<(TopicName, Vec<PartitionProgress>)> = Vec::new();
         let offsets = self.offsets.of_group(id, stable).filter(|(_, _, value)| value.offset >= 0);
         for (name, partition, value) in offsets.filter(|(name, _, value)| !self.is_deleted_topic(name, value.topic_id))

@@ -30,6 +30,7 @@ use rookery_raft::image::MetadataImage;
 use rookery_remote::Download;
 use rookery_storage::{AbortedTransaction, LogRead, OffsetAndEpoch, PartitionLog, ReadLimit};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 pub use super::offset_spec::{FoundOffset, OffsetSpec};
 
@@ -233,6 +234,11 @@ pub(super) fn limited(high_watermark: i64, read_limit: i64, log_start: i64) -> i
 }
 
 impl Partition {
+    /// The highest offset that a consumer has requested from this replica after it was deleted.
+    pub fn missed_offset(&self) -> Option<i64> {
+        Some(self.missed_offset.load(Ordering::Relaxed)).filter(|offset| *offset >= 0)
+    }
+
     /// Applies the image's read limit. Unlike a write mode, that is valid in every leader epoch.
     pub(super) fn refresh_read_limit(&self, image: &MetadataImage) {
         let read_limit = image.read_limit(self.id);
@@ -321,6 +327,9 @@ impl Partition {
             return Err(ReplicaError::NotLeaderOrFollower);
         }
         if is_later_epoch || !(offsets.log_start..=offsets.log_end).contains(&offset) {
+            if !is_later_epoch && offset < offsets.log_start {
+                self.missed_offset.fetch_max(offset, Ordering::Relaxed);
+            }
             return Err(ReplicaError::OffsetOutOfRange { offset, log_start: offsets.log_start, end: high_watermark });
         }
         if let ReadFrom::Preferred(follower) = from {

@@ -119,7 +119,7 @@ use rookery_raft::ids::{LeaderEpoch, NodeId, PartitionEpoch, TopicIdPartition};
 use rookery_raft::mirror::WriteMode;
 use rookery_storage::{LogListener, LogOffsets, PartitionLog, ReadLimit, StorageError, StoreGeneration};
 use std::collections::BTreeMap;
-use std::sync::atomic::AtomicI32;
+use std::sync::atomic::{AtomicI32, AtomicI64};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::sync::watch;
@@ -247,6 +247,8 @@ pub struct Partition {
     /// This lock is taken after all others.
     pending_tail: Mutex<Option<Box<hold::PendingTail>>>,
     consumed_until: follower_read::ConsumedUntil,
+    /// See [`Self::missed_offset`]. Only diagnoses read it.
+    missed_offset: AtomicI64,
 }
 
 impl Partition {
@@ -298,6 +300,7 @@ impl Partition {
             keeps_salvaged_in: AtomicI32::new(-1),
             pending_tail: Mutex::default(),
             consumed_until: Default::default(),
+            missed_offset: AtomicI64::new(-1),
         });
         partition.listen(&log);
         partition

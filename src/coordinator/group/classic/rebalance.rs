@@ -5,6 +5,7 @@
 
 use super::group::{ClassicGroup, GroupState, InitialDelay, Member, millis};
 use crate::group::config::GroupConfig;
+use crate::group::rebalances::{Cause, GroupEvent, RebalanceLog};
 use crate::group::records::{GroupChange, GroupMetadata, encoded_group_bytes};
 use crate::group::timer_key::TimerKey;
 use crate::group::types::{
@@ -33,6 +34,7 @@ pub struct Context<'a> {
     pub timers: &'a mut Timers<TimerKey>,
     pub random: &'a mut StdRng,
     pub out: &'a mut Output<GroupChange, GroupResponse>,
+    pub(in crate::group) rebalances: &'a mut RebalanceLog,
 }
 
 impl Context<'_> {
@@ -134,7 +136,10 @@ impl ClassicGroup {
                 let response = self.joined_response(&id);
                 cx.out.respond(request, GroupResponse::Join(response));
             }
-            GroupState::CompletingRebalance | GroupState::Stable => self.update_and_rebalance(cx, request, join),
+            GroupState::CompletingRebalance | GroupState::Stable => {
+                self.note(cx, Cause::Rejoined, &id);
+                self.update_and_rebalance(cx, request, join);
+            }
             GroupState::Empty => cx.refuse_join(request, id, CoordinatorError::UnknownMemberId),
         }
     }
@@ -161,6 +166,7 @@ impl ClassicGroup {
             awaited_until: None,
             rejoin_budget: Default::default(),
         });
+        self.note(cx, Cause::Joined, &id);
         // A new member sends no heartbeats before its JoinGroup returns. This timeout removes it if
         // its client has gone.
         cx.schedule(self.session_key(&id), cx.config.new_member_join_timeout);
@@ -197,6 +203,9 @@ impl ClassicGroup {
         mut join: JoinGroupRequest,
     ) {
         let leader_before = self.leader.clone();
+        if let Some(old_id) = self.static_member(instance) {
+            self.note(cx, Cause::Replaced, old_id);
+        }
         let (old_id, join_waiting, sync_waiting) = self.replace_static(instance, &id);
         tracing::info!(
             group = &*self.group_id,
@@ -216,6 +225,7 @@ impl ClassicGroup {
         let topics_before = self.topics_of(&id);
         join.member_id = id.clone();
         self.update(cx, request, join);
+        self.note(cx, Cause::Joined, &id);
         self.restart_session(cx, &id);
         match self.state {
             GroupState::Stable => {
@@ -252,6 +262,7 @@ impl ClassicGroup {
 
     /// Enters PreparingRebalance. Waiting SyncGroups fail, so that their members rejoin.
     pub fn prepare_rebalance(&mut self, cx: &mut Context<'_>) {
+        cx.rebalances.count(cx.now, &self.group_id, "classic");
         if self.state == GroupState::CompletingRebalance {
             self.abandon_assignment(cx, CoordinatorError::RebalanceInProgress);
         }
@@ -309,6 +320,7 @@ impl ClassicGroup {
                 member = &*id,
                 "member removed: did not join the rebalance in time"
             );
+            self.note(cx, Cause::TooSlow, &id);
             cx.timers.cancel(&self.session_key(&id));
             self.remove(&id);
         }
@@ -491,6 +503,7 @@ impl ClassicGroup {
         }
         for id in std::mem::take(&mut self.pending_sync) {
             tracing::info!(group = &*self.group_id, member = &*id, "member removed: did not send SyncGroup in time");
+            self.note(cx, Cause::TooSlow, &id);
             cx.timers.cancel(&self.session_key(&id));
             self.remove(&id);
         }
@@ -542,6 +555,7 @@ impl ClassicGroup {
             }
             identity.member_id.clone()
         };
+        self.note(cx, Cause::Left, &id);
         self.expel(cx, &id);
         Ok(())
     }
@@ -577,6 +591,7 @@ impl ClassicGroup {
         }
         if self.member(id).is_some_and(|member| !member.has_satisfied_heartbeat()) {
             tracing::info!(group = &*self.group_id, member = id, "member removed: session timed out");
+            self.note(cx, Cause::SessionExpired, id);
             if self.member(id).is_some_and(|member| member.awaited_until.is_some()) {
                 // JoinGroups that clients abandoned during the outage were issued ids too. A client
                 // that is still there gets UNKNOWN_MEMBER_ID and requests another.
@@ -663,6 +678,13 @@ impl ClassicGroup {
     fn write(&mut self, cx: &mut Context<'_>, record: GroupMetadata) {
         self.persisted = true;
         cx.out.write(GroupChange::Group { group_id: self.group_id.clone(), value: Some(record) });
+    }
+
+    /// Adds a change of a current member to the group's history.
+    fn note(&self, cx: &mut Context<'_>, cause: Cause, id: &str) {
+        if let Some(Member { client_id, client_host, .. }) = self.member(id) {
+            cx.rebalances.note(&self.group_id, GroupEvent::new(cx.now, cause, id, client_id, client_host));
+        }
     }
 
     fn session_key(&self, id: &str) -> TimerKey {

@@ -12,6 +12,7 @@ use crate::group::modern::{
     FIRST_EPOCH, GroupContext, GroupError, GroupTimer, GroupType, ModernGroup, Progress, partition_count, record_bytes,
 };
 use crate::group::offset_rules::Committer;
+use crate::group::rebalances::Cause;
 use crate::group::records::group_key_bytes;
 use crate::group::summary::Subscription;
 use crate::group::types::{GroupId, LeftMember, MemberId, MemberIdentity};
@@ -114,12 +115,15 @@ impl ConsumerGroup {
         new: MemberMetadata,
     ) {
         let Some(old_id) = old else {
+            cx.note(Cause::Joined, id, &new.client_id, &new.client_host);
             self.progress.needs_new_epoch = true;
             return self.store_metadata(cx, id, new);
         };
         let Member { metadata: old, current, target, .. } = self.member(old_id);
         let affects_target = old.topics != new.topics || old.pattern != new.pattern || old.assignor != new.assignor;
         if old_id != id {
+            cx.note(Cause::Replaced, old_id, &old.client_id, &old.client_host);
+            cx.note(Cause::Joined, id, &new.client_id, &new.client_host);
             tracing::info!(group = &*self.id, old = &**old_id, new = &**id, "static member replaced");
             let current = Assignment { epoch: 0, previous_epoch: 0, ..current.clone() };
             let target = target.clone();
@@ -128,6 +132,9 @@ impl ConsumerGroup {
             self.store_target(cx, id, target);
             self.store_current(cx, id, current);
         } else if *old != new {
+            if affects_target {
+                cx.note(Cause::Rejoined, id, &new.client_id, &new.client_host);
+            }
             if new.classic.is_none() {
                 self.expect_classic(cx, id, ClassicPhase::Heartbeat);
             }
@@ -170,7 +177,10 @@ impl ConsumerGroup {
     }
 
     /// Removes a member and frees its partitions. The caller must then call `advance`.
-    pub(super) fn remove_member(&mut self, cx: &mut GroupContext<'_>, id: &MemberId) {
+    pub(super) fn remove_member(&mut self, cx: &mut GroupContext<'_>, id: &MemberId, cause: Cause) {
+        if let Some(Member { metadata, .. }) = self.roster.members().get(id) {
+            cx.note(cause, id, &metadata.client_id, &metadata.client_host);
+        }
         self.erase_member(cx, id);
         self.progress.needs_new_epoch = true;
     }
@@ -323,7 +333,7 @@ impl ModernGroup for ConsumerGroup {
         tracing::info!(group = &*self.id, member = &*id, "member removed: {reason} timed out");
         metrics::counter!("rookery_coordinator_fenced_members_total", "type" => "consumer", "reason" => reason)
             .increment(1);
-        self.remove_member(cx, &id);
+        self.remove_member(cx, &id, if reason == "session" { Cause::SessionExpired } else { Cause::TooSlow });
         self.advance(cx);
     }
 
@@ -339,7 +349,7 @@ impl ModernGroup for ConsumerGroup {
     fn leave(&mut self, cx: &mut GroupContext<'_>, members: Vec<MemberIdentity>) -> Option<Vec<LeftMember>> {
         let mut left = Vec::with_capacity(members.len());
         for identity in members {
-            let removed = self.leaving_member(&identity).map(|id| self.remove_member(cx, &id));
+            let removed = self.leaving_member(&identity).map(|id| self.remove_member(cx, &id, Cause::Left));
             left.push(LeftMember { identity, error: removed.err() });
         }
         self.advance(cx);

@@ -5,6 +5,7 @@ use super::group::ConsumerGroup;
 use super::member::{Assignment, LEAVE_EPOCH, MemberMetadata, Partitions, STATIC_LEAVE_EPOCH, by_topic};
 use super::request::Heartbeat;
 use crate::group::modern::{GroupContext, GroupError, GroupType, heartbeat_access};
+use crate::group::rebalances::Cause;
 use crate::group::types::MemberId;
 use crate::group::{GroupCoordinator, GroupShard, GroupState};
 use crate::{CoordinatorLog, Now, ShardOutput};
@@ -235,7 +236,7 @@ impl ConsumerGroup {
         let id = &heartbeat.member_id;
         let current = &self.sender(id, heartbeat.instance_id.as_deref())?.current;
         if heartbeat.epoch == LEAVE_EPOCH {
-            self.remove_member(cx, id);
+            self.remove_member(cx, id, Cause::Left);
             self.advance(cx);
         } else {
             // Its successor starts at epoch 0, and holds these partitions from then on.

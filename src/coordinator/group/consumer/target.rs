@@ -41,7 +41,7 @@ impl ConsumerGroup {
         self.store_epoch(cx, self.epoch.saturating_add(1), hash);
         let members = self.roster.members().len();
         tracing::info!(group = &*self.id, epoch = self.epoch, members, "consumer group is rebalancing");
-        metrics::counter!("rookery_coordinator_rebalances_total", "type" => "consumer").increment(1);
+        cx.count_rebalance(self.group_type());
     }
 
     fn assign(&mut self, cx: &mut GroupContext<'_>) {

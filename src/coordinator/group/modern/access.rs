@@ -134,6 +134,7 @@ impl GroupShard {
             budget: self.account.budget(),
             timers: &mut self.timers,
             effects: &mut self.effects,
+            rebalances: &mut self.rebalances,
         };
         (&mut self.groups, context)
     }

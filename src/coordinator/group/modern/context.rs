@@ -2,8 +2,9 @@
 //! `__consumer_offsets` partition, while it handles one event.
 
 use super::records::encode;
-use super::{GroupError, GroupTimer, ModernGroup, ProtocolConfigs};
+use super::{GroupError, GroupTimer, GroupType, ModernGroup, ProtocolConfigs};
 use crate::group::admission::{admit, join_refusal};
+use crate::group::rebalances::{Cause, GroupEvent, RebalanceLog};
 use crate::group::shard::GroupShard;
 use crate::group::timer_key::TimerKey;
 use crate::group::types::GroupId;
@@ -47,6 +48,7 @@ pub(in crate::group) struct GroupContext<'a> {
     pub(super) budget: &'a StateBudget,
     pub(super) timers: &'a mut Timers<TimerKey>,
     pub(super) effects: &'a mut Effects<GroupShard>,
+    pub(super) rebalances: &'a mut RebalanceLog,
 }
 
 /// The key of a record without a Kafka schema.
@@ -69,6 +71,16 @@ impl<'a> GroupContext<'a> {
         let key = fields_key(record_type, &self.group_id, key);
         let value = value.map(|value| [&0i16.to_be_bytes(), value].concat().into());
         self.out.write_record(CoordinatorRecord { key: key.into(), value });
+    }
+
+    /// Adds a member's change to the group's history.
+    pub fn note(&mut self, cause: Cause, member_id: &str, client_id: &str, client_host: &str) {
+        self.rebalances.note(&self.group_id, GroupEvent::new(self.now, cause, member_id, client_id, client_host));
+    }
+
+    /// Counts a new group epoch, in the history and in the metrics.
+    pub fn count_rebalance(&mut self, group_type: GroupType) {
+        self.rebalances.count(self.now, &self.group_id, group_type.name());
     }
 
     /// Sets or moves a deadline.

@@ -9,6 +9,7 @@ use crate::group::modern::{
     AssignmentSchedule, FIRST_EPOCH, GroupContext, GroupTimer, GroupType, ModernGroup, record_bytes,
 };
 use crate::group::offset_rules::Committer;
+use crate::group::rebalances::Cause;
 use crate::group::summary::Subscription;
 use crate::group::types::{GroupId, MemberId};
 use rookery_base::planted::planted;
@@ -77,7 +78,7 @@ impl StreamsGroup {
         self.metadata.epoch = self.metadata.epoch.saturating_add(1);
         self.changed_at = Some(cx.now.monotonic);
         records::put_group(cx, self);
-        metrics::counter!("rookery_coordinator_rebalances_total", "type" => "streams").increment(1);
+        cx.count_rebalance(GroupType::Streams);
     }
 
     /// Whether a member that sent `epoch` may commit an offset of this partition.
@@ -207,7 +208,7 @@ impl ModernGroup for StreamsGroup {
         tracing::info!(group = %escape(&self.id), member = %escape(&id), "removing a streams member: {reason} timeout");
         metrics::counter!("rookery_coordinator_fenced_members_total", "type" => "streams", "reason" => reason)
             .increment(1);
-        self.remove_member(cx, &id);
+        self.remove_member(cx, &id, if reason == "session" { Cause::SessionExpired } else { Cause::TooSlow });
     }
 
     fn delete(&mut self, cx: &mut GroupContext<'_>) {

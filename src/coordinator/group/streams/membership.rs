@@ -9,6 +9,7 @@ use super::task::Task;
 use super::topology::Topology;
 use super::validation::Heartbeat;
 use crate::group::modern::{CurrentAssignment, GroupContext, GroupError, GroupTimer};
+use crate::group::rebalances::Cause;
 use crate::group::types::MemberId;
 use rookery_base::planted::planted;
 use rookery_protocol::error::ErrorCode;
@@ -50,6 +51,11 @@ impl StreamsGroup {
             self.initial_delay_end = cx.now.monotonic + cx.group_millis("streams.initial.rebalance.delay.ms");
         }
         let mut member = self.take_member(cx, &previous_id).unwrap_or_default();
+        if previous_id != *id {
+            cx.note(Cause::Replaced, &previous_id, &member.metadata.client_id, &member.metadata.client_host);
+        }
+        let cause = if is_new || previous_id != *id { Cause::Joined } else { Cause::Rejoined };
+        cx.note(cause, id, &metadata.client_id, &metadata.client_host);
         if member.metadata.process_id != metadata.process_id && !planted!(CarryTasksToOtherProcess) {
             // The new process may already hold copies of these tasks.
             member.current = CurrentAssignment::default();
@@ -103,13 +109,15 @@ impl StreamsGroup {
             self.set_current(cx, id, CurrentAssignment { epoch: AWAY_EPOCH, assigned, ..Default::default() });
             self.finish_shutdown();
         } else {
-            self.remove_member(cx, id);
+            self.remove_member(cx, id, Cause::Left);
         }
         Ok(())
     }
 
-    pub fn remove_member(&mut self, cx: &mut GroupContext<'_>, id: &MemberId) {
-        self.take_member(cx, id);
+    pub fn remove_member(&mut self, cx: &mut GroupContext<'_>, id: &MemberId, cause: Cause) {
+        if let Some(Member { metadata, .. }) = self.take_member(cx, id) {
+            cx.note(cause, id, &metadata.client_id, &metadata.client_host);
+        }
         self.raise_epoch(cx);
         self.finish_shutdown();
         if self.members.is_empty() {
