@@ -237,6 +237,13 @@ groups:
         annotations:
           summary: "Unfinished records of queue {{ $labels.group }} have used {{ $value | humanizePercentage }} of their retention"
           what_to_do: "Raise the topic's `retention.ms` or `retention.bytes` before they are deleted, and add consumers"
+      - alert: RookeryQueueDeadLetters
+        expr: max by (job, group) (last_over_time(rookery_queue_dead_letters[2m])) > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $value }} dead letters of queue {{ $labels.group }} await a redrive"
+          what_to_do: "`rookery why queue NAME` prints the commands that show them, and deliver or dismiss them"
       - alert: RookeryQueueStalled
         expr: rookery_share_partitions_stalled > 0
         for: 5m
@@ -387,6 +394,23 @@ groups:
       # Coordinators report the lag in seconds without that parameter. `last_over_time` bridges a
       # failover, during which the lag is unknown. An assigned partition without a committed offset
       # counts from its assignment.
+      - alert: RookeryGroupNearRetention
+        expr: max by (job, group, topic) (rookery_group_retention_used_ratio) > 0.8
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "Records that group {{ $labels.group }} has not read in {{ $labels.topic }} have used {{ $value | humanizePercentage }} of their retention"
+          what_to_do: "Raise the topic's `retention.ms` or `retention.bytes` before they are deleted, and add consumers; or delete an unused group"
+      - alert: RookeryGroupLostRecords
+        # Fires for an hour after the count has appeared or changed.
+        expr: |
+          max by (job, group, topic) (rookery_group_deleted_unread_offsets)
+            unless max by (job, group, topic) (rookery_group_deleted_unread_offsets)
+              == max by (job, group, topic) (last_over_time(rookery_group_deleted_unread_offsets[10m] offset 1h))
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $value }} offsets of {{ $labels.topic }} were deleted before group {{ $labels.group }} had read them"
+          what_to_do: "`rookery why group ID` names the partitions; produce the records again if the group needs them"
       - alert: RookeryGroupLagging
         expr: max by (job, group, topic) (last_over_time(rookery_group_lag_seconds[2m])) > 900
         for: 5m

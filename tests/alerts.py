@@ -165,6 +165,7 @@ threshold("SecurityReloadFailed", f"{NODE},item=x", "security_reload_failed{item
 
 threshold("QueueBacklog", f"{CLUSTER},group=q", "queue_oldest_record_age_seconds{group=q}", "3000+60x40", "3600x40")
 threshold("QueueNearRetention", f"{CLUSTER},group=q", "queue_retention_used_ratio{group=q}", "0.81x40", "0.79x40")
+threshold("QueueDeadLetters", f"{CLUSTER},group=q", "queue_dead_letters{group=q}", good=BLIP)
 threshold("QueueStalled", NODE, "share_partitions_stalled", good=BLIP)
 threshold("QueueStateRefused", NODE, "share_state_writes_refused_total", *GROWS)
 threshold("QueueRecordsRemoved", NODE, "share_records_removed_total", *GROWS)
@@ -247,6 +248,11 @@ COMMITTED = "group_committed_offset{instance=2,group=g,topic=t,partition=0}"
 for committed, lag in (400, 600), (1001, 0):
     records("rookery:group_lag:records", {f"{GROUP},partition=0": lag}, f"{END} 1000x40", f"{COMMITTED} {committed}x40")
 records("rookery:group_lag:records", {}, f"{END} 1000x40")
+threshold("GroupNearRetention", GROUP, "group_retention_used_ratio{group=g,topic=t}", "0.81x40", "0.79x40")
+LOST = "group_deleted_unread_offsets{group=g,topic=t}"
+fires("GroupLostRecords", GROUP, f"{LOST} _x30 900x10")
+fires("GroupLostRecords", GROUP, f"{LOST} 900x100 950x30", at="120m")
+case("RookeryGroupLostRecords", firing("GroupLostRecords"), [], [f"{LOST} 900x130"], at="65m 120m")
 LAG = "group_lag_seconds{group=g,topic=t}"
 threshold("GroupLagging", GROUP, LAG, "0+60x40", "900x40")
 # The coordinator moves, and the lag is unknown for a minute.

@@ -12,7 +12,9 @@ use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::ListOffsetsRequest;
 use rookery_protocol::messages::list_offsets::{ListOffsetsPartition, ListOffsetsTopic};
 use rookery_raft::ids::{NodeId, TopicPartition};
-use rookery_share::rpc::ReaderKind;
+use rookery_raft::record::AclOperation;
+use rookery_security::acl::Action;
+use rookery_share::rpc::{GroupHistory, ReaderKind};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -98,6 +100,14 @@ pub async fn lag_seconds(
     let reader = if group.group_type == GroupType::Share { ReaderKind::Queue } else { ReaderKind::Group };
     let lags = router.lags_ms(reader, &group.common.group_id, offsets).await;
     lags.into_iter().map(|(id, lag_ms)| (id, lag_ms as f64 / 1000.0)).collect()
+}
+
+/// What the coordinator has seen of a consumer group, in the topics that the caller may describe.
+/// The caller must be authorized for the group. `None` if the coordinator does not report it.
+pub async fn group_history(caller: &Caller, group: &str) -> Option<GroupHistory> {
+    let mut history = caller.share_router().ok()?.group_history(group).await?;
+    history.partitions.retain(|at| caller.may(Action::topic(AclOperation::Describe, &at.id.topic)));
+    Some(history)
 }
 
 /// The offsets of these partitions at a ListOffsets timestamp; deleted partitions are left out.

@@ -4,15 +4,18 @@ use super::record_reader::RecordReader;
 use super::{Caller, Problem, named};
 use futures_util::{StreamExt, stream};
 use rookery_base::text::escape_bytes;
-use rookery_client::configs;
 use rookery_client::share_groups::DEAD_LETTER_TOPIC;
 use rookery_protocol::error::ErrorCode;
 use rookery_raft::ids::{TopicId, TopicIdPartition, TopicPartition};
 use rookery_raft::image::MetadataImage;
+use rookery_raft::record::AclOperation;
+use rookery_security::acl::Action;
 use rookery_share::manager::{PartitionReport, RecordQuery, RetentionRisk, Threat};
 use rookery_share::partition::{Holder, ORDERING_KEY_HEADER, Stall};
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
+
+pub use rookery_share::dead_letter::dead_letter_topic;
 
 /// Concurrent requests to leaders for one HTTP request.
 pub const CONCURRENCY: usize = 16;
@@ -49,9 +52,19 @@ pub fn unread(report: &PartitionReport) -> i64 {
     (report.log_end - report.inspection.end_offset).max(0)
 }
 
-pub fn dead_letter_topic<'i>(image: &'i MetadataImage, group: &str) -> Option<&'i str> {
-    let name = image.configs.of(&configs::of_group(group))?.get(DEAD_LETTER_TOPIC)?.trim();
-    (!name.is_empty()).then_some(name)
+/// The dead letters that await a redrive. `None` if the queue has no dead-letter topic, if they are
+/// unknown, or if the caller may not describe that topic.
+pub async fn pending_dead_letters(caller: &Caller, group: &str) -> Option<i64> {
+    let image = caller.image();
+    dead_letter_topic(&image, group).filter(|topic| caller.may(Action::topic(AclOperation::Describe, topic)))?;
+    caller.share_router().ok()?.pending_dead_letters(&image, group).await
+}
+
+/// Whether [`pending_dead_letters`] may include those of other queues.
+pub fn shares_dead_letter_topic(image: &MetadataImage, group: &str) -> bool {
+    let own = dead_letter_topic(image, group);
+    let topics = image.configs.iter().filter_map(|(_, configs)| configs.get(DEAD_LETTER_TOPIC));
+    topics.filter(|topic| Some(topic.trim()) == own).nth(1).is_some()
 }
 
 /// A member id, or the name that an HTTP receiver gave.

@@ -19,6 +19,9 @@ pub struct ShareGroupData {
     /// The number of unfinished records; null if a partition leader is unavailable.
     pub total_lag: Option<i64>,
     pub dead_letter_topic: Option<String>,
+    /// The dead letters that await a redrive, with those of other groups in the same topic; null
+    /// without such a topic, if it is unavailable, or if the caller may not describe it.
+    pub dead_letter_count: Option<i64>,
     pub coordinator: Link,
     pub consumers: Link,
     pub configs: Link,

@@ -163,6 +163,9 @@ pub struct ConsumerLagData {
     /// How long the oldest of these records has waited; 0 if there is none or the group has left
     /// the topic, and null if it is unknown.
     pub lag_seconds: Option<f64>,
+    /// The offsets that were deleted before the group had committed them, as far as its present
+    /// coordinator has seen; null if that is unknown, and for a share group.
+    pub deleted_unread: Option<i64>,
     /// The assigned consumer; empty if the partition is unassigned.
     pub consumer_id: String,
     pub instance_id: Option<String>,

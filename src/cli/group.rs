@@ -1,7 +1,7 @@
 //! `rookery group`: lists and describes groups. `group_offsets` has `delete` and `reset`.
 
 use super::http::{HttpAddress, Typed, segment};
-use super::output::{OutputArgument, row, table};
+use super::output::{OutputArgument, counted, or_dash, row, table};
 use super::{group_control, group_offsets};
 use anyhow::Result;
 use clap::{Args, Subcommand};
@@ -26,7 +26,7 @@ pub struct GroupArguments {
 
 #[derive(Subcommand)]
 enum GroupCommand {
-    /// List all consumer and share groups
+    /// List all consumer and share groups, with their lag in records
     List {
         #[command(flatten)]
         output: OutputArgument,
@@ -54,16 +54,7 @@ enum GroupCommand {
 /// Runs a `rookery group` command.
 pub async fn run(arguments: GroupArguments) -> Result<()> {
     match arguments.command {
-        GroupCommand::List { output, address } => {
-            let groups = address.list::<ConsumerGroupData>("consumer-groups")?;
-            output.show(&groups, || {
-                let mut table = table(["group", "state", "assignor", "type"]);
-                for g in &groups {
-                    table.add_row(row(&[&g.consumer_group_id, &g.state, &g.partition_assignor, &g.r#type]));
-                }
-                table.to_string()
-            })
-        }
+        GroupCommand::List { output, address } => list(&address, output),
         GroupCommand::Describe { group, output, address } => describe(&address, &group, output),
         GroupCommand::Delete(arguments) => group_offsets::delete(arguments).await,
         GroupCommand::Reset(arguments) => group_offsets::reset(arguments).await,
@@ -71,6 +62,38 @@ pub async fn run(arguments: GroupArguments) -> Result<()> {
         GroupCommand::Resume(arguments) => group_control::resume(arguments),
         GroupCommand::Skip(arguments) => group_control::skip(arguments),
     }
+}
+
+fn list(address: &HttpAddress, output: OutputArgument) -> Result<()> {
+    let mut groups = address.list::<ConsumerGroupData>("consumer-groups")?;
+    let lags = fetch_total_lags(address);
+    for group in &mut groups {
+        group.json["lag"] = json!(lags.get(&group.consumer_group_id));
+    }
+    output.show(&groups, || {
+        let mut table = table(["group", "state", "assignor", "type", "lag"]);
+        for g in &groups {
+            let lag = or_dash(&lags.get(&g.consumer_group_id));
+            table.add_row(row(&[&g.consumer_group_id, &g.state, &g.partition_assignor, &g.r#type, &lag]));
+        }
+        table.to_string()
+    })
+}
+
+/// The lag in records of each group for which it is known.
+fn fetch_total_lags(address: &HttpAddress) -> BTreeMap<String, i64> {
+    const PAGE: usize = 10_000;
+    let mut lags = BTreeMap::new();
+    for offset in (0..).step_by(PAGE) {
+        let parameters = [("limit", PAGE.to_string()), ("offset", usize::to_string(&offset))];
+        let Ok(page) = address.get_with::<Value>("/admin/v1/groups", &parameters) else { break };
+        let rows = page.body["groups"].as_array().map_or(&[][..], Vec::as_slice);
+        lags.extend(rows.iter().filter_map(|row| Some((row["name"].as_str()?.to_owned(), row["lag"].as_i64()?))));
+        if rows.len() < PAGE {
+            break;
+        }
+    }
+    lags
 }
 
 fn describe(address: &HttpAddress, id: &str, output: OutputArgument) -> Result<()> {
@@ -142,7 +165,16 @@ fn described(
         "CLASSIC" => String::new(),
         other => format!(", {} protocol", other.to_lowercase()),
     };
-    format!("group {}, {}, {members} members{protocol}\n{offsets}", escape(&group.consumer_group_id), group.state)
+    let losses = lags.iter().filter_map(|lag| {
+        let deleted = counted(lag.deleted_unread.filter(|count| *count > 0)?, "offset");
+        Some(format!("\n{}-{}: {deleted} deleted unread", lag.topic_name, lag.partition_id))
+    });
+    let losses: String = losses.collect();
+    format!(
+        "group {}, {}, {members} members{protocol}\n{offsets}{losses}",
+        escape(&group.consumer_group_id),
+        group.state
+    )
 }
 
 #[cfg(test)]

@@ -34,7 +34,7 @@ pub fn produce(cluster: &Cluster, topic: &str, keys: &str, timestamp: i64) {
     crate::raw_clients::send(cluster, 9, &request, |r| r.responses[0].partition_responses[0].error_code);
 }
 
-fn metric(cluster: &Cluster, series: &str) -> Option<f64> {
+pub fn metric(cluster: &Cluster, series: &str) -> Option<f64> {
     cluster.metrics(0).lines().find_map(|line| line.strip_prefix(series)?.strip_prefix(' ')?.parse().ok())
 }
 
@@ -113,11 +113,14 @@ fn an_idle_topic_ages_only_unread_records_whatever_their_timestamps() {
     let api = crate::http::Api::of(&cluster, 0);
     assert!(hours(48).contains(&api.get("/consumer-groups/first/lag-summary")["max_lag_seconds"].as_f64().unwrap()));
 
-    // The commit is then below the log start.
-    for (before_offset, expected) in [(3, hours(24)), (4, NONE)] {
+    // A record that was deleted unread keeps ageing.
+    for before_offset in [3, 4] {
         let deletion = format!(r#"{{"partitions":[{{"partition_id":0,"before_offset":{before_offset}}}]}}"#);
         assert_eq!(api.ask("POST", "/topics/t/records:delete", &deletion).0, 200);
-        await_lag(&cluster, "first", "t", expected);
+        let loss = "rookery_group_deleted_unread_offsets{group=\"first\",topic=\"t\"}";
+        cluster
+            .until("the loss is counted", || metric(&cluster, loss).filter(|count| *count == f64::from(before_offset)));
+        await_lag(&cluster, "first", "t", hours(48));
     }
     run(&cluster, "group delete first");
     cluster.until("the series is gone", || gauge(&cluster, "first", "t").is_none().then_some(()));

@@ -86,6 +86,7 @@ mod exactly_once_admin;
 mod fetch_sessions;
 mod follow_key;
 mod group_control;
+mod group_history;
 mod group_lag;
 mod group_offsets;
 mod harness;

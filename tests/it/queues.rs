@@ -373,6 +373,30 @@ fn a_missing_dead_letter_topic_is_reported_and_loses_nothing() {
     queues.wait_for("health --output json", "queue q is stalled in q-0");
     assert_eq!(queues.json("queue inspect q")["records"][0]["state"], "dead_lettering");
     queues.run("queue configure q");
-    queues.wait_for("why queue q", "healthy");
+    queues.wait_for("why queue q", "failed records: 1 dead letter to redrive in dlq.q; no record is waiting");
     assert_eq!(queues.cluster.consume("dlq.q"), ["a"]);
+}
+
+#[test]
+fn dead_letters_are_reported_until_they_are_redriven_or_skipped() {
+    let queues = Queues::with_roles(&[Role::Both, Role::Broker]);
+    let await_count = |count: u8| {
+        let line = format!("rookery_queue_dead_letters{{group=\"q\"}} {count}\n");
+        queues.cluster.until(&line, || (0..2).find(|node| queues.cluster.metrics(*node).contains(&line)));
+        assert_eq!(queues.json("queue list")[0]["dead_letter_count"], count);
+    };
+    queues.run("queue create q");
+    queues.run("queue send q a b c");
+    queues.finish("q", 3, "reject");
+    let why = queues.wait_for("why queue q", "failed records: 3 dead letters");
+    assert!(why.contains("`rookery queue redrive q`"), "{why}");
+    assert_eq!(queues.json("queue redrive q --dry-run -n 2")["dead_letters"].as_array().unwrap().len(), 2);
+    await_count(3);
+    assert!(queues.run("queue list").trim_end().ends_with(" 3"));
+    queues.run("queue redrive q -n 1");
+    queues.wait_for("why queue q", "2 dead letters");
+    queues.finish("q", 1, "accept");
+    queues.run("queue redrive q --skip --yes");
+    await_count(0);
+    queues.wait_for("why queue q", "healthy");
 }

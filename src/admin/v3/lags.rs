@@ -1,13 +1,14 @@
 //! Consumer group lag: the distance between a group's committed offsets and the log end offsets.
 
 use super::super::pages::PartitionKey;
-use super::super::positions::{Position, lag_seconds, positions, share_positions};
+use super::super::positions::{Position, group_history, lag_seconds, positions, share_positions};
 use super::super::{Api, Problem, segment};
 use super::groups::Group;
 use super::resource::{Link, List, Metadata, Page};
 use super::scope::Scope;
 use crate::routing::routes;
 use axum::Json;
+use futures_util::future::OptionFuture;
 use rookery_api::ConsumerLagData;
 use rookery_client::group_description::GroupType;
 use rookery_raft::ids::TopicPartition;
@@ -66,6 +67,7 @@ async fn lags(scope: &Scope, group: &Group) -> Result<BTreeMap<PartitionKey, Con
             log_end_offset: position.end,
             lag,
             lag_seconds: None,
+            deleted_unread: None,
             consumer_id: reader.map_or_else(String::new, |m| m.member_id.to_string()),
             instance_id: reader.and_then(|m| m.group_instance_id.as_ref()).map(ToString::to_string),
             client_id: reader.map_or_else(String::new, |m| m.client_id.to_string()),
@@ -89,10 +91,17 @@ fn partition_of(lag: &ConsumerLagData) -> TopicPartition {
     TopicPartition { topic: lag.topic_name.as_str().into(), partition: lag.partition_id }
 }
 
-async fn add_lag_seconds(scope: &Scope, group: &Group, lags: &mut [ConsumerLagData]) {
+async fn add_measurements(scope: &Scope, group: &Group, lags: &mut [ConsumerLagData]) {
     let offsets = lags.iter().map(|lag| (partition_of(lag), Some(lag.current_offset))).collect();
-    let ages = lag_seconds(&scope.caller, &group.described, offsets).await;
+    let commits_offsets = group.described.group_type != GroupType::Share;
+    let (ages, history) = tokio::join!(
+        lag_seconds(&scope.caller, &group.described, offsets),
+        OptionFuture::from(commits_offsets.then(|| group_history(&scope.caller, group.id())))
+    );
+    let partitions = history.flatten().into_iter().flat_map(|history| history.partitions);
+    let deleted: BTreeMap<_, _> = partitions.map(|at| (at.id, at.deleted)).collect();
     for lag in lags {
+        lag.deleted_unread = deleted.get(&partition_of(lag)).copied();
         lag.lag_seconds = ages.get(&partition_of(lag)).copied();
     }
 }
@@ -120,7 +129,7 @@ async fn list_lags(scope: Scope, page: Page) -> Result<Json<List<ConsumerLagData
     let lags = lags(&scope, &group).await?;
     let path = format!("consumer-groups/{}/lags", segment(group.id()));
     let mut list = page.list(&scope, ("KafkaConsumerLag", &path), lags, |(key, _)| key.clone(), |(_, lag)| lag)?;
-    add_lag_seconds(&scope, &group, &mut list.data).await;
+    add_measurements(&scope, &group, &mut list.data).await;
     Ok(Json(list))
 }
 
@@ -134,7 +143,7 @@ async fn get_lag(scope: Scope) -> Result<Json<ConsumerLagData>, Problem> {
     let key = PartitionKey::new(scope.text("topic_name"), scope.number("partition_id")?);
     let group = Group::of(&scope).await?;
     let mut lag = lags(&scope, &group).await?.remove(&key);
-    add_lag_seconds(&scope, &group, lag.as_mut_slice()).await;
+    add_measurements(&scope, &group, lag.as_mut_slice()).await;
     lag.map(Json).ok_or_else(|| Problem::not_found(format!("group `{}` has no offset for {key}", group.id())))
 }
 

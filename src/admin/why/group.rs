@@ -17,6 +17,8 @@ use rookery_protocol::topics::GROUP_METADATA_TOPIC;
 use rookery_raft::ids::NodeId;
 use rookery_raft::shell;
 
+const REBALANCING: &str = "it is rebalancing";
+
 /// What is known of a group whose coordinator responds.
 pub struct GroupState {
     /// The group's state and members.
@@ -116,14 +118,10 @@ pub fn group(scene: &Scene, id: &str, state: Result<GroupState, ClientError>) ->
         },
         Ok(GroupState { described, positions, backlog }) => match described.group_state.as_str() {
             "Dead" => return unknown(),
-            "PreparingRebalance" => (false, "it is rebalancing".to_owned(), Some("every member to rejoin")),
-            "CompletingRebalance" => {
-                (false, "it is rebalancing".to_owned(), Some("the group leader to assign partitions"))
-            }
-            "Assigning" => (false, "it is rebalancing".to_owned(), Some("the coordinator to compute an assignment")),
-            "Reconciling" => {
-                (false, "it is rebalancing".to_owned(), Some("every member to acknowledge its assignment"))
-            }
+            "PreparingRebalance" => (false, REBALANCING.to_owned(), Some("every member to rejoin")),
+            "CompletingRebalance" => (false, REBALANCING.to_owned(), Some("the group leader to assign partitions")),
+            "Assigning" => (false, REBALANCING.to_owned(), Some("the coordinator to compute an assignment")),
+            "Reconciling" => (false, REBALANCING.to_owned(), Some("every member to acknowledge its assignment")),
             "NotReady" => (
                 false,
                 "its topology is not ready, so no task is assigned".to_owned(),
@@ -156,6 +154,14 @@ pub fn group(scene: &Scene, id: &str, state: Result<GroupState, ClientError>) ->
             }
         },
     };
+    let lag = state.as_ref().ok().filter(|_| condition == REBALANCING).map(|state| match &state.positions {
+        Ok(positions) => {
+            let behind = behind(positions).into_iter().map(|behind| format!(", and is {behind}"));
+            behind.chain(concerns(positions, &state.backlog).iter().map(|concern| format!("; {concern}"))).collect()
+        }
+        Err(error) => format!(", and its lag is unknown: {error}"),
+    });
+    let condition = format!("{condition}{}", lag.unwrap_or_default());
     let what_to_do = state.as_ref().ok().and_then(|state| rewind(id, state.positions.as_ref().ok()?));
     let members = state.map(|state| state.described.members).unwrap_or_default();
     let description = match members.len() {

@@ -10,8 +10,10 @@
 
 mod broker;
 mod chain;
+mod dead_letters;
 mod disclosure;
 mod group;
+mod group_history;
 mod partition;
 pub(crate) mod routes;
 mod share_group;

@@ -7,7 +7,7 @@ use crate::extract::{Path, Query};
 use crate::kafka::Kafka;
 use crate::mirrors::diagnosis::TopicInMirror;
 use crate::named::number;
-use crate::positions::{lag_seconds, positions_in};
+use crate::positions::{group_history, lag_seconds, positions_in};
 use crate::routing::routes;
 use crate::stalls::ClusterStalls;
 use crate::transactions::explanation;
@@ -139,7 +139,8 @@ async fn why_group(State(api): State<Api>, caller: Caller, Path(id): Path<String
         Err(error) => return Ok(mark_if_outdated(&caller, stalls.explain(why::group(&scene, &id, Err(error))?))),
     };
     if group.group_type == GroupType::Share {
-        return Ok(mark_if_outdated(&caller, stalls.explain(why::share_group(&api, &caller, &scene, &group).await?)));
+        let why = why::share_group(&api, &caller, &scene, &group).await?;
+        return Ok(mark_if_outdated(&caller, stalls.explain(why::dead_letters::explain(&caller, &id, why).await)));
     }
     let mut hides_topics = false;
     for assigned in group.assignments.values_mut() {
@@ -155,6 +156,8 @@ async fn why_group(State(api): State<Api>, caller: Caller, Path(id): Path<String
     if hides_topics {
         note_omission(&mut why, "the topics that you may not describe");
     }
+    let history = group_history(&caller, &id).await;
+    let why = why::group_history::explain(&id, &group.common.group_state, history.as_ref(), why);
     Ok(mark_if_outdated(&caller, explanation::explain(&blocking, stalls.explain(why))))
 }
 

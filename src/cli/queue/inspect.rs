@@ -38,12 +38,19 @@ pub struct InspectArguments {
 pub fn list(address: &DualAddress, output: OutputArgument) -> Result<()> {
     let queues = address.http.list::<ShareGroupData>("share-groups")?;
     output.show(&queues, || {
-        let mut table = table(["queue", "unfinished", "members", "topics", "dead-letter topic"]);
+        let mut table = table(["queue", "unfinished", "members", "topics", "dead-letter topic", "dead letters"]);
         for queue in &queues {
             let lag = or_dash(&queue.total_lag);
             let topics = queue.topic_names.join(",");
             let dead_letter_topic = or_dash(&queue.dead_letter_topic);
-            table.add_row(row(&[&queue.share_group_id, &lag, &queue.consumer_count, &topics, &dead_letter_topic]));
+            let is_shared =
+                || queues.iter().filter(|other| other.dead_letter_topic == queue.dead_letter_topic).count() > 1;
+            let letters = match queue.dead_letter_count {
+                Some(count @ 1..) if is_shared() => format!("up to {count}"),
+                count => or_dash(&count),
+            };
+            let members = queue.consumer_count;
+            table.add_row(row(&[&queue.share_group_id, &lag, &members, &topics, &dead_letter_topic, &letters]));
         }
         table.to_string()
     })
@@ -117,7 +124,7 @@ fn unfinished(records: &[Typed<UnfinishedRecord>]) -> Option<String> {
     (!table.is_empty()).then(|| table.to_string())
 }
 
-fn dead_letters(letters: &[Typed<DeadLetterData>], max_records: usize) -> Option<String> {
+pub fn dead_letters(letters: &[Typed<DeadLetterData>], max_records: usize) -> Option<String> {
     let mut table = table(["dead letter", "cause", "deliveries", "key", "value"]);
     for letter in letters {
         let DeadLetterData { source, cause, delivery_count, key, value, .. } = &letter.body;

@@ -3,18 +3,21 @@
 //! continues when it is run again.
 
 use super::DualAddress;
+use super::inspect::dead_letters;
 use crate::confirm::Confirm;
-use crate::http::{CHANGE_MAX, Typed};
+use crate::http::{CHANGE_MAX, Typed, segment};
 use crate::output::{OutputArgument, counted};
 use anyhow::{Result, bail};
 use clap::Args;
-use rookery_api::RedriveResponse;
+use rookery_api::{DeadLetterData, RedriveResponse};
 use serde::Serialize;
 use serde_json::json;
 use std::time::{Duration, Instant};
 
 /// The most dead letters of one request.
 const STEP_MAX: u64 = 500;
+/// The dead letters that `--dry-run` lists without `-n`.
+const LISTED_DEFAULT: usize = 100;
 
 /// Deliver a queue's dead-lettered records again, to this queue only
 #[derive(Args)]
@@ -33,6 +36,9 @@ pub struct RedriveArguments {
     /// Pass over the dead letters instead of delivering them; they stay in the dead-letter topic
     #[arg(long, conflicts_with = "republish_to")]
     skip: bool,
+    /// List the next dead letters in the order of a redrive, 100 without -n, and change nothing
+    #[arg(long)]
+    dry_run: bool,
     #[command(flatten)]
     confirm: Confirm,
 }
@@ -52,6 +58,13 @@ impl Totals {
 }
 
 pub fn run(arguments: &RedriveArguments, address: &DualAddress, output: OutputArgument) -> Result<()> {
+    if arguments.dry_run {
+        let count = arguments.max_records.map_or(LISTED_DEFAULT, |count| usize::try_from(count).unwrap_or(usize::MAX));
+        let path = format!("share-groups/{}/dead-letters?page_size={LISTED_DEFAULT}", segment(&arguments.queue));
+        let letters = address.http.list_first::<DeadLetterData>(&path, count)?;
+        let text = || dead_letters(&letters, count).unwrap_or_else(|| "no dead letter awaits a redrive".to_owned());
+        return output.show(&json!({ "dead_letters": letters }), text);
+    }
     let path = format!("{}/redrive", address.queue_path(&arguments.queue)?);
     if arguments.skip {
         arguments.confirm.ask(["skipped dead letters are no longer listed or redriven"], "Skip them?")?;

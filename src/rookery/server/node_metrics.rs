@@ -129,6 +129,9 @@ pub fn render_queue_metrics(view: &View, text: &mut String) {
         lines.add("rookery_queue_depth", &labels, queue.depth);
         lines.add("rookery_queue_oldest_record_age_seconds", &labels, queue.oldest_age_ms as f64 / 1000.0);
         lines.add("rookery_queue_retention_used_ratio", &labels, queue.retention_used);
+        if let Some(count) = queue.dead_letters {
+            lines.add("rookery_queue_dead_letters", &labels, count);
+        }
     }
     lines.render(METRICS, text);
 }
@@ -140,6 +143,12 @@ pub fn render_group_metrics(view: &View, text: &mut String) {
     for lag in &lags.known {
         let labels = format!("{},topic=\"{}\"", group_labels(&lag.group), lag.topic);
         lines.add("rookery_group_lag_seconds", &labels, lag.age_ms as f64 / 1000.0);
+        if lag.retention_used > 0.0 {
+            lines.add("rookery_group_retention_used_ratio", &labels, lag.retention_used);
+        }
+        if lag.deleted > 0 {
+            lines.add("rookery_group_deleted_unread_offsets", &labels, lag.deleted);
+        }
     }
     let name = "rookery_group_lag_omitted";
     lines.0.insert(name, format!("{name} {}\n", lags.omitted));

@@ -16,9 +16,11 @@
 
 mod copy;
 mod origin;
+mod pending;
 mod topic;
 
 pub use origin::Origin;
+pub use pending::dead_letter_topic;
 
 use super::rpc::{Blob, Call, LocalBroker, RpcError, ShareRouter, Target, Traffic, kind};
 use copy::Copier;

@@ -1,5 +1,5 @@
 //! Periodically measures the lag in seconds of consumer groups: the age of the oldest unread record
-//! in each topic.
+//! in each topic. It also measures how close retention is to that record, and feeds `group_watch`.
 //!
 //! Groups with the same committed offset share one sample. A leader reads a batch only for an
 //! offset that has moved and is not at the end, or is in a compacted topic.
@@ -13,17 +13,22 @@
 //! again and again. So the coordinator remembers the first assignment until the group commits.
 
 use super::ShareManager;
-use super::monitor::pause_after;
-use crate::rpc::{ReaderKind, Reading, Samples, ShareRouter, Unread};
-use rookery_coordinator::ReplicaLog;
-use rookery_coordinator::group::GroupCoordinator;
-use rookery_coordinator::group::summary::{GroupSummary, Subscription};
+use super::group_watch::Watch;
+use super::monitor::{AT_RISK, Threat, pause_after, retention_used};
+use crate::rpc::{
+    BacklogStart, GroupHistory, LOOKUP_TIMEOUT, LogSample, Oldest, PartitionHistory, ReaderKind, Reading, RpcError,
+    Samples, ShareRouter, Unread,
+};
+use rookery_coordinator::group::summary::{GroupSummary, PartitionProgress, Subscription};
+use rookery_coordinator::group::{GroupCoordinator, partition_of};
+use rookery_coordinator::{CoordinatorError, ReplicaLog};
+use rookery_protocol::error::ErrorCode;
 use rookery_protocol::topics::GROUP_METADATA_TOPIC;
-use rookery_raft::ids::{TopicIdPartition, TopicName};
+use rookery_raft::ids::{TopicIdPartition, TopicName, TopicPartition};
 use rookery_raft::image::MetadataImage;
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
@@ -35,17 +40,21 @@ const GROUP_ID_BYTES_MAX: usize = 512;
 const SHARD_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The age of a group's oldest unread record in one topic.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq)]
 pub struct GroupLag {
     pub group: Arc<str>,
     pub topic: TopicName,
     pub age_ms: i64,
+    /// From 0 to 1, in the worst partition that has a committed offset.
+    pub retention_used: f64,
+    /// The offsets that this coordinator has seen deleted unread.
+    pub deleted: i64,
 }
 
 /// The lag of the groups that one broker coordinates.
 #[derive(Debug, Clone, Default)]
 pub struct GroupLags {
-    /// The largest first.
+    /// Those with a loss first, and then the largest.
     pub known: Vec<GroupLag>,
     /// The pairs of a group and a topic whose lag is unknown, a lower bound, or beyond the limits.
     pub omitted: usize,
@@ -86,30 +95,145 @@ impl ShareManager {
     /// Measures in rounds, one `__consumer_offsets` partition (*shard*) after another. Never
     /// returns.
     pub(super) async fn monitor_groups(&self, groups: &GroupCoordinator<ReplicaLog>, router: &ShareRouter) {
-        let mut samples = Samples::new();
+        let monitor = &self.context.monitor;
         loop {
-            sleep(pause_after(&samples)).await;
+            let pause = pause_after(&monitor.group_samples.lock());
+            sleep(pause).await;
             let image = self.context.parts.replicas.image();
-            let shards = image.topics.by_name(GROUP_METADATA_TOPIC).map_or(0, |topic| topic.partitions.len());
+            let shards = image.topics.by_name(GROUP_METADATA_TOPIC).map_or(0, |topic| topic.partitions.len() as i32);
             let mut plan = Plan::default();
-            for shard in (0..).take(shards) {
-                // It fails at once for a shard that another broker leads.
-                if let Ok(Ok(summaries)) = timeout(SHARD_TIMEOUT, groups.summaries(shard, None)).await {
-                    let now_ms = self.context.now().wall_ms;
-                    let earlier = self.context.monitor.first_assignments.lock();
-                    summaries.into_iter().for_each(|group| plan.add(group, &image, &earlier, now_ms));
+            let mut unread_shards = BTreeSet::new();
+            for shard in 0..shards {
+                match timeout(SHARD_TIMEOUT, groups.summaries(shard, None)).await {
+                    Ok(Ok(summaries)) => {
+                        let now_ms = self.context.now().wall_ms;
+                        let first = plan.topics.len();
+                        for group in summaries {
+                            plan.add(group, &image, &monitor.first_assignments.lock(), now_ms);
+                        }
+                        self.note_offsets(&plan.topics[first..]);
+                    }
+                    // Another broker leads it.
+                    Ok(Err(CoordinatorError::NotCoordinator)) => {}
+                    _ => unread_shards.extend([shard]),
                 }
             }
+            monitor.watch.lock().end_round(|group| unread_shards.contains(&partition_of(group, shards)));
             let first_assignments = std::mem::take(&mut plan.first_assignments);
-            *self.context.monitor.first_assignments.lock() = first_assignments;
-            let mut requested = Samples::new();
-            for Unread { start, .. } in plan.topics.iter().flat_map(|topic| &topic.partitions) {
-                requested.entry(*start).or_insert_with(|| samples.remove(start).flatten());
-            }
-            samples = router.measure_backlogs(ReaderKind::Group, requested, Duration::MAX).await;
-            let lags = plan.lags(&samples, self.context.now().wall_ms);
-            *self.context.monitor.group_lags.lock() = lags;
+            *monitor.first_assignments.lock() = first_assignments;
+            let samples = self.measure(groups, router, &plan.topics, Duration::MAX).await;
+            let lags = plan.lags(&samples, &monitor.watch.lock(), self.context.now().wall_ms);
+            *monitor.group_lags.lock() = lags;
+            *monitor.group_samples.lock() = samples;
         }
+    }
+
+    fn note_offsets(&self, topics: &[TopicBacklog]) {
+        let now_ms = self.context.now().wall_ms;
+        let mut watch = self.context.monitor.watch.lock();
+        for topic in topics {
+            topic.commits().for_each(|start| watch.note_offset(&topic.group, start, now_ms));
+        }
+    }
+
+    /// Gets samples from the leaders, and counts the losses that they show.
+    async fn measure(
+        &self,
+        groups: &GroupCoordinator<ReplicaLog>,
+        router: &ShareRouter,
+        topics: &[TopicBacklog],
+        time_limit: Duration,
+    ) -> Samples {
+        let monitor = &self.context.monitor;
+        let mut requested = Samples::new();
+        {
+            let earlier = monitor.group_samples.lock();
+            for Unread { start, .. } in topics.iter().flat_map(|topic| &topic.partitions) {
+                requested.insert(*start, earlier.get(start).copied().flatten());
+            }
+        }
+        let samples = router.measure_backlogs(ReaderKind::Group, requested, time_limit).await;
+        for topic in topics {
+            let group = &topic.group;
+            let mut sampled = Vec::new();
+            sampled.extend(topic.commits().filter_map(|start| Some((start, (*samples.get(&start)?)?))));
+            if sampled.iter().any(|(start, sample)| monitor.watch.lock().has_new_gap(group, start.partition, sample)) {
+                let Ok(Ok(latest)) = timeout(SHARD_TIMEOUT, groups.activity(group)).await else { continue };
+                let commits = latest.topics.iter().filter(|(name, _)| *name == topic.topic).flat_map(|(_, all)| all);
+                let offsets: BTreeMap<_, _> = commits.map(|commit| (commit.partition, commit.next)).collect();
+                for (start, _) in &mut sampled {
+                    start.offset = offsets.get(&start.partition.partition).copied().unwrap_or(start.offset);
+                }
+            }
+            let now_ms = self.context.now().wall_ms;
+            let mut watch = monitor.watch.lock();
+            sampled.iter().for_each(|(start, sample)| watch.note_sample(group, *start, sample, now_ms));
+        }
+        samples
+    }
+
+    /// Runs a round for one group of this coordinator now, and returns all that is known of it.
+    pub(crate) async fn group_history(
+        &self,
+        groups: &GroupCoordinator<ReplicaLog>,
+        group: Arc<str>,
+    ) -> Result<GroupHistory, RpcError> {
+        let monitor = &self.context.monitor;
+        let router = monitor.router.get().and_then(Weak::upgrade).ok_or(ErrorCode::CoordinatorLoadInProgress)?;
+        let activity = groups.activity(&group).await.map_err(ErrorCode::from)?;
+        let image = self.context.parts.replicas.image();
+        let mut plan = Plan::default();
+        plan.add_topics(&group, &self.reading(&group, activity.subscription), activity.topics, &image);
+        self.note_offsets(&plan.topics);
+        let samples = self.measure(groups, &router, &plan.topics, LOOKUP_TIMEOUT).await;
+        let now_ms = self.context.now().wall_ms;
+        let watch = monitor.watch.lock();
+        let mut partitions = Vec::new();
+        for topic in &plan.topics {
+            for Unread { start, assigned_ms } in &topic.partitions {
+                let id = TopicPartition { topic: topic.topic.clone(), partition: start.partition.partition };
+                let is_committed = assigned_ms.is_none();
+                let track = watch.get(&group, start.partition).filter(|_| is_committed).cloned().unwrap_or_default();
+                let Some(sample) =
+                    samples.get(start).copied().flatten().or((track.deleted > 0).then(LogSample::default))
+                else {
+                    continue;
+                };
+                // The time of the last commit is stored, so it also covers an earlier coordinator.
+                let committed_ms = activity.committed_ms.get(&id).copied().unwrap_or(now_ms);
+                let unmoved_ms = assigned_ms.unwrap_or(track.since_ms.min(committed_ms));
+                let next = match sample.oldest {
+                    Some(Oldest::Record(record)) if !is_committed || sample.deleted.is_none() => Some(record),
+                    _ => None,
+                };
+                let (used, threat) = group_retention_used(&sample, now_ms);
+                partitions.push(PartitionHistory {
+                    id,
+                    offset: next.filter(|_| !is_committed).map_or(start.offset, |record| record.offset),
+                    is_committed,
+                    waiting_since_ms: next.map(|record| record.appended_ms.max(unmoved_ms)),
+                    usual_wait_ms: track.usual_wait_ms(),
+                    moved_ms: track.has_moved.then_some(track.since_ms),
+                    deleted: track.deleted,
+                    deleted_ms: track.deleted_ms,
+                    threat: (is_committed && used >= AT_RISK).then_some(threat),
+                });
+            }
+        }
+        Ok(GroupHistory { now_ms, rebalances: activity.rebalances, partitions })
+    }
+}
+
+impl TopicBacklog {
+    fn commits(&self) -> impl Iterator<Item = BacklogStart> {
+        self.partitions.iter().filter(|unread| unread.assigned_ms.is_none()).map(|unread| unread.start)
+    }
+}
+
+fn group_retention_used(sample: &LogSample, now_ms: i64) -> (f64, Threat) {
+    match sample.deleted {
+        Some(first) => (1.0, Threat::Deleted { records: sample.log_start.abs_diff(first.offset) }),
+        None => retention_used(sample, now_ms),
     }
 }
 
@@ -136,12 +260,22 @@ impl Plan {
                 self.remember(&group.id, topic, *assigned_ms);
             }
         }
+        self.add_topics(&group.id, &reading, group.topics, image);
+    }
+
+    fn add_topics(
+        &mut self,
+        group: &Arc<str>,
+        reading: &Reading,
+        commits: Vec<(TopicName, Vec<PartitionProgress>)>,
+        image: &MetadataImage,
+    ) {
         let mut topics: BTreeMap<_, _> = reading.assigned_ms.keys().map(|name| (name.clone(), Vec::new())).collect();
-        topics.extend(group.topics.into_iter().filter(|(name, _)| !reading.has_left(name)));
+        topics.extend(commits.into_iter().filter(|(name, _)| !reading.has_left(name)));
         for (name, commits) in topics {
             let Some(topic) = image.topics.by_name(&name) else { continue };
             let count = if reading.assigned_ms.is_empty() { commits.len() } else { topic.partitions.len() };
-            if self.offsets + count > OFFSETS_MAX || group.id.len() > GROUP_ID_BYTES_MAX {
+            if self.offsets + count > OFFSETS_MAX || group.len() > GROUP_ID_BYTES_MAX {
                 self.omitted += 1;
                 continue;
             }
@@ -157,9 +291,9 @@ impl Plan {
             };
             let partitions: Vec<_> = offsets.into_iter().filter_map(unread).collect();
             if let Some(assigned_ms) = partitions.iter().find_map(|unread| unread.assigned_ms) {
-                self.remember(&group.id, &name, assigned_ms);
+                self.remember(group, &name, assigned_ms);
             }
-            self.topics.push(TopicBacklog { group: group.id.clone(), topic: name, partitions });
+            self.topics.push(TopicBacklog { group: group.clone(), topic: name, partitions });
         }
     }
 
@@ -169,17 +303,21 @@ impl Plan {
         }
     }
 
-    fn lags(self, samples: &Samples, now_ms: i64) -> GroupLags {
+    fn lags(self, samples: &Samples, watch: &Watch, now_ms: i64) -> GroupLags {
         let total = self.omitted + self.topics.len();
-        let lag_ms =
-            |unread: &Unread| Some(unread.lag_ms(samples.get(&unread.start)?.as_ref()?.age_ms(now_ms)?, now_ms));
+        let lag_ms = |unread: &Unread| unread.lag_ms(samples.get(&unread.start)?.as_ref()?, now_ms);
         let mut known = Vec::new();
-        for TopicBacklog { group, topic, partitions } in self.topics {
-            let is_exact = partitions.iter().all(|unread| lag_ms(unread).is_some());
-            let age_ms = partitions.iter().filter_map(lag_ms).max().unwrap_or(0);
-            known.extend((is_exact || age_ms > 0).then_some((GroupLag { group, topic, age_ms }, is_exact)));
+        for backlog in self.topics {
+            let is_exact = backlog.partitions.iter().all(|unread| lag_ms(unread).is_some());
+            let age_ms = backlog.partitions.iter().filter_map(lag_ms).max().unwrap_or(0);
+            let sampled = backlog.commits().filter_map(|start| samples.get(&start)?.as_ref());
+            let retention_used = sampled.map(|sample| group_retention_used(sample, now_ms).0).fold(0.0, f64::max);
+            let tracks = backlog.commits().filter_map(|start| watch.get(&backlog.group, start.partition));
+            let deleted = tracks.map(|track| track.deleted).fold(0, i64::saturating_add);
+            let lag = GroupLag { group: backlog.group, topic: backlog.topic, age_ms, retention_used, deleted };
+            known.extend((is_exact || age_ms > 0).then_some((lag, is_exact)));
         }
-        known.sort_by_key(|(lag, _)| Reverse(lag.age_ms));
+        known.sort_by_key(|(lag, _)| Reverse((lag.deleted > 0, lag.age_ms)));
         known.truncate(SERIES_MAX);
         let exact = known.iter().filter(|(_, is_exact)| *is_exact).count();
         GroupLags { omitted: total - exact, known: known.into_iter().map(|(lag, _)| lag).collect() }
@@ -189,7 +327,7 @@ impl Plan {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::rpc::{BacklogStart, LogSample, Oldest, OldestRecord};
+    use crate::rpc::OldestRecord;
     use rookery_replica::testing::{Log, ME, P, TOPIC, alone, registration};
 
     const AT_END: Oldest = Oldest::None { next: 9 };
@@ -211,7 +349,7 @@ mod tests {
             }
             plan.topics.push(TopicBacklog { group: "g".into(), topic: "t".into(), partitions });
         }
-        let lags = plan.lags(&samples, 1000);
+        let lags = plan.lags(&samples, &Watch::default(), 1000);
         (lags.known.iter().map(|lag| lag.age_ms).collect(), lags.omitted)
     }
 
@@ -249,7 +387,7 @@ mod tests {
         let sample = LogSample { oldest: Some(oldest), ..LogSample::default() };
         let samples =
             plan.topics.iter().flat_map(|topic| &topic.partitions).map(|it| (it.start, Some(sample))).collect();
-        plan.lags(&samples, 10_000).known.iter().map(|lag| lag.age_ms).collect()
+        plan.lags(&samples, &Watch::default(), 10_000).known.iter().map(|lag| lag.age_ms).collect()
     }
 
     #[test]

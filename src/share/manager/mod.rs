@@ -14,7 +14,7 @@
 //! | `acquire`, `reader`, `batches` | one partition's part of it; log reads; re-encoding |
 //! | `acknowledge`, `admin` | acknowledgements; inspection, redrive and metrics |
 //! | `monitor` | depth, age and retention risks, also of queues that are not loaded |
-//! | `group_lag` | the same age for consumer groups |
+//! | `group_lag`, `group_watch` | the same for consumer groups; their standstills and losses |
 //! | `recovery` | resumes dead-lettering after a failover, without a consumer |
 //! | `context`, `backend` | what all slots share; their requests to other nodes |
 //!
@@ -57,6 +57,7 @@ mod checks;
 mod context;
 mod fetch;
 mod group_lag;
+mod group_watch;
 mod load;
 mod memory;
 mod monitor;

@@ -16,9 +16,11 @@ use super::ShareManager;
 use super::admin::count_records;
 use super::context::Context;
 use super::group_lag::{FirstAssignments, GroupLags};
+use super::group_watch::Watch;
 use crate::policy::OffsetReset;
 use crate::rpc::{BacklogStart, LogSample, ReaderKind, Samples, ShareRouter};
 use futures_util::future::{BoxFuture, join};
+use futures_util::{StreamExt, stream};
 use parking_lot::Mutex;
 use rookery_client::share_groups::CURSOR_PREFIX;
 use rookery_coordinator::ReplicaLog;
@@ -29,9 +31,9 @@ use rookery_raft::image::queue_topics;
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 /// The pause between two rounds, and what each sample adds to it.
 const PAUSE: Duration = Duration::from_secs(5);
@@ -40,11 +42,14 @@ const PAUSE_PER_SAMPLE: Duration = Duration::from_millis(1);
 const COST_PER_MS: usize = 20 << 10;
 const PAUSE_MAX: Duration = Duration::from_mins(5);
 /// The used fraction of a retention limit from which a queue is at risk.
-const AT_RISK: f64 = 0.8;
+pub(super) const AT_RISK: f64 = 0.8;
 const LOSS_REPORTED: Duration = Duration::from_hours(1);
 /// Bounds a broker's metric series, and the losses that it remembers.
 const QUEUES_MAX: usize = 1000;
 const LISTED_RISKS_MAX: usize = 100;
+/// Bound the counting of dead letters in one round.
+const COUNTS_AT_ONCE: usize = 16;
+const COUNTS_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The unfinished records of one group.
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -54,6 +59,8 @@ pub struct QueueBacklog {
     pub oldest_age_ms: i64,
     /// From 0 to 1, in the worst partition.
     pub retention_used: f64,
+    /// Those that await a redrive; `None` without a dead-letter topic, or if they are unknown.
+    pub dead_letters: Option<i64>,
 }
 
 /// What retention does to a group's records in one topic. The serde names are a peer format.
@@ -90,6 +97,11 @@ pub(super) struct Monitor {
     round: Mutex<Round>,
     pub group_lags: Mutex<GroupLags>,
     pub first_assignments: Mutex<FirstAssignments>,
+    pub watch: Mutex<Watch>,
+    /// From the last round over the consumer groups.
+    pub group_samples: Mutex<Samples>,
+    /// Weak, because the router serves the calls that use it.
+    pub router: OnceLock<Weak<ShareRouter>>,
     losses: Mutex<BTreeMap<(Arc<str>, TopicId), Loss>>,
 }
 
@@ -154,6 +166,7 @@ impl ShareManager {
         groups: Arc<GroupCoordinator<ReplicaLog>>,
         router: Arc<ShareRouter>,
     ) -> BoxFuture<'static, ()> {
+        self.context.monitor.router.get_or_init(|| Arc::downgrade(&router));
         Box::pin(async move {
             join(self.monitor_queues(&groups, &router), self.monitor_groups(&groups, &router)).await;
         })
@@ -192,7 +205,12 @@ impl ShareManager {
                 });
                 round.add(&group, partitions, self.context.now().wall_ms);
             }
-            round.queues.sort_by_key(|queue| Reverse(queue.depth));
+            let image = &self.context.parts.replicas.image();
+            let counts = stream::iter(&mut round.queues).for_each_concurrent(COUNTS_AT_ONCE, |queue| async move {
+                queue.dead_letters = router.pending_dead_letters(image, &queue.group).await;
+            });
+            let _ = timeout(COUNTS_TIMEOUT, counts).await;
+            round.queues.sort_by_key(|queue| Reverse(queue.depth.saturating_add(queue.dead_letters.unwrap_or(0))));
             round.queues.truncate(QUEUES_MAX);
             *monitor.round.lock() = round;
         }
@@ -230,16 +248,9 @@ impl Round {
             let Some(Measured { start, lag, sample }) = measured else { continue };
             let retained = lag.unwrap_or(i64::MAX).min(sample.high_watermark.saturating_sub(sample.log_start)).max(0);
             let age_ms = sample.age_ms(now_ms).unwrap_or(0);
-            // Retention counts from the timestamp.
-            let stamped_ms = sample.timestamp.filter(|ms| *ms >= 0).unwrap_or(now_ms).min(now_ms);
-            let by_age = fraction((now_ms - stamped_ms) as f64, sample.retention_ms);
-            let by_size = fraction(sample.bytes as f64, sample.retention_bytes);
-            let (used, threat) = if let Some(lag) = lag.filter(|_| start.offset < sample.log_start) {
-                (1.0, Threat::Deleted { records: lag.abs_diff(retained).max(1) })
-            } else if by_size > by_age {
-                (by_size, Threat::Size { percent: (by_size * 100.0) as u8 })
-            } else {
-                (by_age, Threat::Age { percent: (by_age * 100.0) as u8 })
+            let (used, threat) = match lag.filter(|_| start.offset < sample.log_start) {
+                Some(lag) => (1.0, Threat::Deleted { records: lag.abs_diff(retained).max(1) }),
+                None => retention_used(&sample, now_ms),
             };
             queue.depth = queue.depth.saturating_add(if sample.timestamp.is_some() { retained } else { 0 });
             queue.oldest_age_ms = queue.oldest_age_ms.max(age_ms);
@@ -272,6 +283,19 @@ impl Threat {
     }
 }
 
+/// The fraction of the nearer retention limit that a backlog has used, from 0 to 1.
+pub(super) fn retention_used(sample: &LogSample, now_ms: i64) -> (f64, Threat) {
+    // Retention counts from the timestamp.
+    let stamped_ms = sample.timestamp.filter(|ms| *ms >= 0).unwrap_or(now_ms).min(now_ms);
+    let by_age = fraction((now_ms - stamped_ms) as f64, sample.retention_ms);
+    let by_size = fraction(sample.bytes as f64, sample.retention_bytes);
+    if by_size > by_age {
+        (by_size, Threat::Size { percent: (by_size * 100.0) as u8 })
+    } else {
+        (by_age, Threat::Age { percent: (by_age * 100.0) as u8 })
+    }
+}
+
 fn fraction(used: f64, limit: i64) -> f64 {
     if limit < 0 { 0.0 } else { (used / limit.max(1) as f64).min(1.0) }
 }
@@ -290,6 +314,8 @@ mod tests {
         bytes: 70,
         oldest: None,
         cost: 0,
+        deleted: None,
+        missed_offset: None,
     };
 
     /// The depth and the threat of a queue that has not read the offsets from 10 on.

@@ -17,7 +17,7 @@ use std::time::Duration;
 use tokio::time::{Instant, timeout, timeout_at};
 
 /// For calls that a leader serves from memory. Covers a failover.
-pub(super) const LOOKUP_TIMEOUT: Duration = Duration::from_secs(3);
+pub(crate) const LOOKUP_TIMEOUT: Duration = Duration::from_secs(3);
 /// For calls that may have to load the share-partition.
 const LOAD_TIMEOUT: Duration = Duration::from_secs(8);
 

@@ -29,7 +29,7 @@ const RECENT_SAMPLES_MAX: usize = 10_000;
 /// Whose backlog is measured. The serde names are a peer format.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum ReaderKind {
-    /// A share group. Its samples also have what retention depends on.
+    /// A share group.
     #[default]
     Queue,
     /// A group that commits offsets.
@@ -50,7 +50,7 @@ pub(crate) struct LogSample {
     pub high_watermark: i64,
     /// Of the first batch: negative if it has none, and `None` if no record is left.
     pub timestamp: Option<i64>,
-    /// The topic's limits; negative for none. Measured only for queues.
+    /// The topic's limits; negative for none.
     pub retention_ms: i64,
     pub retention_bytes: i64,
     /// Measured only if `retention_bytes` is set.
@@ -58,6 +58,18 @@ pub(crate) struct LogSample {
     pub oldest: Option<Oldest>,
     /// What the leader's reads for this sample cost, in bytes.
     pub cost: usize,
+    /// Set if the start of a consumer group's backlog was deleted.
+    pub deleted: Option<Deleted>,
+    /// The highest offset that any consumer has requested after it was deleted.
+    pub missed_offset: Option<i64>,
+}
+
+/// The first deleted offset of a backlog. The serde names are a peer format.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Deleted {
+    pub offset: i64,
+    /// When it was appended, or later: a log forgets the times of deleted records when it reopens.
+    pub appended_ms: i64,
 }
 
 impl LogSample {
@@ -134,9 +146,8 @@ impl ShareRouter {
         }
     }
 
-    /// The age of each backlog's first record in milliseconds, measured now: 0 if it has none, and
-    /// `None` if that is unknown. Checks no ACL.
-    pub(crate) async fn backlog_ages_ms(&self, reader: ReaderKind, starts: &[BacklogStart]) -> Vec<Option<i64>> {
+    /// Measures the backlogs now, and continues the searches of recent calls. Checks no ACL.
+    pub(crate) async fn sample_backlogs(&self, reader: ReaderKind, starts: &[BacklogStart]) -> Vec<Option<LogSample>> {
         let mut requested = Samples::new();
         {
             let mut recent = self.recent_samples.lock();
@@ -144,15 +155,14 @@ impl ShareRouter {
             requested.extend(starts.iter().map(|start| (*start, recent.get(start).copied().flatten())));
         }
         let samples = self.measure_backlogs(reader, requested, LOOKUP_TIMEOUT).await;
-        let now_ms = self.clock.wall_ms();
-        let ages = starts.iter().map(|start| samples.get(start)?.as_ref()?.age_ms(now_ms)).collect();
+        let found = starts.iter().map(|start| samples.get(start).copied().flatten()).collect();
         let mut recent = self.recent_samples.lock();
         let recent = recent.entry(reader).or_default();
         if recent.len() + samples.len() > RECENT_SAMPLES_MAX {
             recent.clear();
         }
         recent.extend(samples.into_iter().take(RECENT_SAMPLES_MAX));
-        ages
+        found
     }
 
     /// The risks of one group or of all, from the brokers that respond. The worst is first.
@@ -213,20 +223,42 @@ impl Call for MeasureBacklogs {
         let _ = timeout(DOWNLOAD_WAIT, join_all(downloads)).await;
         let samples = rookery_storage::blocking(move || {
             let deadline = Instant::now() + READ_WAIT;
-            let samples = probes.into_iter().zip(searches).map(|((start, _), search)| {
+            let samples = probes.into_iter().zip(searches).map(|((start, previous), search)| {
                 let mut search = search?;
                 search.search_log(deadline);
                 let topic = &image.topics.by_id(start.partition.topic_id)?.name;
-                let limit = |name: &'static str| match reader == ReaderKind::Queue && image.is_retention_bound(topic) {
+                let limit = |name: &'static str| match image.is_retention_bound(topic) {
                     true => broker.config.topic_configs.number(&image, topic, name),
                     false => -1,
                 };
-                sample(&search, reader, limit("retention.ms"), limit("retention.bytes"))
+                let sample = sample(&search, reader, limit("retention.ms"), limit("retention.bytes"))?;
+                // Compaction is meant to remove records that a later one has replaced.
+                if reader == ReaderKind::Queue || image.is_only_compacted(topic) {
+                    return Some(sample);
+                }
+                let deleted = first_deleted(&search, start.offset, previous);
+                Some(LogSample { deleted, missed_offset: search.replica.missed_offset(), ..sample })
             });
             samples.collect::<Vec<_>>()
         });
         Ok(samples.await.ok_or(ErrorCode::NotLeaderOrFollower)?)
     }
+}
+
+/// The first offset from `offset` on that was deleted and may have held a record for the group.
+fn first_deleted(search: &Search, offset: i64, previous: Option<LogSample>) -> Option<Deleted> {
+    let at = |offset| Deleted { offset, appended_ms: *search.replica.appended_ms(offset).end() };
+    let first = match previous.map(|previous| (previous.deleted, previous.oldest)) {
+        _ if offset >= search.log_start => return None,
+        Some((Some(known), _)) => known,
+        Some((_, Some(Oldest::Record(record)))) => Deleted { offset: record.offset, appended_ms: record.appended_ms },
+        // That search has passed only markers and aborted records.
+        Some((_, Some(searched))) => at(searched.offset().max(offset)),
+        // A group that has read a whole transaction commits the offset of its marker.
+        _ if offset + 1 == search.log_start => return None,
+        _ => at(offset),
+    };
+    (first.offset < search.log_start).then_some(first)
 }
 
 /// The size of both tiers from `offset` on. The part in the bucket is an estimate. **Blocks.**
@@ -243,13 +275,27 @@ fn sample(search: &Search, reader: ReaderKind, retention_ms: i64, retention_byte
     let Search { log_start, high_watermark, oldest, cost, .. } = *search;
     let (timestamp, bytes) = match oldest {
         Oldest::Record(record) if retention_bytes < 0 => (Some(record.timestamp), 0),
-        Oldest::Record(record) => (Some(record.timestamp), bytes_from(&search.replica, record.offset)?),
+        Oldest::Record(record) => {
+            // The lag of a consumer group does not depend on the size.
+            let bytes = bytes_from(&search.replica, record.offset).or((reader == ReaderKind::Group).then_some(0));
+            (Some(record.timestamp), bytes?)
+        }
         // A queue without a timestamp would count as empty.
         Oldest::Unknown { .. } if reader == ReaderKind::Queue => return None,
         Oldest::Unknown { .. } | Oldest::None { .. } => (None, 0),
     };
     let oldest = Some(oldest);
-    Some(LogSample { log_start, high_watermark, timestamp, retention_ms, retention_bytes, bytes, oldest, cost })
+    Some(LogSample {
+        log_start,
+        high_watermark,
+        timestamp,
+        retention_ms,
+        retention_bytes,
+        bytes,
+        oldest,
+        cost,
+        ..LogSample::default()
+    })
 }
 
 impl Call for ListRetentionRisks {
@@ -294,6 +340,8 @@ mod tests {
             bytes: u64::MAX,
             oldest: Some(oldest),
             cost: 0,
+            deleted: Some(Deleted { offset: big, appended_ms: big }),
+            missed_offset: Some(big),
         };
         let probes = vec![(BacklogStart { partition: P, offset: big }, Some(sample)); PROBES_PER_CALL];
         let sent = to_bytes(&MeasureBacklogs { probes, reader: ReaderKind::Queue });

@@ -11,6 +11,7 @@
 //! | `admin.rs` | end offsets, inspect, revive, stalls; purge | partition leaders; coordinator |
 //! | `backlog.rs`, `oldest.rs` | measure backlogs, also of consumer groups; list retention risks | partition leaders, all brokers |
 //! | `reading.rs` | the topics that a consumer group reads | group coordinator |
+//! | `history.rs` | a consumer group's rebalances, standstills and losses | group coordinator |
 //! | [`dead_letter`](super::dead_letter) | append dead letters | the dead-letter topic's leader |
 //!
 //! `router.rs` sends, `service.rs` serves, and `call.rs` is what they agree on.
@@ -32,6 +33,7 @@ mod admin;
 mod backlog;
 mod call;
 mod error;
+mod history;
 mod oldest;
 mod progress;
 mod reading;
@@ -43,12 +45,17 @@ mod state;
 mod watch;
 
 pub use acknowledge::Disposition;
+pub(super) use admin::LOOKUP_TIMEOUT;
+#[cfg(test)]
+pub(super) use backlog::Deleted;
 pub use backlog::{BacklogStart, ReaderKind};
 pub(super) use backlog::{LogSample, Samples};
 pub(super) use call::{Blob, Call, LocalBroker, Traffic};
 pub use error::RpcError;
+pub use history::{GroupHistory, PartitionHistory};
+pub(super) use oldest::Oldest;
 #[cfg(test)]
-pub(super) use oldest::{Oldest, OldestRecord};
+pub(super) use oldest::OldestRecord;
 pub(super) use reading::{Reading, Unread};
 pub use receipt::Receipt;
 pub use receive::{OwnedRecord, Receive, Received};

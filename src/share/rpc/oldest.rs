@@ -74,7 +74,7 @@ impl Oldest {
         }
     }
 
-    fn offset(self) -> i64 {
+    pub(super) fn offset(self) -> i64 {
         match self {
             Self::Unknown { next } | Self::None { next } => next,
             Self::Record(record) => record.offset,

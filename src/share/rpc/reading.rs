@@ -2,12 +2,12 @@
 //!
 //! | partition | counts from |
 //! |---|---|
-//! | with a committed offset | the append of the first record from there on |
+//! | with a committed offset | the append of the first record from there on, even if that was deleted unread |
 //! | without one, in a topic that the members read | the append of its first record, or its assignment if later |
 //! | in a topic that the running members do not read | nothing: the group has left it |
 
 use super::admin::LOOKUP_TIMEOUT;
-use super::{BacklogStart, Call, LocalBroker, ReaderKind, RpcError, ShareRouter, Target, Traffic, kind};
+use super::{BacklogStart, Call, LocalBroker, LogSample, ReaderKind, RpcError, ShareRouter, Target, Traffic, kind};
 use rookery_protocol::error::ErrorCode;
 use rookery_raft::ids::{TopicIdPartition, TopicName, TopicPartition};
 use rookery_raft::record::FeatureLevel;
@@ -44,9 +44,13 @@ impl Reading {
 }
 
 impl Unread {
-    /// The lag, given the age of the backlog's first record.
-    pub fn lag_ms(&self, age_ms: i64, now_ms: i64) -> i64 {
-        self.assigned_ms.map_or(age_ms, |assigned_ms| age_ms.min(now_ms.saturating_sub(assigned_ms).max(0)))
+    /// The lag, unless it is unknown.
+    pub fn lag_ms(&self, sample: &LogSample, now_ms: i64) -> Option<i64> {
+        let since = |unix_ms: i64| now_ms.saturating_sub(unix_ms).max(0);
+        match self.assigned_ms {
+            Some(assigned_ms) => Some(sample.age_ms(now_ms)?.min(since(assigned_ms))),
+            None => sample.age_ms(now_ms).max(sample.deleted.map(|deleted| since(deleted.appended_ms))),
+        }
     }
 }
 
@@ -78,10 +82,10 @@ impl ShareRouter {
             }
         }
         let starts: Vec<_> = backlogs.iter().map(|(_, unread)| unread.start).collect();
-        let ages = self.backlog_ages_ms(reader, &starts).await;
+        let samples = self.sample_backlogs(reader, &starts).await;
         let now_ms = self.clock.wall_ms();
-        let measured = backlogs.into_iter().zip(ages);
-        lags.extend(measured.filter_map(|((id, unread), age_ms)| Some((id, unread.lag_ms(age_ms?, now_ms)))));
+        let measured = backlogs.into_iter().zip(samples);
+        lags.extend(measured.filter_map(|((id, unread), sample)| Some((id, unread.lag_ms(&sample?, now_ms)?))));
         lags
     }
 

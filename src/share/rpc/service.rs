@@ -3,6 +3,7 @@
 use super::acknowledge::Acknowledge;
 use super::admin::{EndOffsets, Inspect, ListStalled, Purge, Revive};
 use super::backlog::{ListRetentionRisks, MeasureBacklogs};
+use super::history::DescribeHistory;
 use super::reading::DescribeReading;
 use super::receive::Acquire;
 use super::state::{CheckState, CheckStates};
@@ -34,6 +35,7 @@ impl PeerService for ShareRouter {
             kind::PURGE => Box::pin(self.serve_peer::<Purge>(body)),
             kind::LIST_STALLED => Box::pin(self.serve_peer::<ListStalled>(body)),
             kind::MEASURE_BACKLOGS => Box::pin(self.serve_peer::<MeasureBacklogs>(body)),
+            kind::DESCRIBE_HISTORY => Box::pin(self.serve_peer::<DescribeHistory>(body)),
             kind::DESCRIBE_READING => Box::pin(self.serve_peer::<DescribeReading>(body)),
             kind::LIST_RETENTION_RISKS => Box::pin(self.serve_peer::<ListRetentionRisks>(body)),
             kind::APPEND_DEAD_LETTERS => Box::pin(self.serve_peer::<AppendDeadLetters>(body)),

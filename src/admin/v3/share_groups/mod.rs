@@ -24,7 +24,7 @@ use super::resource::{List, Page};
 use super::scope::Scope;
 use crate::kafka::refused;
 use crate::named::in_range;
-use crate::queues::{CONCURRENCY, dead_letter_topic};
+use crate::queues::{CONCURRENCY, dead_letter_topic, pending_dead_letters};
 use crate::routing::routes;
 use crate::{Api, Caller, Problem, named, segment};
 use axum::Json;
@@ -122,6 +122,7 @@ async fn shown(scope: &Scope, group: Group) -> Result<ShareGroupData, Problem> {
         topic_names: topics(&offsets),
         total_lag: offsets.into_values().map(|progress| progress.ok().map(|progress| progress.lag.unwrap_or(0))).sum(),
         dead_letter_topic: dead_letter_topic(&scope.image, id).map(str::to_owned),
+        dead_letter_count: pending_dead_letters(&scope.caller, id).await,
         coordinator: scope.link(format_args!("brokers/{}", group.coordinator)),
         consumers: scope.link(format_args!("consumer-groups/{}/consumers", segment(id))),
         configs: scope.link(format_args!("groups/{}/configs", segment(id))),
