@@ -108,6 +108,9 @@ fn retention_is_announced_and_its_loss_outlasts_a_commit_past_the_gap() {
     run(&cluster, "config set topic t retention.bytes=100 --yes");
     await_text(&cluster, "why group g", "at risk: unread records in t-0 have reached 100% of retention.bytes");
     await_gauge(&cluster, "retention_used_ratio", |used| used > 0.8);
+    run(&cluster, "config set topic t rookery.retention.hold.groups=g --yes");
+    await_gauge(&cluster, "retention_used_ratio", |used| used < 0.01);
+    run(&cluster, "config unset topic t rookery.retention.hold.groups --yes");
 
     run(&cluster, "config set topic t retention.ms=1 --yes");
     await_text(&cluster, "why group g", "records lost: 8 offsets deleted unread in t-0");

@@ -154,10 +154,12 @@ pub fn group(scene: &Scene, id: &str, state: Result<GroupState, ClientError>) ->
             }
         },
     };
-    let lag = state.as_ref().ok().filter(|_| condition == REBALANCING).map(|state| match &state.positions {
+    let omits_lag = |state: &&GroupState| condition == REBALANCING || state.described.group_state == "NotReady";
+    let lag = state.as_ref().ok().filter(omits_lag).map(|state| match &state.positions {
         Ok(positions) => {
             let behind = behind(positions).into_iter().map(|behind| format!(", and is {behind}"));
-            behind.chain(concerns(positions, &state.backlog).iter().map(|concern| format!("; {concern}"))).collect()
+            let concerns = concerns(positions, &state.backlog).into_iter().map(|concern| format!("; {concern}"));
+            behind.chain(concerns).collect::<String>()
         }
         Err(error) => format!(", and its lag is unknown: {error}"),
     });

@@ -11,7 +11,9 @@ use crate::backlog::OVERDUE_MINUTES;
 use crate::previews::words::{counted, duration};
 use rookery_api::rfc3339;
 use rookery_base::text::escape;
+use rookery_client::group_description::PAUSED_STATE;
 use rookery_coordinator::group::rebalances::{Cause, GroupEvent, Rebalances};
+use rookery_raft::image::retention_hold::HOLD_BYTES;
 use rookery_raft::shell;
 use rookery_share::manager::Threat;
 use rookery_share::rpc::{GroupHistory, PartitionHistory};
@@ -52,7 +54,7 @@ pub fn explain(group: &str, state: &str, history: Option<&GroupHistory>, mut why
     };
     let mut reasons = rebalances(&history.rebalances);
     let troubles = [
-        (state != "Paused").then(|| standstill(group, state, history, &mut reasons)).flatten(),
+        (state != PAUSED_STATE).then(|| standstill(group, state, history, &mut reasons)).flatten(),
         loss(history, &mut reasons),
         risk(history),
     ];
@@ -234,6 +236,7 @@ fn loss(history: &GroupHistory, reasons: &mut Vec<Reason>) -> Option<Trouble> {
 fn risk(history: &GroupHistory) -> Option<Trouble> {
     let risks = history.partitions.iter().filter_map(|at| match at.threat? {
         Threat::Age { percent } => Some((percent, "retention.ms", &at.id)),
+        Threat::Size { percent } if at.is_held => Some((percent, HOLD_BYTES, &at.id)),
         Threat::Size { percent } => Some((percent, "retention.bytes", &at.id)),
         Threat::Deleted { .. } => None,
     });
@@ -272,6 +275,7 @@ mod tests {
             deleted: 0,
             deleted_ms: 0,
             threat: None,
+            is_held: false,
         };
         let rebalances = Rebalances { events: events.iter().map(event).collect(), ..Rebalances::default() };
         let history = GroupHistory { now_ms: 1_000_000, rebalances, partitions: vec![partition] };

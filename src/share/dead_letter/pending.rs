@@ -8,7 +8,7 @@ use rookery_client::configs;
 use rookery_client::share_groups::{CURSOR_PREFIX, DEAD_LETTER_TOPIC};
 use rookery_raft::ids::TopicIdPartition;
 use rookery_raft::image::MetadataImage;
-use rookery_replica::QueueProgress;
+use rookery_replica::{Reader, ReaderProgress};
 use tokio::time::timeout;
 
 /// The name of a queue's dead-letter topic, which may not exist.
@@ -36,7 +36,7 @@ impl ShareRouter {
         if logs.iter().all(|(_, offsets)| offsets.is_empty()) {
             return Some(0);
         }
-        let owner = format!("{CURSOR_PREFIX}{group}");
+        let owner = Reader::Queue(format!("{CURSOR_PREFIX}{group}"));
         let cursors = timeout(LOOKUP_TIMEOUT, self.start_offsets(&owner)).await.ok()??;
         let pending = logs.into_iter().map(|(partition, offsets)| {
             (offsets.end - cursors.get(&partition).copied().unwrap_or(0).max(offsets.start)).max(0)

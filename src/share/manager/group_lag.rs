@@ -26,6 +26,7 @@ use rookery_protocol::error::ErrorCode;
 use rookery_protocol::topics::GROUP_METADATA_TOPIC;
 use rookery_raft::ids::{TopicIdPartition, TopicName, TopicPartition};
 use rookery_raft::image::MetadataImage;
+use rookery_raft::image::retention_hold::HoldConfig;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
@@ -69,6 +70,8 @@ struct TopicBacklog {
     group: Arc<str>,
     topic: TopicName,
     partitions: Vec<Unread>,
+    /// The expired bytes that each partition keeps for this group, if retention waits for it.
+    hold_bytes: Option<u64>,
 }
 
 /// What one round measures.
@@ -206,7 +209,7 @@ impl ShareManager {
                     Some(Oldest::Record(record)) if !is_committed || sample.deleted.is_none() => Some(record),
                     _ => None,
                 };
-                let (used, threat) = group_retention_used(&sample, now_ms);
+                let (used, threat) = topic.retention_used(&sample, now_ms);
                 partitions.push(PartitionHistory {
                     id,
                     offset: next.filter(|_| !is_committed).map_or(start.offset, |record| record.offset),
@@ -217,6 +220,7 @@ impl ShareManager {
                     deleted: track.deleted,
                     deleted_ms: track.deleted_ms,
                     threat: (is_committed && used >= AT_RISK).then_some(threat),
+                    is_held: topic.hold_bytes.is_some(),
                 });
             }
         }
@@ -228,12 +232,17 @@ impl TopicBacklog {
     fn commits(&self) -> impl Iterator<Item = BacklogStart> {
         self.partitions.iter().filter(|unread| unread.assigned_ms.is_none()).map(|unread| unread.start)
     }
-}
 
-fn group_retention_used(sample: &LogSample, now_ms: i64) -> (f64, Threat) {
-    match sample.deleted {
-        Some(first) => (1.0, Threat::Deleted { records: sample.log_start.abs_diff(first.offset) }),
-        None => retention_used(sample, now_ms),
+    /// How close the unread records of one partition are to their deletion, from 0 to 1.
+    fn retention_used(&self, sample: &LogSample, now_ms: i64) -> (f64, Threat) {
+        if let Some(first) = sample.deleted {
+            return (1.0, Threat::Deleted { records: sample.log_start.abs_diff(first.offset) });
+        }
+        let (used, threat) = retention_used(sample, now_ms);
+        let Some(cap) = self.hold_bytes else { return (used, threat) };
+        // Not all unread bytes have expired, so this warns early.
+        let used = used.min(sample.bytes as f64 / cap.max(1) as f64);
+        (used, Threat::Size { percent: (used * 100.0) as u8 })
     }
 }
 
@@ -293,7 +302,10 @@ impl Plan {
             if let Some(assigned_ms) = partitions.iter().find_map(|unread| unread.assigned_ms) {
                 self.remember(group, &name, assigned_ms);
             }
-            self.topics.push(TopicBacklog { group: group.clone(), topic: name, partitions });
+            // A topic rule can end a hold before its cap, so the warning does not count on such a hold.
+            let hold = HoldConfig::of(image, &name).filter(|hold| hold.rule_ms < 0 && hold.rule_bytes < 0);
+            let hold_bytes = hold.filter(|hold| hold.groups.contains(&&**group)).map(|hold| hold.cap_bytes);
+            self.topics.push(TopicBacklog { group: group.clone(), topic: name, partitions, hold_bytes });
         }
     }
 
@@ -311,7 +323,7 @@ impl Plan {
             let is_exact = backlog.partitions.iter().all(|unread| lag_ms(unread).is_some());
             let age_ms = backlog.partitions.iter().filter_map(lag_ms).max().unwrap_or(0);
             let sampled = backlog.commits().filter_map(|start| samples.get(&start)?.as_ref());
-            let retention_used = sampled.map(|sample| group_retention_used(sample, now_ms).0).fold(0.0, f64::max);
+            let retention_used = sampled.map(|sample| backlog.retention_used(sample, now_ms).0).fold(0.0, f64::max);
             let tracks = backlog.commits().filter_map(|start| watch.get(&backlog.group, start.partition));
             let deleted = tracks.map(|track| track.deleted).fold(0, i64::saturating_add);
             let lag = GroupLag { group: backlog.group, topic: backlog.topic, age_ms, retention_used, deleted };
@@ -347,7 +359,7 @@ mod tests {
                 samples.insert(start, Some(LogSample { oldest: *oldest, ..LogSample::default() }));
                 partitions.push(Unread { start, assigned_ms: None });
             }
-            plan.topics.push(TopicBacklog { group: "g".into(), topic: "t".into(), partitions });
+            plan.topics.push(TopicBacklog { group: "g".into(), topic: "t".into(), partitions, hold_bytes: None });
         }
         let lags = plan.lags(&samples, &Watch::default(), 1000);
         (lags.known.iter().map(|lag| lag.age_ms).collect(), lags.omitted)

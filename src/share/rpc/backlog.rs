@@ -10,6 +10,7 @@ use crate::manager::RetentionRisk;
 use futures_util::future::join_all;
 use rookery_protocol::error::ErrorCode;
 use rookery_raft::ids::{NodeId, TopicIdPartition};
+use rookery_raft::image::retention_hold::HoldConfig;
 use rookery_replica::Partition;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -53,7 +54,7 @@ pub(crate) struct LogSample {
     /// The topic's limits; negative for none.
     pub retention_ms: i64,
     pub retention_bytes: i64,
-    /// Measured only if `retention_bytes` is set.
+    /// Measured only if `retention_bytes` is set, or if retention waits for some groups.
     pub bytes: u64,
     pub oldest: Option<Oldest>,
     /// What the leader's reads for this sample cost, in bytes.
@@ -231,7 +232,13 @@ impl Call for MeasureBacklogs {
                     true => broker.config.topic_configs.number(&image, topic, name),
                     false => -1,
                 };
-                let sample = sample(&search, reader, limit("retention.ms"), limit("retention.bytes"))?;
+                let sample = sample(
+                    &search,
+                    reader,
+                    limit("retention.ms"),
+                    limit("retention.bytes"),
+                    HoldConfig::of(&image, topic).is_some(),
+                )?;
                 // Compaction is meant to remove records that a later one has replaced.
                 if reader == ReaderKind::Queue || image.is_only_compacted(topic) {
                     return Some(sample);
@@ -271,10 +278,16 @@ fn bytes_from(replica: &Partition, offset: i64) -> Option<u64> {
 }
 
 /// Builds the sample from the result of a search. **Blocks.**
-fn sample(search: &Search, reader: ReaderKind, retention_ms: i64, retention_bytes: i64) -> Option<LogSample> {
+fn sample(
+    search: &Search,
+    reader: ReaderKind,
+    retention_ms: i64,
+    retention_bytes: i64,
+    has_hold: bool,
+) -> Option<LogSample> {
     let Search { log_start, high_watermark, oldest, cost, .. } = *search;
     let (timestamp, bytes) = match oldest {
-        Oldest::Record(record) if retention_bytes < 0 => (Some(record.timestamp), 0),
+        Oldest::Record(record) if retention_bytes < 0 && !has_hold => (Some(record.timestamp), 0),
         Oldest::Record(record) => {
             // The lag of a consumer group does not depend on the size.
             let bytes = bytes_from(&search.replica, record.offset).or((reader == ReaderKind::Group).then_some(0));

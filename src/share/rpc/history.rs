@@ -38,6 +38,8 @@ pub struct PartitionHistory {
     pub deleted_ms: i64,
     /// Set if retention is close to the unread records, or if `offset` is deleted.
     pub threat: Option<Threat>,
+    /// Whether retention waits for this group. A size then refers to the cap of that hold.
+    pub is_held: bool,
 }
 
 #[derive(Clone, Serialize, Deserialize)]
