@@ -302,7 +302,7 @@ impl Plan {
             if let Some(assigned_ms) = partitions.iter().find_map(|unread| unread.assigned_ms) {
                 self.remember(group, &name, assigned_ms);
             }
-            // A topic rule can end a hold before its cap, so the warning does not count on such a hold.
+            // A topic rule can end a hold before its cap.
             let hold = HoldConfig::of(image, &name).filter(|hold| hold.rule_ms < 0 && hold.rule_bytes < 0);
             let hold_bytes = hold.filter(|hold| hold.groups.contains(&&**group)).map(|hold| hold.cap_bytes);
             self.topics.push(TopicBacklog { group: group.clone(), topic: name, partitions, hold_bytes });
