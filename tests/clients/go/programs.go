@@ -25,6 +25,7 @@ func runProgram(library, program, argument string) {
 		"franz read": franzRead, "franz copy": franzCopy, "franz share": franzShare,
 		"sarama read": saramaRead, "sarama copy": saramaCopy,
 		"kafka-go read": kafkaGoRead,
+		"franz member":  franzMember, "sarama member": saramaGroupMember, "kafka-go member": kafkaGoMember,
 	}
 	fmt.Println("error", programs[library+" "+program](argument))
 	os.Exit(1)

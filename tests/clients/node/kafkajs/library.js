@@ -5,7 +5,7 @@ const { AssignerProtocol, CompressionCodecs, CompressionTypes, ConfigResourceTyp
 const SnappyCodec = require('kafkajs-snappy')
 const lz4 = require('lz4-napi')
 
-const kafka = new Kafka({ brokers: process.env.BOOTSTRAP.split(','), logLevel: logLevel.NOTHING })
+const kafka = new Kafka({ clientId: process.env.MEMBER, brokers: process.env.BOOTSTRAP.split(','), logLevel: logLevel.NOTHING })
 const admin = kafka.admin()
 
 module.exports = {
