@@ -372,6 +372,17 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} cannot reload the {{ $labels.item }}"
           what_to_do: "`rookery health` shows why; fix the file, or the node's next start fails"
+      - alert: RookeryLoginsFail
+        expr: >-
+          60 * sum by (job) (
+            rate(rookery_net_sasl_logins_total{result="failed"}[5m])
+            or rate(rookery_tls_handshakes_total{outcome="refused"}[5m])
+          ) > 5
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $value | humanize }} logins a minute fail on {{ $labels.job }}"
+          what_to_do: "`rookery clients --sort errors` shows the users, the addresses and the reasons"
       - alert: RookerySlowCommits
         expr: histogram_quantile(0.99, sum by (le, job, instance) (rate(rookery_storage_commit_seconds_bucket[5m]))) > 0.25
         for: 10m

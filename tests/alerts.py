@@ -162,6 +162,9 @@ threshold("LongTransaction", NODE, "replica_oldest_transaction_age_seconds", "30
 expiry = "tls_certificate_expiry_timestamp_seconds{listener=x}"
 threshold("CertificateExpires", f"{NODE},listener=x", expiry, f"{13 * 86400}x40", f"{15 * 86400}x40")
 threshold("SecurityReloadFailed", f"{NODE},item=x", "security_reload_failed{item=x}", good=BLIP)
+for logins in "net_sasl_logins_total{result=failed}", "tls_handshakes_total{outcome=refused}":
+    threshold("LoginsFail", CLUSTER, logins, "0+6x40", "0+4x40")
+quiet("LoginsFail", "net_sasl_logins_total{result=failed} 0x10 500x30", "net_sasl_logins_total{result=authenticated} 0+99x40")
 
 threshold("QueueBacklog", f"{CLUSTER},group=q", "queue_oldest_record_age_seconds{group=q}", "3000+60x40", "3600x40")
 threshold("QueueNearRetention", f"{CLUSTER},group=q", "queue_retention_used_ratio{group=q}", "0.81x40", "0.79x40")

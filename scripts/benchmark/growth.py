@@ -1,6 +1,10 @@
 """What grows with what: the cost of a record with partitions and with connections, and what partitions cost that nobody uses."""
 
+import contextlib
 import json
+import resource
+import socket
+import struct
 import time
 
 from clusters import LoadError
@@ -10,6 +14,7 @@ IDLE = 10  # seconds for which idle nodes are watched
 PATIENCE = 120  # seconds
 # After a load, a node sorts its batches, and then returns freed memory within 30 s.
 MEMORY_RETURN_SECONDS = 45
+CLIENTS = 10_000
 
 
 def create(load, topic, partitions):
@@ -61,3 +66,23 @@ def load_connections(load, topic, megabytes, connections):
     records = int(megabytes * 1e6 / 1024)
     args = ["--records", records, "--connections", connections, "--request-bytes", "64KiB"]
     return load.bench("produce", topic, *args)["brokers"]["cpu_s_per_gb"]
+
+
+def list_clients(load):
+    """Seconds that `rookery clients` takes while the brokers have CLIENTS connections, each with a client id of its own."""
+    _, files_max = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))
+    brokers = [address.rsplit(":", 1) for address in load.cluster.bootstrap.split(",")]
+    with contextlib.ExitStack() as connections:
+        for number in range(CLIENTS):
+            connection = connections.enter_context(socket.create_connection(tuple(brokers[number % len(brokers)]), PATIENCE))
+            name = f"idle-{number}".encode()
+            # ApiVersions in version 0 has only a header.
+            connection.sendall(struct.pack(">ihhih", 10 + len(name), 18, 0, 0, len(name)) + name)
+            connection.recv(1)
+        begin = time.monotonic()
+        page = json.loads(load.command("clients", "--output", "json"))
+        took = time.monotonic() - begin
+    if page["total"] < CLIENTS or page["unreached"]:
+        raise LoadError(f"rookery clients found {page['total']} of {CLIENTS} clients, and did not reach {page['unreached']}")
+    return took

@@ -270,6 +270,11 @@ impl Caller {
         Ok(&self.services()?.reporter)
     }
 
+    /// Lists and closes the clients of this node, without checking an ACL.
+    pub fn clients(&self) -> Result<&Arc<dyn super::clients::LocalClients>, Problem> {
+        Ok(&self.services()?.clients)
+    }
+
     pub fn live_state(&self) -> Result<&LiveState, Problem> {
         Ok(&self.services()?.live)
     }

@@ -16,6 +16,7 @@
 //! | `/admin/v1/{events,why}` | `events`, [`why`] | the event log, and explanations |
 //! | `/admin/v1/quorum` | `quorum`, `voters` | positions in the metadata log; voter changes |
 //! | `/admin/v1/topics` | `topics` | health, sizes and traffic of topics and partitions |
+//! | `/admin/v1/clients` | `clients` | who is connected and what it does; closing connections |
 //! | `/admin/v1/storage` | `storage` | disk usage of the brokers |
 //! | `/admin/v1/health` | `health` | what has failed, and what would not survive a failure |
 //! | `/admin/v1/live` | `live` | the state of nodes and replication, for polling |
@@ -58,6 +59,7 @@ mod body;
 mod bounds;
 mod broker_replicas;
 mod caller;
+pub mod clients;
 mod cluster;
 mod connections;
 mod console;
@@ -239,6 +241,7 @@ pub struct NodeServices {
     pub controller: ControllerChannel,
     pub topic_configs: Arc<TopicConfigs>,
     pub history: history::History,
+    pub clients: Arc<dyn clients::LocalClients>,
     pub live: live::LiveState,
     pub reporter: support_bundle::reports::Reporter,
 }

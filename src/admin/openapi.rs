@@ -56,6 +56,7 @@ pub fn routes() -> OpenApiRouter<Api> {
         .merge(access::session::routes())
         .merge(access::oidc::routes())
         .merge(super::topics::routes())
+        .merge(super::clients::routes())
         .merge(security::routes())
         .merge(super::audit::routes())
         .merge(super::support_bundle::routes())

@@ -13,6 +13,7 @@
 
 mod audit;
 mod balancer;
+mod clients;
 mod cluster;
 mod dates;
 mod decoded;
@@ -39,6 +40,7 @@ mod v3;
 
 pub use audit::*;
 pub use balancer::*;
+pub use clients::*;
 pub use cluster::*;
 pub use dates::*;
 pub use decoded::*;

@@ -1,11 +1,13 @@
 //! `rookery health`: the readiness of a node, or the health of the whole cluster.
 
+use super::confirm::abridged;
 use super::exit::{Failure, WrongUsage};
 use super::http::{HttpAddress, HttpAddresses};
 use super::output::{OutputArgument, say, table};
 use anyhow::{Context, Result, bail};
 use clap::{Args, ValueEnum};
 use rookery_api::{ClusterHealth, Health, HealthStatus};
+use rookery_base::findings::Severity;
 use rookery_base::text::escape;
 use serde::Deserialize;
 
@@ -124,7 +126,12 @@ fn report(health: &ClusterHealth) -> String {
             table.add_row(["", "", &format!("to repair: {}", escape(repair))]);
         }
     }
-    format!("{}\n\n{table}", label(health.status))
+    // No check quotes them, because they do not change the status.
+    let notices =
+        health.findings.iter().filter(|finding| finding.severity == Severity::Notice.as_str()).map(|notice| {
+            escape(&format!("notice: on node {}, {}; {}", notice.node_id, notice.cause, notice.remedy)).into_owned()
+        });
+    format!("{}\n\n{table}\n\n{}", label(health.status), abridged(notices).join("\n"))
 }
 
 fn label(status: HealthStatus) -> &'static str {

@@ -12,6 +12,7 @@ mod bench;
 mod broker;
 mod client;
 mod client_properties;
+mod clients;
 mod cluster;
 mod config;
 mod confirm;
@@ -63,6 +64,7 @@ mod tiering;
 mod topic;
 mod topic_delete;
 mod topic_search;
+mod topic_show;
 mod transaction;
 mod tries;
 mod upgrade;
@@ -164,6 +166,7 @@ Writes one page per command, such as rookery-topic-create.1.
     Events(events::EventsArguments),
     SupportBundle(support_bundle::SupportBundleArguments),
     Why(why::WhyArguments),
+    Clients(Box<clients::ClientsArguments>),
 }
 
 /// The variables of client commands share the prefix `ROOKERY_` with a server's settings.
@@ -226,6 +229,7 @@ pub fn execute(node: &dyn NodeRunner) -> u8 {
         Command::SavedTails(arguments) => saved_tails::run(&arguments),
         Command::Events(arguments) => events::show(&arguments),
         Command::SupportBundle(arguments) => support_bundle::run(&arguments),
+        Command::Clients(arguments) => clients::run(&arguments),
         Command::Why(arguments) => why::show(&arguments),
     };
     match result {

@@ -6,7 +6,7 @@ use clap::Command;
 pub(crate) const GROUPS: [(&str, &[&str]); 7] = [
     ("Run", &["server", "bench"]),
     ("Records", &["topic", "produce", "consume", "queue", "group", "transaction", "schema"]),
-    ("Diagnose", &["cluster", "health", "doctor", "why", "events", "support-bundle"]),
+    ("Diagnose", &["cluster", "health", "doctor", "why", "clients", "events", "support-bundle"]),
     ("Operate", &["config", "apply", "export", "broker", "balancer", "reassign", "quorum", "mirror", "tiering"]),
     ("Secure", &["security", "user", "acl", "quota", "audit"]),
     ("Back up and recover", &["backup", "restore", "salvage", "saved-tails"]),

@@ -3,8 +3,8 @@
 use super::client::{KafkaClient, check};
 use super::confirm::Confirm;
 use super::exit::WrongUsage;
-use super::output::{OutputArgument, joined, say, table};
-use super::{elect, topic_delete, topic_search};
+use super::output::{OutputArgument, say};
+use super::{elect, topic_delete, topic_search, topic_show};
 use anyhow::{Context, Result, bail};
 use clap::{Args, Subcommand};
 use rookery_client::retry::Repeat;
@@ -12,10 +12,8 @@ use rookery_protocol::codec::SmolStr;
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::create_partitions::CreatePartitionsTopic;
 use rookery_protocol::messages::create_topics::{CreatableTopic, CreatableTopicConfig};
-use rookery_protocol::messages::metadata::MetadataResponsePartition;
 use rookery_protocol::messages::{CreatePartitionsRequest, CreateTopicsRequest};
 use rookery_raft::ids::TopicId;
-use rookery_raft::image::config_def::DURABILITY;
 use serde_json::json;
 
 /// The timeout of a change. A controller with a majority decides at once; without one, the caller
@@ -32,7 +30,7 @@ Topic configs use Kafka's names; `rookery config` changes them later.
   rookery topic create orders --partitions 12 --config retention.ms=3600000
   rookery topic create orders --if-not-exists    succeed even if the topic exists
   rookery topic list --output json
-  rookery topic describe orders                  show leaders, replicas and ISRs
+  rookery topic describe orders                  show replicas, offsets, sizes, writers and readers
   rookery topic grow orders --partitions 24      changes which partition each key maps to
   rookery topic delete orders                    prompts on a terminal; --yes skips the prompt")]
 pub struct TopicArguments {
@@ -63,14 +61,17 @@ enum TopicCommand {
         #[command(flatten)]
         cluster: super::ClusterAddress,
     },
-    /// List all topics
+    /// List all topics; on a terminal, with their records, sizes and traffic
     List {
+        /// Show records, sizes and traffic also in a pipe, and in JSON
+        #[arg(long, short)]
+        long: bool,
         #[command(flatten)]
         output: OutputArgument,
         #[command(flatten)]
         cluster: super::ClusterAddress,
     },
-    /// Show a topic's partitions: leaders, replicas, in-sync replicas
+    /// Show a topic's partitions with their replicas, offsets and sizes, and who writes and reads it
     Describe {
         /// Topic name
         name: String,
@@ -112,12 +113,8 @@ pub async fn run(arguments: TopicArguments) -> Result<()> {
             let is_new = create(&mut cluster.client(), topic, if_not_exists).await?.is_some();
             output.show_json(&json!({ "topic": name, "status": if is_new { "created" } else { "exists" } }))
         }
-        TopicCommand::List { output, cluster } => {
-            let topics = cluster.client().metadata(None).await?.topics;
-            let names: Vec<&str> = topics.iter().filter_map(|topic| topic.name.as_deref()).collect();
-            output.show(&names, || names.join("\n"))
-        }
-        TopicCommand::Describe { name, output, cluster } => describe(&mut cluster.client(), &name, output).await,
+        TopicCommand::List { long, output, cluster } => topic_show::list(cluster, long, output).await,
+        TopicCommand::Describe { name, output, cluster } => topic_show::describe(cluster, &name, output).await,
         TopicCommand::Grow { name, partitions, confirm, output, cluster } => {
             confirm_growth(&mut cluster.clone().client(), &name, partitions, confirm).await?;
             let topic = CreatePartitionsTopic { name: SmolStr::new(&name), count: partitions, assignments: None };
@@ -189,41 +186,4 @@ pub async fn create(client: &mut KafkaClient, topic: CreatableTopic, if_not_exis
     let id = created.await??;
     client.patiently(async |client| client.created_topic(&name).await).await?;
     Ok(id)
-}
-
-async fn describe(client: &mut KafkaClient, name: &str, output: OutputArgument) -> Result<()> {
-    let topic = client.topic(name).await?;
-    check(topic.error_code, None).with_context(|| format!("topic {name}"))?;
-    let list = |ids: &[i32]| joined(ids, ",");
-    let mut table = table(["partition", "leader", "epoch", "replicas", "in sync", "offline"]);
-    for p in &topic.partitions {
-        let leader = if p.leader_id < 0 { "none".to_owned() } else { p.leader_id.to_string() };
-        table.add_row([
-            p.partition_index.to_string(),
-            leader,
-            p.leader_epoch.to_string(),
-            list(&p.replica_nodes),
-            list(&p.isr_nodes),
-            list(&p.offline_replicas),
-        ]);
-    }
-    let id = rookery_raft::ids::TopicId(topic.topic_id).to_string();
-    let partition = |p: &MetadataResponsePartition| {
-        json!({
-            "partition": p.partition_index,
-            "leader": (p.leader_id >= 0).then_some(p.leader_id),
-            "leader_epoch": p.leader_epoch,
-            "replicas": &*p.replica_nodes,
-            "in_sync": &*p.isr_nodes,
-            "offline": p.offline_replicas,
-        })
-    };
-    let partitions: Vec<_> = topic.partitions.iter().map(partition).collect();
-    let durability = client.topic_config(name, DURABILITY).await.unwrap_or_else(|error| {
-        say(format_args!("warning: the durability of {name} is not known: {error:#}"));
-        None
-    });
-    let value = json!({ "name": name, "id": id, "durability": durability.as_deref(), "partitions": partitions });
-    let durability = durability.map_or_else(String::new, |durability| format!(", durability {durability}"));
-    output.show(&value, || format!("topic {name}, id {id}{durability}\n{table}"))
 }

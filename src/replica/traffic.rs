@@ -37,34 +37,63 @@ pub struct Traffic {
     pub sent: Flow,
 }
 
+/// When a topic last had traffic in each direction, in Unix milliseconds.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct LastUse {
+    pub received_ms: Option<i64>,
+    pub sent_ms: Option<i64>,
+}
+
 /// The traffic of every topic that has had any.
 #[derive(Debug, Default)]
-pub struct TopicTraffic(Mutex<BTreeMap<TopicId, Traffic>>);
+pub struct TopicTraffic(Mutex<Topics>);
+
+#[derive(Debug, Default)]
+struct Topics {
+    /// Only shown to users, so it need not be precise.
+    now_ms: Option<i64>,
+    by_id: BTreeMap<TopicId, (Traffic, LastUse)>,
+}
 
 impl TopicTraffic {
+    /// Sets the time of the traffic that follows. Counting then needs no clock.
+    pub fn set_time(&self, unix_ms: i64) {
+        self.0.lock().now_ms = Some(unix_ms);
+    }
+
+    pub fn last_use(&self, topic: TopicId) -> LastUse {
+        self.0.lock().by_id.get(&topic).map(|(_, last)| *last).unwrap_or_default()
+    }
+
     /// Counts a batch that a producer has appended.
     pub fn received(&self, topic: TopicId, batch: &RecordBatchHeader) {
-        self.0.lock().entry(topic).or_default().received.count(batch);
+        let Topics { now_ms, by_id } = &mut *self.0.lock();
+        let (traffic, last) = by_id.entry(topic).or_default();
+        traffic.received.count(batch);
+        last.received_ms = *now_ms;
     }
 
     /// Counts batches that were sent to a consumer.
     pub fn sent(&self, topic: TopicId, batches: &[Bytes]) {
         let mut flow = Flow::default();
         batches.iter().filter_map(|batch| RecordBatchHeader::parse(batch).ok()).for_each(|batch| flow.count(&batch));
-        let mut topics = self.0.lock();
-        let sent = &mut topics.entry(topic).or_default().sent;
+        let Topics { now_ms, by_id } = &mut *self.0.lock();
+        let (Traffic { sent, .. }, last) = by_id.entry(topic).or_default();
+        if flow.bytes > 0 {
+            last.sent_ms = *now_ms;
+        }
         sent.bytes += flow.bytes;
         sent.records += flow.records;
     }
 
     /// A snapshot of the counters.
     pub fn by_topic(&self) -> BTreeMap<TopicId, Traffic> {
-        self.0.lock().clone()
+        self.0.lock().by_id.iter().map(|(topic, (traffic, _))| (*topic, *traffic)).collect()
     }
 
     /// Drops the counters of deleted topics.
     pub fn forget_deleted(&self, image: &MetadataImage) {
-        self.0.lock().retain(|topic, _| image.topics.by_id(*topic).is_some());
+        self.0.lock().by_id.retain(|topic, _| image.topics.by_id(*topic).is_some());
     }
 }
 

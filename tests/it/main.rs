@@ -32,6 +32,7 @@
 //! | `refusals` | starts that are refused in one line, and change nothing |
 //! | `command_line` | output and exit codes of commands when no node responds or stdout is closed |
 //! | `confirmations`, `produce_input`, `client_text` | prompts, `produce` from files, escaping |
+//! | `clients` | the table of clients, its limits and who may see it; findings that name a client |
 //! | `containers` | large requests and records with little memory; low limits; the image's default config |
 //! | `declare` | `rookery apply` and `export`: idempotence, drift, ownership, data loss, interruptions |
 //! | `disks` | disks that fill up, are full, also at a start, or hang, on small file systems of their own (root) |
@@ -69,6 +70,7 @@ mod bench;
 mod bootstrap;
 mod brokers;
 mod client_text;
+mod clients;
 mod clock_steps;
 mod cluster;
 mod command_line;

@@ -140,6 +140,8 @@ fn admin(method: &str, route: &str) -> Option<Rule> {
         ("POST", "user-imports" | "users/{user}/groups") => AsCaller(&[Cluster(Alter)]),
         ("GET", "topics") => FILTERED,
         ("GET", "topics/{topic_name}") => AsCaller(&[Topic(Describe)]),
+        ("GET", "clients") => FILTERED,
+        ("POST", "clients/close") => AsCaller(&[Cluster(Alter)]),
         ("GET", "quotas") => AsCaller(&[Cluster(DescribeConfigs)]),
         ("POST", "quotas") => AsCaller(&[Cluster(AlterConfigs)]),
         _ => return None,

@@ -19,7 +19,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 
 /// The memory for one partition's offsets and row.
-const PARTITION_BYTES: usize = 512;
+pub(super) const PARTITION_BYTES: usize = 512;
 
 #[derive(Default, Deserialize, IntoParams)]
 #[serde(default, deny_unknown_fields)]

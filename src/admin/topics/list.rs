@@ -1,14 +1,19 @@
 //! Lists topic summaries. It fetches sizes only for the page, unless the list is sorted by size.
 
+use super::details::PARTITION_BYTES;
 use super::sizes::LogSizes;
 use super::summary::{ReplicationHealth, TopicSummary, replication_factor};
 use crate::blocking::off_runtime;
 use crate::history::{self, Rates, TopicRates};
+use crate::memory::Memory;
 use crate::pages::{Listing, SortKey, SummaryQuery};
+use crate::positions::partial_offsets;
 use crate::{Api, Caller, Problem};
 use axum::Json;
 use axum::extract::State;
+use rookery_client::{EARLIEST, LATEST};
 use rookery_protocol::topics::is_internal;
+use rookery_raft::ids::TopicPartition;
 use rookery_raft::image::{MetadataImage, TopicImage};
 use rookery_raft::record::AclOperation::{Create, Describe};
 use rookery_raft::record::ResourceType;
@@ -29,6 +34,8 @@ pub struct TopicFilter {
     internal: bool,
     /// Only topics with a partition that is not healthy.
     unhealthy: bool,
+    /// Also count the records of each topic, which sends requests to the leaders.
+    records: bool,
 }
 
 #[derive(Clone, Copy, Default, Deserialize)]
@@ -83,7 +90,32 @@ pub(super) async fn list_topic_summaries(
         Some(sizes) => sizes,
         None => LogSizes::fetch(&list.caller, &api.memory, &page).await,
     };
-    list.off_runtime(move |list| Json(list.summarize(&page, &sizes, total))).await
+    let records = if filter.records { count_records(&list.caller, &api.memory, &page).await? } else { Vec::new() };
+    let mut summaries = list.off_runtime(move |list| list.summarize(&page, &sizes, total)).await?;
+    summaries.topics.iter_mut().zip(records).for_each(|(topic, records)| topic.records = records);
+    Ok(Json(summaries))
+}
+
+/// The end offsets minus the start offsets of each topic; `None` if one of them is unknown.
+async fn count_records(
+    caller: &Caller,
+    memory: &Memory,
+    topics: &[Arc<TopicImage>],
+) -> Result<Vec<Option<i64>>, Problem> {
+    let _memory = memory.take(topics.iter().map(|topic| topic.partitions.len()).sum::<usize>() * PARTITION_BYTES)?;
+    let ids_of = |topic: &TopicImage| {
+        Vec::from_iter(topic.iter().map(|(partition, _)| TopicPartition { topic: topic.name.clone(), partition }))
+    };
+    let ids: Vec<TopicPartition> = topics.iter().flat_map(|topic| ids_of(topic)).collect();
+    let (starts, ends) = tokio::join!(
+        partial_offsets(caller.kafka(), ids.iter(), EARLIEST),
+        partial_offsets(caller.kafka(), ids.iter(), LATEST),
+    );
+    let add = |sum: i64, id: &TopicPartition| {
+        let [start, end] = [&starts, &ends].map(|offsets| offsets.get(id)?.as_ref().ok().copied());
+        sum.checked_add(end?.saturating_sub(start?).max(0))
+    };
+    Ok(topics.iter().map(|topic| ids_of(topic).iter().try_fold(0, add)).collect())
 }
 
 /// One request for the list. Each of its steps can visit every partition of the cluster.

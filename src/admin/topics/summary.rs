@@ -61,6 +61,10 @@ pub struct TopicSummary {
     is_compacted: Option<bool>,
     /// The size of one replica of each partition. Null if no replica of some partition responded.
     size_bytes: Option<i64>,
+    /// The end offsets minus the start offsets. Only in a list with `records=true`, and only if
+    /// all are known.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) records: Option<i64>,
     /// An ISR member that did not respond. `health` misses its failure until a controller fences
     /// it, which needs a quorum.
     unresponsive_broker: Option<i32>,
@@ -96,6 +100,7 @@ impl TopicSummary {
             reassigning_partitions: topic.partitions.iter().filter(|partition| partition.is_reassigning()).count(),
             is_compacted: caller.may(Action::topic(DescribeConfigs, name)).then(|| image.is_compacted(name)),
             size_bytes: sizes.of_topic(name),
+            records: None,
             unresponsive_broker: sizes.unresponsive_broker(topic).map(|id| id.0),
             rates,
             may_read: caller.may(Action::topic(Read, name)),

@@ -332,4 +332,37 @@ catalogue! {
         alert: Some(GENERAL_ALERT),
         page: "../secure/authorization.md#turn-it-on",
     }
+    ClientUnbatched {
+        name: "client_unbatched",
+        severity: Notice,
+        meaning: "A client sends about one record per request, in at least 3,000 requests a minute to one broker.",
+        remedy: "raise the producer's linger.ms, and do not flush or wait after each record",
+        alert: None,
+        page: "applications.md#findings",
+    }
+    ClientProducerChurn {
+        name: "client_producer_churn",
+        severity: Notice,
+        meaning: "A client creates at least 30 producers a minute, and writes at most two records with each.",
+        remedy: "create one producer when the application starts, and reuse it",
+        alert: None,
+        page: "applications.md#findings",
+    }
+    ClientLoginsFail {
+        name: "client_logins_fail",
+        severity: Notice,
+        meaning: "A client has failed to log in at least 5 times in a minute on one broker.",
+        remedy: "correct the client's credentials and security settings, or stop it",
+        alert: None,
+        page: "applications.md#findings",
+    }
+    ClientVersionUnsupported {
+        name: "client_version_unsupported",
+        severity: Notice,
+        meaning: "A client was disconnected in the last 10 minutes, because it sent a request in a removed or \
+            unknown version.",
+        remedy: "upgrade the client's library, or correct the broker version in its settings",
+        alert: None,
+        page: "applications.md#findings",
+    }
 }

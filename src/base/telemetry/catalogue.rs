@@ -268,6 +268,8 @@ pub const METRICS: &[Metric] = &[
     metric("rookery_tiering_upload_interval_seconds", Gauge, "", "the setting remote.storage.upload.interval.ms"),
     metric("rookery_tiering_upload_lag_bytes", Gauge, "", "bytes of led partitions that wait for their upload"),
     metric("rookery_tiering_upload_lag_seconds", Gauge, "", "longest time that a record of a led partition has waited for its upload"),
+    metric("rookery_user_received_bytes_total", Counter, "user", "request bytes received from a user's clients; users beyond a broker's first 1,000 share the empty label"),
+    metric("rookery_user_sent_bytes_total", Counter, "user", "response bytes sent to a user's clients, with the same limit"),
 ];
 
 /// The metrics that `?partitions=true` adds, with a series for each topic, partition or committed

@@ -34,7 +34,9 @@ pub async fn handle(handlers: &Handlers, context: &mut RequestContext, request: 
             return refused(ErrorCode::InvalidRequest);
         }
         let software = format!("{name:.SOFTWARE_CHARS_MAX$}/{version:.SOFTWARE_CHARS_MAX$}");
-        context.session_mut().client_software = Some(software.into());
+        let software = software.into();
+        context.connection.meter.software(&software);
+        context.session_mut().client_software = Some(software);
     }
     if let Err(error) = check_destination(handlers, &request) {
         return refused(error);

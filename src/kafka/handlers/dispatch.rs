@@ -150,6 +150,7 @@ fn finish(context: RequestContext, completion: Completion) -> Handled {
 /// Closes the connection, as Kafka does. Only ApiVersions gets a response, in version 0 (KIP-511).
 fn unsupported(context: &mut RequestContext, key: ApiKey) -> Completion {
     if key != ApiKey::ApiVersions {
+        context.connection.meter.unsupported(key, context.version);
         return Completion::Close(format!("{} version {} is not supported", key.name(), context.version));
     }
     context.version = 0;

@@ -85,6 +85,7 @@ async fn complete(handled: Handled) -> Handled {
 
 async fn listen(f: &Fixture) -> SocketAddr {
     let config = NetConfig {
+        clients: Arc::default(),
         admission: Admission::new(Default::default(), ConnectionBounds { connections: 8, ..Default::default() }),
         budget: f.budget.clone(),
         backlog: Backlog::new(1 << 20),

@@ -86,6 +86,8 @@ pub async fn handle(handlers: &Handlers, context: &mut RequestContext, request: 
     let isolation = IsolationLevel::from_wire(request.isolation_level);
     let location = client_location(handlers, context, &request.rack_id);
     let fetched = handlers.replicas.fetch(&fetch, bounds, isolation, location).await;
+    let sizes = fetched.reads.iter().filter_map(|read| Some((read.id?.topic_id, read.result.as_ref().ok()?.read.size)));
+    context.connection.meter.read(sizes);
     let advertising = handlers.broker.advertising();
     let image = handlers.broker.image();
     let mut topics: Vec<FetchableTopicResponse> = Vec::new();

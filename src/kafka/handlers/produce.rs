@@ -26,6 +26,7 @@ use super::produce_config::ProduceConfig;
 use super::produce_verification::{Unverified, Verifications};
 use super::record_validation::{RecordRules, RecordValidator};
 use super::schema_validation::{BatchCheck, CaughtUp, SchemaRefusal, SchemaRules};
+use crate::clients::Meter;
 use crate::net::count_errors;
 use futures_util::FutureExt;
 use futures_util::future::join_all;
@@ -166,6 +167,7 @@ struct RequestState<'a> {
     caught_up: CaughtUp,
     access: Option<&'a Access>,
     principal: &'a Principal,
+    meter: &'a Meter,
     /// Each completes when one append is written locally. `None` unless the session has
     /// `awaits_local_writes`.
     local_writes: Option<Vec<oneshot::Receiver<Result<(), StorageError>>>>,
@@ -207,6 +209,7 @@ pub async fn handle(handlers: &Handlers, context: &mut RequestContext, mut reque
         caught_up: None,
         access,
         principal,
+        meter: &context.connection.meter,
         local_writes,
     };
     let mut record_errors_left = RECORD_ERRORS_MAX;
@@ -257,7 +260,8 @@ pub async fn handle(handlers: &Handlers, context: &mut RequestContext, mut reque
     if request.acks == 0 {
         let partitions = topics.into_iter().flat_map(|(.., partitions)| partitions);
         let errors = partitions.filter_map(|(.., appended)| appended.err()).map(|refusal| refusal.code);
-        return Outcome::Done(without_response(errors.chain(denied_partitions.map(|partition| partition.error_code))));
+        let errors = errors.chain(denied_partitions.map(|partition| partition.error_code));
+        return Outcome::Done(without_response(&context.connection.meter, errors));
     }
     let waiting = topics.iter().map(|(.., partitions)| partitions.len()).sum::<usize>() + denied_partitions.count();
     context.memory.frame.keep(WAITING_BYTES * waiting);
@@ -404,6 +408,7 @@ async fn append(
     }
     let appended = partition.append_checked(LeaderRecords::Checked(batch), append_request, check)?;
     handlers.replicas.traffic().received(id.topic_id, &header);
+    shared.meter.wrote(id.topic_id, &header);
     if let Some(writes) = &mut shared.local_writes {
         writes.push(partition.log().when_written());
     }
@@ -459,12 +464,13 @@ async fn validate_schemas(
 
 /// Completes a request with `acks=0`, which gets no response. If a partition failed, the broker
 /// closes the connection, so that the client refreshes its metadata.
-fn without_response(error_codes: impl Iterator<Item = i16>) -> Completion {
+fn without_response(meter: &Meter, error_codes: impl Iterator<Item = i16>) -> Completion {
     let errors: BTreeSet<i16> = error_codes.collect();
     count_errors(ApiKey::Produce as i16, &errors);
     match errors.first().copied() {
         None => Completion::NoResponse,
         Some(code) => {
+            meter.response(0, &[code]);
             let name = ErrorCode::from_code(code).map_or("an error", ErrorCode::name);
             Completion::Close(format!("a produce request with acks=0 failed with {name}"))
         }

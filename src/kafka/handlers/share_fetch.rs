@@ -111,6 +111,9 @@ async fn serve(
             context.memory.hold_records(memory, partitions.values().map(|data| data.records.len()).sum());
         }
     }
+    // Only these have passed the ACLs.
+    let sizes = existing.iter().filter_map(|id| Some((id.topic_id, partitions.get(id)?.records.len())));
+    context.connection.meter.read(sizes);
     Ok(response(partitions, share.lock_timeout_ms(&key)))
 }
 

@@ -293,7 +293,12 @@ impl Fixture {
         let peer = "127.0.0.1:1".parse().expect("an address");
         Self {
             handlers: Handlers::new(broker, replicas, groups).with_transactions(transactions),
-            connection: Arc::new(ConnectionInfo { id: 1, peer, listener: "PLAINTEXT".into() }),
+            connection: Arc::new(ConnectionInfo {
+                id: 1,
+                peer,
+                listener: "PLAINTEXT".into(),
+                meter: Default::default(),
+            }),
             metadata,
             group_elections,
             departures,

@@ -219,7 +219,12 @@ async fn an_end_txn_on_a_replaced_connection_closes_it() {
     let mut f = Fixture::with_transactions().await;
     let producer = init(&f, 5).await;
     add(&f, 3, producer, &["t"]).await;
-    f.connection = Arc::new(ConnectionInfo { id: 0, peer: f.connection.peer, listener: "PLAINTEXT".into() });
+    f.connection = Arc::new(ConnectionInfo {
+        id: 0,
+        peer: f.connection.peer,
+        listener: "PLAINTEXT".into(),
+        meter: Default::default(),
+    });
     f.ask(3, &end(producer, true)).await;
 }
 

@@ -28,7 +28,12 @@ async fn metadata_0_omits_a_fenced_replica_and_reports_that() {
 #[tokio::test]
 async fn metadata_reports_a_missing_listener_from_version_6() {
     let mut f = Fixture::start();
-    f.connection = Arc::new(ConnectionInfo { id: 2, peer: f.connection.peer, listener: "OTHER".into() });
+    f.connection = Arc::new(ConnectionInfo {
+        id: 2,
+        peer: f.connection.peer,
+        listener: "OTHER".into(),
+        meter: Default::default(),
+    });
     assert_eq!(partition_metadata(&f, 5, "t").await.error_code, ErrorCode::LeaderNotAvailable.code());
     assert_eq!(partition_metadata(&f, 6, "t").await.error_code, ErrorCode::ListenerNotFound.code());
 }

@@ -192,6 +192,7 @@ impl Authenticator {
         let ConnectionInfo { peer, listener, .. } = &*self.info;
         let mechanism = self.mechanism.map(Mechanism::name);
         tracing::warn!(%peer, %listener, mechanism, user, reason, "authentication failed");
+        self.info.meter.login_failed(user, reason);
         self.record("failed", user.map(Principal::user).as_ref(), "", Some(reason));
     }
 

@@ -14,6 +14,7 @@ use super::oversized::{self, FrameStream};
 use super::pace::{Pace, TooSlow};
 use super::request_clock::{RequestClock, count_errors, record_memory_wait};
 use super::{ConnectionInfo, Handled, ReadPause, Reply, RequestHandler, Session, refusal};
+use crate::clients::Meter;
 use bytes::{Buf, Bytes};
 use futures_util::future::{Either, OptionFuture, poll_immediate};
 use rookery_base::buffer::{Buffer, POOLED_BYTES_MIN};
@@ -170,6 +171,7 @@ async fn serve(
 ) {
     let info = client.info;
     handler.connection_opened(info);
+    info.meter.logged_in(&client.session.principal);
     let close_guard = CloseGuard { handler, info };
     let activity = Activity::new();
     let (queue, mut responses) = mpsc::channel::<QueuedResponse>(IN_FLIGHT_MAX);
@@ -189,7 +191,7 @@ async fn serve(
     let write = async {
         let mut result = Ok(());
         while let Some((handled, clock, _pending_response, _backlog_share)) = responses.recv().await {
-            result = write_response(&mut output, handled, &clock, limits.idle_max).await;
+            result = write_response(&mut output, handled, &clock, &info.meter, limits.idle_max).await;
             if result.is_err() {
                 break;
             }
@@ -279,13 +281,16 @@ async fn read_requests<'a>(
         let Some((length, pace)) = read_length(input, limits, activity, pause, idle_check.as_mut()).await? else {
             return Ok(());
         };
-        let count_bytes =
-            || cached!(Counter, metrics::counter!("rookery_net_request_bytes_total")).increment(length as u64 + 4);
+        let info = client.info;
+        let count_request = |frame: &[u8]| {
+            cached!(Counter, metrics::counter!("rookery_net_request_bytes_total")).increment(length as u64 + 4);
+            info.meter.request(frame, length + 4);
+        };
         if length > budget.frame_max() {
             let pending_response = activity.begin_response();
             let frame = FrameStream::new(&mut *input, length, pace);
             let (handled, clock) = Box::pin(oversized::handle(frame, client, handler, budget, limits)).await?;
-            count_bytes();
+            count_request(&[]);
             clock.stop();
             if queue.send((handled, clock, pending_response, None)).await.is_err() {
                 return Ok(());
@@ -294,7 +299,7 @@ async fn read_requests<'a>(
         }
         let (frame, held) = read_body(input, length, budget, pace).await?;
         let (pending_response, clock) = (activity.begin_response(), RequestClock::start(&frame));
-        count_bytes();
+        count_request(&frame);
         if let Some(authenticator) = &mut client.authenticator {
             match authenticator.route(&frame) {
                 Route::Handler => {}
@@ -462,6 +467,7 @@ pub(super) async fn write_response(
     output: &mut (impl AsyncWrite + Unpin),
     mut handled: Handled,
     clock: &RequestClock,
+    meter: &Meter,
     idle_max: Duration,
 ) -> Result<(), Ended> {
     loop {
@@ -475,6 +481,7 @@ pub(super) async fn write_response(
             Handled::Reply(Reply { frame, held }) => {
                 cached!(Counter, metrics::counter!("rookery_net_response_bytes_total")).increment(frame.len() as u64);
                 count_errors(clock.api, frame.error_codes());
+                meter.response(frame.len(), frame.error_codes());
                 let (write_began, mut outgoing) = (Instant::now(), Outgoing::from(frame));
                 while outgoing.has_remaining() {
                     write_step(output, &mut outgoing, Pace::begin(idle_max)).await?;

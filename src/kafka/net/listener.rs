@@ -3,6 +3,7 @@
 use super::admission::ConnectionSlot;
 use super::connection::{self, ConnectionLimits};
 use super::{Admission, Backlog, ConnectionInfo, RequestBudget, RequestHandler, secured};
+use crate::clients::Clients;
 use rookery_base::scheduling::chained;
 use rookery_base::stalls::{Kind, Work};
 use rookery_security::Security;
@@ -20,6 +21,8 @@ use tokio_util::task::TaskTracker;
 pub struct NetConfig {
     /// The connection limits, shared by all listeners of the node.
     pub admission: Arc<Admission>,
+    /// Lists the connections of all listeners, with what their clients do.
+    pub clients: Arc<Clients>,
     /// The memory for all request frames (`queued.max.request.bytes`).
     pub budget: RequestBudget,
     /// Limits the bytes of all requests that await a response.
@@ -203,14 +206,16 @@ async fn accept_all(
             tracing::debug!(%peer, %error, "connection closed during setup");
             continue;
         }
-        let info =
-            Arc::new(ConnectionInfo { id: NEXT_ID.fetch_add(1, Ordering::Relaxed), peer, listener: name.clone() });
+        let listed = config.clients.open(peer.ip(), Some(stop.clone()));
+        let id = NEXT_ID.fetch_add(1, Ordering::Relaxed);
+        let info = Arc::new(ConnectionInfo { id, peer, listener: name.clone(), meter: listed.meter() });
         let (handler, budget, limits) = (handler.clone(), config.budget.clone(), limits.clone());
         let security = security.clone();
         let login = security.as_ref().filter(|security| secured::is_secured(security, &name));
         let login = login.map(|security| secured::login(security, &name, config.admission.begin_login(peer.ip())));
         tasks.spawn(chained(async move {
             let _open = Open::begin(slot);
+            let _listed = listed;
             if let Some(security) = &security
                 && !security.quotas.admit_connection(peer.ip()).await
             {
@@ -284,6 +289,7 @@ mod tests {
         // On Linux, every accept now fails with EINVAL.
         socket2::SockRef::from(&listener).shutdown(std::net::Shutdown::Read).unwrap();
         let config = NetConfig {
+            clients: Arc::default(),
             admission: Admission::new(Default::default(), Default::default()),
             budget: RequestBudget::new(8 << 20),
             backlog: Backlog::new(1 << 20),

@@ -57,6 +57,7 @@ impl Login {
             while session.login == LoginKind::Pending {
                 let frame = read_frame(input, authenticator.frame_bytes_max(), &pending).await?;
                 let clock = RequestClock::start(&frame);
+                info.meter.request(&frame, frame.len() + 4);
                 let response = if authenticator.route(&frame) == Route::Handler {
                     handler.handle_in_session(info, &mut session, frame, budget.take(0).await).await
                 } else {
@@ -70,7 +71,7 @@ impl Login {
                         _ = client_closed(input) => return Err(Ended::Io(io::ErrorKind::UnexpectedEof.into())),
                     }
                 };
-                write_response(output, response, &clock, LOGIN_TIME_MAX).await?;
+                write_response(output, response, &clock, &info.meter, LOGIN_TIME_MAX).await?;
             }
             Ok::<Option<(Failure, RequestClock)>, Ended>(None)
         };
@@ -79,7 +80,7 @@ impl Login {
             Ok(Ok(Some((failure, clock)))) => {
                 let response = authenticator.fail(failure);
                 let refusal = async {
-                    if write_response(output, response.await, &clock, LOGIN_TIME_MAX).await.is_ok() {
+                    if write_response(output, response.await, &clock, &info.meter, LOGIN_TIME_MAX).await.is_ok() {
                         let _ = tokio::time::timeout(CLOSE_DELAY, input.read_u8()).await;
                     }
                 };

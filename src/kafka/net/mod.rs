@@ -76,6 +76,7 @@ pub use response::UNLISTED_REPORT;
 pub(crate) use response::encode_response;
 pub use session::{LoginKind, Session};
 
+use crate::clients::Meter;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use rookery_base::memory::MemoryReservation;
@@ -92,6 +93,8 @@ pub struct ConnectionInfo {
     pub peer: SocketAddr,
     /// The name of the listener that accepted it. It selects the broker addresses in responses.
     pub listener: Arc<str>,
+    /// Counts what its client does.
+    pub meter: Meter,
 }
 
 /// An encoded response, and the resources that it holds until it is written or discarded.

@@ -43,6 +43,7 @@ pub(super) async fn handle(
     let key = ApiKey::try_from(header.api_key).map_err(|error| frame.malformed(error))?;
     let version = header.api_version;
     if !versions::accepts(key, version) {
+        client.info.meter.unsupported(key, version);
         return Err(Ended::Refused(format!("{} version {version} is not supported", key.name())));
     }
     if key == ApiKey::Produce {

@@ -9,10 +9,13 @@ use tokio::time::{Instant, sleep};
 pub struct ReadPause(Mutex<Option<Instant>>);
 
 impl ReadPause {
-    /// Makes the pause last for at least `duration` from now.
-    pub fn extend(&self, duration: Duration) {
+    /// Makes the pause last for at least `duration` from now. Returns the time that this adds.
+    pub fn extend(&self, duration: Duration) -> Duration {
+        let now = Instant::now();
         let mut end = self.0.lock();
-        *end = (*end).max(Instant::now().checked_add(duration));
+        let remaining = end.map_or(Duration::ZERO, |end| end.saturating_duration_since(now));
+        *end = (*end).max(now.checked_add(duration));
+        duration.saturating_sub(remaining)
     }
 
     /// The end of the last pause, which may have passed.

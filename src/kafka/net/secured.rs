@@ -36,6 +36,7 @@ pub(super) async fn handshake(
         Ok(Err(error)) if HandshakeError::is_refusal(&error) => {
             let reason = error.to_string();
             tracing::warn!(%peer, %listener, reason, "authentication failed");
+            info.meter.login_failed(None, &reason);
             login.audit.login(actor, "SSL", Some(&reason));
         }
         Ok(Err(error)) => tracing::debug!(%peer, %error, "connection lost"),

@@ -252,6 +252,7 @@ impl BrokerRole {
     /// metadata, so call it after [`Self::wait_until_registered`].
     pub fn serve_internally(&self, node: &NodeContext) {
         node.envelopes.open(EnvelopeDispatcher {
+            clients: node.clients.table.clone(),
             handlers: Arc::downgrade(&self.handlers),
             budget: self.request_budget.clone(),
             frame_bytes_max: node.config.limits.request_bytes,

@@ -1,6 +1,7 @@
 //! [`NodeContext`]: the handles that the broker role and the metadata role of a node share.
 
 use super::addresses::Addresses;
+use super::clients::NodeClients;
 use super::clock::GuardedClock;
 use super::tasks::Tasks;
 use super::{LatePublishers, NodeClock, settings};
@@ -52,6 +53,7 @@ pub struct NodeContext {
     pub share_router: Arc<ShareRouter>,
     pub balancer: Balancer,
     pub history: History,
+    pub clients: Arc<NodeClients>,
     pub reporter: Reporter,
     pub envelopes: Arc<EnvelopeService>,
     pub mirrors: Arc<MirrorService>,
@@ -129,6 +131,7 @@ impl NodeContext {
             balancer: Balancer::new(config.node_id, Arc::new(metadata.clone()), &pool),
             history: History::new(config.node_id, &pool, config.limits.memory.history()),
             reporter: Reporter::new(config.clone()),
+            clients: NodeClients::new(config.node_id, metadata.clone()),
             quorum_admin: QuorumAdmin::new(config.node_id, voters, metadata.clone(), pool.clone()),
             decompressors,
             transaction_service: Arc::new(TransactionService::new(config.limits.memory.transaction_coordinator())),

@@ -137,6 +137,7 @@ pub fn admin_parts(node: &NodeContext, view: &Arc<View>) -> (AdminConfig, NodeSe
         topic_configs: config.topic_configs.clone(),
         recovery: node.recovery_service(),
         history: node.history.clone(),
+        clients: node.clients.clone(),
         live: LiveState::new(config.node_id, gossip),
         reporter: node.reporter.clone(),
     };
@@ -157,11 +158,13 @@ pub fn serve_kafka(node: &NodeContext, listeners: Vec<BoundListener>, broker: &B
     let request_bytes_max = node.config.settings.number("socket.request.max.bytes");
     let net = NetConfig {
         admission: broker.admission.clone(),
+        clients: node.clients.table.clone(),
         budget: broker.request_budget.clone(),
         backlog: Backlog::new(limits.memory.backlog()),
         frame_bytes_max: request_bytes_max.map_err(|error| StartError::Refused(error.to_string()))?,
         idle_max: limits.connection_idle,
     };
+    tasks.spawn_endless("the clock of the client counters", node.clients.keep_time(broker.replicas.clone()));
     broker.serve_internally(node);
     for listener in listeners {
         tracing::info!(address = %listener.address(), "Kafka listener");

@@ -6,9 +6,11 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use rookery_base::memory::track_holdings;
 use rookery_client::envelope::{Dispatched, Dispatcher, HTTP_LISTENER, Origin};
+use rookery_kafka::clients::{Clients, OpenConnection};
 use rookery_kafka::handlers::Handlers;
 use rookery_kafka::net::{ConnectionInfo, Handled, LoginKind, Reply, RequestBudget, RequestHandler, Session};
 use rookery_peer::{PeerError, message};
+use rookery_protocol::messages::ApiKey;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::time::timeout;
@@ -29,6 +31,7 @@ pub struct EnvelopeDispatcher {
     /// Weak, because the peer listener outlives the broker role.
     pub handlers: Weak<Handlers>,
     pub budget: RequestBudget,
+    pub clients: Arc<Clients>,
     pub frame_bytes_max: usize,
     pub tracker: TaskTracker,
     pub stop: CancellationToken,
@@ -49,10 +52,18 @@ impl EnvelopeDispatcher {
         }
         let held = timeout(BUDGET_TIMEOUT, self.budget.take(frame.len())).await.map_err(|_| PeerError::Overloaded)?;
         let handlers = self.handlers.upgrade().filter(|_| !self.stop.is_cancelled()).ok_or(PeerError::ShuttingDown)?;
+        // The other requests only serve the routes, and say nothing about an application.
+        let has_records =
+            [ApiKey::Produce, ApiKey::Fetch].iter().any(|key| frame.starts_with(&(*key as i16).to_be_bytes()));
+        let listed = (has_records && !origin.principal.is_node()).then(|| self.clients.open(origin.address, None));
+        let meter = listed.as_ref().map(OpenConnection::meter).unwrap_or_default();
+        meter.logged_in(&origin.principal);
+        meter.request(&frame, frame.len());
         let connection = Arc::new(ConnectionInfo {
             id: CONNECTION_ID,
             peer: (origin.address, 0).into(),
             listener: HTTP_LISTENER.into(),
+            meter,
         });
         // The login kind matters only for delegation tokens, which envelopes cannot obtain.
         let mut session = Session::new(origin.principal, LoginKind::Anonymous);
@@ -63,6 +74,7 @@ impl EnvelopeDispatcher {
             reply = reply => reply?,
             () = self.abandoned() => return Err(message::invalid("the request did not complete in time")),
         };
+        connection.meter.response(frame.len(), frame.error_codes());
         Ok(Dispatched { response: frame, held, throttle: session.read_pause.remaining() })
     }
 

@@ -31,6 +31,7 @@ impl Source for View {
         }
         findings.extend(self.directories().filter_map(|(path, logs)| index_finding(path, &logs)));
         findings.extend(self.sorting_findings());
+        findings.extend(self.clients.findings());
         findings
     }
 }

@@ -71,6 +71,7 @@
 
 mod addresses;
 mod broker_role;
+mod clients;
 mod clock;
 mod connection_bounds;
 mod context;

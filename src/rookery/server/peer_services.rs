@@ -42,6 +42,7 @@ fn services(node: &NodeContext) -> PeerServices {
         .and(security::status::service(node.security.clone()))
         .and(audit::rpc::service(node.security.audit.clone()))
         .and(stalls::rpc::service(node.pool.stalls().clone()))
+        .and(rookery_admin::clients::service(node.clients.clone()))
         .and(node.mirrors.peer_services())
         .and(node.schemas.peer_services())
         .and(node.reporter.service())

@@ -23,6 +23,7 @@ use rookery_broker::{BrokerState, ControllerChannel, Lifecycle, LocalMetadata, M
 use rookery_coordinator::ReplicaLog;
 use rookery_coordinator::group::GroupCoordinator;
 use rookery_gossip::{Liveness, MembershipView};
+use rookery_kafka::clients::Clients;
 use rookery_mirror::MirrorService;
 use rookery_peer::PeerOverload;
 use rookery_raft::controller::VoterFeatures;
@@ -58,6 +59,7 @@ pub struct View {
     pub admin: QuorumAdmin,
     channel: ControllerChannel,
     pub(super) stalls: Stalls,
+    pub(super) clients: Arc<Clients>,
     pub(super) mirrors: Arc<MirrorService>,
     pub(super) tiering: Option<Arc<Tiering>>,
     pub(super) schemas: Arc<Registry>,
@@ -94,6 +96,7 @@ impl View {
             admin: node.quorum_admin.clone(),
             channel: node.controller_channel(),
             stalls: node.pool.stalls().clone(),
+            clients: node.clients.table.clone(),
             mirrors: node.mirrors.clone(),
             tiering: node.tiering.clone(),
             schemas: node.schemas.clone(),

@@ -61,6 +61,11 @@ fn admin(method: &str, route: &str) -> Option<Recording> {
         ("POST", "scrub" | "upgrade/finalize") | ("DELETE", "reassignments" | "reassignments/throttle") => change(&[]),
         ("DELETE", "users/{user}/sessions") => change(&["user"]),
         ("POST", "users/{user}/groups") => change(&["user", "add", "remove"]),
+        ("POST", "clients/close") => Recording::Change(Fields {
+            request: &["user", "client_id", "address"],
+            done: &["closed"],
+            refused: Some("unreached"),
+        }),
         ("PUT", "log/level") => change(&["level"]),
         ("POST", "quorum/add") => change(&["node_id", "peer_address"]),
         ("POST", "quorum/remove") => change(&["node_id"]),

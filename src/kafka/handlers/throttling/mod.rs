@@ -135,6 +135,6 @@ fn bucket(context: &RequestContext, kind: QuotaKind) -> Option<&Bucket> {
 
 fn charge(context: &RequestContext, kind: QuotaKind, amount: f64) {
     if let Some(delay) = bucket(context, kind).map(|bucket| bucket.throttle(amount)).filter(|delay| !delay.is_zero()) {
-        context.session.read_pause.extend(delay);
+        context.connection.meter.throttled(context.session.read_pause.extend(delay));
     }
 }

@@ -106,6 +106,7 @@ async fn start_with(idle_max: Duration) -> Fixture {
     let (echo, stop, tracker) = (Arc::new(Echo::default()), CancellationToken::new(), TaskTracker::new());
     let budget = RequestBudget::of_parts([TINY_BYTES, LARGE_HALF, 4 * FRAME_STEP_BYTES, LARGE_HALF]);
     let config = NetConfig {
+        clients: Arc::default(),
         admission: Admission::new(Default::default(), ConnectionBounds { connections: 8, ..Default::default() }),
         budget: budget.clone(),
         backlog: Backlog::new(1 << 20),
@@ -447,7 +448,12 @@ fn serve_buffering_stream() -> (DuplexStream, JoinHandle<()>) {
     let (client, server) = tokio::io::duplex(PIPE_BYTES);
     let task = tokio::spawn(async move {
         let (input, output) = tokio::io::split(BufWriter::with_capacity(16 * PIPE_BYTES, server));
-        let info = Arc::new(ConnectionInfo { id: 1, peer: ([127, 0, 0, 1], 1).into(), listener: "T".into() });
+        let info = Arc::new(ConnectionInfo {
+            id: 1,
+            peer: ([127, 0, 0, 1], 1).into(),
+            listener: "T".into(),
+            meter: Default::default(),
+        });
         let limits = ConnectionLimits {
             frame_bytes_max: LARGE,
             idle_max: LONG,
@@ -483,7 +489,12 @@ async fn a_client_that_blocks_flush_and_shutdown_is_disconnected() {
 
 /// The stalls after a client has sent the same `start` of a request twice, and left after 30 s.
 async fn stalls_after_two_attempts(budget: &RequestBudget, start: &[u8]) -> Vec<String> {
-    let info = Arc::new(ConnectionInfo { id: 1, peer: ([127, 0, 0, 1], 1).into(), listener: "T".into() });
+    let info = Arc::new(ConnectionInfo {
+        id: 1,
+        peer: ([127, 0, 0, 1], 1).into(),
+        listener: "T".into(),
+        meter: Default::default(),
+    });
     let stalls = Stalls::default();
     let limits = ConnectionLimits { frame_bytes_max: LARGE, idle_max: LONG, backlog: Backlog::new(1 << 20), stalls };
     let echo = Echo::default();

@@ -67,7 +67,8 @@ fn connect(f: &Fixture) -> TestClient {
     let certificate = Some(Principal::user("CN=ignored"));
     let login = Login { pending, certificate, sasl: Some(f.server.clone()), audit: Audit::default() };
     let server = tokio::spawn(async move {
-        let info = Arc::new(ConnectionInfo { id: 1, peer: (FROM, 1).into(), listener: "A".into() });
+        let info =
+            Arc::new(ConnectionInfo { id: 1, peer: (FROM, 1).into(), listener: "A".into(), meter: Default::default() });
         let limits = ConnectionLimits {
             frame_bytes_max: 1 << 20,
             idle_max: IDLE_MAX,

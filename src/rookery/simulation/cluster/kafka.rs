@@ -53,7 +53,7 @@ impl World {
 }
 
 fn connection(id: u64) -> ConnectionInfo {
-    ConnectionInfo { id, peer: ([127, 0, 0, 1], 1).into(), listener: "PLAINTEXT".into() }
+    ConnectionInfo { id, peer: ([127, 0, 0, 1], 1).into(), listener: "PLAINTEXT".into(), meter: Default::default() }
 }
 
 /// The frame of a request, without its length prefix.

@@ -1,0 +1,202 @@
+//! The clients of a cluster: who is connected, what each does, and which topics it uses.
+
+use rookery_raft::ids::TopicId;
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use utoipa::ToSchema;
+
+/// The most topics that a row lists.
+const ROW_TOPICS_MAX: usize = 20;
+
+/// A page of the clients that the caller may see.
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+pub struct ClientPage {
+    pub clients: Vec<ClientRow>,
+    /// The number of matching clients on all pages.
+    pub total: usize,
+    /// Whether a broker had more clients than it reports, and left out the least active.
+    pub is_truncated: bool,
+    /// The brokers whose clients are missing: they did not respond, or run an older version.
+    pub unreached: Vec<i32>,
+    /// Only with the parameter `topic`.
+    pub topic: Option<TopicLastUse>,
+}
+
+/// When clients last used a topic, in Unix milliseconds. Brokers keep this in memory.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize, ToSchema)]
+pub struct TopicLastUse {
+    pub written_ms: Option<i64>,
+    /// A fetch counts only if it has returned records.
+    pub read_ms: Option<i64>,
+    /// The latest start of a broker. A use before it may be forgotten.
+    pub known_since_ms: i64,
+}
+
+/// The connections that agree in user, client id, address and software. Rates are per second, over
+/// the last 10 to 20 s. A `*` in a name stands for several clients that have disconnected.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
+pub struct ClientRow {
+    /// Without `User:`. Unless `is_logged_in`, it is only the name that the client has claimed.
+    pub user: String,
+    /// False during a login, and after it has failed.
+    pub is_logged_in: bool,
+    /// From the first request of a connection.
+    pub client_id: String,
+    pub address: String,
+    /// `NAME/VERSION` of the library; empty if it does not report them.
+    pub software: String,
+    pub brokers: BTreeSet<i32>,
+    /// The open connections.
+    pub connections: u64,
+    /// The time since the last request or disconnect.
+    pub idle_seconds: u32,
+    pub bytes_in: f64,
+    pub bytes_out: f64,
+    pub requests: f64,
+    /// Of the last minute; null without a write.
+    pub records_per_batch: Option<f64>,
+    pub last_minute: ClientCounts,
+    /// An error code, an unsupported request version, or why a login has failed.
+    pub last_error: Option<String>,
+    /// The codes of the findings about this client.
+    pub findings: BTreeSet<String>,
+    /// The busiest first.
+    pub topics: Vec<ClientTopic>,
+    /// Whether the client uses topics that are not listed, because there are too many.
+    pub has_more_topics: bool,
+}
+
+/// What a client has done in the last 50 to 60 s.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize, ToSchema)]
+pub struct ClientCounts {
+    /// The batches that were appended.
+    pub batches: u64,
+    pub records: u64,
+    /// The producers that wrote for the first time, counted once on each broker.
+    pub new_producers: u64,
+    /// The requests that failed, as a whole or for a partition.
+    pub errors: u64,
+    pub failed_logins: u64,
+    /// The time for which quotas paused its connections, added up.
+    pub throttled_ms: u64,
+}
+
+/// How a client uses one topic.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
+pub struct ClientTopic {
+    pub name: String,
+    pub writes: bool,
+    /// Whether it has fetched, also without getting a record.
+    pub reads: bool,
+    pub bytes_in: f64,
+    pub bytes_out: f64,
+    /// The time since it last wrote or got a record, or else since its first fetch.
+    pub idle_seconds: u32,
+}
+
+impl ClientRow {
+    /// Adds up the rows of each client. The result is sorted by user and client id.
+    pub fn merge(rows: impl IntoIterator<Item = Self>) -> Vec<Self> {
+        let mut merged = BTreeMap::<_, Self>::new();
+        for row in rows {
+            let names = [&row.user, &row.client_id, &row.address, &row.software].map(String::clone);
+            let sum = merged.entry((names, row.is_logged_in));
+            sum.and_modify(|sum| sum.add(&row)).or_insert(row).limit_topics();
+        }
+        let with_ratio = |row: Self| {
+            let ClientCounts { records, batches, .. } = row.last_minute;
+            Self { records_per_batch: (batches > 0).then(|| records as f64 / batches as f64), ..row }
+        };
+        merged.into_values().map(with_ratio).collect()
+    }
+
+    fn add(&mut self, other: &Self) {
+        if other.last_error.is_some() && (self.last_error.is_none() || other.last_minute.errors > 0) {
+            self.last_error.clone_from(&other.last_error);
+        }
+        self.brokers.extend(&other.brokers);
+        self.findings.extend(other.findings.iter().cloned());
+        self.connections += other.connections;
+        self.idle_seconds = self.idle_seconds.min(other.idle_seconds);
+        self.bytes_in += other.bytes_in;
+        self.bytes_out += other.bytes_out;
+        self.requests += other.requests;
+        let counts = &mut self.last_minute;
+        counts.batches += other.last_minute.batches;
+        counts.records += other.last_minute.records;
+        counts.new_producers += other.last_minute.new_producers;
+        counts.errors += other.last_minute.errors;
+        counts.failed_logins += other.last_minute.failed_logins;
+        counts.throttled_ms += other.last_minute.throttled_ms;
+        self.has_more_topics |= other.has_more_topics;
+        for topic in &other.topics {
+            let Some(sum) = self.topics.iter_mut().find(|sum| sum.name == topic.name) else {
+                self.topics.push(topic.clone());
+                continue;
+            };
+            sum.writes |= topic.writes;
+            sum.reads |= topic.reads;
+            sum.bytes_in += topic.bytes_in;
+            sum.bytes_out += topic.bytes_out;
+            sum.idle_seconds = sum.idle_seconds.min(topic.idle_seconds);
+        }
+    }
+
+    /// Sorts the topics, and keeps the busiest.
+    pub fn limit_topics(&mut self) {
+        let bytes = |topic: &ClientTopic| topic.bytes_in + topic.bytes_out;
+        self.topics.sort_by(|a, b| bytes(b).total_cmp(&bytes(a)).then_with(|| a.name.cmp(&b.name)));
+        self.has_more_topics |= self.topics.len() > ROW_TOPICS_MAX;
+        self.topics.truncate(ROW_TOPICS_MAX);
+    }
+}
+
+/// The connections to close: those that have logged in as `user`, and match the other fields.
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct CloseConnections {
+    /// Without `User:`; `ANONYMOUS` on a listener without logins.
+    pub user: String,
+    pub client_id: Option<String>,
+    #[schema(value_type = Option<String>)]
+    pub address: Option<IpAddr>,
+}
+
+/// The result of closing connections.
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+pub struct ClosedConnections {
+    /// These read no further request, and end within 2 s.
+    pub closed: usize,
+    /// The brokers that may still have such connections: they did not respond, or run an older
+    /// version.
+    pub unreached: Vec<i32>,
+}
+
+/// The clients that one node requests from another. Each field that is set must match.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct ClientSelection {
+    pub user: Option<String>,
+    pub address: Option<IpAddr>,
+    /// Also leaves the other topics out of each row.
+    pub topic: Option<TopicId>,
+    /// Set for a caller that may not see all clients.
+    pub viewer: Option<ClientViewer>,
+}
+
+/// A caller that sees only its own clients, and those of the topics that it may describe.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct ClientViewer {
+    /// `None` if the caller may not even see its own.
+    pub user: Option<String>,
+    pub topics: BTreeSet<TopicId>,
+}
+
+/// One broker's response to a [`ClientSelection`].
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub struct BrokerClients {
+    pub clients: Vec<ClientRow>,
+    pub is_truncated: bool,
+    /// Of the selected topic.
+    pub topic: Option<TopicLastUse>,
+}

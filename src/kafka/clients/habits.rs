@@ -1,0 +1,131 @@
+//! Finds the clients whose behavior harms them or the broker, and names them in findings.
+//!
+//! It judges each *family* (the clients whose ids differ only in numbers and random words) as a
+//! whole, because libraries give every new producer another id.
+
+use super::meter::Identity;
+use super::usage::{Count, Counts, Fault, RECENT_SECONDS, Usage};
+use rookery_base::findings::{Code, Finding};
+use std::cmp::Reverse;
+use std::collections::HashMap;
+use std::sync::Arc;
+
+/// The thresholds, in events per minute on one broker.
+const PRODUCE_REQUESTS_MIN: u64 = 3000;
+const NEW_PRODUCERS_MIN: u64 = 30;
+const FAILED_LOGINS_MIN: u64 = 5;
+/// The most findings of one code. They name the worst clients.
+const NAMED_MAX: usize = 3;
+
+/// The result of a [`Survey`].
+#[derive(Default)]
+pub struct Habits {
+    pub findings: Vec<Finding>,
+    /// The codes of each family that has any, also beyond the named ones.
+    pub codes: HashMap<Identity, Vec<Code>>,
+}
+
+/// Adds up the last minute of each family.
+pub struct Survey {
+    now: u32,
+    families: HashMap<Identity, Family>,
+}
+
+struct Family {
+    /// The id of its only client, or else the family's.
+    client_id: Arc<str>,
+    counts: Counts,
+    login_fault: Option<Fault>,
+    version_fault: Option<Fault>,
+}
+
+impl Survey {
+    pub fn new(now: u32) -> Self {
+        Self { now, families: HashMap::new() }
+    }
+
+    pub fn add(&mut self, identity: &Identity, usage: &Usage) {
+        let counts = usage.last_minute(self.now);
+        let unsupported = usage.unsupported.as_ref().filter(|(at, _)| self.now.saturating_sub(*at) < RECENT_SECONDS);
+        if counts[Count::ProduceRequests] == 0 && counts[Count::FailedLogins] == 0 && unsupported.is_none() {
+            return;
+        }
+        let family = self.families.entry(identity.of_family()).or_insert_with(|| Family {
+            client_id: identity.client_id.clone(),
+            counts: Counts::default(),
+            login_fault: None,
+            version_fault: None,
+        });
+        if family.client_id != identity.client_id {
+            family.client_id = identity.family.clone();
+        }
+        family.counts.add(counts);
+        if let Some(fault @ Fault::Login(_)) = &usage.last_fault {
+            family.login_fault = Some(fault.clone());
+        }
+        if let Some((_, fault)) = unsupported {
+            family.version_fault = Some(fault.clone());
+        }
+    }
+
+    pub fn finish(self) -> Habits {
+        let mut codes = HashMap::<_, Vec<_>>::new();
+        let mut found = Vec::new();
+        for (identity, family) in self.families {
+            for (code, weight, what) in family.habits() {
+                let client = name(&identity, &family.client_id);
+                found.push((code, Reverse(weight), client, what));
+                codes.entry(identity.clone()).or_default().push(code);
+            }
+        }
+        found.sort();
+        let worst = found.chunk_by(|a, b| a.0 == b.0).flat_map(|of_code| of_code.iter().take(NAMED_MAX));
+        let findings =
+            worst.map(|(code, _, client, what)| Finding::new(*code, format!("{client} {what}")).about(client));
+        Habits { findings: findings.collect(), codes }
+    }
+}
+
+impl Family {
+    /// Each problem with its code, a weight among those of that code, and the end of a sentence.
+    fn habits(&self) -> Vec<(Code, u64, String)> {
+        let [requests, records, producers, logins] =
+            [Count::ProduceRequests, Count::Records, Count::NewProducers, Count::FailedLogins].map(|c| self.counts[c]);
+        let mut habits = Vec::new();
+        if producers >= NEW_PRODUCERS_MIN && records <= 2 * producers {
+            let what = format!("created {producers} producers for {records} records in the last minute");
+            habits.push((Code::ClientProducerChurn, producers, what));
+        } else if requests >= PRODUCE_REQUESTS_MIN && (requests / 2..=requests + requests / 5).contains(&records) {
+            // Far fewer records than requests mean that the requests fail.
+            let what = format!("sent {records} records in {requests} requests in the last minute");
+            habits.push((Code::ClientUnbatched, requests, what));
+        }
+        if logins >= FAILED_LOGINS_MIN {
+            let reason = self.login_fault.as_ref().map(|fault| format!(" ({fault})")).unwrap_or_default();
+            habits.push((
+                Code::ClientLoginsFail,
+                logins,
+                format!("was refused {logins} times in the last minute{reason}"),
+            ));
+        }
+        if let Some(fault) = &self.version_fault {
+            habits.push((
+                Code::ClientVersionUnsupported,
+                self.counts[Count::Errors],
+                format!("was disconnected: {fault}"),
+            ));
+        }
+        habits
+    }
+}
+
+/// Such as `client "billing" of user alice at 10.0.0.7 (librdkafka/2.8.0)`.
+fn name(identity: &Identity, client_id: &str) -> String {
+    let user = match (&*identity.user, identity.is_logged_in) {
+        ("", _) => String::new(),
+        (user, true) => format!(" of user {user}"),
+        (user, false) => format!(" of claimed user \"{user}\""),
+    };
+    let software = if identity.software.is_empty() { String::new() } else { format!(" ({})", identity.software) };
+    format!("client \"{client_id}\"{user} at {}{software}", identity.address_text())
+}
