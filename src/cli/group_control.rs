@@ -49,7 +49,7 @@ pub struct PauseArguments {
     address: HttpAddress,
 }
 
-/// Skip the next record of a partition, such as one on which the consumers fail; they may be running
+/// Skip the next record of a partition, even while the consumers run
 #[derive(Args)]
 pub struct SkipArguments {
     /// Group id
@@ -203,7 +203,7 @@ impl Operation<'_> {
             match address.get::<GroupControl>(&self.path("control")) {
                 Ok(status) if status.operation == control.operation => control = status.body,
                 Ok(_) => return Err(self.unknown_outcome("another command or coordinator has taken over the group")),
-                // The operation continues after a failover, and the node may be the one that failed.
+                // The operation continues after a failover, and this node may have failed.
                 Err(error) if Failure::of(&error) == Failure::Unreached => address = address.undiscovered(),
                 Err(error) => return Err(error),
             }

@@ -349,8 +349,8 @@ async fn add_places(
     Ok(())
 }
 
-/// Returns false if only the coordinator can move the group: a member has joined, or an earlier move
-/// still guards the offsets.
+/// Returns false if only the coordinator can move the group: a member has joined, or an earlier
+/// move still guards the offsets.
 async fn commit(client: &mut KafkaClient, group: &str, topic: &str, offsets: &[(i32, i64)]) -> Result<bool> {
     let request = offset_reset::commit(group, topic, offsets);
     let coordinator = find_coordinator(client, group).await?;

@@ -1,4 +1,4 @@
-//! `rookery group pause|resume|skip|reset` on a running group. `tests/clients` has the real clients.
+//! `rookery group pause|resume|skip|reset` on a running group. `tests/clients` has real clients.
 
 use crate::harness::{Cluster, Role};
 use crate::raw_clients::{Producer, join_consumer_group};
