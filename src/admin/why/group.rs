@@ -9,7 +9,7 @@ use crate::positions::{Position, Positions};
 use crate::stalls::ClusterStalls;
 use rookery_base::text::escape;
 use rookery_client::ClientError;
-use rookery_client::group_description::{GroupDescription, GroupType};
+use rookery_client::group_description::{GroupDescription, GroupType, PAUSED_STATE};
 use rookery_coordinator::group::partition_of;
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::describe_groups::DescribedGroup;
@@ -72,7 +72,7 @@ fn rewind(group: &str, positions: &Positions) -> Option<String> {
     let (id, _) = positions.iter().find(|(_, at)| is_beyond_end(at))?;
     let reset =
         shell::command("rookery group reset {} {} --partition {} --to earliest", &[&group, &id.topic, &id.partition]);
-    Some(format!("stop its consumers; then `{reset}` makes it read {id} again"))
+    Some(format!("`{reset}` makes it read {id} again"))
 }
 
 fn is_beyond_end(at: &Position) -> bool {
@@ -122,6 +122,7 @@ pub fn group(scene: &Scene, id: &str, state: Result<GroupState, ClientError>) ->
             "CompletingRebalance" => (false, REBALANCING.to_owned(), Some("the group leader to assign partitions")),
             "Assigning" => (false, REBALANCING.to_owned(), Some("the coordinator to compute an assignment")),
             "Reconciling" => (false, REBALANCING.to_owned(), Some("every member to acknowledge its assignment")),
+            PAUSED_STATE => (false, "it is paused".to_owned(), Some("a user to resume it")),
             "NotReady" => (
                 false,
                 "its topology is not ready, so no task is assigned".to_owned(),
@@ -154,7 +155,9 @@ pub fn group(scene: &Scene, id: &str, state: Result<GroupState, ClientError>) ->
             }
         },
     };
-    let omits_lag = |state: &&GroupState| condition == REBALANCING || state.described.group_state == "NotReady";
+    let omits_lag = |state: &&GroupState| {
+        condition == REBALANCING || matches!(&*state.described.group_state, "NotReady" | PAUSED_STATE)
+    };
     let lag = state.as_ref().ok().filter(omits_lag).map(|state| match &state.positions {
         Ok(positions) => {
             let behind = behind(positions).into_iter().map(|behind| format!(", and is {behind}"));
@@ -165,6 +168,9 @@ pub fn group(scene: &Scene, id: &str, state: Result<GroupState, ClientError>) ->
     });
     let condition = format!("{condition}{}", lag.unwrap_or_default());
     let what_to_do = state.as_ref().ok().and_then(|state| rewind(id, state.positions.as_ref().ok()?));
+    let is_paused = state.as_ref().is_ok_and(|state| state.described.group_state == PAUSED_STATE);
+    let resume = || format!("`{}` lets it read again", shell::command("rookery group resume {}", &[&id]));
+    let what_to_do = what_to_do.or_else(|| is_paused.then(resume));
     let members = state.map(|state| state.described.members).unwrap_or_default();
     let description = match members.len() {
         0 => format!("{condition}; coordinated by broker {coordinator}: {location}"),
