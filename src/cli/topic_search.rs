@@ -148,7 +148,7 @@ pub fn run(arguments: &SearchArguments) -> Result<()> {
     let mut has_warned = false;
     while remaining > 0 {
         request["limit"] = remaining.min(PAGE_RECORDS_MAX).into();
-        let mut page = arguments.address.post(&path, &request, CHANGE_MAX)?;
+        let mut page = arguments.address.post(&path, &request, CHANGE_MAX).map_err(explain_missing_route)?;
         let Some(Value::Array(records)) = page.get_mut("records").map(Value::take) else {
             bail!("the response to the search has no records");
         };
@@ -171,6 +171,13 @@ pub fn run(arguments: &SearchArguments) -> Result<()> {
         request["cursor"] = page.cursor.into();
     }
     Ok(())
+}
+
+fn explain_missing_route(error: anyhow::Error) -> anyhow::Error {
+    match error.downcast_ref::<Refusal>().is_some_and(|refusal| refusal.detail.starts_with("no such resource")) {
+        true => error.context("this node cannot search by key or in several topics: use one of release 0.5.0 or later"),
+        false => error,
+    }
 }
 
 fn text_line(record: &Value, follows: bool) -> String {
