@@ -45,7 +45,7 @@ const TARGET_BYTES_MAX: usize = 32 << 10;
 pub enum Reach {
     /// What Kafka's protocol offers for topics, groups and transactions, and reading their schemas.
     Kafka,
-    /// Also the cluster's diagnostics, and changes of schemas. For a cluster on which every right
+    /// Also diagnostics, clients and changes of schemas. For a cluster on which every right
     /// comes from an enforced ACL, so that an operator has granted it.
     Granted,
     /// For a super user, or a principal to which an enforced ACL gives Alter on the cluster.

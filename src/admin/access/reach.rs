@@ -23,6 +23,10 @@ pub fn required(method: &str, route: &str, rule: Rule) -> Reach {
     if route == "/metrics" || INTERNALS.iter().any(|start| admin_route.starts_with(start)) {
         return Reach::Everything;
     }
+    // Kafka's protocol does not tell who uses a topic.
+    if admin_route == "clients" {
+        return Reach::Granted;
+    }
     let reach = |need: &Need| match need {
         Need::Cluster(Alter) => Reach::Everything,
         Need::Topic(_) | Need::TopicOrCluster(_) | Need::Group(_) | Need::Transaction(_) => Reach::Kafka,
@@ -61,6 +65,7 @@ mod tests {
             ("GET", "/admin/v1/why/groups/{group}", Reach::Kafka),
             ("GET", "/schemas/ids/{id}", Reach::Kafka),
             ("GET", "/admin/v1/events", Reach::Granted),
+            ("GET", "/admin/v1/clients", Reach::Granted),
             ("POST", "/subjects/{subject}/versions", Reach::Granted),
             ("GET", "/metrics", Reach::Everything),
             ("GET", "/admin/v1/security", Reach::Everything),

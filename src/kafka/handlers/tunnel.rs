@@ -30,7 +30,7 @@ pub fn handle(
         let _held = held;
         // Admitted after the wait for a quota, during which an ACL may be revoked.
         let run = async { admit(&handlers, &connection, &session, request).await };
-        let response = throttling::metered(&handlers, &session, run).await;
+        let response = throttling::metered(&handlers, &connection, &session, run).await;
         Handled::Reply(Reply { frame: response.encode(correlation_id), held: None })
     }))
 }

@@ -88,7 +88,8 @@ fn plant_rival(cluster: &Cluster) {
     // One event lists these topics.
     let topics = ["shop.orders", "shop.held", "rival.ledger"].map(|name| format!("{{name: {name}, partitions: 1}}"));
     cluster.rookery(&["apply", "-"], &format!("topics: [{}]", topics.join(", ")));
-    cluster.rookery(&["produce", "rival.ledger", "--key", "order-1"], "rival-record\n");
+    let rival = User::create(cluster, RIVAL, &["write --topic rival.ledger"]);
+    rival.exits(0, "produce rival.ledger --key order-1", "rival-record\n", "");
     cluster.rookery(&["schema", "register", "rival.ledger-value", "-", "--type", "avro"], "\"int\"");
     for line in [
         "queue create rival.jobs --partitions 1",
@@ -116,6 +117,20 @@ fn the_owner_of_a_prefix_runs_every_everyday_command_and_sees_no_other_team() {
     team.run("produce shop.orders --key order-1", "first\nsecond\nthird\n", "");
     team.run("consume shop.orders --group shop.reader --from-beginning -e", "", "third");
     team.run("group reset shop.billing shop.orders --to 1 --yes", "", "");
+    team.run("config set topic shop.orders rookery.retention.hold.groups=shop.billing", "", "");
+    team.exits(
+        1,
+        "config set topic shop.orders rookery.retention.hold.groups=rival.audit --yes",
+        "",
+        "AUTHORIZATION_FAILED",
+    );
+    team.run("group pause shop.reader --yes", "", "");
+    team.read("why group shop.reader", "paused");
+    team.run("group reset shop.reader shop.orders --to earliest --yes", "", "");
+    team.run("group skip shop.reader shop.orders:0 --yes", "", "");
+    team.run("group resume shop.reader --yes", "", "");
+    // It has an offset in a topic that the team may not read.
+    assert!(!team.exits(1, "group pause shop.billing --yes", "", "403").contains(RIVAL));
     team.run("schema register shop.events-value - --type avro", SCHEMA, "");
     team.run("schema check shop.events-value - --type avro", SCHEMA, "");
     team.run("produce shop.events --schema shop.events-value", "{\"id\":\"order-2\"}\n", "");
@@ -131,6 +146,8 @@ fn the_owner_of_a_prefix_runs_every_everyday_command_and_sees_no_other_team() {
     });
     for (line, part) in [
         ("topic list", "shop.orders"),
+        ("clients", "shop.orders"),
+        ("clients --topic shop.orders", "shop"),
         ("topic describe shop.orders", "shop.orders"),
         ("topic search shop.orders second", "second"),
         ("topic search * --key order-1 --since 1h", "shop.billing"),
@@ -222,6 +239,9 @@ fn no_route_gives_a_user_without_acls_more_than_kafkas_protocol() {
                     () if is_denied && row.route.starts_with("/schemas/ids/") => &[404],
                     () if is_denied => &[403],
                     () if changes_schemas || heading.contains(":CLUSTER") => &[ONLY_ON_HTTP_PORT],
+                    () if row.route.starts_with("/admin/v1/clients") && !setting.ends_with("enforce") => {
+                        &[ONLY_ON_HTTP_PORT]
+                    }
                     () => continue,
                 };
                 let path = row.path_of("t", "g").replacen('~', &admin.cluster_path, 1);

@@ -18,7 +18,7 @@ pub(super) mod mutations;
 
 use super::Handlers;
 use super::context::{Order, RequestContext};
-use crate::net::{LoginKind, Session};
+use crate::net::{ConnectionInfo, LoginKind, Session};
 use rookery_base::memory;
 use rookery_base::quota::{Bucket, Client, QuotaKind, Quotas};
 use rookery_protocol::messages::{RequestKind, ResponseKind};
@@ -95,7 +95,12 @@ pub(super) async fn timed<F: Future>(handlers: &Handlers, mut work: Pin<&mut F>)
 
 /// Runs a request for the HTTP API under the quota for request time. The Kafka requests that its
 /// route sends are charged where they run.
-pub(super) async fn metered<F: Future>(handlers: &Handlers, session: &Session, work: F) -> F::Output {
+pub(super) async fn metered<F: Future>(
+    handlers: &Handlers,
+    connection: &ConnectionInfo,
+    session: &Session,
+    work: F,
+) -> F::Output {
     let client = Client { user: session.principal.name(), client_id: QUOTA_CLIENT_ID };
     let Some(buckets) = active(handlers).and_then(|quotas| session.quotas.get(quotas, client)) else {
         return work.await;
@@ -105,8 +110,9 @@ pub(super) async fn metered<F: Future>(handlers: &Handlers, session: &Session, w
         wait(delay).await;
     }
     let (output, busy) = timed(handlers, pin!(work)).await;
-    if let Some(bucket) = buckets.get(QuotaKind::Request) {
-        session.read_pause.extend(bucket.throttle(busy.as_secs_f64() * 100.0));
+    let delay = buckets.get(QuotaKind::Request).map(|bucket| bucket.throttle(busy.as_secs_f64() * 100.0));
+    if let Some(delay) = delay.filter(|delay| !delay.is_zero()) {
+        connection.meter.throttled(session.read_pause.extend(delay));
     }
     output
 }
