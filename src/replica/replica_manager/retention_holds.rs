@@ -192,7 +192,7 @@ impl ReplicaManager {
         config_of(&image, id).filter(|_| !self.holds().disks.is_tight(id)).map_or(0, |config| config.cap_bytes)
     }
 
-    /// The topics in which this broker holds records for consumer groups, or has had to delete some.
+    /// The topics in which this broker holds records for groups, or has had to delete some.
     pub fn hold_findings(&self) -> Vec<Finding> {
         self.holds().findings.list(&self.image())
     }

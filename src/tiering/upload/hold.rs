@@ -1,5 +1,5 @@
 //! Applies a *hold* to a partition whose oldest records are only in the bucket: expired records
-//! stay for the consumer groups that the topic names. [`GroupHold`] decides, and this file measures.
+//! stay for the consumer groups that the topic names. This file measures for [`GroupHold`].
 
 use super::attempt::Attempt;
 use super::on_disk;
