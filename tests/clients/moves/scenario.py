@@ -9,7 +9,7 @@ from .commits import Commit
 from .group import MEMBERS, PARTITIONS, Delivery, Group, Outcome, ranges
 from .variants import Variant
 
-# In records per partition: how far a rewind goes back, and how long a pause and its sequel are watched.
+# In records per partition: the length of a rewind, of a pause, and of what is read after a command.
 REWIND, PAUSE, SEQUEL = 10, 12, 3
 # How long a command waits for the stuck member. The other member needs a heartbeat in that time.
 STUCK_TIMEOUT = "8s"
