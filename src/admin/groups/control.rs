@@ -24,7 +24,8 @@ use rookery_client::{ClientError, EARLIEST, LATEST};
 use rookery_coordinator::group::control::{
     ControlAction, ControlError, ControlOperation, ControlRequest, ControlStatus, OffsetMove,
 };
-use rookery_peer::{Lane, PeerError, PeerServices, Rpc, kind};
+use rookery_peer::rpc::Rpc;
+use rookery_peer::{Lane, PeerError, PeerServices, kind};
 use rookery_protocol::error::ErrorCode;
 use rookery_raft::ids::TopicPartition;
 use rookery_raft::record::AclOperation::{Describe, Read};
