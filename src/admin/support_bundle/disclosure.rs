@@ -50,6 +50,8 @@ const SHAREABLE_FINDINGS: &[Code] = &[
     Code::BatchesLost,
     Code::CatchUpStalled,
     Code::CertificateExpires,
+    Code::ClientProducerChurn,
+    Code::ClientUnbatched,
     Code::CompactionHeldBack,
     Code::FixedPasswordsRemain,
     Code::IndexDamaged,
@@ -59,6 +61,8 @@ const SHAREABLE_FINDINGS: &[Code] = &[
     Code::PeerSecurityIncomplete,
     Code::PeerStalled,
     Code::ReplicaDiverged,
+    Code::RetentionHeld,
+    Code::RetentionHoldOverridden,
     Code::SortingBehind,
     Code::SortingStopped,
     Code::StateNearLimit,
@@ -67,7 +71,7 @@ const SHAREABLE_FINDINGS: &[Code] = &[
 /// The findings whose only foreign text is a response of the tiered storage bucket.
 const SHAREABLE_WITHOUT_BUCKET: &[Code] = &[Code::ReplicationStalled, Code::StorageStalled];
 
-/// Filters the response of `/admin/v1/health`. Statuses, codes, subjects and remedies all stay.
+/// Filters the response of `/admin/v1/health`. Statuses, codes and remedies all stay.
 pub fn health(caller: &Caller, response: Value) -> Result<Value, String> {
     let mut health: ClusterHealth = serde_json::from_value(response).map_err(|_| "unexpected response")?;
     for check in &mut health.checks {
@@ -91,6 +95,8 @@ fn filter_finding(finding: &mut NodeFinding, has_bucket: bool) {
     let is_stall = is_among(&Kind::ALL.map(Kind::code));
     if !(is_stall && withhold_after(&mut finding.cause, ": ")) {
         finding.cause = WITHHELD.to_owned();
+        // It can be the user name of a failed login, where people type passwords by mistake.
+        finding.subject = None;
     }
 }
 

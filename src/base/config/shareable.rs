@@ -40,6 +40,7 @@ const SHAREABLE_TEXTS: &[&str] = &[
     "remote.storage.encryption",
     "remote.storage.region",
     "replica.selector.class",
+    "rookery.retention.hold.groups",
     "sasl.enabled.mechanisms",
     "schema.registry.listener",
     "schema.registry.max.bytes",
