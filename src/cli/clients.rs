@@ -70,7 +70,7 @@ struct ListFlags {
 
 #[derive(Subcommand)]
 enum ClientsCommand {
-    /// Close the connections of the user in --user; its clients reconnect unless you change its password
+    /// Close the connections of --user; its clients reconnect unless you change its password
     Close {
         /// Only connections with exactly this client id
         #[arg(long, value_name = "ID")]

@@ -71,7 +71,7 @@ enum TopicCommand {
         #[command(flatten)]
         cluster: super::ClusterAddress,
     },
-    /// Show a topic's partitions with their replicas, offsets and sizes, and who writes and reads it
+    /// Show a topic's replicas, offsets and sizes, and who writes and reads it
     Describe {
         /// Topic name
         name: String,
