@@ -111,6 +111,7 @@ fn duration(field: &str, ms: Option<u32>, range: RangeInclusive<u32>) -> Result<
 async fn shown(scope: &Scope, group: Group) -> Result<ShareGroupData, Problem> {
     let id = group.id();
     let offsets = scope.caller.kafka().share_offsets(id, WITH_LAG).await?;
+    let dead_letter_count = pending_dead_letters(&scope.caller, id).await;
     let path = group_path(id);
     Ok(ShareGroupData {
         kind: "RookeryShareGroup".to_owned(),
@@ -122,7 +123,7 @@ async fn shown(scope: &Scope, group: Group) -> Result<ShareGroupData, Problem> {
         topic_names: topics(&offsets),
         total_lag: offsets.into_values().map(|progress| progress.ok().map(|progress| progress.lag.unwrap_or(0))).sum(),
         dead_letter_topic: dead_letter_topic(&scope.image, id).map(str::to_owned),
-        dead_letter_count: pending_dead_letters(&scope.caller, id).await,
+        dead_letter_count,
         coordinator: scope.link(format_args!("brokers/{}", group.coordinator)),
         consumers: scope.link(format_args!("consumer-groups/{}/consumers", segment(id))),
         configs: scope.link(format_args!("groups/{}/configs", segment(id))),
