@@ -7,7 +7,7 @@ use rookery_protocol::messages::{
     ApiVersionsRequest, ProduceRequest, Request, SaslAuthenticateRequest, SaslHandshakeRequest, request_frame,
 };
 use serde_json::{Value, json};
-use std::io::{Read, Write};
+use std::io::Write;
 use std::net::TcpStream;
 
 fn text(cluster: &Cluster, command: &str) -> String {
