@@ -92,7 +92,7 @@ fn a_user_sees_only_readable_topics_and_describable_groups() {
 fn a_queue_has_passed_only_the_records_that_it_has_finished() {
     let cluster = Cluster::start(1);
     run(&cluster, "queue create q --partitions 1", "");
-    run(&cluster, "queue send q 0 1 2 3 --key k", "");
+    run(&cluster, "queue send q 0 1 2 --key k", "");
     let mut received = Vec::new();
     cluster.until("three records", || {
         let command = format!("queue receive q -n {} --lock 1h --output jsonl", 3 - received.len());
@@ -102,6 +102,7 @@ fn a_queue_has_passed_only_the_records_that_it_has_finished() {
     for record in [&received[0], &received[2]] {
         cluster.rookery(&["queue", "ack", "q", record["receipt"].as_str().unwrap()], "");
     }
+    run(&cluster, "queue send q 3 --key k", "");
     let found = json_lines(&run(&cluster, "topic search q --key k --output jsonl", ""));
     let passed: Value = found.iter().map(|record| record["groups"][0]["has_passed"].clone()).collect();
     assert_eq!(passed, json!([true, false, null, false]));
@@ -158,9 +159,9 @@ fn growing_a_compacted_topic_prompts_on_a_terminal() {
     run(&cluster, "topic create log --partitions 1", "");
     let grow =
         |topic, reply| on_terminal(&format!("topic grow {topic} --partitions 2 -b {}", cluster.bootstrap()), reply);
-    let (code, shown) = grow("table", Some("n"));
+    let (code, shown) = grow("table", Some("n\n"));
     assert!(code == 1 && shown.contains("keys will move"), "{shown}");
-    assert_eq!([grow("table", Some("y")).0, grow("log", None).0], [0, 0]);
+    assert_eq!([grow("table", Some("y\n")).0, grow("log", None).0], [0, 0]);
 }
 
 #[test]

@@ -24,7 +24,7 @@ const GROUP_BYTES: usize = size_of::<RecordGroup>();
 pub struct RecordGroup {
     pub name: String,
     /// Whether the group has committed a later offset, or a share group has finished the record.
-    /// Null if a share group has reached it, and has unfinished records before it.
+    /// Null if a share group is working on records around it.
     has_passed: Option<bool>,
 }
 
