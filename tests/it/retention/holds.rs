@@ -21,7 +21,7 @@ const OVERRIDDEN: &str = "retention_hold_overridden";
 /// The causes of the findings with this code, one per line.
 fn findings(cluster: &Cluster, code: &str) -> Option<String> {
     let health = cluster.get(0, "/admin/v1/health")?;
-    let found = health["findings"].as_array()?.iter().filter(|finding| finding["code"] == code);
+    let found = health["findings"].as_array().into_iter().flatten().filter(|finding| finding["code"] == code);
     Some(Vec::from_iter(found.map(|finding| finding["cause"].as_str().unwrap())).join("\n"))
 }
 
