@@ -64,7 +64,8 @@ pub fn run(arguments: &SupportBundleArguments) -> Result<()> {
     let file = path.to_string_lossy();
     arguments.output.show(&json!({ "file": file, "bytes": archive.len(), "manifest": manifest }), || {
         let size = output::size(i64::try_from(archive.len()).ok());
-        let summary = format!("wrote {file} ({size}) with {}", output::counted(manifest.versions.len(), "node"));
+        let summary =
+            format!("wrote {file} ({size}), collected from {}", output::counted(manifest.versions.len(), "node"));
         output::joined([summary].into_iter().chain(missing).map(|line| escape(&line).into_owned()), "\n")
     })
 }

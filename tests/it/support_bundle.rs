@@ -120,7 +120,8 @@ fn start_with_secrets() -> Cluster {
         ("KAFKA_UNKNOWN_SETTING", "hush-hush-unknown"),
         ("ROOKERY_UNKNOWN_SETTING", "hush-hush-unknown"),
         ("KAFKA_HUSH___HUSH_NAME", "a secret in place of a name"),
-        ("KAFKA_CREATE_TOPICS", "hush-hush-declared:invalid"),
+        // One broker cannot hold three replicas, so a finding quotes this declaration.
+        ("KAFKA_CREATE_TOPICS", "hush-hush-declared:1:3"),
     ];
     cluster.launch_in(0, &[], &environment);
     cluster.wait_ready(0);

@@ -6,7 +6,7 @@
 //! text stays only if its kind is listed here. A new kind is withheld until it is listed.
 
 use crate::{Caller, events};
-use rookery_api::{ClusterHealth, EventView, NodeFinding};
+use rookery_api::{ClusterHealth, EventView, HealthStatus, NodeFinding};
 use rookery_base::config::shareable::is_shareable;
 use rookery_base::findings::Code;
 use rookery_base::stalls::Kind;
@@ -39,6 +39,8 @@ const SHAREABLE_CHECKS: &[&str] = &[
     "transactions",
     "voters",
 ];
+/// The health checks that quote an error only when they fail.
+const SHAREABLE_WHEN_HEALTHY: &[&str] = &["balancer", "node", "queues", "stalls"];
 /// Precedes the stall that the `partitions` check quotes for a reassignment.
 const QUOTED_STALL: &str = " is stalled: ";
 
@@ -75,7 +77,9 @@ const SHAREABLE_WITHOUT_BUCKET: &[Code] = &[Code::ReplicationStalled, Code::Stor
 pub fn health(caller: &Caller, response: Value) -> Result<Value, String> {
     let mut health: ClusterHealth = serde_json::from_value(response).map_err(|_| "unexpected response")?;
     for check in &mut health.checks {
-        if SHAREABLE_CHECKS.contains(&check.name.as_str()) {
+        let name = check.name.as_str();
+        let is_healthy = check.status == HealthStatus::Healthy;
+        if SHAREABLE_CHECKS.contains(&name) || (is_healthy && SHAREABLE_WHEN_HEALTHY.contains(&name)) {
             withhold_after(&mut check.found, QUOTED_STALL);
         } else {
             check.found = WITHHELD.to_owned();
