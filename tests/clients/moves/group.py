@@ -130,10 +130,10 @@ class Group:
         self.values[offset] = value
         return offset
 
-    def release(self) -> None:
-        """Lets the members finish this and every later slow record."""
-        for process in self.members.values():
-            process.stdin.close()
+    def release(self, *members: str) -> None:
+        """Lets these members finish their current and every later slow record."""
+        for member in members:
+            self.members[member].stdin.close()
 
     def deliveries(self) -> list[Delivery]:
         return [Delivery(member, int(p), int(offset)) for member, p, offset in DELIVERY.findall(self.log.read_text())]

@@ -154,11 +154,10 @@ def stuck_member(group: Group) -> None:
     Some libraries rebalance in the background meanwhile, and so they move. Of the others, the
     command must report the member, and its partitions must be read again without it.
     """
-    group.wait("the members share the partitions", group.is_shared)
-    await_sequel(group)
     slow = group.plant("slow")
     group.wait(f"a member holds offset {slow}", lambda: group.positions()[0] > slow)
     stuck = next(delivery.member for delivery in reversed(group.deliveries()) if delivery.partition == 0)
+    group.release(*(member for member in MEMBERS if member != stuck))
     before, target = mark(group), rewind_target(group)
     outcome = group.run("reset", group.name, "--to", str(target), "--timeout", STUCK_TIMEOUT)
     expect(sorted(outcome.progress) == MEMBERS, f"exit status {outcome.status}: {outcome.text}")
@@ -166,11 +165,11 @@ def stuck_member(group: Group) -> None:
     expect(outcome.status == (0 if have_moved else 1), f"exit status {outcome.status}: {outcome.text}")
     print(f"{group.variant}: the stuck member is reported as {outcome.progress[stuck]}", flush=True)
     if outcome.progress[stuck] != "removed":
-        group.release()
+        group.release(stuck)
     group.wait("the records are read again", lambda: min(group.positions()) > slow + SEQUEL)
     for partition in PARTITIONS:
         expect_moved(group, before, outcome, partition, target)
-    group.release()
+    group.release(stuck)
     group.wait("the stuck member reads again", group.is_shared)
     await_sequel(group)
     for partition in PARTITIONS:
@@ -179,4 +178,5 @@ def stuck_member(group: Group) -> None:
 
 def steps(variant: Variant) -> dict[str, Callable[[Group], None]]:
     common = {"pause": pause, "rewind": rewind, "move-paused": move_paused}
-    return common if variant.client == "kcat" else common | {"skip": skip, "stuck-member": stuck_member}
+    # A rewind after `skip` would meet the poison record again.
+    return common if variant.client == "kcat" else common | {"stuck-member": stuck_member, "skip": skip}
