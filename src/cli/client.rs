@@ -1,7 +1,9 @@
 //! The command line's Kafka client. It retries retriable errors until its timeout, and shows the
 //! user what it is waiting for and why.
 
+use super::address::ClusterAddress;
 use super::client_properties::ClientProperties;
+use super::http::HttpAddress;
 use super::output::{counted, say};
 use super::tries::{NotThere, Tries};
 use anyhow::{Context, Result, bail};
@@ -32,6 +34,7 @@ const METADATA_LAG_MAX: Duration = Duration::from_secs(5);
 /// The connections to a cluster, with a timeout for retries.
 pub struct KafkaClient {
     cluster: Cluster,
+    admin_api: HttpAddress,
     retry_timeout: Duration,
     /// When a broker first reported each topic.
     first_seen: BTreeMap<String, Instant>,
@@ -55,7 +58,9 @@ impl KafkaClient {
             connections_max: 1,
             silence,
         };
+        let address = ClusterAddress { bootstrap: bootstrap.clone(), properties: Arc::new(properties.clone()) };
         KafkaClient {
+            admin_api: HttpAddress::through(address),
             cluster: Cluster::new(bootstrap, Connections::secured(config, properties.security.clone())),
             retry_timeout: properties.api_timeout.unwrap_or(DEFAULT_TIMEOUT),
             first_seen: BTreeMap::new(),
@@ -70,6 +75,11 @@ impl KafkaClient {
     /// The underlying client, for requests without retries.
     pub fn cluster(&self) -> &Cluster {
         &self.cluster
+    }
+
+    /// The HTTP API of the same cluster, which its first request finds.
+    pub fn admin_api(&self) -> &HttpAddress {
+        &self.admin_api
     }
 
     /// Retries an idempotent operation, and also waits for a cluster that is not reachable yet.

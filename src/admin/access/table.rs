@@ -171,6 +171,7 @@ fn resources(method: &str, route: &str) -> Option<Rule> {
     Some(match (method, route) {
         ("GET", "brokers" | "brokers/{broker_id}" | "brokers/{broker_id}/partition-replicas")
         | ("GET", "topics" | "topics/-/configs" | "consumer-groups" | "share-groups") => FILTERED,
+        ("GET", "share-groups/-/dead-letter-rules") => FILTERED,
         ("POST", "topics") => BROKER_DECIDES,
         // The route checks Read on each topic.
         ("POST", "records:search") => FILTERED,

@@ -6,21 +6,23 @@ use crate::address::ClusterAddress;
 use crate::client::KafkaClient;
 use crate::exit::WrongUsage;
 use crate::group_offsets::{GroupSnapshot, places, set_start_offsets, share_snapshot};
+use crate::http::HttpAddress;
 use crate::output::{OutputArgument, say};
 use crate::topic;
 use anyhow::{Context, Result, ensure};
 use clap::Args;
 use rookery_base::text::escape;
-use rookery_client::configs;
 use rookery_client::offset_reset::ResetTarget;
 use rookery_client::queue_setup::{Configs, DescribedConfigs, Mode, Queue, QueueAdmin, QueueGroup, QueueSetup};
 use rookery_client::share_groups::DEAD_LETTER_TOPIC;
+use rookery_client::{ClientError, configs};
 use rookery_protocol::codec::SmolStr;
+use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::IncrementalAlterConfigsRequest;
 use rookery_protocol::messages::create_topics::CreatableTopic;
 use rookery_raft::ids::{NodeId, TopicId};
 use rookery_raft::record::ConfigResource;
-use serde_json::json;
+use serde_json::{Value, json};
 
 #[derive(Args)]
 pub struct CreateArguments {
@@ -123,7 +125,18 @@ impl QueueAdmin for KafkaClient {
     }
 
     async fn broker_config(&mut self, name: &str) -> Result<SmolStr> {
-        self.patiently(async |client| broker_config(client, name).await).await
+        let is_denied = |error: &anyhow::Error| {
+            error.downcast_ref::<ClientError>().and_then(ClientError::kafka)
+                == Some(ErrorCode::ClusterAuthorizationFailed)
+        };
+        match self.patiently(async |client| broker_config(client, name).await).await {
+            Err(denial) if is_denied(&denial) => dead_letter_rule(self.admin_api(), name).map_err(|error| {
+                denial.context(format!(
+                    "reading {name} needs DescribeConfigs on the cluster, or the admin API ({error:#})"
+                ))
+            }),
+            result => result,
+        }
     }
 
     async fn configs(&mut self, resource: &ConfigResource) -> Result<DescribedConfigs> {
@@ -145,6 +158,12 @@ impl QueueAdmin for KafkaClient {
     async fn start_at(&mut self, group: &str, topic: &str, offsets: &[(i32, i64)]) -> Result<()> {
         self.patiently(async |client| set_start_offsets(client, group, topic, offsets).await).await
     }
+}
+
+/// Reads one of the broker configs that the HTTP API shows to every user.
+fn dead_letter_rule(api: &HttpAddress, name: &str) -> Result<SmolStr> {
+    let rules = api.resource::<Value>("share-groups/-/dead-letter-rules")?;
+    rules.json["configs"][name].as_str().map(SmolStr::new).context("the response omits it")
 }
 
 async fn broker_config(client: &mut KafkaClient, name: &str) -> Result<SmolStr> {

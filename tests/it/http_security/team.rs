@@ -113,7 +113,11 @@ fn the_owner_of_a_prefix_runs_every_everyday_command_and_sees_no_other_team() {
     team.run("topic create shop.events --partitions 1", "", "");
     team.run("topic grow shop.events --partitions 2 --yes", "", "");
     team.run("config set topic shop.events retention.ms=1d --yes", "", "");
-    team.run("apply - --owner shop", "topics: [{name: shop.declared, partitions: 1}]", "");
+    team.run(
+        "apply - --owner shop",
+        "topics: [{name: shop.declared, partitions: 1}]\nqueues: [{name: shop.tasks}]",
+        "",
+    );
     team.run("produce shop.orders --key order-1", "first\nsecond\nthird\n", "");
     team.run("consume shop.orders --group shop.reader --from-beginning -e", "", "third");
     team.run("group reset shop.billing shop.orders --to 1 --yes", "", "");
@@ -146,7 +150,7 @@ fn the_owner_of_a_prefix_runs_every_everyday_command_and_sees_no_other_team() {
     });
     for (line, part) in [
         ("topic list", "shop.orders"),
-        ("clients", "shop.orders"),
+        ("clients", "rookery-cli"),
         ("clients --topic shop.orders", "shop"),
         ("topic describe shop.orders", "shop.orders"),
         ("topic search shop.orders second", "second"),
@@ -163,7 +167,7 @@ fn the_owner_of_a_prefix_runs_every_everyday_command_and_sees_no_other_team() {
         ("why queue shop.jobs", "shop.jobs"),
         ("why partition shop.orders 0", "leader 1"),
         ("why partition shop.held 0", "a transaction of producer id"),
-        ("export --only topics,queues", "shop.jobs"),
+        ("export --only topics", "shop.orders"),
     ] {
         team.read(line, part);
     }

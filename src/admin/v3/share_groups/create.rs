@@ -12,8 +12,8 @@ use axum::http::StatusCode;
 use parking_lot::Mutex;
 use rookery_client::group_description::GroupType;
 use rookery_client::queue_setup::{
-    self, Configs, DEAD_LETTER_ENABLE, DELAY_HEADER_ENABLE, DescribedConfigs, Mode, Queue, QueueAdmin, QueueGroup,
-    QueueSetup, READ_COMMITTED,
+    self, Configs, DEAD_LETTER_ENABLE, DEAD_LETTER_PREFIX, DELAY_HEADER_ENABLE, DescribedConfigs, Mode, Queue,
+    QueueAdmin, QueueGroup, QueueSetup, READ_COMMITTED,
 };
 use rookery_client::retry::Repeat;
 use rookery_client::share_groups::{self, DEAD_LETTER_TOPIC, WITHOUT_LAG};
@@ -22,6 +22,7 @@ use rookery_protocol::codec::SmolStr;
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::create_topics::CreatableTopic;
 use rookery_protocol::messages::{CreateTopicsRequest, FindCoordinatorRequest, IncrementalAlterConfigsRequest};
+use rookery_raft::controller::topic_rules::RETENTION_RULES;
 use rookery_raft::ids::{TopicId, TopicPartition};
 use rookery_raft::record::AclOperation::Describe;
 use rookery_raft::record::{ConfigResource, FeatureLevel};
@@ -98,6 +99,34 @@ pub async fn configure_queue(
     JsonBody(request): JsonBody<QueueRequest>,
 ) -> Result<(StatusCode, Json<QueueResponse>), Problem> {
     set_up(scope, request, Mode::Configure).await
+}
+
+/// The broker configs that shape a new dead-letter topic.
+#[derive(Serialize, ToSchema)]
+pub struct DeadLetterRules {
+    /// The prefix of its name and the limits of its retention, by config name; empty if unset.
+    configs: BTreeMap<String, String>,
+}
+
+/// Get the broker configs that shape a new dead-letter topic
+///
+/// Lets a user create a queue with Kafka requests, without DescribeConfigs on the cluster. Every
+/// dead-letter topic shows these values.
+#[utoipa::path(
+    get,
+    path = "/v3/clusters/{cluster_id}/share-groups/-/dead-letter-rules",
+    responses((status = 200, body = DeadLetterRules))
+)]
+pub async fn get_dead_letter_rules(scope: Scope, _: NoQuery) -> Result<Json<DeadLetterRules>, Problem> {
+    let mut steps = Steps::new(&scope.caller);
+    let mut names = vec![DEAD_LETTER_PREFIX];
+    names.extend(RETENTION_RULES.map(|rule| rule.max));
+    let mut configs = BTreeMap::new();
+    for name in names {
+        let value = steps.broker_config(name).await?;
+        configs.insert(name.to_owned(), value.to_string());
+    }
+    Ok(Json(DeadLetterRules { configs }))
 }
 
 async fn set_up(scope: Scope, request: QueueRequest, mode: Mode) -> Result<(StatusCode, Json<QueueResponse>), Problem> {

@@ -54,6 +54,7 @@ pub fn routes() -> OpenApiRouter<Api> {
         .routes(routes!(list_share_groups))
         .routes(routes!(get_share_group, delete_share_group))
         .routes(routes!(create: create_queue, configure_queue))
+        .routes(routes!(create: get_dead_letter_rules))
         .routes(routes!(delete: purge_queue))
         .routes(routes!(delete: delete_queue))
         .routes(routes!(receive: receive))
