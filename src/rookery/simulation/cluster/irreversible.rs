@@ -201,9 +201,8 @@ impl World {
             self.heal();
             self.until(HEALED_WITHIN, "expiry of the records that were read", |world| {
                 let log_start = |machine: &Machine| Some(machine.replica(ledger.id)?.log().offsets().log_start);
-                world.machines.iter().all(|machine| log_start(machine) >= Some(offset))
+                world.is_whole() && world.machines.iter().filter_map(log_start).min() >= Some(offset)
             })?;
-            self.until_whole()?;
             ledger.check(self)?;
         }
         self.end_with_ledger(ledger)

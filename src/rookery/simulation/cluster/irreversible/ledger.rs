@@ -13,13 +13,12 @@ use crate::simulation::cluster::machine::Machine;
 use crate::simulation::cluster::{HEALED_WITHIN, START_UNIX_MS, Violation, World, stuck};
 use bytes::Bytes;
 use rand::RngExt;
-use rookery_coordinator::group::coordinator_of;
 use rookery_protocol::batch::{RecordBatchBuilder, RecordBatches};
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::fetch::{FetchPartition, FetchTopic};
 use rookery_protocol::messages::offset_commit::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
 use rookery_protocol::messages::produce::{PartitionProduceData, TopicProduceData};
-use rookery_protocol::messages::{FetchRequest, OffsetCommitRequest, ProduceRequest, Request};
+use rookery_protocol::messages::{FetchRequest, FindCoordinatorRequest, OffsetCommitRequest, ProduceRequest, Request};
 use rookery_raft::controller::log_election::ElectionCommand;
 use rookery_raft::controller::{
     AlterPartitionReassignmentsRequest, ControllerCommand, ControllerRequest, CreateTopicsRequest, NewTopic,
@@ -121,8 +120,11 @@ impl Ledger {
         let topics = vec![OffsetCommitRequestTopic { name: TOPIC.into(), partitions, ..Default::default() }];
         let request = OffsetCommitRequest { group_id: GROUP.into(), topics, ..Default::default() };
         retry(world, "a commit", |world| {
-            let coordinator = world.history.newest().and_then(|image| coordinator_of(image, GROUP));
-            let Some(at) = world.machines.iter().position(|it| Some(it.id) == coordinator) else { return Ok(None) };
+            let bootstrap = world.rng.random_range(0..world.machines.len());
+            let found =
+                world.request(bootstrap, 3, &FindCoordinatorRequest { key: GROUP.into(), ..Default::default() })?;
+            let at = found.and_then(|found| world.machines.iter().position(|machine| machine.id.0 == found.node_id));
+            let Some(at) = at else { return Ok(None) };
             let response = world.request(at, 8, &request)?;
             Ok(response.filter(|response| response.topics[0].partitions[0].error_code == 0).map(drop))
         })
