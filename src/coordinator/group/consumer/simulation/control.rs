@@ -95,10 +95,13 @@ impl Operator {
         if self.world.fixture.bench.held {
             return;
         }
+        // The move of a group without members is not guarded, because no client has a position.
+        let present = self.world.group().map(|group| group.view(&self.world.fixture.bench.image).members.len());
+        let has_members = present.unwrap_or(self.world.sizes().0) > 0;
         let action = match self.world.random.random_range(0..200) {
             0..2 => Some(ControlAction::Pause),
             2..6 => Some(ControlAction::Resume),
-            6..11 if self.world.sizes() != (0, 0) => {
+            6..11 if has_members => {
                 let offset = self.operations as i64 + 1;
                 let moves = self.world.fixture.partitions(&[TOPIC]).into_iter().map(|it| OffsetMove {
                     topic: TOPIC.into(),
