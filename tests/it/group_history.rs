@@ -83,11 +83,11 @@ fn a_crash_loop_is_named_with_its_lag_and_the_command_that_shows_its_record() {
 }
 
 #[test]
-fn a_crash_loop_of_the_consumer_protocol_is_named_too() {
+fn a_crash_loop_of_the_consumer_protocol_is_named_even_before_its_first_commit() {
     let cluster = start();
-    for (member, member_epoch) in (0..5).flat_map(|member| [(member, 0), (member, -1)]) {
+    let heartbeat = |member: u8, member_epoch| {
         let request = ConsumerGroupHeartbeatRequest {
-            group_id: "g".into(),
+            group_id: "new".into(),
             member_id: format!("member-{member}").into(),
             member_epoch,
             rebalance_timeout_ms: 300_000,
@@ -96,9 +96,15 @@ fn a_crash_loop_of_the_consumer_protocol_is_named_too() {
             ..Default::default()
         };
         send(&cluster, 1, &request, |r| r.error_code);
+    };
+    for member in 0..4 {
+        heartbeat(member, 0);
+        heartbeat(member, -1);
     }
-    let why = await_text(&cluster, "why group g", "crash loop");
-    assert!(why.contains("it has rebalanced 10 times") && why.contains("t-0 has stayed at offset 2"), "{why}");
+    assert!(await_text(&cluster, "why group new", "crash loop").contains("it has rebalanced 8 times"));
+    heartbeat(4, 0);
+    let why = await_text(&cluster, "why group new", "t-0 has no commit, and its first record is at offset 0");
+    assert!(why.contains("`rookery group reset new t --partition 0 --to 1`"), "{why}");
 }
 
 #[test]

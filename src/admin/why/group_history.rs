@@ -3,8 +3,8 @@
 //!
 //! A *restart* is the departure of a member that had joined shortly before, followed by a join with
 //! the same client id or from the same host. A rolling deployment has none, because its members
-//! are old. Restarts are a *crash loop* if a record stays unread across them, or if the members
-//! vanish without leaving. Otherwise they may be a job that runs periodically.
+//! are old. Restarts are a *crash loop* if a record stays unread across them, if the group has
+//! never committed, or if the members vanish without leaving. Otherwise they may be a periodic job.
 
 use super::{Reason, Why};
 use crate::backlog::OVERDUE_MINUTES;
@@ -147,7 +147,7 @@ impl<'h> Restarts<'h> {
 
 /// A crash loop, or else the partitions that running members do not advance.
 fn standstill(group: &str, state: &str, history: &GroupHistory, reasons: &mut Vec<Reason>) -> Option<Trouble> {
-    let GroupHistory { now_ms, rebalances, partitions } = history;
+    let GroupHistory { now_ms, rebalances, has_offsets, partitions } = history;
     let restarts = Restarts::find(&rebalances.events, *now_ms);
     // New members need time for their first commit.
     let settled_ms = rebalances.events.last().map_or(rebalances.since_ms, |event| event.unix_ms);
@@ -158,12 +158,14 @@ fn standstill(group: &str, state: &str, history: &GroupHistory, reasons: &mut Ve
     };
     let mut stuck: Vec<_> = partitions.iter().filter_map(|at| Some((at.waiting_since_ms?, at))).collect();
     stuck.retain(|(since_ms, at)| is_stuck(at, *since_ms));
-    stuck.sort_by_key(|(since_ms, _)| *since_ms);
+    stuck.sort_by_key(|(since_ms, at)| (!at.is_committed, *since_ms));
     let words = |&(since_ms, at): &(i64, &PartitionHistory)| {
+        if !at.is_committed {
+            return format!("{} has no commit, and its first record is at offset {}", at.id, at.offset);
+        }
         let is_passed = partitions.iter().any(|other| other.moved_ms > Some(since_ms.midpoint(*now_ms)));
         let others = if is_passed { " while other partitions advance" } else { "" };
-        let place = if at.is_committed { "offset" } else { "its first record, without a commit, at offset" };
-        format!("{} has stayed at {place} {} for {}{others}", at.id, at.offset, span(now_ms - since_ms))
+        format!("{} has stayed at offset {} for {}{others}", at.id, at.offset, span(now_ms - since_ms))
     };
     for other in stuck.iter().take(PARTITIONS_LISTED_MAX).skip(1) {
         reasons.push(reason(None, format!("{}; {}", words(other), commands(group, other.1))));
@@ -177,10 +179,11 @@ fn standstill(group: &str, state: &str, history: &GroupHistory, reasons: &mut Ve
             "read the consumer's log, because it may fail on the next record or one soon after it: {}",
             commands(group, at)
         ),
-        None => "read the consumer's log, and check whether it is killed, for example for lack of memory".to_owned(),
+        None => "read the consumer's log, and check whether it fails at its start, or is killed for lack of memory"
+            .to_owned(),
     };
     let crash_loop = restarts.filter(|restarts| {
-        first.is_some() || restarts.latest().iter().all(|event| event.cause == Cause::SessionExpired)
+        first.is_some() || !has_offsets || restarts.latest().iter().all(|event| event.cause == Cause::SessionExpired)
     });
     let summary = match crash_loop {
         Some(restarts) => format!(
@@ -278,7 +281,7 @@ mod tests {
             is_held: false,
         };
         let rebalances = Rebalances { events: events.iter().map(event).collect(), ..Rebalances::default() };
-        let history = GroupHistory { now_ms: 1_000_000, rebalances, partitions: vec![partition] };
+        let history = GroupHistory { now_ms: 1_000_000, rebalances, has_offsets: true, partitions: vec![partition] };
         standstill("g", state, &history, &mut Vec::new()).map(|trouble| trouble.summary).unwrap_or_default()
     }
 

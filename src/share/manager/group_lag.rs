@@ -204,7 +204,7 @@ impl ShareManager {
                 };
                 // The time of the last commit is stored, so it also covers an earlier coordinator.
                 let committed_ms = activity.committed_ms.get(&id).copied().unwrap_or(now_ms);
-                let unmoved_ms = assigned_ms.unwrap_or(track.since_ms.min(committed_ms));
+                let unmoved_ms = if is_committed { track.since_ms.min(committed_ms) } else { 0 };
                 let next = match sample.oldest {
                     Some(Oldest::Record(record)) if !is_committed || sample.deleted.is_none() => Some(record),
                     _ => None,
@@ -224,7 +224,8 @@ impl ShareManager {
                 });
             }
         }
-        Ok(GroupHistory { now_ms, rebalances: activity.rebalances, partitions })
+        let has_offsets = !activity.committed_ms.is_empty();
+        Ok(GroupHistory { now_ms, rebalances: activity.rebalances, has_offsets, partitions })
     }
 }
 

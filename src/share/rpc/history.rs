@@ -17,6 +17,8 @@ const HISTORY_TIMEOUT: Duration = Duration::from_secs(5);
 pub struct GroupHistory {
     pub now_ms: i64,
     pub rebalances: Rebalances,
+    /// Whether the group has a committed offset in any topic.
+    pub has_offsets: bool,
     /// The partitions that the group reads, unless nothing is known of them.
     pub partitions: Vec<PartitionHistory>,
 }
@@ -28,6 +30,7 @@ pub struct PartitionHistory {
     pub offset: i64,
     pub is_committed: bool,
     /// Since when `offset` has not moved although it has a record to read. It may be longer.
+    /// Without a commit, it is the append of that record.
     pub waiting_since_ms: Option<i64>,
     /// How long the group has recently taken to commit a record; 0 if that is unknown.
     pub usual_wait_ms: i64,
