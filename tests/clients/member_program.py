@@ -34,7 +34,8 @@ if os.environ["STATIC"]:
 
 
 def show(*words: object) -> None:
-    print(MEMBER, *words, flush=True)
+    # In one piece, because the other member writes to the same file.
+    print(" ".join(map(str, [MEMBER, *words])) + "\n", end="", flush=True)
 
 
 def confluent_member() -> None:

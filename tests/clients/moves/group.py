@@ -37,9 +37,9 @@ from .variants import Variant
 
 MEMBERS = ["a", "b"]
 PARTITIONS = range(4)
-# The producer writes to every partition in each round. It slows down if the group falls behind, so
-# that a backlog does not prolong the checks on a busy machine.
-ROUND_SECONDS, SLOW_ROUND_SECONDS, BACKLOG = 0.1, 0.5, 10
+# The producer writes to every partition in each round. It stays at most BACKLOG rounds ahead of the
+# slowest partition, because a transaction per record is slow and a backlog would prolong the checks.
+ROUND_SECONDS, BACKLOG = 0.1, 4
 DELIVERY = re.compile(r"^(\w) (\d+) (\d+)\n", re.MULTILINE)
 
 
@@ -83,6 +83,7 @@ class Group:
         self.log = Path(os.environ["SCRATCH"], f"{self.name}.deliveries")
         self.members: dict[str, subprocess.Popen[bytes]] = {}
         self.end = 0  # the end offset of every partition
+        self.wanted_end = 0  # how far the producer writes even if the group does not read
         self.values: dict[int, str] = {}  # of partition 0's special records, by offset
         self.stopped = threading.Event()
         self.producer = threading.Thread(target=self.produce)
@@ -115,14 +116,21 @@ class Group:
 
     def produce(self) -> None:
         producer = Producer({**BASE, "enable.idempotence": True})
-        while not self.stopped.is_set():
+        while not self.stopped.wait(ROUND_SECONDS):
+            if self.end >= max(self.wanted_end, min(self.positions()) + BACKLOG):
+                continue
             for partition in PARTITIONS:
                 value = self.values.get(self.end) if partition == 0 else None
                 producer.produce(self.name, value or "record", partition=partition)
             producer.flush(PATIENCE)
             self.end += 1
-            is_behind = self.end - min(self.positions()) > BACKLOG
-            self.stopped.wait(SLOW_ROUND_SECONDS if is_behind else ROUND_SECONDS)
+
+    def write(self, rounds: int) -> None:
+        """Has the producer write these rounds to a group that does not read, a quarter of a second apart."""
+        for _ in range(rounds):
+            self.wanted_end = self.end + 1
+            time.sleep(0.25)
+            self.wait("the producer continues", lambda: self.end >= self.wanted_end)
 
     def plant(self, value: str) -> int:
         """Has the producer write this value to partition 0 soon, and returns its offset."""

@@ -10,7 +10,7 @@ from .group import MEMBERS, PARTITIONS, Delivery, Group, Outcome, ranges
 from .variants import Variant
 
 # In records per partition: the length of a rewind, of a pause, and of what is read after a command.
-REWIND, PAUSE, SEQUEL = 10, 12, 3
+REWIND, PAUSE, SEQUEL = 5, 6, 2
 # How long a command waits for the stuck member. The other member needs a heartbeat in that time.
 STUCK_TIMEOUT = "8s"
 
@@ -70,8 +70,7 @@ def expect_move_kept(group: Group, before: Mark, partition: int, target: int) ->
 
 
 def expect_quiet(group: Group, paused: Outcome) -> None:
-    end = group.end + PAUSE
-    group.wait("the producer continues", lambda: group.end >= end)
+    group.write(PAUSE)
     late = group.deliveries()[paused.deliveries :]
     expect(not late, f"{len(late)} records were delivered during the pause, first {late[:1]}")
 
@@ -83,6 +82,7 @@ def rewind_target(group: Group) -> int:
 def start(group: Group) -> None:
     group.wait("the members share the partitions", group.is_shared)
     await_sequel(group)
+    group.wait("there is enough to rewind", lambda: rewind_target(group) >= 0)
 
 
 def pause(group: Group) -> None:
@@ -172,8 +172,9 @@ def stuck_member(group: Group) -> None:
     group.release(stuck)
     group.wait("the stuck member reads again", group.is_shared)
     await_sequel(group)
-    for partition in PARTITIONS:
-        expect_move_kept(group, before, partition, target)
+    if group.variant.names_its_generation():
+        for partition in PARTITIONS:
+            expect_move_kept(group, before, partition, target)
 
 
 def steps(variant: Variant) -> dict[str, Callable[[Group], None]]:

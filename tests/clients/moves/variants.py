@@ -37,6 +37,13 @@ class Variant(NamedTuple):
     def __str__(self) -> str:
         return f"{self.protocol}-{self.commits}{'-static' if self.is_static else ''}"
 
+    def names_its_generation(self) -> bool:
+        """Whether a commit names the generation that read the record, so that a late one can be refused."""
+        if self.commits == "transaction":
+            return self.client not in {"java-2.1", "aiokafka", "sarama", "kafkajs"}  # These name no member.
+        # These rejoin while the application holds a record, and commit it in the new generation.
+        return self.client != "kafka-go" and (self.client, self.commits) != ("aiokafka", "sync")
+
 
 def variants_of(client: str, is_short: bool) -> list[Variant]:
     variants = []
