@@ -37,9 +37,9 @@ from .variants import Variant
 
 MEMBERS = ["a", "b"]
 PARTITIONS = range(4)
-# The producer writes to every partition in each round. It stays at most BACKLOG rounds ahead of the
-# slowest partition, because a transaction per record is slow and a backlog would prolong the checks.
-ROUND_SECONDS, BACKLOG = 0.1, 4
+# The producer writes to every partition in each round. A backlog would prolong the checks, so at
+# BACKLOG rounds ahead of the group it waits, or during a command slows down.
+ROUND_SECONDS, SLOW_ROUND_SECONDS, BACKLOG = 0.1, 0.5, 4
 DELIVERY = re.compile(r"^(\w) (\d+) (\d+)\n", re.MULTILINE)
 
 
@@ -83,6 +83,7 @@ class Group:
         self.log = Path(os.environ["SCRATCH"], f"{self.name}.deliveries")
         self.members: dict[str, subprocess.Popen[bytes]] = {}
         self.end = 0  # the end offset of every partition
+        self.is_operating = False  # whether a command runs
         self.wanted_end = 0  # how far the producer writes even if the group does not read
         self.values: dict[int, str] = {}  # of partition 0's special records, by offset
         self.stopped = threading.Event()
@@ -118,7 +119,9 @@ class Group:
         producer = Producer({**BASE, "enable.idempotence": True})
         while not self.stopped.wait(ROUND_SECONDS):
             if self.end >= max(self.wanted_end, min(self.positions()) + BACKLOG):
-                continue
+                if not self.is_operating:
+                    continue
+                self.stopped.wait(SLOW_ROUND_SECONDS)
             for partition in PARTITIONS:
                 value = self.values.get(self.end) if partition == 0 else None
                 producer.produce(self.name, value or "record", partition=partition)
@@ -174,7 +177,9 @@ class Group:
         self.note("rookery", *line[1:])
         began = time.monotonic()
         options = ["--yes", "--output", "json", "--bootstrap", BOOTSTRAP]
+        self.is_operating = True
         ran = subprocess.run(line + options, check=False, capture_output=True, text=True, timeout=2 * PATIENCE)
+        self.is_operating = False
         seconds, deliveries = time.monotonic() - began, len(self.deliveries())
         text = " ".join((ran.stderr + ran.stdout).split())
         self.note("exit status", ran.returncode, text)
@@ -194,9 +199,9 @@ class Group:
                 member, partition, offset = delivery.groups()
                 runs.setdefault(f"{member} read {partition}:", []).append(int(offset))
             else:
-                lines += [f"{reader} {ranges(offsets)}" for reader, offsets in runs.items()] + [line.strip()[:500]]
+                lines += [f"{reader} {ranges(offsets)}" for reader, offsets in runs.items()] + [line.strip()[:300]]
                 runs = {}
-        print("".join(f"{self.variant}: {line}\n" for line in lines[-40:]), end="", flush=True)
+        print("".join(f"{self.variant}: {line}\n" for line in lines[-25:]), end="", flush=True)
 
 
 def ranges(offsets: list[int]) -> str:

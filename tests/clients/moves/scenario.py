@@ -166,7 +166,7 @@ def stuck_member(group: Group) -> None:
     print(f"{group.variant}: the stuck member is reported as {outcome.progress[stuck]}", flush=True)
     if outcome.progress[stuck] != "removed":
         group.release(stuck)
-    group.wait("the records are read again", lambda: min(group.positions()) > slow + SEQUEL)
+    await_sequel(group)
     for partition in PARTITIONS:
         expect_moved(group, before, outcome, partition, target)
     group.release(stuck)
