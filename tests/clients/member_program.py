@@ -25,7 +25,7 @@ CONSUMER = {
     "client_id": MEMBER,
     "auto_offset_reset": "earliest",
     "enable_auto_commit": COMMITS == "auto",
-    "auto_commit_interval_ms": 100,
+    "auto_commit_interval_ms": 500,
 }
 if PROTOCOL != "consumer":
     CONSUMER |= {"session_timeout_ms": 30_000, "heartbeat_interval_ms": 500}

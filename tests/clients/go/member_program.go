@@ -17,7 +17,8 @@ import (
 const (
 	memberSession   = 30 * time.Second
 	memberHeartbeat = 500 * time.Millisecond
-	// Between automatic commits, fetches of an idle partition, and attempts at a poison record.
+	memberCommit    = 500 * time.Millisecond
+	// Between fetches of an idle partition, and between attempts at a poison record.
 	memberInterval = 100 * time.Millisecond
 )
 
@@ -54,7 +55,7 @@ func franzMemberOptions(name string) []kgo.Opt {
 	}
 	switch memberCommits {
 	case "auto":
-		options = append(options, kgo.AutoCommitMarks(), kgo.AutoCommitInterval(memberInterval))
+		options = append(options, kgo.AutoCommitMarks(), kgo.AutoCommitInterval(memberCommit))
 	case "sync":
 		options = append(options, kgo.DisableAutoCommit())
 	case "transaction":
@@ -164,7 +165,7 @@ func saramaGroupMember(name string) error {
 	c := saramaConfig(sarama.MaxVersion)
 	c.ClientID = memberName
 	c.Consumer.MaxWaitTime = memberInterval
-	c.Consumer.Offsets.AutoCommit.Enable, c.Consumer.Offsets.AutoCommit.Interval = memberCommits == "auto", memberInterval
+	c.Consumer.Offsets.AutoCommit.Enable, c.Consumer.Offsets.AutoCommit.Interval = memberCommits == "auto", memberCommit
 	c.Consumer.Group.Session.Timeout, c.Consumer.Group.Heartbeat.Interval = memberSession, memberHeartbeat
 	if memberProtocol == "cooperative" {
 		c.Consumer.Group.Rebalance.GroupStrategies = []sarama.BalanceStrategy{sarama.NewBalanceStrategyCooperativeSticky()}
@@ -188,7 +189,7 @@ func kafkaGoMember(name string) error {
 	config := kafka.ReaderConfig{Brokers: brokers, GroupID: name, Topic: name, MaxWait: memberHeartbeat,
 		SessionTimeout: memberSession, HeartbeatInterval: memberHeartbeat, Dialer: &kafka.Dialer{ClientID: memberName}}
 	if memberCommits == "auto" {
-		config.CommitInterval = memberInterval
+		config.CommitInterval = memberCommit
 	}
 	reader := kafka.NewReader(config)
 	for {

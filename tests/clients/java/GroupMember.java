@@ -55,7 +55,7 @@ public final class GroupMember {
 
     private static KafkaConsumer<byte[], byte[]> consumer(String group) {
         var config = Checks.properties("group.id", group, "client.id", MEMBER, "auto.offset.reset", "earliest",
-            "enable.auto.commit", COMMITS.equals("auto"), "auto.commit.interval.ms", 100, "max.poll.records", 1,
+            "enable.auto.commit", COMMITS.equals("auto"), "auto.commit.interval.ms", 500, "max.poll.records", 1,
             "fetch.max.wait.ms", 100);
         if (PROTOCOL.equals("consumer")) {
             config.put("group.protocol", "consumer");

@@ -17,11 +17,13 @@ from .variants import Variant, variants_of
 
 # Most of a check is spent waiting for heartbeats.
 CONCURRENCY = 3
+SCENARIOS = os.environ.get("SCENARIOS", "").split()
+IS_SHORT = os.environ.get("COMBINED", "0") != "0" and not SCENARIOS
 
 
 def check_variant(command: list[str], variant: Variant, commit_log: CommitLog) -> None:
     with Group(command, variant, commit_log) as group:
-        for name, step in scenario.steps(variant).items():
+        for name, step in scenario.steps(variant, IS_SHORT).items():
             # Each step needs the group as the previous one left it.
             if not check(f"{name}-{variant}", step, group):
                 group.print_log()
@@ -29,9 +31,7 @@ def check_variant(command: list[str], variant: Variant, commit_log: CommitLog) -
 
 
 def main(client: str, command: list[str]) -> None:
-    variants = variants_of(client, is_short=os.environ.get("COMBINED", "0") != "0")
-    if names := os.environ.get("SCENARIOS", "").split():
-        variants = [variant for variant in variants_of(client, is_short=False) if str(variant) in names]
+    variants = [variant for variant in variants_of(client, IS_SHORT) if not SCENARIOS or str(variant) in SCENARIOS]
     with CommitLog() as commit_log, ThreadPoolExecutor(CONCURRENCY) as pool:
         list(pool.map(lambda variant: check_variant(command, variant, commit_log), variants))
 

@@ -10,7 +10,8 @@
 It prints `MEMBER PARTITION OFFSET` for each record, and `MEMBER error MESSAGE` for an error that it
 survives, such as a refused commit. A record with the value `poison` fails: the program does not
 commit it, and has the library deliver it again. After it prints a record with the value `slow`, it
-waits for the end of stdin before it commits.
+waits for the end of stdin before it commits. franz-go aborts its first transaction after a
+rebalance and reads the record again, so it also prints `MEMBER aborted PARTITION OFFSET`.
 
 Both members append to one file. So the file has their records in order, and is complete whenever
 it is read.
@@ -23,12 +24,13 @@ import subprocess
 import threading
 import time
 from collections.abc import Callable
+from contextlib import closing
 from pathlib import Path
 from typing import NamedTuple, Self
 
 from checks import BASE, BOOTSTRAP, expect, wait_for
 from confluent import admin
-from confluent_kafka import Producer
+from confluent_kafka import Consumer, Producer, TopicPartition
 from exactly_once import cluster
 from exactly_once.program import PATIENCE
 
@@ -38,9 +40,10 @@ from .variants import Variant
 MEMBERS = ["a", "b"]
 PARTITIONS = range(4)
 # The producer writes to every partition in each round. A backlog would prolong the checks, so at
-# BACKLOG rounds ahead of the group it waits, or during a command slows down.
-ROUND_SECONDS, SLOW_ROUND_SECONDS, BACKLOG = 0.1, 0.5, 4
+# BACKLOG rounds ahead of the group it slows down, but less so during a command.
+ROUND_SECONDS, COMMAND_ROUND_SECONDS, SLOW_ROUND_SECONDS, BACKLOG = 0.1, 0.5, 2, 4
 DELIVERY = re.compile(r"^(\w) (\d+) (\d+)\n", re.MULTILINE)
+ABORT = re.compile(r"^\w aborted (\d+) (\d+)\n", re.MULTILINE)
 
 
 class Delivery(NamedTuple):
@@ -65,7 +68,7 @@ def kcat_command(variant: Variant, name: str, member: str) -> list[str]:
         "client.id": member,
         "partition.assignment.strategy": "range" if variant.protocol == "eager" else "cooperative-sticky",
         "auto.offset.reset": "earliest",
-        "auto.commit.interval.ms": 100,
+        "auto.commit.interval.ms": 500,
         "heartbeat.interval.ms": 500,
         **({"group.instance.id": member} if variant.is_static else {}),
     }
@@ -117,16 +120,17 @@ class Group:
 
     def produce(self) -> None:
         producer = Producer({**BASE, "enable.idempotence": True})
+        written_at = 0.0
         while not self.stopped.wait(ROUND_SECONDS):
-            if self.end >= max(self.wanted_end, min(self.positions()) + BACKLOG):
-                if not self.is_operating:
-                    continue
-                self.stopped.wait(SLOW_ROUND_SECONDS)
+            is_ahead = self.end >= max(self.wanted_end, min(self.positions()) + BACKLOG)
+            due = written_at + (COMMAND_ROUND_SECONDS if self.is_operating else SLOW_ROUND_SECONDS)
+            if is_ahead and time.monotonic() < due:
+                continue
             for partition in PARTITIONS:
                 value = self.values.get(self.end) if partition == 0 else None
                 producer.produce(self.name, value or "record", partition=partition)
             producer.flush(PATIENCE)
-            self.end += 1
+            self.end, written_at = self.end + 1, time.monotonic()
 
     def write(self, rounds: int) -> None:
         """Has the producer write these rounds to a group that does not read, a quarter of a second apart."""
@@ -159,6 +163,16 @@ class Group:
         latest = dict(self.commits[:])
         return [latest.get(partition, -1) for partition in PARTITIONS]
 
+    def fetch_committed(self) -> list[int]:
+        """Unlike `committed`, leaves out the offsets of aborted transactions."""
+        with closing(Consumer({**BASE, "group.id": self.name, "enable.auto.commit": False})) as consumer:
+            found = consumer.committed([TopicPartition(self.name, partition) for partition in PARTITIONS], PATIENCE)
+        return [committed.offset for committed in sorted(found, key=lambda committed: committed.partition)]
+
+    def aborts(self) -> list[tuple[int, int]]:
+        """The partition and offset of each record whose transaction the library aborted."""
+        return [(int(partition), int(offset)) for partition, offset in ABORT.findall(self.log.read_text())]
+
     def is_shared(self) -> bool:
         """Whether each member has received the latest records of half of the partitions."""
         owners = {delivery.partition: delivery.member for delivery in self.deliveries()}
@@ -178,13 +192,15 @@ class Group:
         began = time.monotonic()
         options = ["--yes", "--output", "json", "--bootstrap", BOOTSTRAP]
         self.is_operating = True
-        ran = subprocess.run(line + options, check=False, capture_output=True, text=True, timeout=2 * PATIENCE)
+        ran = subprocess.run(line + options, check=False, capture_output=True, text=True, timeout=3 * PATIENCE)
         self.is_operating = False
         seconds, deliveries = time.monotonic() - began, len(self.deliveries())
-        text = " ".join((ran.stderr + ran.stdout).split())
-        self.note("exit status", ran.returncode, text)
         members = json.loads(ran.stdout)["members"] if ran.stdout else []
         progress = {member["client_id"]: member["progress"] for member in members if member["progress"] != "left"}
+        text = f"exit status {ran.returncode}, {progress}"
+        if ran.returncode != 0:
+            text += f": {ran.stderr[-400:]!r}"
+        self.note(text)
         return Outcome(ran.returncode, progress, text, seconds, deliveries)
 
     def note(self, *words: object) -> None:

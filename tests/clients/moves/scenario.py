@@ -1,9 +1,11 @@
 """What an operator does to a running group, and what its members must then receive and commit."""
 
 from collections.abc import Callable, Sequence
+from itertools import groupby
 from typing import NamedTuple
 
 from checks import expect
+from exactly_once.program import PATIENCE
 
 from .commits import Commit
 from .group import MEMBERS, PARTITIONS, Delivery, Group, Outcome, ranges
@@ -35,9 +37,9 @@ def offsets(events: Sequence[Delivery | Commit], partition: int) -> list[int]:
 
 def run(group: Group, progress: str, *arguments: str) -> Outcome:
     """Runs a command that must succeed, and report this progress for both members."""
-    outcome = group.run(*arguments)
+    outcome = group.run(*arguments, "--timeout", f"{PATIENCE}s")
     expected = dict.fromkeys(MEMBERS, progress)
-    expect((outcome.status, outcome.progress) == (0, expected), f"exit status {outcome.status}: {outcome.text}")
+    expect((outcome.status, outcome.progress) == (0, expected), outcome.text)
     return outcome
 
 
@@ -47,9 +49,12 @@ def await_sequel(group: Group) -> None:
     group.wait(f"offset {end} in every partition", lambda: min(group.positions() + group.committed()) >= end)
 
 
-def expect_consecutive(partition: int, read: list[int], first: int) -> None:
-    expected = list(range(first, first + len(read)))
-    expect(read and read == expected, f"partition {partition}: read {ranges(read)}, expected each from {first} once")
+def expect_consecutive(group: Group, partition: int, read: list[int], first: int) -> None:
+    """Each offset is read once, and at most once more for each abort of its transaction."""
+    aborts = group.aborts()
+    runs = [(offset, len(list(repeats))) for offset, repeats in groupby(read)]
+    is_exact = all(o == first + n and count <= 1 + aborts.count((partition, o)) for n, (o, count) in enumerate(runs))
+    expect(read and is_exact, f"partition {partition}: read {ranges(read)}, expected each from {first} once")
 
 
 def expect_moved(group: Group, before: Mark, outcome: Outcome, partition: int, target: int) -> None:
@@ -58,7 +63,7 @@ def expect_moved(group: Group, before: Mark, outcome: Outcome, partition: int, t
     during = offsets(deliveries[before.deliveries : outcome.deliveries], partition)
     after = offsets(deliveries[outcome.deliveries :], partition)
     start = during.index(target) if target in during else len(during)
-    expect_consecutive(partition, during[start:] + after, target)
+    expect_consecutive(group, partition, during[start:] + after, target)
 
 
 def expect_move_kept(group: Group, before: Mark, partition: int, target: int) -> None:
@@ -90,12 +95,14 @@ def pause(group: Group) -> None:
     start(group)
     paused = run(group, "released", "pause")
     expect_quiet(group, paused)
-    committed, before = group.committed(), mark(group)
-    expect(all(c <= p for c, p in zip(committed, before.positions)), f"read to {before.positions}, committed {committed}")
+    committed, before = group.fetch_committed(), mark(group)
+    were_read = all(offset <= position for offset, position in zip(committed, before.positions))
+    expect(were_read, f"read to {before.positions}, but committed {committed}")
     run(group, "moved", "resume")
     await_sequel(group)
     for partition in PARTITIONS:
-        expect_consecutive(partition, offsets(group.deliveries()[paused.deliveries :], partition), committed[partition])
+        read = offsets(group.deliveries()[paused.deliveries :], partition)
+        expect_consecutive(group, partition, read, committed[partition])
     if repeated := sum(before.positions) - sum(committed):
         print(f"{group.variant}: records that were read, but not committed, before the pause: {repeated}", flush=True)
 
@@ -123,7 +130,8 @@ def move_paused(group: Group) -> None:
     run(group, "moved", "resume")
     await_sequel(group)
     for partition in PARTITIONS:
-        expect_consecutive(partition, offsets(group.deliveries()[paused.deliveries :], partition), targets[partition])
+        read = offsets(group.deliveries()[paused.deliveries :], partition)
+        expect_consecutive(group, partition, read, targets[partition])
         expect_move_kept(group, before, partition, targets[partition])
 
 
@@ -160,9 +168,9 @@ def stuck_member(group: Group) -> None:
     group.release(*(member for member in MEMBERS if member != stuck))
     before, target = mark(group), rewind_target(group)
     outcome = group.run("reset", group.name, "--to", str(target), "--timeout", STUCK_TIMEOUT)
-    expect(sorted(outcome.progress) == MEMBERS, f"exit status {outcome.status}: {outcome.text}")
+    expect(sorted(outcome.progress) == MEMBERS, outcome.text)
     have_moved = set(outcome.progress.values()) == {"moved"}
-    expect(outcome.status == (0 if have_moved else 1), f"exit status {outcome.status}: {outcome.text}")
+    expect(outcome.status == (0 if have_moved else 1), outcome.text)
     print(f"{group.variant}: the stuck member is reported as {outcome.progress[stuck]}", flush=True)
     if outcome.progress[stuck] != "removed":
         group.release(stuck)
@@ -177,7 +185,9 @@ def stuck_member(group: Group) -> None:
             expect_move_kept(group, before, partition, target)
 
 
-def steps(variant: Variant) -> dict[str, Callable[[Group], None]]:
+def steps(variant: Variant, is_short: bool) -> dict[str, Callable[[Group], None]]:
+    if is_short:
+        return {"pause": pause, "rewind": rewind, "skip": skip}
     common = {"pause": pause, "rewind": rewind, "move-paused": move_paused}
     # A rewind after `skip` would meet the poison record again.
     return common if variant.client == "kcat" else common | {"stuck-member": stuck_member, "skip": skip}

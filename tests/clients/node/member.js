@@ -16,7 +16,7 @@ function join(each) {
     const retry = { retries: 1000, initialRetryTime: INTERVAL, maxRetryTime: INTERVAL }
     return library.consumer(name, [name], each, { ...config, retry })
   }
-  const own = { 'client.id': MEMBER, 'auto.commit.interval.ms': INTERVAL }
+  const own = { 'client.id': MEMBER, 'auto.commit.interval.ms': 500 }
   if (STATIC) own['group.instance.id'] = MEMBER
   if (PROTOCOL === 'consumer') own['group.protocol'] = 'consumer'
   else config.partitionAssigners = [library.strategies[PROTOCOL === 'eager' ? 'range' : 'cooperative-sticky']]
