@@ -80,6 +80,7 @@ impl GroupShard {
         let handle = |group: &mut ConsumerGroup, cx: &mut GroupContext<'_>| group.heartbeat(cx, &heartbeat);
         if heartbeat.epoch != 0 {
             self.check_not_moved(id)?;
+            self.note_consumer_heartbeat(now, id, &heartbeat.member_id);
             let response = self.with_modern(now, id, out, handle)?;
             if heartbeat.epoch < 0 {
                 self.note_leave(id, &heartbeat.member_id);

@@ -35,6 +35,10 @@ impl ConsumerGroup {
         self.store_assignment_epoch(cx, self.epoch);
     }
 
+    pub(in crate::group) fn is_revoking(&self, id: &str) -> bool {
+        self.roster.members().get(id).is_some_and(|member| !member.current.revoking.is_empty())
+    }
+
     pub(in crate::group) fn uses_consumer_protocol(&self, id: &str) -> bool {
         self.roster.members().get(id).is_some_and(|member| member.metadata.classic.is_none())
     }

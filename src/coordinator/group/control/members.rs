@@ -232,6 +232,18 @@ impl GroupShard {
         }
     }
 
+    /// Applies a ConsumerGroupHeartbeat before it is handled. A member is not late until it was
+    /// asked to revoke, which takes several heartbeats after a failover (`consumer/delivery.rs`).
+    pub(in crate::group) fn note_consumer_heartbeat(&mut self, now: Now, id: &str, member_id: &str) {
+        let is_unasked = |group: &ConsumerGroup| !group.is_revoking(member_id);
+        if self.controls.is_held(id)
+            && self.modern::<ConsumerGroup>(id).is_ok_and(is_unasked)
+            && let Some(holder) = self.controls.0.get_mut(id).and_then(|control| control.holders.get_mut(member_id))
+        {
+            holder.active_at = now.monotonic;
+        }
+    }
+
     /// Applies the request with which a member has left.
     pub(in crate::group) fn note_leave(&mut self, id: &str, member_id: &str) {
         if let Some(control) = self.controls.0.get_mut(id) {

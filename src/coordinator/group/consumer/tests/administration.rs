@@ -1,6 +1,7 @@
 //! Offsets, the administrative APIs, and the stored records.
 
 use super::*;
+use crate::group::control::{ControlAction, ControlOperation, ControlRequest};
 use crate::group::modern::LoadedRecords;
 use crate::group::offset_rules::Committer;
 use crate::group::{ListGroupsFilter, OffsetDeleteRequest};
@@ -171,4 +172,21 @@ fn a_truncated_or_newer_record_stops_the_load() {
         assert!(matches!(load(vec![0, 1].into()), Err(DecodeError::UnknownVersion { version: 1, .. })));
         assert_eq!(load(value), Ok(true));
     }
+}
+
+#[test]
+fn a_pause_removes_no_member_before_it_was_asked_to_revoke() {
+    let f = &mut Fixture::new(&[]);
+    let epoch = f.send(&join("m", &["a"])).unwrap().member_epoch;
+    let operation = Some(ControlOperation { id: 1, timeout_ms: 6000, action: ControlAction::Pause });
+    let request = ControlRequest { group_id: "g".into(), operation };
+    f.bench.call(|shard, now, out| shard.control(now, request, out)).unwrap();
+    // Like librdkafka after a failover, it does not report the partitions that it already has.
+    let mut revokes = || {
+        f.bench.pass(Duration::from_secs(5));
+        let assignment = f.send(&heartbeat("m", epoch, None)).unwrap().assignment;
+        assignment.is_some_and(|assignment| assignment.topic_partitions.is_empty())
+    };
+    assert!(!revokes());
+    assert!((0..5).any(|_| revokes()));
 }
