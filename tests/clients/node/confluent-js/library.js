@@ -36,7 +36,9 @@ module.exports = {
 
   /** A member that gives each message to `each`; `own` is configuration by librdkafka's names. */
   async consumer(groupId, topics, each, config, own) {
-    const consumer = kafka.consumer({ kafkaJS: { groupId, heartbeatInterval: 500, maxWaitTimeInMs: 200, fromBeginning: true, ...config }, ...own })
+    // With KIP-848, the broker sets the interval.
+    const heartbeat = own?.['group.protocol'] === 'consumer' ? {} : { heartbeatInterval: 500 }
+    const consumer = kafka.consumer({ kafkaJS: { groupId, ...heartbeat, maxWaitTimeInMs: 200, fromBeginning: true, ...config }, ...own })
     await consumer.connect()
     await consumer.subscribe({ topics })
     await consumer.run({ eachMessage: async ({ topic, partition, message }) => each(message, partition, topic) })
