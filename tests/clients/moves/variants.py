@@ -40,7 +40,8 @@ class Variant(NamedTuple):
     def names_its_generation(self) -> bool:
         """Whether a commit names the generation that read the record, so that a late one can be refused."""
         if self.commits == "transaction":
-            return self.client not in {"java-2.1", "aiokafka", "sarama", "kafkajs"}  # These name no member.
+            # These name no member; kafka-python only after it has learned of its removal.
+            return self.client not in {"java-2.1", "aiokafka", "sarama", "kafkajs", "kafka-python"}
         # These rejoin while the application holds a record, and commit it in the new generation.
         return self.client != "kafka-go" and (self.client, self.commits) != ("aiokafka", "sync")
 
