@@ -68,3 +68,11 @@ pub use v3::*;
 pub fn variant_name(variant: impl serde::Serialize) -> String {
     serde_json::json!(variant).as_str().unwrap_or_default().to_owned()
 }
+
+/// A name that a client has chosen, for use in the sentence of a finding or an explanation.
+///
+/// Besides control characters, it escapes backticks, which mark a suggested command there, and
+/// double quotes, which would end the name.
+pub fn inert(name: &str) -> String {
+    rookery_base::text::escape(name).replace('`', r"\u0060").replace('"', r"\u0022")
+}

@@ -4,6 +4,7 @@ use super::{HealthCheck, HealthStatus};
 use crate::Caller;
 use crate::queues::{RETENTION_REMEDY, describe_risk, topic_name};
 use futures_util::future::join_all;
+use rookery_api::inert;
 use rookery_base::findings::{Code, Finding};
 use rookery_base::text::escape;
 use rookery_raft::image::MetadataImage;
@@ -42,8 +43,8 @@ pub fn finding(stalled: &[Stalled], image: &MetadataImage) -> Option<Finding> {
     let others =
         if others.is_empty() { String::new() } else { format!("; other stalled partitions: {}", others.len()) };
     let partition = format!("{}-{}", topic_name(image, first.partition.topic_id), first.partition.partition);
-    let cause = format!("queue {} is stalled in {partition}: {}{others}", escape(&first.group), escape(&first.reason));
-    Some(Finding::new(Code::QueueStalled, cause).about(format_args!("queue {}", escape(&first.group))))
+    let cause = format!("queue {} is stalled in {partition}: {}{others}", inert(&first.group), escape(&first.reason));
+    Some(Finding::new(Code::QueueStalled, cause).about(format_args!("queue {}", inert(&first.group))))
 }
 
 /// `None` unless retention is about to delete unfinished records, or has done so.
@@ -51,9 +52,9 @@ pub async fn check_retention(caller: &Caller) -> Option<HealthCheck> {
     let risks = caller.share_router().ok()?.retention_risks(None).await;
     let worst = risks.first()?;
     let image = caller.image();
-    let mut found = format!("queue {}: {}", escape(&worst.group), describe_risk(worst, &image));
+    let mut found = format!("queue {}: {}", inert(&worst.group), describe_risk(worst, &image));
     let others: BTreeSet<_> =
-        risks.iter().filter(|risk| risk.group != worst.group).map(|risk| escape(&risk.group)).collect();
+        risks.iter().filter(|risk| risk.group != worst.group).map(|risk| inert(&risk.group)).collect();
     if !others.is_empty() {
         found = format!("{found}; also at risk: {}", super::list(&Vec::from_iter(others)));
     }

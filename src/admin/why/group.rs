@@ -7,7 +7,7 @@ use crate::Problem;
 use crate::backlog::{Backlog, OVERDUE_MINUTES};
 use crate::positions::{Position, Positions};
 use crate::stalls::ClusterStalls;
-use rookery_base::text::escape;
+use rookery_api::inert;
 use rookery_client::ClientError;
 use rookery_client::group_description::{GroupDescription, GroupType, PAUSED_STATE};
 use rookery_coordinator::group::partition_of;
@@ -91,7 +91,7 @@ pub fn group(scene: &Scene, id: &str, state: Result<GroupState, ClientError>) ->
     let number = partition_of(id, i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX));
     let location = format!("its state is in {GROUP_METADATA_TOPIC}-{number}");
     let offsets_partition = partition(scene, GROUP_METADATA_TOPIC, number, &ClusterStalls::default())?;
-    let subject = format!("group {}", escape(id));
+    let subject = format!("group {}", inert(id));
     let Some(coordinator) = coordinator(scene, number) else {
         let summary = format!("no coordinator: {location}, which has no leader; {}", offsets_partition.summary);
         return Ok(Why { subject, summary, ..offsets_partition });
@@ -189,8 +189,8 @@ pub fn group(scene: &Scene, id: &str, state: Result<GroupState, ClientError>) ->
         event: None,
         text: format!(
             "member {} of client {} at {}",
-            escape(&member.member_id),
-            escape(&member.client_id),
+            inert(&member.member_id),
+            inert(&member.client_id),
             member.client_host
         ),
     });
@@ -217,8 +217,7 @@ pub fn group_protocol(group: &GroupDescription) -> impl Iterator<Item = super::R
         GroupType::Share => Some("the group is a share group (KIP-932)"),
     };
     let behind = group.members_behind.iter().take(MEMBERS_LISTED_MAX);
-    let behind =
-        behind.map(|id| format!("member {} is away or has not acknowledged the latest assignment", escape(id)));
+    let behind = behind.map(|id| format!("member {} is away or has not acknowledged the latest assignment", inert(id)));
     protocol.map(str::to_owned).into_iter().chain(behind).map(|text| super::Reason { time: None, event: None, text })
 }
 

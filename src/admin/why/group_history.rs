@@ -9,8 +9,7 @@
 use super::{Reason, Why};
 use crate::backlog::OVERDUE_MINUTES;
 use crate::previews::words::{counted, duration};
-use rookery_api::rfc3339;
-use rookery_base::text::escape;
+use rookery_api::{inert, rfc3339};
 use rookery_client::group_description::PAUSED_STATE;
 use rookery_coordinator::group::rebalances::{Cause, GroupEvent, Rebalances};
 use rookery_raft::image::retention_hold::HOLD_BYTES;
@@ -83,7 +82,7 @@ fn span(ms: i64) -> String {
 }
 
 fn client(event: &GroupEvent) -> String {
-    format!("client {} at {}", escape(&event.client_id), escape(&event.client_host))
+    format!("client {} at {}", inert(&event.client_id), inert(&event.client_host))
 }
 
 fn describe(cause: Cause) -> &'static str {

@@ -11,6 +11,7 @@ use crate::positions::lag_seconds;
 use crate::queues::{self, Report, describe_stall, holder_name, ordering_key, unread};
 use crate::record_reader::RecordReader;
 use crate::{Api, Caller, Problem};
+use rookery_api::inert;
 use rookery_base::text::escape;
 use rookery_client::group_description::GroupDescription;
 use rookery_client::share_groups::WITHOUT_LAG;
@@ -103,7 +104,7 @@ fn explain(scene: &Scene, group: &GroupDescription, partitions: &[PartitionFacts
     if queues::dead_letter_topic(&scene.image, &group.common.group_id).is_none() {
         chain.now("the group has no dead-letter topic, so it discards rejected and exhausted records");
     }
-    let why = chain.into_why(scene, format!("share group {}", escape(&group.common.group_id)), summary, None);
+    let why = chain.into_why(scene, format!("share group {}", inert(&group.common.group_id)), summary, None);
     let what_to_do = trouble.map(|(_, trouble)| trouble.remedy).or(risk.map(|_| queues::RETENTION_REMEDY.to_owned()));
     Why { healthy: what_to_do.is_none(), what_to_do, ..why }
 }
@@ -243,10 +244,11 @@ fn record_state(record: &RecordSummary, group: &GroupDescription) -> String {
 
 fn consumer(holder: &Holder, group: &GroupDescription) -> String {
     let name = holder_name(holder);
-    let text = match (holder, group.common.members.iter().find(|member| member.member_id == name)) {
-        (Holder::Receiver(_), _) => format!("HTTP consumer `{name}`"),
-        (_, Some(member)) => format!("member {name} of client {} at {}", member.client_id, member.client_host),
+    let member = group.common.members.iter().find(|member| member.member_id == name);
+    let name = inert(&name);
+    match (holder, member) {
+        (Holder::Receiver(_), _) => format!("HTTP consumer \"{name}\""),
+        (_, Some(member)) => format!("member {name} of client {} at {}", inert(&member.client_id), member.client_host),
         (_, None) => format!("former member {name}"),
-    };
-    escape(&text).into()
+    }
 }

@@ -389,9 +389,9 @@ fn group_member_and_client_ids_are_escaped() {
     let mut scenario = Scenario::with_brokers(3);
     create_group_topic(&mut scenario);
     let mut state = lagging("Stable", &[0]).unwrap();
-    let member = DescribedGroupMember { member_id: "m\n".into(), client_id: "c\x1b".into(), ..Default::default() };
+    let member = DescribedGroupMember { member_id: "m\n".into(), client_id: "c\x1b`".into(), ..Default::default() };
     state.described.members.push(member);
     let why = group(&scenario.scene(&[]), "g\r", Ok(state)).unwrap();
     assert_eq!(why.subject, r"group g\r");
-    assert_eq!(texts(&why), r"member m\n of client c\u001b at ");
+    assert_eq!(texts(&why), r"member m\n of client c\u001b\u0060 at ");
 }

@@ -5,6 +5,7 @@
 
 use super::meter::Identity;
 use super::usage::{Count, Counts, Fault, RECENT_SECONDS, Usage};
+use rookery_api::inert;
 use rookery_base::findings::{Code, Finding};
 use std::cmp::Reverse;
 use std::collections::HashMap;
@@ -101,7 +102,8 @@ impl Family {
             habits.push((Code::ClientUnbatched, requests, what));
         }
         if logins >= FAILED_LOGINS_MIN {
-            let reason = self.login_fault.as_ref().map(|fault| format!(" ({fault})")).unwrap_or_default();
+            let reason =
+                self.login_fault.as_ref().map(|fault| format!(" ({})", inert(&fault.to_string()))).unwrap_or_default();
             habits.push((
                 Code::ClientLoginsFail,
                 logins,
@@ -123,9 +125,10 @@ impl Family {
 fn name(identity: &Identity, client_id: &str) -> String {
     let user = match (&*identity.user, identity.is_logged_in) {
         ("", _) => String::new(),
-        (user, true) => format!(" of user {user}"),
-        (user, false) => format!(" of claimed user \"{user}\""),
+        (user, true) => format!(" of user {}", inert(user)),
+        (user, false) => format!(" of claimed user \"{}\"", inert(user)),
     };
-    let software = if identity.software.is_empty() { String::new() } else { format!(" ({})", identity.software) };
-    format!("client \"{client_id}\"{user} at {}{software}", identity.address_text())
+    let software =
+        if identity.software.is_empty() { String::new() } else { format!(" ({})", inert(&identity.software)) };
+    format!("client \"{}\"{user} at {}{software}", inert(client_id), identity.address_text())
 }
