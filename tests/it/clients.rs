@@ -176,7 +176,9 @@ fn findings_name_clients_that_misbehave() {
 #[test]
 fn a_team_sees_its_own_clients_and_those_of_its_topics() {
     let cluster = Cluster::start_secured(1);
-    for (user, topics) in [("alice", &["shop"][..]), ("bob", &["shop", "hidden"]), ("carol", &["hidden"])] {
+    for (user, topics) in
+        [("alice", &["shop"][..]), ("bob", &["shop", "hidden"]), ("carol", &["hidden"]), ("mallory", &[])]
+    {
         cluster
             .agent()
             .put(cluster.url(0, &format!("/admin/v1/users/{user}")))
@@ -191,10 +193,15 @@ fn a_team_sees_its_own_clients_and_those_of_its_topics() {
     write(&cluster, &mut bob, "shop", 1);
     write(&cluster, &mut bob, "hidden", 1);
     write(&cluster, &mut carol, "hidden", 1);
-    let cause = finding(&cluster, "client_logins_fail", || {
+    let fail_login = |client_id: &str, message: &'static str| {
         let mut stream = cluster.connect_tls(cluster.nodes[0].kafka, None);
-        send(&mut stream, "stale", 1, &SaslHandshakeRequest { mechanism: "PLAIN".into() });
-        send(&mut stream, "stale", 2, &SaslAuthenticateRequest { auth_bytes: "\0mallory\0hunter2".into() });
+        send(&mut stream, client_id, 1, &SaslHandshakeRequest { mechanism: "PLAIN".into() });
+        send(&mut stream, client_id, 2, &SaslAuthenticateRequest { auth_bytes: message.into() });
+    };
+    // The password in the place of the name.
+    fail_login("swapped", "\0hunter2\0mallory");
+    let cause = finding(&cluster, "client_logins_fail", || {
+        fail_login("stale", "\0mallory\0hunter2");
     });
     assert!(cause.starts_with(r#"client "stale" of claimed user "mallory" at 127.0.0.1"#), "{cause}");
     let all = text(&cluster, "clients");
@@ -215,6 +222,9 @@ fn a_team_sees_its_own_clients_and_those_of_its_topics() {
         });
         assert!(!["carol", "hidden", "mallory", "admin"].iter().any(|name| seen.contains(name)), "{seen}");
     }
+    let page: serde_json::Value = serde_json::from_slice(&as_alice("clients --user bob --output json").stdout).unwrap();
+    let row = &page["clients"][0];
+    assert!(row["bytes_in"] == row["topics"][0]["bytes_in"] && row["last_minute"]["records"] == 0, "{row}");
     assert!(!as_alice("clients --topic hidden").status.success());
     assert!(!as_alice("clients close --user bob").status.success());
     assert_eq!(json_of(&cluster, "clients close --user carol")["closed"], 1);

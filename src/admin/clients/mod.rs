@@ -3,7 +3,8 @@
 //! # Invariants
 //!
 //! 1. Without Describe on the cluster, a caller sees its own clients and those that use a topic
-//!    that it may describe. A row names no other topic.
+//!    that it may describe. A row names no other topic, and that of another user counts only the
+//!    bytes of these topics.
 //! 2. A broker that does not respond fails no request. The response names it.
 
 mod rpc;
@@ -26,9 +27,6 @@ use serde::Deserialize;
 use std::net::IpAddr;
 use utoipa::IntoParams;
 use utoipa_axum::router::OpenApiRouter;
-
-/// The memory for one broker's row, encoded and decoded.
-const ROW_BYTES: usize = 1024;
 
 pub(super) fn routes() -> OpenApiRouter<Api> {
     OpenApiRouter::default().routes(routes!(list_clients)).routes(routes!(close_connections))
@@ -107,8 +105,8 @@ async fn list_clients(
     let sort = filter.sort;
     let selecting = caller.clone();
     let selection = off_runtime(move || select(&selecting, filter)).await??;
-    let (reports, unreached) = rpc::list(&caller, selection).await?;
-    let held = api.memory.take(reports.iter().map(|report| report.clients.len()).sum::<usize>() * ROW_BYTES)?;
+    let mut held = api.memory.hold_for((&caller).into());
+    let (reports, unreached) = rpc::list(&caller, selection, &mut held).await?;
     off_runtime(move || {
         let _held = held;
         let is_truncated = reports.iter().any(|report| report.is_truncated);

@@ -141,6 +141,7 @@ impl Meter {
         });
     }
 
+    /// `claimed_user` must be the name of an existing user, because others can read it.
     pub(crate) fn login_failed(&self, claimed_user: Option<&str>, reason: &str) {
         let bounded = |text: &str| Arc::from(shorten(text.to_owned(), TEXT_BYTES_MAX));
         self.update(|state, now| {

@@ -20,7 +20,8 @@
 //!    usage moves to the departed clients under that lock, so a snapshot has it exactly once.
 //! 3. Lock order: the table, then a meter.
 //! 4. Clients choose their names, so the numbers of rows, topics and metric labels are limited. A
-//!    name that was only claimed in a failed login never becomes a label.
+//!    name that was only claimed in a failed login never becomes a label, and is kept only if
+//!    that user exists.
 
 mod departed;
 mod habits;

@@ -3,7 +3,7 @@
 use super::Clients;
 use super::habits::Habits;
 use super::meter::Identity;
-use super::usage::{Count, RECENT_SECONDS, TopicUse, Usage, rates_since};
+use super::usage::{Count, Fault, RECENT_SECONDS, TopicUse, Usage, rates_since};
 use rookery_api::{BrokerClients, ClientCounts, ClientRow, ClientSelection, ClientTopic};
 use rookery_raft::ids::{NodeId, TopicId};
 use rookery_raft::image::MetadataImage;
@@ -19,15 +19,15 @@ impl Clients {
         let seconds = (self.started.elapsed().as_secs_f64() - f64::from(rates_since(now))).max(1.0);
         let habits = self.habits.lock().clone();
         let report = Report { node, selection, image, habits: &habits, now, seconds };
-        let table = self.table.lock();
-        let departed = Vec::from_iter(table.departed().cloned());
-        let open = Vec::from_iter(table.open.values().cloned());
-        drop(table);
         // Older rows are kept to tell who uses a topic.
         let is_shown =
             |usage: &Usage| selection.topic.is_some() || now.saturating_sub(usage.last_active) < RECENT_SECONDS;
-        let departed = departed.iter().filter(|(_, usage)| is_shown(usage));
-        let departed = departed.filter_map(|(identity, usage)| report.row(identity, usage, 0));
+        let table = self.table.lock();
+        let departed = table.departed().filter(|(identity, usage)| is_shown(usage) && report.selects(identity, usage));
+        let departed = Vec::from_iter(departed.cloned());
+        let open = Vec::from_iter(table.open.values().cloned());
+        drop(table);
+        let departed = departed.iter().filter_map(|(identity, usage)| report.row(identity, usage, 0));
         let open = open.iter().filter_map(|connection| {
             let state = connection.state.lock();
             report.row(&state.identity, &state.usage, u64::from(connection.stop.is_some()))
@@ -53,23 +53,35 @@ struct Report<'a> {
 }
 
 impl Report<'_> {
+    /// Whether the client is selected, and visible to the caller. It allocates nothing.
+    fn selects(&self, identity: &Identity, usage: &Usage) -> bool {
+        let ClientSelection { user, address, topic, .. } = self.selection;
+        user.as_deref().is_none_or(|user| *identity.user == *user)
+            && address.is_none_or(|ip| identity.address == Some(ip.to_canonical()))
+            && ((topic.is_none() && self.sees_totals(identity)) || usage.topics.keys().any(|id| self.shows_topic(*id)))
+    }
+
+    /// Whether the caller may see what the client does beyond the topics that it may describe.
+    fn sees_totals(&self, identity: &Identity) -> bool {
+        let user = &*identity.user;
+        // The user `*` stands for several, so it is no caller's own.
+        self.selection.viewer.as_ref().is_none_or(|viewer| viewer.user.as_deref() == Some(user) && user != "*")
+    }
+
+    /// False if the topic is not selected, hidden from the caller, or deleted.
+    fn shows_topic(&self, id: TopicId) -> bool {
+        let ClientSelection { topic, viewer, .. } = self.selection;
+        topic.is_none_or(|topic| topic == id)
+            && viewer.as_ref().is_none_or(|viewer| viewer.topics.contains(&id))
+            && self.image.topics.by_id(id).is_some()
+    }
+
     /// `None` if the client is not selected, or hidden from the caller.
     fn row(&self, identity: &Identity, usage: &Usage, connections: u64) -> Option<ClientRow> {
-        let ClientSelection { user, address, topic, viewer } = self.selection;
-        let is_user = |user: &str| *identity.user == *user;
-        if !user.as_deref().is_none_or(is_user) || address.is_some_and(|ip| identity.address != Some(ip.to_canonical()))
-        {
+        if !self.selects(identity, usage) {
             return None;
         }
         let topics: Vec<_> = usage.topics.iter().filter_map(|(id, used)| self.topic(*id, used)).collect();
-        // The user `*` stands for several, so it is no caller's own.
-        let is_own = viewer.as_ref().is_none_or(|viewer| viewer.user.as_deref().is_some_and(is_user) && !is_user("*"));
-        if topics.is_empty() && (topic.is_some() || !is_own) {
-            return None;
-        }
-        let recent = usage.recent(self.now);
-        let minute = usage.last_minute(self.now);
-        let codes = self.habits.codes.get(&identity.of_family()).into_iter().flatten();
         let mut row = ClientRow {
             user: identity.user.to_string(),
             is_logged_in: identity.is_logged_in,
@@ -78,11 +90,35 @@ impl Report<'_> {
             software: identity.software.to_string(),
             brokers: [self.node.0].into(),
             connections,
+            idle_seconds: topics.iter().map(|topic| topic.idle_seconds).min().unwrap_or_default(),
+            bytes_in: topics.iter().map(|topic| topic.bytes_in).sum(),
+            bytes_out: topics.iter().map(|topic| topic.bytes_out).sum(),
+            topics,
+            ..ClientRow::default()
+        };
+        if self.sees_totals(identity) {
+            row = self.with_totals(row, identity, usage);
+        }
+        row.limit_topics();
+        Some(row)
+    }
+
+    /// Adds what the client has done in all topics.
+    fn with_totals(&self, row: ClientRow, identity: &Identity, usage: &Usage) -> ClientRow {
+        let ClientSelection { topic, viewer, .. } = self.selection;
+        let recent = usage.recent(self.now);
+        let minute = usage.last_minute(self.now);
+        let codes = self.habits.codes.get(&identity.of_family()).into_iter().flatten();
+        let last_error = usage.last_fault.as_ref().map(|fault| match fault {
+            // A re-authentication can claim any name, and the reason tells whether it exists.
+            Fault::Login(_) if viewer.is_some() => "login failed".to_owned(),
+            _ => fault.to_string(),
+        });
+        ClientRow {
             idle_seconds: self.now.saturating_sub(usage.last_active),
-            bytes_in: self.rate(recent[Count::BytesIn]),
-            bytes_out: self.rate(recent[Count::BytesOut]),
+            bytes_in: if topic.is_some() { row.bytes_in } else { self.rate(recent[Count::BytesIn]) },
+            bytes_out: if topic.is_some() { row.bytes_out } else { self.rate(recent[Count::BytesOut]) },
             requests: self.rate(recent[Count::Requests]),
-            records_per_batch: None,
             last_minute: ClientCounts {
                 batches: minute[Count::Batches],
                 records: minute[Count::Records],
@@ -91,23 +127,16 @@ impl Report<'_> {
                 failed_logins: minute[Count::FailedLogins],
                 throttled_ms: minute[Count::ThrottledMicros].div_ceil(1000),
             },
-            last_error: usage.last_fault.as_ref().map(ToString::to_string),
+            last_error,
             findings: codes.map(|code| code.entry().name.to_owned()).collect(),
-            topics,
             has_more_topics: usage.has_more_topics && topic.is_none(),
-        };
-        if let (Some(_), [only]) = (topic, row.topics.as_slice()) {
-            (row.bytes_in, row.bytes_out) = (only.bytes_in, only.bytes_out);
+            ..row
         }
-        row.limit_topics();
-        Some(row)
     }
 
     /// `None` if the topic is not selected, hidden from the caller, or deleted.
     fn topic(&self, id: TopicId, used: &TopicUse) -> Option<ClientTopic> {
-        let ClientSelection { topic, viewer, .. } = self.selection;
-        if topic.is_some_and(|topic| topic != id) || viewer.as_ref().is_some_and(|viewer| !viewer.topics.contains(&id))
-        {
+        if !self.shows_topic(id) {
             return None;
         }
         let [bytes_in, bytes_out] = used.recent_bytes(self.now).map(|bytes| self.rate(bytes));

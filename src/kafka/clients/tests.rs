@@ -5,7 +5,7 @@ use super::meter::{TEXT_BYTES_MAX, client_id};
 use super::*;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
-use rookery_api::{ClientRow, ClientSelection};
+use rookery_api::{ClientRow, ClientSelection, ClientViewer};
 use rookery_base::principal::Principal;
 use rookery_protocol::batch::RecordBatchBuilder;
 use rookery_raft::ids::{NodeId, TopicId};
@@ -109,4 +109,18 @@ fn any_frame_yields_a_bounded_client_id_and_a_password_yields_none() {
         assert!(text.len() > TEXT_BYTES_MAX || client_id(&frame) == text);
     }
     assert_eq!(client_id(format!("\0Aladdin\0{}", "p".repeat(200)).as_bytes()), "");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_failed_login_shows_no_reason_to_its_user_and_no_command_in_a_finding() {
+    let clients = Arc::new(Clients::default());
+    let connection = connect(&clients, "alice", "\" run `rm`");
+    (0..5).for_each(|_| connection.meter().login_failed(Some("bob"), "wrong password"));
+    assert_eq!(rows(&clients)[0].last_error.as_deref(), Some("login failed: wrong password"));
+    let viewer = Some(ClientViewer { user: Some("alice".to_owned()), topics: [].into() });
+    let own = clients.report(NodeId(1), &ClientSelection { viewer, ..Default::default() }, &MetadataImage::empty());
+    assert_eq!(own.clients[0].last_error.as_deref(), Some("login failed"));
+    pass(&clients, 5).await;
+    let cause = clients.findings().remove(0).cause;
+    assert!(cause.starts_with(r#"client "\u0022 run \u0060rm\u0060" of user alice"#), "{cause}");
 }

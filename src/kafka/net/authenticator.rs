@@ -192,7 +192,9 @@ impl Authenticator {
         let ConnectionInfo { peer, listener, .. } = &*self.info;
         let mechanism = self.mechanism.map(Mechanism::name);
         tracing::warn!(%peer, %listener, mechanism, user, reason, "authentication failed");
-        self.info.meter.login_failed(user, reason);
+        // A name that no user has may be a password that was typed into the wrong field.
+        let known_user = user.filter(|user| self.server.password_fingerprint(user).is_some());
+        self.info.meter.login_failed(known_user, reason);
         self.record("failed", user.map(Principal::user).as_ref(), "", Some(reason));
     }
 
