@@ -31,7 +31,6 @@ use rookery_raft::ids::TopicPartition;
 use rookery_raft::record::AclOperation::{Describe, Read};
 use rookery_raft::record::FeatureLevel;
 use rookery_security::acl::Action;
-use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
@@ -69,7 +68,7 @@ pub async fn get_group_control(
 /// Pause a group
 ///
 /// Its members stay in the group, and get no partitions until it is resumed. Also needs Read on
-/// each topic in which it has offsets. Returns 409 for a share, streams or Connect group.
+/// each topic that it reads or has offsets in. Returns 409 for a share, streams or Connect group.
 #[utoipa::path(
     post,
     path = "/admin/v1/groups/{group}/pause",
@@ -87,7 +86,7 @@ pub async fn pause_group(
 
 /// Resume a paused group
 ///
-/// Also needs Read on each topic in which it has offsets.
+/// Also needs Read on each topic that it reads or has offsets in.
 #[utoipa::path(
     post,
     path = "/admin/v1/groups/{group}/resume",
@@ -114,7 +113,10 @@ async fn change_pause(
     // The coordinator refuses a share group.
     if !group.is_share() {
         let offsets = group.committed(&caller.acting_as_node()).await?;
-        for topic in BTreeSet::from_iter(offsets.keys().map(|id| &id.topic)) {
+        let listing = ControlRequest { group_id: group.id.as_str().into(), operation: None, lists_topics: true };
+        let mut topics = call(caller, listing).await?.topics;
+        topics.extend(offsets.into_keys().map(|id| id.topic));
+        for topic in &topics {
             caller.authorize(Action::topic(Read, topic)).map_err(|denied| {
                 let hidden = format!("{} lacks Read on a topic of group `{}`", caller.identity().principal, group.id);
                 let may_name = caller.may(Action::topic(Describe, topic));
@@ -178,8 +180,8 @@ pub async fn skip_records(
         expected: Some(current_offset),
     };
     let operation = operation(ControlAction::Move(vec![moved]), request.timeout_ms)?;
-    let sent = send(&caller, &group.id, Some(operation));
-    skip.control = Some(audited(&caller, &group, "SkipRecords", details, Box::pin(sent)).await?);
+    let sent = async { send(&caller, &group.id, Some(operation)).await.map(Some) };
+    skip.control = audited(&caller, &group, "SkipRecords", details, Box::pin(sent)).await?;
     Ok((StatusCode::ACCEPTED, Json(skip)))
 }
 
@@ -223,6 +225,12 @@ pub(super) async fn send(
     id: &str,
     operation: Option<ControlOperation>,
 ) -> Result<GroupControl, Problem> {
+    let request = ControlRequest { group_id: id.into(), operation, lists_topics: false };
+    Ok(shown(caller, call(caller, request).await?))
+}
+
+async fn call(caller: &Caller, request: ControlRequest) -> Result<ControlStatus, Problem> {
+    let id = &*request.group_id;
     if !caller.image().features.is_finalized(FeatureLevel::METADATA_9) {
         let advice = "stop its consumers first, or upgrade all nodes and run `rookery cluster finalize-upgrade`";
         return Err(Problem::conflict(format!(
@@ -230,7 +238,6 @@ pub(super) async fn send(
         )));
     }
     let (groups, peers) = (caller.group_summaries()?, caller.peers()?);
-    let request = ControlRequest { group_id: id.into(), operation };
     let attempt = || async {
         let coordinator = caller.kafka().coordinator(id)?;
         let result = if coordinator == caller.node_id() {
@@ -246,7 +253,7 @@ pub(super) async fn send(
         }
     };
     match caller.kafka().retry(Repeat::Idempotent, None, &|| Box::pin(attempt())).await? {
-        Ok(status) => Ok(shown(caller, status)),
+        Ok(status) => Ok(status),
         Err(reason) => Err(Problem::conflict(format!("group `{id}` {reason}"))),
     }
 }

@@ -8,7 +8,8 @@
 //! 4. In a group without members, every current offset must be the previewed one. Kafka has no
 //!    conditional commit, so a commit that arrives between this check and the reset is overwritten.
 //! 5. The offsets of a running group change all the time, and its coordinator moves it (`control`).
-//! 6. It is recorded in the audit log with the old and the new offsets, or refused.
+//! 6. It is recorded in the audit log with the old and the new offsets, or refused. The entry of a
+//!    running group says that the move was only requested.
 
 use super::list::progress_of;
 use super::{Group, PARTITION_BYTES, control};
@@ -374,14 +375,15 @@ fn audit_details(changes: &[OffsetChange]) -> Vec<String> {
     parts.map(detail).collect()
 }
 
-/// Runs `change` after an audit entry for each of `details` has begun.
-pub(super) async fn audited<T>(
+/// Runs `change` after an audit entry for each of `details` has begun. `change` returns a status
+/// if it has passed a move to the coordinator, which may still refuse it later.
+pub(super) async fn audited(
     caller: &Caller,
     group: &Group,
     operation: &'static str,
     details: Vec<String>,
-    change: BoxFuture<'_, Result<T, Problem>>,
-) -> Result<T, Problem> {
+    change: BoxFuture<'_, Result<Option<GroupControl>, Problem>>,
+) -> Result<Option<GroupControl>, Problem> {
     let resource = format!("Group:{}", group.id);
     let mut entries = Vec::new();
     for detail in &details {
@@ -396,9 +398,20 @@ pub(super) async fn audited<T>(
     }
     let result = change.await;
     let failure = result.as_ref().err();
+    let control = result.as_ref().ok().and_then(Option::as_ref);
+    if let Some(control) = control {
+        let state = match (&control.refusal, control.is_waiting) {
+            (Some(_), _) => "refused",
+            (None, true) => "requested",
+            (None, false) => "done",
+        };
+        let detail = format!("move={state} operation={}", control.operation.as_deref().unwrap_or_default());
+        entries.iter_mut().for_each(|entry| entry.add_detail(0, &detail));
+    }
+    let error = failure.map(|problem| problem.detail.as_str()).or(control.and_then(|it| it.refusal.as_deref()));
     // After a server error, such as a timeout, the outcome stays unknown.
     if failure.is_none_or(|problem| problem.status < 500) {
-        entries.into_iter().for_each(|entry| entry.finish(failure.map(|problem| problem.detail.as_str())));
+        entries.into_iter().for_each(|entry| entry.finish(error));
     }
     result
 }

@@ -134,7 +134,7 @@ pub(crate) use consumer::simulation::{simulate_consumers, simulate_control};
 pub use group_coordinator::{GroupCoordinator, GroupElections, coordinator_of, partition_of};
 pub use modern::ProtocolConfigs;
 pub use modern::{GroupError, GroupType};
-pub use offsets::{FetchedOffsets, FetchingMember};
+pub use offsets::{FetchedOffsets, FetchingConsumer, FetchingMember};
 pub use re2::Pattern;
 pub use records::{GroupChange, GroupMetadata, OffsetAndMetadata, StoredMember};
 pub use shard::GroupShard;

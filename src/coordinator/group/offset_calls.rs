@@ -40,7 +40,9 @@ impl<L: CoordinatorLog> GroupCoordinator<L> {
                 }
                 return Err(error);
             }
-            shard.note_fetch(now, &fetch.group_id, &member.client_id, fetch.topics.as_deref().unwrap_or_default());
+            if let Some(consumer) = &member.consumer {
+                shard.note_fetch(now, &fetch.group_id, consumer, fetch.topics.as_deref().unwrap_or_default());
+            }
             let offsets = shard.read_for_client(now, fetch, out)?;
             if writes {
                 // The tombstone of an offset that cannot exist.

@@ -27,8 +27,15 @@ pub struct FetchingMember {
     pub id: Option<MemberId>,
     /// -1 if the client is not a member.
     pub epoch: i32,
-    /// From the request header.
+    /// `None` if the sender lacks Read on the group, so that it cannot be a member.
+    pub consumer: Option<FetchingConsumer>,
+}
+
+/// The sender of an OffsetFetch, named as in a member's description.
+#[derive(Debug, Clone)]
+pub struct FetchingConsumer {
     pub client_id: Arc<str>,
+    pub client_host: Arc<str>,
 }
 
 /// The response to an OffsetFetch for one group.

@@ -14,10 +14,11 @@
 //! COORDINATOR_LOAD_IN_PROGRESS for the group, and UNSTABLE_OFFSET_COMMIT for each partition.
 
 use super::Handlers;
+use super::authorization::in_handler::may_join_group;
 use super::context::RequestContext;
-use super::groups::{shared, shared_option, text};
+use super::groups::{client_host, shared, shared_option, text};
 use rookery_coordinator::group::{
-    FetchTopic, FetchedOffsets, FetchedTopic, FetchingMember, OffsetFetchRequest as FetchOffsets,
+    FetchTopic, FetchedOffsets, FetchedTopic, FetchingConsumer, FetchingMember, OffsetFetchRequest as FetchOffsets,
 };
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::error::ErrorCode;
@@ -30,7 +31,6 @@ use rookery_protocol::topics::TRANSACTION_STATE_TOPIC;
 use rookery_raft::ids::{TopicId, TopicName};
 use rookery_raft::image::MetadataImage;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 
 /// What earlier entries of the request have selected from one group.
 #[derive(Default)]
@@ -45,7 +45,6 @@ pub async fn handle(
     request: OffsetFetchRequest,
 ) -> OffsetFetchResponse {
     let version = context.version;
-    let client_id = context.client_id();
     let image = handlers.broker.image();
     if version >= 8 {
         let mut groups = Vec::with_capacity(request.groups.len());
@@ -53,9 +52,9 @@ pub async fn handle(
         for group in &request.groups {
             let selected = by_group.entry(&group.group_id).or_default();
             if group.topics.is_some() || !std::mem::replace(&mut selected.everything, true) {
-                groups.push(
-                    fetch(handlers, &image, version, &client_id, (group, selected), request.require_stable).await,
-                );
+                let consumer = as_consumer(context, &image, &group.group_id);
+                groups
+                    .push(fetch(handlers, &image, version, consumer, (group, selected), request.require_stable).await);
             }
         }
         return OffsetFetchResponse { groups, ..Default::default() };
@@ -68,9 +67,16 @@ pub async fn handle(
             topics.into_iter().map(renamed).collect()
         });
     let group = OffsetFetchRequestGroup { group_id: request.group_id, topics, ..Default::default() };
+    let consumer = as_consumer(context, &image, &group.group_id);
     single(
-        fetch(handlers, &image, version, &client_id, (&group, &mut Selection::default()), request.require_stable).await,
+        fetch(handlers, &image, version, consumer, (&group, &mut Selection::default()), request.require_stable).await,
     )
+}
+
+/// The sender, unless it may only monitor the group. A monitor can have a member's client id.
+fn as_consumer(context: &RequestContext, image: &MetadataImage, group: &str) -> Option<FetchingConsumer> {
+    may_join_group(context, image, group)
+        .then(|| FetchingConsumer { client_id: context.client_id(), client_host: client_host(&context.connection) })
 }
 
 /// Converts one group's result to a response of a version below 8.
@@ -96,7 +102,7 @@ async fn fetch(
     handlers: &Handlers,
     image: &MetadataImage,
     version: i16,
-    client_id: &Arc<str>,
+    consumer: Option<FetchingConsumer>,
     (group, selected): (&OffsetFetchRequestGroup, &mut Selection),
     require_stable: bool,
 ) -> OffsetFetchResponseGroup {
@@ -108,11 +114,7 @@ async fn fetch(
     }
     let request = FetchOffsets { group_id: shared(&group.group_id), topics: requested, require_stable };
     let mut response = OffsetFetchResponseGroup { group_id: group.group_id.clone(), ..Default::default() };
-    let member = FetchingMember {
-        id: shared_option(group.member_id.as_ref()),
-        epoch: group.member_epoch,
-        client_id: client_id.clone(),
-    };
+    let member = FetchingMember { id: shared_option(group.member_id.as_ref()), epoch: group.member_epoch, consumer };
     let uses_transactions = image.topics.by_name(TRANSACTION_STATE_TOPIC).is_some();
     match handlers.groups.offset_fetch(request, member, uses_transactions).await {
         Ok(offsets) => response.topics = found(image, version, offsets),

@@ -140,7 +140,7 @@ fn a_pause_and_a_skip_need_the_rights_of_a_commit_and_are_audited() {
     assert_eq!(statuses(), [403; 3]);
     admin.grant(&["READ:GROUP:g", "READ:TOPIC:hidden"]);
     assert_eq!(statuses(), [202; 3]);
-    for entry in ["topic=hidden 0=4->5", "SkipRecords", "/pause", "/resume"] {
+    for entry in ["topic=hidden 0=4->5 move=done operation=", "SkipRecords", "/pause", "/resume"] {
         cluster.until(entry, || admin.get("/admin/v1/audit?limit=1000&kind=change").to_string().find(entry));
     }
 }

@@ -5,8 +5,9 @@ use super::group::ConsumerGroup;
 use super::member::{Assignment, Member, STATIC_LEAVE_EPOCH};
 use crate::group::control::{GroupView, MemberView};
 use crate::group::modern::GroupContext;
-use rookery_raft::ids::TopicPartition;
+use rookery_raft::ids::{TopicName, TopicPartition};
 use rookery_raft::image::MetadataImage;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// Whether a static member has left. Its successor starts without a position.
@@ -44,17 +45,14 @@ impl ConsumerGroup {
     }
 
     /// The group without the static members that are away.
-    pub(in crate::group) fn view(&self, image: &MetadataImage) -> GroupView {
+    pub(in crate::group) fn view(&self) -> GroupView {
         let present = || self.roster.members().iter().filter(|(_, member)| !is_away(member));
         let members = present().map(|(id, Member { metadata, current, .. })| {
-            let assigned = current.assigned.keys().filter_map(|it| {
-                Some(TopicPartition { topic: image.topics.by_id(it.topic_id)?.name.clone(), partition: it.partition })
-            });
             let view = MemberView {
                 instance_id: metadata.instance_id.clone(),
                 client_id: metadata.client_id.clone(),
                 client_host: metadata.client_host.clone(),
-                assigned: assigned.collect(),
+                assigned: Vec::new(),
                 has_revoked: metadata.classic.is_none() && current.held().next().is_none(),
                 is_waiting: false,
                 joining: None,
@@ -63,5 +61,19 @@ impl ConsumerGroup {
         });
         let is_settled = present().all(|(_, member)| member.current.is_reconciled_to(self.epoch));
         GroupView { members: members.collect(), is_recorded: true, is_settled }
+    }
+
+    pub(in crate::group) fn assigned_to(&self, member_id: &str, image: &MetadataImage) -> Vec<TopicPartition> {
+        let Some(member) = self.roster.members().get(member_id) else { return Vec::new() };
+        let named = member.current.assigned.keys().filter_map(|it| {
+            Some(TopicPartition { topic: image.topics.by_id(it.topic_id)?.name.clone(), partition: it.partition })
+        });
+        named.collect()
+    }
+
+    /// The topics that the members subscribe to or were assigned.
+    pub(in crate::group) fn topics_of_members(&self, image: &MetadataImage) -> BTreeSet<TopicName> {
+        let assigned = self.roster.members().keys().flat_map(|id| self.assigned_to(id, image));
+        assigned.map(|it| it.topic).chain(self.roster.topics().cloned()).collect()
     }
 }

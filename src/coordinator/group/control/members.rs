@@ -12,26 +12,31 @@
 //! an eager rebalance gives back to it.
 
 use super::{Control, MemberProgress, MemberReport};
-use crate::group::GroupShard;
 use crate::group::classic::{CONSUMER, ClassicGroup, GroupState};
 use crate::group::consumer::ConsumerGroup;
 use crate::group::offset_rules::Committer;
+use crate::group::records::subscribed_topics;
 use crate::group::timer_key::TimerKey;
 use crate::group::types::{FetchTopic, GroupId, JoinGroupRequest, JoinProtocol, MemberId, SyncGroupRequest};
+use crate::group::{FetchingConsumer, GroupShard};
 use crate::{CoordinatorError, Now};
 use bytes::{Buf, Bytes};
 use rookery_base::planted::planted;
+use rookery_base::stalls::shorten;
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::Message;
 use rookery_protocol::messages::data::{ConsumerProtocolAssignment, ConsumerProtocolSubscription};
-use rookery_raft::ids::TopicPartition;
+use rookery_raft::ids::{TopicName, TopicPartition};
 use std::collections::{BTreeMap, BTreeSet};
+use std::hash::{DefaultHasher, Hasher};
 use std::sync::Arc;
 use std::time::Duration;
 
 /// The assignors of Kafka Streams and Faust. They repeat the partitions in their own data, and fail
 /// if the two differ.
 const TASK_ASSIGNORS: [&str; 2] = ["stream", "faust"];
+/// The limit of an id in a report, which outlasts its member and is in no memory budget.
+const REPORTED_ID_BYTES_MAX: usize = 256;
 
 /// A member that may still use the partitions that it had when the hold began.
 #[derive(Debug)]
@@ -68,6 +73,7 @@ pub(in crate::group) struct MemberView {
     pub instance_id: Option<Arc<str>>,
     pub client_id: Arc<str>,
     pub client_host: Arc<str>,
+    /// Empty until [`GroupShard::add_assignments`], because decoding is expensive.
     pub assigned: Vec<TopicPartition>,
     /// Whether its heartbeats confirm that it holds no partition (KIP-848).
     pub has_revoked: bool,
@@ -77,11 +83,15 @@ pub(in crate::group) struct MemberView {
     pub joining: Option<Vec<JoinProtocol>>,
 }
 
-impl MemberView {
-    pub(super) fn report(&self, member_id: &MemberId, progress: MemberProgress) -> MemberReport {
-        let (client_id, client_host) = (self.client_id.clone(), self.client_host.clone());
-        MemberReport { member_id: member_id.clone(), client_id, client_host, progress }
+/// A member's id in its report. A long one ends in a hash, so that members stay distinct.
+pub(super) fn reported_id(member_id: &str) -> MemberId {
+    if member_id.len() <= REPORTED_ID_BYTES_MAX {
+        return member_id.into();
     }
+    let mut hasher = DefaultHasher::new();
+    hasher.write(member_id.as_bytes());
+    let hash = format!("{:016x}", hasher.finish());
+    format!("{}{hash}", shorten(member_id.to_owned(), REPORTED_ID_BYTES_MAX - hash.len())).into()
 }
 
 impl Holder {
@@ -105,6 +115,13 @@ impl Holder {
 }
 
 impl Control {
+    pub(super) fn report(&mut self, member_id: &str, member: &MemberView, progress: MemberProgress) {
+        let member_id = reported_id(member_id);
+        let client_id = shorten(member.client_id.to_string(), REPORTED_ID_BYTES_MAX).into();
+        let report = MemberReport { member_id, client_id, client_host: member.client_host.clone(), progress };
+        self.members.insert(report.member_id.clone(), report);
+    }
+
     /// Applies the JoinGroup of a member.
     pub(super) fn joined(&mut self, now: Now, member_id: &str, protocols: &[JoinProtocol]) {
         let Some(holder) = self.holders.get_mut(member_id) else { return };
@@ -119,7 +136,7 @@ impl Control {
 
     pub(super) fn end_holder(&mut self, member_id: &str, progress: MemberProgress) {
         if self.holders.remove(member_id).is_some()
-            && let Some(report) = self.members.get_mut(member_id)
+            && let Some(report) = self.members.get_mut(&reported_id(member_id))
         {
             report.progress = progress;
             self.removed += u32::from(progress == MemberProgress::Removed);
@@ -148,21 +165,23 @@ fn without_partitions(assignment: Option<&Bytes>) -> Bytes {
     empty.to_bytes(version).expect("the data came in the same format")
 }
 
+fn assigned_partitions(assignment: &Bytes) -> Vec<TopicPartition> {
+    let assignment = ConsumerProtocolAssignment::from_bytes(assignment.clone()).ok();
+    let mut assigned = Vec::new();
+    for it in assignment.into_iter().flat_map(|it| it.assigned_partitions) {
+        let topic = Arc::<str>::from(&*it.topic);
+        assigned.extend(it.partitions.iter().map(|&partition| TopicPartition { topic: topic.clone(), partition }));
+    }
+    assigned
+}
+
 fn classic_view(group: &ClassicGroup) -> GroupView {
     let members = group.members().map(|member| {
-        // In CompletingRebalance, this is still the assignment of the previous generation.
-        let assignment = ConsumerProtocolAssignment::from_bytes(member.assignment.clone()).ok();
-        let assignment = assignment.filter(|_| group.state != GroupState::CompletingRebalance);
-        let mut assigned = Vec::new();
-        for it in assignment.into_iter().flat_map(|it| it.assigned_partitions) {
-            let topic = Arc::<str>::from(&*it.topic);
-            assigned.extend(it.partitions.iter().map(|&partition| TopicPartition { topic: topic.clone(), partition }));
-        }
         let view = MemberView {
             instance_id: member.group_instance_id.clone(),
             client_id: member.client_id.clone(),
             client_host: member.client_host.clone(),
-            assigned,
+            assigned: Vec::new(),
             has_revoked: false,
             is_waiting: member.awaiting_join.is_some() || member.awaiting_sync.is_some(),
             joining: member.awaiting_join.map(|_| member.protocols.clone()),
@@ -180,9 +199,39 @@ fn classic_view(group: &ClassicGroup) -> GroupView {
 impl GroupShard {
     pub(super) fn view(&self, id: &str) -> GroupView {
         match self.modern::<ConsumerGroup>(id) {
-            Ok(group) => group.view(&self.image),
+            Ok(group) => group.view(),
             Err(_) => self.groups.get(id).map(|group| classic_view(&group)).unwrap_or_default(),
         }
+    }
+
+    /// Fills in the partitions of the members in `view`.
+    pub(super) fn add_assignments(&self, id: &str, view: &mut GroupView) {
+        if let Ok(group) = self.modern::<ConsumerGroup>(id) {
+            for (member_id, member) in &mut view.members {
+                member.assigned = group.assigned_to(member_id, &self.image);
+            }
+            return;
+        }
+        // In CompletingRebalance, the members still have the assignment of the previous generation.
+        let Some(group) = self.groups.get(id).filter(|it| it.state != GroupState::CompletingRebalance) else { return };
+        for (member_id, member) in &mut view.members {
+            member.assigned = group.member(member_id).map(|it| assigned_partitions(&it.assignment)).unwrap_or_default();
+        }
+    }
+
+    /// The existing topics that the members subscribe to or were assigned.
+    pub(super) fn topics_of_members(&self, id: &str) -> BTreeSet<TopicName> {
+        let mut topics = BTreeSet::new();
+        if let Ok(group) = self.modern::<ConsumerGroup>(id) {
+            topics = group.topics_of_members(&self.image);
+        } else if let Some(group) = self.groups.get(id) {
+            for member in group.members() {
+                topics.extend(member.protocols.iter().filter_map(|it| subscribed_topics(&it.metadata)).flatten());
+                topics.extend(assigned_partitions(&member.assignment).into_iter().map(|it| it.topic));
+            }
+        }
+        topics.retain(|topic| self.image.topics.by_name(topic).is_some());
+        topics
     }
 
     /// Applies a JoinGroup. A member that cannot take part in a hold must wait for its end.
@@ -252,14 +301,23 @@ impl GroupShard {
     }
 
     /// Applies an OffsetFetch that names `topics`: ends the guards of the partitions that the
-    /// client owns. Most versions name no member, so the client id tells a member from a monitor.
-    pub(in crate::group) fn note_fetch(&mut self, now: Now, id: &GroupId, client_id: &str, topics: &[FetchTopic]) {
+    /// sender owns. Most versions name no member, so its client id and host identify it.
+    pub(in crate::group) fn note_fetch(
+        &mut self,
+        now: Now,
+        id: &GroupId,
+        sender: &FetchingConsumer,
+        topics: &[FetchTopic],
+    ) {
         if self.controls.0.get(id).is_none_or(|control| control.is_held || control.guards.is_empty()) {
             return;
         }
-        let members = self.view(id).members.into_values().filter(|member| *member.client_id == *client_id);
-        let owned: BTreeSet<_> = members.flat_map(|member| member.assigned).collect();
+        let mut view = self.view(id);
+        view.members.retain(|_, it| it.client_id == sender.client_id && it.client_host == sender.client_host);
+        self.add_assignments(id, &mut view);
+        let owned: BTreeSet<_> = view.members.into_values().flat_map(|member| member.assigned).collect();
         let Some(control) = self.controls.0.get_mut(id) else { return };
+        let guards = control.guards.len();
         for topic in topics {
             for &partition in &topic.partitions {
                 let key = TopicPartition { topic: topic.name.clone(), partition };
@@ -269,8 +327,10 @@ impl GroupShard {
                 }
             }
         }
-        // A fetch may not write, so the next step stores the change.
-        self.timers.schedule(TimerKey::Control(id.clone()), now.monotonic);
+        if control.guards.len() < guards {
+            // A fetch may not write, so the next step stores the change.
+            self.timers.schedule(TimerKey::Control(id.clone()), now.monotonic);
+        }
     }
 
     /// Refuses a commit that would change a guarded offset, with an error that its sender expects

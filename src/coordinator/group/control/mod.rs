@@ -36,7 +36,7 @@
 //! 6. A failover keeps a pause, a waiting move and the guards. It loses the evidence about the
 //!    members, so the new coordinator repeats the hold.
 //! 7. A member is reported as moved only after its client has fetched each moved offset of its new
-//!    assignment.
+//!    assignment. A fetch counts only with Read on the group and the member's client id and host.
 //! 8. The offsets of a paused group do not expire, and their retention restarts when it resumes.
 
 mod members;
@@ -88,9 +88,10 @@ struct Control {
     written: Option<Bytes>,
     is_held: bool,
     holders: BTreeMap<MemberId, Holder>,
-    /// When the operation began or the hold ended, whichever is later.
+    /// When the operation began, the hold ended or a paused group was done, whichever is last.
     since: Duration,
     moved: Vec<MovedOffset>,
+    /// By the id in the report, which may be shortened.
     members: BTreeMap<MemberId, MemberReport>,
     /// Whether `members` is final.
     is_done: bool,

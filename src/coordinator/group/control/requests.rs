@@ -1,6 +1,6 @@
 //! Starts a pause, a resumption or a move, and reports its progress.
 
-use super::members::is_controllable;
+use super::members::{is_controllable, reported_id};
 use super::{Control, ControlAction, ControlError, ControlOperation, ControlRequest, ControlStatus, OffsetMove};
 use crate::group::mirrored::Origin;
 use crate::group::records::{OFFSET_BYTES, OffsetAndMetadata};
@@ -9,6 +9,7 @@ use crate::group::{GroupCoordinator, GroupShard, GroupType};
 use crate::{Access, CoordinatorLog, Now, ShardOutput};
 use futures_util::future::join_all;
 use rookery_protocol::error::ErrorCode;
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 type Out = ShardOutput<GroupShard>;
@@ -54,7 +55,12 @@ impl GroupShard {
             self.check_operation(&id, &operation.action)?;
             self.begin_operation(now, &id, operation, out);
         }
-        Ok(self.controls.0.get(&id).map_or(ControlStatus { is_done: true, ..Default::default() }, Control::status))
+        let mut status =
+            self.controls.0.get(&id).map_or(ControlStatus { is_done: true, ..Default::default() }, Control::status);
+        if request.lists_topics {
+            status.topics = self.topics_of_members(&id);
+        }
+        Ok(status)
     }
 
     fn check_operation(&mut self, id: &GroupId, action: &ControlAction) -> Result<(), ControlError> {
@@ -140,7 +146,8 @@ impl GroupShard {
                 }
             }
         }
-        control.members.retain(|member_id, _| control.holders.contains_key(member_id));
+        let holders: BTreeSet<_> = control.holders.keys().map(|id| reported_id(id)).collect();
+        control.members.retain(|member_id, _| holders.contains(member_id));
         if let Some(moves) = immediate {
             self.make_move(now, id, moves, out);
         }
@@ -187,6 +194,7 @@ impl Control {
             moved: self.moved.clone(),
             members: self.members.values().cloned().collect(),
             removed: self.removed,
+            topics: BTreeSet::new(),
         }
     }
 }

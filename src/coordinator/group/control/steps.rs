@@ -1,7 +1,7 @@
 //! Takes an operation from its hold (in which members get empty assignments) to its end. A timer
 //! repeats the steps until nothing is left to do.
 
-use super::members::Holder;
+use super::members::{Holder, reported_id};
 use super::{Control, GroupView, MemberProgress, MovedOffset, OffsetMove};
 use crate::group::GroupShard;
 use crate::group::classic::GroupState;
@@ -16,9 +16,13 @@ use std::time::Duration;
 
 type Out = ShardOutput<GroupShard>;
 
-/// The time between two steps while a caller waits for the result, and afterwards.
+/// The shortest and the longest time between two steps.
 const STEP_INTERVAL: Duration = Duration::from_millis(50);
 const IDLE_INTERVAL: Duration = Duration::from_secs(1);
+/// The interval grows to this fraction of the time spent waiting, so it is shortest for 10 s.
+const INTERVALS_PER_WAIT: u32 = 200;
+/// A step also notes that a holder waits for the others, so it must come well within the timeout.
+const INTERVALS_PER_TIMEOUT: u32 = 20;
 /// A member that still claims partitions after this many empty assignments will not release them.
 const ROUNDS_MAX: u8 = 3;
 /// How long a move waits beyond two timeouts. It exceeds the default session of a dead member.
@@ -27,7 +31,8 @@ const REBALANCE_WAIT: Duration = Duration::from_secs(60);
 /// sends none, and must be able to commit again.
 const FETCH_WAIT: Duration = Duration::from_secs(10);
 /// How long the report, and the guards of partitions without an owner, outlast the hold. Within the
-/// default `max.poll.interval.ms`, a removed member may come back with a commit.
+/// default `max.poll.interval.ms`, a removed member may come back with a commit. The report of a
+/// paused group lasts as long from the end of its operation.
 const LINGER: Duration = Duration::from_secs(300);
 
 impl GroupShard {
@@ -51,7 +56,7 @@ impl GroupShard {
         control.guards.values_mut().for_each(|owned_since| *owned_since = None);
         for (member_id, member) in &view.members {
             control.holders.insert(member_id.clone(), Holder::new(member, now));
-            control.members.insert(member_id.clone(), member.report(member_id, MemberProgress::Holding));
+            control.report(member_id, member, MemberProgress::Holding);
             if let Some(protocols) = &member.joining {
                 control.joined(now, member_id, protocols);
             }
@@ -71,13 +76,19 @@ impl GroupShard {
 
     /// Takes every step that is possible now, and schedules the next attempt.
     pub(in crate::group) fn advance_control(&mut self, now: Now, id: &GroupId, out: &mut Out) {
+        let mut view = self.view(id);
         if self.controls.is_held(id) {
-            self.check_holders(now, id, out);
-            if self.finish_hold(now, id, out) {
+            if self.check_holders(now, id, &view, out) {
+                view = self.view(id);
+            }
+            if self.finish_hold(now, id, view.is_recorded, out) {
                 self.reassign(now, id, out);
+                view = self.view(id);
             }
         }
-        let view = self.view(id);
+        if self.controls.0.get(id).is_some_and(|control| !control.is_held && !control.guards.is_empty()) {
+            self.add_assignments(id, &mut view);
+        }
         let Some(control) = self.controls.0.get_mut(id) else { return };
         control.observe(now, &view);
         if !control.is_held && now.monotonic >= control.since + LINGER {
@@ -85,14 +96,20 @@ impl GroupShard {
         }
         control.store(id, out);
         if !(control.is_done && control.is_held) {
-            let interval = if control.is_done { IDLE_INTERVAL } else { STEP_INTERVAL };
-            self.timers.schedule(TimerKey::Control(id.clone()), now.monotonic + interval);
+            self.timers.schedule(TimerKey::Control(id.clone()), now.monotonic + control.interval(now));
+        } else if now.monotonic < control.since + LINGER {
+            self.timers.schedule(TimerKey::Control(id.clone()), control.since + LINGER);
+        } else {
+            // A pause may last for ever, and no budget counts its report.
+            control.members.clear();
+            control.moved = Vec::new();
         }
     }
 
     /// Moves the offsets in the batch that has the leader's assignment, if the group has stored it.
     pub(in crate::group) fn end_hold_with_assignment(&mut self, now: Now, id: &GroupId, out: &mut Out) {
-        self.finish_hold(now, id, out);
+        let is_recorded = self.view(id).is_recorded;
+        self.finish_hold(now, id, is_recorded, out);
         if let Some(control) = self.controls.0.get_mut(id) {
             control.store(id, out);
         }
@@ -109,9 +126,9 @@ impl GroupShard {
     }
 
     /// Finds the holders that have released their partitions, and removes those that are too late.
-    fn check_holders(&mut self, now: Now, id: &GroupId, out: &mut Out) {
-        let view = self.view(id);
-        let Some(control) = self.controls.0.get_mut(id) else { return };
+    /// Returns whether it has changed the group, so that `view` is out of date.
+    fn check_holders(&mut self, now: Now, id: &GroupId, view: &GroupView, out: &mut Out) -> bool {
+        let Some(control) = self.controls.0.get_mut(id) else { return false };
         let stable = self.groups.get(id).filter(|group| group.state == GroupState::Stable);
         let instances: BTreeSet<_> = view.members.values().filter_map(|member| member.instance_id.as_ref()).collect();
         let mut ended = Vec::new();
@@ -146,6 +163,7 @@ impl GroupShard {
         // also make them rejoin.
         let needs_round = stable.is_some() && view.is_settled && !control.holders.is_empty();
         drop(stable);
+        let changes_group = needs_round || !late.is_empty();
         if late.is_empty() {
             if needs_round {
                 self.reassign(now, id, out);
@@ -155,12 +173,12 @@ impl GroupShard {
         } else {
             self.with_group(now, id, out, |group, cx| group.leave(cx, late));
         }
+        changes_group
     }
 
     /// Makes the waiting move once no holder is left, and then ends the hold unless the group is
     /// paused. Returns whether it has ended.
-    fn finish_hold(&mut self, now: Now, id: &GroupId, out: &mut Out) -> bool {
-        let is_recorded = self.view(id).is_recorded;
+    fn finish_hold(&mut self, now: Now, id: &GroupId, is_recorded: bool, out: &mut Out) -> bool {
         let Some(control) = self.controls.0.get_mut(id) else { return false };
         // Evidence: every member has released its partitions, or is no longer in the log.
         if !(control.holders.is_empty() && is_recorded) {
@@ -226,6 +244,15 @@ impl GroupShard {
 }
 
 impl Control {
+    /// The time until the next step.
+    pub(super) fn interval(&self, now: Now) -> Duration {
+        if self.is_done {
+            return IDLE_INTERVAL;
+        }
+        let grown = now.monotonic.saturating_sub(self.since) / INTERVALS_PER_WAIT;
+        grown.min(self.timeout / INTERVALS_PER_TIMEOUT).clamp(STEP_INTERVAL, IDLE_INTERVAL)
+    }
+
     fn guard_moved(&mut self) {
         let partitions =
             self.moved.iter().map(|it| TopicPartition { topic: it.topic.clone(), partition: it.partition });
@@ -235,14 +262,19 @@ impl Control {
     /// Updates the report, and ends the guards whose owners do not fetch their offsets.
     fn observe(&mut self, now: Now, view: &GroupView) {
         let mut owned = BTreeSet::new();
-        for (member_id, member) in view.members.iter().filter(|(id, _)| !self.holders.contains_key(*id)) {
+        for (member_id, member) in &view.members {
+            if self.holders.contains_key(member_id) {
+                continue;
+            }
             let mut progress = match (self.is_held, view.is_settled) {
                 (true, _) => MemberProgress::Released,
                 (false, true) => MemberProgress::Moved,
                 (false, false) => MemberProgress::Assigning,
             };
-            let mut is_unconfirmed =
-                self.members.get(member_id).is_some_and(|report| report.progress == MemberProgress::Unconfirmed);
+            let mut is_unconfirmed = self
+                .members
+                .get(&reported_id(member_id))
+                .is_some_and(|report| report.progress == MemberProgress::Unconfirmed);
             for partition in member.assigned.iter().filter(|_| !self.is_held) {
                 let Some(owned_since) = self.guards.get_mut(partition) else { continue };
                 if now.monotonic >= *owned_since.get_or_insert(now.monotonic) + FETCH_WAIT {
@@ -255,7 +287,7 @@ impl Control {
             }
             if !self.is_done {
                 let progress = if is_unconfirmed { MemberProgress::Unconfirmed } else { progress };
-                self.members.insert(member_id.clone(), member.report(member_id, progress));
+                self.report(member_id, member, progress);
             }
         }
         self.guards.iter_mut().filter(|(key, _)| !owned.contains(key)).for_each(|(_, since)| *since = None);
@@ -263,13 +295,17 @@ impl Control {
             return;
         }
         // A member that has released its partitions and then goes away has no position left.
+        let present: BTreeSet<_> = view.members.keys().map(|id| reported_id(id)).collect();
         self.members.retain(|id, report| {
             use MemberProgress::{Assigning, Moved, Released};
-            view.members.contains_key(id) || !matches!(report.progress, Released | Assigning | Moved)
+            present.contains(id) || !matches!(report.progress, Released | Assigning | Moved)
         });
         self.is_done = match self.is_held {
             true => self.paused_unix_ms.is_some() && self.holders.is_empty() && self.waiting.is_empty(),
             false => view.is_settled && owned.is_empty(),
         };
+        if self.is_done && self.is_held {
+            self.since = now.monotonic;
+        }
     }
 }

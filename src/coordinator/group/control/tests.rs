@@ -19,7 +19,9 @@ fn send(b: &mut Bench, action: Option<ControlAction>) -> Result<ControlStatus, C
         timeout_ms: 2000,
         action,
     });
-    b.call(|shard, now, out| shard.control(now, ControlRequest { group_id: "g".into(), operation }, out))
+    b.call(|shard, now, out| {
+        shard.control(now, ControlRequest { group_id: "g".into(), operation, lists_topics: false }, out)
+    })
 }
 
 fn move_to(offset: i64, expected: Option<i64>) -> Option<ControlAction> {
@@ -105,4 +107,31 @@ fn members_that_need_their_assignment_are_refused_or_wait_for_the_end_of_a_pause
         b.send(GroupRequest::Join(join));
         assert!(matches!(send(b, Some(ControlAction::Pause)), Err(ControlError::Conflict(_))));
     }
+}
+
+#[test]
+fn the_report_of_a_paused_group_has_short_ids_and_expires() {
+    let long = "c".repeat(30_000);
+    let [first, second] = ["1", "2"].map(|end| members::reported_id(&format!("{long}{end}")));
+    assert!(first != second && first.len() <= 256);
+
+    let b = &mut Bench::new();
+    b.stable("g", 1);
+    send(b, Some(ControlAction::Pause)).unwrap();
+    b.pass(3 * SECOND);
+    b.pass(290 * SECOND);
+    assert_eq!(send(b, None).unwrap().members.len(), 1);
+    b.pass(20 * SECOND);
+    let status = send(b, None).unwrap();
+    assert!(status.members.is_empty() && status.is_done && status.paused_unix_ms.is_some());
+}
+
+#[test]
+fn steps_slow_down_in_a_long_wait_but_stay_well_within_the_timeout() {
+    let interval_ms = |timeout: u32, waited: u32| {
+        let control = Control { timeout: timeout * SECOND, ..Control::default() };
+        control.interval(crate::Now { monotonic: waited * SECOND, unix_ms: 0 }).as_millis()
+    };
+    assert_eq!([0, 10, 60, 3000].map(|waited| interval_ms(3600, waited)), [50, 50, 300, 1000]);
+    assert_eq!(interval_ms(2, 60), 100);
 }

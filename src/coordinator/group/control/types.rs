@@ -6,6 +6,7 @@ use crate::group::types::{GroupId, MemberId};
 use rookery_protocol::error::ErrorCode;
 use rookery_raft::ids::{TopicId, TopicName};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// Starts an operation, or only reads the status.
@@ -13,6 +14,8 @@ use std::sync::Arc;
 pub struct ControlRequest {
     pub group_id: GroupId,
     pub operation: Option<ControlOperation>,
+    /// Whether the status must have `topics`.
+    pub lists_topics: bool,
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -56,11 +59,13 @@ pub struct ControlStatus {
     pub refusal: Option<String>,
     /// Whether `members` is final.
     pub is_done: bool,
-    /// Empty if another coordinator has moved them.
+    /// Empty if another coordinator has moved them. Like `members`, it is kept for five minutes.
     pub moved: Vec<MovedOffset>,
     pub members: Vec<MemberReport>,
     /// The removed members, including those of earlier coordinators, which `members` lacks.
     pub removed: u32,
+    /// On request, the existing topics that the members subscribe to or were assigned.
+    pub topics: BTreeSet<TopicName>,
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -72,6 +77,7 @@ pub struct MovedOffset {
     pub new: i64,
 }
 
+/// One member. Its ids are shortened if they are long.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct MemberReport {
     pub member_id: MemberId,

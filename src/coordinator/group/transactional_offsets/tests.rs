@@ -76,7 +76,7 @@ impl Fixture {
         let request = OffsetFetchRequest { group_id: "g".into(), topics, require_stable };
         let found = self
             .groups
-            .offset_fetch(request, FetchingMember { id: None, epoch: -1, client_id: "".into() }, self.uses_transactions)
+            .offset_fetch(request, FetchingMember { id: None, epoch: -1, consumer: None }, self.uses_transactions)
             .await?;
         if found.unstable.is_empty() { Ok(found.topics[0].partitions[0].offset) } else { UNSTABLE }
     }
@@ -246,8 +246,7 @@ async fn after_a_failover_only_offsets_above_the_high_watermark_are_withheld() {
         let topics =
             topic.map(|name| vec![FetchTopic { name: name.into(), topic_id: TopicId::NONE, partitions: vec![0] }]);
         let request = OffsetFetchRequest { group_id: group.into(), topics, require_stable };
-        let found =
-            f.groups.offset_fetch(request, FetchingMember { id: None, epoch: -1, client_id: "".into() }, false).await;
+        let found = f.groups.offset_fetch(request, FetchingMember { id: None, epoch: -1, consumer: None }, false).await;
         found.map(|found| found.topics[0].partitions[0].offset)
     };
     assert_eq!((fetch("idle", None, false).await, f.fetch(false).await), (Ok(3), WITHHELD));

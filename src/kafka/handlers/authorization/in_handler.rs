@@ -100,6 +100,11 @@ pub fn may_deliver(handlers: &Handlers, context: &RequestContext, group: &str, t
     with_caller(handlers, context, check).unwrap_or(true)
 }
 
+/// Whether the caller could be a member of the group. No request needs it, so it is no denial.
+pub fn may_join_group(context: &RequestContext, image: &MetadataImage, group: &str) -> bool {
+    Caller::new(context, image).is_none_or(|caller| caller.sees(Action::group(Read, group)))
+}
+
 /// Checks a topic that the broker would create for the caller.
 pub fn may_create_topic(handlers: &Handlers, context: &RequestContext, name: &str) -> bool {
     with_caller(handlers, context, |caller| caller.may_create_topic(name)).unwrap_or(true)

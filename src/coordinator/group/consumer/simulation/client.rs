@@ -183,7 +183,7 @@ impl Client {
             };
         }
         request.instance_id = self.instance_id.as_deref().map(Into::into);
-        let heartbeat = Heartbeat::new(&request, 1, "client".into(), "/host".into()).unwrap();
+        let heartbeat = Heartbeat::new(&request, 1, "client".into(), "/127.0.0.1".into()).unwrap();
         let reply = fixture
             .bench
             .start_call(heartbeat_access(), |shard, now, out| shard.consumer_heartbeat(now, heartbeat, out));

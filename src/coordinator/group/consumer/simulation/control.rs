@@ -15,7 +15,7 @@ use super::{FAULTY_STEPS, QUIET_STEPS_MAX, World, ensure};
 use crate::Access;
 use crate::group::consumer::fixture::GROUP;
 use crate::group::control::{ControlAction, ControlOperation, ControlRequest, ControlStatus, OffsetMove};
-use crate::group::{FetchTopic, bench};
+use crate::group::{FetchTopic, FetchingConsumer, bench};
 use rand::RngExt;
 use rookery_raft::ids::TopicIdPartition;
 use rookery_testing::invariants::Violation;
@@ -80,7 +80,7 @@ impl Operator {
         self.operations += 1;
         let resumes = matches!(action, Some(ControlAction::Resume));
         let operation = action.map(|action| ControlOperation { id: self.operations, timeout_ms: 20_000, action });
-        let request = ControlRequest { group_id: GROUP.into(), operation };
+        let request = ControlRequest { group_id: GROUP.into(), operation, lists_topics: false };
         let status = self.world.fixture.bench.call(|shard, now, out| shard.control(now, request, out)).ok()?;
         if resumes {
             self.is_stopped = false;
@@ -96,7 +96,7 @@ impl Operator {
             return;
         }
         // The move of a group without members is not guarded, because no client has a position.
-        let present = self.world.group().map(|group| group.view(&self.world.fixture.bench.image).members.len());
+        let present = self.world.group().map(|group| group.view().members.len());
         let has_members = present.unwrap_or(self.world.sizes().0) > 0;
         let action = match self.world.random.random_range(0..200) {
             0..2 => Some(ControlAction::Pause),
@@ -159,7 +159,8 @@ impl Operator {
                     let topics =
                         [FetchTopic { name: TOPIC.into(), topic_id: id.topic_id, partitions: vec![id.partition] }];
                     fixture.bench.start_call(Access::Read, move |shard, now, _| {
-                        shard.note_fetch(now, &GROUP.into(), "client", &topics);
+                        let sender = FetchingConsumer { client_id: "client".into(), client_host: "/127.0.0.1".into() };
+                        shard.note_fetch(now, &GROUP.into(), &sender, &topics);
                     });
                     client.positions.insert(*id, committed);
                     self.unfetched.remove(id);

@@ -179,7 +179,7 @@ fn a_pause_removes_no_member_before_it_was_asked_to_revoke() {
     let f = &mut Fixture::new(&[]);
     let epoch = f.send(&join("m", &["a"])).unwrap().member_epoch;
     let operation = Some(ControlOperation { id: 1, timeout_ms: 6000, action: ControlAction::Pause });
-    let request = ControlRequest { group_id: "g".into(), operation };
+    let request = ControlRequest { group_id: "g".into(), operation, lists_topics: false };
     f.bench.call(|shard, now, out| shard.control(now, request, out)).unwrap();
     // Like librdkafka after a failover, it does not report the partitions that it already has.
     let mut revokes = || {
