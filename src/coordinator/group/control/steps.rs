@@ -23,7 +23,8 @@ const IDLE_INTERVAL: Duration = Duration::from_secs(1);
 const INTERVALS_PER_WAIT: u32 = 200;
 /// A step also notes that a holder waits for the others, so it must come well within the timeout.
 const INTERVALS_PER_TIMEOUT: u32 = 20;
-/// A member that still claims partitions after this many empty assignments will not release them.
+/// A member that still claims partitions after this many empty assignments and two timeouts will
+/// not release them. The count alone is no evidence: kafka-python can discard several responses.
 const ROUNDS_MAX: u8 = 3;
 /// How long a move waits beyond two timeouts. It exceeds the default session of a dead member.
 const REBALANCE_WAIT: Duration = Duration::from_secs(60);
@@ -148,9 +149,10 @@ impl GroupShard {
             if stable.as_ref().is_some_and(|group| !group.pending_sync.contains(member_id)) {
                 holder.emptied();
             }
+            let refuses = holder.rounds > ROUNDS_MAX && now.monotonic >= control.since + 2 * control.timeout;
             if member.has_revoked || planted!(MoveBeforeRelease) {
                 ended.push((member_id.clone(), MemberProgress::Released));
-            } else if now.monotonic >= holder.active_at + control.timeout || holder.rounds > ROUNDS_MAX {
+            } else if now.monotonic >= holder.active_at + control.timeout || refuses {
                 tracing::info!(group = &**id, member = &**member_id, "member removed: did not release its partitions");
                 ended.push((member_id.clone(), MemberProgress::Removed));
                 late.push(MemberIdentity { member_id: member_id.clone(), group_instance_id: None });
