@@ -1,7 +1,10 @@
 //! `/admin/v1/groups`: lists, offset resets and deletion, and what a restricted user gets of them.
 
-use super::{Client, secured_node};
-use crate::harness::{Cluster, Role};
+use super::{Client, PASSWORD, secured_node};
+use crate::harness::{Cluster, Role, ask_on};
+use rookery_protocol::messages::consumer_group_heartbeat::TopicPartitions;
+use rookery_protocol::messages::offset_fetch::OffsetFetchRequestTopic;
+use rookery_protocol::messages::{ConsumerGroupHeartbeatRequest, FindCoordinatorRequest, OffsetFetchRequest};
 use serde_json::{Value, json};
 
 fn run(cluster: &Cluster, line: &str) {
@@ -143,4 +146,59 @@ fn a_pause_and_a_skip_need_the_rights_of_a_commit_and_are_audited() {
     for entry in ["topic=hidden 0=4->5 move=done operation=", "SkipRecords", "/pause", "/resume"] {
         cluster.until(entry, || admin.get("/admin/v1/audit?limit=1000&kind=change").to_string().find(entry));
     }
+}
+
+#[test]
+fn a_pause_needs_the_subscribed_topics_and_a_monitor_confirms_no_move() {
+    let cluster = secured_node(&[]);
+    let admin = Client::admin(&cluster, 0);
+    let alice = admin.create_alice();
+    create_topic(&cluster, "t");
+    let mut member = cluster.login(0, "admin", &cluster.admin_password());
+    let mut heartbeat = ConsumerGroupHeartbeatRequest {
+        group_id: "g".into(),
+        member_id: "member".into(),
+        rebalance_timeout_ms: 300_000,
+        subscribed_topic_names: Some(vec!["t".into()]),
+        topic_partitions: Some(Vec::new()),
+        ..Default::default()
+    };
+    // Accepts each assignment, and returns whether the member has a partition.
+    let mut beat = || {
+        ask_on(&mut member, 3, &FindCoordinatorRequest { key: "g".into(), ..Default::default() });
+        let response = ask_on(&mut member, 1, &heartbeat);
+        if response.error_code == 0 {
+            heartbeat.member_epoch = response.member_epoch;
+        }
+        if let Some(assignment) = response.assignment {
+            let topics = assignment.topic_partitions.into_iter();
+            let owned = topics.map(|it| TopicPartitions { topic_id: it.topic_id, partitions: it.partitions });
+            heartbeat.topic_partitions = Some(owned.collect());
+        }
+        heartbeat.topic_partitions.as_ref().is_some_and(|owned| !owned.is_empty())
+    };
+    cluster.until("the member has the partition", || beat().then_some(()));
+    admin.grant(&["READ:GROUP:g"]);
+    assert_eq!(alice.send("POST", "/admin/v1/groups/g/pause", json!({})).status, 403);
+
+    admin.grant(&["DESCRIBE:GROUP:g", "DESCRIBE:TOPIC:t"]);
+    let mut monitor = cluster.login(0, "alice", PASSWORD);
+    let reset = json!({ "changes": [{ "topic": "t", "partition": 0, "new_offset": 2 }], "timeout_ms": 60_000 });
+    assert_eq!(admin.send("POST", "/admin/v1/groups/g/reset", reset).status, 202);
+    let control = || admin.get("/admin/v1/groups/g/control");
+    let entry = format!("move=requested operation={}", control()["operation"].as_str().unwrap());
+    cluster.until("the member has released the partition", || (!beat()).then_some(()));
+    cluster.until("the member has it again", || beat().then_some(()));
+    // With the client id and the address of the member.
+    let topics = Some(vec![OffsetFetchRequestTopic { name: "t".into(), partition_indexes: vec![0] }]);
+    let fetch = OffsetFetchRequest { group_id: "g".into(), topics, ..Default::default() };
+    cluster.until("the monitor reads the new offset", || {
+        (ask_on(&mut monitor, 7, &fetch).topics.first()?.partitions[0].committed_offset == 2).then_some(())
+    });
+    let done = cluster.until("the guard expires", || {
+        beat();
+        Some(control()).filter(|control| control["is_done"] == true)
+    });
+    assert_eq!(done["members"][0]["progress"], "unconfirmed");
+    cluster.until(&entry, || admin.get("/admin/v1/audit?limit=1000&kind=change").to_string().find(&entry));
 }
