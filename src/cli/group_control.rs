@@ -129,8 +129,10 @@ pub fn skip(arguments: SkipArguments) -> Result<()> {
     let mut control = None;
     if !dry_run {
         let (first, records) = (planned.first_offset, counted(count, "record"));
-        let show = "rookery consume {} --partition {} --offset {} --max-messages {}";
-        let show = shell::command(show, &[&topic, &partition, &first, &count]);
+        let show = shell::command(
+            "rookery consume {} --partition {} --offset {} --max-messages {}",
+            &[&topic, &partition, &first, &count],
+        );
         let loss = format!("group {group} skips {records} of {topic}-{partition} at offset {first}: see `{show}`");
         confirm.ask([loss], &format!("Skip {records}?"))?;
         let request = GroupSkipRequest { current_offset: Some(planned.current_offset), dry_run: false, ..request };
