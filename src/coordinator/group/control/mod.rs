@@ -18,6 +18,7 @@
 //! | from | to | when |
 //! |---|---|---|
 //! | running | held | a pause or a move is requested, or a record is loaded |
+//! | held, not paused | held, with new holders | a pause or a move is requested |
 //! | held | held, offsets moved | no holder is left; a holder that is too late is removed |
 //! | held | guarded | the same, unless the group is paused; or it is resumed |
 //! | guarded | running | every moved offset was fetched, or its guard has expired |

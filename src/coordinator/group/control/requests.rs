@@ -126,7 +126,9 @@ impl GroupShard {
         control.removed = 0;
         control.is_done = false;
         control.moved.clear();
-        let mut needs_hold = !control.is_held;
+        // Only a pause has evidence to reuse. After a resumption the group can still be held, but
+        // its holders are forgotten.
+        let mut needs_hold = control.paused_unix_ms.is_none();
         let mut ends_pause = false;
         let mut immediate = None;
         match operation.action {

@@ -135,3 +135,20 @@ fn steps_slow_down_in_a_long_wait_but_stay_well_within_the_timeout() {
     assert_eq!([0, 10, 60, 3000].map(|waited| interval_ms(3600, waited)), [50, 50, 300, 1000]);
     assert_eq!(interval_ms(2, 60), 100);
 }
+
+#[test]
+fn an_operation_right_after_a_resumption_waits_for_the_members_again() {
+    for action in [Some(ControlAction::Pause), move_to(3, None)] {
+        let b = &mut Bench::new();
+        let member = b.stable("g", 1).remove(0);
+        send(b, Some(ControlAction::Pause)).unwrap();
+        send(b, Some(ControlAction::Resume)).unwrap();
+        assert!(!send(b, action).unwrap().is_done);
+        // This JoinGroup is no evidence that the member has released its partitions.
+        let member = b.ask_join(bench::rejoin("g", &member.member_id));
+        b.ask(GroupRequest::Sync(bench::sync("g", &member, Vec::new()))).unwrap();
+        let status = send(b, None).unwrap();
+        assert_eq!((status.is_done, status.members[0].progress), (false, MemberProgress::Holding));
+        assert_eq!(b.fetch("g", TOPIC, 0), -1);
+    }
+}
