@@ -1,7 +1,8 @@
 //! `rookery group pause|resume|skip|reset` on a running group. `tests/clients` has real clients.
 
-use crate::harness::{Cluster, Role};
+use crate::harness::{Cluster, Role, ask};
 use crate::raw_clients::{Producer, join_consumer_group};
+use rookery_protocol::ErrorCode;
 use serde_json::{Value, json};
 use std::fs::{self, File};
 use std::path::PathBuf;
@@ -137,4 +138,25 @@ fn a_skip_counts_records_and_not_transaction_markers() {
     assert_eq!(offset(&cluster), 1);
     assert_eq!(run(&cluster, "group skip g t:0 --yes").0, 0);
     assert_eq!(offset(&cluster), 3);
+}
+
+#[test]
+fn a_removed_member_cannot_undo_a_reset_in_a_transaction_after_the_new_owner_has_fetched() {
+    let cluster = one_node();
+    cluster.produce("t", 0..10);
+    join_consumer_group(&cluster, "g", "t");
+    let (code, result, messages) = run(&cluster, "group reset g t --to 8 --timeout 1s --yes");
+    assert_eq!((code, &result["members"][0]["progress"]), (1, &json!("removed")), "{messages}");
+    let member = Member::start(&cluster);
+    member.has_read(&cluster, &[8, 9]);
+    cluster.until("the guard has ended", || (offset(&cluster) == 10).then_some(()));
+
+    let removed = Producer::init(&cluster, "removed");
+    let error = cluster.until("the commit gets a final response", || {
+        let response = ask(cluster.nodes[0].kafka, 5, &removed.offset_request("g", "t", 3));
+        let error = ErrorCode::from_code(response.topics[0].partitions[0].error_code).unwrap();
+        (!error.is_retriable()).then_some(error)
+    });
+    assert_eq!(error, ErrorCode::UnknownMemberId);
+    Producer::init(&cluster, "healthy").send_offset("g", "t", 11).commit();
 }

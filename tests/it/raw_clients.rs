@@ -85,17 +85,22 @@ impl<'a> Producer<'a> {
 
     pub fn send_offset(&mut self, group: &str, topic: &str, committed_offset: i64) -> &mut Self {
         find_coordinator(self.cluster, GROUP_KEY, group);
+        let request = self.offset_request(group, topic, committed_offset);
+        send(self.cluster, 5, &request, |r| r.topics[0].partitions[0].error_code);
+        self
+    }
+
+    /// A commit that names no member.
+    pub fn offset_request(&self, group: &str, topic: &str, committed_offset: i64) -> TxnOffsetCommitRequest {
         let partitions = vec![TxnOffsetCommitRequestPartition { committed_offset, ..Default::default() }];
-        let request = TxnOffsetCommitRequest {
+        TxnOffsetCommitRequest {
             transactional_id: self.name.into(),
             group_id: group.into(),
             producer_id: self.id,
             producer_epoch: self.epoch,
             topics: vec![TxnOffsetCommitRequestTopic { name: topic.into(), partitions, ..Default::default() }],
             ..Default::default()
-        };
-        send(self.cluster, 5, &request, |r| r.topics[0].partitions[0].error_code);
-        self
+        }
     }
 
     pub fn commit(&mut self) {

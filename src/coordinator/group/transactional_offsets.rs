@@ -46,6 +46,8 @@ pub struct TransactionalCommit {
     pub producer_id: i64,
     pub producer_epoch: i16,
     pub api_version: i16,
+    /// In the form of a member's host.
+    pub client_host: Arc<str>,
     pub offsets: OffsetCommitRequest,
 }
 
@@ -125,10 +127,11 @@ impl GroupShard {
         now: Now,
         commit: TransactionalCommit,
     ) -> Result<(Option<Bytes>, PartitionErrors), ErrorCode> {
-        let TransactionalCommit { producer_id, producer_epoch, api_version, offsets } = commit;
+        let TransactionalCommit { producer_id, producer_epoch, api_version, client_host, offsets } = commit;
         if !planted!(FencedMemberCommitsOffsets) {
             self.check_committer(&Committer { transactional: true, api_version, commit: &offsets })?;
         }
+        self.check_fences(&offsets, &client_host)?;
         self.admit_pending_offsets(&offsets)?;
         let mut written = Vec::new();
         let mut result = Vec::with_capacity(offsets.topics.len());

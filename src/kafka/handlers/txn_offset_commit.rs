@@ -6,7 +6,7 @@
 use super::Handlers;
 use super::commit_outcomes::CommitOutcomes;
 use super::context::RequestContext;
-use super::groups::{shared, shared_option};
+use super::groups::{client_host, shared, shared_option};
 use rookery_coordinator::group::{
     CommittedPartition, CommittedTopic, OffsetCommitRequest, PartitionErrors, TransactionalCommit,
 };
@@ -20,6 +20,7 @@ use rookery_raft::ids::TopicId;
 use rookery_raft::image::TopicImage;
 use rookery_replica::Partition;
 use rookery_storage as storage;
+use std::sync::Arc;
 
 const ADDS_PARTITION_FROM: i16 = 5;
 /// KIP-1319: topic ids, GROUP_ID_NOT_FOUND and STALE_MEMBER_EPOCH.
@@ -37,7 +38,8 @@ pub async fn handle(
         if by_id { image.topics.by_id(TopicId(topic.topic_id)) } else { image.topics.by_name(&topic.name) }
     };
     let known: Vec<_> = request.topics.iter().filter_map(|topic| known_offsets(find(topic)?, topic)).collect();
-    let result = if known.is_empty() { Ok(Vec::new()) } else { commit(handlers, version, &request, known).await };
+    let host = client_host(&context.connection);
+    let result = if known.is_empty() { Ok(Vec::new()) } else { commit(handlers, version, host, &request, known).await };
     let outcomes = CommitOutcomes::new(result.map_err(|error| for_client(error, version)), by_id);
     let topics = request.topics.iter().map(|topic| {
         let known = find(topic);
@@ -71,6 +73,7 @@ fn known_offsets(known: &TopicImage, topic: &TxnOffsetCommitRequestTopic) -> Opt
 async fn commit(
     handlers: &Handlers,
     version: i16,
+    client_host: Arc<str>,
     request: &TxnOffsetCommitRequest,
     topics: Vec<CommittedTopic>,
 ) -> Result<PartitionErrors, ErrorCode> {
@@ -94,6 +97,7 @@ async fn commit(
         producer_id: request.producer_id,
         producer_epoch: request.producer_epoch,
         api_version: version,
+        client_host,
         offsets,
     };
     handlers.groups.commit_transactional_offsets(partition, commit, verification).await

@@ -139,7 +139,10 @@ impl Control {
             && let Some(report) = self.members.get_mut(&reported_id(member_id))
         {
             report.progress = progress;
-            self.removed += u32::from(progress == MemberProgress::Removed);
+            if progress == MemberProgress::Removed {
+                self.removed += 1;
+                self.fences.note_removal(&report.client_host);
+            }
         }
     }
 }

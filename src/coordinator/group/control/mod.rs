@@ -11,6 +11,7 @@
 //! | `requests`, `types` | starts an operation, and reports its progress |
 //! | `members` | one view of both group protocols; the evidence in the members' requests |
 //! | `steps` | removes late holders, moves the offsets, ends the hold and the guards |
+//! | `fences` | refuses the transactional commits of removed members after the guards |
 //! | `records` | the record that lets a new coordinator continue |
 //!
 //! # States
@@ -34,12 +35,13 @@
 //!    expected one.
 //! 5. No commit changes a guarded offset, with or without a generation or a transaction. A guard
 //!    does not end during a hold.
-//! 6. A failover keeps a pause, a waiting move and the guards. It loses the evidence about the
-//!    members, so the new coordinator repeats the hold.
+//! 6. A failover keeps a pause, a waiting move, the guards and the fences. It loses the evidence
+//!    about the members, so the new coordinator repeats the hold.
 //! 7. A member is reported as moved only after its client has fetched each moved offset of its new
 //!    assignment. A fetch counts only with Read on the group and the member's client id and host.
 //! 8. The offsets of a paused group do not expire, and their retention restarts when it resumes.
 
+mod fences;
 mod members;
 mod records;
 mod requests;
@@ -54,6 +56,7 @@ pub use types::*;
 
 use super::types::{GroupId, MemberId};
 use bytes::Bytes;
+use fences::Fences;
 use members::Holder;
 use rookery_raft::ids::TopicPartition;
 use std::collections::BTreeMap;
@@ -83,6 +86,7 @@ struct Control {
     guards: BTreeMap<TopicPartition, Option<Duration>>,
     /// The holders that the operation has lost without evidence.
     removed: u32,
+    fences: Fences,
 
     // Not stored.
     /// The value of the group's record in the log.

@@ -11,7 +11,10 @@
 //! | refusal, or empty | string |
 //! | waiting move: topic, topic id, partition, offset, expected offset or -1 | list |
 //! | guards: topic, partition | list |
+//! | fenced hosts | list |
+//! | fenced offsets: topic, partition, offset | list |
 
+use super::fences::{HOST_BYTES_MAX, HOSTS_MAX};
 use super::{Control, Controls, OffsetMove};
 use crate::group::modern::fields_key;
 use crate::group::{GroupId, GroupShard};
@@ -25,9 +28,9 @@ use uuid::Uuid;
 
 /// Far above Kafka's types, so that its tools skip the record.
 const CONTROL: i16 = 0x4020;
-/// An upper bound on the size of the value without its lists.
-const FIXED_BYTES: usize = 256;
-/// The same for an entry of a list, without its topic name.
+/// An upper bound on the size of the value without its lists of partitions.
+const FIXED_BYTES: usize = 256 + HOSTS_MAX * (2 + HOST_BYTES_MAX);
+/// The same for an entry of such a list, without its topic name.
 const ENTRY_BYTES: usize = 38;
 
 impl Controls {
@@ -56,7 +59,8 @@ impl Control {
     pub(super) fn store(&mut self, id: &GroupId, out: &mut ShardOutput<GroupShard>) {
         // Until the rebalance after a hold is done, the log has a classic group's empty assignment.
         let is_resuming = !self.is_done && self.written.is_some();
-        let value = (self.is_held || is_resuming || !self.guards.is_empty()).then(|| self.encode());
+        let refuses_commits = !self.guards.is_empty() || !self.fences.offsets.is_empty();
+        let value = (self.is_held || is_resuming || refuses_commits).then(|| self.encode());
         if value != self.written {
             self.written.clone_from(&value);
             out.write_record(CoordinatorRecord { key: fields_key(CONTROL, id, &[]).into(), value });
@@ -65,7 +69,9 @@ impl Control {
 
     /// An upper bound on the size of the value once it includes `moves`.
     pub(super) fn record_bytes(&self, moves: &[OffsetMove]) -> usize {
-        let topics = moves.iter().map(|it| &it.topic).chain(self.guards.keys().map(|it| &it.topic));
+        // Each move may become a guard and a fence.
+        let moved = moves.iter().flat_map(|it| [&it.topic; 2]);
+        let topics = moved.chain(self.guards.keys().chain(self.fences.offsets.keys()).map(|it| &it.topic));
         FIXED_BYTES + topics.map(|topic| ENTRY_BYTES + topic.len()).sum::<usize>()
     }
 
@@ -89,6 +95,16 @@ impl Control {
         for it in self.guards.keys() {
             put_text(&mut out, &it.topic);
             out.put_i32(it.partition);
+        }
+        out.put_u32(self.fences.hosts.len() as u32);
+        for host in &self.fences.hosts {
+            put_text(&mut out, host);
+        }
+        out.put_u32(self.fences.offsets.len() as u32);
+        for (it, offset) in &self.fences.offsets {
+            put_text(&mut out, &it.topic);
+            out.put_i32(it.partition);
+            out.put_i64(*offset);
         }
         out.into()
     }
@@ -115,6 +131,13 @@ fn decode(mut input: &[u8]) -> Option<Control> {
     }
     for _ in 0..input.try_get_u32().ok()? {
         control.guards.insert(TopicPartition { topic: text(input)?, partition: input.try_get_i32().ok()? }, None);
+    }
+    for _ in 0..input.try_get_u32().ok()? {
+        control.fences.hosts.insert(text(input)?);
+    }
+    for _ in 0..input.try_get_u32().ok()? {
+        let partition = TopicPartition { topic: text(input)?, partition: input.try_get_i32().ok()? };
+        control.fences.offsets.insert(partition, input.try_get_i64().ok()?);
     }
     Some(control)
 }

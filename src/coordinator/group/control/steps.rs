@@ -223,6 +223,7 @@ impl GroupShard {
         tracing::info!(group = &**id, partitions = moved.len(), refusal = refusal.as_deref(), "move of offsets ended");
         let Some(control) = self.controls.0.get_mut(id) else { return };
         control.refusal = refusal;
+        control.fences.note_move(&moved);
         control.moved = moved;
     }
 

@@ -152,3 +152,33 @@ fn an_operation_right_after_a_resumption_waits_for_the_members_again() {
         assert_eq!(b.fetch("g", TOPIC, 0), -1);
     }
 }
+
+#[test]
+fn a_fence_refuses_the_stale_transactional_commits_of_a_removed_member() {
+    const REMOVED: &str = "/127.0.0.1";
+    const HEALTHY: &str = "/127.0.0.2";
+    let accepts = |b: &Bench, host: &str, offset: i64| {
+        b.event_loop.shard().check_fences(&bench::commit("g", -1, "", TOPIC, offset), host).is_ok()
+    };
+    let b = &mut Bench::new();
+    b.stable("g", 1);
+    // The pause removes the member, so the move finds an empty group and sets no guard.
+    send(b, Some(ControlAction::Pause)).unwrap();
+    b.pass(3 * SECOND);
+    b.fail_over(false);
+    b.pass(SECOND);
+    send(b, move_to(5, None)).unwrap();
+    send(b, Some(ControlAction::Resume)).unwrap();
+    b.fail_over(false);
+    b.pass(SECOND);
+    assert_eq!([4, 5, 9].map(|offset| accepts(b, REMOVED, offset)), [false, true, false]);
+    assert_eq!([4, 5, 9].map(|offset| accepts(b, HEALTHY, offset)), [false, true, true]);
+
+    commit_without_generation(b, 2).unwrap();
+    assert!(accepts(b, HEALTHY, 3), "another client has reset the offset");
+    commit_without_generation(b, 7).unwrap();
+    b.stable("g", 1);
+    assert_eq!([5, 6, 9].map(|offset| accepts(b, REMOVED, offset)), [false, true, true], "the host has a member");
+    b.pass(300 * SECOND);
+    assert!(accepts(b, REMOVED, 4));
+}
