@@ -158,6 +158,45 @@ mod tests {
     use rand::rngs::StdRng;
     use rand::{RngExt, SeedableRng};
 
+    /// The bytes are derived from the table in the module's documentation.
+    #[test]
+    fn a_record_keeps_its_bytes() {
+        let hex = |text: &str| -> Bytes {
+            let digits = text.replace(' ', "");
+            (0..digits.len()).step_by(2).map(|at| u8::from_str_radix(&digits[at..at + 2], 16).unwrap()).collect()
+        };
+        let topic_id = TopicId(Uuid::from_u128(0x0102));
+        let entry = |partition, expected| OffsetMove { topic: "t".into(), topic_id, partition, offset: 6, expected };
+        let mut full = Control {
+            paused_unix_ms: Some(1000),
+            operation: 7,
+            timeout: Duration::from_secs(15),
+            removed: 1,
+            refusal: Some("no".to_owned()),
+            waiting: vec![entry(2, Some(5)), entry(3, None)],
+            guards: [(TopicPartition { topic: "u".into(), partition: 4 }, None)].into(),
+            ..Control::default()
+        };
+        full.fences.hosts.insert("/h".into());
+        full.fences.offsets.insert(TopicPartition { topic: "v".into(), partition: 8 }, 9);
+        let full_bytes = "0000 00000000000003e8 0000000000000007 00003a98 00000001 0002 6e6f 00000002 \
+            0001 74 00000000000000000000000000000102 00000002 0000000000000006 0000000000000005 \
+            0001 74 00000000000000000000000000000102 00000003 0000000000000006 ffffffffffffffff \
+            00000001 0001 75 00000004 \
+            00000001 0002 2f68 \
+            00000001 0001 76 00000008 0000000000000009";
+        let empty_bytes = "0000 ffffffffffffffff 0000000000000000 00000000 00000000 0000 \
+            00000000 00000000 00000000 00000000";
+        let key = hex("4020 0001 67");
+        assert_eq!(key, fields_key(CONTROL, "g", &[]));
+        for (control, bytes) in [(full, full_bytes), (Control::default(), empty_bytes)] {
+            assert_eq!(control.encode(), hex(bytes));
+            let mut controls = Controls::default();
+            assert_eq!(controls.replay(&CoordinatorRecord { key: key.clone(), value: Some(hex(bytes)) }), Ok(true));
+            assert_eq!(controls.0["g"].encode(), hex(bytes));
+        }
+    }
+
     #[test]
     fn a_record_is_read_back_and_a_damaged_one_never_panics() {
         for seed in 0..200 {

@@ -2,8 +2,8 @@
 //!
 //! A fixture is one node's directory after three runs, the last ended by kill -9. Its data is
 //! spread over RocksDB tables, a journal tail, a metadata snapshot and the metadata log after it.
-//! `generator` writes that data, and the other modules define it. `memberships`, `mirrors`,
-//! `revocations`, `standby` and `tiered` have fixtures of their own.
+//! `generator` writes that data, and the other modules define it. `holds`, `memberships`,
+//! `mirrors`, `revocations`, `standby` and `tiered` have fixtures of their own.
 
 mod access;
 mod contents;
@@ -12,6 +12,7 @@ mod deleted_topics;
 mod exactly_once;
 mod extents;
 mod generator;
+mod holds;
 mod memberships;
 mod mirror_pair;
 mod mirrors;
