@@ -132,7 +132,13 @@ impl Run {
             }
             2..5 => {
                 let offsets = commit_of(&topics, step);
-                let commit = TransactionalCommit { producer_id: producer, producer_epoch: 0, api_version: 5, client_host: "".into(), offsets };
+                let commit = TransactionalCommit {
+                    producer_id: producer,
+                    producer_epoch: 0,
+                    api_version: 5,
+                    client_host: "".into(),
+                    offsets,
+                };
                 self.write(offsets_write(commit, self.append()));
                 Event::Write { producer: Some(producer), topics, offset: Some(step) }
             }

@@ -61,7 +61,8 @@ impl Fixture {
         offsets: OffsetCommitRequest,
         append: DirectAppend,
     ) -> Result<(), ErrorCode> {
-        let commit = TransactionalCommit { producer_id, producer_epoch: 0, api_version: 5, client_host: "".into(), offsets };
+        let commit =
+            TransactionalCommit { producer_id, producer_epoch: 0, api_version: 5, client_host: "".into(), offsets };
         let errors = self.groups.runtime.write_directly(0, offsets_write(commit, append)).await?;
         errors[0].1[0].1.map_or(Ok(()), |error| Err(error.into()))
     }
