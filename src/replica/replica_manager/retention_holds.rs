@@ -186,10 +186,9 @@ impl ReplicaManager {
         Some(self.holds().group_hold(&reports, &config, id))
     }
 
-    /// The most bytes that consumer groups may now hold on this broker's disk for a partition.
-    pub fn held_bytes_max(&self, id: TopicIdPartition) -> u64 {
-        let image = self.image();
-        config_of(&image, id).filter(|_| !self.holds().disks.is_tight(id)).map_or(0, |config| config.cap_bytes)
+    /// Whether the partition's topic names consumer groups that retention waits for.
+    pub fn has_group_hold(&self, id: TopicIdPartition) -> bool {
+        config_of(&self.image(), id).is_some()
     }
 
     /// The topics in which this broker holds records for groups, or has had to delete some.

@@ -49,7 +49,7 @@ use crate::service::Tiering;
 use attempt::{Attempt, Leadership};
 use check::Checks;
 use commit::Committer;
-use futures_util::future::{BoxFuture, join, join5};
+use futures_util::future::{BoxFuture, join3, join5};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use parking_lot::Mutex;
 use repair::Repair;
@@ -145,7 +145,8 @@ impl Uploader {
                 let _ = timeout(pause, self.scan_now.notified()).await;
             }
         };
-        let committing = join(self.committer.run(&self.tiering, &self.replicas), rebuilding::run(self));
+        let committing =
+            join3(self.committer.run(&self.tiering, &self.replicas), rebuilding::run(self), hold::run(self));
         let small = self.work(&self.small, SMALL_SLOTS);
         let large = self.work(&self.large, LARGE_SLOTS);
         join5(scanning, committing, small, large, self.check_folders()).await;
@@ -270,7 +271,8 @@ impl Uploader {
         let survey = self.survey(leader);
         if let Ok(survey) = &survey
             && (!may_write || self.with_led(leader, |led| led.failure.is_some()))
-            && let Err(error) = expire_without_bucket(leader, survey, self.replicas.held_bytes_max(id))
+            && !self.replicas.has_group_hold(id)
+            && let Err(error) = expire_without_bucket(leader, survey)
         {
             tracing::debug!(partition = %id, %error, "failed to apply retention.bytes");
         }
@@ -414,11 +416,10 @@ impl Uploader {
 }
 
 /// Applies `retention.bytes` while uploads are impossible or failing. Once the local log alone
-/// exceeds it by what consumer groups may hold, every remote record before it has expired. The two
-/// starts are then equal, and the replica's own retention bounds the disk. **Blocks.**
-fn expire_without_bucket(leader: &TieredLeader, survey: &Survey, held_bytes_max: u64) -> Result<(), ReplicaError> {
-    let local_bytes = survey.local_bytes.saturating_sub(SIZE_ERROR).saturating_sub(held_bytes_max);
-    if survey.retention.bytes.is_none_or(|limit| local_bytes <= limit) {
+/// exceeds it, every remote record before it has expired. The two starts are then equal, and the
+/// replica's own retention bounds the disk. `hold` does this for a topic with a hold. **Blocks.**
+fn expire_without_bucket(leader: &TieredLeader, survey: &Survey) -> Result<(), ReplicaError> {
+    if survey.local_excess_bytes() == 0 {
         return Ok(());
     }
     // Evidence: the later records on this disk alone exceed the operator's limit.

@@ -82,6 +82,11 @@ impl Survey {
         self.retention.ms.map(|ms| self.now_ms.saturating_sub_unsigned(ms))
     }
 
+    /// The bytes by which the local log alone exceeds `retention.bytes`. Never too high.
+    pub fn local_excess_bytes(&self) -> u64 {
+        self.retention.bytes.map_or(0, |limit| self.local_bytes.saturating_sub(SIZE_ERROR).saturating_sub(limit))
+    }
+
     /// The bytes above `retention.bytes`. Never too high, or retention would delete live records.
     pub fn excess_bytes(&self, remote_bytes: u64) -> u64 {
         let local_bytes = if self.is_estimate { 0 } else { self.bytes_above.saturating_sub(SIZE_ERROR) };
