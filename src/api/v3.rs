@@ -166,6 +166,8 @@ pub struct ConsumerLagData {
     /// The offsets that were deleted before the group had committed them, as far as its present
     /// coordinator has seen; null if that is unknown, and for a share group.
     pub deleted_unread: Option<i64>,
+    /// Whether those offsets may have held only transaction markers and aborted records.
+    pub deleted_may_be_markers: Option<bool>,
     /// The assigned consumer; empty if the partition is unassigned.
     pub consumer_id: String,
     pub instance_id: Option<String>,

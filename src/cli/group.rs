@@ -167,7 +167,8 @@ fn described(
     };
     let losses = lags.iter().filter_map(|lag| {
         let deleted = counted(lag.deleted_unread.filter(|count| *count > 0)?, "offset");
-        Some(format!("\n{}-{}: {deleted} deleted unread", lag.topic_name, lag.partition_id))
+        let doubt = if lag.deleted_may_be_markers == Some(true) { ", possibly only transaction markers" } else { "" };
+        Some(format!("\n{}-{}: {deleted} deleted unread{doubt}", lag.topic_name, lag.partition_id))
     });
     let losses: String = losses.collect();
     format!(

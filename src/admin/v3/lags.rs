@@ -68,6 +68,7 @@ async fn lags(scope: &Scope, group: &Group) -> Result<BTreeMap<PartitionKey, Con
             lag,
             lag_seconds: None,
             deleted_unread: None,
+            deleted_may_be_markers: None,
             consumer_id: reader.map_or_else(String::new, |m| m.member_id.to_string()),
             instance_id: reader.and_then(|m| m.group_instance_id.as_ref()).map(ToString::to_string),
             client_id: reader.map_or_else(String::new, |m| m.client_id.to_string()),
@@ -99,9 +100,9 @@ async fn add_measurements(scope: &Scope, group: &Group, lags: &mut [ConsumerLagD
         OptionFuture::from(commits_offsets.then(|| group_history(&scope.caller, group.id())))
     );
     let partitions = history.flatten().into_iter().flat_map(|history| history.partitions);
-    let deleted: BTreeMap<_, _> = partitions.map(|at| (at.id, at.deleted)).collect();
+    let deleted: BTreeMap<_, _> = partitions.map(|at| (at.id, (at.deleted, at.may_be_markers))).collect();
     for lag in lags {
-        lag.deleted_unread = deleted.get(&partition_of(lag)).copied();
+        (lag.deleted_unread, lag.deleted_may_be_markers) = deleted.get(&partition_of(lag)).copied().unzip();
         lag.lag_seconds = ages.get(&partition_of(lag)).copied();
     }
 }

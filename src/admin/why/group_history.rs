@@ -1,10 +1,15 @@
 //! Adds a consumer group's past to its explanation: its rebalances, a crash loop, partitions that
 //! are stuck, and offsets that were deleted unread or soon will be.
 //!
-//! A *restart* is the departure of a member that had joined shortly before, followed by a join with
-//! the same client id or from the same host. A rolling deployment has none, because its members
-//! are old. Restarts are a *crash loop* if a record stays unread across them, if the group has
-//! never committed, or if the members vanish without leaving. Otherwise they may be a periodic job.
+//! A *restart* is the departure of a member that had joined shortly before, and that a member with
+//! the same client id or from the same host has replaced. Only a chain of restarts counts, in which
+//! each member has replaced the one before. A deployment adds one link to a chain, however many
+//! members it replaces. A chain is a *crash loop* if a record stays unread across it, if a group of
+//! consumers has never committed, or if the members vanish without leaving. Otherwise it may be a
+//! periodic job.
+//!
+//! Outside a crash loop, a partition is *stuck* only if the group was seen to commit much faster.
+//! Without that evidence, it is *not advancing*, and skipping a record is not advised.
 
 use super::{Reason, Why};
 use crate::backlog::OVERDUE_MINUTES;
@@ -22,9 +27,16 @@ const LOOP_RESTARTS: usize = 3;
 const SHORT_LIFE_MS: i64 = 2 * OVERDUE_MINUTES * 60_000;
 /// A loop has ended after this long without a restart, or after the duration of its last restarts.
 const LOOP_PAUSE_MS: i64 = 60_000;
-/// A partition is stuck after twice its usual wait for a commit, within these bounds.
+/// A session expires up to this long after its process has died, so the next may have joined.
+const EXPIRY_MS: i64 = 60_000;
+/// Members that join closer together belong to one process.
+const PROCESS_START_MS: i64 = 1000;
+/// The shortest wait of a stuck partition.
 const STUCK_MS_MIN: i64 = 35_000;
-const STUCK_MS_MAX: i64 = OVERDUE_MINUTES * 60_000;
+/// The same for one that is not advancing. Twice Connect's `offset.flush.interval.ms`.
+const UNEXPLAINED_MS_MIN: i64 = 120_000;
+/// A longer wait was an outage. Also how long an idle partition still shows the group's pace.
+const USUAL_WAIT_MS_MAX: i64 = 15 * 60_000;
 /// How long a loss makes a group unhealthy after it has moved on.
 const LOSS_REPORTED_MS: i64 = 3_600_000;
 const EVENTS_LISTED_MAX: usize = 4;
@@ -42,9 +54,18 @@ struct Restarts<'h> {
     departures: Vec<&'h GroupEvent>,
 }
 
-/// `state` is the group's, as in DescribeGroups. `history` must have only the topics that the
-/// caller may see.
-pub fn explain(group: &str, state: &str, history: Option<&GroupHistory>, mut why: Why) -> Why {
+/// What the recent commits of a group show.
+#[derive(Clone, Copy, Default)]
+struct Pace {
+    /// The longest wait of a record for its commit.
+    wait_ms: i64,
+    /// The shortest time between two commits in one partition.
+    interval_ms: Option<i64>,
+}
+
+/// `state` is the group's, as in DescribeGroups. `is_consumer` says whether its members read
+/// topics. `history` must have only the topics that the caller may see.
+pub fn explain(group: &str, state: &str, is_consumer: bool, history: Option<&GroupHistory>, mut why: Why) -> Why {
     let Some(history) = history else {
         let text =
             "its coordinator reports no history, so rebalances, stuck partitions and deleted records are unknown";
@@ -53,7 +74,7 @@ pub fn explain(group: &str, state: &str, history: Option<&GroupHistory>, mut why
     };
     let mut reasons = rebalances(&history.rebalances);
     let troubles = [
-        (state != PAUSED_STATE).then(|| standstill(group, state, history, &mut reasons)).flatten(),
+        (state != PAUSED_STATE).then(|| standstill(group, state, is_consumer, history, &mut reasons)).flatten(),
         loss(history, &mut reasons),
         risk(history),
     ];
@@ -112,31 +133,56 @@ fn rebalances(Rebalances { since_ms, count, events }: &Rebalances) -> Vec<Reason
     [reason(Some(*since_ms), watched)].into_iter().chain(latest).collect()
 }
 
-impl<'h> Restarts<'h> {
-    fn find(events: &'h [GroupEvent], now_ms: i64) -> Option<Self> {
-        let is_join = |event: &GroupEvent| event.cause == Cause::Joined;
-        let mut departures: Vec<&GroupEvent> = Vec::new();
-        // The consumers of one process leave together, which is one restart.
-        let mut next = 0;
-        for (index, event) in events.iter().enumerate() {
-            let has_departed = !matches!(event.cause, Cause::Joined | Cause::Rejoined | Cause::Coordinator);
-            let join = events[..index].iter().rfind(|join| is_join(join) && join.member == event.member);
-            if index < next || !has_departed || join.is_none_or(|join| event.unix_ms - join.unix_ms > SHORT_LIFE_MS) {
-                continue;
-            }
-            let is_same =
-                |other: &GroupEvent| other.client_id == event.client_id || other.client_host == event.client_host;
-            if let Some(distance) = events[index..].iter().position(|later| is_join(later) && is_same(later)) {
-                next = index + distance;
-                if departures.last().is_some_and(|last| event.unix_ms - last.unix_ms > 2 * SHORT_LIFE_MS) {
-                    departures.clear();
-                }
-                departures.push(event);
-            }
+/// The index of the join of the member that departs at `index`.
+fn join_of(events: &[GroupEvent], index: usize) -> Option<usize> {
+    events[..index].iter().rposition(|join| join.cause == Cause::Joined && join.member == events[index].member)
+}
+
+/// For each join, the index of the departure that it makes up for. That member had joined earlier.
+fn predecessors(events: &[GroupEvent]) -> Vec<Option<usize>> {
+    let mut predecessors: Vec<Option<usize>> = vec![None; events.len()];
+    // The latest first, so that the departures of an earlier scale-down claim no join of a loop.
+    for (index, event) in events.iter().enumerate().rev() {
+        if matches!(event.cause, Cause::Joined | Cause::Rejoined | Cause::Coordinator) {
+            continue;
         }
-        let [first, .., last] = departures.last_chunk::<LOOP_RESTARTS>()?;
-        let has_ended = now_ms - last.unix_ms > LOOP_PAUSE_MS.max(last.unix_ms - first.unix_ms);
-        (!has_ended).then_some(Self { departures })
+        let own = join_of(events, index);
+        let is_successor = |at: usize| {
+            let join = &events[at];
+            let is_same = join.client_id == event.client_id || join.client_host == event.client_host;
+            let may_have_died = matches!(event.cause, Cause::SessionExpired | Cause::TooSlow)
+                && event.unix_ms - join.unix_ms <= EXPIRY_MS
+                && own.is_some_and(|own| at > own && join.unix_ms - events[own].unix_ms >= PROCESS_START_MS);
+            let is_soon = join.unix_ms - event.unix_ms <= 2 * SHORT_LIFE_MS;
+            join.cause == Cause::Joined && is_same && is_soon && (at > index || may_have_died)
+        };
+        if let Some(at) = (0..events.len()).find(|at| predecessors[*at].is_none() && is_successor(*at)) {
+            predecessors[at] = Some(index);
+        }
+    }
+    predecessors
+}
+
+impl<'h> Restarts<'h> {
+    /// The longest chain that has not ended.
+    fn find(events: &'h [GroupEvent], now_ms: i64) -> Option<Self> {
+        let predecessors = predecessors(events);
+        let chains = predecessors.iter().filter_map(|&latest| {
+            let mut departures: Vec<&'h GroupEvent> = Vec::new();
+            let mut next = latest;
+            while let Some(index) = next
+                && let Some(join) = join_of(events, index)
+                && events[index].unix_ms - events[join].unix_ms <= SHORT_LIFE_MS
+            {
+                departures.push(&events[index]);
+                next = predecessors[join];
+            }
+            departures.reverse();
+            let [first, .., last] = departures.last_chunk::<LOOP_RESTARTS>()?;
+            let has_ended = now_ms - last.unix_ms > LOOP_PAUSE_MS.max(last.unix_ms - first.unix_ms);
+            (!has_ended).then_some(Self { departures })
+        });
+        chains.max_by_key(|chain| chain.departures.len())
     }
 
     fn latest(&self) -> &[&'h GroupEvent] {
@@ -144,19 +190,60 @@ impl<'h> Restarts<'h> {
     }
 }
 
+impl Pace {
+    /// From the partitions that were active when the group last advanced.
+    fn of_group(partitions: &[PartitionHistory]) -> Self {
+        let last_ms = partitions.iter().filter_map(|at| at.moved_ms).max().unwrap_or(0);
+        let active = partitions.iter().filter(|at| at.moved_ms >= Some(last_ms - USUAL_WAIT_MS_MAX));
+        active.fold(Self::default(), Self::with)
+    }
+
+    fn with(self, at: &PartitionHistory) -> Self {
+        Self {
+            wait_ms: self.wait_ms.max(at.usual_wait_ms).min(USUAL_WAIT_MS_MAX),
+            interval_ms: self.interval_ms.into_iter().chain(at.commit_interval_ms).min(),
+        }
+    }
+
+    fn is_stuck(&self, waited_ms: i64) -> bool {
+        self.interval_ms.is_some_and(|ms| waited_ms >= ms.max(self.wait_ms).saturating_mul(2).max(STUCK_MS_MIN))
+    }
+
+    fn is_unexplained(&self, waited_ms: i64) -> bool {
+        waited_ms >= (2 * self.wait_ms).max(UNEXPLAINED_MS_MIN)
+    }
+}
+
 /// A crash loop, or else the partitions that running members do not advance.
-fn standstill(group: &str, state: &str, history: &GroupHistory, reasons: &mut Vec<Reason>) -> Option<Trouble> {
+fn standstill(
+    group: &str,
+    state: &str,
+    is_consumer: bool,
+    history: &GroupHistory,
+    reasons: &mut Vec<Reason>,
+) -> Option<Trouble> {
     let GroupHistory { now_ms, rebalances, has_offsets, partitions } = history;
     let restarts = Restarts::find(&rebalances.events, *now_ms);
     // New members need time for their first commit.
     let settled_ms = rebalances.events.last().map_or(rebalances.since_ms, |event| event.unix_ms);
-    let is_stuck = |at: &PartitionHistory, since_ms: i64| {
-        let patience_ms = at.usual_wait_ms.saturating_mul(2).clamp(STUCK_MS_MIN, STUCK_MS_MAX);
-        let is_overdue = at.is_committed && state != "Empty" && now_ms - since_ms.max(settled_ms) >= patience_ms;
-        is_overdue || restarts.as_ref().is_some_and(|restarts| since_ms <= restarts.latest()[0].unix_ms)
-    };
-    let mut stuck: Vec<_> = partitions.iter().filter_map(|at| Some((at.waiting_since_ms?, at))).collect();
-    stuck.retain(|(since_ms, at)| is_stuck(at, *since_ms));
+    let group_pace = Pace::of_group(partitions);
+    let mut stuck = Vec::new();
+    let mut unexplained = Vec::new();
+    for at in partitions {
+        let Some(since_ms) = at.waiting_since_ms else { continue };
+        let waited_ms = now_ms - since_ms.max(settled_ms);
+        let is_overdue = at.is_committed && state != "Empty" && waited_ms >= STUCK_MS_MIN;
+        if restarts.as_ref().is_some_and(|restarts| since_ms <= restarts.latest()[0].unix_ms) {
+            stuck.push((since_ms, at));
+        } else if is_overdue {
+            let pace = group_pace.with(at);
+            if pace.is_stuck(waited_ms) {
+                stuck.push((since_ms, at));
+            } else if pace.is_unexplained(waited_ms) {
+                unexplained.push((since_ms, at));
+            }
+        }
+    }
     stuck.sort_by_key(|(since_ms, at)| (!at.is_committed, *since_ms));
     let words = |&(since_ms, at): &(i64, &PartitionHistory)| {
         if !at.is_committed {
@@ -182,8 +269,16 @@ fn standstill(group: &str, state: &str, history: &GroupHistory, reasons: &mut Ve
             .to_owned(),
     };
     let crash_loop = restarts.filter(|restarts| {
-        first.is_some() || !has_offsets || restarts.latest().iter().all(|event| event.cause == Cause::SessionExpired)
+        let has_vanished = restarts.latest().iter().all(|event| event.cause == Cause::SessionExpired);
+        first.is_some() || (is_consumer && !has_offsets) || has_vanished
     });
+    if crash_loop.is_none() && first.is_none() {
+        let longest = unexplained.iter().min_by_key(|(since_ms, _)| *since_ms)?;
+        return Some(Trouble {
+            summary: format!("not advancing: {}", words(longest)),
+            remedy: "read the consumer's log, unless it is set to commit that rarely".to_owned(),
+        });
+    }
     let summary = match crash_loop {
         Some(restarts) => format!(
             "crash loop: {} has restarted {} times in {}{}",
@@ -218,8 +313,10 @@ fn loss(history: &GroupHistory, reasons: &mut Vec<Reason>) -> Option<Trouble> {
     lost.sort_by_key(|at| -at.deleted);
     for at in lost.iter().take(PARTITIONS_LISTED_MAX) {
         let text = format!("retention or an admin had deleted {} of {} unread", counted(at.deleted, "offset"), at.id);
-        reasons.push(reason(Some(at.deleted_ms), text));
+        let doubt = if at.may_be_markers { ", possibly only transaction markers or aborted records" } else { "" };
+        reasons.push(reason(Some(at.deleted_ms), text + doubt));
     }
+    lost.retain(|at| !at.may_be_markers);
     let has_gap = lost.iter().any(|at| matches!(at.threat, Some(Threat::Deleted { .. })));
     if !has_gap && lost.iter().all(|at| history.now_ms - at.deleted_ms > LOSS_REPORTED_MS) {
         return None;
@@ -258,8 +355,16 @@ mod tests {
     use rookery_raft::ids::TopicPartition;
 
     /// The summary at second 1,000, after events of (second, cause, member), with the offset of one
-    /// partition waiting since a second.
-    fn summary(state: &str, events: &[(i64, Cause, u64)], waiting_since: Option<i64>, usual_wait: i64) -> String {
+    /// partition waiting since a second. The group commits every `pace` seconds; 0 if unknown.
+    fn summary(state: &str, events: &[(i64, Cause, u64)], waiting_since: Option<i64>, pace: i64) -> String {
+        summary_of(state, true, &history(events, waiting_since, pace))
+    }
+
+    fn summary_of(state: &str, is_consumer: bool, history: &GroupHistory) -> String {
+        standstill("g", state, is_consumer, history, &mut Vec::new()).map(|trouble| trouble.summary).unwrap_or_default()
+    }
+
+    fn history(events: &[(i64, Cause, u64)], waiting_since: Option<i64>, pace: i64) -> GroupHistory {
         let event = |&(second, cause, member): &(i64, Cause, u64)| GroupEvent {
             unix_ms: second * 1000,
             cause,
@@ -272,16 +377,17 @@ mod tests {
             offset: 96,
             is_committed: true,
             waiting_since_ms: waiting_since.map(|second| second * 1000),
-            usual_wait_ms: usual_wait * 1000,
+            usual_wait_ms: pace * 1000,
+            commit_interval_ms: (pace > 0).then_some(pace * 1000),
             moved_ms: None,
             deleted: 0,
             deleted_ms: 0,
+            may_be_markers: false,
             threat: None,
             is_held: false,
         };
         let rebalances = Rebalances { events: events.iter().map(event).collect(), ..Rebalances::default() };
-        let history = GroupHistory { now_ms: 1_000_000, rebalances, has_offsets: true, partitions: vec![partition] };
-        standstill("g", state, &history, &mut Vec::new()).map(|trouble| trouble.summary).unwrap_or_default()
+        GroupHistory { now_ms: 1_000_000, rebalances, has_offsets: true, partitions: vec![partition] }
     }
 
     /// Four members that each live for five seconds.
@@ -308,6 +414,58 @@ mod tests {
         let threads =
             [Joined, Left, Joined].into_iter().flat_map(|cause| (0..5).map(move |member| (990, cause, member)));
         assert_eq!(summary("Stable", &Vec::from_iter(threads), Some(0), 0), "");
+    }
+
+    #[test]
+    fn two_deployments_of_a_group_without_offsets_are_no_crash_loop() {
+        for cause in [Left, SessionExpired] {
+            let deployment = |start: i64, old: u64| {
+                let pod = move |pod: u64| (start + 10 * pod as i64, old + pod);
+                (0..3).map(pod).flat_map(move |(at, member)| [(at, cause, member), (at + 1, Joined, member + 10)])
+            };
+            let events = Vec::from_iter(deployment(700, 0).chain(deployment(970, 10)));
+            let history = GroupHistory { has_offsets: false, ..history(&events, Some(0), 0) };
+            assert_eq!(summary_of("Stable", true, &history), "", "{cause:?}");
+        }
+    }
+
+    #[test]
+    fn missing_offsets_show_a_crash_loop_only_of_consumers() {
+        let history = GroupHistory { has_offsets: false, ..history(&restarts(960, Left), None, 0) };
+        assert!(summary_of("Empty", true, &history).starts_with("crash loop"));
+        assert_eq!(summary_of("Empty", false, &history), "");
+    }
+
+    #[test]
+    fn a_consumer_that_returns_before_its_session_expires_is_in_a_crash_loop() {
+        let joins = (0..4).map(|member| (900 + 10 * member as i64, Joined, member));
+        let expiries = (0..3).map(|member| (950 + 10 * member as i64, SessionExpired, member));
+        assert!(summary("Stable", &Vec::from_iter(joins.chain(expiries)), None, 0).contains("restarted 3 times"));
+    }
+
+    #[test]
+    fn a_slow_or_unknown_pace_is_no_reason_to_skip_a_record() {
+        assert_eq!(summary("Stable", &[], Some(400), 600), "");
+        assert_eq!(summary("Stable", &[], Some(900), 0), "");
+        let trouble = standstill("g", "Stable", true, &history(&[], Some(870), 0), &mut Vec::new()).unwrap();
+        assert!(trouble.summary.starts_with("not advancing: t-1 has stayed") && !trouble.remedy.contains("skip"));
+
+        let mut passed = history(&[], Some(960), 0);
+        let other = history(&[], None, 5).partitions.remove(0);
+        passed.partitions.push(PartitionHistory { moved_ms: Some(998_000), ..other });
+        let expected = "stuck: t-1 has stayed at offset 96 for 40 seconds while other partitions advance";
+        assert_eq!(summary_of("Stable", true, &passed), expected);
+    }
+
+    #[test]
+    fn a_gap_that_may_be_markers_is_shown_but_is_no_trouble() {
+        let mut history = history(&[], None, 0);
+        history.partitions[0].deleted = 3;
+        assert!(loss(&history, &mut Vec::new()).is_some());
+        history.partitions[0].may_be_markers = true;
+        let mut reasons = Vec::new();
+        assert!(loss(&history, &mut reasons).is_none());
+        assert!(reasons[0].text.contains("3 offsets of t-1 unread, possibly only transaction markers"));
     }
 
     #[test]

@@ -157,7 +157,9 @@ async fn why_group(State(api): State<Api>, caller: Caller, Path(id): Path<String
         note_omission(&mut why, "the topics that you may not describe");
     }
     let history = group_history(&caller, &id).await;
-    let why = why::group_history::explain(&id, &group.common.group_state, history.as_ref(), why);
+    // Other classic groups, such as Connect workers, never commit.
+    let is_consumer = group.group_type != GroupType::Classic || matches!(&*group.common.protocol_type, "consumer" | "");
+    let why = why::group_history::explain(&id, &group.common.group_state, is_consumer, history.as_ref(), why);
     Ok(mark_if_outdated(&caller, explanation::explain(&blocking, stalls.explain(why))))
 }
 

@@ -3,6 +3,7 @@
 //! Kafka's APIs take several events for each group, which is too slow for a list of all groups.
 
 use super::classic::ClassicGroup;
+use super::mirrored::Origin;
 use super::types::GroupId;
 use super::{GroupCoordinator, GroupShard, GroupType};
 use crate::{Access, CoordinatorError, CoordinatorLog};
@@ -45,6 +46,10 @@ pub struct PartitionProgress {
     pub next: i64,
     /// The number of offsets below `next` that a share group has not finished.
     pub(super) unfinished: i64,
+    /// Whether a mirror has copied the committed offset, or will replace it. Not sent to other
+    /// nodes.
+    #[serde(skip)]
+    pub is_copied: bool,
 }
 
 impl PartitionProgress {
@@ -158,7 +163,8 @@ impl GroupShard {
         let offsets = self.offsets.of_group(id, stable).filter(|(_, _, value)| value.offset >= 0);
         for (name, partition, value) in offsets.filter(|(name, _, value)| !self.is_deleted_topic(name, value.topic_id))
         {
-            let progress = PartitionProgress { partition, next: value.offset, unfinished: 0 };
+            let is_copied = Origin::of(value) != Origin::Local;
+            let progress = PartitionProgress { partition, next: value.offset, unfinished: 0, is_copied };
             match topics.last_mut() {
                 Some((last, partitions)) if *last == *name => partitions.push(progress),
                 _ => topics.push((name.clone(), vec![progress])),

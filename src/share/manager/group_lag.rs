@@ -11,9 +11,12 @@
 //! A partition without a commit counts from its assignment (`rpc/reading.rs`). The group stores
 //! only the time of its last rebalance, and a consumer that fails on its first record rebalances
 //! again and again. So the coordinator remembers the first assignment until the group commits.
+//!
+//! While a topic is mirrored, its log start follows the source, and the copied offsets arrive
+//! later. So such an offset has a lag, but no loss or risk.
 
 use super::ShareManager;
-use super::group_watch::Watch;
+use super::group_watch::{Track, Watch};
 use super::monitor::{AT_RISK, Threat, pause_after, retention_used};
 use crate::rpc::{
     BacklogStart, GroupHistory, LOOKUP_TIMEOUT, LogSample, Oldest, PartitionHistory, ReaderKind, Reading, RpcError,
@@ -25,8 +28,8 @@ use rookery_coordinator::{CoordinatorError, ReplicaLog};
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::topics::GROUP_METADATA_TOPIC;
 use rookery_raft::ids::{TopicIdPartition, TopicName, TopicPartition};
-use rookery_raft::image::MetadataImage;
 use rookery_raft::image::retention_hold::HoldConfig;
+use rookery_raft::image::{MetadataImage, queue_topics};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
@@ -48,7 +51,7 @@ pub struct GroupLag {
     pub age_ms: i64,
     /// From 0 to 1, in the worst partition that has a committed offset.
     pub retention_used: f64,
-    /// The offsets that this coordinator has seen deleted unread.
+    /// The offsets that were deleted unread while this coordinator watched them.
     pub deleted: i64,
 }
 
@@ -72,6 +75,8 @@ struct TopicBacklog {
     partitions: Vec<Unread>,
     /// The expired bytes that each partition keeps for this group, if retention waits for it.
     hold_bytes: Option<u64>,
+    /// The partitions in which a mirror still copies the group's offset.
+    copied: BTreeSet<i32>,
 }
 
 /// What one round measures.
@@ -156,21 +161,31 @@ impl ShareManager {
             }
         }
         let samples = router.measure_backlogs(ReaderKind::Group, requested, time_limit).await;
-        for topic in topics {
-            let group = &topic.group;
-            let mut sampled = Vec::new();
-            sampled.extend(topic.commits().filter_map(|start| Some((start, (*samples.get(&start)?)?))));
-            if sampled.iter().any(|(start, sample)| monitor.watch.lock().has_new_gap(group, start.partition, sample)) {
-                let Ok(Ok(latest)) = timeout(SHARD_TIMEOUT, groups.activity(group)).await else { continue };
-                let commits = latest.topics.iter().filter(|(name, _)| *name == topic.topic).flat_map(|(_, all)| all);
-                let offsets: BTreeMap<_, _> = commits.map(|commit| (commit.partition, commit.next)).collect();
-                for (start, _) in &mut sampled {
-                    start.offset = offsets.get(&start.partition.partition).copied().unwrap_or(start.offset);
-                }
+        for of_group in topics.chunk_by(|a, b| a.group == b.group) {
+            let group = &of_group[0].group;
+            let has_new_gap = |topic: &TopicBacklog| {
+                let watch = monitor.watch.lock();
+                topic.sampled(&samples).iter().any(|(start, sample)| watch.has_new_gap(group, start.partition, sample))
+            };
+            let mut latest = None;
+            if of_group.iter().any(has_new_gap) {
+                latest = timeout(SHARD_TIMEOUT, groups.activity(group)).await.ok().and_then(Result::ok);
             }
-            let now_ms = self.context.now().wall_ms;
-            let mut watch = monitor.watch.lock();
-            sampled.iter().for_each(|(start, sample)| watch.note_sample(group, *start, sample, now_ms));
+            let latest: Option<BTreeMap<_, _>> = latest.map(|activity| activity.topics.into_iter().collect());
+            for topic in of_group {
+                let mut sampled = topic.sampled(&samples);
+                if has_new_gap(topic) {
+                    let Some(latest) = &latest else { continue };
+                    let commits = latest.get(&topic.topic).into_iter().flatten();
+                    let offsets: BTreeMap<_, _> = commits.map(|commit| (commit.partition, commit.next)).collect();
+                    for (start, _) in &mut sampled {
+                        start.offset = offsets.get(&start.partition.partition).copied().unwrap_or(start.offset);
+                    }
+                }
+                let now_ms = self.context.now().wall_ms;
+                let mut watch = monitor.watch.lock();
+                sampled.iter().for_each(|(start, sample)| watch.note_sample(group, *start, sample, now_ms));
+            }
         }
         samples
     }
@@ -196,7 +211,8 @@ impl ShareManager {
             for Unread { start, assigned_ms } in &topic.partitions {
                 let id = TopicPartition { topic: topic.topic.clone(), partition: start.partition.partition };
                 let is_committed = assigned_ms.is_none();
-                let track = watch.get(&group, start.partition).filter(|_| is_committed).cloned().unwrap_or_default();
+                let is_watched = is_committed && !topic.copied.contains(&id.partition);
+                let track = watch.get(&group, start.partition).filter(|_| is_watched).cloned().unwrap_or_default();
                 let Some(sample) =
                     samples.get(start).copied().flatten().or((track.deleted > 0).then(LogSample::default))
                 else {
@@ -210,16 +226,20 @@ impl ShareManager {
                     _ => None,
                 };
                 let (used, threat) = topic.retention_used(&sample, now_ms);
+                let gap = track.gap().filter(|_| sample.deleted.is_some() && !track.may_be_markers());
+                let risk = (is_watched && used >= AT_RISK).then_some(threat);
                 partitions.push(PartitionHistory {
                     id,
                     offset: next.filter(|_| !is_committed).map_or(start.offset, |record| record.offset),
                     is_committed,
                     waiting_since_ms: next.map(|record| record.appended_ms.max(unmoved_ms)),
                     usual_wait_ms: track.usual_wait_ms(),
+                    commit_interval_ms: track.commit_interval_ms(),
                     moved_ms: track.has_moved.then_some(track.since_ms),
                     deleted: track.deleted,
                     deleted_ms: track.deleted_ms,
-                    threat: (is_committed && used >= AT_RISK).then_some(threat),
+                    may_be_markers: track.may_be_markers(),
+                    threat: gap.map(|records| Threat::Deleted { records }).or(risk),
                     is_held: topic.hold_bytes.is_some(),
                 });
             }
@@ -230,15 +250,18 @@ impl ShareManager {
 }
 
 impl TopicBacklog {
+    /// The committed offsets, except those that a mirror still copies.
     fn commits(&self) -> impl Iterator<Item = BacklogStart> {
-        self.partitions.iter().filter(|unread| unread.assigned_ms.is_none()).map(|unread| unread.start)
+        let committed = self.partitions.iter().filter(|unread| unread.assigned_ms.is_none());
+        committed.map(|unread| unread.start).filter(|start| !self.copied.contains(&start.partition.partition))
     }
 
-    /// How close the unread records of one partition are to their deletion, from 0 to 1.
+    fn sampled(&self, samples: &Samples) -> Vec<(BacklogStart, LogSample)> {
+        self.commits().filter_map(|start| Some((start, (*samples.get(&start)?)?))).collect()
+    }
+
+    /// How close the remaining unread records of one partition are to their deletion, from 0 to 1.
     fn retention_used(&self, sample: &LogSample, now_ms: i64) -> (f64, Threat) {
-        if let Some(first) = sample.deleted {
-            return (1.0, Threat::Deleted { records: sample.log_start.abs_diff(first.offset) });
-        }
         let (used, threat) = retention_used(sample, now_ms);
         let Some(cap) = self.hold_bytes else { return (used, threat) };
         // Not all unread bytes have expired, so this warns early.
@@ -306,7 +329,10 @@ impl Plan {
             // A topic rule can end a hold before its cap.
             let hold = HoldConfig::of(image, &name).filter(|hold| hold.rule_ms < 0 && hold.rule_bytes < 0);
             let hold_bytes = hold.filter(|hold| hold.groups.contains(&&**group)).map(|hold| hold.cap_bytes);
-            self.topics.push(TopicBacklog { group: group.clone(), topic: name, partitions, hold_bytes });
+            let is_mirrored = queue_topics::is_mirrored(image, topic.id);
+            let copied = commits.iter().filter(|commit| is_mirrored && commit.is_copied);
+            let copied = copied.map(|commit| commit.partition).collect();
+            self.topics.push(TopicBacklog { group: group.clone(), topic: name, partitions, hold_bytes, copied });
         }
     }
 
@@ -323,10 +349,14 @@ impl Plan {
         for backlog in self.topics {
             let is_exact = backlog.partitions.iter().all(|unread| lag_ms(unread).is_some());
             let age_ms = backlog.partitions.iter().filter_map(lag_ms).max().unwrap_or(0);
-            let sampled = backlog.commits().filter_map(|start| samples.get(&start)?.as_ref());
-            let retention_used = sampled.map(|sample| backlog.retention_used(sample, now_ms).0).fold(0.0, f64::max);
-            let tracks = backlog.commits().filter_map(|start| watch.get(&backlog.group, start.partition));
-            let deleted = tracks.map(|track| track.deleted).fold(0, i64::saturating_add);
+            let tracks: Vec<&Track> =
+                backlog.commits().filter_map(|start| watch.get(&backlog.group, start.partition)).collect();
+            // A sample may be older than the last commit, so only a track shows a loss.
+            let least = if tracks.iter().any(|track| track.is_before_loss()) { 1.0 } else { 0.0 };
+            let sampled = backlog.sampled(samples);
+            let retention_used =
+                sampled.iter().map(|(_, sample)| backlog.retention_used(sample, now_ms).0).fold(least, f64::max);
+            let deleted = tracks.iter().map(|track| track.lost()).fold(0, i64::saturating_add);
             let lag = GroupLag { group: backlog.group, topic: backlog.topic, age_ms, retention_used, deleted };
             known.extend((is_exact || age_ms > 0).then_some((lag, is_exact)));
         }
@@ -340,13 +370,44 @@ impl Plan {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::rpc::OldestRecord;
+    use crate::rpc::{Deleted, OldestRecord};
     use rookery_replica::testing::{Log, ME, P, TOPIC, alone, registration};
 
     const AT_END: Oldest = Oldest::None { next: 9 };
 
     fn appended_at(appended_ms: i64) -> Oldest {
         Oldest::Record(OldestRecord { offset: 0, timestamp: 1, appended_ms, is_stable: true })
+    }
+
+    fn backlog(partitions: Vec<Unread>, copied: BTreeSet<i32>) -> TopicBacklog {
+        TopicBacklog { group: "g".into(), topic: "t".into(), partitions, hold_bytes: None, copied }
+    }
+
+    /// The used retention and the loss of a group at offset 10, after rounds of: the log start, and
+    /// the offset after the sample.
+    fn alerts(copied: &[i32], rounds: &[(i64, i64)]) -> (f64, i64) {
+        let start = BacklogStart { partition: P, offset: 10 };
+        let topic = backlog(vec![Unread { start, assigned_ms: None }], copied.iter().copied().collect());
+        let mut watch = Watch::default();
+        let mut samples = Samples::new();
+        for &(log_start, offset) in rounds {
+            let deleted = (log_start > 10).then_some(Deleted { offset: 10, appended_ms: 0 });
+            samples.insert(start, Some(LogSample { log_start, deleted, oldest: Some(AT_END), ..LogSample::default() }));
+            for (start, sample) in topic.sampled(&samples) {
+                watch.note_offset(&topic.group, start, 0);
+                watch.note_sample(&topic.group, BacklogStart { offset, ..start }, &sample, 0);
+            }
+        }
+        let lags = Plan { topics: vec![topic], ..Plan::default() }.lags(&samples, &watch, 1000);
+        (lags.known[0].retention_used, lags.known[0].deleted)
+    }
+
+    #[test]
+    fn only_a_watched_deletion_past_a_local_offset_raises_the_alerts() {
+        assert_eq!(alerts(&[], &[(0, 10), (30, 10)]), (1.0, 20));
+        assert_eq!(alerts(&[P.partition], &[(0, 10), (30, 10)]), (0.0, 0), "a mirror's standby");
+        assert_eq!(alerts(&[], &[(30, 10), (30, 10)]), (0.0, 0), "a new coordinator");
+        assert_eq!(alerts(&[], &[(0, 10), (30, 30)]), (0.0, 0), "a purge after a commit");
     }
 
     /// The lags at the time 1,000, from the search results for each group's partitions.
@@ -360,7 +421,7 @@ mod tests {
                 samples.insert(start, Some(LogSample { oldest: *oldest, ..LogSample::default() }));
                 partitions.push(Unread { start, assigned_ms: None });
             }
-            plan.topics.push(TopicBacklog { group: "g".into(), topic: "t".into(), partitions, hold_bytes: None });
+            plan.topics.push(backlog(partitions, BTreeSet::new()));
         }
         let lags = plan.lags(&samples, &Watch::default(), 1000);
         (lags.known.iter().map(|lag| lag.age_ms).collect(), lags.omitted)

@@ -25,6 +25,8 @@ const READ_WAIT: Duration = Duration::from_secs(2);
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 /// The offset of a group that reads has moved by the next round, so a search must end in this one.
 const CALLS_PER_PROBE_MAX: usize = 4;
+/// What a query of the time index for a backlog's size costs, in bytes.
+const INDEX_QUERY_COST: usize = 16 << 10;
 const RECENT_SAMPLES_MAX: usize = 10_000;
 
 /// Whose backlog is measured. The serde names are a peer format.
@@ -232,13 +234,15 @@ impl Call for MeasureBacklogs {
                     true => broker.config.topic_configs.number(&image, topic, name),
                     false => -1,
                 };
-                let sample = sample(
-                    &search,
-                    reader,
-                    limit("retention.ms"),
-                    limit("retention.bytes"),
-                    HoldConfig::of(&image, topic).is_some(),
-                )?;
+                let retention_bytes = limit("retention.bytes");
+                let mut bytes = Some(0);
+                if let Oldest::Record(record) = search.oldest
+                    && (retention_bytes >= 0 || HoldConfig::of(&image, topic).is_some())
+                {
+                    let measure = || bytes_from(&search.replica, record.offset);
+                    bytes = size_within(deadline, previous, &mut search.cost, measure);
+                }
+                let sample = sample(&search, reader, limit("retention.ms"), retention_bytes, bytes)?;
                 // Compaction is meant to remove records that a later one has replaced.
                 if reader == ReaderKind::Queue || image.is_only_compacted(topic) {
                     return Some(sample);
@@ -277,22 +281,32 @@ fn bytes_from(replica: &Partition, offset: i64) -> Option<u64> {
     Some((pointer.bytes as f64 * share.min(1.0)) as u64 + replica.log().bytes_from(pointer.end).ok()?)
 }
 
-/// Builds the sample from the result of a search. **Blocks.**
+/// Runs `measure` and adds that to `cost`. After `deadline`, returns the previous size instead.
+fn size_within(
+    deadline: Instant,
+    previous: Option<LogSample>,
+    cost: &mut usize,
+    measure: impl FnOnce() -> Option<u64>,
+) -> Option<u64> {
+    if Instant::now() >= deadline {
+        return previous.map(|sample| sample.bytes).filter(|bytes| *bytes > 0);
+    }
+    *cost += INDEX_QUERY_COST;
+    measure()
+}
+
+/// Builds the sample from the result of a search, and the backlog's size unless that is unknown.
 fn sample(
     search: &Search,
     reader: ReaderKind,
     retention_ms: i64,
     retention_bytes: i64,
-    has_hold: bool,
+    bytes: Option<u64>,
 ) -> Option<LogSample> {
     let Search { log_start, high_watermark, oldest, cost, .. } = *search;
     let (timestamp, bytes) = match oldest {
-        Oldest::Record(record) if retention_bytes < 0 && !has_hold => (Some(record.timestamp), 0),
-        Oldest::Record(record) => {
-            // The lag of a consumer group does not depend on the size.
-            let bytes = bytes_from(&search.replica, record.offset).or((reader == ReaderKind::Group).then_some(0));
-            (Some(record.timestamp), bytes?)
-        }
+        // The lag of a consumer group does not depend on the size.
+        Oldest::Record(record) => (Some(record.timestamp), bytes.or((reader == ReaderKind::Group).then_some(0))?),
         // A queue without a timestamp would count as empty.
         Oldest::Unknown { .. } if reader == ReaderKind::Queue => return None,
         Oldest::Unknown { .. } | Oldest::None { .. } => (None, 0),
@@ -338,6 +352,17 @@ mod tests {
         assert!(store_samples(&mut probes, &[2], vec![found(at_end)]).is_empty());
         let results = probes.map(|(_, sample)| sample.map(|sample| (sample.oldest, sample.cost)));
         assert_eq!(results, [Some((Some(at_end), 7)), None, Some((Some(at_end), 14))]);
+    }
+
+    #[test]
+    fn a_size_is_charged_and_is_not_measured_after_the_deadline() {
+        let previous = Some(LogSample { bytes: 5, ..LogSample::default() });
+        let now = Instant::now();
+        let mut cost = 0;
+        assert_eq!(size_within(now + Duration::from_hours(1), previous, &mut cost, || Some(9)), Some(9));
+        assert_eq!(size_within(now, previous, &mut cost, || Some(9)), Some(5));
+        assert_eq!(size_within(now, None, &mut cost, || Some(9)), None);
+        assert_eq!(cost, INDEX_QUERY_COST);
     }
 
     #[test]

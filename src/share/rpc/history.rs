@@ -32,13 +32,18 @@ pub struct PartitionHistory {
     /// Since when `offset` has not moved although it has a record to read. It may be longer.
     /// Without a commit, it is the append of that record.
     pub waiting_since_ms: Option<i64>,
-    /// How long the group has recently taken to commit a record; 0 if that is unknown.
+    /// The longest time that the group has recently taken to commit a record; 0 if that is unknown.
     pub usual_wait_ms: i64,
+    /// The shortest recent time between two moves of the offset. The group can commit that often.
+    pub commit_interval_ms: Option<i64>,
     /// When the offset was last seen to move.
     pub moved_ms: Option<i64>,
     /// The number of offsets that were deleted unread, and when it last grew.
     pub deleted: i64,
     pub deleted_ms: i64,
+    /// Whether those are few, and were deleted before the coordinator could see what they held.
+    #[serde(default)]
+    pub may_be_markers: bool,
     /// Set if retention is close to the unread records, or if `offset` is deleted.
     pub threat: Option<Threat>,
     /// Whether retention waits for this group. A size then refers to the cap of that hold.

@@ -74,7 +74,8 @@ impl Oldest {
         }
     }
 
-    pub(super) fn offset(self) -> i64 {
+    /// The first offset that may have a record for the reader.
+    pub fn offset(self) -> i64 {
         match self {
             Self::Unknown { next } | Self::None { next } => next,
             Self::Record(record) => record.offset,

@@ -107,8 +107,12 @@ impl GroupShard {
         let mut topics = BTreeMap::<TopicName, Vec<PartitionProgress>>::new();
         for (TopicIdPartition { topic_id, partition }, offset) in self.share_offsets(id) {
             let Some(topic) = self.image.topics.by_id(topic_id) else { continue };
-            let progress =
-                offset.map(|at| PartitionProgress { partition, next: at.end_offset, unfinished: at.unfinished });
+            let progress = offset.map(|at| PartitionProgress {
+                partition,
+                next: at.end_offset,
+                unfinished: at.unfinished,
+                is_copied: false,
+            });
             topics.entry(topic.name.clone()).or_default().extend(progress);
         }
         topics.into_iter().collect()
