@@ -115,8 +115,13 @@ impl Holder {
 }
 
 impl Control {
+    /// Notes a member's progress, unless the operation has removed it. With KIP-848, a background
+    /// thread rejoins under the same id while the application still holds its old records.
     pub(super) fn report(&mut self, member_id: &str, member: &MemberView, progress: MemberProgress) {
         let member_id = reported_id(member_id);
+        if self.members.get(&member_id).is_some_and(|report| report.progress == MemberProgress::Removed) {
+            return;
+        }
         let client_id = shorten(member.client_id.to_string(), REPORTED_ID_BYTES_MAX).into();
         let report = MemberReport { member_id, client_id, client_host: member.client_host.clone(), progress };
         self.members.insert(report.member_id.clone(), report);

@@ -39,6 +39,7 @@
 //!    about the members, so the new coordinator repeats the hold.
 //! 7. A member is reported as moved only after its client has fetched each moved offset of its new
 //!    assignment. A fetch counts only with Read on the group and the member's client id and host.
+//!    A removed member stays removed in the report, even if it rejoins under the same id.
 //! 8. The offsets of a paused group do not expire, and their retention restarts when it resumes.
 
 mod fences;

@@ -263,7 +263,7 @@ impl Control {
     }
 
     /// Updates the report, and ends the guards whose owners do not fetch their offsets.
-    fn observe(&mut self, now: Now, view: &GroupView) {
+    pub(super) fn observe(&mut self, now: Now, view: &GroupView) {
         let mut owned = BTreeSet::new();
         for (member_id, member) in &view.members {
             if self.holders.contains_key(member_id) {

@@ -59,6 +59,30 @@ fn a_stuck_member_is_removed_and_cannot_undo_the_move_even_after_a_failover() {
 }
 
 #[test]
+fn a_removed_member_stays_in_the_report_when_it_rejoins_under_the_same_id() {
+    let now = crate::Now { monotonic: SECOND, unix_ms: 0 };
+    for (is_held, is_settled) in [(true, false), (false, false), (false, true)] {
+        let member = MemberView {
+            instance_id: None,
+            client_id: "client".into(),
+            client_host: "/127.0.0.1".into(),
+            assigned: Vec::new(),
+            has_revoked: false,
+            is_waiting: false,
+            joining: None,
+        };
+        let mut control = Control { is_held, ..Control::default() };
+        control.holders.insert("m".into(), Holder::new(&member, now));
+        control.report("m", &member, MemberProgress::Holding);
+        control.end_holder("m", MemberProgress::Removed);
+        let members = BTreeMap::from([("m".into(), member)]);
+        control.observe(now, &GroupView { members, is_recorded: true, is_settled });
+        let reported = Vec::from_iter(control.members.values().map(|report| report.progress));
+        assert_eq!((reported, control.removed), (vec![MemberProgress::Removed], 1));
+    }
+}
+
+#[test]
 fn an_open_transaction_prevents_a_skip_and_loses_its_offset_to_a_reset() {
     let b = &mut Bench::new();
     commit_without_generation(b, 5).unwrap();
