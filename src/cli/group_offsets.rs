@@ -162,6 +162,9 @@ pub async fn reset(arguments: ResetArguments) -> Result<()> {
     } else if group.starts_with(share_groups::CURSOR_PREFIX) && !matches!(to, ResetTarget::Time(EARLIEST)) {
         preview.losses.push("the dead letters before these offsets are no longer listed or redriven".to_owned());
     }
+    if before.members > 0 && !before.is_share {
+        preview.losses.extend(skips_without_commit(&mut client, &topic, partition, &changes).await?);
+    }
     // The start offset of a share group does not tell how many records it has finished.
     let unit = if before.is_share { "offset" } else { "record" };
     let mut control = None;
@@ -172,12 +175,20 @@ pub async fn reset(arguments: ResetArguments) -> Result<()> {
         let lines = changed
             .map(|c| format!("{topic}-{}: offset {} -> {} ({})", c.partition, c.old(), c.offset, c.effect(unit)));
         let lines = abridged(lines).into_iter().chain(preview.lines().cloned());
-        confirm.ask_if(!preview.losses.is_empty(), lines, &format!("Reset the offsets of group {group}?"))?;
+        let question = format!("Reset the offsets of group {group}?");
+        confirm.ask_if(!preview.losses.is_empty(), lines, &question)?;
         if before.is_share || (!before.exists && group.starts_with(share_groups::CURSOR_PREFIX)) {
             client.patiently(async |client| set_start_offsets(client, &group, &topic, &offsets).await).await?;
         } else if before.members > 0
             || !client.patiently(async |client| commit(client, &group, &topic, &offsets).await).await?
         {
+            // A member may have joined since the confirmation.
+            if before.members == 0 {
+                let losses = skips_without_commit(&mut client, &topic, partition, &changes).await?;
+                if !losses.is_empty() {
+                    confirm.ask(losses, &question)?;
+                }
+            }
             let operation = Operation { address: &HttpAddress::through(cluster), group: &group, timeout };
             control = move_running(&operation, &topic, &mut changes)?;
         }
@@ -208,6 +219,30 @@ pub async fn reset(arguments: ResetArguments) -> Result<()> {
     let paused = if control.paused_since_ms.is_some() { " stays paused" } else { "" };
     say(format_args!("group {group}{paused}: {}", group_control::summary(&control)));
     group_control::verdict(&control)
+}
+
+/// What a running group may lose in the partitions in which it has no commit. Its members may be
+/// anywhere in those, so only the log start is sure to skip nothing.
+async fn skips_without_commit(
+    client: &mut KafkaClient,
+    topic: &str,
+    only: Option<i32>,
+    changes: &[OffsetChange],
+) -> Result<Vec<String>> {
+    let uncommitted = Vec::from_iter(changes.iter().filter(|c| c.old_offset.is_none_or(|old| old < 0)));
+    if uncommitted.is_empty() {
+        return Ok(Vec::new());
+    }
+    let starts = places(client, topic, only, ResetTarget::Time(EARLIEST), &GroupSnapshot::default()).await?;
+    let starts = BTreeMap::from_iter(starts);
+    Ok(abridged(uncommitted.into_iter().filter_map(|change| {
+        let OffsetChange { partition, offset, .. } = *change;
+        let start = starts.get(&partition).copied().unwrap_or(0);
+        (offset > start).then(|| {
+            let records = counted(offset - start, "unread record");
+            format!("{topic}-{partition}: the running group has no commit there, so it may skip up to {records}")
+        })
+    })))
 }
 
 /// Has the coordinator move the group, and updates the old offsets to the members' last commits.

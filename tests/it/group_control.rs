@@ -124,6 +124,20 @@ fn a_member_that_keeps_its_partitions_is_reported_and_no_late_commit_undoes_the_
 }
 
 #[test]
+fn a_reset_of_a_running_group_without_a_commit_needs_yes_unless_it_skips_nothing() {
+    let cluster = one_node();
+    cluster.produce("t", 0..3);
+    join_consumer_group(&cluster, "g", "t");
+    for (flag, expected) in [("--timeout=1s", 1), ("--dry-run", 0)] {
+        let (code, _, messages) = run(&cluster, &format!("group reset g t --partition 0 --to 1 {flag}"));
+        assert!(code == expected && messages.contains("may skip up to 1 unread record"), "{messages}");
+        assert!(messages.contains("nothing was changed"), "{messages}");
+    }
+    let (_, result, messages) = run(&cluster, "group reset g t --to earliest --timeout 1s");
+    assert_eq!(result["partitions"], json!([{ "partition": 0, "offset": 0, "old_offset": null }]), "{messages}");
+}
+
+#[test]
 fn a_skip_counts_records_and_not_transaction_markers() {
     let cluster = one_node();
     let mut producer = Producer::init(&cluster, "writer");
