@@ -26,6 +26,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const REBALANCE_WAIT: Duration = Duration::from_secs(90);
 /// After this time, a command says which members it waits for.
 const SILENT_WAIT: Duration = Duration::from_secs(7);
+/// What a skip or a reset has done, for [`verdict`].
+pub const OFFSETS_CHANGED: &str = "the offsets were changed";
 
 // The `--timeout` flag of the commands that take partitions from members.
 #[derive(Args, Clone, Copy)]
@@ -96,7 +98,7 @@ pub fn pause(arguments: PauseArguments) -> Result<()> {
     output.show(&with_control(json!({ "group": group }), &control), || {
         format!("group {group} is paused until `{resume}`; {}", summary(&control))
     })?;
-    verdict(&control)
+    verdict(&control, "the group is paused")
 }
 
 /// Gives the members of a paused group their partitions again.
@@ -109,7 +111,7 @@ pub fn resume(arguments: PauseArguments) -> Result<()> {
     output.show(&with_control(json!({ "group": group }), &control), || {
         format!("group {group} is no longer paused; {}", summary(&control))
     })?;
-    verdict(&control)
+    verdict(&control, "the group is no longer paused")
 }
 
 /// Shows which records the group would skip and, once confirmed, skips exactly those.
@@ -152,7 +154,7 @@ pub fn skip(arguments: SkipArguments) -> Result<()> {
     let change = format!("{topic}-{partition}: offset {current_offset} -> {new_offset}");
     let Some(control) = control else { return output.show(&result, || format!("{change}; nothing was changed")) };
     output.show(&with_control(result, &control), || format!("{change}; {}", summary(&control)))?;
-    verdict(&control)
+    verdict(&control, OFFSETS_CHANGED)
 }
 
 /// The requests of one command.
@@ -238,8 +240,9 @@ pub fn summary(control: &GroupControl) -> String {
     }
 }
 
-/// Names the members that were not seen to follow, and fails if there are any.
-pub fn verdict(control: &GroupControl) -> Result<()> {
+/// Names the members that were not seen to follow, and fails if there are any. The error begins
+/// with `change`, so that the user does not repeat the command.
+pub fn verdict(control: &GroupControl, change: &str) -> Result<()> {
     let lines = control.members.iter().filter_map(|member| Some(format!("{} {}", name(member), concern(member)?)));
     let lines = abridged(lines);
     lines.iter().for_each(say);
@@ -248,8 +251,12 @@ pub fn verdict(control: &GroupControl) -> Result<()> {
     if unlisted > 0 {
         say(format_args!("an earlier coordinator removed {} that kept partitions", counted(unlisted, "member")));
     }
-    ensure!(lines.is_empty() && unlisted == 0, "the change is made, but not every member was seen to follow it");
-    ensure!(control.is_done, "the change is made, but the group has not finished its rebalance");
+    let advice = match listed + unlisted {
+        0 => "",
+        _ => ": nothing more is needed for a removed member whose process has crashed or restarted",
+    };
+    ensure!(lines.is_empty() && unlisted == 0, "{change}, but not every member was seen to follow{advice}");
+    ensure!(control.is_done, "{change}, but the group has not finished its rebalance");
     Ok(())
 }
 

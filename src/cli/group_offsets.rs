@@ -218,7 +218,7 @@ pub async fn reset(arguments: ResetArguments) -> Result<()> {
     let Some(control) = control else { return Ok(()) };
     let paused = if control.paused_since_ms.is_some() { " stays paused" } else { "" };
     say(format_args!("group {group}{paused}: {}", group_control::summary(&control)));
-    group_control::verdict(&control)
+    group_control::verdict(&control, group_control::OFFSETS_CHANGED)
 }
 
 /// What a running group may lose in the partitions in which it has no commit. Its members may be

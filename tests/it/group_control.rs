@@ -115,7 +115,9 @@ fn a_member_that_keeps_its_partitions_is_reported_and_no_late_commit_undoes_the_
     producer.send_offset("g", "t", 9);
     let (code, result, messages) = run(&cluster, "group reset g t --to 2 --timeout 1s --yes");
     assert_eq!((code, &result["members"][0]["progress"]), (1, &json!("removed")), "{messages}");
-    assert!(messages.contains("member member of client"), "{messages}");
+    for part in ["member member of client", "the offsets were changed", "nothing more is needed", "has crashed"] {
+        assert!(messages.contains(part), "{messages}");
+    }
     producer.commit();
     assert_eq!(cluster.commit_offset(0, "t", 9), "UNKNOWN_MEMBER_ID");
     assert_eq!(offset(&cluster), 2);
