@@ -172,9 +172,10 @@ fn described(
     });
     let losses: String = losses.collect();
     format!(
-        "group {}, {}, {members} members{protocol}\n{offsets}{losses}",
+        "group {}, {}, {}{protocol}\n{offsets}{losses}",
         escape(&group.consumer_group_id),
-        group.state
+        group.state,
+        counted(members, "member")
     )
 }
 

@@ -64,6 +64,7 @@ fn a_crash_loop_is_named_with_its_lag_and_the_command_that_shows_its_record() {
         "t-0 has stayed at offset 2 for",
         "it is rebalancing, and is 8 records behind in t-0",
         "it has rebalanced 9 times",
+        "`rookery group pause g`",
         "`rookery group skip g t:0`",
     ] {
         assert!(why.contains(part), "{part}: {why}");
@@ -114,7 +115,9 @@ fn retention_is_announced_and_its_loss_outlasts_a_commit_past_the_gap() {
     run(&cluster, "config set topic t retention.bytes=100 --yes");
     await_text(&cluster, "why group g", "at risk: unread records in t-0 have reached 100% of retention.bytes");
     await_gauge(&cluster, "retention_used_ratio", |used| used > 0.8);
+    await_text(&cluster, "why group g", "`rookery config set topic t rookery.retention.hold.groups=g`");
     run(&cluster, "config set topic t rookery.retention.hold.groups=g --yes");
+    await_text(&cluster, "topic describe t", "hold: retention waits for g, up to");
     await_gauge(&cluster, "retention_used_ratio", |used| used < 0.01);
     run(&cluster, "config unset topic t rookery.retention.hold.groups --yes");
 
@@ -122,6 +125,12 @@ fn retention_is_announced_and_its_loss_outlasts_a_commit_past_the_gap() {
     await_text(&cluster, "why group g", "records lost: 8 offsets deleted unread in t-0");
     await_gauge(&cluster, "deleted_unread_offsets", |count| count == 8.0);
     await_gauge(&cluster, "lag_seconds", |seconds| seconds > 0.0);
+    let why = await_text(&cluster, "why group g", "deleted ones are 8 of the records behind");
+    assert!(why.contains("topic t has retention.ms=1 (1 millisecond)"), "{why}");
+    run(&cluster, "config set topic t rookery.retention.hold.groups=other --yes");
+    await_text(&cluster, "why group g", "rookery.retention.hold.groups=other,g`");
+    run(&cluster, "config set topic t rookery.retention.hold.groups=other,g --yes");
+    assert!(!await_text(&cluster, "why group g", "it now waits for this group").contains("config set"));
 
     run(&cluster, "group reset g t --to latest --yes");
     await_gauge(&cluster, "lag_seconds", |seconds| seconds == 0.0);

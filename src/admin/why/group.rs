@@ -6,6 +6,7 @@ use super::{Scene, Why};
 use crate::Problem;
 use crate::backlog::{Backlog, OVERDUE_MINUTES};
 use crate::positions::{Position, Positions};
+use crate::previews::words::counted;
 use crate::stalls::ClusterStalls;
 use rookery_api::inert;
 use rookery_client::ClientError;
@@ -39,7 +40,7 @@ fn behind(positions: &Positions) -> Option<String> {
     let lags = positions.iter().map(|(partition, position)| (position.lag(), partition)).filter(|(lag, _)| *lag > 0);
     let all: i64 = positions.values().copied().map(Position::lag).fold(0, i64::saturating_add);
     lags.max().map(|(most, partition)| match most == all {
-        true => format!("{all} records behind in {partition}"),
+        true => format!("{} behind in {partition}", counted(all, "record")),
         false => format!("{all} records behind, {most} of them in {partition}"),
     })
 }
@@ -174,7 +175,7 @@ pub fn group(scene: &Scene, id: &str, state: Result<GroupState, ClientError>) ->
     let members = state.map(|state| state.described.members).unwrap_or_default();
     let description = match members.len() {
         0 => format!("{condition}; coordinated by broker {coordinator}: {location}"),
-        count => format!("{condition}; {count} members; coordinated by broker {coordinator}: {location}"),
+        count => format!("{condition}; {}; coordinated by broker {coordinator}: {location}", counted(count, "member")),
     };
     // A problem of the offsets partition concerns the group only if it blocks offset commits.
     let p = topic.partition(number).expect("it was found");

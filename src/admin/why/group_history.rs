@@ -9,8 +9,10 @@
 //! periodic job.
 //!
 //! Outside a crash loop, a partition is *stuck* only if the group was seen to commit much faster.
-//! Without that evidence, it is *not advancing*, and skipping a record is not advised.
+//! Without that evidence, it is *not advancing*, and skipping a record is not advised. A rebalance
+//! gives new members time for their first commit, but does not undo what the earlier ones showed.
 
+use super::hold_advice::TopicConfigs;
 use super::{Reason, Why};
 use crate::backlog::OVERDUE_MINUTES;
 use crate::previews::words::{counted, duration};
@@ -21,6 +23,7 @@ use rookery_raft::image::retention_hold::HOLD_BYTES;
 use rookery_raft::shell;
 use rookery_share::manager::Threat;
 use rookery_share::rpc::{GroupHistory, PartitionHistory};
+use std::collections::BTreeSet;
 
 const LOOP_RESTARTS: usize = 3;
 /// A member that lives longer has not crashed at its start. Twice `max.poll.interval.ms`.
@@ -65,7 +68,14 @@ struct Pace {
 
 /// `state` is the group's, as in DescribeGroups. `is_consumer` says whether its members read
 /// topics. `history` must have only the topics that the caller may see.
-pub fn explain(group: &str, state: &str, is_consumer: bool, history: Option<&GroupHistory>, mut why: Why) -> Why {
+pub fn explain(
+    group: &str,
+    state: &str,
+    is_consumer: bool,
+    history: Option<&GroupHistory>,
+    configs: &TopicConfigs<'_>,
+    mut why: Why,
+) -> Why {
     let Some(history) = history else {
         let text =
             "its coordinator reports no history, so rebalances, stuck partitions and deleted records are unknown";
@@ -73,9 +83,20 @@ pub fn explain(group: &str, state: &str, is_consumer: bool, history: Option<&Gro
         return why;
     };
     let mut reasons = rebalances(&history.rebalances);
+    let loss = loss(history, &mut reasons);
+    let is_threatened = |at: &&PartitionHistory| {
+        (loss.is_some() && at.deleted > 0 && !at.may_be_markers)
+            || matches!(at.threat, Some(Threat::Age { .. } | Threat::Size { .. }))
+    };
+    let threatened: BTreeSet<&str> = history.partitions.iter().filter(is_threatened).map(|at| &*at.id.topic).collect();
+    let mut holds = Vec::new();
+    for topic in threatened.into_iter().take(PARTITIONS_LISTED_MAX) {
+        reasons.extend(configs.retention(topic, group).map(|text| reason(None, text)));
+        holds.extend(configs.remedy(topic, group));
+    }
     let troubles = [
         (state != PAUSED_STATE).then(|| standstill(group, state, is_consumer, history, &mut reasons)).flatten(),
-        loss(history, &mut reasons),
+        loss,
         risk(history),
     ];
     let troubles: Vec<_> = troubles.into_iter().flatten().collect();
@@ -84,7 +105,7 @@ pub fn explain(group: &str, state: &str, is_consumer: bool, history: Option<&Gro
         let summaries = troubles.iter().map(|trouble| trouble.summary.as_str()).chain([present]);
         why.summary = Vec::from_iter(summaries).join("; ");
         let remedies = why.what_to_do.take().into_iter().chain(troubles.into_iter().map(|trouble| trouble.remedy));
-        why.what_to_do = Some(Vec::from_iter(remedies).join("; also "));
+        why.what_to_do = Some(Vec::from_iter(remedies.chain(holds)).join("; also "));
         why.healthy = false;
     }
     why.because.splice(..0, reasons);
@@ -214,6 +235,22 @@ impl Pace {
     }
 }
 
+/// The longest recent time between two events for which members left a record unread, which has
+/// waited since `since_ms`. It counts until the next members have had as long.
+fn earlier_wait_ms(events: &[GroupEvent], since_ms: i64, now_ms: i64) -> i64 {
+    let waits = events.iter().zip(events.iter().skip(1)).filter_map(|(from, to)| {
+        let had_members = match from.cause {
+            Cause::Joined | Cause::Rejoined => true,
+            // The group may have been paused.
+            Cause::Coordinator => false,
+            _ => !matches!(to.cause, Cause::Joined | Cause::Coordinator),
+        };
+        let waited_ms = to.unix_ms - from.unix_ms.max(since_ms);
+        (had_members && now_ms - to.unix_ms <= waited_ms.max(UNEXPLAINED_MS_MIN)).then_some(waited_ms)
+    });
+    waits.max().unwrap_or(0)
+}
+
 /// A crash loop, or else the partitions that running members do not advance.
 fn standstill(
     group: &str,
@@ -226,13 +263,21 @@ fn standstill(
     let restarts = Restarts::find(&rebalances.events, *now_ms);
     // New members need time for their first commit.
     let settled_ms = rebalances.events.last().map_or(rebalances.since_ms, |event| event.unix_ms);
+    // A group that its last member has just left by a crash is expected to get another.
+    let has_crashed = rebalances.events.last().is_some_and(|event| event.cause == Cause::SessionExpired)
+        && now_ms - settled_ms <= LOOP_PAUSE_MS;
     let group_pace = Pace::of_group(partitions);
     let mut stuck = Vec::new();
     let mut unexplained = Vec::new();
     for at in partitions {
         let Some(since_ms) = at.waiting_since_ms else { continue };
-        let waited_ms = now_ms - since_ms.max(settled_ms);
-        let is_overdue = at.is_committed && state != "Empty" && waited_ms >= STUCK_MS_MIN;
+        let earlier_ms = earlier_wait_ms(&rebalances.events, since_ms, *now_ms);
+        let waited_ms = match state {
+            "Empty" if has_crashed => earlier_ms,
+            "Empty" => 0,
+            _ => earlier_ms.max(now_ms - since_ms.max(settled_ms)),
+        };
+        let is_overdue = at.is_committed && waited_ms >= STUCK_MS_MIN;
         if restarts.as_ref().is_some_and(|restarts| since_ms <= restarts.latest()[0].unix_ms) {
             stuck.push((since_ms, at));
         } else if is_overdue {
@@ -254,20 +299,13 @@ fn standstill(
         format!("{} has stayed at offset {} for {}{others}", at.id, at.offset, span(now_ms - since_ms))
     };
     for other in stuck.iter().take(PARTITIONS_LISTED_MAX).skip(1) {
-        reasons.push(reason(None, format!("{}; {}", words(other), commands(group, other.1))));
+        reasons
+            .push(reason(None, format!("{}; if only that record is bad, {}", words(other), commands(group, other.1))));
     }
     let first = stuck.first().map(|first| match stuck.len() - 1 {
         0 => words(first),
         others => format!("{}, and {} too", words(first), counted(others, "other partition")),
     });
-    let remedy = match stuck.first() {
-        Some((_, at)) => format!(
-            "read the consumer's log, because it may fail on the next record or one soon after it: {}",
-            commands(group, at)
-        ),
-        None => "read the consumer's log, and check whether it fails at its start, or is killed for lack of memory"
-            .to_owned(),
-    };
     let crash_loop = restarts.filter(|restarts| {
         let has_vanished = restarts.latest().iter().all(|event| event.cause == Cause::SessionExpired);
         first.is_some() || (is_consumer && !has_offsets) || has_vanished
@@ -279,6 +317,26 @@ fn standstill(
             remedy: "read the consumer's log, unless it is set to commit that rarely".to_owned(),
         });
     }
+    let mut remedy = vec![
+        match stuck.is_empty() {
+            true => {
+                "read the consumer's log, and fix the application or roll it back if it fails at its start, or is \
+                     killed for lack of memory"
+            }
+            false => "read the consumer's log, and fix the application or roll it back if it fails on any record",
+        }
+        .to_owned(),
+    ];
+    if crash_loop.is_some() && is_consumer {
+        let pause = shell::command("rookery group pause {}", &[&group]);
+        remedy.push(format!("meanwhile, `{pause}` keeps it from processing the same records again"));
+    }
+    if stuck.len() > 1 && stuck.len() == partitions.len() {
+        remedy.push("every partition is stuck, so a skip may only discard good records".to_owned());
+    }
+    if let Some((_, at)) = stuck.first() {
+        remedy.push(format!("only if it fails on one bad record, which may be a later one: {}", commands(group, at)));
+    }
     let summary = match crash_loop {
         Some(restarts) => format!(
             "crash loop: {} has restarted {} times in {}{}",
@@ -289,7 +347,7 @@ fn standstill(
         ),
         None => format!("stuck: {}", first?),
     };
-    Some(Trouble { summary, remedy })
+    Some(Trouble { summary, remedy: remedy.join("; ") })
 }
 
 fn commands(group: &str, at: &PartitionHistory) -> String {
@@ -323,12 +381,20 @@ fn loss(history: &GroupHistory, reasons: &mut Vec<Reason>) -> Option<Trouble> {
     }
     let total = lost.iter().map(|at| at.deleted).fold(0, i64::saturating_add);
     let place = if let [only] = lost[..] { only.id.to_string() } else { counted(lost.len(), "partition") };
-    let next = if has_gap { "; the consumers continue where auto.offset.reset says" } else { "" };
-    Some(Trouble {
-        summary: format!("records lost: {} deleted unread in {place}", counted(total, "offset")),
-        remedy: format!(
-            "produce the deleted records again if the group needs them, and keep the retention above its lag{next}"
+    let gaps = lost.iter().filter_map(|at| match at.threat? {
+        Threat::Deleted { records } => Some(records),
+        Threat::Age { .. } | Threat::Size { .. } => None,
+    });
+    let (in_lag, next) = match gaps.fold(0, u64::saturating_add) {
+        0 => (String::new(), "the group has moved on, and the loss is reported for an hour"),
+        gap => (
+            format!("; deleted ones are {gap} of the records behind"),
+            "the consumers continue where auto.offset.reset says",
         ),
+    };
+    Some(Trouble {
+        summary: format!("records lost: {} deleted unread in {place}{in_lag}", counted(total, "offset")),
+        remedy: format!("produce the deleted records again if the group still needs them; {next}"),
     })
 }
 
@@ -408,6 +474,24 @@ mod tests {
     }
 
     #[test]
+    fn a_partition_stays_stuck_when_a_session_expires() {
+        let events = [(900, Joined, 1), (996, SessionExpired, 1)];
+        for state in ["Stable", "Empty"] {
+            assert!(summary(state, &events, Some(900), 5).starts_with("stuck: "), "{state}");
+        }
+        let stopped = [(100, Joined, 1), (200, Left, 1), (996, Joined, 2)];
+        assert_eq!(summary("Stable", &stopped, Some(300), 5), "", "it had no members");
+    }
+
+    #[test]
+    fn a_crash_loop_calls_for_a_fix_and_a_pause_before_a_skip() {
+        let history = history(&restarts(960, Left), Some(950), 0);
+        let remedy = standstill("g", "Empty", true, &history, &mut Vec::new()).unwrap().remedy;
+        let places = ["roll it back", "group pause g", "one bad record", "group skip g"].map(|part| remedy.find(part));
+        assert!(places[0].is_some() && places.is_sorted(), "{remedy}");
+    }
+
+    #[test]
     fn a_deployment_is_no_crash_loop() {
         let rolling = (0..5).flat_map(|member| [(990, Left, member), (990, Joined, member + 10)]);
         assert_eq!(summary("Stable", &Vec::from_iter(rolling), Some(0), 0), "");
@@ -424,7 +508,8 @@ mod tests {
                 (0..3).map(pod).flat_map(move |(at, member)| [(at, cause, member), (at + 1, Joined, member + 10)])
             };
             let events = Vec::from_iter(deployment(700, 0).chain(deployment(970, 10)));
-            let history = GroupHistory { has_offsets: false, ..history(&events, Some(0), 0) };
+            let mut history = GroupHistory { has_offsets: false, ..history(&events, Some(0), 0) };
+            history.partitions[0].is_committed = false;
             assert_eq!(summary_of("Stable", true, &history), "", "{cause:?}");
         }
     }

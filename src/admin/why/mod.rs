@@ -14,6 +14,7 @@ mod dead_letters;
 mod disclosure;
 mod group;
 mod group_history;
+mod hold_advice;
 mod partition;
 pub(crate) mod routes;
 mod share_group;

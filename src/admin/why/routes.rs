@@ -12,6 +12,7 @@ use crate::routing::routes;
 use crate::stalls::ClusterStalls;
 use crate::transactions::explanation;
 use crate::why::disclosure::{blocking_transactions, note_omission, shows_topic};
+use crate::why::hold_advice::TopicConfigs;
 use crate::why::{self, GroupState, Scene, Why};
 use crate::{Api, Caller, Problem};
 use axum::Json;
@@ -159,7 +160,11 @@ async fn why_group(State(api): State<Api>, caller: Caller, Path(id): Path<String
     let history = group_history(&caller, &id).await;
     // Other classic groups, such as Connect workers, never commit.
     let is_consumer = group.group_type != GroupType::Classic || matches!(&*group.common.protocol_type, "consumer" | "");
-    let why = why::group_history::explain(&id, &group.common.group_state, is_consumer, history.as_ref(), why);
+    let why = {
+        let is_visible = |topic: &str| caller.may(Action::topic(AclOperation::DescribeConfigs, topic));
+        let configs = TopicConfigs { image: &scene.image, is_visible: &is_visible };
+        why::group_history::explain(&id, &group.common.group_state, is_consumer, history.as_ref(), &configs, why)
+    };
     Ok(mark_if_outdated(&caller, explanation::explain(&blocking, stalls.explain(why))))
 }
 

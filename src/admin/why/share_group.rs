@@ -221,7 +221,7 @@ fn counts(report: &PartitionReport) -> [(i64, &'static str); 7] {
         (delayed as i64, "delayed"),
         (backing_off as i64, "backing off"),
         (blocked as i64, "blocked by their key"),
-        (archiving as i64, "waiting for the dead-letter topic"),
+        (archiving as i64, "being moved to the dead-letter topic"),
     ]
 }
 
@@ -238,7 +238,7 @@ fn record_state(record: &RecordSummary, group: &GroupDescription) -> String {
         RecordState::Delayed => format!("is delayed for another {remaining} s"),
         RecordState::BackingOff => format!("failed delivery {delivery} and is retried in {remaining} s"),
         RecordState::Blocked => "waits for an earlier record of its key".to_owned(),
-        RecordState::Archiving => "waits for the dead-letter topic".to_owned(),
+        RecordState::Archiving => "has failed, and is being moved to the dead-letter topic".to_owned(),
     }
 }
 
