@@ -78,7 +78,7 @@ pub struct ClientCounts {
     /// The requests that failed, as a whole or for a partition.
     pub errors: u64,
     pub failed_logins: u64,
-    /// The time for which quotas paused its connections, added up.
+    /// The pauses that quotas imposed, added up over its connections, so it can exceed a minute.
     pub throttled_ms: u64,
 }
 
@@ -91,8 +91,19 @@ pub struct ClientTopic {
     pub reads: bool,
     pub bytes_in: f64,
     pub bytes_out: f64,
+    /// The requests that wrote to this topic, their batches and their records, each per second.
+    pub write_requests: f64,
+    pub batches_in: f64,
+    pub records_in: f64,
     /// The time since it last wrote or got a record, or else since its first fetch.
     pub idle_seconds: u32,
+}
+
+impl ClientTopic {
+    /// `None` without a recent write.
+    pub fn records_per_batch(&self) -> Option<f64> {
+        (self.batches_in > 0.0).then(|| self.records_in / self.batches_in)
+    }
 }
 
 impl ClientRow {
@@ -106,7 +117,10 @@ impl ClientRow {
         }
         let with_ratio = |row: Self| {
             let ClientCounts { records, batches, .. } = row.last_minute;
-            Self { records_per_batch: (batches > 0).then(|| records as f64 / batches as f64), ..row }
+            // The row of another user has only the counts of its visible topics.
+            let of_topics = || row.topics.iter().find_map(ClientTopic::records_per_batch);
+            let records_per_batch = (batches > 0).then(|| records as f64 / batches as f64).or_else(of_topics);
+            Self { records_per_batch, ..row }
         };
         merged.into_values().map(with_ratio).collect()
     }
@@ -139,6 +153,9 @@ impl ClientRow {
             sum.reads |= topic.reads;
             sum.bytes_in += topic.bytes_in;
             sum.bytes_out += topic.bytes_out;
+            sum.write_requests += topic.write_requests;
+            sum.batches_in += topic.batches_in;
+            sum.records_in += topic.records_in;
             sum.idle_seconds = sum.idle_seconds.min(topic.idle_seconds);
         }
     }

@@ -23,9 +23,10 @@ const CLEAR_SCREEN: &[u8] = b"\x1b[H\x1b[2J";
 /// Show the clients of all brokers with their traffic and errors, or close a user's connections
 #[derive(Args)]
 #[command(after_help = "\
-Rates cover the last 10 to 20 s; records per batch, errors and throttling the last minute. A client stays for 10 \
-minutes after it disconnects. Without Describe on the cluster, you see your own clients and those of the topics that \
-you may describe.
+Rates cover the last 10 to 20 s; records per batch and errors the last minute. `throttled` adds up the pauses that \
+quotas imposed on all of a client's connections in that minute, so it can exceed 60 s. A client stays for 10 minutes \
+after it disconnects. Without Describe on the cluster, you see your own clients and those of the topics that you may \
+describe. `rookery quota set` slows a client down.
 
   rookery clients                                the busiest first
   rookery clients --topic orders --sort in       find the producer that floods a topic
@@ -148,7 +149,7 @@ fn list(arguments: &ClientsArguments, user: Option<String>) -> Result<()> {
                 if flags.watch.is_some() && !output.is_json() && io::stdout().is_terminal() {
                     Results::new().write_all(CLEAR_SCREEN)?;
                 }
-                output.show(&page, || render(&page))?;
+                output.show(&page, || render(&page, flags.topic.is_some()))?;
                 gaps(&page).into_iter().for_each(|gap| say(format_args!("warning: {gap}")));
             }
             Err(error) if is_refresh && Failure::of(&error) == Failure::Unreached => say(format_args!("{error:#}")),
@@ -173,7 +174,7 @@ pub fn gaps(page: &ClientPage) -> Vec<String> {
     unreached.into_iter().chain(truncated).collect()
 }
 
-fn render(page: &ClientPage) -> String {
+fn render(page: &ClientPage, is_of_one_topic: bool) -> String {
     if page.clients.is_empty() {
         return "no matching clients".to_owned();
     }
@@ -213,6 +214,9 @@ fn render(page: &ClientPage) -> String {
     let mut lines = vec![table.to_string()];
     if page.total > page.clients.len() {
         lines.push(format!("{} of {} clients; --limit shows more", page.clients.len(), page.total));
+    }
+    if is_of_one_topic {
+        lines.extend(super::flood::notes(&page.clients).into_iter().map(|note| format!("\n{note}")));
     }
     let found: BTreeSet<&str> = page.clients.iter().flat_map(|client| &client.findings).map(String::as_str).collect();
     let entries = Code::ALL.iter().map(|code| code.entry()).filter(|entry| found.contains(entry.name));

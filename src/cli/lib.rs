@@ -26,6 +26,7 @@ mod elect;
 mod ephemeral;
 mod events;
 mod exit;
+mod flood;
 mod group;
 mod group_control;
 mod group_offsets;

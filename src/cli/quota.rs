@@ -7,7 +7,9 @@ use super::tries::NotThere;
 use anyhow::{Result, ensure};
 use clap::{Args, Subcommand};
 use rookery_base::text::escape;
+use rookery_client::ClientError;
 use rookery_client::quotas::{self, Entity, Limits};
+use rookery_protocol::error::ErrorCode;
 use rookery_raft::image::config_def::units;
 use serde_json::json;
 use std::collections::BTreeMap;
@@ -24,7 +26,8 @@ const NAMES: [&str; 5] = [
 /// Set, list and delete client quotas
 #[derive(Args)]
 #[command(after_help = "\
-Each broker enforces a quota by itself. The most specific entity applies.
+Each broker enforces a quota by itself. The most specific entity applies. Listing needs DescribeConfigs on the \
+cluster, and a change needs AlterConfigs on it.
 
   rookery quota set --user alice producer_byte_rate=10MiB consumer_byte_rate=20MiB
   rookery quota set --default-user request_percentage=50
@@ -120,12 +123,23 @@ pub async fn run(QuotaArguments { command, output, cluster }: QuotaArguments) ->
         }
     };
     let request = quotas::alter(&entity, &changes, false);
-    client.patiently(async |client| Ok(quotas::altered(&client.send_to_any(&request).await?)?)).await?;
+    let altered = client.patiently(async |client| Ok(quotas::altered(&client.send_to_any(&request).await?)?)).await;
+    altered.map_err(|error| name_right(error, "changing a quota needs AlterConfigs on the cluster"))?;
     output.show_json(&json!({ "entity": entity, "limits": changes }))
 }
 
 async fn all(client: &mut KafkaClient) -> Result<BTreeMap<Entity, Limits>> {
-    client.patiently(async |client| Ok(quotas::described(client.send_to_any(&quotas::describe_all()).await?)?)).await
+    let request = quotas::describe_all();
+    let all = client.patiently(async |client| Ok(quotas::described(client.send_to_any(&request).await?)?)).await;
+    all.map_err(|error| name_right(error, "reading quotas needs DescribeConfigs on the cluster"))
+}
+
+/// Adds `need` to a denial, whose error code does not say which right is missing.
+fn name_right(error: anyhow::Error, need: &'static str) -> anyhow::Error {
+    match error.downcast_ref().and_then(ClientError::kafka) {
+        Some(ErrorCode::ClusterAuthorizationFailed) => error.context(need),
+        _ => error,
+    }
 }
 
 fn show(all: &BTreeMap<Entity, Limits>, output: OutputArgument) -> Result<()> {

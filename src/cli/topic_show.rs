@@ -13,6 +13,8 @@ use rookery_api::{ClientPage, rfc3339};
 use rookery_base::text::escape;
 use rookery_raft::ids::TopicId;
 use rookery_raft::image::config_def::DURABILITY;
+use rookery_raft::image::retention_hold::{self, HOLD_BYTES, HOLD_GROUPS};
+use rookery_raft::record::ConfigResource;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::io::{self, IsTerminal};
@@ -104,11 +106,15 @@ pub async fn describe(cluster: ClusterAddress, name: &str, output: OutputArgumen
     let parameters = [("topic", name), ("sort", "bytes"), ("order", "desc"), ("limit", &CLIENTS_MAX.to_string())]
         .map(|(name, value)| (name, value.to_owned()));
     let users = in_time(move || api.get_with::<ClientPage>(clients::PATH, &parameters));
-    let (durability, logs, users) = tokio::join!(client.topic_config(name, DURABILITY), logs, users);
-    let durability = durability.unwrap_or_else(|error| {
-        say(format_args!("warning: the durability of {name} is not known: {error:#}"));
-        None
+    let resource = ConfigResource::topic(name);
+    let (configs, logs, users) = tokio::join!(client.describe_configs(&resource, None), logs, users);
+    let configs = configs.unwrap_or_else(|error| {
+        say(format_args!("warning: the durability of {name} is not known, nor its retention: {error:#}"));
+        Vec::new()
     });
+    let configs: BTreeMap<&str, &str> =
+        configs.iter().filter_map(|config| Some((config.name.as_str(), config.value.as_deref()?))).collect();
+    let durability = configs.get(DURABILITY).copied();
     let mut gaps = Vec::new();
     let (totals, logs) = logs.map_err(|error| gaps.push(format!("offsets and sizes: {error:#}"))).unwrap_or_default();
     let users = users.map_err(|error| gaps.push(format!("clients: {error:#}"))).ok();
@@ -151,7 +157,8 @@ pub async fn describe(cluster: ClusterAddress, name: &str, output: OutputArgumen
     let value = json!({
         "name": name,
         "id": id,
-        "durability": durability.as_deref(),
+        "durability": durability,
+        "retention_hold_groups": configs.contains_key("cleanup.policy").then(|| held_groups(&configs)),
         "records": records,
         "size_bytes": bytes,
         "partitions": partitions,
@@ -167,10 +174,27 @@ pub async fn describe(cluster: ClusterAddress, name: &str, output: OutputArgumen
             bytes.map(|bytes| size(Some(bytes))),
         ];
         let mut parts = vec![format!("{}\n{table}", joined(facts.into_iter().flatten(), ", "))];
+        parts.extend(retention(&configs));
         parts.extend(users.as_ref().map(usage));
         parts.push(joined(gaps.iter().map(|gap| format!("not known: {}", escape(gap))), "\n"));
         parts.join("\n\n")
     })
+}
+
+fn held_groups<'a>(configs: &BTreeMap<&str, &'a str>) -> Vec<&'a str> {
+    retention_hold::groups(configs.get(HOLD_GROUPS).copied().unwrap_or_default()).collect()
+}
+
+/// The limits of retention, and its hold. `None` if they are unknown or do not apply.
+fn retention(configs: &BTreeMap<&str, &str>) -> Option<String> {
+    configs.get("cleanup.policy").filter(|policy| policy.contains("delete"))?;
+    let setting = |name: &str| format!("{name}={}", escape(configs.get(name).copied().unwrap_or("unknown")));
+    let mut lines = vec![format!("retention: {}, {}", setting("retention.ms"), setting("retention.bytes"))];
+    let groups = held_groups(configs).join(", ");
+    if !groups.is_empty() {
+        lines.push(format!("hold: retention waits for {}, up to {}", escape(&groups), setting(HOLD_BYTES)));
+    }
+    Some(lines.join("\n"))
 }
 
 /// When the topic was last used, and by whom.
@@ -184,16 +208,36 @@ fn usage(page: &Typed<ClientPage>) -> String {
             lines.push(format!("last {what}: {}", at.map_or_else(|| never.clone(), time)));
         }
     }
-    let mut table = table(["role", "user", "client id", "address", "software", "conns", "in/s", "out/s", "idle"]);
+    let mut table = table([
+        "role",
+        "user",
+        "client id",
+        "address",
+        "software",
+        "conns",
+        "in/s",
+        "out/s",
+        "req/s",
+        "rec/batch",
+        "idle",
+    ]);
     for client in &page.clients {
         let Some(topic) = client.topics.first() else { continue };
         let rates = [topic.bytes_in, topic.bytes_out].map(clients::rate);
-        let figures = row(&[&client.connections, &rates[0], &rates[1], &format!("{} s", topic.idle_seconds)]);
+        let figures = row(&[
+            &client.connections,
+            &rates[0],
+            &rates[1],
+            &or_dash(&topic.writes.then(|| format!("{:.1}", topic.write_requests))),
+            &or_dash(&topic.records_per_batch().map(|records| format!("{records:.1}"))),
+            &format!("{} s", topic.idle_seconds),
+        ]);
         table.add_row([vec![clients::role(topic).to_owned()], clients::names(client), figures].concat());
     }
     lines.push(if page.clients.is_empty() { "no recent writers or readers".to_owned() } else { table.to_string() });
     if page.total > page.clients.len() {
         lines.push(format!("and {} more; `rookery clients` lists them", page.total - page.clients.len()));
     }
+    lines.extend(super::flood::notes(&page.clients).into_iter().map(|note| format!("\n{note}")));
     lines.join("\n")
 }

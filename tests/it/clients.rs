@@ -161,6 +161,14 @@ fn findings_name_clients_that_misbehave() {
         write(&cluster, &mut chatty, "t", 1);
     });
     assert!(cause.starts_with(r#"client "chatty" of user ANONYMOUS at 127.0.0.1 (lib/1.2) sent "#), "{cause}");
+    for command in ["clients --topic t", "topic describe t"] {
+        let advice = cluster.until(command, || {
+            chatty.write_all(&requests).unwrap();
+            write(&cluster, &mut chatty, "t", 1);
+            Some(text(&cluster, command)).filter(|text| text.contains("to batch: "))
+        });
+        assert!(advice.contains("`rookery quota set --user ANONYMOUS --client-id chatty producer_byte_"), "{advice}");
+    }
     let mut ids = (0..).map(|number| format!("producer-{number}"));
     let cause = finding(&cluster, "client_producer_churn", || {
         ids.by_ref().take(5).for_each(|id| write(&cluster, &mut connect(&cluster, 0, &id), "t", 1));
@@ -225,6 +233,18 @@ fn a_team_sees_its_own_clients_and_those_of_its_topics() {
     let page: serde_json::Value = serde_json::from_slice(&as_alice("clients --user bob --output json").stdout).unwrap();
     let row = &page["clients"][0];
     assert!(row["bytes_in"] == row["topics"][0]["bytes_in"] && row["last_minute"]["records"] == 0, "{row}");
+    cluster.until("a team sees how another user writes its topic", || {
+        write(&cluster, &mut bob, "shop", 1);
+        let page: Value = serde_json::from_slice(&as_alice("clients --user bob --output json").stdout).ok()?;
+        let row = &page["clients"][0];
+        (row["records_per_batch"] == 1.0 && row["requests"].as_f64() > Some(0.0)).then_some(())
+    });
+    for (command, right) in
+        [("quota list", "DescribeConfigs"), ("quota set --user bob request_percentage=1", "AlterConfigs")]
+    {
+        let denial = String::from_utf8(as_alice(command).stderr).unwrap();
+        assert!(denial.contains(&format!("needs {right} on the cluster")), "{denial}");
+    }
     assert!(!as_alice("clients --topic hidden").status.success());
     assert!(!as_alice("clients close --user bob").status.success());
     assert_eq!(json_of(&cluster, "clients close --user carol")["closed"], 1);

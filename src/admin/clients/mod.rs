@@ -4,7 +4,7 @@
 //!
 //! 1. Without Describe on the cluster, a caller sees its own clients and those that use a topic
 //!    that it may describe. A row names no other topic, and that of another user counts only the
-//!    bytes of these topics.
+//!    traffic of these topics.
 //! 2. A broker that does not respond fails no request. The response names it.
 
 mod rpc;

@@ -124,10 +124,16 @@ impl Meter {
         // These tell the client how to go on, or were counted as a failed login.
         const NOT_COUNTED: [ErrorCode; 3] =
             [ErrorCode::MemberIdRequired, ErrorCode::UnsupportedVersion, ErrorCode::SaslAuthenticationFailed];
+        // The command line provokes these to find a broker's id and to see whether a group exists.
+        const CLI_PROBES: [ErrorCode; 2] = [ErrorCode::InvalidRequest, ErrorCode::GroupIdNotFound];
         self.update(|state, now| {
             state.unreported[1] += bytes as u64;
             state.usage.count(now, Count::BytesOut, bytes as u64);
-            if let Some(code) = error_codes.iter().find(|code| !NOT_COUNTED.map(ErrorCode::code).contains(code)) {
+            let is_expected = |code: &i16| {
+                NOT_COUNTED.map(ErrorCode::code).contains(code)
+                    || (CLI_PROBES.map(ErrorCode::code).contains(code) && &*state.identity.client_id == "rookery-cli")
+            };
+            if let Some(code) = error_codes.iter().find(|code| !is_expected(code)) {
                 state.fail(now, Fault::Code(*code));
             }
         });
@@ -180,10 +186,21 @@ impl Meter {
             let usage = &mut state.usage;
             usage.count(now, Count::NewProducers, u64::from(is_other && batch.base_sequence <= 0));
             usage.count(now, Count::Batches, 1);
-            usage.count(now, Count::Records, u64::try_from(batch.records_count).unwrap_or(0));
+            let records = u64::try_from(batch.records_count).unwrap_or(0);
+            usage.count(now, Count::Records, records);
             if let Some(used) = usage.topic(topic, now, TOPICS_MAX) {
                 used.writes = true;
                 used.count(now, [batch.size() as u64, 0]);
+                used.count_written(now, [0, 1, records]);
+            }
+        });
+    }
+
+    /// Counts a request that has appended at least one batch to `topic`.
+    pub(crate) fn wrote_request(&self, topic: TopicId) {
+        self.update(|state, now| {
+            if let Some(used) = state.usage.topics.get_mut(&topic) {
+                used.count_written(now, [1, 0, 0]);
             }
         });
     }

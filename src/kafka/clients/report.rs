@@ -93,6 +93,7 @@ impl Report<'_> {
             idle_seconds: topics.iter().map(|topic| topic.idle_seconds).min().unwrap_or_default(),
             bytes_in: topics.iter().map(|topic| topic.bytes_in).sum(),
             bytes_out: topics.iter().map(|topic| topic.bytes_out).sum(),
+            requests: topics.iter().map(|topic| topic.write_requests).sum(),
             topics,
             ..ClientRow::default()
         };
@@ -140,12 +141,16 @@ impl Report<'_> {
             return None;
         }
         let [bytes_in, bytes_out] = used.recent_bytes(self.now).map(|bytes| self.rate(bytes));
+        let [write_requests, batches_in, records_in] = used.recent_written(self.now).map(|count| self.rate(count));
         Some(ClientTopic {
             name: self.image.topics.by_id(id)?.name.to_string(),
             writes: used.writes,
             reads: used.reads,
             bytes_in,
             bytes_out,
+            write_requests,
+            batches_in,
+            records_in,
             idle_seconds: self.now.saturating_sub(used.last_active),
         })
     }

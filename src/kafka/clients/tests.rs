@@ -97,6 +97,17 @@ async fn findings_spare_batching_and_slow_clients_and_end_with_their_cause() {
     assert!(clients.findings().is_empty());
 }
 
+#[tokio::test(start_paused = true)]
+async fn the_probes_of_the_command_line_are_no_errors() {
+    let clients = Arc::new(Clients::default());
+    let _open = ["app", "rookery-cli"].map(|id| {
+        let connection = connect(&clients, "alice", id);
+        connection.meter().response(10, &[rookery_protocol::error::ErrorCode::GroupIdNotFound.code()]);
+        connection
+    });
+    assert_eq!(Vec::from_iter(rows(&clients).iter().map(|row| row.last_minute.errors)), [1, 0]);
+}
+
 #[test]
 fn any_frame_yields_a_bounded_client_id_and_a_password_yields_none() {
     let mut random = StdRng::seed_from_u64(1);

@@ -138,12 +138,23 @@ pub struct TopicUse {
     pub last_active: u32,
     /// The bytes written and read.
     bytes: Ring<2, RATE_SLOTS>,
+    /// The requests that wrote, their batches and their records.
+    written: Ring<3, RATE_SLOTS>,
 }
 
 impl TopicUse {
     pub fn count(&mut self, now: u32, written_and_read: [u64; 2]) {
         add(self.bytes.advance(slot_of(now)), written_and_read);
         self.last_active = now;
+    }
+
+    pub fn count_written(&mut self, now: u32, requests_batches_records: [u64; 3]) {
+        add(self.written.advance(slot_of(now)), requests_batches_records);
+    }
+
+    /// The requests that wrote, their batches and their records since [`rates_since`].
+    pub fn recent_written(&self, now: u32) -> [u64; 3] {
+        self.written.sum(now, RATE_SLOTS)
     }
 
     /// The bytes written and read since [`rates_since`].
@@ -209,6 +220,7 @@ impl Usage {
             sum.reads |= used.reads;
             sum.last_active = sum.last_active.max(used.last_active);
             sum.bytes.merge(&used.bytes);
+            sum.written.merge(&used.written);
         }
     }
 }

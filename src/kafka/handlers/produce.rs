@@ -244,6 +244,11 @@ pub async fn handle(handlers: &Handlers, context: &mut RequestContext, mut reque
                 let timeout = if awaits_followers { timeout } else { timeout.max(LOCAL_TIMEOUT_MIN) };
                 partitions.push((index, timeout, appended));
             }
+            if let Ok((known, _)) = &found
+                && partitions.iter().any(|(.., appended)| appended.is_ok())
+            {
+                shared.meter.wrote_request(known.id);
+            }
             topics.push((topic.name, topic.topic_id, found.ok().map(|(topic, _)| topic.id), partitions));
         }
     };
