@@ -270,8 +270,8 @@ fn concern(member: &ControlledMember) -> Option<&'static str> {
         "released" | "moved" | "left" => None,
         "holding" => Some("still has its partitions"),
         "removed" => Some(
-            "did not release its partitions, and is no longer in the group: if it still runs, it may process old \
-             records until it rejoins, so restart it if it is stuck",
+            "did not release its partitions, and was removed: if it still runs, it may process old records, or \
+             rejoin and block other partitions, so restart it if it is stuck",
         ),
         "unconfirmed" => Some("did not fetch the new offsets, so it may keep its own position and commit that"),
         _ => Some("has not started from its new assignment yet"),
