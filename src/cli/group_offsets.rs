@@ -251,11 +251,8 @@ fn move_running(operation: &Operation<'_>, topic: &str, changes: &mut [OffsetCha
     let requested = changes.iter().map(
         |c| json!({ "topic": topic, "partition": c.partition, "current_offset": c.old_offset, "new_offset": c.offset }),
     );
-    let mut request = json!({ "changes": requested.collect::<Vec<_>>() });
-    // An older node refuses the field, where it should say that the consumers must stop.
-    if let Some(timeout_ms) = operation.timeout.timeout_ms {
-        request["timeout_ms"] = json!(timeout_ms);
-    }
+    let (requested, timeout_ms) = (Vec::from_iter(requested), operation.timeout.timeout_ms);
+    let request = json!({ "changes": requested, "allow_running": true, "timeout_ms": timeout_ms });
     let Some(started) = Typed::<Option<GroupControl>>::parse(operation.post("reset", &request)?)?.body else {
         return Ok(None);
     };

@@ -155,12 +155,12 @@ fn group_commands_know_consumer_and_streams_groups() {
             (list["groups"][0]["members"] == 1).then_some(())
         });
         assert!(run(&cluster, &format!("group delete {group}")).unwrap_err().contains("NON_EMPTY_GROUP"));
-        if group_type == "CONSUMER" {
-            continue;
-        }
         let reset = cluster.agent().post(cluster.url(0, &format!("{path}/reset"))).content_type("application/json");
         let refused = reset.send(r#"{"changes":[{"topic":"t","partition":0,"new_offset":0}]}"#);
         assert!(matches!(refused, Err(ureq::Error::StatusCode(409))), "{refused:?}");
+        if group_type == "CONSUMER" {
+            continue;
+        }
         assert!(run(&cluster, &format!("group pause {group}")).unwrap_err().contains("is a streams group"));
         assert!(run(&cluster, &format!("group reset {group} t --to 0")).unwrap_err().contains("1 active member"));
     }

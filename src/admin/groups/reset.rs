@@ -8,6 +8,7 @@
 //! 4. In a group without members, every current offset must be the previewed one. Kafka has no
 //!    conditional commit, so a commit that arrives between this check and the reset is overwritten.
 //! 5. The offsets of a running group change all the time, and its coordinator moves it (`control`).
+//!    That needs `allow_running`.
 //! 6. It is recorded in the audit log with the old and the new offsets, or refused. The entry of a
 //!    running group says that the move was only requested.
 
@@ -107,6 +108,9 @@ pub(super) struct ResetError {
 pub struct ResetRequest {
     /// The `changes` of a preview, or some of them.
     changes: Vec<OffsetChange>,
+    /// Also move a consumer group that has members.
+    #[serde(default)]
+    allow_running: bool,
     /// For a running group, as for a pause.
     timeout_ms: Option<u32>,
 }
@@ -165,9 +169,9 @@ pub(super) async fn plan(
 /// Apply a previewed offset reset
 ///
 /// Also needs Read on each topic. Returns 409 and changes nothing if a new offset is outside the
-/// log, if the offsets of a group without members have changed since the preview, or if a share,
-/// streams or Connect group has members. A share group loses its acknowledgements and delivery
-/// counts in these partitions.
+/// log, if the offsets of a group without members have changed since the preview, or if the group
+/// has members. With `allow_running`, only those of a share, streams or Connect group must stop. A
+/// share group loses its acknowledgements and delivery counts in these partitions.
 #[utoipa::path(
     post,
     path = "/admin/v1/groups/{group}/reset",
@@ -182,7 +186,7 @@ pub async fn reset_offsets(
     caller: Caller,
     id: Result<Path<String>, Problem>,
     _: NoQuery,
-    JsonBody(ResetRequest { mut changes, timeout_ms }): JsonBody<ResetRequest>,
+    JsonBody(ResetRequest { mut changes, allow_running, timeout_ms }): JsonBody<ResetRequest>,
 ) -> Result<Response, Problem> {
     let image = caller.image();
     let mut selected = BTreeSet::new();
@@ -197,10 +201,10 @@ pub async fn reset_offsets(
         return Err(Problem::bad_request("changes: expected at least one partition"));
     }
     let group = Group::find(&caller, id).await?;
-    if group.must_stop() {
+    let is_running = !group.described.common.members.is_empty();
+    if group.must_stop() || (is_running && !allow_running) {
         return Err(has_members(&group));
     }
-    let is_running = !group.described.common.members.is_empty();
     let _memory = api.memory.take(selected.len() * PARTITION_BYTES)?;
     let logs = Logs::read(&caller, &selected, None).await;
     let current = current_offsets(&caller, &group).await?;
@@ -212,7 +216,7 @@ pub async fn reset_offsets(
         change.check(now)?;
     }
     changes.sort_by_cached_key(OffsetChange::id);
-    let applied = apply(&caller, &group, &changes, timeout_ms);
+    let applied = apply(&caller, &group, &changes, allow_running, timeout_ms);
     Ok(match audited(&caller, &group, "ResetOffsets", audit_details(&changes), Box::pin(applied)).await? {
         Some(control) => (StatusCode::ACCEPTED, Json(control)).into_response(),
         None => StatusCode::NO_CONTENT.into_response(),
@@ -224,13 +228,18 @@ async fn apply(
     caller: &Caller,
     group: &Group,
     changes: &[OffsetChange],
+    allow_running: bool,
     timeout_ms: Option<u32>,
 ) -> Result<Option<GroupControl>, Problem> {
     if group.described.common.members.is_empty() {
         // After an unknown outcome, consumers may have continued, and the checks no longer hold.
         match caller.kafka().retry(Repeat::IfNotApplied, None, &|| Box::pin(commit(caller, group, changes))).await {
             // A member has joined, or the offsets are still guarded after an earlier move.
-            Err(error) if error.kafka() == Some(ErrorCode::UnknownMemberId) => {}
+            Err(error) if error.kafka() == Some(ErrorCode::UnknownMemberId) => {
+                if !allow_running {
+                    return Err(has_members(group));
+                }
+            }
             result => return Ok(result.map(|()| None)?),
         }
     }

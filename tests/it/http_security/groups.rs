@@ -183,7 +183,9 @@ fn a_pause_needs_the_subscribed_topics_and_a_monitor_confirms_no_move() {
 
     admin.grant(&["DESCRIBE:GROUP:g", "DESCRIBE:TOPIC:t"]);
     let mut monitor = cluster.login(0, "alice", PASSWORD);
-    let reset = json!({ "changes": [{ "topic": "t", "partition": 0, "new_offset": 2 }], "timeout_ms": 60_000 });
+    let mut reset = json!({ "changes": [{ "topic": "t", "partition": 0, "new_offset": 2 }], "timeout_ms": 60_000 });
+    assert_eq!(admin.send("POST", "/admin/v1/groups/g/reset", reset.clone()).status, 409);
+    reset["allow_running"] = json!(true);
     assert_eq!(admin.send("POST", "/admin/v1/groups/g/reset", reset).status, 202);
     let control = || admin.get("/admin/v1/groups/g/control");
     let entry = format!("move=requested operation={}", control()["operation"].as_str().unwrap());
