@@ -3,6 +3,8 @@
 use crate::harness::{Cluster, Role, ask};
 use crate::raw_clients::{Producer, join_consumer_group};
 use rookery_protocol::ErrorCode;
+use rookery_protocol::messages::OffsetCommitRequest;
+use rookery_protocol::messages::offset_commit::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
 use serde_json::{Value, json};
 use std::fs::{self, File};
 use std::path::PathBuf;
@@ -175,4 +177,29 @@ fn a_removed_member_cannot_undo_a_reset_in_a_transaction_after_the_new_owner_has
     });
     assert_eq!(error, ErrorCode::UnknownMemberId);
     Producer::init(&cluster, "healthy").send_offset("g", "t", 11).commit();
+}
+
+#[test]
+fn a_removed_member_that_rejoins_cannot_commit_to_a_moved_partition_that_it_has_lost() {
+    let cluster = one_node();
+    cluster.rookery(&["topic", "create", "u", "--partitions", "1"], "");
+    cluster.produce("t", 0..10);
+    join_consumer_group(&cluster, "g", "t");
+    assert_eq!(run(&cluster, "group reset g t --to 8 --timeout 1s --yes").1["members"][0]["progress"], "removed");
+    let _member = Member::start(&cluster);
+    cluster.until("the guard has ended", || (offset(&cluster) == 10).then_some(()));
+
+    let epoch = join_consumer_group(&cluster, "g", "u");
+    let commit = |topic: &str| {
+        let partitions = vec![OffsetCommitRequestPartition { committed_offset: 3, ..Default::default() }];
+        let request = OffsetCommitRequest {
+            group_id: "g".into(),
+            member_id: "member".into(),
+            generation_id_or_member_epoch: epoch,
+            topics: vec![OffsetCommitRequestTopic { name: topic.into(), partitions, ..Default::default() }],
+            ..Default::default()
+        };
+        ErrorCode::from_code(ask(cluster.nodes[0].kafka, 9, &request).topics[0].partitions[0].error_code).unwrap()
+    };
+    assert_eq!([commit("t"), commit("u")], [ErrorCode::StaleMemberEpoch, ErrorCode::None]);
 }

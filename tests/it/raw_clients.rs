@@ -125,7 +125,8 @@ impl<'a> Producer<'a> {
 }
 
 /// Joins a consumer group (KIP-848) as `member`, and returns once it is assigned partitions.
-pub fn join_consumer_group(cluster: &Cluster, group: &str, topic_regex: &str) {
+/// The result is its epoch.
+pub fn join_consumer_group(cluster: &Cluster, group: &str, topic_regex: &str) -> i32 {
     find_coordinator(cluster, GROUP_KEY, group);
     let mut request = ConsumerGroupHeartbeatRequest {
         group_id: group.into(),
@@ -140,6 +141,7 @@ pub fn join_consumer_group(cluster: &Cluster, group: &str, topic_regex: &str) {
         request.member_epoch = response.member_epoch;
         response.assignment?.topic_partitions.pop()
     });
+    request.member_epoch
 }
 
 /// The first heartbeat of `member`.

@@ -71,6 +71,15 @@ impl ConsumerGroup {
         named.collect()
     }
 
+    /// Whether the member has this partition, even if it was asked to revoke it.
+    pub(in crate::group) fn has_partition(&self, member_id: &str, key: &TopicPartition, image: &MetadataImage) -> bool {
+        let Some(member) = self.roster.members().get(member_id) else { return false };
+        member.current.assigned.keys().chain(member.current.revoking.keys()).any(|it| {
+            it.partition == key.partition
+                && image.topics.by_id(it.topic_id).is_some_and(|topic| topic.name == key.topic)
+        })
+    }
+
     /// The topics that the members subscribe to or were assigned.
     pub(in crate::group) fn topics_of_members(&self, image: &MetadataImage) -> BTreeSet<TopicName> {
         let assigned = self.roster.members().keys().flat_map(|id| self.assigned_to(id, image));

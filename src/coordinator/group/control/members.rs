@@ -118,13 +118,17 @@ impl Control {
     /// Notes a member's progress, unless the operation has removed it. With KIP-848, a background
     /// thread rejoins under the same id while the application still holds its old records.
     pub(super) fn report(&mut self, member_id: &str, member: &MemberView, progress: MemberProgress) {
-        let member_id = reported_id(member_id);
-        if self.members.get(&member_id).is_some_and(|report| report.progress == MemberProgress::Removed) {
+        if self.has_removed(member_id) {
             return;
         }
+        let member_id = reported_id(member_id);
         let client_id = shorten(member.client_id.to_string(), REPORTED_ID_BYTES_MAX).into();
         let report = MemberReport { member_id, client_id, client_host: member.client_host.clone(), progress };
         self.members.insert(report.member_id.clone(), report);
+    }
+
+    fn has_removed(&self, member_id: &str) -> bool {
+        self.members.get(&reported_id(member_id)).is_some_and(|report| report.progress == MemberProgress::Removed)
     }
 
     /// Applies the JoinGroup of a member.
@@ -342,26 +346,34 @@ impl GroupShard {
     }
 
     /// Refuses a commit that would change a guarded offset, with an error that its sender expects
-    /// of a commit that comes too late.
+    /// of a commit that comes too late. A removed member that has rejoined commits its old records
+    /// with a valid epoch, so for it a moved partition stays guarded unless it has that partition.
     pub(in crate::group) fn check_guards(&self, committer: &Committer<'_>) -> Result<(), ErrorCode> {
         let commit = committer.commit;
         let Some(control) = self.controls.0.get(&commit.group_id) else { return Ok(()) };
+        let group = self.modern::<ConsumerGroup>(&commit.group_id).ok();
+        let has_rejoined = control.has_removed(&commit.member_id);
+        let is_lost = |key: &TopicPartition| {
+            has_rejoined
+                && control.fences.offsets.contains_key(key)
+                && group.is_some_and(|group| !group.has_partition(&commit.member_id, key, &self.image))
+        };
         let changes_guarded = commit.topics.iter().any(|topic| {
             topic.partitions.iter().any(|it| {
                 let current = self.offsets.get(&commit.group_id, &topic.name, it.partition, true);
-                control.guards.contains_key(&TopicPartition { topic: topic.name.clone(), partition: it.partition })
+                let key = TopicPartition { topic: topic.name.clone(), partition: it.partition };
+                (control.guards.contains_key(&key) || is_lost(&key))
                     && current.is_some_and(|current| current.offset != it.offset)
             })
         });
         if !changes_guarded || planted!(CommitUndoesMove) {
             return Ok(());
         }
-        let group = self.modern::<ConsumerGroup>(&commit.group_id);
         Err(if commit.generation < 0 {
             ErrorCode::UnknownMemberId
         } else if committer.transactional {
             ErrorCode::IllegalGeneration
-        } else if group.is_ok_and(|group| group.uses_consumer_protocol(&commit.member_id)) {
+        } else if group.is_some_and(|group| group.uses_consumer_protocol(&commit.member_id)) {
             ErrorCode::StaleMemberEpoch
         } else {
             ErrorCode::RebalanceInProgress
