@@ -163,6 +163,32 @@ export interface paths {
       responses: { 204: { content?: never } };
     };
   };
+  "/admin/v1/clients": {
+    get: {
+      parameters: {
+        path?: never;
+        query?: {
+          search?: string;
+          order?: string;
+          offset?: number;
+          limit?: number;
+          sort?: string;
+          user?: string;
+          address?: string;
+          topic?: string;
+        };
+      };
+      requestBody?: never;
+      responses: { 200: { content: { "application/json": Schemas["ClientPage"] } } };
+    };
+  };
+  "/admin/v1/clients/close": {
+    post: {
+      parameters: { path?: never; query?: never };
+      requestBody: { content: { "application/json": Schemas["CloseConnections"] } };
+      responses: { 200: { content: { "application/json": Schemas["ClosedConnections"] } } };
+    };
+  };
   "/admin/v1/cluster": {
     get: {
       parameters: { path?: never; query?: never };
@@ -218,11 +244,28 @@ export interface paths {
       responses: { 204: { content?: never } };
     };
   };
+  "/admin/v1/groups/{group}/control": {
+    get: {
+      parameters: { path: { group: string }; query?: never };
+      requestBody?: never;
+      responses: { 200: { content: { "application/json": Schemas["GroupControl"] } } };
+    };
+  };
+  "/admin/v1/groups/{group}/pause": {
+    post: {
+      parameters: { path: { group: string }; query?: never };
+      requestBody: { content: { "application/json": Schemas["GroupPauseRequest"] } };
+      responses: { 202: { content: { "application/json": Schemas["GroupControl"] } } };
+    };
+  };
   "/admin/v1/groups/{group}/reset": {
     post: {
       parameters: { path: { group: string }; query?: never };
       requestBody: { content: { "application/json": Schemas["ResetRequest"] } };
-      responses: { 204: { content?: never } };
+      responses: {
+        202: { content: { "application/json": Schemas["GroupControl"] } };
+        204: { content?: never };
+      };
     };
   };
   "/admin/v1/groups/{group}/reset/preview": {
@@ -230,6 +273,23 @@ export interface paths {
       parameters: { path: { group: string }; query?: never };
       requestBody: { content: { "application/json": Schemas["ResetPreviewRequest"] } };
       responses: { 200: { content: { "application/json": Schemas["ResetPreview"] } } };
+    };
+  };
+  "/admin/v1/groups/{group}/resume": {
+    post: {
+      parameters: { path: { group: string }; query?: never };
+      requestBody: { content: { "application/json": Schemas["GroupPauseRequest"] } };
+      responses: { 202: { content: { "application/json": Schemas["GroupControl"] } } };
+    };
+  };
+  "/admin/v1/groups/{group}/skip": {
+    post: {
+      parameters: { path: { group: string }; query?: never };
+      requestBody: { content: { "application/json": Schemas["GroupSkipRequest"] } };
+      responses: {
+        200: { content: { "application/json": Schemas["GroupSkip"] } };
+        202: { content: { "application/json": Schemas["GroupSkip"] } };
+      };
     };
   };
   "/admin/v1/health": {
@@ -667,6 +727,13 @@ export interface paths {
       responses: { 200: { content: { "application/json": Schemas["StorageView"] } } };
     };
   };
+  "/admin/v1/support-bundle": {
+    get: {
+      parameters: { path?: never; query?: never };
+      requestBody?: never;
+      responses: { 200: { content: { "application/gzip": string } } };
+    };
+  };
   "/admin/v1/tiering": {
     get: {
       parameters: { path?: never; query?: { topic?: string } };
@@ -719,6 +786,7 @@ export interface paths {
           sort?: string;
           internal?: boolean;
           unhealthy?: boolean;
+          records?: boolean;
         };
       };
       requestBody?: never;
@@ -1516,11 +1584,25 @@ export interface paths {
       responses: { 204: { content?: never } };
     };
   };
+  "/v3/clusters/{cluster_id}/records:search": {
+    post: {
+      parameters: { path: { cluster_id: string }; query?: never };
+      requestBody: { content: { "application/json": Schemas["RecordSearch"] } };
+      responses: { 200: { content: { "application/json": Schemas["RecordSearchPage"] } } };
+    };
+  };
   "/v3/clusters/{cluster_id}/share-groups": {
     get: {
       parameters: { path: { cluster_id: string }; query?: { page_size?: number; page_token?: string } };
       requestBody?: never;
       responses: { 200: { content: { "application/json": Schemas["List_ShareGroupData"] } } };
+    };
+  };
+  "/v3/clusters/{cluster_id}/share-groups/-/dead-letter-rules": {
+    get: {
+      parameters: { path: { cluster_id: string }; query?: never };
+      requestBody?: never;
+      responses: { 200: { content: { "application/json": Schemas["DeadLetterRules"] } } };
     };
   };
   "/v3/clusters/{cluster_id}/share-groups/{share_group_id}": {
@@ -1969,6 +2051,53 @@ interface Schemas {
     passwords: Array<Schemas["PasswordComparison"]>;
     previews: Array<Schemas["ChangePreview"]>;
   };
+  ClientCounts: {
+    batches: Int64;
+    errors: Int64;
+    failed_logins: Int64;
+    new_producers: Int64;
+    records: Int64;
+    throttled_ms: Int64;
+  };
+  ClientPage: {
+    clients: Array<Schemas["ClientRow"]>;
+    is_truncated: boolean;
+    topic?: Schemas["TopicLastUse"] | null;
+    total: number;
+    unreached: Array<number>;
+  };
+  ClientRow: {
+    address: string;
+    brokers: Array<number>;
+    bytes_in: number;
+    bytes_out: number;
+    client_id: string;
+    connections: Int64;
+    findings: Array<string>;
+    has_more_topics: boolean;
+    idle_seconds: number;
+    is_logged_in: boolean;
+    last_error?: string | null;
+    last_minute: Schemas["ClientCounts"];
+    records_per_batch?: number | null;
+    requests: number;
+    software: string;
+    topics: Array<Schemas["ClientTopic"]>;
+    user: string;
+  };
+  ClientTopic: {
+    batches_in: number;
+    bytes_in: number;
+    bytes_out: number;
+    idle_seconds: number;
+    name: string;
+    reads: boolean;
+    records_in: number;
+    write_requests: number;
+    writes: boolean;
+  };
+  CloseConnections: { address?: string | null; client_id?: string | null; user: string };
+  ClosedConnections: { closed: number; unreached: Array<number> };
   ClusterData: {
     acls: Schemas["Link"];
     broker_configs: Schemas["Link"];
@@ -2081,6 +2210,8 @@ interface Schemas {
     consumer_group_id: string;
     consumer_id: string;
     current_offset: Int64;
+    deleted_may_be_markers?: boolean | null;
+    deleted_unread?: Int64 | null;
     instance_id?: string | null;
     kind: string;
     lag: Int64;
@@ -2091,6 +2222,7 @@ interface Schemas {
     topic_name: string;
   };
   ContextId: { context: string; id: number };
+  ControlledMember: { client_host: string; client_id: string; member_id: string; progress: string };
   ControllerSummary: { node_id: number };
   CreateAclRequestDataList: { data: Array<Schemas["AclBinding"]> };
   CreateMirror: {
@@ -2132,6 +2264,7 @@ interface Schemas {
     topic_name: string;
     value?: Schemas["Data"] | null;
   };
+  DeadLetterRules: { configs: Record<string, string> };
   DeadLetterSource: { offset: Int64; partition_id: number; topic_name: string };
   DecodedData: {
     error?: string | null;
@@ -2192,6 +2325,7 @@ interface Schemas {
   FoundHeader: { name: string; value?: Schemas["FoundData"] | null };
   FoundRecord: {
     decoded?: Schemas["DecodedRecord"] | null;
+    groups?: Array<Schemas["RecordGroup"]> | null;
     header_count: number;
     headers: Array<Schemas["FoundHeader"]>;
     is_truncated: boolean;
@@ -2199,9 +2333,20 @@ interface Schemas {
     offset: Int64;
     partition_id: number;
     timestamp_ms: Int64;
+    topic_name: string;
     value?: Schemas["FoundData"] | null;
   };
   GossipSummary: { node_id: number; state: string };
+  GroupControl: {
+    is_done: boolean;
+    is_waiting: boolean;
+    members: Array<Schemas["ControlledMember"]>;
+    offsets: Array<Schemas["MovedGroupOffset"]>;
+    operation?: string | null;
+    paused_since_ms?: Int64 | null;
+    refusal?: string | null;
+    removed_members: number;
+  };
   GroupDetails: {
     assignor: string;
     authorized_operations: Array<string>;
@@ -2234,6 +2379,7 @@ interface Schemas {
     partition: number;
     topic: string;
   };
+  GroupPauseRequest: { timeout_ms?: number | null };
   GroupProtocol: "CLASSIC" | "CONSUMER" | "STREAMS" | "SHARE";
   GroupRow: {
     error?: string | null;
@@ -2247,6 +2393,20 @@ interface Schemas {
     type: Schemas["GroupProtocol"];
   };
   GroupSeries: { lag: Array<number | null>; name: string };
+  GroupSkip: {
+    control?: Schemas["GroupControl"] | null;
+    current_offset: Int64;
+    first_offset: Int64;
+    new_offset: Int64;
+  };
+  GroupSkipRequest: {
+    count?: number | null;
+    current_offset?: Int64 | null;
+    dry_run?: boolean;
+    partition: number;
+    timeout_ms?: number | null;
+    topic: string;
+  };
   HangingTransaction: { first_offset: Int64; partition: number; topic: string };
   Health: { reasons?: Array<string>; status: string; warnings?: Array<string> };
   HealthCheck: {
@@ -2406,6 +2566,8 @@ interface Schemas {
       consumer_group_id: string;
       consumer_id: string;
       current_offset: Int64;
+      deleted_may_be_markers?: boolean | null;
+      deleted_unread?: Int64 | null;
       instance_id?: string | null;
       kind: string;
       lag: Int64;
@@ -2503,6 +2665,7 @@ interface Schemas {
       consumer_count: number;
       consumers: Schemas["Link"];
       coordinator: Schemas["Link"];
+      dead_letter_count?: Int64 | null;
       dead_letter_topic?: string | null;
       dead_letters: Schemas["Link"];
       kind: string;
@@ -2740,6 +2903,7 @@ interface Schemas {
     next?: string | null;
     total: number;
   };
+  MovedGroupOffset: { new_offset: Int64; old_offset?: Int64 | null; partition: number; topic: string };
   Moves: { losses?: Array<string> | null; moves: Array<Schemas["Move"]> };
   MovesToBegin: {
     bytes_per_second?: Int64 | null;
@@ -3031,6 +3195,7 @@ interface Schemas {
     text: string;
   };
   RecordFilterMode: "SUBSTRING" | "REGEX" | "JSON";
+  RecordGroup: { has_passed?: boolean | null; name: string };
   RecordHeaderData: { name: string; value?: string | null };
   RecordOrder: "NEWEST" | "OLDEST" | "TAIL";
   RecordPart: "KEY" | "VALUE" | "HEADERS";
@@ -3038,6 +3203,9 @@ interface Schemas {
     cursor?: string | null;
     decode?: boolean | null;
     filter?: Schemas["RecordFilter"] | null;
+    groups?: boolean | null;
+    key?: string | null;
+    key_base64?: string | null;
     limit?: number | null;
     max_bytes?: number | null;
     max_time_ms?: number | null;
@@ -3046,19 +3214,21 @@ interface Schemas {
     partitions?: Array<number> | null;
     read_uncommitted?: boolean | null;
     timestamp_ms?: Int64 | null;
+    topics?: Array<string> | null;
     truncate_bytes?: number | null;
   };
   RecordSearchPage: {
     cursor?: string | null;
     deleted_offsets: Int64;
     errors: Array<Schemas["RecordsError"]>;
+    group_errors?: Array<string> | null;
     partitions: Array<Schemas["SearchedPartition"]>;
     records: Array<Schemas["FoundRecord"]>;
     remaining_offsets: Int64;
     scanned_bytes: number;
     scanned_records: number;
   };
-  RecordsError: { error: Schemas["Problem"]; partition_id: number };
+  RecordsError: { error: Schemas["Problem"]; partition_id: number; topic_name: string };
   RecoveryStatus: {
     in_progress: boolean;
     listing_id?: string | null;
@@ -3132,7 +3302,11 @@ interface Schemas {
     topic?: string | null;
     value?: Int64 | null;
   };
-  ResetRequest: { changes: Array<Schemas["OffsetChange"]> };
+  ResetRequest: {
+    allow_running?: boolean;
+    changes: Array<Schemas["OffsetChange"]>;
+    timeout_ms?: number | null;
+  };
   ResetStrategy: "earliest" | "latest" | "time" | "offset" | "shift";
   ResourceAccess: {
     allowed: Array<string>;
@@ -3202,7 +3376,13 @@ interface Schemas {
   SchemaMode: { mode?: string };
   SchemaReference: { name: string; subject: string; version: number };
   ScopeSettings: { config?: Schemas["SchemaConfig"] | null; mode?: string | null; scope: string };
-  SearchedPartition: { end_offset: Int64; partition_id: number; remaining_offsets: Int64; start_offset: Int64 };
+  SearchedPartition: {
+    end_offset: Int64;
+    partition_id: number;
+    remaining_offsets: Int64;
+    start_offset: Int64;
+    topic_name: string;
+  };
   SecurityStatus: {
     nodes: Record<string, Schemas["NodeSecurity"]>;
     unchecked_nodes: Array<number>;
@@ -3214,6 +3394,7 @@ interface Schemas {
     consumer_count: number;
     consumers: Schemas["Link"];
     coordinator: Schemas["Link"];
+    dead_letter_count?: Int64 | null;
     dead_letter_topic?: string | null;
     dead_letters: Schemas["Link"];
     kind: string;
@@ -3341,6 +3522,7 @@ interface Schemas {
     total: number;
   };
   TopicHistory: { topics: Array<Schemas["TopicSeries"]>; window: Schemas["HistoryWindow"] };
+  TopicLastUse: { known_since_ms: Int64; read_ms?: Int64 | null; written_ms?: Int64 | null };
   TopicPartitionRow: {
     adding: Array<number>;
     end_offset?: Int64 | null;
@@ -3377,6 +3559,7 @@ interface Schemas {
     partitions: number;
     rates?: Schemas["Rates"] | null;
     reassigning_partitions: number;
+    records?: Int64 | null;
     replication_factor: number;
     size_bytes?: Int64 | null;
     unresponsive_broker?: number | null;
