@@ -172,7 +172,9 @@ def stuck_member(group: Group) -> None:
     have_moved = set(outcome.progress.values()) == {"moved"}
     expect(outcome.status == (0 if have_moved else 1), outcome.text)
     print(f"{group.variant}: the stuck member is reported as {outcome.progress[stuck]}", flush=True)
-    if outcome.progress[stuck] != "removed":
+    # With KIP-848, a removed Java member rejoins in the background, and gets partitions again.
+    rejoins = (group.variant.client, group.variant.protocol) == ("java", "consumer")
+    if outcome.progress[stuck] != "removed" or rejoins:
         group.release(stuck)
     await_sequel(group)
     for partition in PARTITIONS:
