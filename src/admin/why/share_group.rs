@@ -245,7 +245,7 @@ fn record_state(record: &RecordSummary, group: &GroupDescription) -> String {
 fn consumer(holder: &Holder, group: &GroupDescription) -> String {
     let name = holder_name(holder);
     let member = group.common.members.iter().find(|member| member.member_id == name);
-    let name = inert(&name);
+    let name = inert(name);
     match (holder, member) {
         (Holder::Receiver(_), _) => format!("HTTP consumer \"{name}\""),
         (_, Some(member)) => format!("member {name} of client {} at {}", inert(&member.client_id), member.client_host),
