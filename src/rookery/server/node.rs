@@ -189,6 +189,7 @@ impl Node {
         let context = &self.context;
         let cluster_id = self.metadata.wait_for_cluster(context).await;
         directory.bind_cluster(cluster_id).map_err(|e| StartError::Directory(e.to_string()))?;
+        self.view.is_bound.store(true, Ordering::Release);
         recovery_guard::start(context).await?;
         first_admin::ensure(context).await?;
         context.spawn_tiering();

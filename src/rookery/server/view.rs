@@ -67,6 +67,8 @@ pub struct View {
     pub isr_rejoin: IsrRejoin,
     pub(super) applying: ApplyStatus,
     pub broker: OnceLock<watch::Receiver<BrokerState>>,
+    /// Whether the data directory has stored the cluster id, which `quorum recover` needs.
+    pub is_bound: AtomicBool,
     /// Whether the Kafka listeners accept connections. The broker can be unfenced before they do.
     pub is_listening: AtomicBool,
     pub replicas: OnceLock<Arc<ReplicaManager>>,
@@ -104,6 +106,7 @@ impl View {
             isr_rejoin: Default::default(),
             applying: Default::default(),
             broker: OnceLock::new(),
+            is_bound: AtomicBool::new(false),
             is_listening: AtomicBool::new(false),
             replicas: OnceLock::new(),
             groups: OnceLock::new(),
@@ -138,7 +141,9 @@ impl View {
                 self.missing_vote().unwrap_or_else(|| quorum.formation().borrow().why.clone())
             }
             (None, Some(_)) if self.metadata.cluster_id().is_none() => "looking for the cluster".to_owned(),
-            (None, Some(_)) if self.is_broker => "opening the data directory".to_owned(),
+            (None, Some(_)) if self.is_broker || !self.is_bound.load(Ordering::Acquire) => {
+                "opening the data directory".to_owned()
+            }
             (None, Some(_)) => "running".to_owned(),
         }
     }
@@ -193,7 +198,7 @@ impl NodeView for View {
         }
         let running = match self.broker.get() {
             Some(state) => *state.borrow() == BrokerState::Running,
-            None => !self.is_broker && self.metadata.cluster_id().is_some(),
+            None => !self.is_broker && self.is_bound.load(Ordering::Acquire),
         };
         if !running {
             reasons.push(self.state());
