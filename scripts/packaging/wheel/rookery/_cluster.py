@@ -30,6 +30,7 @@ DEFAULTS = {
     "log.dirs.free.bytes.hard": 8 << 20,
     "group.initial.rebalance.delay.ms": 0,
     "group.streams.initial.rebalance.delay.ms": 0,
+    "group.share.min.record.lock.duration.ms": 1000,
     "offsets.topic.num.partitions": 1,
     "transaction.state.log.num.partitions": 1,
     "log.level": "warn,openraft=error",
