@@ -63,7 +63,8 @@ fn quota(client: &ClientRow, topic: &ClientTopic) -> String {
         true => ("all clients of that user", shell::command("rookery quota set --user {} {}", &[user, &limit])),
         false => ("it", shell::command("rookery quota set --user {} --client-id {} {}", &[user, client_id, &limit])),
     };
-    format!("to slow {whom} down, in all topics: `{command}` (needs AlterConfigs on the cluster)")
+    let more = if client.last_minute.throttled_ms > 0 { " more than its quota does" } else { "" };
+    format!("to slow {whom} down{more}, per broker and in all topics: `{command}` (needs AlterConfigs on the cluster)")
 }
 
 #[cfg(test)]

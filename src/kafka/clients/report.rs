@@ -95,6 +95,11 @@ impl Report<'_> {
             bytes_out: topics.iter().map(|topic| topic.bytes_out).sum(),
             requests: topics.iter().map(|topic| topic.write_requests).sum(),
             topics,
+            // A team must see whether a quota slows the client that floods its topic.
+            last_minute: ClientCounts {
+                throttled_ms: usage.last_minute(self.now)[Count::ThrottledMicros].div_ceil(1000),
+                ..ClientCounts::default()
+            },
             ..ClientRow::default()
         };
         if self.sees_totals(identity) {
@@ -126,7 +131,7 @@ impl Report<'_> {
                 new_producers: minute[Count::NewProducers],
                 errors: minute[Count::Errors],
                 failed_logins: minute[Count::FailedLogins],
-                throttled_ms: minute[Count::ThrottledMicros].div_ceil(1000),
+                throttled_ms: row.last_minute.throttled_ms,
             },
             last_error,
             findings: codes.map(|code| code.entry().name.to_owned()).collect(),
