@@ -171,10 +171,14 @@ impl Operation<'_> {
 
     pub fn post(&self, route: &str, body: &impl Serialize) -> Result<Value> {
         self.address.post(&self.path(route), body, CHANGE_MAX).map_err(|error| {
-            let is_unknown_route =
-                |it: &Refusal| it.status == StatusCode::NOT_FOUND && it.detail.contains("/openapi.json");
-            match error.downcast_ref().is_some_and(is_unknown_route) {
-                true => anyhow!("{} runs a release that cannot {route} a group: upgrade the cluster", self.address),
+            let is_older_release = |it: &Refusal| {
+                let is_unknown_route = it.status == StatusCode::NOT_FOUND && it.detail.contains("/openapi.json");
+                is_unknown_route || it.detail.contains("unknown field `allow_running`")
+            };
+            match error.downcast_ref().is_some_and(is_older_release) {
+                true => {
+                    anyhow!("{} runs a release that cannot {route} a running group: upgrade the cluster", self.address)
+                }
                 false => error,
             }
         })

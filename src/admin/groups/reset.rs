@@ -237,7 +237,9 @@ async fn apply(
             // A member has joined, or the offsets are still guarded after an earlier move.
             Err(error) if error.kafka() == Some(ErrorCode::UnknownMemberId) => {
                 if !allow_running {
-                    return Err(has_members(group));
+                    let cause = "a member has joined, or a recent reset still guards its offsets";
+                    let detail = format!("group `{}` was not reset, because {cause}: pass `allow_running`", group.id);
+                    return Err(Problem::conflict(detail).kafka(ErrorCode::NonEmptyGroup));
                 }
             }
             result => return Ok(result.map(|()| None)?),
