@@ -85,12 +85,12 @@ pub(super) fn config(node: i32) -> AdminConfig {
     AdminConfig { node_id: NodeId(node), names, memory_bytes: 64 << 20, decompressors: Decompressors::default() }
 }
 
-async fn ask(reasons: &[&str], request: &str) -> String {
+async fn fetch(reasons: &[&str], request: &str) -> String {
     let reasons = reasons.iter().map(|r| (*r).to_owned()).collect();
-    ask_of(Fake { reasons, ..Fake::default() }, request).await
+    response_from(Fake { reasons, ..Fake::default() }, request).await
 }
 
-pub(super) async fn ask_of(fake: Fake, request: &str) -> String {
+pub(super) async fn response_from(fake: Fake, request: &str) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     let (fake, config) = (Arc::new(fake), config(7));
@@ -119,16 +119,16 @@ pub(super) fn post_of(path: &str, headers: &str, body: &str) -> String {
 
 #[tokio::test]
 async fn a_node_that_is_not_ready_says_why() {
-    let answer = ask(&["no controller is known"], &get_of("/health/ready")).await;
+    let answer = fetch(&["no controller is known"], &get_of("/health/ready")).await;
     assert!(answer.starts_with("HTTP/1.1 503") && answer.contains("no controller is known"), "{answer}");
-    assert!(ask(&[], &get_of("/health/ready")).await.starts_with("HTTP/1.1 200"));
-    assert!(ask(&["x"], &get_of("/health/live")).await.starts_with("HTTP/1.1 200"));
+    assert!(fetch(&[], &get_of("/health/ready")).await.starts_with("HTTP/1.1 200"));
+    assert!(fetch(&["x"], &get_of("/health/live")).await.starts_with("HTTP/1.1 200"));
 }
 
 #[tokio::test]
 async fn a_performance_warning_shows_in_no_check_of_the_cluster() {
     for (path, is_shown) in [("/health/ready", true), ("/admin/v1/health", false)] {
-        let response = ask(&[], &get_of(path)).await;
+        let response = fetch(&[], &get_of(path)).await;
         assert!(response.starts_with("HTTP/1.1 200"), "{response}");
         assert_eq!(response.contains("sorting is behind"), is_shown, "{response}");
     }
@@ -136,7 +136,7 @@ async fn a_performance_warning_shows_in_no_check_of_the_cluster() {
 
 #[tokio::test]
 async fn a_client_that_accepts_only_json_can_read_errors() {
-    let answer = ask(&[], &get_of("/nothing").replace("host:", "accept: application/json\r\nhost:")).await;
+    let answer = fetch(&[], &get_of("/nothing").replace("host:", "accept: application/json\r\nhost:")).await;
     assert!(answer.contains("content-type: application/json\r\n") && answer.contains("no such resource"), "{answer}");
 }
 
@@ -173,16 +173,16 @@ async fn what_is_asked_wrongly_is_answered_with_a_problem_document() {
             "level: `rookery=loud`",
         ),
     ] {
-        let answer = ask(&[], &request).await;
+        let answer = fetch(&[], &request).await;
         assert!(answer.starts_with(&format!("HTTP/1.1 {status}")), "{request}\n{answer}");
         assert!(answer.contains("application/problem+json") && answer.contains(part), "{request}\n{answer}");
     }
-    let answer = ask(&[], &post_of(path, &format!("{JSON}origin: http://n\r\n"), "{\"node_id\":2}")).await;
+    let answer = fetch(&[], &post_of(path, &format!("{JSON}origin: http://n\r\n"), "{\"node_id\":2}")).await;
     assert!(answer.starts_with("HTTP/1.1 200"), "{answer}");
     // A browser's form cannot ask for a change without a body either.
     let path = "/admin/v1/quorum/transfer";
-    assert!(ask(&[], &post_of(path, "", "")).await.starts_with("HTTP/1.1 415"));
-    let answer = ask(&[], &post_of(path, JSON, "{}")).await;
+    assert!(fetch(&[], &post_of(path, "", "")).await.starts_with("HTTP/1.1 415"));
+    let answer = fetch(&[], &post_of(path, JSON, "{}")).await;
     assert!(answer.starts_with("HTTP/1.1 200") && answer.contains("\"node_id\":3"), "{answer}");
 }
 
@@ -208,7 +208,7 @@ fn every_route_is_documented_and_every_documented_path_is_routed() {
 
 #[tokio::test]
 async fn the_document_refers_to_nothing_that_it_does_not_have() {
-    let answer = ask(&[], &get_of("/openapi.json")).await;
+    let answer = fetch(&[], &get_of("/openapi.json")).await;
     let (_, body) = answer.split_once("\r\n\r\n").unwrap();
     let document: serde_json::Value = serde_json::from_str(body).unwrap();
     let schemas = document["components"]["schemas"].as_object().unwrap();
@@ -219,18 +219,18 @@ async fn the_document_refers_to_nothing_that_it_does_not_have() {
 
 #[tokio::test]
 async fn the_cluster_and_the_metrics_are_served() {
-    assert!(ask(&[], &get_of("/admin/v1/cluster")).await.contains("\"node_id\":7"));
-    assert!(ask(&[], &get_of("/metrics")).await.contains("rookery_up 1"));
+    assert!(fetch(&[], &get_of("/admin/v1/cluster")).await.contains("\"node_id\":7"));
+    assert!(fetch(&[], &get_of("/metrics")).await.contains("rookery_up 1"));
 }
 
 #[tokio::test]
 async fn a_scrub_is_asked_for_and_warnings_do_not_make_a_node_unready() {
-    let ready = ask(&[], &get_of("/health/ready")).await;
+    let ready = fetch(&[], &get_of("/health/ready")).await;
     assert!(ready.starts_with("HTTP/1.1 200") && ready.contains("one batch is damaged"), "{ready}");
     let json = "content-type: application/json\r\n";
-    assert!(ask(&[], &post_of("/admin/v1/scrub", json, "")).await.contains("begun"));
-    assert!(ask(&[], &post_of("/admin/v1/scrub", "", "")).await.starts_with("HTTP/1.1 415"));
-    assert!(ask(&[], &get_of("/admin/v1/scrub")).await.starts_with("HTTP/1.1 404"));
+    assert!(fetch(&[], &post_of("/admin/v1/scrub", json, "")).await.contains("begun"));
+    assert!(fetch(&[], &post_of("/admin/v1/scrub", "", "")).await.starts_with("HTTP/1.1 415"));
+    assert!(fetch(&[], &get_of("/admin/v1/scrub")).await.starts_with("HTTP/1.1 404"));
 }
 
 #[tokio::test]
@@ -259,7 +259,7 @@ async fn quorum_storage_and_elections_name_the_field_that_is_wrong() {
         (elect("{\"topic\":\"t\",\"unclean\":\"yes\"}"), 422, "unclean"),
         (elect("{\"topics\":[\"t\"]}"), 422, "topics"),
     ] {
-        let answer = ask_of(Fake { image: scenario.image.clone(), ..Fake::default() }, &request).await;
+        let answer = response_from(Fake { image: scenario.image.clone(), ..Fake::default() }, &request).await;
         assert!(answer.starts_with(&format!("HTTP/1.1 {status}")), "{request}\n{answer}");
         assert!(answer.contains("application/problem+json") && answer.contains(part), "{request}\n{answer}");
     }
@@ -270,7 +270,7 @@ async fn brokers_come_in_pages() {
     let scenario = Scenario::with_brokers(3);
     let (mut found, mut next) = (Vec::new(), Some("/admin/v1/brokers?limit=2".to_owned()));
     while let Some(path) = next {
-        let answer = ask_of(Fake { image: scenario.image.clone(), ..Fake::default() }, &get_of(&path)).await;
+        let answer = response_from(Fake { image: scenario.image.clone(), ..Fake::default() }, &get_of(&path)).await;
         let page: serde_json::Value = serde_json::from_str(answer.split_once("\r\n\r\n").unwrap().1).unwrap();
         found.push(
             page["brokers"].as_array().unwrap().iter().map(|broker| broker["node_id"].clone()).collect::<Vec<_>>(),
@@ -282,8 +282,8 @@ async fn brokers_come_in_pages() {
 
 #[tokio::test]
 async fn a_node_that_knows_no_broker_yet_cannot_tell_of_the_quorum_and_has_no_disks_to_show() {
-    let answer = ask(&[], &get_of("/admin/v1/quorum")).await;
+    let answer = fetch(&[], &get_of("/admin/v1/quorum")).await;
     assert!(answer.starts_with("HTTP/1.1 503") && answer.contains("no broker is known"), "{answer}");
-    let answer = ask(&[], &get_of("/admin/v1/storage")).await;
+    let answer = fetch(&[], &get_of("/admin/v1/storage")).await;
     assert!(answer.ends_with("{\"directories\":[],\"replicas\":[],\"more\":0,\"next\":null}"), "{answer}");
 }

@@ -131,7 +131,7 @@ mod tests {
         let resource = ConfigResource { kind: ConfigResourceType::Group, name: "g".into() };
         let configs = configs.iter().map(|&(name, value)| (name.to_owned(), value.to_owned())).collect();
         let request = AlterConfigsRequest { resources: vec![(resource, configs)], validate_only: false };
-        match cluster.ask(ControllerRequest::AlterConfigs(request)) {
+        match cluster.request(ControllerRequest::AlterConfigs(request)) {
             ControllerResponse::AlterConfigs(mut results) => results.remove(0).map_err(|error| error.to_string()),
             other => panic!("unexpected response {other:?}"),
         }

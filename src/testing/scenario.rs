@@ -48,12 +48,12 @@ impl Scenario {
         scenario.controller.activate(1, &scenario.image, now);
         let voter = |id| QuorumNodeId { node_id: NodeId(id), directory_id: DirectoryId::NONE };
         let voters = (1..=brokers).map(voter).collect();
-        scenario.ask(ControllerRequest::Form(FormRequest { cluster_id: CLUSTER, voters }));
+        scenario.request(ControllerRequest::Form(FormRequest { cluster_id: CLUSTER, voters }));
         (1..=brokers).for_each(|id| scenario.start(id));
         scenario
     }
 
-    pub fn ask(&mut self, request: ControllerRequest) -> ControllerResponse {
+    pub fn request(&mut self, request: ControllerRequest) -> ControllerResponse {
         let decision = self.controller.decide(&self.image, &request, self.now);
         self.replay(&decision.records);
         decision.response.unwrap()
@@ -108,7 +108,8 @@ impl Scenario {
             in_doubt: Vec::new(),
             is_controller: true,
         };
-        let ControllerResponse::RegisterBroker { epoch } = self.ask(ControllerRequest::RegisterBroker(request)) else {
+        let ControllerResponse::RegisterBroker { epoch } = self.request(ControllerRequest::RegisterBroker(request))
+        else {
             panic!("registered")
         };
         self.epochs.insert(NodeId(id), epoch);
@@ -120,7 +121,7 @@ impl Scenario {
     }
 
     pub fn beat(&mut self, id: i32, want_shutdown: bool) {
-        self.ask(ControllerRequest::BrokerHeartbeat(BrokerHeartbeatRequest {
+        self.request(ControllerRequest::BrokerHeartbeat(BrokerHeartbeatRequest {
             id: NodeId(id),
             epoch: self.epochs[&NodeId(id)],
             applied_offset: self.image.offset,
@@ -134,7 +135,7 @@ impl Scenario {
     pub fn kill(&mut self, id: i32) {
         let (id, epoch) = (NodeId(id), self.epochs[&NodeId(id)]);
         let why = FenceReason::ConnectionClosedAndRefused;
-        self.ask(ControllerRequest::FenceBroker { id, epoch, why });
+        self.request(ControllerRequest::FenceBroker { id, epoch, why });
     }
 
     /// Creates a topic with one partition on these brokers.
@@ -147,7 +148,10 @@ impl Scenario {
             assignments: BTreeMap::from([(0, assignment)]),
             configs: BTreeMap::new(),
         };
-        self.ask(ControllerRequest::CreateTopics(CreateTopicsRequest { topics: vec![topic], validate_only: false }));
+        self.request(ControllerRequest::CreateTopics(CreateTopicsRequest {
+            topics: vec![topic],
+            validate_only: false,
+        }));
     }
 
     /// Sends an AlterPartition request for this ISR from the leader of the topic's partition 0.
@@ -162,11 +166,15 @@ impl Scenario {
             recovery_state: LeaderRecoveryState::Recovered,
         };
         let (broker, epoch) = (p.leader, self.epochs[&p.leader]);
-        self.ask(ControllerRequest::AlterPartition(AlterPartitionRequest { broker, epoch, partitions: vec![change] }));
+        self.request(ControllerRequest::AlterPartition(AlterPartitionRequest {
+            broker,
+            epoch,
+            partitions: vec![change],
+        }));
     }
 
     pub fn elect_uncleanly(&mut self) {
         let election = ElectionRequest::Unclean;
-        self.ask(ControllerRequest::ElectLeaders(ElectLeadersRequest { election, partitions: None }));
+        self.request(ControllerRequest::ElectLeaders(ElectLeadersRequest { election, partitions: None }));
     }
 }

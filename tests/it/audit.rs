@@ -1,6 +1,6 @@
 //! The audit log, the first admin and token expiry on secured clusters.
 
-use crate::harness::{Cluster, Role, ask_on, rookery};
+use crate::harness::{Cluster, Role, call_on, rookery};
 use crate::raw_clients::streams_join;
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::alter_replica_log_dirs::{AlterReplicaLogDir, AlterReplicaLogDirTopic};
@@ -51,7 +51,7 @@ fn any_node_lists_the_entries_and_detects_a_removed_tail() {
     let moves = AlterReplicaLogDirsRequest { dirs: dirs.into() };
     let mut admin = cluster.login(1, "admin", &cluster.admin_password());
     cluster.until("the replica exists", || {
-        (ask_on(&mut admin, 2, &moves).results[0].partitions[0].error_code == 0).then_some(())
+        (call_on(&mut admin, 2, &moves).results[0].partitions[0].error_code == 0).then_some(())
     });
     let listed = run(&cluster, &format!("audit list --limit 500 --http {}", cluster.url(0, "")));
     let words = listed.split_whitespace().collect::<Vec<_>>().join(" ");
@@ -120,11 +120,11 @@ fn expired_delegation_tokens_are_removed() {
     cluster.launch_with(0, &["--set", "delegation.token.expiry.check.interval.ms=50"]);
     cluster.wait_ready(0);
     let mut admin = cluster.login(0, "admin", &cluster.admin_password());
-    let token = ask_on(&mut admin, 3, &CreateDelegationTokenRequest { max_lifetime_ms: 100, ..Default::default() });
+    let token = call_on(&mut admin, 3, &CreateDelegationTokenRequest { max_lifetime_ms: 100, ..Default::default() });
     assert_eq!(token.error_code, 0);
     let renew = RenewDelegationTokenRequest { hmac: token.hmac, renew_period_ms: 100 };
     cluster.until("the token is removed", || {
-        (ask_on(&mut admin, 2, &renew).error_code == ErrorCode::DelegationTokenNotFound.code()).then_some(())
+        (call_on(&mut admin, 2, &renew).error_code == ErrorCode::DelegationTokenNotFound.code()).then_some(())
     });
     assert!(run(&cluster, "audit list --kind change --outcome success").contains(token.token_id.as_str()));
 }
@@ -145,8 +145,8 @@ fn the_internal_topics_of_a_streams_group_are_audited_and_count_as_mutations() {
     let join = streams_join("app", subtopology);
     let mut admin = cluster.login(0, "admin", &cluster.admin_password());
     cluster.until("the second changelog exceeds the quota", || {
-        ask_on(&mut admin, 3, &FindCoordinatorRequest { key: "app".into(), ..Default::default() });
-        format!("{:?}", ask_on(&mut admin, 0, &join).status).contains("THROTTLING_QUOTA_EXCEEDED").then_some(())
+        call_on(&mut admin, 3, &FindCoordinatorRequest { key: "app".into(), ..Default::default() });
+        format!("{:?}", call_on(&mut admin, 0, &join).status).contains("THROTTLING_QUOTA_EXCEEDED").then_some(())
     });
     for command in ["topic list", "audit list --kind change"] {
         let listed = run(&cluster, command);

@@ -1,6 +1,6 @@
 //! SCRAM credentials, delegation tokens and a flood of logins, on real nodes with SASL_PLAINTEXT.
 
-use crate::harness::{Cluster, Role, ask_on};
+use crate::harness::{Cluster, Role, call_on};
 use aws_lc_rs::{digest, hmac, pbkdf2};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use rookery_protocol::error::ErrorCode;
@@ -44,12 +44,12 @@ pub fn launch(cluster: &mut Cluster, more: &[&str]) {
 
 pub fn handshake(port: u16, mechanism: &str) -> TcpStream {
     let mut stream = TcpStream::connect(("127.0.0.1", port)).unwrap();
-    assert_eq!(ask_on(&mut stream, 1, &SaslHandshakeRequest { mechanism: mechanism.into() }).error_code, 0);
+    assert_eq!(call_on(&mut stream, 1, &SaslHandshakeRequest { mechanism: mechanism.into() }).error_code, 0);
     stream
 }
 
 pub fn authenticate(stream: &mut TcpStream, message: String) -> Option<String> {
-    let response = ask_on(stream, 2, &SaslAuthenticateRequest { auth_bytes: message.into() });
+    let response = call_on(stream, 2, &SaslAuthenticateRequest { auth_bytes: message.into() });
     (response.error_code == 0).then(|| String::from_utf8(response.auth_bytes.into()).unwrap())
 }
 
@@ -87,7 +87,7 @@ pub fn upsertion(user: &str) -> ScramCredentialUpsertion {
 pub fn alter(port: u16, upsertions: Vec<ScramCredentialUpsertion>, deleted: &[&str]) -> Vec<i16> {
     let deletions = deleted.iter().map(|user| ScramCredentialDeletion { name: (*user).into(), mechanism: 1 }).collect();
     let request = AlterUserScramCredentialsRequest { upsertions, deletions };
-    let mut results = ask_on(&mut plain(port, "admin"), 0, &request).results;
+    let mut results = call_on(&mut plain(port, "admin"), 0, &request).results;
     results.sort_by_key(|result| result.user.clone());
     results.iter().map(|result| result.error_code).collect()
 }
@@ -119,14 +119,14 @@ fn scram_credentials_are_validated_and_their_deletion_closes_connections() {
     assert_eq!(alter(port, upsertions, &["e", "f"]), expected.map(ErrorCode::code));
     let describe = |users: &[&str]| {
         let users = Some(users.iter().map(|user| UserName { name: (*user).into() }).collect());
-        let results = ask_on(&mut plain(port, "admin"), 0, &DescribeUserScramCredentialsRequest { users }).results;
+        let results = call_on(&mut plain(port, "admin"), 0, &DescribeUserScramCredentialsRequest { users }).results;
         results.iter().map(|result| (result.error_code, result.credential_infos.len())).collect::<Vec<_>>()
     };
     assert_eq!(describe(&[]), [(0, 1)]);
     assert_eq!(describe(&["a", "b", "a"]), [(DuplicateResource.code(), 0), (ResourceNotFound.code(), 0)]);
 
     let mut connections = [plain(port, "a"), scram(port, "a", PASSWORD, "").unwrap()];
-    let token = ask_on(&mut connections[0], 3, &CreateDelegationTokenRequest::default());
+    let token = call_on(&mut connections[0], 3, &CreateDelegationTokenRequest::default());
     assert_eq!(token.error_code, ErrorCode::DelegationTokenAuthDisabled.code());
     assert_eq!(alter(port, Vec::new(), &["a"]), [0]);
     connections.into_iter().for_each(assert_closed);
@@ -165,7 +165,7 @@ fn a_password_change_ends_the_old_password_and_keeps_connections() {
     assert_eq!([PASSWORD, "new"].map(logins), [[false; 2], [true; 2]]);
     assert_eq!(alter(port, vec![upsertion("first")], &[]), [0]);
     assert_eq!([PASSWORD, "new"].map(logins), [[true; 2], [false; 2]]);
-    assert_eq!(ask_on(&mut open, 0, &ApiVersionsRequest::default()).error_code, 0);
+    assert_eq!(call_on(&mut open, 0, &ApiVersionsRequest::default()).error_code, 0);
 }
 
 #[test]
@@ -199,7 +199,7 @@ fn deleting_or_revoking_a_user_ends_only_its_tokens() {
     let port = cluster.nodes[0].kafka;
     assert_eq!(alter(port, vec![upsertion("a")], &[]), [0]);
     let tokens =
-        ["a", "bob", "admin"].map(|user| ask_on(&mut plain(port, user), 3, &CreateDelegationTokenRequest::default()));
+        ["a", "bob", "admin"].map(|user| call_on(&mut plain(port, user), 3, &CreateDelegationTokenRequest::default()));
     let logins = || {
         tokens
             .each_ref()
@@ -229,7 +229,7 @@ fn a_token_ends_with_its_renewer() {
     for (renewer, verb) in [("a", "delete"), ("bob", "revoke")] {
         let renewers = vec![CreatableRenewers { principal_type: "User".into(), principal_name: renewer.into() }];
         let token =
-            ask_on(&mut plain(port, "eve"), 3, &CreateDelegationTokenRequest { renewers, ..Default::default() });
+            call_on(&mut plain(port, "eve"), 3, &CreateDelegationTokenRequest { renewers, ..Default::default() });
         let log_in = || scram(port, &token.token_id, &BASE64_STANDARD.encode(&token.hmac), ",tokenauth=true");
         let holder = log_in().unwrap();
         command(&cluster, "PLAIN", "admin", &format!("user {verb} {renewer} --yes"));
@@ -266,7 +266,7 @@ fn a_delegation_token_acts_as_its_owner_until_it_expires() {
     for (version, expiry_time_period_ms) in [(1, -1), (2, -1), (3, 200)] {
         let renewers = vec![CreatableRenewers { principal_type: "User".into(), principal_name: "bob".into() }];
         let create = CreateDelegationTokenRequest { renewers, max_lifetime_ms: i64::MAX, ..Default::default() };
-        let token = ask_on(&mut admin, version, &create);
+        let token = call_on(&mut admin, version, &create);
         assert_eq!(
             [token.expiry_timestamp_ms, token.max_timestamp_ms].map(|at| at - token.issue_timestamp_ms),
             [600_000, 900_000]
@@ -277,26 +277,26 @@ fn a_delegation_token_acts_as_its_owner_until_it_expires() {
         let log_in = |password: &str| scram(port, &token.token_id, password, ",tokenauth=true");
         assert!(log_in(PASSWORD).is_none() && scram(port, &token.token_id, &password, "").is_none());
         let mut holder = log_in(&password).unwrap();
-        assert_eq!(ask_on(&mut holder, 0, &DescribeUserScramCredentialsRequest::default()).error_code, 0);
+        assert_eq!(call_on(&mut holder, 0, &DescribeUserScramCredentialsRequest::default()).error_code, 0);
         assert_eq!(
-            ask_on(&mut holder, version, &create).error_code,
+            call_on(&mut holder, version, &create).error_code,
             ErrorCode::DelegationTokenRequestNotAllowed.code()
         );
 
         let all = DescribeDelegationTokenRequest { owners: None };
-        assert_eq!(ask_on(&mut bob, version, &all).tokens[0].hmac, token.hmac);
-        assert_eq!(ask_on(&mut eve, version, &all).tokens, []);
+        assert_eq!(call_on(&mut bob, version, &all).tokens[0].hmac, token.hmac);
+        assert_eq!(call_on(&mut eve, version, &all).tokens, []);
 
         let version = version.min(2);
         let renew = RenewDelegationTokenRequest { hmac: token.hmac.clone(), renew_period_ms: i64::MAX };
-        assert_eq!(ask_on(&mut eve, version, &renew).error_code, ErrorCode::DelegationTokenOwnerMismatch.code());
-        let renewed = ask_on(&mut bob, version, &renew).expiry_timestamp_ms;
+        assert_eq!(call_on(&mut eve, version, &renew).error_code, ErrorCode::DelegationTokenOwnerMismatch.code());
+        let renewed = call_on(&mut bob, version, &renew).expiry_timestamp_ms;
         assert!(token.expiry_timestamp_ms < renewed && renewed < token.max_timestamp_ms);
-        let unknown = ask_on(&mut bob, version, &RenewDelegationTokenRequest::default());
+        let unknown = call_on(&mut bob, version, &RenewDelegationTokenRequest::default());
         assert_eq!(unknown.error_code, ErrorCode::DelegationTokenNotFound.code());
 
         let expire = ExpireDelegationTokenRequest { hmac: token.hmac.clone(), expiry_time_period_ms };
-        assert_eq!(ask_on(&mut bob, version, &expire).error_code, 0);
+        assert_eq!(call_on(&mut bob, version, &expire).error_code, 0);
         assert_closed(holder);
         assert!(log_in(&password).is_none());
     }
@@ -339,7 +339,7 @@ fn a_thousand_stalled_and_failing_logins_neither_lock_out_a_client_nor_cause_a_f
     assert!(failures() < FLOOD, "the valid clients had to wait for the whole flood");
 
     cluster.until("every login of the flood has ended", || (failures() >= FLOOD).then_some(()));
-    assert_eq!(ask_on(&mut established, 12, &MetadataRequest::default()).brokers.len(), 3);
+    assert_eq!(call_on(&mut established, 12, &MetadataRequest::default()).brokers.len(), 3);
     assert_eq!(failovers(), before);
     assert_eq!(log().matches("listener=PLAINTEXT").count(), FLOOD);
     assert!(!log().contains("hunter2") && !log().contains(PASSWORD));

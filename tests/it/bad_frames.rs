@@ -5,7 +5,7 @@
 //! Random names are often a single character, so some requests hit existing topics. No random name
 //! can be `orders`.
 
-use crate::harness::{Cluster, ask, expected, metadata};
+use crate::harness::{Cluster, call, expected, metadata};
 use crate::http::Api;
 use rookery_base::clock;
 use rookery_protocol::codec::{Decoder, Encoder};
@@ -47,7 +47,7 @@ fn no_request_ends_a_node_or_changes_what_it_does_not_name() {
     let before = state();
 
     let port = cluster.nodes[0].kafka;
-    let offered = ask(port, 0, &ApiVersionsRequest::default()).api_keys;
+    let offered = call(port, 0, &ApiVersionsRequest::default()).api_keys;
     let offered =
         offered.iter().flat_map(|api| (api.min_version..=api.max_version).map(|version| (api.api_key, version)));
     let offered: Vec<(ApiKey, i16)> = offered.map(|(key, version)| (ApiKey::try_from(key).unwrap(), version)).collect();
@@ -88,7 +88,7 @@ fn attack(port: u16, offered: &[(ApiKey, i16)], dice: &mut Dice, until: Instant)
                 ..Default::default()
             };
             let topics = GUESSABLE_TOPICS.map(topic).to_vec();
-            ask(port, 5, &CreateTopicsRequest { topics, timeout_ms: 10_000, ..Default::default() });
+            call(port, 5, &CreateTopicsRequest { topics, timeout_ms: 10_000, ..Default::default() });
         }
         let request = random(key, version, dice);
         if let Some(answer) = answer(port, &framed(&request)) {

@@ -173,7 +173,7 @@ fn reassign_manually(cluster: &Cluster) {
         ("POST", "/admin/v1/reassignments/throttle", r#"{"bytes_per_second":1}"#, "NO_REASSIGNMENT_IN_PROGRESS"),
         ("POST", "/admin/v1/brokers/9/drain", "{}", "BROKER_ID_NOT_REGISTERED"),
     ] {
-        assert_eq!(api.ask(method, path, body).1[0]["kafka_error"], error, "{path}");
+        assert_eq!(api.request(method, path, body).1[0]["kafka_error"], error, "{path}");
     }
     cluster.rookery(&["topic", "delete", "large"], "");
 

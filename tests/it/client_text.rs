@@ -1,6 +1,6 @@
 //! Control characters in ids and config values never reach a terminal, a log or metrics unescaped.
 
-use crate::harness::{Cluster, Role, agent, ask, rookery};
+use crate::harness::{Cluster, Role, agent, call, rookery};
 use rookery_protocol::messages::JoinGroupRequest;
 use rookery_protocol::messages::join_group::JoinGroupRequestProtocol;
 use serde_json::Value;
@@ -36,7 +36,7 @@ fn start(log_format: &str) -> Cluster {
         protocols: vec![JoinGroupRequestProtocol { name: "range".into(), ..Default::default() }],
         ..Default::default()
     };
-    cluster.until("the member joins", || (ask(cluster.nodes[0].kafka, 8, &join).error_code == 0).then_some(()));
+    cluster.until("the member joins", || (call(cluster.nodes[0].kafka, 8, &join).error_code == 0).then_some(()));
     cluster
 }
 

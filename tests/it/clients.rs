@@ -1,6 +1,6 @@
 //! `rookery clients`, the findings about clients, and the use of a topic in `topic describe`.
 
-use crate::harness::{Cluster, Socket, WAIT_TIMEOUT, ask_on};
+use crate::harness::{Cluster, Socket, WAIT_TIMEOUT, call_on};
 use rookery_protocol::batch::RecordBatchBuilder;
 use rookery_protocol::messages::produce::{PartitionProduceData, TopicProduceData};
 use rookery_protocol::messages::{
@@ -58,7 +58,7 @@ pub fn produce(topic: &str, records: usize, acks: i16) -> ProduceRequest {
 
 pub fn write(cluster: &Cluster, stream: &mut impl Socket, topic: &str, records: usize) {
     cluster.until("the batch is written", || {
-        let response = ask_on(stream, 9, &produce(topic, records, -1));
+        let response = call_on(stream, 9, &produce(topic, records, -1));
         (response.responses[0].partition_responses[0].error_code == 0).then_some(())
     });
 }
@@ -77,7 +77,7 @@ fn one_table_has_the_clients_of_all_brokers_and_closes_them() {
     let leader = cluster.leader("orders", "0");
     let row = cluster.until("the producer is the busiest client of its topic", || {
         write(&cluster, &mut flood[leader], "orders", 50);
-        ask_on(&mut flood[leader], 9, &produce("missing", 1, 1));
+        call_on(&mut flood[leader], 9, &produce("missing", 1, 1));
         let page = json_of(&cluster, "clients --topic orders --sort in");
         Some(page["clients"][0].clone()).filter(|row| row["bytes_in"].as_f64() > Some(0.0))
     });

@@ -236,13 +236,13 @@ fn the_log_has_typed_numbers_and_no_warning_about_cli_variables() {
 fn config_group_and_health_commands_show_and_change_the_state() {
     let cluster = Cluster::start(1);
     let http = format!("http://127.0.0.1:{}", cluster.nodes[0].http);
-    let ask = |args: &[&str], place: &[&str]| {
+    let send = |args: &[&str], place: &[&str]| {
         let output = rookery(&[args, place].concat(), "");
         (output.status.success(), String::from_utf8([output.stdout, output.stderr].concat()).unwrap())
     };
     let bootstrap = cluster.bootstrap();
-    let kafka = |args: &[&str]| ask(args, &["--bootstrap", &bootstrap]);
-    let admin = |args: &[&str]| ask(args, &["--http", &http]);
+    let kafka = |args: &[&str]| send(args, &["--bootstrap", &bootstrap]);
+    let admin = |args: &[&str]| send(args, &["--http", &http]);
     cluster.rookery(&["topic", "create", "t", "--partitions", "2"], "");
     cluster.produce("t", 0..100);
 
@@ -294,8 +294,8 @@ fn config_group_and_health_commands_show_and_change_the_state() {
     let data = tempfile::tempdir().unwrap();
     let data = data.path().to_str().unwrap();
     let listener = http.trim_start_matches("http://");
-    let (is_fit, said) = ask(&["doctor", "--data-dir", data, "--http", listener], &[]);
+    let (is_fit, said) = send(&["doctor", "--data-dir", data, "--http", listener], &[]);
     assert!(is_fit && said.contains("all voters are up") && said.contains("are in sync"), "{said}");
     assert!(said.contains(&format!("in sync with {http}")), "{said}");
-    assert!(ask(&["completions", "bash"], &[]).1.contains("_rookery()"));
+    assert!(send(&["completions", "bash"], &[]).1.contains("_rookery()"));
 }

@@ -53,7 +53,7 @@ pub fn one_of_two_wins(cluster: &Cluster) {
         assert_eq!(deleted.0, 204, "{deleted:?}");
         if created.0 == 201 {
             assert_eq!(partitions_everywhere(cluster), Some(7));
-            assert_eq!(apis[0].ask("DELETE", "/topics/contested", "").0, 204);
+            assert_eq!(apis[0].request("DELETE", "/topics/contested", "").0, 204);
         } else {
             assert_eq!(created.1[0]["kafka_error"], "TOPIC_ALREADY_EXISTS", "{created:?}");
         }
@@ -67,7 +67,7 @@ pub fn one_of_two_wins(cluster: &Cluster) {
         made_or_refused(&at_once([change(add), change(remove)]));
         let voters = same_everywhere(cluster, |i| cluster.view(i).unwrap()["quorum"]["voters"].clone());
         assert!([2, 3].contains(&voters.as_array().unwrap().len()), "{voters}");
-        let (status, told) = apis[0].ask("POST", add, &node.to_string());
+        let (status, told) = apis[0].request("POST", add, &node.to_string());
         assert_eq!(status, 200, "{told:?}");
     }
 }
@@ -75,13 +75,13 @@ pub fn one_of_two_wins(cluster: &Cluster) {
 /// Each node gets one of the requests.
 fn at_once(apis: [&Api; 2], [first, second]: [Request<'_>; 2]) -> [Answer; 2] {
     let together = Barrier::new(2);
-    let ask = |api: &Api, (method, path, body): Request<'_>| {
+    let send = |api: &Api, (method, path, body): Request<'_>| {
         together.wait();
-        api.ask(method, path, &body)
+        api.request(method, path, &body)
     };
     thread::scope(|scope| {
-        let other = scope.spawn(|| ask(apis[1], second));
-        [ask(apis[0], first), other.join().unwrap()]
+        let other = scope.spawn(|| send(apis[1], second));
+        [send(apis[0], first), other.join().unwrap()]
     })
 }
 

@@ -1,6 +1,6 @@
 //! Nodes with the memory, limits and environment of a small container.
 
-use crate::harness::{BINARY, Cluster, Role, WAIT_TIMEOUT, agent, ask, ask_on, free_ports, metadata};
+use crate::harness::{BINARY, Cluster, Role, WAIT_TIMEOUT, agent, call, call_on, free_ports, metadata};
 use crate::http::Api;
 use crate::skip::skip;
 use bytes::Bytes;
@@ -59,11 +59,11 @@ fn create_topic_on(cluster: &Cluster, partitions: i32, batch_bytes_max: usize, r
     let replicas: serde_json::Map<_, _> = (0..partitions).map(|index| (index.to_string(), replicas(index))).collect();
     let configs = [json!({ "name": "max.message.bytes", "value": batch_bytes_max.to_string() })];
     let topic = json!({ "topic_name": "t", "replicas_assignments": replicas, "configs": configs });
-    assert_eq!(Api::of(cluster, 0).ask("POST", "/topics", &topic.to_string()).0, 201);
+    assert_eq!(Api::of(cluster, 0).request("POST", "/topics", &topic.to_string()).0, 201);
     // Only an existing replica refuses an empty batch with INVALID_RECORD.
     let empty = produce(-1, (0..partitions).map(|index| (index, Bytes::new())));
     cluster.until("the partitions are there", || {
-        let found = results(&ask(cluster.nodes[0].kafka, 9, &empty));
+        let found = results(&call(cluster.nodes[0].kafka, 9, &empty));
         found.iter().all(|(error, _)| *error == "INVALID_RECORD").then_some(())
     });
 }
@@ -119,14 +119,14 @@ fn produce_requests_of_100_mb_are_written_in_order_and_once_within_the_smallest_
         let mut stream = TcpStream::connect(("127.0.0.1", port)).unwrap();
         // The second request repeats the first, as after a lost response.
         for version in [3, 13] {
-            assert_eq!(results(&ask_on(&mut stream, version, &request(-1, 0))), [("NONE", 0); PARTITIONS as usize]);
+            assert_eq!(results(&call_on(&mut stream, version, &request(-1, 0))), [("NONE", 0); PARTITIONS as usize]);
         }
         for piece in request_frame(&request(0, 1), 9, 2, None).unwrap().parts() {
             stream.write_all(piece).unwrap();
         }
         let next = batch(RecordBatchBuilder::new().producer(7, 0, 2), 1);
         let next = produce(-1, (0..PARTITIONS).map(|index| (index, next.clone())));
-        assert_eq!(results(&ask_on(&mut stream, 9, &next)), [("NONE", 2); PARTITIONS as usize]);
+        assert_eq!(results(&call_on(&mut stream, 9, &next)), [("NONE", 2); PARTITIONS as usize]);
     });
     assert!(peak < SMALLEST_BUDGET, "{} MiB", peak / MIB);
 }
@@ -142,9 +142,9 @@ fn a_partition_that_awaits_a_follower_does_not_delay_the_rest_of_a_large_produce
     let batch = |index| (index, batch(RecordBatchBuilder::new(), if index == 1 { 3 * MIB } else { 999_000 }));
     let request = ProduceRequest { timeout_ms: 300_000, ..produce(-1, (0..PARTITIONS).map(batch)) };
     silence_last_broker(&mut cluster);
-    let producer = std::thread::spawn(move || ask(port, 9, &request));
+    let producer = std::thread::spawn(move || call(port, 9, &request));
     cluster.until("the last partition is committed", || {
-        let (_, page) = api.ask("GET", &format!("/topics/t/partitions/{}/records", PARTITIONS - 1), "");
+        let (_, page) = api.request("GET", &format!("/topics/t/partitions/{}/records", PARTITIONS - 1), "");
         page[0]["data"].get(0).map(|_| ())
     });
     assert!(!producer.is_finished(), "the first partition still waits");
@@ -160,7 +160,7 @@ fn requests_that_cannot_fit_get_a_final_error_and_keep_their_connection() {
 
     let batches =
         [(0, 10), (1, 20 * MIB), (2, 10)].map(|(index, bytes)| (index, batch(RecordBatchBuilder::new(), bytes)));
-    let response = ask_on(stream, 9, &produce(-1, batches));
+    let response = call_on(stream, 9, &produce(-1, batches));
     assert_eq!(results(&response), [("NONE", 0), ("MESSAGE_TOO_LARGE", -1), ("NONE", 0)]);
     assert!(response.responses[0].partition_responses[1].error_message.as_ref().unwrap().contains("memory.budget"));
 
@@ -171,20 +171,20 @@ fn requests_that_cannot_fit_get_a_final_error_and_keep_their_connection() {
     };
     let partitions = (0..2000).map(partition).collect();
     let topics = vec![OffsetCommitRequestTopic { name: "t".into(), partitions, ..Default::default() }];
-    let response = ask_on(stream, 8, &OffsetCommitRequest { group_id: "g".into(), topics, ..Default::default() });
+    let response = call_on(stream, 8, &OffsetCommitRequest { group_id: "g".into(), topics, ..Default::default() });
     let first = &response.topics[0];
     assert_eq!((&*first.name, first.partitions[0].error_code), ("t", ErrorCode::InvalidCommitOffsetSize.code()));
 
     // Small enough to be read whole, but with too many entries.
     let configs = vec![CreatableTopicConfig::default(); 20_000];
     let topics = vec![CreatableTopic { name: "wide".into(), configs, ..Default::default() }];
-    let first = ask_on(stream, 4, &CreateTopicsRequest { topics, ..Default::default() }).topics.remove(0);
+    let first = call_on(stream, 4, &CreateTopicsRequest { topics, ..Default::default() }).topics.remove(0);
     assert_eq!((&*first.name, first.error_code), ("wide", ErrorCode::InvalidRequest.code()));
 
     let assignments = vec![SyncGroupRequestAssignment { member_id: "m".into(), assignment: vec![0; 7 * MIB].into() }];
     let sync = SyncGroupRequest { group_id: "g".into(), assignments, ..Default::default() };
     let health = cluster.until("health shows the refusals", || {
-        assert_eq!(ask_on(stream, 3, &sync).error_code, ErrorCode::InvalidRequest.code());
+        assert_eq!(call_on(stream, 3, &sync).error_code, ErrorCode::InvalidRequest.code());
         std::thread::sleep(Duration::from_millis(500));
         Some(cluster.get(0, "/admin/v1/health")?.to_string()).filter(|health| health.contains("SyncGroup"))
     });
@@ -192,7 +192,7 @@ fn requests_that_cannot_fit_get_a_final_error_and_keep_their_connection() {
     assert!(cluster.metrics(0).contains("rookery_net_requests_too_large_total{api=\"OffsetCommit\"} 1"));
     let log = std::fs::read_to_string(cluster.log(0)).unwrap();
     assert!(log.contains("request refused") && !log.contains("connection closed"), "{log}");
-    assert_eq!(ask_on(stream, 0, &ApiVersionsRequest::default()).error_code, 0);
+    assert_eq!(call_on(stream, 0, &ApiVersionsRequest::default()).error_code, 0);
 }
 
 #[test]
@@ -211,7 +211,7 @@ fn a_truncated_large_produce_request_ends_only_its_connection() {
     assert!(!matches!(stream.read(&mut [0; 4]), Ok(1..)));
     let is_logged = || std::fs::read_to_string(cluster.log(0)).unwrap().contains("exceeds the request");
     cluster.until("the cause is logged", || is_logged().then_some(()));
-    let written = results(&ask(cluster.nodes[0].kafka, 9, &request));
+    let written = results(&call(cluster.nodes[0].kafka, 9, &request));
     assert!(written.len() == 8 && written.iter().all(|(error, _)| *error == "NONE"), "{written:?}");
 }
 
@@ -223,7 +223,7 @@ fn parallel_http_reads_of_large_records_stay_within_the_budget() {
     let cluster = start(1, BUDGET);
     create_topic(&cluster, 1, 16 * MIB);
     let request = produce(-1, [(0, batch(RecordBatchBuilder::new(), RECORD_BYTES))]);
-    assert_eq!(results(&ask(cluster.nodes[0].kafka, 9, &request)), [("NONE", 0)]);
+    assert_eq!(results(&call(cluster.nodes[0].kafka, 9, &request)), [("NONE", 0)]);
     let base = cluster.url(0, &format!("/v3/clusters/{}", Api::of(&cluster, 0).cluster_id()));
     let read = |route: &str, body: &Value| {
         let url = format!("{base}/{route}");
@@ -256,8 +256,8 @@ fn http_reads_from_a_silent_leader_do_not_fail_other_reads() {
     let mut cluster = start_roles(&[Role::Broker, Role::Broker, Role::Controller], SMALLEST_BUDGET);
     create_topic(&cluster, 1, MIB);
     let api = Api::of(&cluster, 0);
-    assert_eq!(api.ask("POST", "/topics", r#"{"topic_name":"silent","replicas_assignments":{"0":[2]}}"#).0, 201);
-    let read = |topic| api.ask("GET", &format!("/topics/{topic}/partitions/0/records?offset=0"), "").0;
+    assert_eq!(api.request("POST", "/topics", r#"{"topic_name":"silent","replicas_assignments":{"0":[2]}}"#).0, 201);
+    let read = |topic| api.request("GET", &format!("/topics/{topic}/partitions/0/records?offset=0"), "").0;
     cluster.until("both leaders respond", || (read("t") == 200 && read("silent") == 200).then_some(()));
     silence_last_broker(&mut cluster);
     std::thread::scope(|scope| {
@@ -277,7 +277,7 @@ fn large_text_of_control_characters_is_read_as_a_string() {
     let mut builder = RecordBatchBuilder::new();
     builder.push(-1, None, Some(text.as_bytes()), &[]);
     let request = produce(-1, [(0, builder.build().unwrap().into_bytes())]);
-    assert_eq!(results(&ask(cluster.nodes[0].kafka, 9, &request)), [("NONE", 0)]);
+    assert_eq!(results(&call(cluster.nodes[0].kafka, 9, &request)), [("NONE", 0)]);
     let value = &Api::of(&cluster, 0).get("/topics/t/partitions/0/records")["data"][0]["value"];
     assert_eq!(value["type"], "STRING");
     assert!(value["data"] == text);

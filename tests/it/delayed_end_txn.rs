@@ -1,6 +1,6 @@
 //! A version 1 EndTxn that arrives after its coordinator has moved away and back (KAFKA-17754).
 
-use crate::harness::{Cluster, Role, ask, ask_on};
+use crate::harness::{Cluster, Role, call, call_on};
 use rookery_protocol::messages::add_partitions_to_txn::AddPartitionsToTxnTopic;
 use rookery_protocol::messages::{
     AddPartitionsToTxnRequest, ApiVersionsRequest, DescribeTransactionsRequest, EndTxnRequest, FindCoordinatorRequest,
@@ -14,7 +14,7 @@ const ID: &str = "app";
 
 fn is_coordinator(port: u16) -> bool {
     let request = DescribeTransactionsRequest { transactional_ids: vec![ID.into()] };
-    ask(port, 0, &request).transaction_states[0].error_code == 0
+    call(port, 0, &request).transaction_states[0].error_code == 0
 }
 
 #[test]
@@ -25,7 +25,7 @@ fn a_returning_coordinator_refuses_a_commit_on_an_abandoned_connection() {
     cluster.rookery(&["topic", "create", "t", "--partitions", "1"], "");
     let find = FindCoordinatorRequest { key: ID.into(), key_type: 1, ..Default::default() };
     cluster.until("a coordinator exists", || {
-        cluster.nodes.iter().all(|node| ask(node.kafka, 3, &find).error_code == 0).then_some(())
+        cluster.nodes.iter().all(|node| call(node.kafka, 3, &find).error_code == 0).then_some(())
     });
     let replicas = cluster.describe(TRANSACTION_STATE_TOPIC, "0").remove(2);
     let preferred = replicas.split(',').next().unwrap().parse::<usize>().unwrap() - 1;
@@ -36,17 +36,17 @@ fn a_returning_coordinator_refuses_a_commit_on_an_abandoned_connection() {
         transaction_timeout_ms: 900_000,
         ..Default::default()
     };
-    let producer = cluster.until("the producer has an id", || Some(ask(port, 4, &init)).filter(|r| r.error_code == 0));
+    let producer = cluster.until("the producer has an id", || Some(call(port, 4, &init)).filter(|r| r.error_code == 0));
     let mut abandoned = TcpStream::connect(("127.0.0.1", port)).unwrap();
     let software = ApiVersionsRequest {
         client_software_name: "test".into(),
         client_software_version: "1".into(),
         ..Default::default()
     };
-    assert_eq!(ask_on(&mut abandoned, 3, &software).error_code, 0);
+    assert_eq!(call_on(&mut abandoned, 3, &software).error_code, 0);
     // Like KafkaJS, this client does not name its software, and keeps its connection.
     let mut unnamed = TcpStream::connect(("127.0.0.1", port)).unwrap();
-    ask_on(&mut unnamed, 2, &ApiVersionsRequest::default());
+    call_on(&mut unnamed, 2, &ApiVersionsRequest::default());
     let add = AddPartitionsToTxnRequest {
         v3_and_below_transactional_id: ID.into(),
         v3_and_below_producer_id: producer.producer_id,
@@ -55,7 +55,7 @@ fn a_returning_coordinator_refuses_a_commit_on_an_abandoned_connection() {
         ..Default::default()
     };
     cluster.until("the transaction is open", || {
-        let topics = ask(port, 3, &add).results_by_topic_v3_and_below;
+        let topics = call(port, 3, &add).results_by_topic_v3_and_below;
         (topics[0].results_by_partition[0].partition_error_code == 0).then_some(())
     });
 
@@ -83,5 +83,5 @@ fn a_returning_coordinator_refuses_a_commit_on_an_abandoned_connection() {
         assert!(!response.ends_with(&[0, 0]), "the delayed commit succeeded");
         response.is_empty().then_some(())
     });
-    cluster.until("the abort succeeds", || (ask_on(&mut unnamed, 1, &end(false)).error_code == 0).then_some(()));
+    cluster.until("the abort succeeds", || (call_on(&mut unnamed, 1, &end(false)).error_code == 0).then_some(()));
 }

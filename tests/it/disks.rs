@@ -1,7 +1,7 @@
 //! Nodes survive disk faults on real file systems: a disk that fills up, one that is already full,
 //! and one that hangs.
 
-use crate::harness::{Cluster, Role, ask, expected};
+use crate::harness::{Cluster, Role, call, expected};
 use crate::settings::{TOPIC, alter};
 use crate::small_disk::{SmallDisk, Throttle};
 use bytes::Bytes;
@@ -532,5 +532,5 @@ fn produce_megabytes(cluster: &Cluster, topic: &str) {
     let records = Some(builder.build().unwrap().into_bytes().into());
     let partition_data = vec![PartitionProduceData { index: 0, records }; 8];
     let topic_data = vec![TopicProduceData { name: topic.into(), partition_data, ..Default::default() }];
-    ask(cluster.nodes[0].kafka, 9, &ProduceRequest { acks: 1, topic_data, ..Default::default() });
+    call(cluster.nodes[0].kafka, 9, &ProduceRequest { acks: 1, topic_data, ..Default::default() });
 }

@@ -1,6 +1,6 @@
 //! `rookery server --ephemeral`: it serves once it has printed its line, and leaves nothing behind.
 
-use crate::harness::{BINARY, WAIT_TIMEOUT, agent, ask, rookery};
+use crate::harness::{BINARY, WAIT_TIMEOUT, agent, call, rookery};
 use crate::small_disk::SmallDisk;
 use rookery_protocol::messages::{FindCoordinatorRequest, InitProducerIdRequest};
 use rustix::process::{Pid, Signal, kill_process};
@@ -88,11 +88,11 @@ fn everything_serves_once_the_line_is_printed() {
     let port = node.field("bootstrap").rsplit_once(':').unwrap().1.parse().unwrap();
     for key_type in [0, 1] {
         let request = FindCoordinatorRequest { key: "first".into(), key_type, ..Default::default() };
-        assert_eq!(ask(port, 3, &request).error_code, 0, "the first request finds coordinator {key_type}");
+        assert_eq!(call(port, 3, &request).error_code, 0, "the first request finds coordinator {key_type}");
     }
     let transactional_id = Some("first".into());
     let request = InitProducerIdRequest { transactional_id, transaction_timeout_ms: 60_000, ..Default::default() };
-    assert_eq!(ask(port, 4, &request).error_code, 0);
+    assert_eq!(call(port, 4, &request).error_code, 0);
     let mut other = Started::new(ephemeral(temporary.path(), &["--set", "schema.registry.listener=127.0.0.1:0"]));
     assert_ne!(other.field("schema_registry"), other.field("http"));
     for node in [&node, &other] {

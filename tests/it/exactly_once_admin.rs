@@ -1,7 +1,7 @@
 //! Transactions and the group types of KIP-848 and KIP-1071, as an operator sees them.
 
 use crate::backup::{back_up, restore_args, succeed};
-use crate::harness::{Cluster, ask};
+use crate::harness::{Cluster, call};
 use crate::raw_clients::{Producer, join_consumer_group, join_streams_group};
 use rookery_protocol::ErrorCode;
 use serde_json::{Value, json};
@@ -126,7 +126,7 @@ fn an_open_transaction_commits_after_a_restart_but_is_fenced_after_a_restore() {
     succeed(&restore_args(&backup, &cluster.data_dir(0), &[]));
     cluster.launch_all();
     cluster.until("the transaction is aborted", || {
-        let response = ask(cluster.nodes[0].kafka, 12, &write);
+        let response = call(cluster.nodes[0].kafka, 12, &write);
         let error = ErrorCode::from_code(response.responses[0].partition_responses[0].error_code);
         assert_ne!(error, Some(ErrorCode::None));
         (error == Some(ErrorCode::InvalidProducerEpoch)).then_some(())

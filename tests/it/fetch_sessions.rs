@@ -1,6 +1,6 @@
 //! Fetch requests of consumers that outlive their topics or their metadata.
 
-use crate::harness::{Cluster, ask, metadata};
+use crate::harness::{Cluster, call, metadata};
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::FetchRequest;
 use rookery_protocol::messages::fetch::{FetchPartition, FetchTopic};
@@ -25,13 +25,13 @@ fn a_session_refuses_a_switch_between_topic_names_and_ids() {
     let (cluster, full) = topic_with_records();
     let port = cluster.nodes[0].kafka;
     for (opened_with, other) in [(BY_NAME, BY_ID), (BY_ID, BY_NAME)] {
-        let session_id = ask(port, opened_with, &full).session_id;
+        let session_id = call(port, opened_with, &full).session_id;
         assert_ne!(session_id, 0);
         let next = FetchRequest { session_id, session_epoch: 1, topics: Vec::new(), ..full.clone() };
-        let refused = ask(port, other, &next);
+        let refused = call(port, other, &next);
         assert_eq!((refused.error_code, refused.responses.len()), (ErrorCode::FetchSessionTopicIdError.code(), 0));
-        assert_eq!(ask(port, opened_with, &next).error_code, 0, "the refusal leaves the session as it was");
-        let reopened = ask(port, other, &FetchRequest { session_id, ..full.clone() });
+        assert_eq!(call(port, opened_with, &next).error_code, 0, "the refusal leaves the session as it was");
+        let reopened = call(port, other, &FetchRequest { session_id, ..full.clone() });
         assert_eq!((reopened.error_code, reopened.responses[0].partitions[0].high_watermark), (0, 3));
     }
 }
@@ -43,7 +43,7 @@ fn a_position_in_a_leader_epoch_that_the_topic_has_not_reached_is_out_of_range()
         let partition = &mut request.topics[0].partitions[0];
         partition.fetch_offset = 2;
         partition.last_fetched_epoch = last_fetched_epoch;
-        ask(cluster.nodes[0].kafka, BY_NAME, &request).responses[0].partitions[0].error_code
+        call(cluster.nodes[0].kafka, BY_NAME, &request).responses[0].partitions[0].error_code
     };
     assert_eq!(error_after(0), 0);
     assert_eq!(error_after(5), ErrorCode::OffsetOutOfRange.code());
@@ -58,6 +58,6 @@ fn a_position_in_a_deleted_topic_diverges_at_the_start_of_its_successor() {
     let partition = &mut request.topics[0].partitions[0];
     partition.fetch_offset = 3;
     partition.last_fetched_epoch = 0;
-    let fetched = &ask(cluster.nodes[0].kafka, BY_NAME, &request).responses[0].partitions[0];
+    let fetched = &call(cluster.nodes[0].kafka, BY_NAME, &request).responses[0].partitions[0];
     assert_eq!((fetched.error_code, fetched.diverging_epoch.end_offset), (0, 0));
 }

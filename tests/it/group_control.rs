@@ -1,6 +1,6 @@
 //! `rookery group pause|resume|skip|reset` on a running group. `tests/clients` has real clients.
 
-use crate::harness::{Cluster, Role, ask};
+use crate::harness::{Cluster, Role, call};
 use crate::raw_clients::{Producer, join_consumer_group};
 use rookery_protocol::ErrorCode;
 use rookery_protocol::messages::OffsetCommitRequest;
@@ -171,7 +171,7 @@ fn a_removed_member_cannot_undo_a_reset_in_a_transaction_after_the_new_owner_has
 
     let removed = Producer::init(&cluster, "removed");
     let error = cluster.until("the commit gets a final response", || {
-        let response = ask(cluster.nodes[0].kafka, 5, &removed.offset_request("g", "t", 3));
+        let response = call(cluster.nodes[0].kafka, 5, &removed.offset_request("g", "t", 3));
         let error = ErrorCode::from_code(response.topics[0].partitions[0].error_code).unwrap();
         (!error.is_retriable()).then_some(error)
     });
@@ -199,7 +199,7 @@ fn a_removed_member_that_rejoins_cannot_commit_to_a_moved_partition_that_it_has_
             topics: vec![OffsetCommitRequestTopic { name: topic.into(), partitions, ..Default::default() }],
             ..Default::default()
         };
-        ErrorCode::from_code(ask(cluster.nodes[0].kafka, 9, &request).topics[0].partitions[0].error_code).unwrap()
+        ErrorCode::from_code(call(cluster.nodes[0].kafka, 9, &request).topics[0].partitions[0].error_code).unwrap()
     };
     assert_eq!([commit("t"), commit("u")], [ErrorCode::StaleMemberEpoch, ErrorCode::None]);
 }

@@ -2,7 +2,7 @@
 //! crash loops, and offsets that were deleted unread.
 
 use crate::group_lag::{metric, produce};
-use crate::harness::{Cluster, Role, ask};
+use crate::harness::{Cluster, Role, call};
 use crate::mirroring::{attempt, run};
 use crate::raw_clients::send;
 use rookery_base::clock::unix_ms;
@@ -146,7 +146,7 @@ fn a_consumer_that_resets_at_once_has_lost_records_and_one_that_read_them_has_no
     let api = crate::http::Api::of(&cluster, 0);
     let delete = |offset: i64| {
         let deletion = format!(r#"{{"partitions":[{{"partition_id":0,"before_offset":{offset}}}]}}"#);
-        assert_eq!(api.ask("POST", "/topics/t/records:delete", &deletion).0, 200);
+        assert_eq!(api.request("POST", "/topics/t/records:delete", &deletion).0, 200);
     };
     let commit = |offset| cluster.until("a commit", || (cluster.commit_offset(0, "t", offset) == "NONE").then_some(()));
     await_text(&cluster, "why group g", "has watched");
@@ -157,7 +157,7 @@ fn a_consumer_that_resets_at_once_has_lost_records_and_one_that_read_them_has_no
     delete(9);
     let partitions = vec![FetchPartition { fetch_offset: 5, ..Default::default() }];
     let topics = vec![FetchTopic { topic: "t".into(), partitions, ..Default::default() }];
-    let refused = ask(cluster.nodes[0].kafka, 11, &FetchRequest { topics, ..Default::default() });
+    let refused = call(cluster.nodes[0].kafka, 11, &FetchRequest { topics, ..Default::default() });
     assert_eq!(refused.responses[0].partitions[0].error_code, 1);
     commit(10);
     await_text(&cluster, "why group g", "records lost: 4 offsets deleted unread in t-0");

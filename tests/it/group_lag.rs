@@ -116,7 +116,7 @@ fn an_idle_topic_ages_only_unread_records_whatever_their_timestamps() {
     // A record that was deleted unread keeps ageing.
     for before_offset in [3, 4] {
         let deletion = format!(r#"{{"partitions":[{{"partition_id":0,"before_offset":{before_offset}}}]}}"#);
-        assert_eq!(api.ask("POST", "/topics/t/records:delete", &deletion).0, 200);
+        assert_eq!(api.request("POST", "/topics/t/records:delete", &deletion).0, 200);
         let loss = "rookery_group_deleted_unread_offsets{group=\"first\",topic=\"t\"}";
         cluster
             .until("the loss is counted", || metric(&cluster, loss).filter(|count| *count == f64::from(before_offset)));

@@ -1,6 +1,6 @@
 //! Committed offsets when their topic is deleted, and readers of `__consumer_offsets`.
 
-use crate::harness::{Cluster, Role, ask, metadata};
+use crate::harness::{Cluster, Role, call, metadata};
 use crate::raw_clients::{Producer, join_consumer_group, send};
 use rookery_protocol::ErrorCode;
 use rookery_protocol::messages::data::assignment::TopicPartition;
@@ -101,7 +101,7 @@ fn only_a_classic_member_is_sent_to_rebalance_by_a_commit_to_a_deleted_partition
             topics: topics.into(),
             ..Default::default()
         };
-        let topics = ask(cluster.nodes[0].kafka, 9, &request).topics;
+        let topics = call(cluster.nodes[0].kafka, 9, &request).topics;
         topics.iter().map(|topic| ErrorCode::from_code(topic.partitions[0].error_code).unwrap()).collect::<Vec<_>>()
     };
     let [rebalance, unknown] = [ErrorCode::RebalanceInProgress, ErrorCode::UnknownTopicOrPartition];
@@ -153,7 +153,8 @@ fn the_coordinators_logs_stay_small_although_they_fit_in_the_head_of_a_compacted
 
     for (topic, record_bytes) in [("__consumer_offsets", 4000), ("__transaction_state", 32_000)] {
         cluster.until(&format!("{topic} has shrunk"), || {
-            let data = ask(cluster.nodes[0].kafka, 12, &first_batch_of(topic)).responses.remove(0).partitions.remove(0);
+            let data =
+                call(cluster.nodes[0].kafka, 12, &first_batch_of(topic)).responses.remove(0).partitions.remove(0);
             assert_eq!(data.error_code, 0, "{topic}");
             assert!(data.high_watermark * record_bytes >= 16_000_000, "{topic}");
             // 4 MiB are kept for readers, and a rewrite takes steps of 1 MiB.
@@ -176,7 +177,7 @@ fn a_reader_of_the_offsets_topic_continues_when_the_log_start_passes_it() {
 
     let fetch = first_batch_of("__consumer_offsets");
     cluster.until("the log start moves", || {
-        let data = ask(cluster.nodes[0].kafka, 12, &fetch).responses.remove(0).partitions.remove(0);
+        let data = call(cluster.nodes[0].kafka, 12, &fetch).responses.remove(0).partitions.remove(0);
         assert_eq!(data.error_code, 0);
         assert!(data.records.is_some_and(|records| !records.is_empty()));
         (data.log_start_offset > 0).then_some(())

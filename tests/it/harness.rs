@@ -489,7 +489,7 @@ impl Cluster {
             }],
             ..Default::default()
         };
-        let response = ask(self.nodes[i].kafka, 9, &request);
+        let response = call(self.nodes[i].kafka, 9, &request);
         ErrorCode::from_code(response.responses[0].partition_responses[0].error_code).unwrap().name()
     }
 
@@ -499,7 +499,7 @@ impl Cluster {
         let port = self.nodes[i].kafka;
         let find = FindCoordinatorRequest { key_type: 0, coordinator_keys: vec!["g".into()], ..Default::default() };
         self.until("a coordinator", || {
-            (ask(port, 4, &find).coordinators[0].error_code == ErrorCode::None.code()).then_some(())
+            (call(port, 4, &find).coordinators[0].error_code == ErrorCode::None.code()).then_some(())
         });
         let partition =
             OffsetCommitRequestPartition { partition_index: 0, committed_offset: offset, ..Default::default() };
@@ -510,7 +510,7 @@ impl Cluster {
             topics: vec![topic],
             ..Default::default()
         };
-        let response = ask(port, 8, &request);
+        let response = call(port, 8, &request);
         ErrorCode::from_code(response.topics[0].partitions[0].error_code).unwrap().name()
     }
 
@@ -618,12 +618,12 @@ pub fn server_args(id: usize, role: Role, data: &Path, ports: [u16; 3], voters: 
 
 /// The Metadata response for all topics, from the listener on `port`.
 pub fn metadata(port: u16) -> MetadataResponse {
-    ask(port, 12, &MetadataRequest { topics: None, ..Default::default() })
+    call(port, 12, &MetadataRequest { topics: None, ..Default::default() })
 }
 
 /// One request on a connection of its own.
-pub fn ask<R: Request>(port: u16, version: i16, request: &R) -> R::Response {
-    ask_on(&mut TcpStream::connect(("127.0.0.1", port)).unwrap(), version, request)
+pub fn call<R: Request>(port: u16, version: i16, request: &R) -> R::Response {
+    call_on(&mut TcpStream::connect(("127.0.0.1", port)).unwrap(), version, request)
 }
 
 /// A connection with or without TLS.
@@ -638,11 +638,11 @@ impl Socket for TcpStream {
 }
 
 /// One request on an open connection.
-pub fn ask_on<R: Request>(stream: &mut impl Socket, version: i16, request: &R) -> R::Response {
+pub fn call_on<R: Request>(stream: &mut impl Socket, version: i16, request: &R) -> R::Response {
     read_response::<R>(response_bytes(stream, version, request).into(), version).unwrap().1
 }
 
-/// Like [`ask_on`], without decoding the response.
+/// Like [`call_on`], without decoding the response.
 pub fn response_bytes<R: Request>(stream: &mut impl Socket, version: i16, request: &R) -> Vec<u8> {
     stream.tcp().set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
     for piece in request_frame(request, version, 1, Some("test")).unwrap().parts() {

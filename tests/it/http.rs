@@ -1,7 +1,7 @@
 //! The cluster in the resource model of Confluent's REST API. The tested node is not the
 //! controller, so it must get its responses from other nodes.
 
-use crate::harness::{Cluster, agent, ask, metadata};
+use crate::harness::{Cluster, agent, call, metadata};
 use crate::{bad_input, conflicts};
 use rookery_protocol::messages::data::assignment::{ConsumerProtocolAssignment, TopicPartition};
 use rookery_protocol::messages::join_group::JoinGroupRequestProtocol;
@@ -31,7 +31,7 @@ impl Api {
 
     /// Returns the status and the JSON objects of the response. `path` is relative to the cluster
     /// resource, unless it starts with `/admin`.
-    pub fn ask(&self, method: &str, path: &str, body: &str) -> (u16, Vec<Value>) {
+    pub fn request(&self, method: &str, path: &str, body: &str) -> (u16, Vec<Value>) {
         let cluster = if path.starts_with("/admin") { "" } else { &self.cluster };
         let request = Request::builder().method(method).uri(format!("{}{cluster}{path}", self.node));
         let request = if body.is_empty() { request } else { request.header("content-type", "application/json") };
@@ -45,7 +45,7 @@ impl Api {
 
     /// Gets a resource, which must exist.
     pub fn get(&self, path: &str) -> Value {
-        let (status, mut found) = self.ask("GET", path, "");
+        let (status, mut found) = self.request("GET", path, "");
         assert_eq!(status, 200, "{path}: {found:?}");
         found.remove(0)
     }
@@ -75,13 +75,13 @@ fn any_node_serves_the_resources_of_the_whole_cluster() {
         { "name": "max.message.bytes", "value": "2000" },
     ] });
     assert_eq!(
-        api.ask("POST", "/topics", &json!({ "topic_name": "orders", "validate_only": true }).to_string()).0,
+        api.request("POST", "/topics", &json!({ "topic_name": "orders", "validate_only": true }).to_string()).0,
         200
     );
     let quick =
         json!({ "topic_name": "q", "validate_only": true, "configs": [{ "name": "durability", "value": "os" }] });
-    assert_eq!(api.ask("POST", "/topics", &quick.to_string()).1[0]["durability"], "os");
-    let (status, created) = api.ask("POST", "/topics", &topic.to_string());
+    assert_eq!(api.request("POST", "/topics", &quick.to_string()).1[0]["durability"], "os");
+    let (status, created) = api.request("POST", "/topics", &topic.to_string());
     assert_eq!(
         (status, &created[0]["partitions_count"], &created[0]["replication_factor"]),
         (201, &json!(3), &json!(3))
@@ -90,7 +90,7 @@ fn any_node_serves_the_resources_of_the_whole_cluster() {
     let allowed = api.get("/topics/orders?include_authorized_operations=true")["authorized_operations"].clone();
     let all = ["READ", "WRITE", "CREATE", "DELETE", "ALTER", "DESCRIBE", "DESCRIBE_CONFIGS", "ALTER_CONFIGS"];
     assert_eq!(allowed, json!(all), "there are no ACLs");
-    let (status, refused) = api.ask("POST", "/topics", &topic.to_string());
+    let (status, refused) = api.request("POST", "/topics", &topic.to_string());
     assert_eq!(
         (status, &refused[0]["error_code"], &refused[0]["kafka_error"]),
         (400, &json!(40002), &json!("TOPIC_ALREADY_EXISTS"))
@@ -104,17 +104,17 @@ fn any_node_serves_the_resources_of_the_whole_cluster() {
     log_level(&cluster, i, &api);
 
     for name in ["a", "b", "c"] {
-        assert_eq!(api.ask("POST", "/topics", &json!({ "topic_name": name }).to_string()).0, 201);
+        assert_eq!(api.request("POST", "/topics", &json!({ "topic_name": name }).to_string()).0, 201);
     }
     assert_eq!(api.all("/topics?page_size=2", "topic_name"), ["__consumer_offsets", "a", "b", "c", "orders"]);
     assert_eq!(api.all("/brokers?page_size=1", "broker_id"), [1, 2, 3]);
     assert_eq!(api.all("/topics/-/partitions/-/reassignment", "topic_name"), Vec::<Value>::new());
-    let (status, grown) = api.ask("PATCH", "/topics/a", r#"{"partitions_count":5}"#);
+    let (status, grown) = api.request("PATCH", "/topics/a", r#"{"partitions_count":5}"#);
     assert_eq!((status, &grown[0]["partitions_count"]), (200, &json!(5)), "{grown:?}");
-    let (status, refused) = api.ask("PATCH", "/topics/a", r#"{"partitions_count":2}"#);
+    let (status, refused) = api.request("PATCH", "/topics/a", r#"{"partitions_count":2}"#);
     assert_eq!((status, &refused[0]["kafka_error"]), (400, &json!("INVALID_PARTITIONS")));
-    assert_eq!(api.ask("DELETE", "/topics/a", ""), (204, vec![]));
-    assert_eq!(api.ask("GET", "/topics/a", "").0, 404);
+    assert_eq!(api.request("DELETE", "/topics/a", ""), (204, vec![]));
+    assert_eq!(api.request("GET", "/topics/a", "").0, 404);
     all_configs(&api);
 
     conflicts::one_of_two_wins(&cluster);
@@ -129,22 +129,22 @@ fn configs(api: &Api, broker: usize) {
         assert_eq!((&config["value"], &config["source"]), (&json!(value), &json!("DYNAMIC_TOPIC_CONFIG")), "{config}");
     };
     of_topic("3600000");
-    assert_eq!(api.ask("PUT", path, r#"{"value":"7200000"}"#).0, 204);
+    assert_eq!(api.request("PUT", path, r#"{"value":"7200000"}"#).0, 204);
     of_topic("7200000");
-    let (status, refused) = api.ask("PUT", path, r#"{"value":"soon"}"#);
+    let (status, refused) = api.request("PUT", path, r#"{"value":"soon"}"#);
     assert_eq!((status, &refused[0]["kafka_error"]), (400, &json!("INVALID_CONFIG")), "{refused:?}");
     // If one change is invalid, none is applied.
     let half =
         json!({ "data": [{ "name": "retention.ms", "operation": "DELETE" }, { "name": "nonsense", "value": "1" }] });
-    assert_eq!(api.ask("POST", "/topics/orders/configs:alter", &half.to_string()).0, 400);
+    assert_eq!(api.request("POST", "/topics/orders/configs:alter", &half.to_string()).0, 400);
     of_topic("7200000");
-    assert_eq!(api.ask("DELETE", path, "").0, 204);
+    assert_eq!(api.request("DELETE", path, "").0, 204);
     assert_eq!(api.get(path)["is_default"], true);
-    assert_eq!(api.ask("GET", "/topics/orders/configs/nonsense", "").0, 404);
+    assert_eq!(api.request("GET", "/topics/orders/configs/nonsense", "").0, 404);
 
     let own = api.get(&format!("/brokers/{broker}/configs/node.id"));
     assert_eq!((&own["value"], &own["is_read_only"]), (&json!(broker.to_string()), &json!(true)));
-    assert_eq!(api.ask("PUT", "/broker-configs/log.retention.ms", r#"{"value":"1000000"}"#).0, 204);
+    assert_eq!(api.request("PUT", "/broker-configs/log.retention.ms", r#"{"value":"1000000"}"#).0, 204);
     let shared = api.all("/broker-configs", "name");
     assert!(shared.contains(&json!("log.retention.ms")), "{shared:?}");
 }
@@ -164,10 +164,10 @@ fn all_configs(api: &Api) {
 
 fn records(api: &Api) {
     // One record is older than the default retention.
-    assert_eq!(api.ask("PUT", "/topics/orders/configs/retention.ms", r#"{"value":"-1"}"#).0, 204);
+    assert_eq!(api.request("PUT", "/topics/orders/configs/retention.ms", r#"{"value":"-1"}"#).0, 204);
     let one = r#"{"partition_id":1,"headers":[{"name":"h","value":"AAE="}],"key":{"type":"BINARY","data":"/w=="},
         "value":{"type":"JSON","data":{"b":1, "a":12345678901234567890123}},"timestamp":"2026-03-01T14:02:11Z"}"#;
-    let (status, responses) = api.ask("POST", "/topics/orders/records", one);
+    let (status, responses) = api.request("POST", "/topics/orders/records", one);
     assert_eq!((status, &responses[0]["error_code"]), (200, &json!(200)), "{responses:?}");
     assert_eq!((&responses[0]["partition_id"], &responses[0]["offset"]), (&json!(1), &json!(0)));
     assert_eq!(responses[0]["key"], json!({ "type": "BINARY", "size": 1 }));
@@ -184,7 +184,7 @@ fn records(api: &Api) {
     let value = |n: usize| if n == 7 { "x".repeat(3000) } else { format!("v{n}") };
     let stream =
         (0..50).map(|n| json!({ "partition_id": 0, "value": { "type": "STRING", "data": value(n) } }).to_string());
-    let (_, responses) = api.ask("POST", "/topics/orders/records", &stream.collect::<String>());
+    let (_, responses) = api.request("POST", "/topics/orders/records", &stream.collect::<String>());
     let codes: Vec<_> = responses.iter().map(|answer| answer["error_code"].as_u64().unwrap()).collect();
     let expected: Vec<u64> = (0..50).map(|n| if n == 7 { 413 } else { 200 }).collect();
     assert_eq!(codes, expected);
@@ -200,7 +200,7 @@ fn records(api: &Api) {
     let entries =
         [entry("good", "AAE="), entry("no base64", "%"), entry("too large", &"A".repeat(4000)), entry("b", "")];
     let (status, responses) =
-        api.ask("POST", "/topics/orders/records:batch", &json!({ "entries": entries }).to_string());
+        api.request("POST", "/topics/orders/records:batch", &json!({ "entries": entries }).to_string());
     assert_eq!(status, 207, "{responses:?}");
     let field = |list: &str, field: &str| -> Vec<Value> {
         responses[0][list].as_array().unwrap().iter().map(|entry| entry[field].clone()).collect()
@@ -215,7 +215,7 @@ fn records(api: &Api) {
     assert!(responses[0]["successes"][0].get("error_code").is_none(), "{responses:?}");
 
     // Kafka's default partitioner chooses the same partition for this key.
-    let (_, responses) = api.ask("POST", "/topics/orders/records", r#"{"key":{"type":"STRING","data":"foobar"}}"#);
+    let (_, responses) = api.request("POST", "/topics/orders/records", r#"{"key":{"type":"STRING","data":"foobar"}}"#);
     assert_eq!(responses[0]["partition_id"], (-790_332_482_i32 & i32::MAX) % 3, "{responses:?}");
 }
 
@@ -232,7 +232,7 @@ fn groups(cluster: &Cluster, i: usize, api: &Api) {
     let partitions = api.all("/topics/orders/partitions", "partition_id").len();
     assert_eq!((&summary["total_lag"], &summary["partitions_without_offset"]), (&json!(41), &json!(partitions - 1)));
     assert_eq!(api.all("/consumer-groups/g/consumers", "consumer_id"), Vec::<Value>::new());
-    assert_eq!(api.ask("GET", "/consumer-groups/other", "").0, 404);
+    assert_eq!(api.request("GET", "/consumer-groups/other", "").0, 404);
 }
 
 /// Joins `g` as its only member, assigned partitions 0 and 2 of `orders`. Returns the member id, or
@@ -248,7 +248,7 @@ fn join(port: u16) -> Option<String> {
         protocols: vec![JoinGroupRequestProtocol { name: "range".into(), ..Default::default() }],
         ..Default::default()
     };
-    let joined = Some(ask(port, 5, &request)).filter(|joined| joined.error_code == 0)?;
+    let joined = Some(call(port, 5, &request)).filter(|joined| joined.error_code == 0)?;
     let assigned_partitions = vec![TopicPartition { topic: "orders".into(), partitions: vec![2, 0] }];
     let assignment = ConsumerProtocolAssignment { assigned_partitions, user_data: None }.to_bytes(0).unwrap();
     let request = SyncGroupRequest {
@@ -259,7 +259,7 @@ fn join(port: u16) -> Option<String> {
         assignments: vec![SyncGroupRequestAssignment { member_id: joined.member_id.clone(), assignment }],
         ..Default::default()
     };
-    (ask(port, 3, &request).error_code == 0).then(|| joined.member_id.to_string())
+    (call(port, 3, &request).error_code == 0).then(|| joined.member_id.to_string())
 }
 
 fn consumers(cluster: &Cluster, api: &Api) {
@@ -280,7 +280,7 @@ fn consumers(cluster: &Cluster, api: &Api) {
     let assignment = api.get(&format!("{path}/assignments/orders/partitions/2"));
     assert_eq!([&assignment["consumer_id"], &assignment["topic_name"]], [id.as_str(), "orders"]);
     assert_eq!(api.get(&format!("{path}/assignments"))["data"][1], assignment);
-    assert_eq!(api.ask("GET", &format!("{path}/assignments/orders/partitions/1"), "").0, 404);
+    assert_eq!(api.request("GET", &format!("{path}/assignments/orders/partitions/1"), "").0, 404);
 }
 
 fn log_level(cluster: &Cluster, i: usize, api: &Api) {
@@ -292,8 +292,8 @@ fn log_level(cluster: &Cluster, i: usize, api: &Api) {
     };
     assert!(!logs_connections());
     let (before, level) = (api.get(path), json!({ "level": "info,rookery::net=debug" }));
-    assert_eq!(api.ask("PUT", path, &level.to_string()).0, 200);
+    assert_eq!(api.request("PUT", path, &level.to_string()).0, 200);
     assert_eq!(api.get(path), level);
     cluster.until("a debug line", || logs_connections().then_some(()));
-    assert_eq!(api.ask("PUT", path, &before.to_string()), (200, vec![before]));
+    assert_eq!(api.request("PUT", path, &before.to_string()), (200, vec![before]));
 }

@@ -1,6 +1,6 @@
 //! Less common requests that Kafka accepts, sent to a real node.
 
-use crate::harness::{Cluster, Role, WAIT_TIMEOUT, ask, metadata};
+use crate::harness::{Cluster, Role, WAIT_TIMEOUT, call, metadata};
 use crate::settings::described;
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::create_topics::CreatableTopic;
@@ -41,7 +41,7 @@ fn coordinator(setting: &str) -> Cluster {
     };
     let request = CreateTopicsRequest { topics: vec![topic], timeout_ms: 60_000, validate_only: false };
     cluster.until("the offsets topic exists", || {
-        let created = error(ask(cluster.nodes[0].kafka, 7, &request).topics[0].error_code);
+        let created = error(call(cluster.nodes[0].kafka, 7, &request).topics[0].error_code);
         (created == ErrorCode::TopicAlreadyExists).then_some(())
     });
     cluster
@@ -64,7 +64,7 @@ fn assign(port: u16, group: &str, bytes: usize) -> ErrorCode {
         protocols: vec![JoinGroupRequestProtocol { name: "default".into(), ..Default::default() }],
         ..Default::default()
     };
-    let joined = ask(port, 9, &join);
+    let joined = call(port, 9, &join);
     if error(joined.error_code) != ErrorCode::None {
         return error(joined.error_code);
     }
@@ -78,7 +78,7 @@ fn assign(port: u16, group: &str, bytes: usize) -> ErrorCode {
         assignments: vec![assignment],
         ..Default::default()
     };
-    error(ask(port, 3, &sync).error_code)
+    error(call(port, 3, &sync).error_code)
 }
 
 #[test]
@@ -92,14 +92,14 @@ fn no_request_gives_the_offsets_topic_a_policy_that_deletes() {
     for (operation, value) in [(0, "delete"), (1, "compact"), (2, "delete"), (3, "compact")] {
         let mut request = set_config(TOPIC, GROUP_METADATA_TOPIC, "cleanup.policy", value);
         request.resources[0].configs[0].config_operation = operation;
-        assert_eq!(error(ask(port, 1, &request).responses[0].error_code), ErrorCode::InvalidConfig);
+        assert_eq!(error(call(port, 1, &request).responses[0].error_code), ErrorCode::InvalidConfig);
     }
     let resource = alter_configs::AlterConfigsResource {
         resource_type: TOPIC,
         resource_name: GROUP_METADATA_TOPIC.into(),
         configs: Vec::new(),
     };
-    let replaced = ask(port, 2, &AlterConfigsRequest { resources: vec![resource], validate_only: false });
+    let replaced = call(port, 2, &AlterConfigsRequest { resources: vec![resource], validate_only: false });
     assert_eq!((error(replaced.responses[0].error_code), policy().as_str()), (ErrorCode::None, "compact"));
 }
 
@@ -108,7 +108,7 @@ fn a_group_may_be_as_large_as_max_message_bytes_and_loads_after_the_limit_is_low
     let mut cluster = coordinator("message.max.bytes=2000000");
     let port = cluster.nodes[0].kafka;
     let alter = |request: IncrementalAlterConfigsRequest| {
-        assert_eq!(error(ask(port, 1, &request).responses[0].error_code), ErrorCode::None)
+        assert_eq!(error(call(port, 1, &request).responses[0].error_code), ErrorCode::None)
     };
     let expect = |group, bytes, outcome: ErrorCode| {
         cluster
@@ -126,7 +126,7 @@ fn a_group_may_be_as_large_as_max_message_bytes_and_loads_after_the_limit_is_low
     cluster.kill(0);
     cluster.launch_all();
     let describe = DescribeGroupsRequest { groups: vec!["topic".into()], ..Default::default() };
-    let member = cluster.until("the group is loaded", || ask(port, 5, &describe).groups[0].members.pop());
+    let member = cluster.until("the group is loaded", || call(port, 5, &describe).groups[0].members.pop());
     assert_eq!(member.member_assignment.len(), 3_500_000);
 }
 
@@ -160,7 +160,7 @@ fn invalid_utf8_is_replaced_and_metadata_that_no_string_holds_is_refused() {
     });
     assert_eq!(outcomes, [ErrorCode::None, ErrorCode::OffsetMetadataTooLarge]);
     let describe = DescribeGroupsRequest { groups: vec!["gr\u{FFFD}n".into()], ..Default::default() };
-    cluster.until("the group exists", || (ask(port, 5, &describe).groups[0].group_state == "Empty").then_some(()));
+    cluster.until("the group exists", || (call(port, 5, &describe).groups[0].group_state == "Empty").then_some(()));
 }
 
 #[test]
@@ -182,7 +182,7 @@ fn api_versions_detects_a_misrouted_connection() {
             cluster_id,
             node_id,
         };
-        assert_eq!(error(ask(port, 5, &request).error_code), expected, "{request:?}");
+        assert_eq!(error(call(port, 5, &request).error_code), expected, "{request:?}");
     }
 }
 
@@ -190,7 +190,7 @@ fn api_versions_detects_a_misrouted_connection() {
 fn broker_loggers_change_the_log_filter() {
     let cluster = Cluster::start(1);
     let port = cluster.nodes[0].kafka;
-    let alter = |request: IncrementalAlterConfigsRequest| error(ask(port, 1, &request).responses[0].error_code);
+    let alter = |request: IncrementalAlterConfigsRequest| error(call(port, 1, &request).responses[0].error_code);
     let set = |broker, level| set_config(BROKER_LOGGER, broker, "rookery.gossip", level);
     assert_eq!(alter(set("1", "DEBUG")), ErrorCode::None);
     assert_eq!(alter(set("2", "ERROR")), ErrorCode::InvalidRequest);
@@ -199,7 +199,7 @@ fn broker_loggers_change_the_log_filter() {
     let configuration_keys = Some(vec!["rookery.gossip".into()]);
     let resources =
         vec![DescribeConfigsResource { resource_type: BROKER_LOGGER, resource_name: "1".into(), configuration_keys }];
-    let described = ask(port, 4, &DescribeConfigsRequest { resources, ..Default::default() });
+    let described = call(port, 4, &DescribeConfigsRequest { resources, ..Default::default() });
     assert_eq!(described.results[0].configs[0].value.as_deref(), Some("DEBUG"));
     let filter = cluster.until("the log filter", || cluster.get(0, "/admin/v1/log/level"));
     assert!(filter["level"].as_str().unwrap().contains("rookery::gossip=debug"), "{filter}");

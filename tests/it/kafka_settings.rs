@@ -1,6 +1,6 @@
 //! Nodes that start from settings written for Kafka, in the places where Kafka runs.
 
-use crate::harness::{Cluster, Role, ask_on, expected, metadata};
+use crate::harness::{Cluster, Role, call_on, expected, metadata};
 use crate::skip::skip;
 use rookery_protocol::messages::MetadataRequest;
 use std::ffi::OsStr;
@@ -176,7 +176,7 @@ fn a_node_with_bitnamis_variables_requires_certificates_and_renews_its_own() {
 
     let served = || {
         let mut client = cluster.connect_tls(port, Some("ops"));
-        assert_eq!(ask_on(&mut client, 12, &MetadataRequest::default()).brokers.len(), 1);
+        assert_eq!(call_on(&mut client, 12, &MetadataRequest::default()).brokers.len(), 1);
         client.conn.peer_certificates().unwrap()[0].to_vec()
     };
     let first = served();
@@ -199,7 +199,7 @@ fn a_node_that_names_its_keystore_keeps_bitnamis_default_of_required_certificate
     cluster.launch_in(0, &[], &environment);
     cluster.wait_ready(0);
     let mut client = cluster.connect_tls(cluster.nodes[0].kafka, Some("billing"));
-    assert_eq!(ask_on(&mut client, 12, &MetadataRequest::default()).brokers.len(), 1);
+    assert_eq!(call_on(&mut client, 12, &MetadataRequest::default()).brokers.len(), 1);
     let mut anonymous = cluster.connect_tls(cluster.nodes[0].kafka, None);
     let refusal = std::io::Read::read(&mut anonymous, &mut [0]).unwrap_err().to_string();
     assert!(refusal.contains("CertificateRequired"), "{refusal}");

@@ -1,6 +1,6 @@
 //! Requests that name many items, lists with many pages, and batches that exceed a node's memory.
 
-use crate::harness::{Cluster, Role, agent, ask};
+use crate::harness::{Cluster, Role, agent, call};
 use crate::http::Api;
 use crate::mirroring::run;
 use rookery_base::clock;
@@ -50,7 +50,7 @@ fn produce(cluster: &Cluster, index: i32, compression: Compression, numbers: Ran
     let topic_data = vec![TopicProduceData { name: "t".into(), partition_data, ..Default::default() }];
     let request = ProduceRequest { acks: -1, timeout_ms: 60_000, topic_data, ..Default::default() };
     cluster.until("a leader", || {
-        let code = ask(cluster.nodes[0].kafka, 9, &request).responses[0].partition_responses[0].error_code;
+        let code = call(cluster.nodes[0].kafka, 9, &request).responses[0].partition_responses[0].error_code;
         assert!(code == 0 || code == ErrorCode::NotLeaderOrFollower.code(), "{code}");
         (code == 0).then_some(())
     });
@@ -66,7 +66,7 @@ fn search(api: &Api, mut request: Value) -> Vec<i64> {
     request["max_time_ms"] = 20_000.into();
     request["max_bytes"] = (8 << 20).into();
     for _ in 0..30 {
-        let (status, pages) = api.ask("POST", "/topics/t/records:search", &request.to_string());
+        let (status, pages) = api.request("POST", "/topics/t/records:search", &request.to_string());
         assert_eq!((status, &pages[0]["errors"]), (200, &json!([])), "{request}");
         found.extend(pages[0]["records"].as_array().unwrap().iter().map(number));
         request["cursor"] = pages[0]["cursor"].clone();
@@ -91,7 +91,7 @@ fn the_controller_creates_topics_while_the_names_of_a_large_request_are_matched(
     for n in 0..30 {
         let mut request = creation([format!("{n}x"), format!("{n}y")], false);
         request.timeout_ms = 15_000;
-        let codes = Vec::from_iter(ask(port, 7, &request).topics.iter().map(|topic| topic.error_code));
+        let codes = Vec::from_iter(call(port, 7, &request).topics.iter().map(|topic| topic.error_code));
         assert_eq!(codes, [0, ErrorCode::PolicyViolation.code()], "request {n}");
     }
     waiting.set_nonblocking(true).unwrap();
@@ -120,7 +120,7 @@ fn pages_of_acls_have_each_selected_one_once_and_in_order() {
     all.retain(|acl| acl[1..3] != ["*", "PREFIXED"]);
     let object = |acl: &Vec<&str>| Value::from_iter(FIELDS.into_iter().zip(acl.iter().copied()));
     let body = json!({ "data": Vec::from_iter(all.iter().rev().map(object)) });
-    assert_eq!(api.ask("POST", "/acls:batch", &body.to_string()).0, 204);
+    assert_eq!(api.request("POST", "/acls:batch", &body.to_string()).0, 204);
 
     type Selects = fn(&[&str]) -> bool;
     let filters: [(&str, Selects); 6] = [
@@ -143,7 +143,7 @@ fn pages_of_acls_have_each_selected_one_once_and_in_order() {
             assert_eq!(json!(Vec::from_iter(links.iter().map(fields))), json!(expected), "{size}{filter}");
         }
     }
-    assert_eq!(api.ask("GET", "/acls?page_token=x", "").0, 400);
+    assert_eq!(api.request("GET", "/acls?page_token=x", "").0, 400);
 }
 
 #[test]
@@ -158,7 +158,7 @@ fn pages_of_quotas_and_topic_configs_have_each_item_once() {
     ];
     for entity in &entities {
         let body = json!({ "entity": entity, "limits": { "producer_byte_rate": 1e9 } });
-        assert_eq!(api.ask("POST", "/admin/v1/quotas", &body.to_string()).0, 204);
+        assert_eq!(api.request("POST", "/admin/v1/quotas", &body.to_string()).0, 204);
     }
     let mut path = Some("/admin/v1/quotas?limit=1".to_owned());
     while let Some(page) = path.map(|path| api.get(&path)) {
@@ -169,7 +169,7 @@ fn pages_of_quotas_and_topic_configs_have_each_item_once() {
     assert!(entities.is_empty(), "{entities:?}");
 
     let topics = Vec::from_iter((0..60).map(|n| format!("t{n:02}")));
-    ask(cluster.nodes[0].kafka, 7, &creation(topics.clone(), false));
+    call(cluster.nodes[0].kafka, 7, &creation(topics.clone(), false));
     let each = api.all("/topics/t00/configs", "name").len();
     let expected = Vec::from_iter(topics.iter().flat_map(|topic| vec![json!(topic); each]));
     for size in [3 * each, 500, 10_000] {
@@ -195,7 +195,7 @@ fn brokers_send_only_the_groups_of_a_page() {
             topics,
             ..Default::default()
         };
-        let commits = |i: usize| ask(cluster.nodes[i].kafka, 8, &request).topics[0].partitions[0].error_code == 0;
+        let commits = |i: usize| call(cluster.nodes[i].kafka, 8, &request).topics[0].partitions[0].error_code == 0;
         cluster.until("a commit", || (0..3).any(commits).then_some(()));
     }
     let api = Api::of(&cluster, 1);
@@ -211,7 +211,7 @@ fn brokers_send_only_the_groups_of_a_page() {
     let request =
         ListGroupsRequest { types_filter: vec!["classic".into(), "rookery.page:2:g10".into()], ..Default::default() };
     for node in &cluster.nodes {
-        let groups = ask(node.kafka, 5, &request).groups;
+        let groups = call(node.kafka, 5, &request).groups;
         assert!(groups.len() <= 2 && groups.iter().all(|group| group.group_id.as_str() >= "g10"), "{groups:?}");
     }
 }
@@ -224,13 +224,13 @@ fn a_client_from_which_groups_are_hidden_gets_no_pages() {
     cluster.until("a commit", || (cluster.commit_offset(0, "t", 0) == "NONE").then_some(()));
     let types_filter = vec!["classic".into(), "rookery.page:0:".into()];
     let request = ListGroupsRequest { types_filter, ..Default::default() };
-    assert!(ask(cluster.nodes[0].kafka, 5, &request).groups.is_empty());
+    assert!(call(cluster.nodes[0].kafka, 5, &request).groups.is_empty());
     let acl = json!({
         "resource_type": "CLUSTER", "resource_name": "kafka-cluster", "pattern_type": "LITERAL",
         "principal": "User:other", "host": "*", "operation": "ALL", "permission": "ALLOW",
     });
-    assert_eq!(Api::of(&cluster, 0).ask("POST", "/acls", &acl.to_string()).0, 201);
-    assert_eq!(ask(cluster.nodes[0].kafka, 5, &request).groups.len(), 1);
+    assert_eq!(Api::of(&cluster, 0).request("POST", "/acls", &acl.to_string()).0, 201);
+    assert_eq!(call(cluster.nodes[0].kafka, 5, &request).groups.len(), 1);
 }
 
 #[test]
@@ -293,7 +293,7 @@ fn each_partition_of_a_large_list_offsets_request_gets_its_own_result() {
     let topic = |cases: &[_]| ListOffsetsTopic { name: "t".into(), partitions: cases.iter().map(partition).collect() };
     let request =
         ListOffsetsRequest { replica_id: -1, topics: cases.chunks(250).map(topic).collect(), ..Default::default() };
-    let response = ask(cluster.nodes[0].kafka, 7, &request);
+    let response = call(cluster.nodes[0].kafka, 7, &request);
     let found = response.topics.iter().flat_map(|topic| &topic.partitions).map(|it| (it.partition_index, it.offset));
     assert_eq!(Vec::from_iter(found), Vec::from_iter(cases.iter().map(|case| (case.0, case.2))));
 }

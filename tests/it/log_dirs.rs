@@ -1,6 +1,6 @@
 //! Brokers with two `log.dirs`: placement, moves, and disks that fail, fill up or are replaced.
 
-use crate::harness::{BINARY, Cluster, Role, ask, expected, refused, rookery, server_args};
+use crate::harness::{BINARY, Cluster, Role, call, expected, refused, rookery, server_args};
 use crate::http::Api;
 use crate::small_disk::SmallDisk;
 use rookery_protocol::messages::alter_replica_log_dirs::{AlterReplicaLogDir, AlterReplicaLogDirTopic};
@@ -59,7 +59,7 @@ fn start(nodes: usize, disks: &[SmallDisk]) -> (Cluster, [PathBuf; 2]) {
 
 /// The partitions in each directory of the first node, future replicas included.
 fn placed(cluster: &Cluster, topic: &str) -> Vec<Vec<i32>> {
-    let results = ask(cluster.nodes[0].kafka, 4, &DescribeLogDirsRequest { topics: None }).results;
+    let results = call(cluster.nodes[0].kafka, 4, &DescribeLogDirsRequest { topics: None }).results;
     let of_topic = results.into_iter().map(|result| result.topics.into_iter().filter(|found| found.name == topic));
     of_topic.map(|found| found.flat_map(|it| it.partitions).map(|it| it.partition_index).collect()).collect()
 }
@@ -77,7 +77,7 @@ fn move_all(cluster: &Cluster, path: &Path) -> i16 {
 fn move_partitions(cluster: &Cluster, partitions: Vec<i32>, path: &Path) -> i16 {
     let topics = vec![AlterReplicaLogDirTopic { name: "t".into(), partitions }];
     let request = AlterReplicaLogDirsRequest { dirs: vec![AlterReplicaLogDir { path: text(path).into(), topics }] };
-    ask(cluster.nodes[0].kafka, 2, &request).results[0].partitions[0].error_code
+    call(cluster.nodes[0].kafka, 2, &request).results[0].partitions[0].error_code
 }
 
 fn wait_for_offline(cluster: &Cluster, partitions: usize) {
@@ -350,9 +350,9 @@ fn commands_and_routes_wait_for_the_leaders_of_a_new_topic() {
         failures.extend((!output.status.success()).then(|| String::from_utf8_lossy(&output.stderr).into_owned()));
 
         let topic = serde_json::json!({ "topic_name": format!("new{round}"), "partitions_count": 1 });
-        assert_eq!(api.ask("POST", "/topics", &topic.to_string()).0, 201);
+        assert_eq!(api.request("POST", "/topics", &topic.to_string()).0, 201);
         let deletion = r#"{"partitions":[{"partition_id":0,"before_offset":0}]}"#;
-        let (status, body) = api.ask("POST", &format!("/topics/new{round}/records:delete"), deletion);
+        let (status, body) = api.request("POST", &format!("/topics/new{round}/records:delete"), deletion);
         failures.extend((status != 200 || body[0]["errors"][0].is_object()).then(|| body[0].to_string()));
     }
     assert!(failures.is_empty(), "{failures:#?}");

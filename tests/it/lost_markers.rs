@@ -1,7 +1,7 @@
 //! A restore brings back the records of an aborted transaction, but not its marker.
 
 use crate::backup::{back_up, restore_args, succeed};
-use crate::harness::{Cluster, Role, ask, metadata};
+use crate::harness::{Cluster, Role, call, metadata};
 use rookery_base::clock;
 use rookery_protocol::batch::RecordBatchBuilder;
 use rookery_protocol::codec::Records;
@@ -28,7 +28,7 @@ fn a_version_1_commit_after_a_restore_does_not_commit_aborted_records() {
     cluster.wait_ready(0);
     let [coordinator, leader] = [0, 1].map(|node| cluster.nodes[node].kafka);
     let find = FindCoordinatorRequest { key: ID.into(), key_type: 1, ..Default::default() };
-    cluster.until("a coordinator exists", || (ask(coordinator, 3, &find).error_code == 0).then_some(()));
+    cluster.until("a coordinator exists", || (call(coordinator, 3, &find).error_code == 0).then_some(()));
     cluster.launch_with(1, &settings);
     cluster.wait_ready(1);
     let assignments = vec![CreatableReplicaAssignment { partition_index: 0, broker_ids: vec![2] }];
@@ -45,7 +45,7 @@ fn a_version_1_commit_after_a_restore_does_not_commit_aborted_records() {
         topic.partitions.first().filter(|partition| partition.leader_id == 2).map(|partition| partition.leader_epoch)
     };
     cluster.until("node 2 leads the topic", || {
-        ask(coordinator, 5, &create);
+        call(coordinator, 5, &create);
         leader_epoch()
     });
 
@@ -54,7 +54,7 @@ fn a_version_1_commit_after_a_restore_does_not_commit_aborted_records() {
         transaction_timeout_ms: 900_000,
         ..Default::default()
     };
-    let producer = cluster.until("the id exists", || Some(ask(coordinator, 4, &init)).filter(|r| r.error_code == 0));
+    let producer = cluster.until("the id exists", || Some(call(coordinator, 4, &init)).filter(|r| r.error_code == 0));
     let (producer_id, producer_epoch) = (producer.producer_id, producer.producer_epoch);
     let add = AddPartitionsToTxnRequest {
         v3_and_below_transactional_id: ID.into(),
@@ -65,7 +65,7 @@ fn a_version_1_commit_after_a_restore_does_not_commit_aborted_records() {
     };
     let write = |sequence| {
         cluster.until("the transaction is open", || {
-            let topics = ask(coordinator, 3, &add).results_by_topic_v3_and_below;
+            let topics = call(coordinator, 3, &add).results_by_topic_v3_and_below;
             (topics[0].results_by_partition[0].partition_error_code == 0).then_some(())
         });
         let mut batch = RecordBatchBuilder::new().producer(producer_id, producer_epoch, sequence).transactional(true);
@@ -75,13 +75,13 @@ fn a_version_1_commit_after_a_restore_does_not_commit_aborted_records() {
         let topic_data = vec![TopicProduceData { name: "t".into(), partition_data, ..Default::default() }];
         let request = ProduceRequest { transactional_id: Some(ID.into()), acks: -1, timeout_ms: 30_000, topic_data };
         cluster.until("the record is written", || {
-            (ask(leader, 9, &request).responses[0].partition_responses[0].error_code == 0).then_some(())
+            (call(leader, 9, &request).responses[0].partition_responses[0].error_code == 0).then_some(())
         });
     };
     let end = |cluster: &Cluster, committed| {
         let request = EndTxnRequest { transactional_id: ID.into(), producer_id, producer_epoch, committed };
         cluster.until("the transaction ends", || {
-            let error = ErrorCode::from_code(ask(coordinator, 3, &request).error_code);
+            let error = ErrorCode::from_code(call(coordinator, 3, &request).error_code);
             error.filter(|error| *error == ErrorCode::None || !error.is_retriable())
         })
     };
@@ -100,7 +100,7 @@ fn a_version_1_commit_after_a_restore_does_not_commit_aborted_records() {
     assert_eq!(end(&cluster, true), ErrorCode::ProducerFenced);
     let describe = DescribeTransactionsRequest { transactional_ids: vec![ID.into()] };
     cluster.until("the markers are written", || {
-        (ask(coordinator, 0, &describe).transaction_states[0].transaction_state == "CompleteAbort").then_some(())
+        (call(coordinator, 0, &describe).transaction_states[0].transaction_state == "CompleteAbort").then_some(())
     });
     let read = |level| {
         cluster.rookery(&["consume", "t", "--from-beginning", "--exit-at-end", "--isolation-level", level], "").stdout

@@ -1,6 +1,6 @@
 //! `memory.budget`: what a node holds for its clients is bounded, whatever they do.
 
-use crate::harness::{Cluster, Role, ask};
+use crate::harness::{Cluster, Role, call};
 use rookery_base::clock;
 use rookery_protocol::batch::{HEADER_BYTES, RecordBatchBuilder, RecordBatchHeader};
 use rookery_protocol::codec::Records;
@@ -103,7 +103,7 @@ fn produce(port: u16, topic: &str, batch: &bytes::Bytes) -> &'static str {
     let records = Some(Records::from(batch.clone()));
     let partition_data = vec![PartitionProduceData { index: 0, records }];
     let topic_data = vec![TopicProduceData { name: topic.into(), partition_data, ..Default::default() }];
-    let response = ask(port, 9, &ProduceRequest { acks: -1, timeout_ms: 10_000, topic_data, ..Default::default() });
+    let response = call(port, 9, &ProduceRequest { acks: -1, timeout_ms: 10_000, topic_data, ..Default::default() });
     ErrorCode::from_code(response.responses[0].partition_responses[0].error_code).unwrap().name()
 }
 
@@ -111,7 +111,7 @@ fn produce(port: u16, topic: &str, batch: &bytes::Bytes) -> &'static str {
 fn search_by_time(port: u16, topic: &str) -> &'static str {
     let partitions = vec![ListOffsetsPartition { timestamp: 1, ..Default::default() }];
     let topics = vec![ListOffsetsTopic { name: topic.into(), partitions }];
-    let response = ask(port, 7, &ListOffsetsRequest { replica_id: -1, topics, ..Default::default() });
+    let response = call(port, 7, &ListOffsetsRequest { replica_id: -1, topics, ..Default::default() });
     ErrorCode::from_code(response.topics[0].partitions[0].error_code).unwrap().name()
 }
 
@@ -242,7 +242,7 @@ fn commit(port: u16, group: &str, partitions: impl Iterator<Item = i32>) -> &'st
     }];
     let request =
         OffsetCommitRequest { group_id: group.into(), generation_id_or_member_epoch: -1, topics, ..Default::default() };
-    ErrorCode::from_code(ask(port, 8, &request).topics[0].partitions[0].error_code).unwrap().name()
+    ErrorCode::from_code(call(port, 8, &request).topics[0].partitions[0].error_code).unwrap().name()
 }
 
 /// A node with the topic `t`, and a group `g` whose offsets take four megabytes.
@@ -251,7 +251,7 @@ fn node_with_large_offsets() -> (Cluster, u16) {
     let port = cluster.nodes[0].kafka;
     cluster
         .rookery(&["topic", "create", "t", "--partitions", &PARTITIONS.to_string(), "--replication-factor", "1"], "");
-    ask(port, 3, &FindCoordinatorRequest { key: "g".into(), ..Default::default() });
+    call(port, 3, &FindCoordinatorRequest { key: "g".into(), ..Default::default() });
     for from in (0..PARTITIONS).step_by(100) {
         cluster.until("they are committed", || (commit(port, "g", from..from + 100) == "NONE").then_some(()));
     }
@@ -274,10 +274,10 @@ fn unread_large_responses_count_against_the_budget() {
     eprintln!("answers that are not read: {} MiB at most", peak / MIB);
     assert!(peak < BUDGET, "{} MiB", peak / MIB);
     assert_eq!(cluster.produce_once(0, "t", 0), "NONE", "others are served");
-    assert_eq!(ask(port, 0, &ApiVersionsRequest::default()).error_code, 0, "small requests are served");
+    assert_eq!(call(port, 0, &ApiVersionsRequest::default()).error_code, 0, "small requests are served");
     assert_eq!(commit(port, "g", 0..100), "NONE", "commits are served");
     drop(stalled_readers);
-    assert_eq!(ask(port, 8, &offsets_of(1, None)).groups[0].topics[0].partitions.len(), PARTITIONS as usize);
+    assert_eq!(call(port, 8, &offsets_of(1, None)).groups[0].topics[0].partitions.len(), PARTITIONS as usize);
 }
 
 #[test]
@@ -302,7 +302,7 @@ fn decoded_requests_use_bounded_memory() {
     eprintln!("wide fetches and produces: {} MiB at most", peak / MIB);
     assert!(peak < BUDGET, "{} MiB", peak / MIB);
     let at_once = FetchRequest { max_wait_ms: 0, ..poll };
-    assert_eq!(ask(port, 4, &at_once).responses[0].partitions.len(), PARTITIONS as usize, "polls take turns");
+    assert_eq!(call(port, 4, &at_once).responses[0].partitions.len(), PARTITIONS as usize, "polls take turns");
     assert_eq!(cluster.produce_once(0, "t", 0), "NONE", "a request for one partition is served");
 }
 
@@ -313,16 +313,16 @@ fn a_repeated_name_gets_one_response_entry() {
         topics: Some(vec![MetadataRequestTopic { name: Some("t".into()), ..Default::default() }; times]),
         ..Default::default()
     };
-    assert_eq!(ask(port, 9, &named(100)).topics.len(), 1);
+    assert_eq!(call(port, 9, &named(100)).topics.len(), 1);
     assert_eq!(
-        ask(port, 5, &DescribeGroupsRequest { groups: vec!["g".into(); 100], ..Default::default() }).groups.len(),
+        call(port, 5, &DescribeGroupsRequest { groups: vec!["g".into(); 100], ..Default::default() }).groups.len(),
         1
     );
-    let groups = ask(port, 8, &offsets_of(3, Some(vec![7; 100]))).groups;
+    let groups = call(port, 8, &offsets_of(3, Some(vec![7; 100]))).groups;
     assert_eq!(groups.iter().flat_map(|group| &group.topics).flat_map(|topic| &topic.partitions).count(), 1);
-    assert_eq!(ask(port, 8, &offsets_of(3, None)).groups.len(), 1);
+    assert_eq!(call(port, 8, &offsets_of(3, None)).groups.len(), 1);
     assert_eq!(commit(port, &"g".repeat(30_000), std::iter::repeat_n(0, 100)), "INVALID_COMMIT_OFFSET_SIZE");
 
-    let too_many = ask(port, 9, &named(20_000)).topics;
+    let too_many = call(port, 9, &named(20_000)).topics;
     assert!(too_many.len() < 100 && too_many[0].error_code == ErrorCode::InvalidRequest.code(), "{too_many:?}");
 }

@@ -1,6 +1,6 @@
 //! The process, version, partition and request-error metrics of a real node.
 
-use crate::harness::{Cluster, agent, ask};
+use crate::harness::{Cluster, agent, call};
 use rookery_protocol::messages::produce::{PartitionProduceData, TopicProduceData};
 use rookery_protocol::messages::{ProduceRequest, request_frame};
 use std::io::{Read, Write};
@@ -47,9 +47,9 @@ fn a_request_counts_once_for_each_error_code_of_its_partitions() {
     let topic = TopicProduceData { name: "missing".into(), partition_data, ..Default::default() };
     let request = ProduceRequest { acks: 1, topic_data: vec![topic], ..Default::default() };
     let port = cluster.nodes[0].kafka;
-    ask(port, 9, &request);
+    call(port, 9, &request);
     let first = count();
-    ask(port, 9, &request);
+    call(port, 9, &request);
     assert_eq!(count(), first + 1);
 
     // With acks=0 the node closes the connection instead of responding.

@@ -1,6 +1,6 @@
 //! Losing the controller quorum stops changes of the metadata, and nothing else.
 
-use crate::harness::{Cluster, Role, ask, expected};
+use crate::harness::{Cluster, Role, call, expected};
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::create_topics::CreatableTopic;
 use rookery_protocol::messages::fetch::{FetchPartition, FetchTopic};
@@ -18,7 +18,7 @@ const LONG: Duration = Duration::from_secs(15);
 fn create_topic(cluster: &Cluster, i: usize, name: &str) -> &'static str {
     let topic = CreatableTopic { name: name.into(), num_partitions: 1, replication_factor: 3, ..Default::default() };
     let request = CreateTopicsRequest { topics: vec![topic], timeout_ms: 1000, ..Default::default() };
-    let response = ask(cluster.nodes[i].kafka, 5, &request);
+    let response = call(cluster.nodes[i].kafka, 5, &request);
     ErrorCode::from_code(response.topics[0].error_code).unwrap().name()
 }
 
@@ -28,7 +28,7 @@ fn fetch_once(cluster: &Cluster, i: usize, topic: &str) -> &'static str {
     let partition = FetchPartition { partition: 0, partition_max_bytes: 1 << 20, ..Default::default() };
     let topic = FetchTopic { topic: topic.into(), partitions: vec![partition], ..Default::default() };
     let request = FetchRequest { max_wait_ms: 10, topics: vec![topic], session_epoch: -1, ..Default::default() };
-    let response = ask(cluster.nodes[i].kafka, 11, &request);
+    let response = call(cluster.nodes[i].kafka, 11, &request);
     ErrorCode::from_code(response.responses[0].partitions[0].error_code).unwrap().name()
 }
 
@@ -36,7 +36,7 @@ fn fetch_once(cluster: &Cluster, i: usize, topic: &str) -> &'static str {
 fn coordinator(cluster: &Cluster) -> usize {
     let find = FindCoordinatorRequest { coordinator_keys: vec!["g".into()], ..Default::default() };
     cluster.until("a coordinator", || {
-        let response = ask(cluster.nodes[BROKERS[0]].kafka, 4, &find);
+        let response = call(cluster.nodes[BROKERS[0]].kafka, 4, &find);
         let found = &response.coordinators[0];
         (found.error_code == ErrorCode::None.code()).then(|| usize::try_from(found.node_id).unwrap() - 1)
     })
@@ -85,7 +85,7 @@ fn brokers_keep_serving_without_a_quorum_until_a_broker_also_fails() {
     assert_topic_creation_explains_its_wait(&cluster);
     for i in BROKERS {
         let request = InitProducerIdRequest { transactional_id: None, ..Default::default() };
-        let response = ask(cluster.nodes[i].kafka, 4, &request);
+        let response = call(cluster.nodes[i].kafka, 4, &request);
         assert_eq!(response.error_code, ErrorCode::None.code(), "an idempotent producer begins at node {}", i + 1);
     }
     let (began, mut written) = (Instant::now(), 0);

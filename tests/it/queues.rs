@@ -52,7 +52,7 @@ impl Queues {
 
     /// `path` is below `share-groups/`.
     fn post(&self, path: &str, body: Value) -> (u16, Value) {
-        let (status, mut bodies) = self.api.ask("POST", &format!("/share-groups/{path}"), &body.to_string());
+        let (status, mut bodies) = self.api.request("POST", &format!("/share-groups/{path}"), &body.to_string());
         (status, bodies.remove(0))
     }
 
@@ -266,7 +266,7 @@ fn group_commands_and_routes_know_share_groups() {
     assert_eq!(queues.json("queue configure q --backoff 2s")["status"], "configured");
     let config = "/groups/q/configs/share.delivery.count.limit";
     assert_eq!(queues.api.get(config)["value"], "3");
-    assert_eq!(queues.api.ask("PUT", config, r#"{"value":"4"}"#).0, 204);
+    assert_eq!(queues.api.request("PUT", config, r#"{"value":"4"}"#).0, 204);
     assert_eq!(queues.api.get(config)["value"], "4");
 
     assert_eq!(queues.json("group list")[0]["type"], "SHARE");
@@ -275,7 +275,7 @@ fn group_commands_and_routes_know_share_groups() {
     let member = ShareConsumer::join(&queues.cluster, "q", "member", "t");
     assert_eq!(queues.json("queue list")[0]["consumer_count"], 1);
     queues.fails("group reset q t --to 2 --yes", 1, "1 active member");
-    assert_eq!(queues.api.ask("DELETE", "/share-groups/q", "").0, 409);
+    assert_eq!(queues.api.request("DELETE", "/share-groups/q", "").0, 409);
     member.heartbeat(&queues.cluster, -1);
 
     for (position, offset) in [("0", 0), ("+2", 2), ("-1", 1), ("+1", 2)] {
@@ -287,7 +287,7 @@ fn group_commands_and_routes_know_share_groups() {
     queues.run("group delete q");
     queues.run("queue create q --topic t --config share.auto.offset.reset=by_duration:PT1H");
     assert_eq!(queues.finish("q", 3, "accept"), ["a", "b", "c"]);
-    assert_eq!(queues.api.ask("DELETE", "/share-groups/q", "").0, 204);
+    assert_eq!(queues.api.request("DELETE", "/share-groups/q", "").0, 204);
     assert_eq!(queues.json("queue list"), json!([]));
 }
 
@@ -295,7 +295,7 @@ fn group_commands_and_routes_know_share_groups() {
 fn no_new_queue_delivers_the_job_of_an_aborted_transaction() {
     let queues = Queues::start();
     queues.run("queue create by-command");
-    assert_eq!(queues.api.ask("PUT", "/share-groups/by-route", "{}").0, 201);
+    assert_eq!(queues.api.request("PUT", "/share-groups/by-route", "{}").0, 201);
     queues.run("topic create by-receive");
     queues.cluster.rookery(&["apply", "-"], "queues: [{name: by-file}]");
     let mut producer = crate::raw_clients::Producer::init(&queues.cluster, "billing");

@@ -3,7 +3,7 @@
 
 pub mod share;
 
-use crate::harness::{Cluster, ask};
+use crate::harness::{Cluster, call};
 use rookery_protocol::ErrorCode;
 use rookery_protocol::batch::RecordBatchBuilder;
 use rookery_protocol::messages::produce::{PartitionProduceData, TopicProduceData};
@@ -20,7 +20,7 @@ const TRANSACTION_KEY: i8 = 1;
 /// Sends a request until it succeeds, and fails on an error that is not retriable.
 pub fn send<R: Request>(cluster: &Cluster, version: i16, request: &R, error: fn(&R::Response) -> i16) -> R::Response {
     cluster.until(R::KEY.name(), || {
-        let response = ask(cluster.nodes[0].kafka, version, request);
+        let response = call(cluster.nodes[0].kafka, version, request);
         match ErrorCode::from_code(error(&response)).unwrap() {
             ErrorCode::None => Some(response),
             error if error.is_retriable() => None,

@@ -10,7 +10,7 @@ const SEARCH: &str = "/topics/t/records:search";
 const EPOCH_MS: i64 = 4_102_444_800_000;
 
 fn post(api: &Api, path: &str, body: &Value) -> Value {
-    let (status, mut response) = api.ask("POST", path, &body.to_string());
+    let (status, mut response) = api.request("POST", path, &body.to_string());
     assert!(status < 300, "{path} {body}: {response:?}");
     response.remove(0)
 }
@@ -18,7 +18,7 @@ fn post(api: &Api, path: &str, body: &Value) -> Value {
 /// Retries while a partition fails, as it may on a busy machine.
 fn search(cluster: &Cluster, api: &Api, request: &Value) -> Value {
     cluster.until("a page without errors", || {
-        let (status, mut pages) = api.ask("POST", SEARCH, &request.to_string());
+        let (status, mut pages) = api.request("POST", SEARCH, &request.to_string());
         assert!(status == 200 || status == 503, "{request}: {pages:?}");
         pages.pop().filter(|page| page["errors"] == json!([]))
     })
@@ -78,7 +78,7 @@ fn a_cursor_survives_new_records_deletions_and_a_lost_leader() {
     assert_eq!(response.headers()["content-disposition"], "attachment; filename=\"t-1-2.value\"");
     assert_eq!(response.body_mut().read_to_string().unwrap(), "5");
     for query in ["offset=2&key=true", "offset=4", "offset=9223372036854775807"] {
-        assert_eq!(api.ask("GET", &format!("{download}?{query}"), "").0, 404, "{query}");
+        assert_eq!(api.request("GET", &format!("{download}?{query}"), "").0, 404, "{query}");
     }
 
     let first = search(&cluster, &api, &json!({ "order": "OLDEST", "limit": 2, "max_time_ms": 20_000 }));
@@ -86,7 +86,8 @@ fn a_cursor_survives_new_records_deletions_and_a_lost_leader() {
     produce(&api, 0, 8);
     let boundaries = json!([{ "partition_id": 0, "before_offset": 3 }, { "partition_id": 1, "before_offset": 99 }]);
     assert_eq!(
-        api.ask("POST", "/topics/t/records:delete?dry_run=true", &json!({ "partitions": boundaries }).to_string()).0,
+        api.request("POST", "/topics/t/records:delete?dry_run=true", &json!({ "partitions": boundaries }).to_string())
+            .0,
         400
     );
     let deleted = post(&api, "/topics/t/records:delete", &json!({ "partitions": boundaries }));
@@ -101,7 +102,7 @@ fn a_cursor_survives_new_records_deletions_and_a_lost_leader() {
         (failed["partition_id"] == 1 && failed["error"]["kafka_error"] == "LEADER_NOT_AVAILABLE").then_some(page)
     });
     assert_eq!(values(&second), [6]);
-    assert_eq!(other_node.ask("POST", SEARCH, r#"{"partitions":[1]}"#).0, 503);
+    assert_eq!(other_node.request("POST", SEARCH, r#"{"partitions":[1]}"#).0, 503);
     assert_eq!(second["deleted_offsets"], 2);
     cluster.launch(2);
     assert_eq!(read_all(&cluster, &api, json!({ "order": "OLDEST", "cursor": second["cursor"] })), [3, 5, 7]);
@@ -120,7 +121,7 @@ fn tails_are_capped_and_follow_new_partitions_but_not_a_new_topic() {
 
     let was_refused = AtomicBool::new(false);
     let tail = || {
-        let (status, page) = api.ask("POST", SEARCH, &request.to_string());
+        let (status, page) = api.request("POST", SEARCH, &request.to_string());
         was_refused.fetch_or(status == 429, Relaxed);
         (status == 200).then(|| values(&page[0])).filter(|values| !values.is_empty())
     };
@@ -132,12 +133,12 @@ fn tails_are_capped_and_follow_new_partitions_but_not_a_new_topic() {
         produce(&api, 0, 1);
     });
 
-    assert_eq!(api.ask("PATCH", "/topics/t", r#"{"partitions_count":2}"#).0, 200);
+    assert_eq!(api.request("PATCH", "/topics/t", r#"{"partitions_count":2}"#).0, 200);
     produce(&api, 1, 2);
     assert_eq!(values(&search(&cluster, &api, &request)), [1, 2]);
 
-    assert_eq!(api.ask("POST", SEARCH, &json!({ "cursor": first["cursor"] }).to_string()).0, 400);
-    assert_eq!(api.ask("DELETE", "/topics/t", "").0, 204);
+    assert_eq!(api.request("POST", SEARCH, &json!({ "cursor": first["cursor"] }).to_string()).0, 400);
+    assert_eq!(api.request("DELETE", "/topics/t", "").0, 204);
     create_topic(&cluster, &api, &json!({ "0": [1] }));
-    assert_eq!(api.ask("POST", SEARCH, &request.to_string()).0, 409);
+    assert_eq!(api.request("POST", SEARCH, &request.to_string()).0, 409);
 }

@@ -2,7 +2,7 @@
 
 mod holds;
 
-use crate::harness::{Cluster, Role, ask};
+use crate::harness::{Cluster, Role, call};
 use crate::settings::{TOPIC, alter};
 use rookery_protocol::batch::RecordBatchBuilder;
 use rookery_protocol::codec::Records;
@@ -32,7 +32,7 @@ fn leader_and_log_start(ports: &[u16], topic: &str) -> Option<(u16, i64)> {
     let topics = vec![ListOffsetsTopic { name: topic.into(), partitions: vec![partition] }];
     let request = ListOffsetsRequest { replica_id: -1, topics, ..Default::default() };
     ports.iter().find_map(|port| {
-        let response = ask(*port, 6, &request);
+        let response = call(*port, 6, &request);
         let found = &response.topics[0].partitions[0];
         (found.error_code == 0).then_some((*port, found.offset))
     })
@@ -48,7 +48,7 @@ fn backfill(cluster: &Cluster, ports: &[u16], topic: &str) {
     let request = ProduceRequest { acks: -1, timeout_ms: 30_000, topic_data, ..Default::default() };
     cluster.until("the record is acknowledged", || {
         let (leader, _) = leader_and_log_start(ports, topic)?;
-        (ask(leader, 9, &request).responses[0].partition_responses[0].error_code == 0).then_some(())
+        (call(leader, 9, &request).responses[0].partition_responses[0].error_code == 0).then_some(())
     });
 }
 
@@ -137,7 +137,7 @@ fn the_longest_default_applies_until_its_stopped_broker_is_removed() {
     let found = finding(&cluster, 0, "retention").unwrap();
     assert!(found.contains("-1 of broker 2") && found.contains("20000 of broker 2"), "{found}");
 
-    assert_eq!(ask(port, 0, &UnregisterBrokerRequest { broker_id: 2 }).error_code, 0);
+    assert_eq!(call(port, 0, &UnregisterBrokerRequest { broker_id: 2 }).error_code, 0);
     cluster.until("the record expires", || leader_and_log_start(&[port], "ledger").filter(|(_, start)| *start > 0));
     assert_eq!(finding(&cluster, 0, "retention"), None);
 }

@@ -1,6 +1,6 @@
 //! The procedures of docs/operate/scaling.md, on real processes.
 
-use crate::harness::{Cluster, Role, ask, expected, metadata};
+use crate::harness::{Cluster, Role, call, expected, metadata};
 use crate::http::Api;
 use rookery_base::clock;
 use rookery_protocol::batch::RecordBatchBuilder;
@@ -30,7 +30,7 @@ fn commit(cluster: &Cluster, nodes: &[usize], offset: i64) {
 
 fn committed(cluster: &Cluster, i: usize) -> Option<i64> {
     let request = OffsetFetchRequest { group_id: "g".into(), topics: None, ..Default::default() };
-    let response = ask(cluster.nodes[i].kafka, 7, &request);
+    let response = call(cluster.nodes[i].kafka, 7, &request);
     (response.error_code == 0).then(|| response.topics[0].partitions[0].committed_offset)
 }
 
@@ -108,7 +108,7 @@ fn a_disk_with_producers_receives_a_move_in_small_commits() {
     let cluster = Cluster::start_with_slow_failover(2);
     let assign = |topic: &str, replicas: &[i32]| {
         let plan = json!({ "version": 1, "partitions": [{ "topic": topic, "partition": 0, "replicas": replicas }] });
-        let (status, response) = Api::of(&cluster, 0).ask("POST", "/admin/v1/reassignments", &plan.to_string());
+        let (status, response) = Api::of(&cluster, 0).request("POST", "/admin/v1/reassignments", &plan.to_string());
         assert_eq!(status, 200, "{response:?}");
     };
     for (topic, i) in [("moved", 0), ("busy", 1)] {
@@ -125,7 +125,7 @@ fn a_disk_with_producers_receives_a_move_in_small_commits() {
     let topic_data = vec![TopicProduceData { name: "moved".into(), partition_data, ..Default::default() }];
     let request = ProduceRequest { acks: -1, timeout_ms: 10_000, topic_data, ..Default::default() };
     for _ in 0..200 {
-        assert_eq!(ask(cluster.nodes[0].kafka, 9, &request).responses[0].partition_responses[0].error_code, 0);
+        assert_eq!(call(cluster.nodes[0].kafka, 9, &request).responses[0].partition_responses[0].error_code, 0);
     }
     let commits = || -> f64 {
         let metrics = cluster.metrics(1);
@@ -164,7 +164,8 @@ fn kafka_plans_raise_and_lower_a_topic(cluster: &Cluster) {
         let entry = |n| json!({ "topic": "t", "partition": n, "replicas": replicas, "log_dirs": log_dirs });
         json!({ "version": 1, "partitions": ([0, 1, 2].map(entry)) }).to_string()
     };
-    let (status, response) = Api::of(cluster, 0).ask("POST", "/admin/v1/reassignments", &plan(&[1, 2, 3], &["any"; 3]));
+    let (status, response) =
+        Api::of(cluster, 0).request("POST", "/admin/v1/reassignments", &plan(&[1, 2, 3], &["any"; 3]));
     assert_eq!(status, 200, "{response:?}");
     wait_for(cluster, 0, "t", 3, 3);
 

@@ -1,6 +1,6 @@
 //! `rookery security`, certificates on a running node, and the move from plaintext to secured.
 
-use crate::harness::{Cluster, Role, Stream, ask_on, expected, free_ports, refused, rookery, server_args};
+use crate::harness::{Cluster, Role, Stream, call_on, expected, free_ports, refused, rookery, server_args};
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::{
     CreateDelegationTokenRequest, DescribeDelegationTokenRequest, DescribeLogDirsRequest, MetadataRequest,
@@ -114,7 +114,7 @@ fn a_revoked_certificate_loses_its_connections_and_doctor_names_it() {
     let (cluster, mutual) = node_with_revocation_list();
     let [mut kept, mut revoked] = ["kept", "revoked"].map(|name| cluster.connect_tls(mutual, Some(name)));
     for client in [&mut kept, &mut revoked] {
-        ask_on(client, 12, &MetadataRequest::default());
+        call_on(client, 12, &MetadataRequest::default());
     }
     let mut late = cluster.connect_tls(cluster.nodes[0].http, Some("late"));
     let mut http = cluster.connect_tls(cluster.nodes[0].http, Some("http"));
@@ -128,7 +128,7 @@ fn a_revoked_certificate_loses_its_connections_and_doctor_names_it() {
         assert!(!end.is_err_and(|error| error.kind() == ErrorKind::WouldBlock));
     }
     assert!(late.read(&mut [0]).unwrap_err().to_string().contains("CertificateRevoked"));
-    assert_eq!(ask_on(&mut kept, 12, &MetadataRequest::default()).brokers.len(), 1);
+    assert_eq!(call_on(&mut kept, 12, &MetadataRequest::default()).brokers.len(), 1);
     cluster.until("three log lines", || (logged(&cluster, 0, "is revoked") == 3).then_some(()));
     let doctor = cluster.rookery_as(&cluster.security_file("client.properties"), &["doctor"], "");
     assert!(String::from_utf8_lossy(&doctor.stdout).contains("CN=late"), "{doctor:?}");
@@ -144,9 +144,9 @@ fn a_locked_out_certificate_keeps_no_session_and_no_token() {
     assert!(response.contains("needs an Authorization header") && !response.contains("set-cookie"), "{response}");
 
     let mut carol = cluster.connect_tls(mutual, Some("carol"));
-    let token = ask_on(&mut carol, 3, &CreateDelegationTokenRequest::default());
+    let token = call_on(&mut carol, 3, &CreateDelegationTokenRequest::default());
     let mut admin = cluster.login(0, "admin", &cluster.admin_password());
-    let mut tokens = || ask_on(&mut admin, 3, &DescribeDelegationTokenRequest { owners: None }).tokens.len();
+    let mut tokens = || call_on(&mut admin, 3, &DescribeDelegationTokenRequest { owners: None }).tokens.len();
     assert_eq!(tokens(), 1);
     revoke(&cluster, &["carol"]);
     cluster.signal(0, "HUP");
@@ -213,7 +213,7 @@ fn a_node_authenticates_certificates_and_renews_its_own_without_dropping_connect
 
     let stalled: Vec<_> = (0..200).map(|_| TcpStream::connect(("127.0.0.1", mutual)).unwrap()).collect();
     for (name, error) in [("ops", ErrorCode::None), ("guest", ErrorCode::ClusterAuthorizationFailed)] {
-        let response = ask_on(&mut cluster.connect_tls(mutual, Some(name)), 4, &DescribeLogDirsRequest::default());
+        let response = call_on(&mut cluster.connect_tls(mutual, Some(name)), 4, &DescribeLogDirsRequest::default());
         assert_eq!(response.error_code, error.code());
     }
     drop(stalled);
@@ -232,7 +232,7 @@ fn a_node_authenticates_certificates_and_renews_its_own_without_dropping_connect
     cluster.security(&["certificate"], "", &["node", "--host=localhost", "--host=127.0.0.1", "--days=3", "--replace"]);
     wait_for_warning("listener SASL_SSL expires within 3 days");
     assert_ne!(login().conn.peer_certificates(), first.conn.peer_certificates());
-    assert_eq!(ask_on(&mut first, 12, &MetadataRequest::default()).brokers.len(), 1);
+    assert_eq!(call_on(&mut first, 12, &MetadataRequest::default()).brokers.len(), 1);
 
     let shown = cluster.metrics(0) + &fs::read_to_string(cluster.log(0)).unwrap();
     assert!(shown.contains("rookery_tls_certificate_expiry_timestamp_seconds{listener=\"SSL\"}"));

@@ -4,7 +4,7 @@
 mod topic_rules;
 mod values;
 
-use crate::harness::{Cluster, Role, ask, expected, refused, server_args};
+use crate::harness::{Cluster, Role, call, expected, refused, server_args};
 use rookery_protocol::messages::describe_configs::{DescribeConfigsResource, DescribeConfigsResourceResult};
 use rookery_protocol::messages::incremental_alter_configs::{AlterConfigsResource, AlterableConfig};
 use rookery_protocol::messages::{DescribeConfigsRequest, IncrementalAlterConfigsRequest};
@@ -28,7 +28,7 @@ pub fn alter(port: u16, resource: (i8, &str), name: &str, value: &str) -> (i16, 
         resource_name: resource.1.into(),
         configs: vec![config],
     }];
-    let response = ask(port, 1, &IncrementalAlterConfigsRequest { resources, validate_only: false });
+    let response = call(port, 1, &IncrementalAlterConfigsRequest { resources, validate_only: false });
     let first = &response.responses[0];
     (first.error_code, first.error_message.as_ref().map(ToString::to_string))
 }
@@ -41,7 +41,7 @@ pub fn described(port: u16, resource: (i8, &str), name: &str) -> (String, i8) {
         configuration_keys: Some(vec![name.into()]),
     };
     let request = DescribeConfigsRequest { resources: vec![resource], include_synonyms: true, ..Default::default() };
-    let response = ask(port, 4, &request);
+    let response = call(port, 4, &request);
     assert_eq!(response.results[0].error_code, 0, "{:?}", response.results[0].error_message);
     let config: &DescribeConfigsResourceResult = &response.results[0].configs[0];
     assert_eq!(config.synonyms[0].source, config.config_source);

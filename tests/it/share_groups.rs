@@ -6,7 +6,7 @@ mod delivery;
 mod failures;
 mod refusals;
 
-use crate::harness::{Cluster, Role, ask};
+use crate::harness::{Cluster, Role, call};
 use crate::raw_clients::share::{ShareConsumer, configure_group};
 use rookery_client::now_ms;
 use rookery_protocol::batch::RecordBatchBuilder;
@@ -68,7 +68,7 @@ fn append(cluster: &Cluster, batch: RecordBatchBuilder) {
 /// The start offset and the lag of `g` in partition 0, if node `i` is its coordinator.
 fn progress(cluster: &Cluster, i: usize) -> Option<(i64, i64)> {
     let groups = vec![DescribeShareGroupOffsetsRequestGroup { group_id: "g".into(), topics: None }];
-    let response = ask(cluster.nodes[i].kafka, 1, &DescribeShareGroupOffsetsRequest { groups });
+    let response = call(cluster.nodes[i].kafka, 1, &DescribeShareGroupOffsetsRequest { groups });
     let partition = response.groups[0].topics.first()?.partitions.first()?;
     Some((partition.start_offset, partition.lag))
 }

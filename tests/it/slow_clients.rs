@@ -1,6 +1,6 @@
 //! Slow readers and idle connections do not stall other clients or the store.
 
-use crate::harness::{Cluster, Role, WAIT_TIMEOUT, ask, ask_on};
+use crate::harness::{Cluster, Role, WAIT_TIMEOUT, call, call_on};
 use crate::memory::unread;
 use rookery_base::clock;
 use rookery_protocol::batch::RecordBatchBuilder;
@@ -29,7 +29,7 @@ fn create_with_one_record(cluster: &Cluster, topic: &str, partitions: i32, bytes
     cluster.rookery(&[&["topic", "create", topic][..], &options].concat(), "");
     let request = produce_request(topic, bytes);
     cluster.until("the record is written", || {
-        (ask(cluster.nodes[0].kafka, 9, &request).responses[0].partition_responses[0].error_code == 0).then_some(())
+        (call(cluster.nodes[0].kafka, 9, &request).responses[0].partition_responses[0].error_code == 0).then_some(())
     });
 }
 
@@ -63,12 +63,12 @@ fn slow_readers_of_large_records_do_not_delay_smaller_fetches() {
     assert!(length > LARGE);
 
     for (topic, partitions, bytes) in others {
-        let response = ask(port, 12, &fetch_request(topic, partitions));
+        let response = call(port, 12, &fetch_request(topic, partitions));
         assert!(response.responses[0].partitions[0].records.as_ref().unwrap().len() > bytes, "{topic}");
     }
     let waiting: Vec<_> = (0..13).map(|_| unread(port, 12, &fetch_request("large", 1), 1)).collect();
     for (topic, partitions, bytes) in others.repeat(5) {
-        let response = ask(port, 12, &fetch_request(topic, partitions));
+        let response = call(port, 12, &fetch_request(topic, partitions));
         assert!(response.responses[0].partitions[0].records.as_ref().unwrap().len() > bytes, "{topic}");
     }
     drop(waiting);
@@ -87,7 +87,7 @@ fn idle_connections_on_all_listeners_leave_descriptors_for_the_store() {
     create_with_one_record(&cluster, "t", 1, 10);
     let node = &cluster.nodes[0];
     let mut producer = TcpStream::connect(("127.0.0.1", node.kafka)).unwrap();
-    ask_on(&mut producer, 0, &ApiVersionsRequest::default());
+    call_on(&mut producer, 0, &ApiVersionsRequest::default());
 
     rookery_storage::open_files::allow_most().unwrap();
     let mut idle = Vec::new();
@@ -100,7 +100,7 @@ fn idle_connections_on_all_listeners_leave_descriptors_for_the_store() {
     for _ in 0..22 {
         let open = cluster.open_files(0);
         assert!(open < LIMIT - 64, "{open} descriptors are open");
-        let response = ask_on(&mut producer, 9, &request);
+        let response = call_on(&mut producer, 9, &request);
         assert_eq!(response.responses[0].partition_responses[0].error_code, 0, "{}", cluster.tails());
     }
     let log = std::fs::read_to_string(cluster.log(0)).unwrap();

@@ -1,6 +1,6 @@
 //! `group.state.max.bytes` and `producer.state.max.bytes` on real nodes.
 
-use crate::harness::{Cluster, Role, ask};
+use crate::harness::{Cluster, Role, call};
 use rookery_base::clock;
 use rookery_protocol::batch::RecordBatchBuilder;
 use rookery_protocol::codec::Records;
@@ -47,7 +47,7 @@ fn commit(cluster: &Cluster, group: &str) -> &'static str {
     let request =
         OffsetCommitRequest { group_id: group.into(), generation_id_or_member_epoch: -1, topics, ..Default::default() };
     cluster.until("the commit is accepted or refused", || {
-        let error = name(ask(cluster.nodes[0].kafka, 8, &request).topics[0].partitions[0].error_code);
+        let error = name(call(cluster.nodes[0].kafka, 8, &request).topics[0].partitions[0].error_code);
         (!error.contains("COORDINATOR") && error != "UNKNOWN_TOPIC_OR_PARTITION").then_some(error)
     })
 }
@@ -58,7 +58,7 @@ fn limits_change_without_a_restart_and_any_node_names_the_holder() {
     cluster.launch_with(0, &["--set", "memory.budget=128MiB", "--set", "offsets.topic.num.partitions=1"]);
     cluster.wait_ready(0);
     cluster.rookery(&["topic", "create", "t", "--partitions", "1", "--replication-factor", "1"], "");
-    ask(cluster.nodes[0].kafka, 3, &FindCoordinatorRequest { key: "g".into(), ..Default::default() });
+    call(cluster.nodes[0].kafka, 3, &FindCoordinatorRequest { key: "g".into(), ..Default::default() });
     assert!((0..70).all(|number| commit(&cluster, &format!("leak-{}", group(number))) == "NONE"));
     cluster.launch(1);
     cluster.wait_ready(1);
@@ -89,7 +89,7 @@ fn groups_are_limited_after_a_warning_and_load_above_the_limit() {
     cluster.wait_ready(0);
     cluster.rookery(&["topic", "create", "t", "--partitions", "1", "--replication-factor", "1"], "");
     let port = cluster.nodes[0].kafka;
-    ask(port, 3, &FindCoordinatorRequest { key: "g".into(), ..Default::default() });
+    call(port, 3, &FindCoordinatorRequest { key: "g".into(), ..Default::default() });
 
     let mut groups = 0;
     while !warns_of(&cluster, 0, SETTING) {
@@ -112,7 +112,7 @@ fn groups_are_limited_after_a_warning_and_load_above_the_limit() {
     assert!((0..groups).all(|number| commit(&cluster, &group(number)) == "NONE"));
     assert_eq!(commit(&cluster, &group(groups)), "INVALID_COMMIT_OFFSET_SIZE");
 
-    ask(port, 2, &DeleteGroupsRequest { groups_names: (0..groups).map(|number| group(number).into()).collect() });
+    call(port, 2, &DeleteGroupsRequest { groups_names: (0..groups).map(|number| group(number).into()).collect() });
     wait_for_metric(&cluster, 0, "rookery_memory_state_bytes{kind=\"groups\"}", 0);
     assert!(!warns_of(&cluster, 0, SETTING));
     assert_eq!(commit(&cluster, "new"), "NONE");
@@ -143,7 +143,7 @@ fn produce_to_topic(
     let partition_data = ids.map(batch).collect();
     let topic_data = vec![TopicProduceData { name: topic.into(), partition_data, ..Default::default() }];
     let request = ProduceRequest { acks: -1, timeout_ms: 30_000, topic_data, ..Default::default() };
-    ask(port, 9, &request).responses.remove(0).partition_responses
+    call(port, 9, &request).responses.remove(0).partition_responses
 }
 
 /// [`produce`] to the partition's leader, repeated until the only errors are those of the limit.

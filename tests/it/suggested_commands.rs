@@ -1,6 +1,6 @@
 //! A command that a message suggests can be pasted into a shell, whatever the names in it.
 
-use crate::harness::{BINARY, Cluster, ask};
+use crate::harness::{BINARY, Cluster, call};
 use rookery_protocol::messages::OffsetCommitRequest;
 use rookery_protocol::messages::offset_commit::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
 use rookery_raft::shell;
@@ -76,7 +76,7 @@ fn the_advice_of_why_resets_the_group_that_it_is_about() {
             ..Default::default()
         };
         cluster.until("an offset beyond the end is committed", || {
-            (ask(cluster.nodes[0].kafka, 8, &commit).topics[0].partitions[0].error_code == 0).then_some(())
+            (call(cluster.nodes[0].kafka, 8, &commit).topics[0].partitions[0].error_code == 0).then_some(())
         });
         let why = shell::command("rookery why group {} --output json", &[&group]);
         let suggestion = || {

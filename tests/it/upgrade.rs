@@ -1,7 +1,7 @@
 //! Finalizing an upgrade, starting from a data directory of the first release.
 //! `make test-upgrade` covers clusters in which the previous release's binary is running.
 
-use crate::harness::{Cluster, Role, agent, ask, expected, rookery};
+use crate::harness::{Cluster, Role, agent, call, expected, rookery};
 use crate::http::Api;
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::update_features::FeatureUpdateKey;
@@ -61,7 +61,7 @@ fn metadata_version(cluster: &Cluster) -> i16 {
         client_software_version: "1".into(),
         ..Default::default()
     };
-    let features = ask(cluster.nodes[0].kafka, 3, &request).finalized_features;
+    let features = call(cluster.nodes[0].kafka, 3, &request).finalized_features;
     features.iter().find(|feature| feature.name == "metadata.version").unwrap().max_version_level
 }
 
@@ -74,7 +74,7 @@ fn refused_update(cluster: &Cluster, level: i16) -> String {
         ..Default::default()
     };
     let request = UpdateFeaturesRequest { feature_updates: vec![update], ..Default::default() };
-    let response = ask(cluster.nodes[0].kafka, 0, &request);
+    let response = call(cluster.nodes[0].kafka, 0, &request);
     assert_eq!(response.error_code, ErrorCode::InvalidUpdateVersion.code(), "{response:?}");
     response.error_message.unwrap().to_string()
 }
@@ -87,7 +87,7 @@ fn finalize_queues(cluster: &Cluster) {
         ..Default::default()
     });
     let request = UpdateFeaturesRequest { feature_updates: updates.into(), ..Default::default() };
-    let response = ask(cluster.nodes[0].kafka, 0, &request);
+    let response = call(cluster.nodes[0].kafka, 0, &request);
     assert_eq!(response.error_code, 0, "{response:?}");
     cluster.until("version 6", || (metadata_version(cluster) == 6).then_some(()));
 }
@@ -95,9 +95,9 @@ fn finalize_queues(cluster: &Cluster) {
 /// Whether a receive creates `queue`, which it does only with a dead-letter topic.
 fn receive_adds_dead_letters(cluster: &Cluster, queue: &str) -> bool {
     let api = Api::of(cluster, 0);
-    let receive = || api.ask("POST", &format!("/share-groups/{queue}/receive"), r#"{"topics":["topic-0"]}"#);
+    let receive = || api.request("POST", &format!("/share-groups/{queue}/receive"), r#"{"topics":["topic-0"]}"#);
     let status = cluster.until("a receive", || Some(receive().0).filter(|status| [200, 404].contains(status)));
-    assert_eq!(api.ask("GET", &format!("/topics/dlq.{queue}"), "").0, status);
+    assert_eq!(api.request("GET", &format!("/topics/dlq.{queue}"), "").0, status);
     status == 200
 }
 

@@ -75,7 +75,7 @@ impl Cluster {
         cluster.controller.activate(1, &cluster.image, cluster.now);
         let voters =
             (1..=voters).map(|id| QuorumNodeId { node_id: NodeId(id), directory_id: directory(id, 9) }).collect();
-        cluster.ask(ControllerRequest::Form(FormRequest { cluster_id: cluster_id(), voters })).expect("formed");
+        cluster.request(ControllerRequest::Form(FormRequest { cluster_id: cluster_id(), voters })).expect("formed");
         cluster
     }
 
@@ -100,7 +100,7 @@ impl Cluster {
         self.commit(FeatureLevel::latest().map(FeatureLevel::record).collect());
     }
 
-    fn ask(&mut self, request: ControllerRequest) -> ControllerResult {
+    fn request(&mut self, request: ControllerRequest) -> ControllerResult {
         let decision = self.controller.decide(&self.image, &request, self.now);
         self.commit(decision.records);
         decision.response
@@ -144,7 +144,7 @@ impl Cluster {
 
     fn register(&mut self, id: i32, directories: &[(DirectoryId, DirectoryState)]) -> ControllerResult {
         let request = self.registration(id, directories);
-        let answer = self.ask(ControllerRequest::RegisterBroker(request));
+        let answer = self.request(ControllerRequest::RegisterBroker(request));
         if let Ok(ControllerResponse::RegisterBroker { epoch }) = answer {
             self.epochs.insert(NodeId(id), epoch);
         }
@@ -167,7 +167,7 @@ impl Cluster {
             disk_space: DiskSpace::Ample,
         };
         edit(&mut request);
-        self.ask(ControllerRequest::BrokerHeartbeat(request))
+        self.request(ControllerRequest::BrokerHeartbeat(request))
     }
 
     fn heartbeat(&mut self, id: i32) {
@@ -180,12 +180,12 @@ impl Cluster {
             epoch: self.epochs[&NodeId(id)],
             why: FenceReason::ConnectionClosedAndRefused,
         };
-        self.ask(request).expect("fenced");
+        self.request(request).expect("fenced");
     }
 
     fn create(&mut self, topic: NewTopic) -> Result<TopicCreated, ControllerError> {
         let request = CreateTopicsRequest { topics: vec![topic], validate_only: false };
-        match self.ask(ControllerRequest::CreateTopics(request)) {
+        match self.request(ControllerRequest::CreateTopics(request)) {
             Ok(ControllerResponse::CreateTopics(mut results)) => results.remove(0),
             other => panic!("{other:?}"),
         }
@@ -222,7 +222,7 @@ impl Cluster {
     fn alter(&mut self, leader: NodeId, change: IsrChange) -> Result<PartitionRegistration, ControllerError> {
         let epoch = self.epochs[&leader];
         let request = AlterPartitionRequest { broker: leader, epoch, partitions: vec![change] };
-        match self.ask(ControllerRequest::AlterPartition(request))? {
+        match self.request(ControllerRequest::AlterPartition(request))? {
             ControllerResponse::AlterPartition(mut results) => results.remove(0),
             other => panic!("{other:?}"),
         }
@@ -235,7 +235,7 @@ impl Cluster {
         let partitions =
             vec![PartitionReassignment { partition: TopicPartition { topic, partition: id.partition }, replicas }];
         let request = AlterPartitionReassignmentsRequest { partitions, allow_replication_factor_change: true };
-        match self.ask(ControllerRequest::AlterPartitionReassignments(request)) {
+        match self.request(ControllerRequest::AlterPartitionReassignments(request)) {
             Ok(ControllerResponse::AlterPartitionReassignments(mut results)) => results.remove(0),
             other => panic!("{other:?}"),
         }
@@ -244,7 +244,7 @@ impl Cluster {
     fn set_config(&mut self, resource: ConfigResource, name: &str, op: ConfigOp) -> Result<(), ControllerError> {
         let changes = vec![ConfigChange { name: name.into(), op }];
         let request = IncrementalAlterConfigsRequest { resources: vec![(resource, changes)], validate_only: false };
-        match self.ask(ControllerRequest::IncrementalAlterConfigs(request)) {
+        match self.request(ControllerRequest::IncrementalAlterConfigs(request)) {
             Ok(ControllerResponse::AlterConfigs(mut results)) => results.remove(0),
             other => panic!("{other:?}"),
         }
@@ -316,7 +316,7 @@ fn a_replica_that_lost_its_log_leaves_the_isr_and_the_elr() {
     cluster.start(1);
     assert_eq!(cluster.partition(id).leader, NodeId::NONE);
     let request = ElectLeadersRequest { election: ElectionRequest::Unclean, partitions: None };
-    match cluster.ask(ControllerRequest::ElectLeaders(request)) {
+    match cluster.request(ControllerRequest::ElectLeaders(request)) {
         Ok(ControllerResponse::ElectLeaders(results)) => {
             let elected = results[0].1.as_ref().expect("a leader is elected");
             assert!(elected.unclean);
@@ -337,7 +337,7 @@ fn a_replica_that_may_have_lost_unsynced_records_leads_only_as_the_last_isr_memb
         let mut request = cluster.registration(broker, &[(directory(broker, 0), DirectoryState::Online)]);
         request.in_doubt = vec![id];
         cluster.controller.heartbeat_connection_closed(NodeId(broker), cluster.epochs[&NodeId(broker)]);
-        match cluster.ask(ControllerRequest::RegisterBroker(request)) {
+        match cluster.request(ControllerRequest::RegisterBroker(request)) {
             Ok(ControllerResponse::RegisterBroker { epoch }) => cluster.epochs.insert(NodeId(broker), epoch),
             other => panic!("{other:?}"),
         };
@@ -387,7 +387,7 @@ fn an_offline_directory_keeps_its_place_and_leads_again_when_it_is_back() {
         let directories = vec![Directory { id: directory(1, 0), state }];
         let request =
             UpdateDirectoriesRequest { id: NodeId(1), epoch, directories, reopened, lost: vec![], renewed: vec![] };
-        cluster.ask(ControllerRequest::UpdateDirectories(request)).expect("updated");
+        cluster.request(ControllerRequest::UpdateDirectories(request)).expect("updated");
         cluster.partition(id)
     };
     let full = update(DirectoryState::Offline, vec![]);
@@ -414,7 +414,7 @@ fn a_replica_with_a_failed_log_leaves_the_isr_and_bumps_the_leader_epoch() {
             lost,
             renewed: vec![],
         };
-        cluster.ask(ControllerRequest::UpdateDirectories(request)).expect("updated");
+        cluster.request(ControllerRequest::UpdateDirectories(request)).expect("updated");
         (cluster.partition(ids[0]), cluster.partition(ids[1]))
     };
     let (follower, untouched) = lose(2, &[ids[0], ids[0]]);
@@ -438,11 +438,11 @@ fn an_unclean_election_skips_a_replica_with_a_failed_log() {
         let directories = vec![Directory { id: directory(1, 0), state: DirectoryState::Online }];
         let (id, epoch) = (NodeId(1), cluster.epochs[&NodeId(1)]);
         let request = UpdateDirectoriesRequest { id, epoch, directories, reopened: vec![], lost, renewed };
-        cluster.ask(ControllerRequest::UpdateDirectories(request)).expect("updated");
+        cluster.request(ControllerRequest::UpdateDirectories(request)).expect("updated");
     };
     let elect = |cluster: &mut Cluster| {
         let request = ElectLeadersRequest { election: ElectionRequest::Unclean, partitions: None };
-        cluster.ask(ControllerRequest::ElectLeaders(request)).expect("answered");
+        cluster.request(ControllerRequest::ElectLeaders(request)).expect("answered");
         cluster.partition(id).leader
     };
     // 2 and 3 leave the ISR and stop, then 1 discards its log.
@@ -477,13 +477,13 @@ fn duplicate_foreign_and_incompatible_registrations_and_stale_epochs_are_refused
     assert_eq!(cluster.register(1, &online(1)), Err(ControllerError::DuplicateBrokerRegistration(NodeId(1))));
     let mut foreign = cluster.registration(3, &online(3));
     foreign.cluster_id = ClusterId(Uuid::from_u128(1));
-    let answer = cluster.ask(ControllerRequest::RegisterBroker(foreign));
+    let answer = cluster.request(ControllerRequest::RegisterBroker(foreign));
     assert!(matches!(answer, Err(ControllerError::InconsistentClusterId { .. })), "{answer:?}");
     let copied = cluster.register(3, &online(2));
     assert!(matches!(copied, Err(ControllerError::InvalidRegistration(_))), "a copied disk: {copied:?}");
     let mut old = cluster.registration(3, &online(3));
     old.features.insert(METADATA_VERSION_FEATURE.into(), FeatureRange { min: 2, max: 3 });
-    let answer = cluster.ask(ControllerRequest::RegisterBroker(old));
+    let answer = cluster.request(ControllerRequest::RegisterBroker(old));
     assert!(matches!(answer, Err(ControllerError::UnsupportedVersion(_))), "{answer:?}");
     cluster.fence(1);
     cluster.register(1, &online(1)).expect("the old incarnation is fenced");
@@ -499,7 +499,7 @@ fn an_overloaded_controller_does_not_take_a_restarted_broker_for_a_duplicate() {
     // Each late check restarts the session timer of the dead process.
     for _ in 0..3 {
         cluster.now += session * 2;
-        cluster.ask(ControllerRequest::ExpireSessions).unwrap();
+        cluster.request(ControllerRequest::ExpireSessions).unwrap();
         let response = cluster.register(1, &online);
         assert!(matches!(response, Err(ControllerError::NotReady(_))), "{response:?}");
     }
@@ -530,7 +530,7 @@ fn sessions_expire_but_not_by_a_fail_over_or_the_controllers_own_pause() {
         cluster.now += second;
         cluster.heartbeat(2);
         cluster.heartbeat(3);
-        match cluster.ask(ControllerRequest::ExpireSessions) {
+        match cluster.request(ControllerRequest::ExpireSessions) {
             Ok(ControllerResponse::Fenced(ids)) => fenced.extend(ids),
             other => panic!("{other:?}"),
         }
@@ -538,13 +538,21 @@ fn sessions_expire_but_not_by_a_fail_over_or_the_controllers_own_pause() {
     assert_eq!(fenced, [NodeId(1)]);
     assert_eq!((cluster.partition(id).leader, cluster.partition(id).isr), (NodeId(2), list(&[2, 3])));
     cluster.now += 60 * second;
-    assert_eq!(cluster.ask(ControllerRequest::ExpireSessions), Ok(ControllerResponse::Fenced(vec![])), "a long pause");
+    assert_eq!(
+        cluster.request(ControllerRequest::ExpireSessions),
+        Ok(ControllerResponse::Fenced(vec![])),
+        "a long pause"
+    );
     cluster.now += second;
     cluster.controller.resign();
     cluster.now += 60 * second;
     cluster.controller.activate(2, &cluster.image, cluster.now);
     cluster.now += second;
-    assert_eq!(cluster.ask(ControllerRequest::ExpireSessions), Ok(ControllerResponse::Fenced(vec![])), "a failover");
+    assert_eq!(
+        cluster.request(ControllerRequest::ExpireSessions),
+        Ok(ControllerResponse::Fenced(vec![])),
+        "a failover"
+    );
 }
 
 #[test]
@@ -561,7 +569,7 @@ fn sessions_do_not_age_while_the_controller_has_no_lease() {
             cluster.heartbeat(2);
             cluster.heartbeat(3);
         }
-        match cluster.ask(ControllerRequest::ExpireSessions) {
+        match cluster.request(ControllerRequest::ExpireSessions) {
             Ok(ControllerResponse::Fenced(ids)) => fenced.extend(ids),
             other => panic!("{other:?}"),
         }
@@ -638,7 +646,7 @@ fn a_broker_low_on_disk_space_stays_in_the_isr_but_leads_only_as_a_last_resort()
     assert_eq!((cluster.partition(shared).leader, cluster.partition(shared).isr), (NodeId(2), list(&[1, 2, 3])));
     assert_eq!(cluster.partition(alone).leader, NodeId(1), "it can be read there");
     cluster.now += Duration::from_secs(10);
-    cluster.ask(ControllerRequest::RebalanceLeaders).expect("answered");
+    cluster.request(ControllerRequest::RebalanceLeaders).expect("answered");
     assert_eq!(cluster.partition(shared).leader, NodeId(2), "the preferred leader is short of space");
     cluster.beat(2, space(DiskSpace::Low)).expect("heartbeat");
     assert_eq!(cluster.partition(shared).leader, NodeId(3));
@@ -693,7 +701,7 @@ fn a_full_disk_leaves_the_isr_only_where_commits_go_on_without_it() {
     cluster.heartbeat(1);
     cluster.alter_isr(three, &[2, 3, 1]).expect("there is space again");
     cluster.now += Duration::from_secs(10);
-    cluster.ask(ControllerRequest::RebalanceLeaders).expect("answered");
+    cluster.request(ControllerRequest::RebalanceLeaders).expect("answered");
     assert_eq!(cluster.partition(three).leader, NodeId(1), "its leaderships come back");
 }
 
@@ -785,7 +793,7 @@ fn the_forming_controllers_settings_are_the_clusters_first_configs() {
     let first_configs = BTreeMap::from([(MIN_INSYNC_REPLICAS.to_owned(), "1".to_owned())]);
     cluster.controller = Controller::new(ControllerConfig { first_configs, ..ControllerConfig::default() }, [8; 32]);
     cluster.controller.activate(2, &cluster.image, cluster.now);
-    cluster.ask(ControllerRequest::Form(FormRequest { cluster_id: cluster_id(), voters })).expect("formed already");
+    cluster.request(ControllerRequest::Form(FormRequest { cluster_id: cluster_id(), voters })).expect("formed already");
     assert_eq!(cluster.image.min_isr("t", 3), 3);
 }
 
@@ -814,7 +822,7 @@ fn preferred_leaders_come_back() {
     let elect = |cluster: &mut Cluster| {
         let partitions = Some(vec![TopicPartition { topic: "t".into(), partition: 0 }]);
         let request = ElectLeadersRequest { election: ElectionRequest::Preferred, partitions };
-        match cluster.ask(ControllerRequest::ElectLeaders(request)) {
+        match cluster.request(ControllerRequest::ElectLeaders(request)) {
             Ok(ControllerResponse::ElectLeaders(mut results)) => results.remove(0).1,
             other => panic!("{other:?}"),
         }
@@ -825,7 +833,7 @@ fn preferred_leaders_come_back() {
     cluster.heartbeat(1);
     cluster.alter_isr(id, &[2, 3, 1]).expect("caught up");
     cluster.now += Duration::from_secs(5);
-    assert_eq!(cluster.ask(ControllerRequest::RebalanceLeaders), Ok(ControllerResponse::Rebalanced(1)));
+    assert_eq!(cluster.request(ControllerRequest::RebalanceLeaders), Ok(ControllerResponse::Rebalanced(1)));
     assert_eq!(cluster.partition(id).leader, NodeId(1));
 }
 
@@ -853,13 +861,17 @@ fn leader_rebalancing_respects_its_batch_size_switch_and_imbalance_threshold() {
     let rebalance = |cluster: &mut Cluster| {
         cluster.now += interval;
         (1..=3).for_each(|id| cluster.heartbeat(id));
-        cluster.ask(ControllerRequest::RebalanceLeaders)
+        cluster.request(ControllerRequest::RebalanceLeaders)
     };
     let small = ControllerConfig { leader_rebalance_partitions_max: 3, ..ControllerConfig::default() };
     let (mut cluster, ids) = all_led_by_another(small.clone(), 7);
     for moved in [3, 3, 1, 0] {
         assert_eq!(rebalance(&mut cluster), Ok(ControllerResponse::Rebalanced(moved)));
-        assert_eq!(cluster.ask(ControllerRequest::RebalanceLeaders), Ok(ControllerResponse::Rebalanced(0)), "later");
+        assert_eq!(
+            cluster.request(ControllerRequest::RebalanceLeaders),
+            Ok(ControllerResponse::Rebalanced(0)),
+            "later"
+        );
     }
     assert_eq!(led_by(&cluster, &ids, 1), 7);
 
@@ -883,7 +895,7 @@ fn one_request_for_all_partitions_elects_once_each() {
     let name = |n: usize| TopicPartition { topic: format!("t{n}").as_str().into(), partition: 0 };
     let elect = |cluster: &mut Cluster, partitions| {
         let request = ElectLeadersRequest { election: ElectionRequest::Preferred, partitions };
-        match cluster.ask(ControllerRequest::ElectLeaders(request)) {
+        match cluster.request(ControllerRequest::ElectLeaders(request)) {
             Ok(ControllerResponse::ElectLeaders(results)) => results,
             other => panic!("{other:?}"),
         }
@@ -983,15 +995,15 @@ fn internal_topics_wait_for_brokers() {
     };
     for id in [1, 2] {
         cluster.start(id);
-        assert!(matches!(cluster.ask(request()), Err(ControllerError::NotReady(_))));
+        assert!(matches!(cluster.request(request()), Err(ControllerError::NotReady(_))));
     }
     cluster.start(3);
-    let first = cluster.ask(request()).expect("created");
-    assert_eq!(cluster.ask(request()), Ok(first), "it is created once");
+    let first = cluster.request(request()).expect("created");
+    assert_eq!(cluster.request(request()), Ok(first), "it is created once");
     let topic = cluster.image.topics.by_name("__consumer_offsets").expect("created").clone();
     assert!(topic.partitions.iter().all(|p| p.replicas.len() == 3));
     let mut one = Cluster::with_brokers(1);
-    one.ask(request()).expect("a one-node cluster uses one replica");
+    one.request(request()).expect("a one-node cluster uses one replica");
 }
 
 #[test]
@@ -1011,7 +1023,7 @@ fn added_partitions_follow_their_assignment_and_the_target_replication_factor() 
         let assignments = assignments.map(|all| all.iter().map(brokers).collect());
         let topics = vec![NewPartitions { topic: "t".into(), count, assignments }];
         let request = CreatePartitionsRequest { topics, validate_only: false };
-        match cluster.ask(ControllerRequest::CreatePartitions(request)) {
+        match cluster.request(ControllerRequest::CreatePartitions(request)) {
             Ok(ControllerResponse::CreatePartitions(mut results)) => results.remove(0),
             other => panic!("{other:?}"),
         }
@@ -1038,7 +1050,8 @@ fn a_topic_gains_partitions_and_is_deleted() {
     let id = cluster.create(named("t", 2, 2)).expect("created").id;
     let grow = |cluster: &mut Cluster, count| {
         let topics = vec![NewPartitions { topic: "t".into(), count, assignments: None }];
-        match cluster.ask(ControllerRequest::CreatePartitions(CreatePartitionsRequest { topics, validate_only: false }))
+        match cluster
+            .request(ControllerRequest::CreatePartitions(CreatePartitionsRequest { topics, validate_only: false }))
         {
             Ok(ControllerResponse::CreatePartitions(mut results)) => results.remove(0),
             other => panic!("{other:?}"),
@@ -1050,7 +1063,7 @@ fn a_topic_gains_partitions_and_is_deleted() {
     assert_eq!((topic.partitions.len(), topic.partitions[4].replicas.len()), (5, 2));
     let delete = |cluster: &mut Cluster| {
         let topics = vec![TopicRef::Id(id), TopicRef::Name("nope".into())];
-        match cluster.ask(ControllerRequest::DeleteTopics { topics }) {
+        match cluster.request(ControllerRequest::DeleteTopics { topics }) {
             Ok(ControllerResponse::DeleteTopics(results)) => results,
             other => panic!("{other:?}"),
         }
@@ -1100,7 +1113,7 @@ fn other_clusters_and_other_continuations_of_a_backup_get_distant_producer_ids()
                 cluster.controller = Controller::new(ControllerConfig::default(), [seed; 32]);
                 cluster.controller.activate(1, &cluster.image, cluster.now);
                 let epoch = cluster.epochs[&NodeId(1)];
-                cluster.ask(ControllerRequest::AllocateProducerIds { broker: NodeId(1), epoch }).unwrap();
+                cluster.request(ControllerRequest::AllocateProducerIds { broker: NodeId(1), epoch }).unwrap();
             }
             cluster.image.next_producer_id
         });

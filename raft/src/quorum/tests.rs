@@ -344,11 +344,11 @@ impl Cluster {
 
     /// Writes through the active controller, retrying until it succeeds.
     async fn write(&self, value: u64) {
-        assert_eq!(self.ask(set(value)).await, ControllerResponse::AlterConfigs(vec![Ok(())]));
+        assert_eq!(self.request(set(value)).await, ControllerResponse::AlterConfigs(vec![Ok(())]));
     }
 
     /// Sends a request to the active controller, retrying until it responds.
-    async fn ask(&self, request: ControllerRequest) -> ControllerResponse {
+    async fn request(&self, request: ControllerRequest) -> ControllerResponse {
         let mut tries = 0;
         loop {
             let active = self.active().await;
@@ -386,7 +386,7 @@ impl Cluster {
             is_controller: false,
         };
         let ControllerResponse::RegisterBroker { epoch } =
-            self.ask(ControllerRequest::RegisterBroker(registration)).await
+            self.request(ControllerRequest::RegisterBroker(registration)).await
         else {
             panic!("not a registration response");
         };

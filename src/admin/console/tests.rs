@@ -1,7 +1,7 @@
 //! Serving the console's static files: redirects, headers, compression and caching.
 
 use super::*;
-use crate::tests::{Fake, ask_of, get_of, post_of};
+use crate::tests::{Fake, get_of, post_of, response_from};
 use axum::body::to_bytes;
 use axum::http::Request;
 use axum::http::request::Builder;
@@ -15,7 +15,7 @@ async fn send(request: Builder) -> Response {
 #[tokio::test]
 async fn the_root_redirects_to_the_console_with_a_relative_url() {
     for path in ["/", "/console"] {
-        let response = ask_of(Fake::default(), &get_of(path)).await;
+        let response = response_from(Fake::default(), &get_of(path)).await;
         assert!(response.starts_with("HTTP/1.1 307") && response.contains("location: console/\r\n"), "{response}");
     }
 }
@@ -23,7 +23,7 @@ async fn the_root_redirects_to_the_console_with_a_relative_url() {
 #[tokio::test]
 async fn files_have_their_content_type_and_a_strict_policy() {
     for (file, kind) in [("", "text/html"), ("lib/api.js", "text/javascript"), ("vendor/uplot/LICENSE", "text/plain")] {
-        let response = ask_of(Fake::default(), &get_of(&format!("/console/{file}"))).await;
+        let response = response_from(Fake::default(), &get_of(&format!("/console/{file}"))).await;
         let (head, _) = response.split_once("\r\n\r\n").unwrap();
         assert!(head.starts_with("HTTP/1.1 200") && head.contains(&format!("content-type: {kind}")), "{head}");
         assert!(head.contains("content-security-policy: default-src 'none'") && !head.contains("unsafe"), "{head}");
@@ -38,7 +38,7 @@ async fn other_files_methods_and_hosts_are_refused() {
     cases.push((post_of("/console/", "content-type: application/json\r\n", ""), 405));
     cases.push((get_of("/console/").replace("host: n", "host: other.example"), 403));
     for (request, status) in cases {
-        let response = ask_of(Fake::default(), &request).await;
+        let response = response_from(Fake::default(), &request).await;
         assert!(response.starts_with(&format!("HTTP/1.1 {status}")), "{request}{response}");
         assert!(response.contains("application/problem+json"), "{response}");
     }

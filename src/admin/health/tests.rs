@@ -123,7 +123,7 @@ fn a_partition_whose_leader_has_a_full_disk_is_not_healthy() {
 fn a_cluster_grown_from_one_node_names_each_single_point_of_failure() {
     let mut scenario = Scenario::with_brokers(1);
     scenario.create("t", &[1]);
-    scenario.ask(ControllerRequest::EnsureInternalTopic(EnsureInternalTopicRequest {
+    scenario.request(ControllerRequest::EnsureInternalTopic(EnsureInternalTopicRequest {
         name: "__consumer_offsets".into(),
         partitions: 2,
         replication_factor: 1,
@@ -155,7 +155,8 @@ fn a_topic_that_needs_every_replica_gets_more_replicas_or_a_lower_min_isr() {
         assignments: BTreeMap::new(),
         configs: BTreeMap::from([("min.insync.replicas".into(), String::from("3").into())]),
     };
-    scenario.ask(ControllerRequest::CreateTopics(CreateTopicsRequest { topics: vec![strict], validate_only: false }));
+    scenario
+        .request(ControllerRequest::CreateTopics(CreateTopicsRequest { topics: vec![strict], validate_only: false }));
     let found = check(&scenario.scene(&[]), "min ISR");
     assert_eq!(found.status, AtRisk);
     assert_eq!(found.topics, ["pair", "strict"]);

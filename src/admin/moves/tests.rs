@@ -1,6 +1,6 @@
 //! The reassignment routes, up to the point where they change the cluster.
 
-use super::super::tests::{Fake, ask_of, get_of, post_of};
+use super::super::tests::{Fake, get_of, post_of, response_from};
 use crate::Problem;
 use crate::pages::PageQuery;
 use rookery_client::check;
@@ -25,7 +25,7 @@ pub(super) fn move_to(scenario: &mut Scenario, topic: &str, replicas: &[i32]) {
     let replicas = Some(replicas.iter().copied().map(NodeId).collect());
     let partitions = vec![PartitionReassignment { partition, replicas }];
     let alter = Alter { partitions, allow_replication_factor_change: true };
-    scenario.ask(ControllerRequest::AlterPartitionReassignments(alter));
+    scenario.request(ControllerRequest::AlterPartitionReassignments(alter));
 }
 
 #[tokio::test]
@@ -33,17 +33,17 @@ async fn a_dry_run_lists_the_reassignments_and_starts_none() {
     let mut scenario = Scenario::with_brokers(3);
     (0..4).for_each(|n| scenario.create(&format!("t{n}"), &[1, 2]));
     let json = "content-type: application/json\r\n";
-    let answer = ask_of(fake(&scenario), &post_of("/admin/v1/reassignments", json, r#"{"dry_run":true}"#)).await;
+    let answer = response_from(fake(&scenario), &post_of("/admin/v1/reassignments", json, r#"{"dry_run":true}"#)).await;
     assert!(answer.starts_with("HTTP/1.1 200"), "{answer}");
     let moves = body(&answer);
     let moves = moves["moves"].as_array().unwrap();
     assert!(!moves.is_empty() && moves.iter().any(|m| m["adding"] == json!([3])), "{answer}");
     let plan =
         r#"{"dry_run":true,"bytes_per_second":1000,"partitions":[{"topic":"t1","partition":0,"replicas":[3,1]}]}"#;
-    let answer = ask_of(fake(&scenario), &post_of("/admin/v1/reassignments", json, plan)).await;
+    let answer = response_from(fake(&scenario), &post_of("/admin/v1/reassignments", json, plan)).await;
     let planned = json!([{"topic": "t1", "partition": 0, "to": [3, 1], "adding": [3], "in_sync": [], "removing": [2]}]);
     assert_eq!(body(&answer)["moves"], planned);
-    let answer = ask_of(fake(&scenario), &get_of("/admin/v1/reassignments")).await;
+    let answer = response_from(fake(&scenario), &get_of("/admin/v1/reassignments")).await;
     assert_eq!(
         body(&answer),
         json!({"moves": [], "total": 0, "next": null, "bytes_per_second": null}),
@@ -69,7 +69,7 @@ async fn an_invalid_plan_is_refused_with_its_cause() {
     ] {
         let plan = json!({ "partitions": partitions }).to_string();
         let request = post_of("/admin/v1/reassignments", "content-type: application/json\r\n", &plan);
-        let problem = body(&ask_of(fake(&scenario), &request).await);
+        let problem = body(&response_from(fake(&scenario), &request).await);
         assert_eq!((&problem["status"], &problem["kafka_error"]), (&json!(status), &json!(kafka_error)), "{problem}");
         assert!(problem["detail"].as_str().unwrap().contains(part), "{problem}");
     }
@@ -78,7 +78,7 @@ async fn an_invalid_plan_is_refused_with_its_cause() {
 async fn post(scenario: &Scenario, suffix: &str, request: &Value) -> Value {
     let path = format!("/admin/v1/reassignments{suffix}");
     let request = post_of(&path, "content-type: application/json\r\n", &request.to_string());
-    body(&ask_of(fake(scenario), &request).await)
+    body(&response_from(fake(scenario), &request).await)
 }
 
 #[tokio::test]
@@ -168,7 +168,7 @@ async fn invalid_requests_and_the_removal_of_a_broker_in_use_are_refused() {
         (get_of("/admin/v1/brokers/1").replacen("GET", "DELETE", 1), 409, "1 replica: drain it first"),
         (get_of("/admin/v1/brokers/3").replacen("GET", "DELETE", 1), 409, "broker 3 is still running"),
     ] {
-        let answer = ask_of(fake(&scenario), &request).await;
+        let answer = response_from(fake(&scenario), &request).await;
         assert!(answer.starts_with(&format!("HTTP/1.1 {status}")) && answer.contains(part), "{request}\n{answer}");
     }
 }

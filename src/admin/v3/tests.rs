@@ -1,7 +1,7 @@
 //! Tests responses that come from the metadata, and requests that are refused before they reach a
 //! broker. Tests that need brokers are in `tests/it/http.rs`.
 
-use super::super::tests::{Fake, ask_of, get_of, post_of};
+use super::super::tests::{Fake, get_of, post_of, response_from};
 use rookery_testing::scenario::Scenario;
 use serde_json::{Value, json};
 
@@ -16,7 +16,7 @@ fn cluster(topics: &[&str]) -> (Scenario, String) {
 
 async fn get(scenario: &Scenario, path: &str) -> Value {
     let fake = Fake { image: scenario.image.clone(), ..Fake::default() };
-    let answer = ask_of(fake, &get_of(path)).await;
+    let answer = response_from(fake, &get_of(path)).await;
     assert!(answer.starts_with("HTTP/1.1 200"), "{path}: {answer}");
     serde_json::from_str(answer.split_once("\r\n\r\n").unwrap().1).unwrap()
 }
@@ -166,7 +166,7 @@ async fn an_invalid_request_gets_an_error_that_names_its_cause() {
         (v2("orders", "json", "{}").replace("host:", "origin: http://other\r\nhost:"), 403, 403, "Origin"),
     ] {
         let fake = Fake { image: scenario.image.clone(), ..Fake::default() };
-        let answer = ask_of(fake, &request).await;
+        let answer = response_from(fake, &request).await;
         let request = &request[..request.len().min(300)];
         assert!(answer.starts_with(&format!("HTTP/1.1 {status}")), "{request}\n{answer}");
         let problem: Value = serde_json::from_str(answer.split_once("\r\n\r\n").unwrap().1).unwrap();
@@ -196,7 +196,7 @@ async fn each_invalid_record_of_a_stream_gets_its_error_in_order() {
         r#"{"valeu":{}}"#,
     ];
     let fake = Fake { image: scenario.image.clone(), ..Fake::default() };
-    let answer = ask_of(fake, &stream_of(&format!("{base}/topics/orders/records"), &body.concat())).await;
+    let answer = response_from(fake, &stream_of(&format!("{base}/topics/orders/records"), &body.concat())).await;
     assert!(answer.starts_with("HTTP/1.1 200"), "{answer}");
     let answers: Vec<Value> =
         answer.lines().filter(|line| line.starts_with('{')).map(|line| serde_json::from_str(line).unwrap()).collect();
@@ -214,7 +214,7 @@ async fn each_invalid_record_of_a_stream_gets_its_error_in_order() {
 async fn the_schema_describes_a_rejected_record() {
     let (scenario, base) = cluster(&["orders"]);
     let fake = Fake { image: scenario.image.clone(), ..Fake::default() };
-    let response = ask_of(fake, &stream_of(&format!("{base}/topics/orders/records"), r#"{"key":7}"#)).await;
+    let response = response_from(fake, &stream_of(&format!("{base}/topics/orders/records"), r#"{"key":7}"#)).await;
     let rejected: Value = serde_json::from_str(response.lines().find(|line| line.starts_with('{')).unwrap()).unwrap();
     let document = get(&scenario, "/openapi.json").await;
     let schema = &document["components"]["schemas"]["ProduceResponse"];
@@ -236,7 +236,7 @@ async fn every_route_with_a_body_ignores_a_byte_order_mark() {
         for method in ["post", "put", "patch"].into_iter().filter(|method| item[method]["requestBody"].is_object()) {
             // Truncated JSON: the error shows that the parser got past the mark, and nothing runs.
             let request = post_of(&path, JSON, "\u{feff}{").replacen("POST", &method.to_uppercase(), 1);
-            let response = ask_of(Fake { image: scenario.image.clone(), ..Fake::default() }, &request).await;
+            let response = response_from(Fake { image: scenario.image.clone(), ..Fake::default() }, &request).await;
             let is_parsed = response.contains("EOF while parsing an object") || response.contains("inside a record");
             assert!(is_parsed, "{method} {path}: {response}");
             routes += 1;

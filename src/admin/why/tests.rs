@@ -191,7 +191,7 @@ fn each_state_of_a_broker_is_explained() {
     scenario.beat(2, true);
     assert!(broker(&scenario.scene(&[]), NodeId(2)).unwrap().summary.contains("is shutting down"));
     scenario.beat(2, true);
-    scenario.ask(ControllerRequest::UnregisterBroker { id: NodeId(2) });
+    scenario.request(ControllerRequest::UnregisterBroker { id: NodeId(2) });
     let problem = broker(&scenario.scene(&[]), NodeId(2)).unwrap_err();
     assert_eq!((problem.status, problem.detail.contains("an operator unregistered it")), (404, true), "{problem:?}");
     let of_partition = partition(&scenario.scene(&[]), "t", 0, &ClusterStalls::default()).unwrap();
@@ -225,7 +225,7 @@ fn lagging(state: &str, lags: &[i64]) -> Result<GroupState, ClientError> {
 }
 
 fn create_group_topic(scenario: &mut Scenario) {
-    scenario.ask(ControllerRequest::EnsureInternalTopic(EnsureInternalTopicRequest {
+    scenario.request(ControllerRequest::EnsureInternalTopic(EnsureInternalTopicRequest {
         name: "__consumer_offsets".into(),
         partitions: 4,
         replication_factor: 3,
@@ -245,20 +245,20 @@ fn led_by(scenario: &Scenario) -> NodeId {
 fn a_groups_health_depends_on_whether_it_consumes_its_backlog() {
     let mut scenario = Scenario::with_brokers(3);
     create_group_topic(&mut scenario);
-    let ask = |scenario: &Scenario, state| group(&scenario.scene(&[]), "g", state).unwrap();
-    let why = ask(&scenario, lagging("Empty", &[0, 40_000, 2]));
+    let explain = |scenario: &Scenario, state| group(&scenario.scene(&[]), "g", state).unwrap();
+    let why = explain(&scenario, lagging("Empty", &[0, 40_000, 2]));
     let said = "not consuming: it has no members, and is 40002 records behind, 40000 of them in t-1; ";
     assert!(!why.healthy && why.summary.starts_with(said), "{}", why.summary);
     assert_eq!(why.waiting_for.as_deref(), Some("a consumer to join"));
-    assert!(ask(&scenario, lagging("Empty", &[0, 0])).healthy);
+    assert!(explain(&scenario, lagging("Empty", &[0, 0])).healthy);
     let follower = [1, 2, 3].into_iter().find(|id| NodeId(*id) != led_by(&scenario)).unwrap();
     scenario.kill(follower);
-    let why = ask(&scenario, lagging("Stable", &[3]));
+    let why = explain(&scenario, lagging("Stable", &[3]));
     assert!(why.healthy && why.summary.starts_with("behind: it is Stable, and 3 records behind in t-0"), "{why:?}");
     assert!(why.because.is_empty() && why.what_to_do.is_none(), "{why:?}");
     let unread = Err(ClientError::Interrupted("nothing came".into()));
     let Ok(state) = lagging("Stable", &[]) else { unreachable!() };
-    assert!(!ask(&scenario, Ok(GroupState { positions: unread, ..state })).healthy);
+    assert!(!explain(&scenario, Ok(GroupState { positions: unread, ..state })).healthy);
 }
 
 #[test]
@@ -266,33 +266,37 @@ fn a_missing_or_rebalancing_group_and_each_coordinator_failure_are_explained() {
     let mut scenario = Scenario::with_brokers(3);
     let refused = |code: ErrorCode| Err(ClientError::Refused { code: code.code(), message: None });
     let in_state = |state: &str| lagging(state, &[]);
-    let ask = |scenario: &Scenario, described| group(&scenario.scene(&[]), "g", described);
-    assert_eq!(ask(&scenario, refused(ErrorCode::GroupIdNotFound)).unwrap_err().status, 404, "no offsets topic yet");
+    let explain = |scenario: &Scenario, described| group(&scenario.scene(&[]), "g", described);
+    assert_eq!(
+        explain(&scenario, refused(ErrorCode::GroupIdNotFound)).unwrap_err().status,
+        404,
+        "no offsets topic yet"
+    );
     create_group_topic(&mut scenario);
     for id in [2, 3] {
         scenario.kill(id);
     }
-    let why = ask(&scenario, refused(ErrorCode::CoordinatorLoadInProgress)).unwrap();
+    let why = explain(&scenario, refused(ErrorCode::CoordinatorLoadInProgress)).unwrap();
     assert!(!why.healthy && why.summary.contains("still loading the group's state"), "{}", why.summary);
     for none in [refused(ErrorCode::GroupIdNotFound), in_state("Dead")] {
-        assert_eq!(ask(&scenario, none).unwrap_err().status, 404);
+        assert_eq!(explain(&scenario, none).unwrap_err().status, 404);
     }
-    let why = ask(&scenario, in_state("Stable")).unwrap();
+    let why = explain(&scenario, in_state("Stable")).unwrap();
     assert!(!why.healthy && why.summary.contains("writes with acks=all are refused"), "{}", why.summary);
     for id in [2, 3] {
         scenario.start(id);
     }
-    let why = ask(&scenario, in_state("PreparingRebalance")).unwrap();
+    let why = explain(&scenario, in_state("PreparingRebalance")).unwrap();
     assert_eq!((why.healthy, why.waiting_for.as_deref()), (false, Some("every member to rejoin")));
     // Only the coordinator knows the group's state, and it does not respond.
-    let why = ask(&scenario, Err(ClientError::Interrupted("nothing came".into()))).unwrap();
+    let why = explain(&scenario, Err(ClientError::Interrupted("nothing came".into()))).unwrap();
     let expected =
         format!("its coordinator does not respond: nothing came; coordinated by broker {}: ", led_by(&scenario));
     assert!(!why.healthy && why.summary.starts_with(&expected), "{}", why.summary);
     for id in 1..=3 {
         scenario.kill(id);
     }
-    let why = ask(&scenario, refused(ErrorCode::CoordinatorNotAvailable)).unwrap();
+    let why = explain(&scenario, refused(ErrorCode::CoordinatorNotAvailable)).unwrap();
     assert!(!why.healthy && why.summary.starts_with("no coordinator: "), "{}", why.summary);
 }
 
@@ -330,7 +334,7 @@ fn a_reassignment_to_a_dead_broker_is_reported() {
         replicas: Some(vec![NodeId(3)]),
     }];
     let request = AlterPartitionReassignmentsRequest { partitions, allow_replication_factor_change: false };
-    scenario.ask(ControllerRequest::AlterPartitionReassignments(request));
+    scenario.request(ControllerRequest::AlterPartitionReassignments(request));
     assert!(partition(&scenario.scene(&[]), "t", 0, &ClusterStalls::default()).unwrap().healthy);
     scenario.kill(3);
     let why = partition(&scenario.scene(&[]), "t", 0, &ClusterStalls::default()).unwrap();

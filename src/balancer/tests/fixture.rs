@@ -118,13 +118,13 @@ impl Cluster {
         let partition = TopicPartition { topic: format!("t{n}").into(), partition: 0 };
         let partitions = vec![PartitionReassignment { partition, replicas: target.map(nodes) }];
         let request = AlterPartitionReassignmentsRequest { partitions, allow_replication_factor_change: false };
-        self.scenario.ask(ControllerRequest::AlterPartitionReassignments(request));
+        self.scenario.request(ControllerRequest::AlterPartitionReassignments(request));
     }
 
     pub fn run(&mut self, seconds: u64) {
         for _ in 0..seconds {
             self.scenario.now += Duration::from_secs(1);
-            self.scenario.ask(ControllerRequest::RebalanceLeaders);
+            self.scenario.request(ControllerRequest::RebalanceLeaders);
             self.replicate();
             self.balance();
         }

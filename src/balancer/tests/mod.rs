@@ -304,7 +304,7 @@ fn a_large_cluster_has_fewer_rounds_only_while_nothing_is_pending() {
             configs: Default::default(),
         };
         let request = CreateTopicsRequest { topics: vec![topic], validate_only: false };
-        cluster.scenario.ask(ControllerRequest::CreateTopics(request));
+        cluster.scenario.request(ControllerRequest::CreateTopics(request));
     }
     let seconds_to_next_round = |cluster: &mut Cluster, used_percent: u64| {
         let image = cluster.scenario.image.clone();

@@ -101,7 +101,7 @@ impl ClusterAdmin for TestCluster {
             partitions: reassignments.to_vec(),
             allow_replication_factor_change: true,
         });
-        let response = self.request(step, |scenario| scenario.ask(request)).await?;
+        let response = self.request(step, |scenario| scenario.request(request)).await?;
         let ControllerResponse::AlterPartitionReassignments(results) = response else { panic!("{response:?}") };
         let results = reassignments.iter().zip(results);
         Ok(results.filter_map(|(r, result)| Some((r.partition.clone(), refusal(result.err()?)))).collect())
@@ -119,7 +119,7 @@ impl ClusterAdmin for TestCluster {
         });
         let request = IncrementalAlterConfigsRequest { resources: resources.collect(), validate_only: false };
         let request = ControllerRequest::IncrementalAlterConfigs(request);
-        let response = self.request(Step::Configs, |scenario| scenario.ask(request)).await?;
+        let response = self.request(Step::Configs, |scenario| scenario.request(request)).await?;
         let ControllerResponse::AlterConfigs(results) = response else { panic!("{response:?}") };
         results.into_iter().try_for_each(|result| result.map_err(refusal))
     }

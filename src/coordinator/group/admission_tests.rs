@@ -59,7 +59,7 @@ fn a_group_shrinks_when_its_last_member_leaves_and_keeps_its_type_and_generation
     let member = bench.stable("g", 1).remove(0);
     bench.commit_offsets(commit("g", 1, &member.member_id, "orders", 5)).unwrap();
     assert!(bench.budget.usage().bytes > 4000);
-    bench.ask(leave("g", &member.member_id, None)).unwrap();
+    bench.request(leave("g", &member.member_id, None)).unwrap();
     let empty = bench.budget.usage();
     assert!(empty.bytes < 750, "with the topic's name and the offset's metadata: {empty:?}");
     bench.fail_over(false);
@@ -74,7 +74,7 @@ fn at_the_limit_new_groups_are_refused_and_existing_ones_keep_working() {
     let groups = fill(&mut bench);
     let (full, log_end) = (bench.budget.usage(), bench.log_end());
     assert_eq!(commit_all(&mut bench, "group-999999", &[0], ""), [Some(InvalidCommitOffsetSize)]);
-    assert_eq!(bench.ask_join(join("group-999999")).error, Some(GroupMaxSizeReached));
+    assert_eq!(bench.request_join(join("group-999999")).error, Some(GroupMaxSizeReached));
     assert_eq!((bench.budget.usage(), bench.log_end()), (full, log_end), "a refusal leaves nothing behind");
     assert_eq!(commit_all(&mut bench, &groups[0], &[0, 1, 2], "more"), [None; 3]);
     bench.stable(&groups[1], 3);
@@ -99,18 +99,18 @@ fn members_and_assignments_are_bounded_and_known_members_still_rejoin() {
     let mut bench = limited();
     let leader = bench.stable("g-1", 1).remove(0);
     let pending = || JoinGroupRequest { requires_known_member_id: true, ..join("g-2") };
-    let mut errors = (0..1000).map(|_| bench.ask_join(pending()).error);
+    let mut errors = (0..1000).map(|_| bench.request_join(pending()).error);
     assert_eq!(errors.find(|error| *error != Some(MemberIdRequired)), Some(Some(CoordinatorLoadInProgress)));
     assert!((LIMIT..=LIMIT + LIMIT / 4).contains(&bench.budget.usage().bytes));
 
-    let joined = bench.ask_join(rejoin("g-1", &leader.member_id));
+    let joined = bench.request_join(rejoin("g-1", &leader.member_id));
     assert_eq!((joined.error, joined.generation), (None, 2));
     let assign = |assignment| GroupRequest::Sync(sync("g-1", &joined, vec![(leader.member_id.clone(), assignment)]));
-    assert_eq!(bench.ask(assign(Bytes::from(vec![0; 10_000]))), Err(CoordinatorNotAvailable));
-    bench.ask(assign(assignment_of(&leader.member_id))).unwrap();
+    assert_eq!(bench.request(assign(Bytes::from(vec![0; 10_000]))), Err(CoordinatorNotAvailable));
+    bench.request(assign(assignment_of(&leader.member_id))).unwrap();
     let mut larger = rejoin("g-1", &leader.member_id);
     larger.protocols[0].metadata = vec![0; 10_000].into();
-    assert_eq!(bench.ask_join(larger).error, Some(CoordinatorLoadInProgress));
+    assert_eq!(bench.request_join(larger).error, Some(CoordinatorLoadInProgress));
     bench.check_counts();
 }
 
@@ -131,7 +131,7 @@ fn a_log_far_above_the_limit_loads_and_its_groups_keep_working() {
 fn deletion_and_expiry_release_all_memory() {
     let mut bench = limited();
     let groups = fill(&mut bench);
-    bench.ask(GroupRequest::DeleteGroups(groups.clone())).unwrap();
+    bench.request(GroupRequest::DeleteGroups(groups.clone())).unwrap();
     assert_eq!(bench.budget.usage(), StateUsage::default());
 
     assert_eq!(fill(&mut bench), groups);
@@ -155,7 +155,7 @@ fn a_leak_of_any_kind_is_refused_while_other_applications_start() {
         |bench, _| {
             let request =
                 JoinGroupRequest { requires_known_member_id: true, session_timeout_ms: 60_000, ..join("leak-0") };
-            bench.ask_join(request).error == Some(MemberIdRequired)
+            bench.request_join(request).error == Some(MemberIdRequired)
         },
     ];
     for leak in leaks {
@@ -178,7 +178,7 @@ fn empty_groups_without_offsets_are_deleted_before_a_group_is_refused() {
     for number in 0..300 {
         let id = format!("job-{number}");
         let member = bench.stable(&id, 1).remove(0);
-        bench.ask(leave(&id, &member.member_id, None)).unwrap();
+        bench.request(leave(&id, &member.member_id, None)).unwrap();
     }
     let usage = bench.budget.usage();
     bench.fail_over(false);

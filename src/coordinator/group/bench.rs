@@ -169,7 +169,7 @@ impl Bench {
     }
 
     /// Sends a request and settles. Panics unless that yields the response.
-    pub fn ask(&mut self, request: GroupRequest) -> GroupResult {
+    pub fn request(&mut self, request: GroupRequest) -> GroupResult {
         let id = self.send(request);
         self.settle();
         self.take(id).expect("answered at once")
@@ -334,14 +334,14 @@ impl Bench {
     }
 
     pub fn describe(&mut self, group: &str) -> DescribedGroup {
-        match self.ask(GroupRequest::Describe(vec![group.into()])) {
+        match self.request(GroupRequest::Describe(vec![group.into()])) {
             Ok(GroupResponse::Describe(mut groups)) => groups.remove(0),
             other => panic!("{other:?}"),
         }
     }
 
     pub fn fetch(&mut self, group: &str, topic: &str, partition: i32) -> i64 {
-        match self.ask(fetch(group, topic, partition)) {
+        match self.request(fetch(group, topic, partition)) {
             Ok(GroupResponse::FetchOffsets(topics)) => topics[0].partitions[0].offset,
             other => panic!("{other:?}"),
         }
@@ -372,7 +372,7 @@ impl Bench {
         }
     }
 
-    pub fn ask_join(&mut self, request: JoinGroupRequest) -> JoinGroupResponse {
+    pub fn request_join(&mut self, request: JoinGroupRequest) -> JoinGroupResponse {
         let id = self.send(GroupRequest::Join(request));
         self.settle();
         self.joined(id)
@@ -385,12 +385,12 @@ impl Bench {
         let mut joined: Vec<_> = waiting.into_iter().map(|id| self.joined(id)).collect();
         joined.sort_by_key(|member| member.member_id != member.leader);
         let assignments = joined.iter().map(|m| (m.member_id.clone(), assignment_of(&m.member_id))).collect();
-        self.ask(GroupRequest::Sync(sync(group, &joined[0], assignments))).unwrap();
+        self.request(GroupRequest::Sync(sync(group, &joined[0], assignments))).unwrap();
         for member in &joined[1..] {
-            self.ask(GroupRequest::Sync(sync(group, member, Vec::new()))).unwrap();
+            self.request(GroupRequest::Sync(sync(group, member, Vec::new()))).unwrap();
         }
         for member in &joined {
-            self.ask(beat(group, member.generation, &member.member_id)).unwrap();
+            self.request(beat(group, member.generation, &member.member_id)).unwrap();
         }
         assert_eq!(self.state(group), "Stable");
         joined

@@ -37,7 +37,9 @@ impl Fixture {
 
     fn listed_topics(&mut self) -> Vec<types::FetchedTopic> {
         let all = OffsetFetchRequest { group_id: "g".into(), topics: None, require_stable: false };
-        let Ok(GroupResponse::FetchOffsets(topics)) = self.bench.ask(GroupRequest::FetchOffsets(all)) else { panic!() };
+        let Ok(GroupResponse::FetchOffsets(topics)) = self.bench.request(GroupRequest::FetchOffsets(all)) else {
+            panic!()
+        };
         topics
     }
 

@@ -133,7 +133,7 @@ mod tests {
     fn rebalance(f: &mut Fixture, member: &str, assignment: &Bytes) -> MemberId {
         let joined = f.complete_join(member);
         let assignments = vec![(joined.member_id.clone(), assignment.clone())];
-        f.bench.ask(GroupRequest::Sync(bench::sync(GROUP, &joined, assignments))).unwrap();
+        f.bench.request(GroupRequest::Sync(bench::sync(GROUP, &joined, assignments))).unwrap();
         joined.member_id
     }
 

@@ -192,7 +192,7 @@ mod tests {
         assert_eq!(subscription(f), Subscription::default());
         let member = f.complete_join("");
         let assignment = (member.member_id.clone(), f.classic_assignment(&f.partitions(&["a"]), None));
-        f.bench.ask(GroupRequest::Sync(bench::sync(GROUP, &member, vec![assignment]))).unwrap();
+        f.bench.request(GroupRequest::Sync(bench::sync(GROUP, &member, vec![assignment]))).unwrap();
         let before = subscription(f);
         assert_eq!(before.topics, [TopicName::from("a")]);
         f.bench.pass(Duration::from_secs(1));

@@ -28,7 +28,7 @@ fn a_group_id_hashes_to_the_same_partition_as_in_kafka() {
 #[test]
 fn a_new_member_gets_member_id_required_and_then_waits_for_the_initial_delay() {
     let mut bench = Bench::new();
-    let first = bench.ask_join(JoinGroupRequest { requires_known_member_id: true, ..join("g") });
+    let first = bench.request_join(JoinGroupRequest { requires_known_member_id: true, ..join("g") });
     assert_eq!(first.error, Some(MemberIdRequired));
     assert!(first.member_id.starts_with("client-"));
     let waiting = bench.send(GroupRequest::Join(rejoin("g", &first.member_id)));
@@ -41,20 +41,22 @@ fn a_new_member_gets_member_id_required_and_then_waits_for_the_initial_delay() {
     assert_eq!(joined.members.len(), 1);
     assert_eq!(bench.state("g"), "CompletingRebalance");
     let given = vec![(first.member_id.clone(), Bytes::from_static(b"all"))];
-    let Ok(GroupResponse::Sync(synced)) = bench.ask(GroupRequest::Sync(sync("g", &joined, given))) else { panic!() };
+    let Ok(GroupResponse::Sync(synced)) = bench.request(GroupRequest::Sync(sync("g", &joined, given))) else {
+        panic!()
+    };
     assert_eq!((&synced.assignment[..], synced.protocol_name.as_deref()), (&b"all"[..], Some("range")));
     assert_eq!(bench.state("g"), "Stable");
-    assert_eq!(bench.ask(beat("g", 1, &first.member_id)), Ok(GroupResponse::Heartbeat));
+    assert_eq!(bench.request(beat("g", 1, &first.member_id)), Ok(GroupResponse::Heartbeat));
 }
 
 #[test]
 fn an_unused_pending_member_id_expires_with_its_empty_group() {
     let mut bench = Bench::new();
-    let first = bench.ask_join(JoinGroupRequest { requires_known_member_id: true, ..join("g") });
+    let first = bench.request_join(JoinGroupRequest { requires_known_member_id: true, ..join("g") });
     assert_eq!(bench.state("g"), "Empty");
     bench.pass(seconds(10));
     assert_eq!(bench.state("g"), "Dead");
-    assert_eq!(bench.ask_join(rejoin("g", &first.member_id)).error, Some(UnknownMemberId));
+    assert_eq!(bench.request_join(rejoin("g", &first.member_id)).error, Some(UnknownMemberId));
     let retention = bench.config.offsets_retention_check_interval;
     assert_eq!(bench.event_loop.next_deadline(), Some(retention), "no timer is left behind");
 }
@@ -82,9 +84,9 @@ fn the_protocol_most_members_prefer_is_chosen_among_those_all_know() {
     let a = bench.send(GroupRequest::Join(with(&["range", "sticky", "roundrobin"])));
     bench.send(GroupRequest::Join(with(&["sticky", "range"])));
     bench.send(GroupRequest::Join(with(&["roundrobin", "sticky", "range", "sticky"])));
-    assert_eq!(bench.ask_join(with(&["other"])).error, Some(InconsistentGroupProtocol));
+    assert_eq!(bench.request_join(with(&["other"])).error, Some(InconsistentGroupProtocol));
     let connect = JoinGroupRequest { protocol_type: "connect".into(), ..join("g") };
-    assert_eq!(bench.ask_join(connect).error, Some(InconsistentGroupProtocol));
+    assert_eq!(bench.request_join(connect).error, Some(InconsistentGroupProtocol));
     bench.pass(seconds(10));
     assert_eq!(bench.joined(a).protocol_name.as_deref(), Some("sticky"));
 }
@@ -93,32 +95,32 @@ fn the_protocol_most_members_prefer_is_chosen_among_those_all_know() {
 fn a_session_timeout_out_of_range_and_a_join_without_protocols_are_refused_and_leave_no_group() {
     let mut bench = Bench::new();
     for session_timeout_ms in [-1, 5_999, 1_800_001] {
-        let refused = bench.ask_join(JoinGroupRequest { session_timeout_ms, ..join("g") });
+        let refused = bench.request_join(JoinGroupRequest { session_timeout_ms, ..join("g") });
         assert_eq!(refused.error, Some(InvalidSessionTimeout));
     }
     let empty = JoinGroupRequest { protocols: Vec::new(), ..join("g") };
-    assert_eq!(bench.ask_join(empty).error, Some(InconsistentGroupProtocol));
+    assert_eq!(bench.request_join(empty).error, Some(InconsistentGroupProtocol));
     assert_eq!(bench.state("g"), "Dead");
     let long = JoinGroupRequest { client_id: "x".repeat(40_000).into(), ..join("g") };
-    assert_eq!(bench.ask(GroupRequest::Join(long)), Err(InvalidRequest));
+    assert_eq!(bench.request(GroupRequest::Join(long)), Err(InvalidRequest));
 }
 
 #[test]
 fn a_rejoin_starts_a_rebalance_only_from_the_leader_or_with_changed_metadata() {
     let mut bench = Bench::new();
     let members = bench.stable("g", 2);
-    let again = bench.ask_join(rejoin("g", &members[1].member_id));
+    let again = bench.request_join(rejoin("g", &members[1].member_id));
     assert_eq!((again.generation, again.members.len()), (1, 0));
     let leader = bench.send(GroupRequest::Join(rejoin("g", &members[0].member_id)));
     assert_eq!(bench.state("g"), "PreparingRebalance");
-    assert_eq!(bench.ask(beat("g", 1, &members[1].member_id)), Err(RebalanceInProgress));
+    assert_eq!(bench.request(beat("g", 1, &members[1].member_id)), Err(RebalanceInProgress));
     let follower = bench.send(GroupRequest::Join(rejoin("g", &members[1].member_id)));
     let (leader, follower) = (bench.joined(leader), bench.joined(follower));
     assert_eq!((leader.generation, follower.generation), (2, 2));
     assert_eq!(leader.members.len(), 2);
     // After a lost response, the member gets the same generation. Changed metadata starts a
     // rebalance.
-    assert_eq!(bench.ask_join(rejoin("g", &members[1].member_id)).generation, 2);
+    assert_eq!(bench.request_join(rejoin("g", &members[1].member_id)).generation, 2);
     let mut changed = rejoin("g", &members[1].member_id);
     changed.protocols[0].metadata = subscription(&["payments"]);
     bench.send(GroupRequest::Join(changed));
@@ -134,12 +136,12 @@ fn a_leader_that_does_not_rejoin_in_time_is_removed_and_replaced() {
     let follower = bench.send(GroupRequest::Join(changed));
     for _ in 0..12 {
         bench.pass(seconds(5));
-        let beat = bench.ask(beat("g", 1, &members[0].member_id));
+        let beat = bench.request(beat("g", 1, &members[0].member_id));
         assert!(matches!(beat, Err(RebalanceInProgress | UnknownMemberId | IllegalGeneration)));
     }
     let follower = bench.joined(follower);
     assert_eq!((follower.generation, &follower.leader), (2, &members[1].member_id));
-    assert_eq!(bench.ask(beat("g", 2, &members[0].member_id)), Err(UnknownMemberId));
+    assert_eq!(bench.request(beat("g", 2, &members[0].member_id)), Err(UnknownMemberId));
 }
 
 #[test]
@@ -147,13 +149,13 @@ fn a_silent_member_is_removed_when_its_session_ends() {
     let mut bench = Bench::new();
     let members = bench.stable("g", 2);
     bench.pass(seconds(6));
-    assert_eq!(bench.ask(beat("g", 1, &members[0].member_id)), Ok(GroupResponse::Heartbeat));
-    assert_eq!(bench.ask(beat("g", 7, &members[0].member_id)), Err(IllegalGeneration));
-    assert_eq!(bench.ask(beat("g", 1, "nobody")), Err(UnknownMemberId));
-    assert_eq!(bench.ask(beat("nowhere", 1, "nobody")), Err(UnknownMemberId));
+    assert_eq!(bench.request(beat("g", 1, &members[0].member_id)), Ok(GroupResponse::Heartbeat));
+    assert_eq!(bench.request(beat("g", 7, &members[0].member_id)), Err(IllegalGeneration));
+    assert_eq!(bench.request(beat("g", 1, "nobody")), Err(UnknownMemberId));
+    assert_eq!(bench.request(beat("nowhere", 1, "nobody")), Err(UnknownMemberId));
     bench.pass(seconds(6));
-    assert_eq!(bench.ask(beat("g", 1, &members[0].member_id)), Err(RebalanceInProgress));
-    assert_eq!(bench.ask_join(rejoin("g", &members[0].member_id)).members.len(), 1);
+    assert_eq!(bench.request(beat("g", 1, &members[0].member_id)), Err(RebalanceInProgress));
+    assert_eq!(bench.request_join(rejoin("g", &members[0].member_id)).members.len(), 1);
 }
 
 #[test]
@@ -161,13 +163,13 @@ fn the_last_one_to_leave_leaves_an_empty_group_of_the_next_generation() {
     let mut bench = Bench::new();
     let members = bench.stable("g", 1);
     assert_eq!(
-        bench.ask(leave("g", "nobody", None)),
+        bench.request(leave("g", "nobody", None)),
         Ok(GroupResponse::Leave(vec![LeftMember {
             identity: MemberIdentity { member_id: "nobody".into(), group_instance_id: None },
             error: Some(UnknownMemberId),
         }]))
     );
-    bench.ask(leave("g", &members[0].member_id, None)).unwrap();
+    bench.request(leave("g", &members[0].member_id, None)).unwrap();
     assert_eq!(bench.state("g"), "Empty");
     let Some(GroupChange::Group { value: Some(record), .. }) = bench.changes().pop() else { panic!() };
     assert_eq!((record.generation, record.protocol, record.members.len()), (2, None, 0));
@@ -214,7 +216,7 @@ fn an_assignment_that_does_not_commit_in_time_is_discarded() {
     assert_eq!(bench.state("g"), "PreparingRebalance");
     bench.release();
     assert_eq!(bench.state("g"), "PreparingRebalance", "the late commit belongs to an abandoned rebalance");
-    assert_eq!(bench.ask_join(rejoin("g", &joined.member_id)).generation, 2);
+    assert_eq!(bench.request_join(rejoin("g", &joined.member_id)).generation, 2);
 }
 
 #[test]
@@ -223,35 +225,35 @@ fn a_member_that_does_not_sync_in_time_is_removed() {
     let members = bench.stable("g", 2);
     let rejoined: Vec<_> = members.iter().map(|m| bench.send(GroupRequest::Join(rejoin("g", &m.member_id)))).collect();
     let leader = bench.joined(rejoined[0]);
-    bench.ask(GroupRequest::Sync(sync("g", &leader, Vec::new()))).unwrap();
+    bench.request(GroupRequest::Sync(sync("g", &leader, Vec::new()))).unwrap();
     for _ in 0..12 {
         bench.pass(seconds(5));
         for member in &members {
-            let _ = bench.ask(beat("g", 2, &member.member_id));
+            let _ = bench.request(beat("g", 2, &member.member_id));
         }
     }
-    assert_eq!(bench.ask(beat("g", 2, &members[1].member_id)), Err(UnknownMemberId));
-    assert_eq!(bench.ask(beat("g", 2, &leader.member_id)), Err(RebalanceInProgress));
+    assert_eq!(bench.request(beat("g", 2, &members[1].member_id)), Err(UnknownMemberId));
+    assert_eq!(bench.request(beat("g", 2, &leader.member_id)), Err(RebalanceInProgress));
 }
 
 #[test]
 fn sync_group_is_refused_for_a_wrong_member_generation_or_protocol_and_during_a_rebalance() {
     let mut bench = Bench::new();
     let members = bench.stable("g", 1);
-    let ask = |bench: &mut Bench, change: &dyn Fn(&mut SyncGroupRequest)| {
+    let sync_error = |bench: &mut Bench, change: &dyn Fn(&mut SyncGroupRequest)| {
         let mut request = sync("g", &members[0], Vec::new());
         change(&mut request);
-        bench.ask(GroupRequest::Sync(request)).err()
+        bench.request(GroupRequest::Sync(request)).err()
     };
-    assert_eq!(ask(&mut bench, &|_| {}), None);
-    assert_eq!(ask(&mut bench, &|s| s.group_id = "other".into()), Some(UnknownMemberId));
-    assert_eq!(ask(&mut bench, &|s| s.member_id = "other".into()), Some(UnknownMemberId));
-    assert_eq!(ask(&mut bench, &|s| s.generation = 0), Some(IllegalGeneration));
-    assert_eq!(ask(&mut bench, &|s| s.protocol_name = Some("sticky".into())), Some(InconsistentGroupProtocol));
-    assert_eq!(ask(&mut bench, &|s| s.protocol_type = Some("connect".into())), Some(InconsistentGroupProtocol));
-    assert_eq!(ask(&mut bench, &|s| s.group_instance_id = Some("i".into())), Some(UnknownMemberId));
+    assert_eq!(sync_error(&mut bench, &|_| {}), None);
+    assert_eq!(sync_error(&mut bench, &|s| s.group_id = "other".into()), Some(UnknownMemberId));
+    assert_eq!(sync_error(&mut bench, &|s| s.member_id = "other".into()), Some(UnknownMemberId));
+    assert_eq!(sync_error(&mut bench, &|s| s.generation = 0), Some(IllegalGeneration));
+    assert_eq!(sync_error(&mut bench, &|s| s.protocol_name = Some("sticky".into())), Some(InconsistentGroupProtocol));
+    assert_eq!(sync_error(&mut bench, &|s| s.protocol_type = Some("connect".into())), Some(InconsistentGroupProtocol));
+    assert_eq!(sync_error(&mut bench, &|s| s.group_instance_id = Some("i".into())), Some(UnknownMemberId));
     bench.send(GroupRequest::Join(join("g")));
-    assert_eq!(ask(&mut bench, &|_| {}), Some(RebalanceInProgress));
+    assert_eq!(sync_error(&mut bench, &|_| {}), Some(RebalanceInProgress));
 }
 
 /// A stable group of one static member.
@@ -260,7 +262,7 @@ fn stable_static(bench: &mut Bench) -> JoinGroupResponse {
     bench.pass(seconds(3));
     let joined = bench.joined(waiting);
     let given = vec![(joined.member_id.clone(), assignment_of("i"))];
-    bench.ask(GroupRequest::Sync(sync("g", &joined, given))).unwrap();
+    bench.request(GroupRequest::Sync(sync("g", &joined, given))).unwrap();
     joined
 }
 
@@ -270,15 +272,15 @@ fn a_static_member_that_comes_back_takes_its_place_without_a_rebalance() {
     let old = stable_static(&mut bench);
     assert!(old.member_id.starts_with("i-"));
     // An older client must not assign, so the response does not name it as the leader.
-    let second = bench.ask_join(join_static("g", "i"));
+    let second = bench.request_join(join_static("g", "i"));
     assert_eq!((second.error, second.generation, &second.leader), (None, 1, &old.member_id));
     assert!(second.members.is_empty());
     // A newer client is named as the leader, and gets `skip_assignment`.
-    let third = bench.ask_join(JoinGroupRequest { supports_skipping_assignment: true, ..join_static("g", "i") });
+    let third = bench.request_join(JoinGroupRequest { supports_skipping_assignment: true, ..join_static("g", "i") });
     assert_eq!((third.skip_assignment, &third.leader, third.members.len()), (true, &third.member_id, 1));
     assert_eq!(bench.state("g"), "Stable");
     bench.fail_over(true);
-    let Ok(GroupResponse::Sync(synced)) = bench.ask(GroupRequest::Sync(sync("g", &third, Vec::new()))) else {
+    let Ok(GroupResponse::Sync(synced)) = bench.request(GroupRequest::Sync(sync("g", &third, Vec::new()))) else {
         panic!()
     };
     assert_eq!(synced.assignment, assignment_of("i"));
@@ -288,12 +290,12 @@ fn a_static_member_that_comes_back_takes_its_place_without_a_rebalance() {
         member_id: second.member_id.clone(),
         group_instance_id: Some("i".into()),
     };
-    assert_eq!(bench.ask(GroupRequest::Heartbeat(fenced)), Err(FencedInstanceId));
+    assert_eq!(bench.request(GroupRequest::Heartbeat(fenced)), Err(FencedInstanceId));
     let mut commit = commit("g", 1, &second.member_id, "orders", 5);
     commit.group_instance_id = Some("i".into());
     assert_eq!(bench.commit_offsets(commit), Err(ErrorCode::FencedInstanceId));
     let refused = JoinGroupRequest { member_id: second.member_id, ..join_static("g", "i") };
-    assert_eq!(bench.ask_join(refused).error, Some(FencedInstanceId));
+    assert_eq!(bench.request_join(refused).error, Some(FencedInstanceId));
 }
 
 #[test]
@@ -301,10 +303,10 @@ fn a_static_member_that_returns_with_another_protocol_or_before_the_sync_starts_
     let mut bench = Bench::new();
     stable_static(&mut bench);
     let other = JoinGroupRequest { protocols: vec![protocol("sticky"), protocol("range")], ..join_static("g", "i") };
-    let joined = bench.ask_join(other);
+    let joined = bench.request_join(other);
     assert_eq!((joined.generation, joined.protocol_name.as_deref()), (2, Some("sticky")));
     // In CompletingRebalance: the leader may have assigned to the old id.
-    let again = bench.ask_join(JoinGroupRequest { protocols: vec![protocol("sticky")], ..join_static("g", "i") });
+    let again = bench.request_join(JoinGroupRequest { protocols: vec![protocol("sticky")], ..join_static("g", "i") });
     assert_eq!(again.generation, 3);
 }
 
@@ -315,9 +317,9 @@ fn a_returning_static_member_starts_a_rebalance_only_if_its_topics_changed() {
     for (topics, generation) in [(&["orders", "refunds"][..], 2), (&["refunds", "orders"], 2), (&["refunds"], 3)] {
         let mut request = join_static("g", "i");
         request.protocols[0].metadata = subscription(topics);
-        let joined = bench.ask_join(request);
+        let joined = bench.request_join(request);
         assert_eq!(joined.generation, generation, "{topics:?}");
-        bench.ask(GroupRequest::Sync(sync("g", &joined, Vec::new()))).unwrap();
+        bench.request(GroupRequest::Sync(sync("g", &joined, Vec::new()))).unwrap();
         bench.fail_over(false);
     }
 }
@@ -331,15 +333,15 @@ fn a_static_member_that_waits_is_fenced_by_its_successor_and_survives_a_rebalanc
     bench.pass(seconds(6));
     let member = bench.joined(second);
     assert_eq!(member.members.len(), 1);
-    bench.ask(GroupRequest::Sync(sync("g", &member, Vec::new()))).unwrap();
+    bench.request(GroupRequest::Sync(sync("g", &member, Vec::new()))).unwrap();
     let newcomer = bench.send(GroupRequest::Join(JoinGroupRequest { rebalance_timeout_ms: 5_000, ..join("g") }));
     for _ in 0..12 {
         bench.pass(seconds(5));
-        let _ = bench.ask(beat("g", 1, &member.member_id));
+        let _ = bench.request(beat("g", 1, &member.member_id));
     }
     let newcomer = bench.joined(newcomer);
     assert_eq!((newcomer.members.len(), &newcomer.leader), (2, &newcomer.member_id));
-    bench.ask(leave("g", "", Some("i"))).unwrap();
+    bench.request(leave("g", "", Some("i"))).unwrap();
     assert_eq!(bench.describe("g").members.len(), 1);
 }
 
@@ -348,14 +350,14 @@ fn a_full_classic_group_refuses_new_members() {
     let config = GroupConfig { size_max: 2, ..GroupConfig::default() };
     let mut bench = Bench::with(config, LoopLimits::default(), 1);
     let members = bench.stable("g", 2);
-    assert_eq!(bench.ask_join(join("g")).error, Some(GroupMaxSizeReached));
+    assert_eq!(bench.request_join(join("g")).error, Some(GroupMaxSizeReached));
     bench.send(GroupRequest::Join(rejoin("g", &members[0].member_id)));
     assert_eq!(bench.state("g"), "PreparingRebalance");
     bench.config.size_max = 1;
     bench.fail_over(true);
     assert_eq!(bench.state("g"), "PreparingRebalance", "over the lowered limit");
     bench.send(GroupRequest::Join(rejoin("g", &members[0].member_id)));
-    assert_eq!(bench.ask_join(rejoin("g", &members[1].member_id)).error, Some(GroupMaxSizeReached));
+    assert_eq!(bench.request_join(rejoin("g", &members[1].member_id)).error, Some(GroupMaxSizeReached));
     assert_eq!(bench.state("g"), "CompletingRebalance");
 }
 
@@ -387,8 +389,8 @@ fn members_of_a_stable_group_do_not_notice_a_fail_over() {
     bench.commit_offsets(commit("g", 1, &members[1].member_id, "orders", 42)).unwrap();
     bench.fail_over(true);
     for member in &members {
-        assert_eq!(bench.ask(beat("g", 1, &member.member_id)), Ok(GroupResponse::Heartbeat));
-        let Ok(GroupResponse::Sync(synced)) = bench.ask(GroupRequest::Sync(sync("g", member, Vec::new()))) else {
+        assert_eq!(bench.request(beat("g", 1, &member.member_id)), Ok(GroupResponse::Heartbeat));
+        let Ok(GroupResponse::Sync(synced)) = bench.request(GroupRequest::Sync(sync("g", member, Vec::new()))) else {
             panic!()
         };
         assert_eq!(synced.assignment, assignment_of(&member.member_id));
@@ -417,7 +419,7 @@ fn offsets_are_taken_from_members_of_the_generation_or_from_anyone_while_the_gro
         bench.commit_offsets(commit("g", 1, &member.member_id, "orders", 2)).err(),
         Some(ErrorCode::RebalanceInProgress)
     );
-    bench.ask(GroupRequest::Sync(sync("g", &member, Vec::new()))).unwrap();
+    bench.request(GroupRequest::Sync(sync("g", &member, Vec::new()))).unwrap();
     assert_eq!(bench.commit_offsets(commit("g", 1, &member.member_id, "orders", 2)).err(), None);
     assert_eq!(
         bench.commit_offsets(commit("g", 0, &member.member_id, "orders", 3)).err(),
@@ -475,9 +477,9 @@ fn a_group_is_deleted_whole_and_only_when_empty() {
     bench.commit_offsets(commit("g", 1, &members[0].member_id, "orders", 7)).unwrap();
     let delete = || GroupRequest::DeleteGroups(vec!["g".into(), "none".into()]);
     let result = |g| Ok(GroupResponse::DeleteGroups(vec![("g".into(), g), ("none".into(), Some(GroupIdNotFound))]));
-    assert_eq!(bench.ask(delete()), result(Some(NonEmptyGroup)));
-    bench.ask(leave("g", &members[0].member_id, None)).unwrap();
-    assert_eq!(bench.ask(delete()), result(None));
+    assert_eq!(bench.request(delete()), result(Some(NonEmptyGroup)));
+    bench.request(leave("g", &members[0].member_id, None)).unwrap();
+    assert_eq!(bench.request(delete()), result(None));
     for _ in 0..2 {
         assert_eq!((bench.state("g"), bench.fetch("g", "orders", 0)), ("Dead", -1));
         assert!(bench.event_loop.live_keys().is_empty());
@@ -494,14 +496,14 @@ fn offsets_of_topics_in_use_cannot_be_deleted() {
     }
     let topics: Vec<(TopicName, _)> = vec![("orders".into(), vec![0]), ("old".into(), vec![0, 9])];
     let delete = OffsetDeleteRequest { group_id: "g".into(), topics };
-    let Ok(GroupResponse::DeleteOffsets(result)) = bench.ask(GroupRequest::DeleteOffsets(delete.clone())) else {
+    let Ok(GroupResponse::DeleteOffsets(result)) = bench.request(GroupRequest::DeleteOffsets(delete.clone())) else {
         panic!()
     };
     assert_eq!(result[0].1, [(0, Some(GroupSubscribedToTopic))]);
     assert_eq!(result[1].1, [(0, None), (9, None)]);
     assert_eq!((bench.fetch("g", "orders", 0), bench.fetch("g", "old", 0)), (7, -1));
     let unknown = OffsetDeleteRequest { group_id: "none".into(), ..delete };
-    assert_eq!(bench.ask(GroupRequest::DeleteOffsets(unknown)), Err(GroupIdNotFound));
+    assert_eq!(bench.request(GroupRequest::DeleteOffsets(unknown)), Err(GroupIdNotFound));
 }
 
 #[test]
@@ -571,7 +573,7 @@ fn offsets_expire_a_week_after_the_last_use_and_the_empty_group_with_them() {
     assert_eq!((bench.fetch("simple", "orders", 0), bench.state("simple")), (-1, "Dead"));
     assert_eq!((bench.fetch("used", "orders", 0), bench.fetch("used", "old", 0)), (1, -1));
     // The offsets expire a week after the last member has left.
-    bench.ask(leave("used", &member.member_id, None)).unwrap();
+    bench.request(leave("used", &member.member_id, None)).unwrap();
     bench.pass(week - seconds(1200));
     assert_eq!(bench.fetch("used", "orders", 0), 1);
     bench.pass(seconds(2400));
@@ -586,7 +588,7 @@ fn an_offset_that_is_reset_in_an_empty_group_gets_a_whole_retention_time() {
     bench.shorten_retention();
     let member = bench.stable("g", 1).remove(0);
     bench.commit_offsets(commit("g", 1, &member.member_id, "orders", 1)).unwrap();
-    bench.ask(leave("g", &member.member_id, None)).unwrap();
+    bench.request(leave("g", &member.member_id, None)).unwrap();
     bench.pass(seconds(9));
     bench.commit_offsets(commit("g", -1, "", "orders", 0)).unwrap();
     bench.assert_retention_starts("g", "orders");
@@ -622,7 +624,7 @@ fn the_offsets_of_a_deleted_topic_are_dropped_but_not_those_of_a_new_topic_with_
     }
     let topics = Some(vec![FetchTopic { name: "orders".into(), topic_id: new, partitions: vec![0] }]);
     let stale = OffsetFetchRequest { group_id: "a".into(), topics, require_stable: false };
-    let Ok(GroupResponse::FetchOffsets(topics)) = bench.ask(GroupRequest::FetchOffsets(stale)) else { panic!() };
+    let Ok(GroupResponse::FetchOffsets(topics)) = bench.request(GroupRequest::FetchOffsets(stale)) else { panic!() };
     assert_eq!(topics[0].partitions[0].offset, -1, "committed to the topic's predecessor");
     let mut offsets_after_publishing = |cluster: &Scenario| {
         bench.set_image(&cluster.image);
@@ -642,7 +644,7 @@ fn groups_are_listed_by_state_and_type() {
     let mut list = |states: &[&str], types: &[&str]| {
         let own = |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect();
         let filter = ListGroupsFilter { states: own(states), types: own(types) };
-        match bench.ask(GroupRequest::List(filter)) {
+        match bench.request(GroupRequest::List(filter)) {
             Ok(GroupResponse::List(groups)) => groups.into_iter().map(|g| g.group_id.to_string()).collect::<Vec<_>>(),
             other => panic!("{other:?}"),
         }
@@ -666,7 +668,7 @@ fn a_log_rewrite_drops_superseded_records_and_keeps_live_and_unknown_ones() {
         bench.commit_offsets(commit("s", -1, "", &format!("t{}", i % 7), i)).unwrap();
     }
     bench.commit_offsets(commit("gone", -1, "", "t", 1)).unwrap();
-    bench.ask(GroupRequest::DeleteGroups(vec!["gone".into()])).unwrap();
+    bench.request(GroupRequest::DeleteGroups(vec!["gone".into()])).unwrap();
     let end = bench.log_end();
     let mut steps = 0;
     loop {
@@ -716,15 +718,15 @@ fn after_an_outage_a_rebalance_waits_only_briefly_for_a_member_whose_session_has
         let [_gone, returning] = <[_; 2]>::try_from(bench.stable("g", 2)).unwrap();
         let mut joining = None;
         suspend(&mut bench, seconds(60), |bench| {
-            let abandoned = bench.ask_join(JoinGroupRequest { requires_known_member_id: true, ..join("g") });
+            let abandoned = bench.request_join(JoinGroupRequest { requires_known_member_id: true, ..join("g") });
             assert_eq!(abandoned.error, Some(MemberIdRequired));
             joining = joins_before_confirmation.then(|| bench.send(GroupRequest::Join(join("g"))));
         });
         let joining = joining.unwrap_or_else(|| bench.send(GroupRequest::Join(join("g"))));
         bench.pass(seconds(2));
-        assert_eq!(bench.ask(beat("g", 1, &returning.member_id)), Err(RebalanceInProgress));
+        assert_eq!(bench.request(beat("g", 1, &returning.member_id)), Err(RebalanceInProgress));
         bench.pass(seconds(2));
-        let rejoined = bench.ask_join(rejoin("g", &returning.member_id));
+        let rejoined = bench.request_join(rejoin("g", &returning.member_id));
         assert_eq!((rejoined.error, rejoined.generation), (None, 2));
         assert_eq!(bench.joined(joining).generation, 2);
         assert_eq!(bench.describe("g").members.len(), 2);
@@ -750,9 +752,9 @@ fn a_new_member_that_waits_for_a_rebalance_survives_an_outage() {
     let joining = bench.send(GroupRequest::Join(join("g")));
     suspend(&mut bench, seconds(1), |_| ());
     for _ in 0..10 {
-        assert_eq!(bench.ask(beat("g", 1, &slow.member_id)), Err(RebalanceInProgress));
+        assert_eq!(bench.request(beat("g", 1, &slow.member_id)), Err(RebalanceInProgress));
         bench.pass(seconds(3));
     }
-    bench.ask_join(rejoin("g", &slow.member_id));
+    bench.request_join(rejoin("g", &slow.member_id));
     assert_eq!(bench.joined(joining).error, None);
 }

@@ -7,36 +7,36 @@ pub(super) async fn as_anonymous(f: &Fixture, key: ApiKey, version: i16) {
     let not_allowed = ErrorCode::DelegationTokenRequestNotAllowed.code();
     match key {
         ApiKey::SaslHandshake => {
-            assert_eq!(f.ask(version, &wire::SaslHandshakeRequest::default()).await.unwrap().error_code, illegal)
+            assert_eq!(f.request(version, &wire::SaslHandshakeRequest::default()).await.unwrap().error_code, illegal)
         }
         ApiKey::SaslAuthenticate => {
-            assert_eq!(f.ask(version, &wire::SaslAuthenticateRequest::default()).await.unwrap().error_code, illegal)
+            assert_eq!(f.request(version, &wire::SaslAuthenticateRequest::default()).await.unwrap().error_code, illegal)
         }
         ApiKey::DescribeUserScramCredentials => assert_eq!(
-            f.ask(version, &wire::DescribeUserScramCredentialsRequest::default()).await.unwrap().error_code,
+            f.request(version, &wire::DescribeUserScramCredentialsRequest::default()).await.unwrap().error_code,
             0
         ),
         ApiKey::CreateDelegationToken => assert_eq!(
-            f.ask(version, &wire::CreateDelegationTokenRequest::default()).await.unwrap().error_code,
+            f.request(version, &wire::CreateDelegationTokenRequest::default()).await.unwrap().error_code,
             not_allowed
         ),
         ApiKey::RenewDelegationToken => assert_eq!(
-            f.ask(version, &wire::RenewDelegationTokenRequest::default()).await.unwrap().error_code,
+            f.request(version, &wire::RenewDelegationTokenRequest::default()).await.unwrap().error_code,
             not_allowed
         ),
         ApiKey::ExpireDelegationToken => assert_eq!(
-            f.ask(version, &wire::ExpireDelegationTokenRequest::default()).await.unwrap().error_code,
+            f.request(version, &wire::ExpireDelegationTokenRequest::default()).await.unwrap().error_code,
             not_allowed
         ),
         ApiKey::DescribeDelegationToken => assert_eq!(
-            f.ask(version, &wire::DescribeDelegationTokenRequest::default()).await.unwrap().error_code,
+            f.request(version, &wire::DescribeDelegationTokenRequest::default()).await.unwrap().error_code,
             not_allowed
         ),
         ApiKey::AlterUserScramCredentials => {
             let request =
                 wire::AlterUserScramCredentialsRequest { deletions: vec![Default::default()], upsertions: Vec::new() };
             assert_eq!(
-                f.ask_both(version, &request).await.results[0].error_code,
+                f.request_after_empty(version, &request).await.results[0].error_code,
                 ErrorCode::UnsupportedSaslMechanism.code()
             );
         }

@@ -23,16 +23,19 @@ pub(super) async fn every_version() -> Vec<(i16, i16)> {
             include_authorized_operations: true,
         };
         let not_found = ErrorCode::GroupIdNotFound.code();
-        transaction_tests::until(async || f.ask_both(version, &describe).await.groups[0].error_code == not_found).await;
+        transaction_tests::until(async || {
+            f.request_after_empty(version, &describe).await.groups[0].error_code == not_found
+        })
+        .await;
 
-        let joined = f.ask_both(version, &join(group_id, member_id)).await;
+        let joined = f.request_after_empty(version, &join(group_id, member_id)).await;
         assert_eq!((joined.error_code, joined.member_epoch), (OK, 2));
         assert_eq!(joined.heartbeat_interval_ms, 5000, "an unknown client may use it as a timeout");
         assert_eq!(joined.assignment.unwrap().topic_partitions[0].topic_id, TOPIC.0);
         let member_id = joined.member_id.unwrap();
         assert!(!member_id.is_empty());
 
-        let groups = f.ask_both(version, &describe).await.groups;
+        let groups = f.request_after_empty(version, &describe).await.groups;
         assert_eq!(
             groups.iter().map(|group| group.error_code).collect::<Vec<_>>(),
             [OK, ErrorCode::InvalidGroupId.code()]
@@ -46,7 +49,7 @@ pub(super) async fn every_version() -> Vec<(i16, i16)> {
 
 #[tokio::test]
 async fn a_consumer_group_heartbeat_before_finalization_names_the_command() {
-    let refused = Fixture::unfinalized().ask_both(1, &join("g", "m")).await;
+    let refused = Fixture::unfinalized().request_after_empty(1, &join("g", "m")).await;
     assert_eq!(refused.error_code, ErrorCode::UnsupportedVersion.code());
     assert!(refused.error_message.unwrap().contains("rookery cluster finalize-upgrade"));
 }
@@ -63,11 +66,11 @@ async fn both_config_apis_refuse_a_group_config_outside_the_brokers_bounds() {
         let resources =
             vec![incremental::AlterConfigsResource { resource_type: GROUP, resource_name: "g".into(), configs }];
         let request = wire::IncrementalAlterConfigsRequest { resources, validate_only: false };
-        assert_eq!(f.ask_both(1, &request).await.responses[0].error_code, expected);
+        assert_eq!(f.request_after_empty(1, &request).await.responses[0].error_code, expected);
 
         let configs = vec![legacy::AlterableConfig { name: NAME.into(), value: Some(value.into()) }];
         let resources = vec![legacy::AlterConfigsResource { resource_type: GROUP, resource_name: "g".into(), configs }];
         let request = wire::AlterConfigsRequest { resources, validate_only: false };
-        assert_eq!(f.ask_both(2, &request).await.responses[0].error_code, expected);
+        assert_eq!(f.request_after_empty(2, &request).await.responses[0].error_code, expected);
     }
 }

@@ -34,7 +34,7 @@ async fn produce_all(f: &Fixture, batches: Vec<Bytes>) -> Vec<PartitionProduceRe
     let partition_data = batches.into_iter().map(data).collect();
     let topic_data = vec![TopicProduceData { name: "t".into(), topic_id: TOPIC.0, partition_data }];
     let request = ProduceRequest { acks: -1, timeout_ms: 60_000, topic_data, ..Default::default() };
-    f.ask(9, &request).await.unwrap().responses.remove(0).partition_responses
+    f.request(9, &request).await.unwrap().responses.remove(0).partition_responses
 }
 
 /// The error's name and the indexes of the records that the response names.
@@ -48,7 +48,7 @@ async fn produce(f: &Fixture, batch: Bytes) -> (&'static str, Vec<i32>) {
 async fn offset_at(f: &Fixture, timestamp: i64) -> i64 {
     let partitions = vec![wire::list_offsets::ListOffsetsPartition { timestamp, ..Default::default() }];
     let topics = vec![wire::list_offsets::ListOffsetsTopic { name: "t".into(), partitions }];
-    let response = f.ask(7, &ListOffsetsRequest { replica_id: -1, topics, ..Default::default() }).await.unwrap();
+    let response = f.request(7, &ListOffsetsRequest { replica_id: -1, topics, ..Default::default() }).await.unwrap();
     assert_eq!(response.topics[0].partitions[0].error_code, OK);
     response.topics[0].partitions[0].offset
 }
@@ -128,7 +128,7 @@ async fn every_fetch_version_returns_zstd_batches() {
         let topic = wire::fetch::FetchTopic { topic: "t".into(), topic_id: TOPIC.0, partitions: vec![partition] };
         let request = FetchRequest { topics: vec![topic], ..Default::default() };
         for version in ApiKey::Fetch.versions() {
-            let fetched = f.ask(version, &request).await.unwrap().responses.remove(0).partitions.remove(0);
+            let fetched = f.request(version, &request).await.unwrap().responses.remove(0).partitions.remove(0);
             assert_eq!(fetched.error_code, OK, "{compression_type}, version {version}");
             let batch = RecordBatch::parse(fetched.records.unwrap().into_bytes()).unwrap();
             assert_eq!(batch.header().compression().unwrap(), Compression::Zstd);
@@ -149,7 +149,7 @@ async fn the_timeout_limits_only_the_wait_for_followers() {
             let topic_data = vec![TopicProduceData { name: name.into(), partition_data, ..Default::default() }];
             let began = Instant::now();
             let response =
-                f.ask(9, &ProduceRequest { acks, timeout_ms, topic_data, ..Default::default() }).await.unwrap();
+                f.request(9, &ProduceRequest { acks, timeout_ms, topic_data, ..Default::default() }).await.unwrap();
             assert_eq!(response.responses[0].partition_responses[0].error_code, expected, "{name}, acks={acks}");
             assert!(began.elapsed() < Duration::from_secs(1), "{name}, acks={acks}");
         }
@@ -171,7 +171,7 @@ async fn appends_that_time_out_share_one_timeout_and_do_not_fail_the_others() {
     let topic_data = vec![to("replicated"), to("t")];
     let began = Instant::now();
     let request = ProduceRequest { acks: -1, timeout_ms: 100, topic_data, ..Default::default() };
-    let response = f.ask(9, &request).await.unwrap();
+    let response = f.request(9, &request).await.unwrap();
     assert!((100..200).contains(&began.elapsed().as_millis()), "{:?}", began.elapsed());
     let codes: Vec<_> = response.responses.iter().flat_map(|t| &t.partition_responses).map(|p| p.error_code).collect();
     assert_eq!(codes, [[ErrorCode::RequestTimedOut.code(); 200], [OK; 200]].concat());

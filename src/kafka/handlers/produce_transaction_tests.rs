@@ -11,7 +11,7 @@ fn request(transactional_id: Option<&str>, batches: Vec<Bytes>) -> ProduceReques
 }
 
 async fn produce(f: &Fixture, version: i16, transactional_id: Option<&str>, batches: Vec<Bytes>) -> ErrorCode {
-    let response = f.ask(version, &request(transactional_id, batches)).await.unwrap();
+    let response = f.request(version, &request(transactional_id, batches)).await.unwrap();
     ErrorCode::from_code(response.responses[0].partition_responses[0].error_code).unwrap()
 }
 
@@ -23,7 +23,7 @@ async fn with_producer() -> (Fixture, i64) {
         transaction_timeout_ms: 900_000,
         ..Default::default()
     };
-    let producer_id = f.ask(5, &init).await.unwrap().producer_id;
+    let producer_id = f.request(5, &init).await.unwrap().producer_id;
     (f, producer_id)
 }
 
@@ -34,7 +34,7 @@ fn log_end(f: &Fixture) -> i64 {
 #[tokio::test]
 async fn a_transactional_batch_is_refused_until_the_upgrade_is_finalized() {
     let f = Fixture::unfinalized();
-    let mut response = f.ask(9, &request(Some("x"), vec![transactional_batch(1, 0, 0)])).await.unwrap();
+    let mut response = f.request(9, &request(Some("x"), vec![transactional_batch(1, 0, 0)])).await.unwrap();
     let refusal = response.responses[0].partition_responses.remove(0);
     assert_eq!((refusal.error_code, log_end(&f)), (ErrorCode::InvalidTxnState.code(), 0));
     assert!(refusal.error_message.unwrap().contains("finalize-upgrade"));
@@ -76,14 +76,14 @@ async fn an_open_transaction_is_described_and_bounds_only_read_committed() {
     assert_eq!(produce(&f, 12, Some("x"), vec![transactional_batch(id, 0, 0)]).await, ErrorCode::None);
     let abort =
         wire::EndTxnRequest { transactional_id: "x".into(), producer_id: id, producer_epoch: 0, committed: false };
-    assert_eq!(f.ask(5, &abort).await.unwrap().producer_epoch, 1);
+    assert_eq!(f.request(5, &abort).await.unwrap().producer_epoch, 1);
     assert_eq!(produce(&f, 12, Some("x"), vec![transactional_batch(id, 1, 0)]).await, ErrorCode::None);
     let mut plain = RecordBatchBuilder::new().producer(id, 1, 1);
     plain.push(1000, None, None, &[]);
     assert_eq!(produce(&f, 12, None, vec![plain.build().unwrap().into_bytes()]).await, ErrorCode::InvalidTxnState);
 
     let topics = vec![wire::describe_producers::TopicRequest { name: "t".into(), partition_indexes: vec![0] }];
-    let described = f.ask(0, &DescribeProducersRequest { topics }).await.unwrap();
+    let described = f.request(0, &DescribeProducersRequest { topics }).await.unwrap();
     let state = &described.topics[0].partitions[0].active_producers[0];
     assert_eq!((state.producer_epoch, state.coordinator_epoch, state.current_txn_start_offset), (1, 0, 2));
 
@@ -92,11 +92,12 @@ async fn an_open_transaction_is_described_and_bounds_only_read_committed() {
         let partitions = vec![wire::list_offsets::ListOffsetsPartition { timestamp: -1, ..Default::default() }];
         let topics = vec![wire::list_offsets::ListOffsetsTopic { name: "t".into(), partitions }];
         let list = ListOffsetsRequest { replica_id: -1, isolation_level, topics, ..Default::default() };
-        assert_eq!(f.ask(7, &list).await.unwrap().topics[0].partitions[0].offset, end);
+        assert_eq!(f.request(7, &list).await.unwrap().topics[0].partitions[0].offset, end);
 
         let partitions = vec![wire::fetch::FetchPartition { partition_max_bytes: 1 << 20, ..Default::default() }];
         let topics = vec![wire::fetch::FetchTopic { topic: "t".into(), partitions, ..Default::default() }];
-        let mut response = f.ask(11, &FetchRequest { isolation_level, topics, ..Default::default() }).await.unwrap();
+        let mut response =
+            f.request(11, &FetchRequest { isolation_level, topics, ..Default::default() }).await.unwrap();
         let fetched = response.responses[0].partitions.remove(0);
         assert_eq!((fetched.high_watermark, fetched.last_stable_offset, fetched.aborted_transactions), (3, 2, aborted));
         let batches = rookery_protocol::batch::RecordBatches::new(fetched.records.unwrap().into_bytes());

@@ -33,9 +33,9 @@ async fn a_producer_that_reconnects_or_wants_no_response_is_held_to_its_rate() {
     let f = limited("producer_byte_rate", request_bytes as f64);
     let start = Instant::now();
     for _ in 0..11 {
-        assert!(f.ask(9, &produce(0)).await.is_none());
+        assert!(f.request(9, &produce(0)).await.is_none());
     }
-    let response = f.ask(9, &produce(1)).await.unwrap();
+    let response = f.request(9, &produce(1)).await.unwrap();
     assert_eq!(start.elapsed().as_secs(), 10);
     assert_eq!(response.responses[0].partition_responses[0].base_offset, 11);
     assert!((900..=1001).contains(&response.throttle_time_ms), "{response:?}");
@@ -45,22 +45,22 @@ async fn a_producer_that_reconnects_or_wants_no_response_is_held_to_its_rate() {
 async fn a_fetch_returns_one_burst_and_the_next_one_waits() {
     let f = limited("consumer_byte_rate", 10.0);
     for _ in 0..3 {
-        assert_eq!(f.ask(9, &produce(-1)).await.unwrap().throttle_time_ms, 0);
+        assert_eq!(f.request(9, &produce(-1)).await.unwrap().throttle_time_ms, 0);
     }
     let partitions = vec![wire::fetch::FetchPartition { partition_max_bytes: 1 << 20, ..Default::default() }];
     let topics = vec![wire::fetch::FetchTopic { topic: "t".into(), partitions, ..Default::default() }];
     let request = FetchRequest { topics, ..Default::default() };
-    let response = f.ask(12, &request).await.unwrap();
+    let response = f.request(12, &request).await.unwrap();
     assert_eq!(response.responses[0].partitions[0].records.as_ref().unwrap().len(), batch(&[1000]).len());
     assert!(response.throttle_time_ms > 5000);
     let start = Instant::now();
-    f.ask(12, &request).await;
+    f.request(12, &request).await;
     assert!((start.elapsed().as_millis() as i32 - response.throttle_time_ms).abs() <= 2);
 }
 
 #[tokio::test]
 async fn request_time_counts_work_but_not_waiting() {
-    let busy = limited("request_percentage", 1e-9).ask(9, &MetadataRequest::default()).await.unwrap();
+    let busy = limited("request_percentage", 1e-9).request(9, &MetadataRequest::default()).await.unwrap();
     assert!((1..=1000).contains(&busy.throttle_time_ms));
     let f = limited("request_percentage", 1.0);
     let wait = Duration::from_millis(500);
@@ -78,13 +78,13 @@ async fn mutations_in_debt_are_refused_or_for_old_versions_throttled() {
             ..Default::default()
         };
         let request = CreateTopicsRequest { topics: vec![topic("a"), topic("b")], validate_only, ..Default::default() };
-        let mut response = f.ask(version, &request).await.unwrap();
+        let mut response = f.request(version, &request).await.unwrap();
         response.topics.sort_by_key(|topic| topic.name.clone());
         (response.topics[0].error_code, response.topics[1].error_code, response.throttle_time_ms)
     };
     // The fixture's controller refuses every id, so these are refunded.
     let topics = vec![wire::delete_topics::DeleteTopicState { name: None, topic_id: TOPIC.0 }];
-    f.ask(6, &DeleteTopicsRequest { topics, ..Default::default() }).await;
+    f.request(6, &DeleteTopicsRequest { topics, ..Default::default() }).await;
     assert_eq!(create(6, true).await, (0, 0, 0));
     assert_eq!(create(6, false).await, (0, EXCEEDED, 4000));
     assert_eq!(create(5, false).await, (0, 0, 34_000));
@@ -93,13 +93,13 @@ async fn mutations_in_debt_are_refused_or_for_old_versions_throttled() {
     let topics = vec![wire::create_partitions::CreatePartitionsTopic { name: "t".into(), count: 2, assignments: None }];
     let grow = CreatePartitionsRequest { topics, ..Default::default() };
     for (older, expected) in [(0, EXCEEDED), (1, 0)] {
-        assert_eq!(f.ask(5 - older, &delete).await.unwrap().responses[0].error_code, expected);
-        assert_eq!(f.ask(3 - older, &grow).await.unwrap().results[0].error_code, expected);
+        assert_eq!(f.request(5 - older, &delete).await.unwrap().responses[0].error_code, expected);
+        assert_eq!(f.request(3 - older, &grow).await.unwrap().results[0].error_code, expected);
     }
     let topic = wire::metadata::MetadataRequestTopic { name: Some("new".into()), ..Default::default() };
     let automatic = MetadataRequest { topics: Some(vec![topic]), ..Default::default() };
     for expected in [ErrorCode::UnknownTopicOrPartition, ErrorCode::LeaderNotAvailable] {
-        assert_eq!(f.ask(9, &automatic).await.unwrap().topics[0].error_code, expected.code());
+        assert_eq!(f.request(9, &automatic).await.unwrap().topics[0].error_code, expected.code());
         tokio::time::advance(Duration::from_secs(37)).await;
     }
 }
@@ -108,13 +108,13 @@ async fn mutations_in_debt_are_refused_or_for_old_versions_throttled() {
 async fn quota_responses_put_the_client_id_before_the_user() {
     let entity = [("user", Some("alice")), ("client-id", None)];
     let f = Fixture::start_with(vec![quota(&entity, "producer_byte_rate", 1.0)]);
-    let described = f.ask(1, &wire::DescribeClientQuotasRequest::default()).await.unwrap().entries.unwrap();
+    let described = f.request(1, &wire::DescribeClientQuotasRequest::default()).await.unwrap().entries.unwrap();
     assert_eq!(Vec::from_iter(described[0].entity.iter().map(|part| part.entity_type.as_str())), ["client-id", "user"]);
 
     let part = |kind: &str| EntityData { entity_type: kind.into(), entity_name: None };
     let entry = RequestEntryData { entity: vec![part("user"), part("client-id")], ops: Vec::new() };
     let request = wire::AlterClientQuotasRequest { entries: vec![entry], validate_only: true };
-    let altered = f.ask(1, &request).await.unwrap().entries;
+    let altered = f.request(1, &request).await.unwrap().entries;
     assert_eq!(Vec::from_iter(altered[0].entity.iter().map(|part| part.entity_type.as_str())), ["client-id", "user"]);
 }
 
@@ -148,7 +148,7 @@ async fn quota_filters_select_entities_as_in_kafka() {
         (vec![part("team", 2, None)], false, Err(ErrorCode::UnsupportedVersion.code())),
     ] {
         let request = wire::DescribeClientQuotasRequest { components, strict };
-        let response = f.ask(1, &request).await.unwrap();
+        let response = f.request(1, &request).await.unwrap();
         let found =
             response.entries.map(|all| all.iter().map(|entry| entry.values[0].value as i32).collect::<Vec<_>>());
         assert_eq!(found.ok_or(response.error_code), expected, "{request:?}");

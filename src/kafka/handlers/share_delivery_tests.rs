@@ -111,10 +111,13 @@ pub(super) async fn every_version() -> Vec<(i16, i16)> {
     let (f, _) = start_sharing().await;
     for (version, offset) in [(1, 0), (2, 1)] {
         produce_records(&f, 1);
-        let fetched = f.ask_both(version, &share_fetch(TOPIC, 0)).await;
+        let fetched = f.request_after_empty(version, &share_fetch(TOPIC, 0)).await;
         let acquired = &fetched.responses[0].partitions[0].acquired_records[0];
         assert_eq!((fetched.acquisition_lock_timeout_ms, acquired.first_offset), (30_000, offset));
-        assert_eq!(f.ask_both(version, &accept(TOPIC, 0, offset)).await.responses[0].partitions[0].error_code, OK);
+        assert_eq!(
+            f.request_after_empty(version, &accept(TOPIC, 0, offset)).await.responses[0].partitions[0].error_code,
+            OK
+        );
     }
     f.answered.lock().iter().copied().collect()
 }
@@ -122,8 +125,8 @@ pub(super) async fn every_version() -> Vec<(i16, i16)> {
 #[tokio::test]
 async fn requests_before_finalization_name_the_command() {
     let f = Fixture::unfinalized();
-    let fetch = f.ask_both(2, &share_fetch(TOPIC, 0)).await;
-    let acknowledge = f.ask_both(2, &accept(TOPIC, 0, 0)).await;
+    let fetch = f.request_after_empty(2, &share_fetch(TOPIC, 0)).await;
+    let acknowledge = f.request_after_empty(2, &accept(TOPIC, 0, 0)).await;
     assert_eq!([fetch.error_code, acknowledge.error_code], [ErrorCode::UnsupportedVersion.code(); 2]);
     assert!(fetch.error_message.unwrap().contains("rookery cluster finalize-upgrade"));
 }
@@ -142,9 +145,13 @@ async fn a_malformed_fetch_opens_no_session() {
     for defect in defects {
         let mut request = share_fetch(TOPIC, 0);
         defect(&mut request);
-        assert_eq!(f.ask_both(2, &request).await.error_code, ErrorCode::InvalidRequest.code(), "{request:?}");
+        assert_eq!(
+            f.request_after_empty(2, &request).await.error_code,
+            ErrorCode::InvalidRequest.code(),
+            "{request:?}"
+        );
     }
-    assert_eq!(f.ask_both(2, &accept(TOPIC, 0, 0)).await.error_code, ErrorCode::ShareSessionNotFound.code());
+    assert_eq!(f.request_after_empty(2, &accept(TOPIC, 0, 0)).await.error_code, ErrorCode::ShareSessionNotFound.code());
 }
 
 #[tokio::test]
@@ -159,10 +166,10 @@ async fn a_partition_error_never_names_a_leader() {
         (AWAY, 0, ErrorCode::NotLeaderOrFollower),
     ] {
         let expected = (error.code(), -1, 0);
-        let response = f.ask_both(2, &share_fetch(topic, index)).await;
+        let response = f.request_after_empty(2, &share_fetch(topic, index)).await;
         let data = &response.responses[0].partitions[0];
         assert_eq!((data.error_code, data.current_leader.leader_id, response.node_endpoints.len()), expected);
-        let response = f.ask_both(2, &accept(topic, index, 0)).await;
+        let response = f.request_after_empty(2, &accept(topic, index, 0)).await;
         let data = &response.responses[0].partitions[0];
         assert_eq!((data.error_code, data.current_leader.leader_id, response.node_endpoints.len()), expected);
     }

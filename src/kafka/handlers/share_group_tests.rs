@@ -45,26 +45,27 @@ fn delete() -> wire::DeleteShareGroupOffsetsRequest {
 pub(super) async fn every_version() -> Vec<(i16, i16)> {
     let f = Fixture::with_transactions().await;
     let not_found = ErrorCode::GroupIdNotFound.code();
-    transaction_tests::until(async || f.ask_both(1, &describe()).await.groups[0].error_code == not_found).await;
+    transaction_tests::until(async || f.request_after_empty(1, &describe()).await.groups[0].error_code == not_found)
+        .await;
 
-    let joined = f.ask_both(1, &heartbeat(0)).await;
+    let joined = f.request_after_empty(1, &heartbeat(0)).await;
     assert_eq!(joined.assignment.unwrap().topic_partitions[0].topic_id, TOPIC.0);
-    let groups = f.ask_both(1, &describe()).await.groups;
+    let groups = f.request_after_empty(1, &describe()).await.groups;
     assert_eq!(groups.iter().map(|group| group.error_code).collect::<Vec<_>>(), [OK, ErrorCode::InvalidGroupId.code()]);
     assert_eq!((&*groups[0].group_state, &*groups[0].assignor_name), ("Stable", "simple"));
     assert_eq!(groups[0].members[0].assignment.topic_partitions[0].topic_name, "t");
-    assert_eq!(f.ask_both(0, &reset()).await.error_code, ErrorCode::NonEmptyGroup.code());
+    assert_eq!(f.request_after_empty(0, &reset()).await.error_code, ErrorCode::NonEmptyGroup.code());
 
-    assert_eq!(f.ask_both(1, &heartbeat(-1)).await.error_code, OK);
-    assert_eq!(f.ask_both(0, &reset()).await.responses[0].partitions[0].error_code, OK);
+    assert_eq!(f.request_after_empty(1, &heartbeat(-1)).await.error_code, OK);
+    assert_eq!(f.request_after_empty(0, &reset()).await.responses[0].partitions[0].error_code, OK);
     for version in 0..=1 {
         for (topic, start_offset) in [(None, 7), (Some("t"), 7), (Some("missing"), -1)] {
-            let partition = &f.ask_both(version, &offsets(topic)).await.groups[0].topics[0].partitions[0];
+            let partition = &f.request_after_empty(version, &offsets(topic)).await.groups[0].topics[0].partitions[0];
             assert_eq!((partition.error_code, partition.start_offset), (OK, start_offset));
         }
     }
-    assert_eq!(f.ask_both(0, &delete()).await.responses[0].error_code, OK);
-    assert!(f.ask_both(1, &offsets(None)).await.groups[0].topics.is_empty());
+    assert_eq!(f.request_after_empty(0, &delete()).await.responses[0].error_code, OK);
+    assert!(f.request_after_empty(1, &offsets(None)).await.groups[0].topics.is_empty());
     f.answered.lock().iter().copied().collect()
 }
 
@@ -72,11 +73,11 @@ pub(super) async fn every_version() -> Vec<(i16, i16)> {
 async fn share_group_requests_before_finalization_name_the_command() {
     let f = Fixture::unfinalized();
     for message in [
-        f.ask_both(1, &heartbeat(0)).await.error_message,
-        f.ask_both(1, &describe()).await.groups.remove(0).error_message,
-        f.ask_both(1, &offsets(None)).await.groups.remove(0).error_message,
-        f.ask_both(0, &reset()).await.error_message,
-        f.ask_both(0, &delete()).await.error_message,
+        f.request_after_empty(1, &heartbeat(0)).await.error_message,
+        f.request_after_empty(1, &describe()).await.groups.remove(0).error_message,
+        f.request_after_empty(1, &offsets(None)).await.groups.remove(0).error_message,
+        f.request_after_empty(0, &reset()).await.error_message,
+        f.request_after_empty(0, &delete()).await.error_message,
     ] {
         assert!(message.unwrap().contains("rookery cluster finalize-upgrade"));
     }

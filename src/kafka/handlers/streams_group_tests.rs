@@ -33,13 +33,16 @@ pub(super) async fn every_version() -> Vec<(i16, i16)> {
             include_topology_description: version >= 1,
         };
         let not_found = ErrorCode::GroupIdNotFound.code();
-        transaction_tests::until(async || f.ask_both(version, &describe).await.groups[0].error_code == not_found).await;
+        transaction_tests::until(async || {
+            f.request_after_empty(version, &describe).await.groups[0].error_code == not_found
+        })
+        .await;
 
-        let joined = f.ask_both(version, &join(group_id)).await;
+        let joined = f.request_after_empty(version, &join(group_id)).await;
         assert_eq!((joined.error_code, joined.member_epoch), (OK, 1));
         assert_eq!(joined.status.unwrap()[0].status_detail, "missing internal topics: changelog");
 
-        let groups = f.ask_both(version, &describe).await.groups;
+        let groups = f.request_after_empty(version, &describe).await.groups;
         let codes: Vec<_> = groups.iter().map(|group| group.error_code).collect();
         assert_eq!(codes, [OK, ErrorCode::InvalidGroupId.code()]);
         assert_eq!((&*groups[0].group_state, &*groups[0].members[0].member_id), ("NotReady", "member"));
@@ -50,7 +53,7 @@ pub(super) async fn every_version() -> Vec<(i16, i16)> {
 
 #[tokio::test]
 async fn a_streams_group_heartbeat_before_finalization_names_the_command() {
-    let refused = Fixture::unfinalized().ask_both(1, &join("g")).await;
+    let refused = Fixture::unfinalized().request_after_empty(1, &join("g")).await;
     assert_eq!(refused.error_code, ErrorCode::UnsupportedVersion.code());
     assert!(refused.error_message.unwrap().contains("rookery cluster finalize-upgrade"));
 }

@@ -318,7 +318,7 @@ impl Fixture {
     }
 
     /// Sends the request and decodes the response; `None` if the request has no response by design.
-    async fn ask<R: Request>(&self, version: i16, request: &R) -> Option<R::Response> {
+    async fn request<R: Request>(&self, version: i16, request: &R) -> Option<R::Response> {
         let name = R::KEY.name();
         let frame = request_frame(request, version, 5, Some("me"));
         let frame = frame.unwrap_or_else(|error| panic!("{name} {version}: {error}")).into_bytes();
@@ -345,9 +345,9 @@ impl Fixture {
     }
 
     /// Sends an empty request first, then `request`.
-    async fn ask_both<R: Request>(&self, version: i16, request: &R) -> R::Response {
-        self.ask(version, &R::default()).await;
-        self.ask(version, request).await.expect("an answer")
+    async fn request_after_empty<R: Request>(&self, version: i16, request: &R) -> R::Response {
+        self.request(version, &R::default()).await;
+        self.request(version, request).await.expect("an answer")
     }
 }
 
@@ -359,7 +359,7 @@ async fn a_fetch_of_a_leaderless_partition_has_no_leader_hint() {
     let f = Fixture::start_with(records);
     let partition = wire::fetch::FetchPartition { partition_max_bytes: 1 << 20, ..Default::default() };
     let topic = wire::fetch::FetchTopic { topic_id: id.0, partitions: vec![partition], ..Default::default() };
-    let response = f.ask(16, &FetchRequest { topics: vec![topic], ..Default::default() }).await.unwrap();
+    let response = f.request(16, &FetchRequest { topics: vec![topic], ..Default::default() }).await.unwrap();
     let data = &response.responses[0].partitions[0];
     assert_eq!(data.error_code, ErrorCode::NotLeaderOrFollower.code());
     assert_eq!(data.current_leader, wire::fetch::LeaderIdAndEpoch::default(), "only the default is not encoded");
@@ -382,7 +382,7 @@ async fn produce_and_fetch_to_a_non_leader_return_the_current_leader() {
             partition_data: vec![partition],
         };
         let request = ProduceRequest { acks: -1, timeout_ms: 5000, topic_data: vec![topic], ..Default::default() };
-        let answer = f.ask(version, &request).await.expect("an answer");
+        let answer = f.request(version, &request).await.expect("an answer");
         let of_partition = &answer.responses[0].partition_responses[0];
         let leader = (of_partition.current_leader.leader_id, of_partition.current_leader.leader_epoch);
         let reported = answer.node_endpoints.iter().map(|e| (e.node_id, e.host.to_string())).collect::<Vec<_>>();
@@ -394,7 +394,7 @@ async fn produce_and_fetch_to_a_non_leader_return_the_current_leader() {
         let partition = wire::fetch::FetchPartition { partition_max_bytes: 1 << 20, ..Default::default() };
         let topic = wire::fetch::FetchTopic { topic: "elsewhere".into(), topic_id: id.0, partitions: vec![partition] };
         let request = FetchRequest { max_wait_ms: 100, min_bytes: 1, topics: vec![topic], ..Default::default() };
-        let answer = f.ask(version, &request).await.expect("an answer");
+        let answer = f.request(version, &request).await.expect("an answer");
         let of_partition = &answer.responses[0].partitions[0];
         let leader = (of_partition.current_leader.leader_id, of_partition.current_leader.leader_epoch);
         let reported = answer.node_endpoints.iter().map(|e| (e.node_id, e.host.to_string())).collect::<Vec<_>>();
@@ -412,7 +412,7 @@ async fn produce_and_fetch_to_a_non_leader_return_the_current_leader() {
 async fn a_topic_can_be_requested_by_id_with_an_empty_name() {
     let by_id = |id: TopicId| wire::metadata::MetadataRequestTopic { name: Some("".into()), topic_id: id.0 };
     let request = MetadataRequest { topics: Some(vec![by_id(TOPIC), by_id(OTHER_TOPIC)]), ..Default::default() };
-    let answer = Fixture::start().ask(12, &request).await.expect("an answer");
+    let answer = Fixture::start().request(12, &request).await.expect("an answer");
     let names: Vec<_> = answer.topics.iter().map(|topic| topic.name.as_deref()).collect();
     assert_eq!(names, [Some("t"), Some("__consumer_offsets")]);
 }
@@ -429,16 +429,16 @@ async fn authorized_operations_are_reported_on_request() {
         include_cluster_authorized_operations: true,
         ..Default::default()
     };
-    let answer = f.ask(10, &request).await.expect("an answer");
+    let answer = f.request(10, &request).await.expect("an answer");
     assert_eq!(
         (answer.topics[0].topic_authorized_operations, answer.cluster_authorized_operations),
         (on_topic, on_cluster)
     );
     let request = DescribeClusterRequest { include_cluster_authorized_operations: true, ..Default::default() };
-    assert_eq!(f.ask(2, &request).await.expect("an answer").cluster_authorized_operations, on_cluster);
+    assert_eq!(f.request(2, &request).await.expect("an answer").cluster_authorized_operations, on_cluster);
     let topic = wire::describe_topic_partitions::TopicRequest { name: "t".into() };
     let request = DescribeTopicPartitionsRequest { topics: vec![topic], response_partition_limit: 9, cursor: None };
-    assert_eq!(f.ask(0, &request).await.expect("an answer").topics[0].topic_authorized_operations, on_topic);
+    assert_eq!(f.request(0, &request).await.expect("an answer").topics[0].topic_authorized_operations, on_topic);
 }
 
 /// Kafka returns null for an absent list and `[]` for an empty one. Some clients distinguish them.
@@ -447,14 +447,14 @@ async fn null_and_empty_are_as_in_kafka() {
     let f = Fixture::start();
     let asked = wire::metadata::MetadataRequestTopic { name: None, topic_id: Uuid::from_u128(77) };
     let request = MetadataRequest { topics: Some(vec![asked]), ..Default::default() };
-    let topic = f.ask(12, &request).await.expect("an answer").topics.remove(0);
+    let topic = f.request(12, &request).await.expect("an answer").topics.remove(0);
     assert_eq!((topic.error_code, topic.name), (ErrorCode::UnknownTopicId.code(), None));
     for (isolation_level, aborted) in [(0, None), (1, Some(0))] {
         let wanted = |partition| wire::fetch::FetchPartition { partition, ..Default::default() };
         let topic =
             wire::fetch::FetchTopic { topic: "t".into(), partitions: vec![wanted(0), wanted(9)], ..Default::default() };
         let request = FetchRequest { isolation_level, topics: vec![topic], ..Default::default() };
-        let partitions = f.ask(11, &request).await.expect("an answer").responses.remove(0).partitions;
+        let partitions = f.request(11, &request).await.expect("an answer").responses.remove(0).partitions;
         let found = partitions.iter().map(|p| p.aborted_transactions.as_ref().map(Vec::len));
         assert_eq!(
             found.collect::<Vec<_>>(),
@@ -463,7 +463,7 @@ async fn null_and_empty_are_as_in_kafka() {
         );
     }
     let topics = vec![wire::create_topics::CreatableTopic { name: "__cluster_metadata".into(), ..Default::default() }];
-    let refused = f.ask(7, &CreateTopicsRequest { topics, ..Default::default() }).await.expect("an answer");
+    let refused = f.request(7, &CreateTopicsRequest { topics, ..Default::default() }).await.expect("an answer");
     assert!(refused.topics[0].error_code != OK && refused.topics[0].configs == Some(vec![]), "{refused:?}");
 }
 
@@ -530,7 +530,7 @@ async fn metadata_that_names_a_disconnected_leader_is_delayed_for_two_seconds_at
     let request = MetadataRequest { topics: Some(vec![named]), ..Default::default() };
     let mut took = Vec::new();
     for _ in 0..2 {
-        f.ask(12, &request).await.expect("an answer");
+        f.request(12, &request).await.expect("an answer");
         took.push(began.elapsed());
     }
     let bound = Duration::from_secs(2);
@@ -558,7 +558,7 @@ async fn delete_records_refuses_internal_compacted_unknown_and_non_leader_partit
         named("not there", vec![partition(0, 0)]),
         named("t", vec![partition(0, 1)]),
     ];
-    let answer = f.ask(2, &DeleteRecordsRequest { topics, timeout_ms: 5000 }).await.expect("an answer");
+    let answer = f.request(2, &DeleteRecordsRequest { topics, timeout_ms: 5000 }).await.expect("an answer");
     let results = answer.topics.iter().flat_map(|topic| topic.partitions.iter().map(|p| (topic.name.as_str(), p)));
     let results: Vec<_> = results.map(|(topic, p)| (topic, p.partition_index, p.error_code, p.low_watermark)).collect();
     use ErrorCode as E;
@@ -587,12 +587,12 @@ async fn batches_are_stored_with_the_topics_compression_type() {
     let topic =
         wire::produce::TopicProduceData { name: "t".into(), topic_id: TOPIC.0, partition_data: vec![partition] };
     let request = ProduceRequest { acks: -1, timeout_ms: 5000, topic_data: vec![topic], ..Default::default() };
-    let answer = f.ask(13, &request).await.expect("an answer");
+    let answer = f.request(13, &request).await.expect("an answer");
     assert_eq!(answer.responses[0].partition_responses[0].error_code, OK);
     let partition = wire::fetch::FetchPartition { partition_max_bytes: 1 << 20, ..Default::default() };
     let topic = wire::fetch::FetchTopic { topic: "t".into(), topic_id: TOPIC.0, partitions: vec![partition] };
     let request = FetchRequest { max_wait_ms: 100, min_bytes: 1, topics: vec![topic], ..Default::default() };
-    let answer = f.ask(18, &request).await.expect("an answer");
+    let answer = f.request(18, &request).await.expect("an answer");
     let records = answer.responses[0].partitions[0].records.clone().expect("records").into_bytes();
     let stored = RecordBatch::parse(records).expect("one batch");
     stored.check().expect("its checksum is right");
@@ -622,18 +622,18 @@ async fn check_api(f: &Fixture, key: ApiKey, version: i16) {
                 client_software_version: "1".into(),
                 ..Default::default()
             };
-            let answer = f.ask_both(version, &request).await;
+            let answer = f.request_after_empty(version, &request).await;
             assert!(answer.error_code == OK && answer.api_keys.len() == APIS.len());
             let lowest_level = answer.supported_features.iter().map(|feature| feature.min_version).min();
             assert_eq!(lowest_level, (version >= 3).then_some(i16::from(version == 3)), "version {version}");
         }
         ApiKey::AlterReplicaLogDirs => {
             use wire::alter_replica_log_dirs::{AlterReplicaLogDir, AlterReplicaLogDirTopic};
-            let described = f.ask(1, &DescribeLogDirsRequest::default()).await.expect("a response");
+            let described = f.request(1, &DescribeLogDirsRequest::default()).await.expect("a response");
             let topic = AlterReplicaLogDirTopic { name: "t".into(), partitions: vec![0, 9] };
             let paths = [described.results[0].log_dir.clone(), "/another".into()];
             let dirs = paths.map(|path| AlterReplicaLogDir { path, topics: vec![topic.clone()] }).to_vec();
-            let response = f.ask_both(version, &wire::AlterReplicaLogDirsRequest { dirs }).await;
+            let response = f.request_after_empty(version, &wire::AlterReplicaLogDirsRequest { dirs }).await;
             let codes: Vec<_> = response.results.iter().flat_map(|t| &t.partitions).map(|p| p.error_code).collect();
             let not_found = ErrorCode::LogDirNotFound.code();
             assert_eq!(codes, [OK, ErrorCode::UnknownTopicOrPartition.code(), not_found, not_found]);
@@ -647,7 +647,7 @@ async fn check_api(f: &Fixture, key: ApiKey, version: i16) {
                 partition_data: vec![partition],
             };
             let request = ProduceRequest { acks: -1, timeout_ms: 5000, topic_data: vec![topic], ..Default::default() };
-            let answer = f.ask_both(version, &request).await;
+            let answer = f.request_after_empty(version, &request).await;
             assert_eq!(answer.responses[0].partition_responses[0].error_code, OK, "{version}");
         }
         ApiKey::Fetch => {
@@ -662,7 +662,7 @@ async fn check_api(f: &Fixture, key: ApiKey, version: i16) {
                 partitions: vec![wanted(0), wanted(9)],
             };
             let request = FetchRequest { max_wait_ms: 100, min_bytes: 1, topics: vec![topic], ..Default::default() };
-            let answer = f.ask_both(version, &request).await;
+            let answer = f.request_after_empty(version, &request).await;
             assert!(answer.responses[0].partitions[0].records.as_ref().is_some_and(|records| !records.is_empty()));
         }
         ApiKey::ListOffsets => {
@@ -673,7 +673,7 @@ async fn check_api(f: &Fixture, key: ApiKey, version: i16) {
             };
             let partitions = [(0, -2), (0, -1), (0, -3), (0, 2000), (9, -1)].into_iter().map(asked).collect();
             let topics = vec![wire::list_offsets::ListOffsetsTopic { name: "t".into(), partitions }];
-            let answer = f.ask_both(version, &ListOffsetsRequest { topics, ..Default::default() }).await;
+            let answer = f.request_after_empty(version, &ListOffsetsRequest { topics, ..Default::default() }).await;
             assert_eq!(answer.topics[0].partitions[0].error_code, OK);
         }
         ApiKey::Metadata => {
@@ -681,7 +681,7 @@ async fn check_api(f: &Fixture, key: ApiKey, version: i16) {
                 |name: &str| wire::metadata::MetadataRequestTopic { name: Some(name.into()), ..Default::default() };
             let topics = Some(vec![named("t"), named("not there"), named("__consumer_offsets")]);
             let request = MetadataRequest { topics, ..Default::default() };
-            let answer = f.ask_both(version, &request).await;
+            let answer = f.request_after_empty(version, &request).await;
             assert!(answer.brokers.len() == 1 && answer.topics[0].partitions[0].leader_id == ME.0);
         }
         ApiKey::CreatePartitions => {
@@ -692,7 +692,8 @@ async fn check_api(f: &Fixture, key: ApiKey, version: i16) {
             };
             let topics =
                 vec![topic("u", 2), topic("t", 3), topic("__consumer_offsets", 9), topic("u", 3), topic("v", 1)];
-            let answer = f.ask_both(version, &CreatePartitionsRequest { topics, ..Default::default() }).await;
+            let answer =
+                f.request_after_empty(version, &CreatePartitionsRequest { topics, ..Default::default() }).await;
             let codes: Vec<_> = answer.results.iter().map(|r| (r.name.as_str(), r.error_code)).collect();
             let (invalid, full) = (ErrorCode::InvalidRequest.code(), ErrorCode::InvalidPartitions.code());
             assert_eq!(codes, [("u", invalid), ("__consumer_offsets", invalid), ("t", OK), ("v", full)]);
@@ -704,14 +705,14 @@ async fn check_api(f: &Fixture, key: ApiKey, version: i16) {
                 replication_factor: 1,
                 ..Default::default()
             }];
-            let answer = f.ask_both(version, &CreateTopicsRequest { topics, ..Default::default() }).await;
+            let answer = f.request_after_empty(version, &CreateTopicsRequest { topics, ..Default::default() }).await;
             assert_eq!(answer.topics[0].error_code, OK);
         }
         ApiKey::DeleteRecords => {
             let partition = wire::delete_records::DeleteRecordsPartition { partition_index: 0, offset: 2 };
             let topic = wire::delete_records::DeleteRecordsTopic { name: "t".into(), partitions: vec![partition] };
             let request = DeleteRecordsRequest { topics: vec![topic], timeout_ms: 5000 };
-            let answer = f.ask_both(version, &request).await;
+            let answer = f.request_after_empty(version, &request).await;
             let result = &answer.topics[0].partitions[0];
             assert_eq!((result.error_code, result.low_watermark), (OK, 2), "the Produce cases wrote these records");
         }
@@ -721,15 +722,18 @@ async fn check_api(f: &Fixture, key: ApiKey, version: i16) {
                 6.. => DeleteTopicsRequest { topics: vec![named, Default::default()], ..Default::default() },
                 _ => DeleteTopicsRequest { topic_names: vec!["t".into()], ..Default::default() },
             };
-            assert_eq!(f.ask_both(version, &request).await.responses[0].error_code, OK);
+            assert_eq!(f.request_after_empty(version, &request).await.responses[0].error_code, OK);
         }
         ApiKey::InitProducerId => {
             let request = InitProducerIdRequest { transactional_id: None, ..Default::default() };
-            let answer = f.ask_both(version, &request).await;
+            let answer = f.request_after_empty(version, &request).await;
             assert!(answer.error_code == OK && answer.producer_id >= 7);
             let request = InitProducerIdRequest { transactional_id: Some("tx".into()), ..Default::default() };
-            assert_eq!(f.ask_both(version, &request).await.error_code, ErrorCode::InvalidTransactionTimeout.code());
-            let refused = Fixture::unfinalized().ask_both(version, &request).await;
+            assert_eq!(
+                f.request_after_empty(version, &request).await.error_code,
+                ErrorCode::InvalidTransactionTimeout.code()
+            );
+            let refused = Fixture::unfinalized().request_after_empty(version, &request).await;
             let code = ErrorCode::TransactionalIdAuthorizationFailed.code();
             assert_eq!(refused.error_code, code, "a client would retry any other error");
         }
@@ -743,8 +747,12 @@ async fn check_api(f: &Fixture, key: ApiKey, version: i16) {
                 topic: "t".into(),
                 partitions: vec![asked(0), asked(9)],
             };
-            let answer =
-                f.ask_both(version, &OffsetForLeaderEpochRequest { topics: vec![topic], ..Default::default() }).await;
+            let answer = f
+                .request_after_empty(
+                    version,
+                    &OffsetForLeaderEpochRequest { topics: vec![topic], ..Default::default() },
+                )
+                .await;
             assert_eq!(answer.topics[0].partitions[0].error_code, OK);
         }
         ApiKey::DescribeConfigs => {
@@ -758,7 +766,7 @@ async fn check_api(f: &Fixture, key: ApiKey, version: i16) {
             let resources = resources.map(|(kind, name)| resource(kind, name)).to_vec();
             let include_documentation = version >= 3;
             let request = DescribeConfigsRequest { resources, include_synonyms: true, include_documentation };
-            let answer = f.ask_both(version, &request).await;
+            let answer = f.request_after_empty(version, &request).await;
             let codes: Vec<_> = answer.results.iter().map(|r| r.error_code).collect();
             let (invalid, illegal) = (ErrorCode::InvalidRequest.code(), ErrorCode::InvalidTopicException.code());
             assert_eq!(codes, [OK, OK, OK, OK, invalid, invalid, invalid, invalid, illegal]);
@@ -780,12 +788,12 @@ async fn check_api(f: &Fixture, key: ApiKey, version: i16) {
             let listed = |answer: &wire::ListConfigResourcesResponse| -> Vec<(i8, SmolStr)> {
                 answer.config_resources.iter().map(|r| (r.resource_type, r.resource_name.clone())).collect()
             };
-            let answer = f.ask_both(version, &asked(vec![])).await;
+            let answer = f.request_after_empty(version, &asked(vec![])).await;
             let all = vec![(2, "__consumer_offsets".into()), (2, "t".into()), (4, "1".into()), (8, "1".into())];
             assert_eq!((answer.error_code, listed(&answer)), (OK, if version == 0 { vec![] } else { all }));
             if version > 0 {
-                assert_eq!(listed(&f.ask_both(version, &asked(vec![4])).await), [(4, "1".into())]);
-                let unknown = f.ask_both(version, &asked(vec![4, 77])).await;
+                assert_eq!(listed(&f.request_after_empty(version, &asked(vec![4])).await), [(4, "1".into())]);
+                let unknown = f.request_after_empty(version, &asked(vec![4, 77])).await;
                 assert_eq!(unknown.error_code, ErrorCode::UnsupportedVersion.code());
             }
         }
@@ -795,7 +803,7 @@ async fn check_api(f: &Fixture, key: ApiKey, version: i16) {
                 partitions: vec![Default::default()],
             };
             let asked = |name| wire::DescribeQuorumRequest { topics: vec![topic(name)] };
-            let answer = f.ask_both(version, &asked("__cluster_metadata")).await;
+            let answer = f.request_after_empty(version, &asked("__cluster_metadata")).await;
             let reported = &answer.topics[0].partitions[0];
             assert_eq!(
                 (answer.error_code, reported.error_code, reported.leader_id, reported.leader_epoch),
@@ -804,11 +812,14 @@ async fn check_api(f: &Fixture, key: ApiKey, version: i16) {
             let ends = [&reported.current_voters, &reported.observers].map(|replicas| replicas[0].log_end_offset);
             assert_eq!((reported.high_watermark, ends), (9, [10, 6]), "Kafka reports exclusive end offsets");
             assert_eq!(answer.nodes.len(), usize::from(version >= 2));
-            let unknown = f.ask_both(version, &asked("t")).await.topics[0].partitions[0].error_code;
+            let unknown = f.request_after_empty(version, &asked("t")).await.topics[0].partitions[0].error_code;
             assert_eq!(unknown, ErrorCode::UnknownTopicOrPartition.code());
         }
         ApiKey::UnregisterBroker => {
-            assert_eq!(f.ask_both(version, &wire::UnregisterBrokerRequest { broker_id: 2 }).await.error_code, OK);
+            assert_eq!(
+                f.request_after_empty(version, &wire::UnregisterBrokerRequest { broker_id: 2 }).await.error_code,
+                OK
+            );
         }
         ApiKey::AddRaftVoter | ApiKey::RemoveRaftVoter => {
             // A successful change needs a quorum, so the integration tests cover it.
@@ -816,8 +827,8 @@ async fn check_api(f: &Fixture, key: ApiKey, version: i16) {
             let add = wire::AddRaftVoterRequest { cluster_id: other.clone(), ..Default::default() };
             let remove = wire::RemoveRaftVoterRequest { cluster_id: other, ..Default::default() };
             let reported = match key {
-                ApiKey::AddRaftVoter => f.ask_both(version, &add).await.error_code,
-                _ => f.ask_both(version, &remove).await.error_code,
+                ApiKey::AddRaftVoter => f.request_after_empty(version, &add).await.error_code,
+                _ => f.request_after_empty(version, &remove).await.error_code,
             };
             assert_eq!(reported, ErrorCode::InconsistentClusterId.code());
         }
@@ -830,10 +841,10 @@ async fn check_api(f: &Fixture, key: ApiKey, version: i16) {
             };
             let asked =
                 |kind| wire::UpdateFeaturesRequest { feature_updates: vec![update(kind)], ..Default::default() };
-            let answer = f.ask_both(version, &asked(1)).await;
+            let answer = f.request_after_empty(version, &asked(1)).await;
             assert_eq!((answer.error_code, answer.results.len()), (OK, usize::from(version < 2)));
             if version > 0 {
-                let refused = f.ask_both(version, &asked(0)).await.error_code;
+                let refused = f.request_after_empty(version, &asked(0)).await.error_code;
                 assert_eq!(refused, ErrorCode::InvalidUpdateVersion.code());
             }
         }
@@ -853,7 +864,8 @@ async fn check_api(f: &Fixture, key: ApiKey, version: i16) {
                 resource("v", vec![config(Some("1")), config(Some("2"))]),
             ];
             let request = wire::AlterConfigsRequest { resources, ..Default::default() };
-            let codes: Vec<_> = f.ask_both(version, &request).await.responses.iter().map(|r| r.error_code).collect();
+            let codes: Vec<_> =
+                f.request_after_empty(version, &request).await.responses.iter().map(|r| r.error_code).collect();
             assert_eq!(codes, [OK, ErrorCode::InvalidRequest.code(), ErrorCode::InvalidRequest.code()]);
         }
         ApiKey::IncrementalAlterConfigs => {
@@ -877,7 +889,7 @@ async fn check_api(f: &Fixture, key: ApiKey, version: i16) {
                 resource(77, "t", Some("1")),
             ];
             let request = IncrementalAlterConfigsRequest { resources, ..Default::default() };
-            let answer = f.ask_both(version, &request).await;
+            let answer = f.request_after_empty(version, &request).await;
             let invalid = ErrorCode::InvalidRequest.code();
             let codes: Vec<_> = answer.responses.iter().map(|r| (r.resource_type, r.error_code)).collect();
             let expected = [(2, invalid), (2, invalid), (2, OK), (4, invalid), (2, invalid), (2, OK), (77, invalid)];
@@ -907,17 +919,17 @@ async fn check_api(f: &Fixture, key: ApiKey, version: i16) {
             let unknown = E::UnknownTopicOrPartition.code();
             let expected =
                 vec![("t".into(), of_t), ("u".into(), vec![unknown]), (endless.as_str().into(), vec![unknown; 2])];
-            let answer = f.ask_both(version, &request).await;
+            let answer = f.request_after_empty(version, &request).await;
             assert_eq!((answer.error_code, codes(&answer)), (OK, expected.clone()));
             let first = &answer.replica_election_results[0].partition_result;
             assert!(first[0].error_message.is_none() && first[1].error_message.is_some());
             let all = ElectLeadersRequest { topic_partitions: None, ..request.clone() };
-            assert_eq!(codes(&f.ask(version, &all).await.expect("an answer")), [("t".into(), vec![OK])]);
+            assert_eq!(codes(&f.request(version, &all).await.expect("an answer")), [("t".into(), vec![OK])]);
             if version >= 1 {
                 request.election_type = 1;
-                assert_eq!(codes(&f.ask(version, &request).await.expect("an answer")), expected);
+                assert_eq!(codes(&f.request(version, &request).await.expect("an answer")), expected);
                 request.election_type = 2;
-                let answer = f.ask(version, &request).await.expect("an answer");
+                let answer = f.request(version, &request).await.expect("an answer");
                 assert_eq!((answer.error_code, codes(&answer)), (E::InvalidRequest.code(), vec![]));
             }
         }
@@ -933,18 +945,18 @@ async fn check_api(f: &Fixture, key: ApiKey, version: i16) {
             let of_t = vec![partition(0, Some(vec![1])), partition(0, None), partition(9, None)];
             let topics = vec![topic("no topic's name", vec![partition(0, None)]), topic("t", of_t)];
             let request = AlterPartitionReassignmentsRequest { topics, ..Default::default() };
-            let answer = f.ask_both(version, &request).await;
+            let answer = f.request_after_empty(version, &request).await;
             let codes = |at: usize| answer.responses[at].partitions.iter().map(|p| p.error_code).collect::<Vec<_>>();
             let unknown = ErrorCode::UnknownTopicOrPartition.code();
             assert_eq!(codes(0), [unknown]);
             assert_eq!(codes(1), [OK, ErrorCode::NoReassignmentInProgress.code(), unknown]);
         }
         ApiKey::ListPartitionReassignments => {
-            let answer = f.ask_both(version, &ListPartitionReassignmentsRequest::default()).await;
+            let answer = f.request_after_empty(version, &ListPartitionReassignmentsRequest::default()).await;
             assert!(answer.topics.is_empty(), "no reassignment is in progress");
         }
         ApiKey::DescribeCluster => {
-            assert_eq!(f.ask_both(version, &DescribeClusterRequest::default()).await.brokers.len(), 1);
+            assert_eq!(f.request_after_empty(version, &DescribeClusterRequest::default()).await.brokers.len(), 1);
         }
         ApiKey::DescribeLogDirs => {
             let named = |topic: &str, partitions| wire::describe_log_dirs::DescribableLogDirTopic {
@@ -957,11 +969,11 @@ async fn check_api(f: &Fixture, key: ApiKey, version: i16) {
                 assert_eq!((answer.error_code, answer.results.len(), answer.results[0].error_code), (OK, 1, OK));
                 answer.results[0].topics.iter().map(|topic| (topic.name.clone(), topic.partitions.len())).collect()
             };
-            let answer = f.ask_both(version, &some).await;
+            let answer = f.request_after_empty(version, &some).await;
             assert_eq!(names(&answer), [("t".into(), 1)]);
             let partition = &answer.results[0].topics[0].partitions[0];
             assert!(partition.partition_size > 0 && partition.offset_lag == 0 && !partition.is_future_key);
-            let all = f.ask(version, &DescribeLogDirsRequest { topics: None }).await.expect("an answer");
+            let all = f.request(version, &DescribeLogDirsRequest { topics: None }).await.expect("an answer");
             assert_eq!(names(&all), [("__consumer_offsets".into(), 1), ("t".into(), 1)]);
         }
         ApiKey::DescribeProducers => {
@@ -977,7 +989,7 @@ async fn check_api(f: &Fixture, key: ApiKey, version: i16) {
                 partition_indexes,
             };
             let topics = vec![named("t", vec![0, 9, 0]), named("not there", vec![0]), named("nowhere", vec![0])];
-            let answer = f.ask_both(version, &DescribeProducersRequest { topics }).await;
+            let answer = f.request_after_empty(version, &DescribeProducersRequest { topics }).await;
             let all = answer.topics.iter().flat_map(|topic| topic.partitions.iter().map(|p| (topic.name.as_str(), p)));
             let codes: Vec<_> = all.map(|(topic, p)| (topic, p.partition_index, p.error_code)).collect();
             let (unknown, illegal) =
@@ -994,32 +1006,34 @@ async fn check_api(f: &Fixture, key: ApiKey, version: i16) {
             assert_eq!(answer.topics[2].partitions[0].active_producers, [expected]);
         }
         ApiKey::DescribeClientQuotas => {
-            let response = f.ask_both(version, &wire::DescribeClientQuotasRequest::default()).await;
+            let response = f.request_after_empty(version, &wire::DescribeClientQuotasRequest::default()).await;
             assert_eq!(response.entries, Some(vec![]));
         }
         ApiKey::AlterClientQuotas => {
             let request = wire::AlterClientQuotasRequest { entries: vec![Default::default()], validate_only: false };
-            assert_eq!(f.ask_both(version, &request).await.entries[0].error_code, OK);
-            let refused = Fixture::unfinalized().ask_both(version, &request).await;
+            assert_eq!(f.request_after_empty(version, &request).await.entries[0].error_code, OK);
+            let refused = Fixture::unfinalized().request_after_empty(version, &request).await;
             assert_eq!(refused.entries[0].error_code, ErrorCode::UnsupportedVersion.code());
         }
         ApiKey::DescribeAcls => {
-            let response = f.ask_both(version, &wire::DescribeAclsRequest::default()).await;
+            let response = f.request_after_empty(version, &wire::DescribeAclsRequest::default()).await;
             assert_eq!(response.error_code, ErrorCode::SecurityDisabled.code());
         }
         ApiKey::CreateAcls => {
-            let response = f.ask_both(version, &wire::CreateAclsRequest { creations: vec![Default::default()] }).await;
+            let response =
+                f.request_after_empty(version, &wire::CreateAclsRequest { creations: vec![Default::default()] }).await;
             assert_eq!(response.results[0].error_code, ErrorCode::SecurityDisabled.code());
         }
         ApiKey::DeleteAcls => {
-            let response = f.ask_both(version, &wire::DeleteAclsRequest { filters: vec![Default::default()] }).await;
+            let response =
+                f.request_after_empty(version, &wire::DeleteAclsRequest { filters: vec![Default::default()] }).await;
             assert_eq!(response.filter_results[0].error_code, ErrorCode::SecurityDisabled.code());
         }
         ApiKey::DescribeTopicPartitions => {
             let named = |name: &str| wire::describe_topic_partitions::TopicRequest { name: name.into() };
             let request =
                 DescribeTopicPartitionsRequest { topics: vec![named("t"), named("not there")], ..Default::default() };
-            assert_eq!(f.ask_both(version, &request).await.topics.len(), 2);
+            assert_eq!(f.request_after_empty(version, &request).await.topics.len(), 2);
         }
         _ => {} // the group APIs are tested below
     }
@@ -1038,11 +1052,11 @@ async fn group(f: &Fixture, newest: i16) {
         4.. => FindCoordinatorRequest { coordinator_keys: vec![group_id.clone()], ..Default::default() },
         _ => FindCoordinatorRequest { key: group_id.clone(), ..Default::default() },
     };
-    let answer = f.ask_both(version, &request).await;
+    let answer = f.request_after_empty(version, &request).await;
     assert_eq!(answer.coordinators.first().map_or(answer.node_id, |c| c.node_id), ME.0);
     if version >= 1 {
         let of_transactions = FindCoordinatorRequest { key_type: 1, ..request };
-        let answer = Fixture::unfinalized().ask_both(version, &of_transactions).await;
+        let answer = Fixture::unfinalized().request_after_empty(version, &of_transactions).await;
         let code = answer.coordinators.first().map_or(answer.error_code, |c| c.error_code);
         let retriable = ErrorCode::from_code(code).is_none_or(ErrorCode::is_retriable);
         assert!(code != OK && !retriable, "the error must not be retriable: {code}");
@@ -1059,7 +1073,7 @@ async fn group(f: &Fixture, newest: i16) {
         ..Default::default()
     };
     let joined = loop {
-        let answer = f.ask_both(of(ApiKey::JoinGroup), &request).await;
+        let answer = f.request_after_empty(of(ApiKey::JoinGroup), &request).await;
         match ErrorCode::from_code(answer.error_code) {
             Some(ErrorCode::MemberIdRequired) => request.member_id = answer.member_id,
             Some(ErrorCode::CoordinatorLoadInProgress | ErrorCode::NotCoordinator) => tokio::task::yield_now().await,
@@ -1080,21 +1094,21 @@ async fn group(f: &Fixture, newest: i16) {
         assignments: vec![assignment],
         ..Default::default()
     };
-    assert_eq!(f.ask_both(of(ApiKey::SyncGroup), &request).await.assignment, Bytes::from_static(b"a"));
+    assert_eq!(f.request_after_empty(of(ApiKey::SyncGroup), &request).await.assignment, Bytes::from_static(b"a"));
     let request = HeartbeatRequest {
         group_id: group_id.clone(),
         generation_id,
         member_id: member_id.clone(),
         ..Default::default()
     };
-    assert_eq!(f.ask_both(of(ApiKey::Heartbeat), &request).await.error_code, OK);
+    assert_eq!(f.request_after_empty(of(ApiKey::Heartbeat), &request).await.error_code, OK);
     let version = of(ApiKey::DescribeGroups);
     let groups = vec![group_id.clone(), "none".into()];
     let request = DescribeGroupsRequest { groups, include_authorized_operations: version >= 3 };
-    let described = f.ask_both(version, &request).await.groups.swap_remove(0);
+    let described = f.request_after_empty(version, &request).await.groups.swap_remove(0);
     let operations = if version >= 3 { 0b1101_0100_1000 } else { i32::MIN };
     assert_eq!((described.members.len(), described.authorized_operations), (1, operations));
-    let listed = f.ask_both(of(ApiKey::ListGroups), &ListGroupsRequest::default()).await;
+    let listed = f.request_after_empty(of(ApiKey::ListGroups), &ListGroupsRequest::default()).await;
     assert!(listed.groups.iter().any(|group| group.group_id == group_id));
 
     let partition = wire::offset_commit::OffsetCommitRequestPartition {
@@ -1114,7 +1128,7 @@ async fn group(f: &Fixture, newest: i16) {
         topics: vec![topic],
         ..Default::default()
     };
-    let answer = f.ask_both(of(ApiKey::OffsetCommit), &request).await;
+    let answer = f.request_after_empty(of(ApiKey::OffsetCommit), &request).await;
     assert_eq!(answer.topics[0].partitions[0].error_code, OK);
     fetch_offsets(f, of(ApiKey::OffsetFetch), &group_id).await;
 
@@ -1127,7 +1141,7 @@ async fn group(f: &Fixture, newest: i16) {
         answer.topics[0].partitions.iter().map(|p| p.error_code).collect()
     };
     let (used, unknown) = (ErrorCode::GroupSubscribedToTopic.code(), ErrorCode::UnknownTopicOrPartition.code());
-    assert_eq!(codes(f.ask_both(0, &delete).await), [used, unknown]);
+    assert_eq!(codes(f.request_after_empty(0, &delete).await), [used, unknown]);
 
     let version = of(ApiKey::LeaveGroup);
     let leaving = wire::leave_group::MemberIdentity { member_id: member_id.clone(), ..Default::default() };
@@ -1135,12 +1149,12 @@ async fn group(f: &Fixture, newest: i16) {
         3.. => LeaveGroupRequest { group_id: group_id.clone(), members: vec![leaving], ..Default::default() },
         _ => LeaveGroupRequest { group_id: group_id.clone(), member_id, ..Default::default() },
     };
-    assert_eq!(f.ask_both(version, &request).await.error_code, OK);
-    assert_eq!(codes(f.ask_both(0, &delete).await), [OK, unknown]);
-    let nobody = f.ask(0, &OffsetDeleteRequest { group_id: "none".into(), ..delete }).await.expect("an answer");
+    assert_eq!(f.request_after_empty(version, &request).await.error_code, OK);
+    assert_eq!(codes(f.request_after_empty(0, &delete).await), [OK, unknown]);
+    let nobody = f.request(0, &OffsetDeleteRequest { group_id: "none".into(), ..delete }).await.expect("an answer");
     assert_eq!((nobody.error_code, nobody.topics.len()), (ErrorCode::GroupIdNotFound.code(), 0));
     let request = DeleteGroupsRequest { groups_names: vec![group_id, "none".into()] };
-    assert_eq!(f.ask_both(of(ApiKey::DeleteGroups), &request).await.results.len(), 2);
+    assert_eq!(f.request_after_empty(of(ApiKey::DeleteGroups), &request).await.results.len(), 2);
 }
 
 async fn fetch_offsets(f: &Fixture, version: i16, group_id: &SmolStr) {
@@ -1155,13 +1169,14 @@ async fn fetch_offsets(f: &Fixture, version: i16, group_id: &SmolStr) {
             topics: Some(vec![topic]),
             ..Default::default()
         };
-        let answer = f.ask_both(version, &OffsetFetchRequest { groups: vec![group], ..Default::default() }).await;
+        let answer =
+            f.request_after_empty(version, &OffsetFetchRequest { groups: vec![group], ..Default::default() }).await;
         answer.groups[0].topics[0].partitions[0].committed_offset
     } else {
         let topic = wire::offset_fetch::OffsetFetchRequestTopic { name: "t".into(), partition_indexes: vec![0, 9] };
         let request =
             OffsetFetchRequest { group_id: group_id.clone(), topics: Some(vec![topic]), ..Default::default() };
-        f.ask_both(version, &request).await.topics[0].partitions[0].committed_offset
+        f.request_after_empty(version, &request).await.topics[0].partitions[0].committed_offset
     };
     assert_eq!(offset, 3, "version {version}");
 }

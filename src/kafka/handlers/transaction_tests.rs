@@ -37,7 +37,7 @@ fn init_request() -> InitProducerIdRequest {
 }
 
 async fn init(f: &Fixture, version: i16) -> Producer {
-    let response = f.ask_both(version, &init_request()).await;
+    let response = f.request_after_empty(version, &init_request()).await;
     assert_eq!(response.error_code, OK);
     Producer { id: response.producer_id, epoch: response.producer_epoch }
 }
@@ -54,7 +54,7 @@ async fn add(f: &Fixture, version: i16, producer: Producer, topics: &[&str]) -> 
             v3_and_below_topics: topics,
             ..Default::default()
         };
-        f.ask_both(version, &request).await.results_by_topic_v3_and_below
+        f.request_after_empty(version, &request).await.results_by_topic_v3_and_below
     } else {
         let transaction = AddPartitionsToTxnTransaction {
             transactional_id: ID.into(),
@@ -64,7 +64,7 @@ async fn add(f: &Fixture, version: i16, producer: Producer, topics: &[&str]) -> 
             topics,
         };
         let request = wire::AddPartitionsToTxnRequest { transactions: vec![transaction], ..Default::default() };
-        f.ask_both(version, &request).await.results_by_transaction.remove(0).topic_results
+        f.request_after_empty(version, &request).await.results_by_transaction.remove(0).topic_results
     };
     results.iter().map(|topic| topic.results_by_partition[0].partition_error_code).collect()
 }
@@ -76,7 +76,7 @@ async fn produce(f: &Fixture, version: i16, producer: Producer) -> i16 {
     let partition_data = vec![wire::produce::PartitionProduceData { index: 0, records }];
     let topic_data = vec![wire::produce::TopicProduceData { name: "t".into(), topic_id: TOPIC.0, partition_data }];
     let request = ProduceRequest { transactional_id: Some(ID.into()), acks: -1, timeout_ms: 5000, topic_data };
-    f.ask(version, &request).await.unwrap().responses[0].partition_responses[0].error_code
+    f.request(version, &request).await.unwrap().responses[0].partition_responses[0].error_code
 }
 
 fn end(producer: Producer, committed: bool) -> wire::EndTxnRequest {
@@ -90,7 +90,7 @@ fn end(producer: Producer, committed: bool) -> wire::EndTxnRequest {
 
 async fn describe(f: &Fixture) -> wire::describe_transactions::TransactionState {
     let request = wire::DescribeTransactionsRequest { transactional_ids: vec![ID.into()] };
-    f.ask_both(0, &request).await.transaction_states.remove(0)
+    f.request_after_empty(0, &request).await.transaction_states.remove(0)
 }
 
 async fn write_marker(f: &Fixture, version: i16, producer: Producer, topic: &str, commit: bool) -> i16 {
@@ -101,7 +101,7 @@ async fn write_marker(f: &Fixture, version: i16, producer: Producer, topic: &str
         topics: vec![WritableTxnMarkerTopic { name: topic.into(), partition_indexes: vec![0] }],
         ..Default::default()
     };
-    let response = f.ask_both(version, &wire::WriteTxnMarkersRequest { markers: vec![marker] }).await;
+    let response = f.request_after_empty(version, &wire::WriteTxnMarkersRequest { markers: vec![marker] }).await;
     response.markers[0].topics[0].partitions[0].error_code
 }
 
@@ -109,7 +109,7 @@ async fn write_marker(f: &Fixture, version: i16, producer: Producer, topic: &str
 async fn stable(f: &Fixture) -> (i64, Vec<i64>) {
     let partitions = vec![wire::fetch::FetchPartition { partition_max_bytes: 1 << 20, ..Default::default() }];
     let topics = vec![wire::fetch::FetchTopic { topic: "t".into(), partitions, ..Default::default() }];
-    let response = f.ask(11, &FetchRequest { isolation_level: 1, topics, ..Default::default() }).await.unwrap();
+    let response = f.request(11, &FetchRequest { isolation_level: 1, topics, ..Default::default() }).await.unwrap();
     let partition = &response.responses[0].partitions[0];
     (partition.last_stable_offset, partition.aborted_transactions.iter().flatten().map(|a| a.first_offset).collect())
 }
@@ -118,7 +118,7 @@ async fn stable(f: &Fixture) -> (i64, Vec<i64>) {
 pub(super) async fn every_version() -> BTreeSet<(i16, i16)> {
     let f = Fixture::with_transactions().await;
     let find = FindCoordinatorRequest { key_type: 1, key: ID.into(), ..Default::default() };
-    assert_eq!(f.ask_both(2, &find).await.node_id, ME.0);
+    assert_eq!(f.request_after_empty(2, &find).await.node_id, ME.0);
     for version in 0..=5 {
         let stale = init(&f, version).await;
         let producer = init(&f, version).await;
@@ -131,13 +131,13 @@ pub(super) async fn every_version() -> BTreeSet<(i16, i16)> {
             producer_epoch: producer.epoch,
             group_id: "g".into(),
         };
-        assert_eq!(f.ask_both(version.min(4), &offsets).await.error_code, OK);
+        assert_eq!(f.request_after_empty(version.min(4), &offsets).await.error_code, OK);
         let topics: Vec<_> = describe(&f).await.topics.into_iter().map(|topic| topic.topic).collect();
         assert_eq!(topics, ["__consumer_offsets", "t"]);
-        let listed = f.ask_both(version.min(2), &wire::ListTransactionsRequest::default()).await;
+        let listed = f.request_after_empty(version.min(2), &wire::ListTransactionsRequest::default()).await;
         assert_eq!(listed.transaction_states[0].transaction_state, "Ongoing");
-        assert_eq!(f.ask_both(version, &end(stale, true)).await.error_code, fenced);
-        let ended = f.ask_both(version, &end(producer, true)).await;
+        assert_eq!(f.request_after_empty(version, &end(stale, true)).await.error_code, fenced);
+        let ended = f.request_after_empty(version, &end(producer, true)).await;
         assert_eq!((ended.error_code, ended.producer_epoch), (OK, if version < 5 { -1 } else { producer.epoch + 1 }));
         until(async || describe(&f).await.transaction_state == "CompleteCommit").await;
         assert_eq!(
@@ -156,7 +156,7 @@ async fn version_2_adds_partitions_on_produce_and_fences_the_writes_of_an_ended_
     assert_eq!(produce(&f, 11, first).await, ErrorCode::TransactionAbortable.code());
     assert_eq!(produce(&f, 12, first).await, OK);
     assert_eq!(stable(&f).await, (0, vec![]));
-    let second = Producer { epoch: f.ask_both(5, &end(first, true)).await.producer_epoch, ..first };
+    let second = Producer { epoch: f.request_after_empty(5, &end(first, true)).await.producer_epoch, ..first };
     assert_eq!(produce(&f, 12, second).await, OK);
     assert_eq!(stable(&f).await, (2, vec![]));
     init(&f, 5).await;
@@ -176,7 +176,7 @@ async fn invalid_transaction_requests_change_nothing() {
         (InitProducerIdRequest { producer_id: producer.id, ..init_request() }, InvalidRequest),
         (InitProducerIdRequest { producer_id: producer.id, producer_epoch: 9, ..init_request() }, ProducerFenced),
     ] {
-        assert_eq!(f.ask_both(5, &request).await.error_code, error.code());
+        assert_eq!(f.request_after_empty(5, &request).await.error_code, error.code());
     }
     let errors = [OperationNotAttempted, UnknownTopicOrPartition, TopicAuthorizationFailed].map(ErrorCode::code);
     assert_eq!(add(&f, 3, producer, &["t", "unknown", "__consumer_offsets"]).await, errors);
@@ -201,7 +201,7 @@ async fn an_unreachable_partition_holds_a_transaction_until_its_topic_is_deleted
     let f = Fixture::with_transactions().await;
     let producer = init(&f, 5).await;
     assert_eq!(add(&f, 3, producer, &["t", "away"]).await, [OK, OK]);
-    assert_eq!(f.ask_both(3, &end(producer, true)).await.error_code, OK);
+    assert_eq!(f.request_after_empty(3, &end(producer, true)).await.error_code, OK);
     assert_eq!(add(&f, 3, producer, &["t"]).await, [ErrorCode::ConcurrentTransactions.code()]);
     let cause = format!("the marker of producer {} fails on away-0 with LEADER_NOT_AVAILABLE", producer.id);
     f.stalls.until_listed(&[&format!("end a transaction: {cause}")]).await;
@@ -225,7 +225,7 @@ async fn an_end_txn_on_a_replaced_connection_closes_it() {
         listener: "PLAINTEXT".into(),
         meter: Default::default(),
     });
-    f.ask(3, &end(producer, true)).await;
+    f.request(3, &end(producer, true)).await;
 }
 
 #[tokio::test]
@@ -249,7 +249,7 @@ async fn list_transactions_applies_each_filter() {
         (pattern("x)(y"), invalid),
         (pattern("(x{1000}){1000}"), invalid),
     ] {
-        let got = f.ask_both(2, &request).await;
+        let got = f.request_after_empty(2, &request).await;
         assert_eq!(
             (got.error_code, got.transaction_states.len(), got.unknown_state_filters.len()),
             expected,
@@ -279,7 +279,7 @@ async fn a_broker_at_its_producer_limit_accepts_new_transactional_ids() {
     let producers = rookery_replica::ProducerAdmission::new(&budget, &f.handlers.replicas.directory());
     f.handlers.producers = Some(Arc::new(producers));
     let new = InitProducerIdRequest { transactional_id: Some("new".into()), ..init_request() };
-    until(async || f.ask(5, &new).await.unwrap().error_code == OK).await;
+    until(async || f.request(5, &new).await.unwrap().error_code == OK).await;
 }
 
 #[tokio::test]
@@ -291,7 +291,7 @@ async fn at_the_producer_limit_a_marker_waits_only_where_its_producer_is_unknown
     let mut others = f.producer_budget.account();
     others.set(rookery_base::state_budget::StateUsage::new(2 << 20, 0, 0));
 
-    assert_eq!(f.ask(5, &end(producer, true)).await.unwrap().error_code, OK);
+    assert_eq!(f.request(5, &end(producer, true)).await.unwrap().error_code, OK);
     until(async || stable(&f).await.0 == 2).await;
     let stranger = Producer { id: producer.id + 1, epoch: 0 };
     assert_eq!(write_marker(&f, 1, stranger, "t", false).await, ErrorCode::PolicyViolation.code());
@@ -355,7 +355,7 @@ async fn a_version_1_commit_aborts_if_an_unclean_election_left_its_producer_open
             assert_eq!(produce(&f, 11, producer).await, OK);
         }
         let expected = if has_open_records { ErrorCode::ProducerFenced.code() } else { OK };
-        assert_eq!(f.ask(4, &end(producer, true)).await.unwrap().error_code, expected);
+        assert_eq!(f.request(4, &end(producer, true)).await.unwrap().error_code, expected);
         until(async || stable(&f).await.0 == 2).await;
         assert_eq!(stable(&f).await.1.len(), usize::from(has_open_records));
     }
@@ -377,7 +377,7 @@ async fn a_mirrored_partition_joins_no_transaction_and_takes_no_marker() {
     let producer = init(&f, 3).await;
     assert_eq!(add(&f, 3, producer, &["t"]).await, [OK]);
     set_mirror_state(&f, TopicState::Mirroring);
-    assert_eq!(f.ask_both(3, &end(producer, false)).await.error_code, OK);
+    assert_eq!(f.request_after_empty(3, &end(producer, false)).await.error_code, OK);
     until(async || describe(&f).await.transaction_state == "CompleteAbort").await;
     assert_eq!(write_marker(&f, 2, producer, "t", false).await, ErrorCode::PolicyViolation.code());
     assert_eq!(stable(&f).await, (0, vec![]));

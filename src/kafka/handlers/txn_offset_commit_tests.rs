@@ -19,14 +19,14 @@ fn request(producer: Producer, committed_offset: i64) -> wire::TxnOffsetCommitRe
 }
 
 async fn send(f: &Fixture, version: i16, request: &wire::TxnOffsetCommitRequest) -> ErrorCode {
-    ErrorCode::from_code(f.ask_both(version, request).await.topics[0].partitions[0].error_code).unwrap()
+    ErrorCode::from_code(f.request_after_empty(version, request).await.topics[0].partitions[0].error_code).unwrap()
 }
 
 async fn stable_offset(f: &Fixture) -> Result<i64, i16> {
     let topics =
         Some(vec![wire::offset_fetch::OffsetFetchRequestTopic { name: "t".into(), partition_indexes: vec![0] }]);
     let request = wire::OffsetFetchRequest { group_id: "g".into(), topics, require_stable: true, ..Default::default() };
-    let response = f.ask(7, &request).await.unwrap();
+    let response = f.request(7, &request).await.unwrap();
     let partition = &response.topics.first().ok_or(response.error_code)?.partitions[0];
     if partition.error_code == OK { Ok(partition.committed_offset) } else { Err(partition.error_code) }
 }
@@ -46,11 +46,11 @@ pub(super) async fn every_version(f: &Fixture) {
                 producer_epoch: producer.epoch,
                 group_id: "g".into(),
             };
-            assert_eq!(f.ask_both(version, &add).await.error_code, OK);
+            assert_eq!(f.request_after_empty(version, &add).await.error_code, OK);
         }
         assert_eq!(send(f, version, &commit).await, ErrorCode::None);
         assert_eq!(stable_offset(f).await, UNSTABLE);
-        assert_eq!(f.ask_both(version.min(5), &end(producer, true)).await.error_code, OK);
+        assert_eq!(f.request_after_empty(version.min(5), &end(producer, true)).await.error_code, OK);
         until(async || stable_offset(f).await == Ok(version.into())).await;
     }
 }

@@ -8,7 +8,7 @@ use wire::metadata::{MetadataRequestTopic, MetadataResponsePartition};
 
 async fn partition_metadata(f: &Fixture, version: i16, topic: &str) -> MetadataResponsePartition {
     let topics = Some(vec![MetadataRequestTopic { name: Some(topic.into()), ..Default::default() }]);
-    let mut response = f.ask(version, &MetadataRequest { topics, ..Default::default() }).await.unwrap();
+    let mut response = f.request(version, &MetadataRequest { topics, ..Default::default() }).await.unwrap();
     response.topics.remove(0).partitions.remove(0)
 }
 
@@ -46,7 +46,7 @@ async fn produce_reports_a_storage_error_from_version_4() {
     let topic_data = vec![wire::produce::TopicProduceData { name: "t".into(), partition_data, ..Default::default() }];
     let request = ProduceRequest { acks: 1, topic_data, ..Default::default() };
     for (version, error) in [(3, ErrorCode::NotLeaderOrFollower), (4, ErrorCode::KafkaStorageError)] {
-        let response = f.ask(version, &request).await.unwrap();
+        let response = f.request(version, &request).await.unwrap();
         assert_eq!(response.responses[0].partition_responses[0].error_code, error.code());
     }
 }
@@ -59,7 +59,7 @@ async fn a_failed_verification_is_abortable_from_version_5() {
         transaction_timeout_ms: 1000,
         ..Default::default()
     };
-    let producer = f.ask(4, &init).await.unwrap();
+    let producer = f.request(4, &init).await.unwrap();
     let transaction = AddPartitionsToTxnTransaction {
         transactional_id: "x".into(),
         producer_id: producer.producer_id,
@@ -69,7 +69,7 @@ async fn a_failed_verification_is_abortable_from_version_5() {
     };
     let request = wire::AddPartitionsToTxnRequest { transactions: vec![transaction], ..Default::default() };
     for (version, error) in [(4, ErrorCode::InvalidTxnState), (5, ErrorCode::TransactionAbortable)] {
-        let result = f.ask(version, &request).await.unwrap().results_by_transaction.remove(0);
+        let result = f.request(version, &request).await.unwrap().results_by_transaction.remove(0);
         assert_eq!(result.topic_results[0].results_by_partition[0].partition_error_code, error.code());
     }
 }
@@ -79,7 +79,7 @@ async fn a_producer_retries_if_the_controller_refuses_its_broker_new_ids() {
     let f = Fixture::start();
     f.metadata.0.send_replace(Log::new().0);
     let request = InitProducerIdRequest { transactional_id: None, ..Default::default() };
-    assert_eq!(f.ask(4, &request).await.unwrap().error_code, ErrorCode::CoordinatorLoadInProgress.code());
+    assert_eq!(f.request(4, &request).await.unwrap().error_code, ErrorCode::CoordinatorLoadInProgress.code());
 }
 
 #[tokio::test]
@@ -93,12 +93,12 @@ async fn an_interrupted_join_gets_an_error_that_librdkafka_does_not_report() {
         protocols: vec![wire::join_group::JoinGroupRequestProtocol { name: "range".into(), metadata: Bytes::new() }],
         ..Default::default()
     };
-    until(async || f.ask(3, &join).await.unwrap().error_code == OK).await;
-    join.member_id = f.ask(4, &join).await.unwrap().member_id;
+    until(async || f.request(3, &join).await.unwrap().error_code == OK).await;
+    join.member_id = f.request(4, &join).await.unwrap().member_id;
     // Both wait for the first member, and one replaces the other.
     let replaced = tokio::select! {
-        response = f.ask(4, &join) => response,
-        response = f.ask(4, &join) => response,
+        response = f.request(4, &join) => response,
+        response = f.request(4, &join) => response,
     };
     assert_eq!(replaced.unwrap().error_code, ErrorCode::NotCoordinator.code());
 }

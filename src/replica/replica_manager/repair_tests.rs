@@ -343,23 +343,27 @@ async fn a_batch_request_with_a_wrong_epoch_or_an_uncommitted_offset_is_refused(
         leader_epoch: LeaderEpoch(0),
         last_offset: 2,
     };
-    let ask = |request: BatchRequest| {
+    let error_code_of = |request: BatchRequest| {
         let manager = pair.leader.manager.clone();
         async move { manager.batch_for(request, CompactionStates::default()).await.0.error }
     };
-    assert_eq!(ask(valid.clone()).await, 0);
-    assert_eq!(ask(BatchRequest { last_offset: 3, ..valid.clone() }).await, 78, "not committed");
+    assert_eq!(error_code_of(valid.clone()).await, 0);
+    assert_eq!(error_code_of(BatchRequest { last_offset: 3, ..valid.clone() }).await, 78, "not committed");
     assert_eq!(
-        ask(BatchRequest { leader_epoch: LeaderEpoch(1), ..valid.clone() }).await,
+        error_code_of(BatchRequest { leader_epoch: LeaderEpoch(1), ..valid.clone() }).await,
         75,
         "an unknown leader epoch"
     );
-    assert_eq!(ask(BatchRequest { broker_epoch: BrokerEpoch(4), ..valid.clone() }).await, 77, "a stale broker epoch");
-    assert_eq!(ask(BatchRequest { broker: NodeId(3), ..valid.clone() }).await, 77, "no replica");
-    assert_eq!(ask(BatchRequest { id: Q, ..valid.clone() }).await, 77);
+    assert_eq!(
+        error_code_of(BatchRequest { broker_epoch: BrokerEpoch(4), ..valid.clone() }).await,
+        77,
+        "a stale broker epoch"
+    );
+    assert_eq!(error_code_of(BatchRequest { broker: NodeId(3), ..valid.clone() }).await, 77, "no replica");
+    assert_eq!(error_code_of(BatchRequest { id: Q, ..valid.clone() }).await, 77);
     pair.append_and_publish(&[change_of(1, ME)]);
-    let ask = pair.leader.manager.batch_for(valid.clone(), CompactionStates::default()).await.0;
-    assert_eq!(ask.error, 74, "a fenced leader epoch");
+    let fenced = pair.leader.manager.batch_for(valid.clone(), CompactionStates::default()).await.0;
+    assert_eq!(fenced.error, 74, "a fenced leader epoch");
 }
 
 /// A copy from an earlier leader epoch is unsafe, because the log may have been truncated since.

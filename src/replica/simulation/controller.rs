@@ -65,7 +65,7 @@ impl Controller {
         let mut controller = Self { log: Vec::new(), decider, images: Vec::new(), image, now: Duration::ZERO };
         let voter = QuorumNodeId { node_id: NodeId(0), directory_id: DirectoryId::NONE };
         let form = FormRequest { cluster_id: CLUSTER, voters: vec![voter] };
-        controller.ask(ControllerRequest::Form(form)).expect("formed");
+        controller.request(ControllerRequest::Form(form)).expect("formed");
         // Their epochs are 1, 2, 3.
         let epochs: Vec<BrokerEpoch> =
             nodes.iter().map(|id| controller.register(*id, directory(*id, 0), DirectoryState::Online)).collect();
@@ -102,7 +102,7 @@ impl Controller {
         self.log.last().expect("there is a first entry")
     }
 
-    fn ask(&mut self, request: ControllerRequest) -> Result<ControllerResponse, ControllerError> {
+    fn request(&mut self, request: ControllerRequest) -> Result<ControllerResponse, ControllerError> {
         let decision = self.decider.decide(&self.image, &request, self.now);
         self.write(&decision.records);
         decision.response
@@ -136,7 +136,7 @@ impl Controller {
     pub fn fence(&mut self, id: NodeId) {
         let epoch = self.now().brokers[&id].epoch;
         let why = FenceReason::SilentAndPingsUnanswered;
-        self.ask(ControllerRequest::FenceBroker { id, epoch, why }).expect("fenced, or not unfenced");
+        self.request(ControllerRequest::FenceBroker { id, epoch, why }).expect("fenced, or not unfenced");
     }
 
     /// A refusal changes nothing, and the broker repeats its command.
@@ -159,13 +159,13 @@ impl Controller {
         let partition = TopicPartition { topic: "topic".into(), partition: 0 };
         let partitions = vec![PartitionReassignment { partition, replicas: Some(replicas.to_vec()) }];
         let request = AlterPartitionReassignmentsRequest { partitions, allow_replication_factor_change: true };
-        self.ask(ControllerRequest::AlterPartitionReassignments(request)).expect("a valid request");
+        self.request(ControllerRequest::AlterPartitionReassignments(request)).expect("a valid request");
     }
 
     /// Elects any live replica if the partition has no leader.
     pub fn elect_uncleanly(&mut self) {
         let request = ElectLeadersRequest { election: ElectionRequest::Unclean, partitions: None };
-        self.ask(ControllerRequest::ElectLeaders(request)).expect("a valid request");
+        self.request(ControllerRequest::ElectLeaders(request)).expect("a valid request");
     }
 
     /// Writes an unclean election of `leader`, also if the partition has a leader.
@@ -195,7 +195,7 @@ impl Controller {
 
     fn heartbeat_at(&mut self, id: NodeId, epoch: BrokerEpoch, applied_offset: MetadataOffset) {
         // The controller rightly rejects the request of an earlier incarnation.
-        let _ = self.ask(ControllerRequest::BrokerHeartbeat(BrokerHeartbeatRequest {
+        let _ = self.request(ControllerRequest::BrokerHeartbeat(BrokerHeartbeatRequest {
             id,
             epoch,
             applied_offset,
@@ -227,7 +227,7 @@ impl Controller {
             in_doubt: Vec::new(),
             is_controller: false,
         };
-        match self.ask(ControllerRequest::RegisterBroker(request)) {
+        match self.request(ControllerRequest::RegisterBroker(request)) {
             Ok(ControllerResponse::RegisterBroker { epoch }) => epoch,
             other => panic!("a registration ended with {other:?}"),
         }
@@ -245,7 +245,7 @@ impl Controller {
             renewed: Vec::new(),
         };
         // The controller rightly rejects the request of an earlier incarnation.
-        let _ = self.ask(ControllerRequest::UpdateDirectories(request));
+        let _ = self.request(ControllerRequest::UpdateDirectories(request));
     }
 
     /// `Err(true)`: the leader must roll back the proposal. `Err(false)`: it stays pending.
@@ -258,7 +258,7 @@ impl Controller {
             recovery_state: LeaderRecoveryState::Recovered,
         };
         let request = AlterPartitionRequest { broker: from, epoch, partitions: vec![change] };
-        let result = match self.ask(ControllerRequest::AlterPartition(request)) {
+        let result = match self.request(ControllerRequest::AlterPartition(request)) {
             Ok(ControllerResponse::AlterPartition(mut results)) => results.remove(0).map(drop),
             Ok(other) => panic!("an ISR change was answered with {other:?}"),
             Err(error) => Err(error),

@@ -8,22 +8,22 @@ use std::time::Duration;
 
 /// Returns the status and body. Fails after `patience`, so that a hung node cannot block the test.
 pub fn get(address: SocketAddr, path: &str, patience: Duration) -> Result<(u16, String)> {
-    ask(address, &format!("GET {path} HTTP/1.0\r\n"), "", patience)
+    request(address, &format!("GET {path} HTTP/1.0\r\n"), "", patience)
 }
 
 /// The same, asking for a change.
 pub fn post(address: SocketAddr, path: &str, json: &str, patience: Duration) -> Result<(u16, String)> {
     let length = json.len();
     let head = format!("POST {path} HTTP/1.0\r\ncontent-type: application/json\r\ncontent-length: {length}\r\n");
-    ask(address, &head, json, patience)
+    request(address, &head, json, patience)
 }
 
 /// The same, asking for a deletion.
 pub fn delete(address: SocketAddr, path: &str, patience: Duration) -> Result<(u16, String)> {
-    ask(address, &format!("DELETE {path} HTTP/1.0\r\n"), "", patience)
+    request(address, &format!("DELETE {path} HTTP/1.0\r\n"), "", patience)
 }
 
-fn ask(address: SocketAddr, head: &str, body: &str, patience: Duration) -> Result<(u16, String)> {
+fn request(address: SocketAddr, head: &str, body: &str, patience: Duration) -> Result<(u16, String)> {
     let stream = TcpStream::connect_timeout(&address, patience)?;
     stream.set_read_timeout(Some(patience))?;
     stream.set_write_timeout(Some(patience))?;

@@ -135,7 +135,8 @@ impl KafkaNodes {
         let mut last = None;
         for id in self.ids() {
             let deadline = Instant::now() + ANSWER_MAX;
-            let asked = Wire::open(address(id), deadline).and_then(|mut w| w.ask(&request, DESCRIBE_QUORUM, deadline));
+            let asked =
+                Wire::open(address(id), deadline).and_then(|mut w| w.request(&request, DESCRIBE_QUORUM, deadline));
             match asked.map(|answer| answer.topics.into_iter().flat_map(|t| t.partitions).next()) {
                 Ok(Some(quorum)) if quorum.error_code == 0 && quorum.leader_id >= 0 => return Ok(quorum),
                 Ok(_) => last = Some(anyhow::anyhow!("no active controller is known at node {id}")),

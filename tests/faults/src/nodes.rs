@@ -249,8 +249,8 @@ impl Nodes {
     }
 
     /// Make another voter the active controller, as an operator would: any node is asked.
-    pub fn transfer_controller(&self, ask: i32) -> Result<()> {
-        let (status, body) = http::post(admin(ask), "/admin/v1/quorum/transfer", "{}", TRANSFER_MAX)?;
+    pub fn transfer_controller(&self, via: i32) -> Result<()> {
+        let (status, body) = http::post(admin(via), "/admin/v1/quorum/transfer", "{}", TRANSFER_MAX)?;
         if status != 200 {
             bail!("the controller was not handed over: {body}");
         }
@@ -263,12 +263,12 @@ impl Nodes {
             Some(after) => format!("/admin/v1/events?limit=1000&after={after}"),
             None => "/admin/v1/events?limit=1".to_owned(),
         };
-        let ask = |id: i32| {
+        let read_page = |id: i32| {
             let (_, body) = http::get(admin(id), &path, VIEW_MAX)?;
             serde_json::from_str::<EventPage>(&body).context("the answer of /admin/v1/events")
         };
         // Use the node whose event log is furthest ahead.
-        let pages = self.ids().into_iter().filter_map(|id| ask(id).ok());
+        let pages = self.ids().into_iter().filter_map(|id| read_page(id).ok());
         pages.max_by_key(|page| page.next).context("no node tells events")
     }
 }
@@ -392,18 +392,18 @@ pub fn output_of(binary: &Path, arguments: &[&str]) -> Result<String> {
     Ok(String::from_utf8_lossy(&done.stdout).into_owned())
 }
 
-/// `add` or `remove` a voter through the node `ask`.
-pub fn change_voters(binary: &Path, verb: &str, id: i32, ask: i32) -> Result<()> {
-    operate(binary, &["quorum", verb, &id.to_string(), "--http", &admin_url(ask)])
+/// `add` or `remove` a voter through the node `via`.
+pub fn change_voters(binary: &Path, verb: &str, id: i32, via: i32) -> Result<()> {
+    operate(binary, &["quorum", verb, &id.to_string(), "--http", &admin_url(via)])
 }
 
-/// The voters as the active controller reports them, requested through the node `ask`.
-pub fn voters(ask: i32) -> Result<Vec<i32>> {
+/// The voters as the active controller reports them, requested through the node `via`.
+pub fn voters(via: i32) -> Result<Vec<i32>> {
     #[derive(Deserialize)]
     struct Quorum {
         voters: Vec<ControllerView>,
     }
-    let (_, body) = http::get(admin(ask), "/admin/v1/quorum", VIEW_MAX)?;
+    let (_, body) = http::get(admin(via), "/admin/v1/quorum", VIEW_MAX)?;
     let quorum: Quorum = serde_json::from_str(&body).context(body)?;
     Ok(quorum.voters.iter().map(|voter| voter.node_id).collect())
 }
@@ -416,8 +416,8 @@ pub fn live(id: i32) -> bool {
 /// The node's reason for not being ready. `None` if it is ready, or does not respond even after
 /// retries. Also works while the node is cut off.
 pub fn complaint(lab: &Lab, id: i32) -> Result<Option<String>> {
-    let ask = || (0..ATTEMPTS).find_map(|_| readiness(Port::Node(id)).ok());
-    Ok(lab.visit(Port::Node(id), ask)?.and_then(|(status, body)| (status != 200).then_some(body)))
+    let probe = || (0..ATTEMPTS).find_map(|_| readiness(Port::Node(id)).ok());
+    Ok(lab.visit(Port::Node(id), probe)?.and_then(|(status, body)| (status != 200).then_some(body)))
 }
 
 /// The state letter in what `/proc` says of a process or thread.

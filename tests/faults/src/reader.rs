@@ -44,11 +44,11 @@ pub struct Whole {
 }
 
 /// Ask one node after the other until one answers.
-pub fn any<T>(nodes: &[i32], ask: impl Fn(&mut Wire, Instant) -> Result<T>) -> Result<T> {
+pub fn any<T>(nodes: &[i32], query: impl Fn(&mut Wire, Instant) -> Result<T>) -> Result<T> {
     let mut last = None;
     for node in nodes {
         let deadline = Instant::now() + ONE_ANSWER;
-        match Wire::open(address(*node), deadline).and_then(|mut wire| ask(&mut wire, deadline)) {
+        match Wire::open(address(*node), deadline).and_then(|mut wire| query(&mut wire, deadline)) {
             Ok(answer) => return Ok(answer),
             Err(error) => last = Some(error.context(format!("node {node}"))),
         }
@@ -116,7 +116,7 @@ impl Leader {
             }],
             ..Default::default()
         };
-        let response = self.wire.ask(&request, LIST_OFFSETS, Instant::now() + ONE_ANSWER)?;
+        let response = self.wire.request(&request, LIST_OFFSETS, Instant::now() + ONE_ANSWER)?;
         let part = response.topics.first().and_then(|t| t.partitions.first());
         let part = part.with_context(|| format!("the response lacks partition {p}"))?;
         if part.error_code != 0 {
@@ -160,7 +160,7 @@ impl Leader {
             }],
             ..Default::default()
         };
-        let response = self.wire.ask(&request, FETCH, Instant::now() + ONE_ANSWER)?;
+        let response = self.wire.request(&request, FETCH, Instant::now() + ONE_ANSWER)?;
         let part = response.responses.into_iter().flat_map(|t| t.partitions).next();
         part.with_context(|| format!("the response lacks partition {p}"))
     }
@@ -245,7 +245,7 @@ pub fn find_coordinator(wire: &mut Wire, group: &str, deadline: Instant) -> Resu
 
 fn find_key(wire: &mut Wire, key_type: i8, key: &str, deadline: Instant) -> Result<i32> {
     let find = FindCoordinatorRequest { key: SmolStr::new(key), key_type, ..Default::default() };
-    let found = wire.ask(&find, FIND_COORDINATOR, deadline)?;
+    let found = wire.request(&find, FIND_COORDINATOR, deadline)?;
     if found.error_code != 0 {
         bail!("the coordinator of {key}: {}", explain(found.error_code));
     }
@@ -273,7 +273,7 @@ pub fn fetch_offsets(
         require_stable,
         ..Default::default()
     };
-    let answer = wire.ask(&request, OFFSET_FETCH, deadline)?;
+    let answer = wire.request(&request, OFFSET_FETCH, deadline)?;
     if answer.error_code != 0 {
         bail!("the offsets of group {group}: {}", explain(answer.error_code));
     }

@@ -110,10 +110,10 @@ impl Credentials {
 
     /// Authenticates a new connection as the admin.
     pub fn log_in(&self, wire: &mut Wire, deadline: Instant) -> Result<()> {
-        let handshake = wire.ask(&SaslHandshakeRequest { mechanism: "PLAIN".into() }, 1, deadline)?;
+        let handshake = wire.request(&SaslHandshakeRequest { mechanism: "PLAIN".into() }, 1, deadline)?;
         succeeded("SaslHandshake", [handshake.error_code])?;
         let auth_bytes = format!("\0{ADMIN}\0{}", self.password).into();
-        succeeded("SaslAuthenticate", [wire.ask(&SaslAuthenticateRequest { auth_bytes }, 1, deadline)?.error_code])
+        succeeded("SaslAuthenticate", [wire.request(&SaslAuthenticateRequest { auth_bytes }, 1, deadline)?.error_code])
     }
 
     /// Creates the libraries' user and ACLs through `broker`. May be repeated.
@@ -131,7 +131,7 @@ impl Credentials {
             salted_password: salted.into(),
         };
         let request = AlterUserScramCredentialsRequest { upsertions: vec![user], ..Default::default() };
-        succeeded("creating the user", wire.ask(&request, 0, deadline)?.results.iter().map(|r| r.error_code))?;
+        succeeded("creating the user", wire.request(&request, 0, deadline)?.results.iter().map(|r| r.error_code))?;
         let creations = GRANTS.map(|(resource_type, operation)| AclCreation {
             resource_type,
             resource_name: "*".into(),
@@ -141,7 +141,7 @@ impl Credentials {
             permission_type: ALLOW,
             ..Default::default()
         });
-        let response = wire.ask(&CreateAclsRequest { creations: creations.into() }, 2, deadline)?;
+        let response = wire.request(&CreateAclsRequest { creations: creations.into() }, 2, deadline)?;
         succeeded("creating ACLs", response.results.iter().map(|result| result.error_code))
     }
 }

@@ -52,7 +52,7 @@ impl Wire {
 
     /// Sends a request and waits for its response until `deadline`. After an error the connection
     /// is unusable.
-    pub fn ask<R: Request>(&mut self, request: &R, version: i16, deadline: Instant) -> Result<R::Response> {
+    pub fn request<R: Request>(&mut self, request: &R, version: i16, deadline: Instant) -> Result<R::Response> {
         self.correlation_id += 1;
         let frame = request_frame(request, version, self.correlation_id, Some(CLIENT_ID))?.into_bytes();
         self.socket.set_write_timeout(Some(left(deadline)?))?;
@@ -87,7 +87,7 @@ impl Wire {
         let named = |name| vec![MetadataRequestTopic { name: Some(SmolStr::new(name)), ..Default::default() }];
         let request =
             MetadataRequest { topics: topic.map(named), allow_auto_topic_creation: false, ..Default::default() };
-        self.ask(&request, METADATA, deadline)
+        self.request(&request, METADATA, deadline)
     }
 
     /// Writes one record with acks=all.
@@ -118,7 +118,7 @@ impl Wire {
             timeout_ms: i32::try_from(timeout).unwrap_or(i32::MAX),
             topic_data: vec![TopicProduceData { name: SmolStr::new(topic), partition_data, ..Default::default() }],
         };
-        let response = self.ask(&request, PRODUCE, deadline)?;
+        let response = self.request(&request, PRODUCE, deadline)?;
         let results = &response.responses.first().context("the response names no topic")?.partition_responses;
         let result_of = |sent: &PartitionProduceData| {
             let result = results.iter().find(|result| result.index == sent.index);
@@ -146,7 +146,7 @@ impl Wire {
             configs: vec![config("min.insync.replicas", if replicas.iter().all(|r| r.len() > 1) { "2" } else { "1" })],
         };
         let request = CreateTopicsRequest { topics: vec![topic], timeout_ms: 10_000, ..Default::default() };
-        let response = self.ask(&request, CREATE_TOPICS, deadline)?;
+        let response = self.request(&request, CREATE_TOPICS, deadline)?;
         let result = response.topics.first().context("the broker said nothing of the topic")?;
         match result.error_code {
             0 => Ok(()),
@@ -158,7 +158,7 @@ impl Wire {
     /// Delete a topic, if it exists.
     pub fn delete_topic(&mut self, name: &str, deadline: Instant) -> Result<()> {
         let request = DeleteTopicsRequest { topic_names: vec![name.into()], timeout_ms: 10_000, ..Default::default() };
-        let response = self.ask(&request, DELETE_TOPICS, deadline)?;
+        let response = self.request(&request, DELETE_TOPICS, deadline)?;
         match response.responses.first().context("the response names no topic")?.error_code {
             0 => Ok(()),
             code if code == ErrorCode::UnknownTopicOrPartition.code() => Ok(()),
@@ -170,7 +170,7 @@ impl Wire {
     pub fn delete_records(&mut self, topic: &str, p: i32, offset: i64, deadline: Instant) -> Result<()> {
         let partitions = vec![DeleteRecordsPartition { partition_index: p, offset }];
         let topics = vec![DeleteRecordsTopic { name: topic.into(), partitions }];
-        let response = self.ask(&DeleteRecordsRequest { topics, timeout_ms: 10_000 }, DELETE_RECORDS, deadline)?;
+        let response = self.request(&DeleteRecordsRequest { topics, timeout_ms: 10_000 }, DELETE_RECORDS, deadline)?;
         let result = response.topics.first().and_then(|topic| topic.partitions.first());
         match result.context("the response names no partition")?.error_code {
             0 => Ok(()),

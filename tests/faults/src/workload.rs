@@ -237,7 +237,7 @@ pub fn slowdown(rate: f64) -> Vec<String> {
 
 impl Client {
     /// Closes its stdin, so that it finishes its pending work and exits.
-    pub fn ask_to_end(&mut self) {
+    pub fn request_stop(&mut self) {
         drop(self.process.stdin.take());
     }
 
@@ -260,7 +260,7 @@ impl Client {
 
     /// Wait until it has ended.
     pub fn wait(mut self, patience: Duration, stop: &Stop) -> Result<()> {
-        self.ask_to_end();
+        self.request_stop();
         let end = Instant::now() + patience;
         loop {
             if let Some(status) = self.process.try_wait()? {

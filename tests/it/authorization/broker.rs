@@ -1,7 +1,7 @@
 //! One node with an authorizer, Rookery or Kafka. Its plaintext listener serves the super user, and
 //! a SASL listener the numbered users.
 
-use crate::harness::{Cluster, Role, ask, ask_on, free_ports, metadata};
+use crate::harness::{Cluster, Role, call, call_on, free_ports, metadata};
 use crate::raw_clients::send;
 use rookery_protocol::messages::create_acls::AclCreation;
 use rookery_protocol::messages::{DescribeAclsRequest, Request};
@@ -133,16 +133,17 @@ impl Broker {
     }
 
     /// Sends a request as the super user.
-    pub fn ask<R: Request>(&self, version: i16, request: &R) -> R::Response {
-        ask(self.cluster.nodes[0].kafka, version, request)
+    pub fn request<R: Request>(&self, version: i16, request: &R) -> R::Response {
+        call(self.cluster.nodes[0].kafka, version, request)
     }
 
     /// Creates new ACLs, in the notation of [`acl`], and waits until the broker applies them.
     pub fn create_acls(&self, user: usize, acls: &[impl AsRef<str>]) {
-        let count = || self.ask(3, &acls_of(user)).resources.iter().map(|resource| resource.acls.len()).sum::<usize>();
+        let count =
+            || self.request(3, &acls_of(user)).resources.iter().map(|resource| resource.acls.len()).sum::<usize>();
         let expected = count() + acls.len();
         let creations = acls.iter().map(|text| acl(user, text.as_ref())).collect();
-        let response = self.ask(3, &message!(CreateAclsRequest { creations }));
+        let response = self.request(3, &message!(CreateAclsRequest { creations }));
         assert!(response.results.iter().all(|result| result.error_code == 0), "{response:?}");
         self.cluster.until("the ACLs apply", || (count() == expected).then_some(()));
     }
@@ -150,16 +151,19 @@ impl Broker {
     pub fn login(&self, user: usize) -> Client {
         let mut stream = TcpStream::connect(("127.0.0.1", self.sasl_port)).unwrap();
         stream.set_nodelay(true).unwrap();
-        assert_eq!(ask_on(&mut stream, 1, &message!(SaslHandshakeRequest { mechanism: "PLAIN".into() })).error_code, 0);
+        assert_eq!(
+            call_on(&mut stream, 1, &message!(SaslHandshakeRequest { mechanism: "PLAIN".into() })).error_code,
+            0
+        );
         let auth_bytes = format!("\0u{user}\0secret").into();
-        assert_eq!(ask_on(&mut stream, 2, &message!(SaslAuthenticateRequest { auth_bytes })).error_code, 0);
+        assert_eq!(call_on(&mut stream, 2, &message!(SaslAuthenticateRequest { auth_bytes })).error_code, 0);
         Client { stream, version: 0, topic_ids: self.topic_ids.clone() }
     }
 }
 
 impl Client {
-    pub fn ask<R: Request>(&mut self, version: i16, request: &R) -> R::Response {
-        ask_on(&mut self.stream, version, request)
+    pub fn request<R: Request>(&mut self, version: i16, request: &R) -> R::Response {
+        call_on(&mut self.stream, version, request)
     }
 
     /// A topic that does not exist gets an unknown id.

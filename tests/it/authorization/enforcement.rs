@@ -15,7 +15,7 @@ const ALICE: usize = 1;
 const BOB: usize = 2;
 
 fn revoke(broker: &Broker, user: usize) {
-    assert!(!broker.ask(3, &requests::delete_acls(user)).filter_results[0].matching_acls.is_empty());
+    assert!(!broker.request(3, &requests::delete_acls(user)).filter_results[0].matching_acls.is_empty());
 }
 
 fn with_group_coordinator() -> Broker {
@@ -27,7 +27,7 @@ fn with_group_coordinator() -> Broker {
 
 /// The error code of each partition, and whether it has records.
 fn fetch(client: &mut Client, request: &FetchRequest) -> Vec<(i16, bool)> {
-    let partitions = client.ask(16, request).responses.into_iter().flat_map(|topic| topic.partitions);
+    let partitions = client.request(16, request).responses.into_iter().flat_map(|topic| topic.partitions);
     partitions.map(|data| (data.error_code, data.records.is_some_and(|records| !records.is_empty()))).collect()
 }
 
@@ -44,13 +44,13 @@ fn a_fetch_session_serves_only_its_owner_and_only_while_the_acls_allow() {
     let mut alice = broker.login(ALICE);
     let mut bob = broker.login(BOB);
     let open = FetchRequest { session_epoch: 0, ..requests::fetch(&[alice.topic("t")], 1) };
-    let session_id = alice.ask(16, &open).session_id;
+    let session_id = alice.request(16, &open).session_id;
     let next = |session_epoch| message!(FetchRequest { session_id, session_epoch, max_wait_ms: 100_000, min_bytes: 1 });
 
-    assert_eq!(bob.ask(16, &next(1)).error_code, ErrorCode::FetchSessionIdNotFound.code());
-    assert_eq!(bob.ask(16, &next(-1)).error_code, 0, "closes nothing");
+    assert_eq!(bob.request(16, &next(1)).error_code, ErrorCode::FetchSessionIdNotFound.code());
+    assert_eq!(bob.request(16, &next(-1)).error_code, 0, "closes nothing");
     // No right makes a client a follower (CVE-2018-1288).
-    assert_eq!(bob.ask(12, &FetchRequest { replica_id: 2, ..open }).error_code, INVALID);
+    assert_eq!(bob.request(12, &FetchRequest { replica_id: 2, ..open }).error_code, INVALID);
 
     revoke(&broker, ALICE);
     assert_eq!(fetch(&mut alice, &next(1)), [(DENIED, false)], "an idle partition, which the request does not name");
@@ -75,7 +75,7 @@ fn a_share_fetch_that_loses_its_acl_while_waiting_leaves_the_records_to_others()
     configure_group(&broker.cluster, "sharers", &["share.auto.offset.reset=earliest"]);
     send(&broker.cluster, 1, &requests::share_join(), |r| r.error_code);
     let acquired = |client: &mut Client, request: &ShareFetchRequest| -> Vec<_> {
-        let partitions = client.ask(2, request).responses.into_iter().flat_map(|topic| topic.partitions);
+        let partitions = client.request(2, request).responses.into_iter().flat_map(|topic| topic.partitions);
         partitions
             .flat_map(|data| data.acquired_records)
             .map(|range| (range.first_offset, range.delivery_count))
@@ -117,7 +117,7 @@ fn a_regex_matches_the_topics_that_its_subscriber_may_describe_as_the_acls_chang
     });
     let mut next_assignment = || {
         broker.cluster.until("the assignment changes", || {
-            let response = alice.ask(1, &request);
+            let response = alice.request(1, &request);
             request.member_epoch = response.member_epoch;
             let assigned = response.assignment?.topic_partitions;
             let ids: Vec<_> = assigned.iter().map(|topic| topic.topic_id).collect();
@@ -139,20 +139,20 @@ fn the_broker_creates_and_writes_topics_only_for_a_client_that_may() {
 
     let topics = Some(vec![message!(metadata::MetadataRequestTopic { name: Some("auto".into()) })]);
     let auto_create = message!(MetadataRequest { topics });
-    assert_eq!(alice.ask(12, &auto_create).topics[0].error_code, DENIED);
+    assert_eq!(alice.request(12, &auto_create).topics[0].error_code, DENIED);
     broker.cluster.until("the heartbeat reports the denial", || {
-        let statuses = alice.ask(0, &requests::streams_join()).status?;
+        let statuses = alice.request(0, &requests::streams_join()).status?;
         statuses.into_iter().find(|status| status.status_detail.contains("changelog (not authorized"))
     });
     assert!(!broker.has_topic("auto") && !broker.has_topic("changelog"));
     broker.create_acls(ALICE, &["Create Topic auto", "Create Topic changelog", "Delete Topic auto"]);
     broker.cluster.until("the topics exist", || {
-        alice.ask(12, &auto_create);
-        alice.ask(0, &requests::streams_join());
+        alice.request(12, &auto_create);
+        alice.request(0, &requests::streams_join());
         (broker.has_topic("auto") && broker.has_topic("changelog")).then_some(())
     });
     let delete = message!(DeleteTopicsRequest { topic_names: vec!["auto".into(), "t".into()], timeout_ms: 30_000 });
-    alice.ask(5, &delete);
+    alice.request(5, &delete);
     assert!(!broker.has_topic("auto") && broker.has_topic("t"));
 
     // The name is checked as it is stored: trimmed.
@@ -166,7 +166,8 @@ fn the_broker_creates_and_writes_topics_only_for_a_client_that_may() {
             resource_name: "g".into(),
             configs: vec![config],
         };
-        alice.ask(1, &message!(IncrementalAlterConfigsRequest { resources: vec![resource] })).responses[0].error_code
+        alice.request(1, &message!(IncrementalAlterConfigsRequest { resources: vec![resource] })).responses[0]
+            .error_code
     };
     assert_eq!(set_dead_letter_topic(), DENIED);
     broker.create_acls(ALICE, &["Write Topic dlq.g"]);
@@ -177,7 +178,10 @@ fn the_broker_creates_and_writes_topics_only_for_a_client_that_may() {
     let unacknowledged = ProduceRequest { acks: 0, ..requests::produce(&[alice.topic("t")], false) };
     alice.stream.write_all(&request_frame(&unacknowledged, 9, 1, None).unwrap().into_bytes()).unwrap();
     assert_eq!(alice.stream.read(&mut [0]).unwrap(), 0, "a denied write with acks=0 closes the connection");
-    assert_eq!(broker.ask(16, &requests::fetch(&[alice.topic("t")], 0)).responses[0].partitions[0].high_watermark, 1);
+    assert_eq!(
+        broker.request(16, &requests::fetch(&[alice.topic("t")], 0)).responses[0].partitions[0].high_watermark,
+        1
+    );
 }
 
 #[test]
@@ -188,10 +192,10 @@ fn an_allowed_name_gives_no_access_to_the_topic_id_beside_it() {
     let topic_id = broker.topic_ids["hidden"];
     for name in [Some("t".into()), Some("".into()), None] {
         let topics = Some(vec![metadata::MetadataRequestTopic { name: name.clone(), topic_id }]);
-        let described = alice.ask(12, &message!(MetadataRequest { topics })).topics.remove(0);
+        let described = alice.request(12, &message!(MetadataRequest { topics })).topics.remove(0);
         assert!(described.error_code == DENIED || described.topic_id == broker.topic_ids["t"], "{described:?}");
         let topics = vec![delete_topics::DeleteTopicState { name, topic_id }];
-        let deleted = alice.ask(6, &message!(DeleteTopicsRequest { topics, timeout_ms: 30_000 }));
+        let deleted = alice.request(6, &message!(DeleteTopicsRequest { topics, timeout_ms: 30_000 }));
         assert!(!format!("{described:?} {deleted:?}").contains("hidden"));
     }
     assert!(broker.has_topic("t") && broker.has_topic("hidden"));
@@ -212,19 +216,19 @@ fn valid_acls_survive_a_crash_and_the_log_only_mode_reports_what_they_would_deny
         AclCreation { principal: "User:CN=a,O=b:c".into(), ..valid.clone() },
         valid,
     ];
-    let results = broker.ask(3, &CreateAclsRequest { creations }).results;
+    let results = broker.request(3, &CreateAclsRequest { creations }).results;
     assert_eq!(
         Vec::from_iter(results.iter().map(|result| result.error_code)),
         [INVALID, 0, INVALID, INVALID, INVALID, INVALID, INVALID, 0, 0]
     );
     let mut unknown_operation = requests::delete_acls(ALICE);
     unknown_operation.filters[0].operation = 0;
-    assert_eq!(broker.ask(3, &unknown_operation).filter_results[0].error_code, INVALID);
+    assert_eq!(broker.request(3, &unknown_operation).filter_results[0].error_code, INVALID);
 
     for (mode, hidden, verb) in [("enforce", (DENIED, false), "denied"), ("log", (0, true), "would deny")] {
         broker.cluster.kill(0);
         broker.launch(&format!("authorizer.mode={mode}"));
-        assert_eq!(broker.ask(3, &acls_of(ALICE)).resources[0].acls.len(), 1);
+        assert_eq!(broker.request(3, &acls_of(ALICE)).resources[0].acls.len(), 1);
         let mut alice = broker.login(ALICE);
         let request = requests::fetch(&alice.topics()[..2], 0);
         broker.cluster.until("the partitions have a leader", || {

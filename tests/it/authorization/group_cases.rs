@@ -104,7 +104,7 @@ fn share_groups(m: &mut impl Cases) {
     m.case(&["Read Group sharers", "Read Topic t"], |c| {
         let topics = [c.topic("t"), c.topic("hidden")];
         let open = requests::share_fetch(&topics);
-        c.ask(1, &open);
+        c.request(1, &open);
         let topics = topics.map(|(_, topic_id)| {
             let acknowledgement_batches =
                 vec![message!(share_acknowledge::AcknowledgementBatch { acknowledge_types: vec![1] })];

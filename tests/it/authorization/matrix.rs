@@ -81,7 +81,7 @@ impl Cases for Matrix<'_> {
             {
                 client.version = version;
                 let request = request(&mut client);
-                results.insert(version, summarize(&client.ask(version, &request), &self.broker.topic_ids));
+                results.insert(version, summarize(&client.request(version, &request), &self.broker.topic_ids));
                 self.sent.insert((R::KEY, version));
             }
         }
@@ -119,7 +119,7 @@ pub fn populate(broker: &Broker) {
         owner_principal_name: None,
         max_lifetime_ms: -1
     });
-    assert_eq!(owner.ask(3, &token).error_code, 0);
+    assert_eq!(owner.request(3, &token).error_code, 0);
     join_consumer_group(cluster, "consumers", "t");
     for group in ["g", "hidden"] {
         send(cluster, 8, &requests::offset_commit(group, &owner.topics()[..2]), |r| {
@@ -141,7 +141,7 @@ pub fn populate(broker: &Broker) {
 
 fn run(broker: &Broker) -> Matrix<'_> {
     populate(broker);
-    let apis = broker.ask(0, &ApiVersionsRequest::default()).api_keys;
+    let apis = broker.request(0, &ApiVersionsRequest::default()).api_keys;
     let newest_versions = apis.iter().map(|api| (api.api_key, api.max_version)).collect();
     let mut matrix =
         Matrix { broker, newest_versions, users: BTreeMap::new(), sent: BTreeSet::new(), results: Results::new() };

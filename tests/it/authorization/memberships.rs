@@ -2,7 +2,7 @@
 
 use super::requests;
 use crate::authentication::{PASSWORD, alter, authenticate, handshake, plain, scram, start, upsertion};
-use crate::harness::{Cluster, ask_on};
+use crate::harness::{Cluster, call_on};
 use crate::http_security::Client;
 use crate::http_security::bearer::{claiming, provider};
 use crate::mirroring::{assert_contains, await_text, exits, run};
@@ -16,7 +16,7 @@ const DENIED: i16 = ErrorCode::TopicAuthorizationFailed.code();
 
 /// Asks a broker for its decision, which precedes the check of the partition's leader.
 fn may_write(stream: &mut TcpStream, topic: &str) -> bool {
-    let response = ask_on(stream, 9, &requests::produce(&[(topic.into(), Default::default())], false));
+    let response = call_on(stream, 9, &requests::produce(&[(topic.into(), Default::default())], false));
     response.responses[0].partition_responses[0].error_code != DENIED
 }
 
@@ -108,7 +108,7 @@ fn the_claims_of_a_token_count_until_the_next_login_and_pass_to_a_delegation_tok
 
     let mut stream = bearer(port, json!(["writers"])).unwrap();
     assert!(may_write(&mut stream, "t"));
-    assert_eq!(ask_on(&mut stream, 1, &SaslHandshakeRequest { mechanism: "OAUTHBEARER".into() }).error_code, 0);
+    assert_eq!(call_on(&mut stream, 1, &SaslHandshakeRequest { mechanism: "OAUTHBEARER".into() }).error_code, 0);
     assert!(log_in(&mut stream, json!([])));
     assert!(!may_write(&mut stream, "t"), "the new token has no group");
 
@@ -120,7 +120,7 @@ fn the_claims_of_a_token_count_until_the_next_login_and_pass_to_a_delegation_tok
             max_lifetime_ms: -1,
             ..Default::default()
         };
-        let token = ask_on(stream, 3, &request);
+        let token = call_on(stream, 3, &request);
         let password = BASE64_STANDARD.encode(&token.hmac);
         let mut holder =
             cluster.until("the token logs in", || scram(port, &token.token_id, &password, ",tokenauth=true"));

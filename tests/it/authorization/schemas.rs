@@ -20,16 +20,16 @@ fn only_a_literal_acl_lets_a_client_act_as_the_registry() {
     );
     broker.create_acls(REGISTRY, &["All Topic _schemas"]);
     let (mut alice, mut registry) = (broker.login(ALICE), broker.login(REGISTRY));
-    assert_eq!(alice.ask(7, &requests::create_topics(&["_schemas"])).topics[0].error_code, DENIED);
-    let created = registry.ask(7, &requests::create_topics(&["_schemas"])).topics.remove(0);
+    assert_eq!(alice.request(7, &requests::create_topics(&["_schemas"])).topics[0].error_code, DENIED);
+    let created = registry.request(7, &requests::create_topics(&["_schemas"])).topics.remove(0);
     assert_eq!(created.error_code, 0);
     broker.append("_schemas");
     let topics = [(created.name, created.topic_id)];
     let write = |client: &mut Client| {
-        client.ask(9, &requests::produce(&topics, false)).responses[0].partition_responses[0].error_code
+        client.request(9, &requests::produce(&topics, false)).responses[0].partition_responses[0].error_code
     };
     let read =
-        |client: &mut Client, request: &FetchRequest| client.ask(16, request).responses[0].partitions[0].error_code;
+        |client: &mut Client, request: &FetchRequest| client.request(16, request).responses[0].partitions[0].error_code;
     let fetch = requests::fetch(&topics, 0);
     assert_eq!([write(&mut registry), read(&mut registry, &fetch)], [0, 0]);
     assert_eq!([write(&mut alice), read(&mut alice, &fetch)], [DENIED; 2]);
@@ -37,8 +37,9 @@ fn only_a_literal_acl_lets_a_client_act_as_the_registry() {
     broker.cluster.rookery(&["schema", "adopt", "--yes"], "");
     assert_eq!([write(&mut alice), read(&mut alice, &fetch)], [DENIED; 2]);
     send(&broker.cluster, 3, &message!(FindCoordinatorRequest { key: "sharers".into() }), |r| r.error_code);
-    assert_eq!(alice.ask(2, &requests::share_fetch(&topics)).responses[0].partitions[0].error_code, DENIED);
-    let listing = alice.ask(12, &message!(MetadataRequest { topics: None, include_topic_authorized_operations: true }));
+    assert_eq!(alice.request(2, &requests::share_fetch(&topics)).responses[0].partitions[0].error_code, DENIED);
+    let listing =
+        alice.request(12, &message!(MetadataRequest { topics: None, include_topic_authorized_operations: true }));
     let listed = listing.topics.iter().find(|topic| topic.topic_id == created.topic_id).unwrap();
     let left = [AclOperation::Describe, AclOperation::DescribeConfigs];
     assert_eq!(listed.topic_authorized_operations, left.iter().map(|operation| 1_i32 << operation.id()).sum::<i32>());

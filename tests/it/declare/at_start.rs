@@ -2,7 +2,7 @@
 
 use super::NO_CHANGES;
 use super::holding::AUTHORIZER;
-use crate::harness::{Cluster, Role, ask, refused};
+use crate::harness::{Cluster, Role, call, refused};
 use crate::mirroring::{assert_contains, exits, run};
 use rookery_protocol::messages::MetadataRequest;
 use rookery_protocol::messages::metadata::MetadataRequestTopic;
@@ -216,7 +216,7 @@ fn a_refused_entry_holds_back_no_other_and_its_correction_restores_no_right() {
     let topics = ["state", "other"].map(|name| MetadataRequestTopic { name: Some(name.into()), ..Default::default() });
     let request =
         MetadataRequest { topics: Some(topics.into()), allow_auto_topic_creation: true, ..Default::default() };
-    ask(cluster.nodes[0].kafka, 12, &request);
+    call(cluster.nodes[0].kafka, 12, &request);
     let listed = run(&cluster, "topic list");
     assert!(listed.contains("other") && !listed.contains("state"), "{listed}");
 

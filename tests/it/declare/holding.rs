@@ -194,7 +194,7 @@ fn the_next_run_finishes_the_interrupted_deletion_of_a_queue() {
     let cluster = start(&[]);
     apply(0, &cluster, "", "{owner: shop, queues: [{name: q}]}");
     let request = DeleteGroupsRequest { groups_names: vec!["q".into()] };
-    assert_eq!(crate::harness::ask(cluster.nodes[0].kafka, 2, &request).results[0].error_code, 0);
+    assert_eq!(crate::harness::call(cluster.nodes[0].kafka, 2, &request).results[0].error_code, 0);
     let file = "{owner: shop, topics: [{name: q}]}";
     assert_contains(&apply(5, &cluster, "--dry-run", file), &["! queue q"]);
     apply(0, &cluster, "--prune", file);

@@ -1,6 +1,6 @@
 //! Clusters that run on the files of `rookery security init`, and clients for them.
 
-use super::{Cluster, Role, Socket, WAIT_TIMEOUT, ask_on, rookery, run_as};
+use super::{Cluster, Role, Socket, WAIT_TIMEOUT, call_on, rookery, run_as};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use rookery_protocol::messages::{SaslAuthenticateRequest, SaslHandshakeRequest};
@@ -135,9 +135,9 @@ impl Cluster {
     /// A connection that has logged in with SASL/PLAIN.
     pub fn login(&self, i: usize, user: &str, password: &str) -> TlsClient {
         let mut client = self.connect_tls(self.nodes[i].kafka, None);
-        assert_eq!(ask_on(&mut client, 1, &SaslHandshakeRequest { mechanism: "PLAIN".into() }).error_code, 0);
+        assert_eq!(call_on(&mut client, 1, &SaslHandshakeRequest { mechanism: "PLAIN".into() }).error_code, 0);
         let request = SaslAuthenticateRequest { auth_bytes: format!("\0{user}\0{password}").into() };
-        let response = ask_on(&mut client, 2, &request);
+        let response = call_on(&mut client, 2, &request);
         assert_eq!(response.error_code, 0, "{:?}", response.error_message);
         client
     }

@@ -1,7 +1,7 @@
 //! The audit log names who did what, over HTTP and over Kafka.
 
 use super::{Client, record, secured_node};
-use crate::harness::{Cluster, Role, ask_on};
+use crate::harness::{Cluster, Role, call_on};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use rookery_protocol::messages::leave_group::MemberIdentity;
@@ -93,8 +93,8 @@ fn resets_and_removals_are_recorded_and_a_consumer_is_not() {
         let request = OffsetCommitRequest { group_id: "g".into(), topics, ..Default::default() };
         let mut client = connect();
         cluster.until("the offset is committed", || {
-            ask_on(&mut client, 3, &FindCoordinatorRequest { key: "g".into(), ..Default::default() });
-            (ask_on(&mut client, 8, &request).topics[0].partitions[0].error_code == 0).then_some(())
+            call_on(&mut client, 3, &FindCoordinatorRequest { key: "g".into(), ..Default::default() });
+            (call_on(&mut client, 8, &request).topics[0].partitions[0].error_code == 0).then_some(())
         });
     };
     (1..=20).for_each(commit);
@@ -102,7 +102,7 @@ fn resets_and_removals_are_recorded_and_a_consumer_is_not() {
         cluster.rookery(&["group", "reset", "g", "t", "--to", "earliest"], "");
     }
     commit(21);
-    ask_on(&mut connect(), 5, &DescribeGroupsRequest { groups: vec!["g".into()], ..Default::default() });
+    call_on(&mut connect(), 5, &DescribeGroupsRequest { groups: vec!["g".into()], ..Default::default() });
     commit(99);
     for member_id in ["leaves-by-itself", ""] {
         let member = MemberIdentity {
@@ -110,7 +110,7 @@ fn resets_and_removals_are_recorded_and_a_consumer_is_not() {
             group_instance_id: Some(format!("i{member_id}").into()),
             reason: None,
         };
-        ask_on(
+        call_on(
             &mut connect(),
             5,
             &LeaveGroupRequest { group_id: "g".into(), members: vec![member], ..Default::default() },
@@ -143,9 +143,9 @@ fn aborting_a_transaction_is_recorded_and_starting_a_producer_is_not() {
         };
         let producer = cluster.until("the producer starts", || {
             for key_type in [0, 1] {
-                ask_on(&mut client, 3, &FindCoordinatorRequest { key: "x".into(), key_type, ..Default::default() });
+                call_on(&mut client, 3, &FindCoordinatorRequest { key: "x".into(), key_type, ..Default::default() });
             }
-            Some(ask_on(&mut client, 4, &init)).filter(|response| response.error_code == 0)
+            Some(call_on(&mut client, 4, &init)).filter(|response| response.error_code == 0)
         });
         let begin = AddOffsetsToTxnRequest {
             transactional_id: "x".into(),
@@ -153,7 +153,7 @@ fn aborting_a_transaction_is_recorded_and_starting_a_producer_is_not() {
             producer_epoch: producer.producer_epoch,
             group_id: "x".into(),
         };
-        cluster.until("the transaction is open", || (ask_on(&mut client, 3, &begin).error_code == 0).then_some(()));
+        cluster.until("the transaction is open", || (call_on(&mut client, 3, &begin).error_code == 0).then_some(()));
     }
     admin.ok("POST", "/admin/v1/transactions/x/abort", "");
     let entries = expect(&cluster, &admin, "change", "/abort TransactionalId:x\n");
@@ -167,13 +167,13 @@ fn the_login_and_the_expiry_of_a_delegation_token_name_it() {
     let cluster = secured_node(&[]);
     let admin = Client::admin(&cluster, 0);
     let mut client = cluster.login(0, "admin", &cluster.admin_password());
-    let token = ask_on(&mut client, 3, &CreateDelegationTokenRequest::default());
+    let token = call_on(&mut client, 3, &CreateDelegationTokenRequest::default());
     let password = BASE64_STANDARD.encode(&token.hmac);
     let config = cluster.client_config(&token.token_id, &password);
     fs::write(&config, fs::read_to_string(&config).unwrap().replace("username=", "tokenauth=\"true\" username="))
         .unwrap();
     assert!(cluster.rookery_as(&config, &["topic", "list"], "").status.success());
-    ask_on(&mut client, 2, &ExpireDelegationTokenRequest { hmac: token.hmac, expiry_time_period_ms: -1 });
+    call_on(&mut client, 2, &ExpireDelegationTokenRequest { hmac: token.hmac, expiry_time_period_ms: -1 });
     for (kind, action) in [("login", "SCRAM-SHA-512"), ("change", "ExpireDelegationToken")] {
         let expected = format!("success {action} DelegationToken:{}", token.token_id);
         assert!(!expect(&cluster, &admin, kind, &expected).contains(&password));
@@ -206,7 +206,7 @@ fn repeated_offset_deletions_and_redrives_are_delayed_and_all_recorded() {
     let deletion = OffsetDeleteRequest { group_id: "g".into(), topics: Vec::new() };
     let start = Instant::now();
     for _ in 0..300 {
-        assert_eq!(ask_on(&mut client, 0, &deletion).error_code, 0);
+        assert_eq!(call_on(&mut client, 0, &deletion).error_code, 0);
     }
     // Each counts as ten.
     for _ in 0..30 {

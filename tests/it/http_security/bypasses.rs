@@ -1,7 +1,7 @@
 //! Neither a node with laxer settings nor a feature that copies or shows data gets around an ACL.
 
 use super::{Client, PASSWORD, record, secured_node};
-use crate::harness::{Cluster, Role, ask_on};
+use crate::harness::{Cluster, Role, call_on};
 use rookery_protocol::ErrorCode;
 use rookery_protocol::messages::{FetchRequest, HeartbeatRequest, fetch};
 use serde_json::json;
@@ -92,9 +92,9 @@ fn a_laxer_broker_guards_its_partitions_and_groups_while_another_node_enforces()
         let mut alice = cluster.login(1, "alice", PASSWORD);
         let mut expect = |cluster: &Cluster, error: ErrorCode| {
             cluster.until(&format!("{setting}: a fetch gets {error:?}"), || {
-                (ask_on(&mut alice, 11, &read).responses[0].partitions[0].error_code == error.code()).then_some(())
+                (call_on(&mut alice, 11, &read).responses[0].partitions[0].error_code == error.code()).then_some(())
             });
-            let is_denied = ask_on(&mut alice, 3, &heartbeat).error_code == ErrorCode::GroupAuthorizationFailed.code();
+            let is_denied = call_on(&mut alice, 3, &heartbeat).error_code == ErrorCode::GroupAuthorizationFailed.code();
             assert_eq!(is_denied, error != ErrorCode::None, "{setting}");
         };
         expect(&cluster, ErrorCode::TopicAuthorizationFailed);

@@ -1,7 +1,7 @@
 //! `/admin/v1/groups`: lists, offset resets and deletion, and what a restricted user gets of them.
 
 use super::{Client, PASSWORD, secured_node};
-use crate::harness::{Cluster, Role, ask_on};
+use crate::harness::{Cluster, Role, call_on};
 use rookery_protocol::messages::consumer_group_heartbeat::TopicPartitions;
 use rookery_protocol::messages::offset_fetch::OffsetFetchRequestTopic;
 use rookery_protocol::messages::{ConsumerGroupHeartbeatRequest, FindCoordinatorRequest, OffsetFetchRequest};
@@ -165,8 +165,8 @@ fn a_pause_needs_the_subscribed_topics_and_a_monitor_confirms_no_move() {
     };
     // Accepts each assignment, and returns whether the member has a partition.
     let mut beat = || {
-        ask_on(&mut member, 3, &FindCoordinatorRequest { key: "g".into(), ..Default::default() });
-        let response = ask_on(&mut member, 1, &heartbeat);
+        call_on(&mut member, 3, &FindCoordinatorRequest { key: "g".into(), ..Default::default() });
+        let response = call_on(&mut member, 1, &heartbeat);
         if response.error_code == 0 {
             heartbeat.member_epoch = response.member_epoch;
         }
@@ -195,7 +195,7 @@ fn a_pause_needs_the_subscribed_topics_and_a_monitor_confirms_no_move() {
     let topics = Some(vec![OffsetFetchRequestTopic { name: "t".into(), partition_indexes: vec![0] }]);
     let fetch = OffsetFetchRequest { group_id: "g".into(), topics, ..Default::default() };
     cluster.until("the monitor reads the new offset", || {
-        (ask_on(&mut monitor, 7, &fetch).topics.first()?.partitions[0].committed_offset == 2).then_some(())
+        (call_on(&mut monitor, 7, &fetch).topics.first()?.partitions[0].committed_offset == 2).then_some(())
     });
     let done = cluster.until("the guard expires", || {
         beat();

@@ -3,7 +3,7 @@
 use super::matrix::{MATRIX, Row};
 use super::{Client, PASSWORD, secured_node};
 use crate::harness::secured::TlsClient;
-use crate::harness::{Cluster, ask_on, run_as};
+use crate::harness::{Cluster, call_on, run_as};
 use crate::mirroring::{both_streams, run};
 use rookery_protocol::batch::RecordBatchBuilder;
 use rookery_protocol::messages::produce::{PartitionProduceData, TopicProduceData};
@@ -68,8 +68,8 @@ fn open_transaction(cluster: &Cluster, topic: &str) {
         ..Default::default()
     };
     let producer = cluster.until("the producer has an id", || {
-        ask_on(&mut client, 3, &find);
-        Some(ask_on(&mut client, 5, &init)).filter(|response| response.error_code == 0)
+        call_on(&mut client, 3, &find);
+        Some(call_on(&mut client, 5, &init)).filter(|response| response.error_code == 0)
     });
     let mut batch =
         RecordBatchBuilder::new().producer(producer.producer_id, producer.producer_epoch, 0).transactional(true);
@@ -79,7 +79,7 @@ fn open_transaction(cluster: &Cluster, topic: &str) {
     let topic_data = vec![TopicProduceData { name: topic.into(), partition_data, ..Default::default() }];
     let request = ProduceRequest { transactional_id: Some(id.into()), acks: -1, timeout_ms: 30_000, topic_data };
     cluster.until("the transaction is open", || {
-        (ask_on(&mut client, 12, &request).responses[0].partition_responses[0].error_code == 0).then_some(())
+        (call_on(&mut client, 12, &request).responses[0].partition_responses[0].error_code == 0).then_some(())
     });
 }
 

@@ -26,7 +26,7 @@ fn fetch_offset(cluster: &Cluster, group: &str, require_stable: bool) -> Result<
     send(cluster, 3, &FindCoordinatorRequest { key: group.into(), ..Default::default() }, |r| r.error_code);
     let topics = Some(vec![OffsetFetchRequestTopic { name: "orders".into(), partition_indexes: vec![0] }]);
     let request = OffsetFetchRequest { group_id: group.into(), topics, require_stable, ..Default::default() };
-    let response = ask(cluster.nodes[0].kafka, 7, &request);
+    let response = call(cluster.nodes[0].kafka, 7, &request);
     let partition = response.topics.first().map(|topic| &topic.partitions[0]);
     let code = partition.filter(|_| response.error_code == 0).map_or(response.error_code, |it| it.error_code);
     match ErrorCode::from_code(code).unwrap() {
@@ -194,7 +194,7 @@ fn a_queue_that_moves_early_waits_for_its_offsets_and_configs_or_for_a_failover(
     let mut worker = ShareConsumer::join(&target, "late", "member", "orders");
     await_queue_wait(&target, &mut worker);
     let receive = r#"{"topics":["orders"],"wait_ms":0}"#;
-    let (status, problem) = crate::http::Api::of(&target, 0).ask("POST", "/share-groups/late/receive", receive);
+    let (status, problem) = crate::http::Api::of(&target, 0).request("POST", "/share-groups/late/receive", receive);
     assert_eq!(status, 503);
     assert_contains(&problem[0].to_string(), &["waits for its offsets from a mirror"]);
     run(&target, "mirror failover old --yes");

@@ -19,7 +19,7 @@ mod topic_rules;
 mod users;
 mod way_back;
 
-use crate::harness::{Cluster, Role, ask};
+use crate::harness::{Cluster, Role, call};
 use crate::raw_clients::send;
 use rookery_protocol::batch::{RecordBatch, RecordBatches};
 use rookery_protocol::messages::delete_records::{DeleteRecordsPartition, DeleteRecordsTopic};
@@ -181,5 +181,5 @@ fn delete_records(cluster: &Cluster, topic: &str, offset: i64) -> i16 {
     let partitions = vec![DeleteRecordsPartition { partition_index: 0, offset }];
     let topics = vec![DeleteRecordsTopic { name: topic.into(), partitions }];
     let request = DeleteRecordsRequest { topics, timeout_ms: 30_000 };
-    ask(cluster.nodes[0].kafka, 2, &request).topics[0].partitions[0].error_code
+    call(cluster.nodes[0].kafka, 2, &request).topics[0].partitions[0].error_code
 }

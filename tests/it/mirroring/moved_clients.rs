@@ -98,7 +98,7 @@ fn a_running_producer_waits_for_the_promotion_and_its_retries_are_stored_once() 
         assert_eq!([write(&source, 0), write(&source, 1), write_as(&source, 2, Compression::Gzip)], [0, 1, 2]);
         source.produce("orders", 0..3);
         mirror(&source, &target);
-        let early = ask(target.nodes[0].kafka, 9, &request(1, now + 1, Compression::None));
+        let early = call(target.nodes[0].kafka, 9, &request(1, now + 1, Compression::None));
         assert_eq!(early.responses[0].partition_responses[0].error_code, ErrorCode::NotEnoughReplicas.code());
 
         run(&target, "mirror promote old");
@@ -126,14 +126,14 @@ fn members_from_the_source_must_join_again() {
             member_epoch: 5,
             ..Default::default()
         };
-        assert_eq!(refusal(&|port| ask(port, 1, &consumer).error_code), ErrorCode::UnknownMemberId);
+        assert_eq!(refusal(&|port| call(port, 1, &consumer).error_code), ErrorCode::UnknownMemberId);
         let share = ShareGroupHeartbeatRequest {
             group_id: group.into(),
             member_id: "m".into(),
             member_epoch: 5,
             ..Default::default()
         };
-        assert_eq!(refusal(&|port| ask(port, 1, &share).error_code), ErrorCode::UnknownMemberId);
+        assert_eq!(refusal(&|port| call(port, 1, &share).error_code), ErrorCode::UnknownMemberId);
         let partitions = vec![OffsetCommitRequestPartition::default()];
         let commit = OffsetCommitRequest {
             group_id: group.into(),
@@ -142,7 +142,7 @@ fn members_from_the_source_must_join_again() {
             topics: vec![OffsetCommitRequestTopic { name: "orders".into(), partitions, ..Default::default() }],
             ..Default::default()
         };
-        let committed = refusal(&|port| ask(port, 9, &commit).topics[0].partitions[0].error_code);
+        let committed = refusal(&|port| call(port, 9, &commit).topics[0].partitions[0].error_code);
         assert_eq!(committed, ErrorCode::UnknownMemberId);
     }
 }
@@ -156,7 +156,7 @@ fn a_transactional_producer_is_named_by_the_dry_run_and_fails_instead_of_waiting
     assert_contains(&run(&target, "mirror promote old --dry-run"), &["transactional_id ledger", "restart it"]);
     run(&target, "mirror promote old");
     let error = target.until("an error that the producer does not retry", || {
-        let response = ask(target.nodes[0].kafka, 12, &producer.produce_request("orders", "late"));
+        let response = call(target.nodes[0].kafka, 12, &producer.produce_request("orders", "late"));
         ErrorCode::from_code(response.responses[0].partition_responses[0].error_code).filter(|e| !e.is_retriable())
     });
     assert_eq!(error, ErrorCode::InvalidProducerIdMapping);

@@ -252,7 +252,7 @@ fn acls_of(user: &str) -> DeleteAclsFilter {
 
 /// Returns the error code of each filter.
 fn delete_acls(cluster: &Cluster, filters: Vec<DeleteAclsFilter>) -> Vec<i16> {
-    let response = ask(cluster.nodes[0].kafka, 3, &DeleteAclsRequest { filters });
+    let response = call(cluster.nodes[0].kafka, 3, &DeleteAclsRequest { filters });
     response.filter_results.iter().map(|result| result.error_code).collect()
 }
 

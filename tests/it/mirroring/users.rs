@@ -3,7 +3,7 @@
 use super::revocations::{mutual_pair, reverse};
 use super::secured::{PASSWORD, start_with_login};
 use super::*;
-use crate::harness::{WAIT_TIMEOUT, ask_on};
+use crate::harness::{WAIT_TIMEOUT, call_on};
 use crate::http_security::Client;
 use rookery_protocol::messages::{SaslAuthenticateRequest, SaslHandshakeRequest};
 use rookery_security::tunnel::{TunnelRequest, TunnelResponse};
@@ -202,9 +202,9 @@ fn a_source_exports_only_over_tls_and_without_an_authorizer_only_to_super_users(
     assert_eq!(export(&mut source.login(0, "alice", "alice-password")).0, 403);
     let mut stream = TcpStream::connect(("127.0.0.1", plaintext)).unwrap();
     stream.set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
-    ask_on(&mut stream, 1, &SaslHandshakeRequest { mechanism: "PLAIN".into() });
+    call_on(&mut stream, 1, &SaslHandshakeRequest { mechanism: "PLAIN".into() });
     let login = SaslAuthenticateRequest { auth_bytes: format!("\0admin\0{}", source.admin_password()).into() };
-    assert_eq!(ask_on(&mut stream, 2, &login).error_code, 0);
+    assert_eq!(call_on(&mut stream, 2, &login).error_code, 0);
     assert_eq!(export(&mut stream), (403, r#"{"detail":"users are exported only on a listener with TLS"}"#.to_owned()));
     assert_eq!(Client::admin(&source, 0).send("POST", "/internal/v1/users", "{}").status, 404);
 }

@@ -17,7 +17,7 @@ fn after_a_failover_the_old_cluster_drops_its_divergent_tail_and_takes_over_agai
     let (code, screen) = on_terminal(&format!("mirror failover old --http {}", new.url(0, "")), Some("n\n"));
     assert_eq!(code, 1, "{screen}");
     let preview =
-        |body: &str| crate::http::Api::of(&new, 0).ask("POST", "/admin/v1/mirrors/old/failover/preview", body);
+        |body: &str| crate::http::Api::of(&new, 0).request("POST", "/admin/v1/mirrors/old/failover/preview", body);
     assert_eq!([preview(r#"{"topics":["typo"]}"#).0, preview(r#"{"fence":true}"#).0], [404, 400]);
     let losses: Vec<String> = serde_json::from_value(preview("{}").1[0]["losses"].clone()).unwrap();
     assert_contains(&losses[0], &["topic orders is paused"]);

@@ -4,7 +4,7 @@ use super::*;
 
 impl Queues {
     fn has_topic(&self, name: &str) -> bool {
-        self.api.ask("GET", &format!("/topics/{name}"), "").0 == 200
+        self.api.request("GET", &format!("/topics/{name}"), "").0 == 200
     }
 
     fn metric(&self, series: &str) -> Option<f64> {
@@ -21,7 +21,7 @@ impl Queues {
 #[test]
 fn one_request_creates_a_queue_and_a_repeat_completes_it() {
     let queues = Queues::with_roles(&[Role::Controller, Role::Broker]);
-    let send = |method, body: Value| queues.api.ask(method, "/share-groups/q", &body.to_string()).0;
+    let send = |method, body: Value| queues.api.request(method, "/share-groups/q", &body.to_string()).0;
     let lock = |ms: u32| json!({ "configs": { "share.record.lock.duration.ms": ms.to_string() } });
     assert_eq!(send("PATCH", json!({})), 404);
     assert_eq!(send("PUT", lock(43_200_001)), 400);
@@ -115,7 +115,7 @@ fn inherited_retention_waits_for_unfinished_jobs_also_after_a_restart() {
     cluster.wait_ready(0);
     let mut queues = Queues { api: Api::of(&cluster, 0), cluster };
     let await_start = |queues: &Queues, topic: &str, offset: i64| {
-        let start = || queues.api.ask("GET", &format!("/topics/{topic}/partitions/0/offset"), "").1.remove(0);
+        let start = || queues.api.request("GET", &format!("/topics/{topic}/partitions/0/offset"), "").1.remove(0);
         queues
             .cluster
             .until(&format!("{topic} starts at {offset}"), || (start()["earliest_offset"] == offset).then_some(()));
@@ -168,7 +168,7 @@ fn a_queue_without_consumers_has_metrics_and_retention_warnings() {
     assert!(health.contains("queue large: ") && health.contains("also at risk: old"), "{health}");
 
     let deletion = json!({ "partitions": [{ "partition_id": 0, "before_offset": 2 }] });
-    assert_eq!(queues.api.ask("POST", "/topics/old/records:delete", &deletion.to_string()).0, 200);
+    assert_eq!(queues.api.request("POST", "/topics/old/records:delete", &deletion.to_string()).0, 200);
     queues.run("queue delete ahead");
     let loss = "deleted at least 2 of its unfinished records";
     queues.wait_for("health --cluster --output json", loss);

@@ -1,7 +1,7 @@
 //! Redrive: its cursor, shared dead-letter topics, and source records that are gone.
 
 use super::{Queues, values};
-use crate::harness::{Cluster, Role, ask};
+use crate::harness::{Cluster, Role, call};
 use crate::http::Api;
 use rookery_protocol::messages::DeleteRecordsRequest;
 use rookery_protocol::messages::delete_records::{DeleteRecordsPartition, DeleteRecordsTopic};
@@ -61,7 +61,7 @@ fn a_dead_letter_whose_source_is_gone_waits_for_the_operator() {
     let partitions = vec![DeleteRecordsPartition { partition_index: 0, offset: 2 }];
     let request =
         DeleteRecordsRequest { topics: vec![DeleteRecordsTopic { name: "q".into(), partitions }], timeout_ms: 60_000 };
-    assert_eq!(ask(queues.cluster.nodes[0].kafka, 2, &request).topics[0].partitions[0].low_watermark, 2);
+    assert_eq!(call(queues.cluster.nodes[0].kafka, 2, &request).topics[0].partitions[0].low_watermark, 2);
 
     queues.fails("queue redrive q", 1, "q-0@0 is no longer");
     assert_eq!(queues.dead_letters("q"), ["a", "b", "c"]);

@@ -1,6 +1,6 @@
 //! A share consumer (KIP-932) of partition 0 of one topic. It sends no heartbeat after it joins.
 
-use crate::harness::{Cluster, WAIT_TIMEOUT, ask, ask_on, metadata};
+use crate::harness::{Cluster, WAIT_TIMEOUT, call, call_on, metadata};
 use rookery_protocol::ErrorCode;
 use rookery_protocol::batch::{Record, RecordBatches};
 use rookery_protocol::messages::incremental_alter_configs::{AlterConfigsResource, AlterableConfig};
@@ -71,8 +71,8 @@ impl ShareConsumer {
         let find = FindCoordinatorRequest { key: self.membership.group_id.clone(), ..Default::default() };
         let request = ShareGroupHeartbeatRequest { member_epoch, ..self.membership.clone() };
         cluster.until("the coordinator responds", || {
-            let coordinator = Some(ask(self.port, 3, &find)).filter(|found| found.error_code == 0)?;
-            let response = ask(u16::try_from(coordinator.port).unwrap(), 1, &request);
+            let coordinator = Some(call(self.port, 3, &find)).filter(|found| found.error_code == 0)?;
+            let response = call(u16::try_from(coordinator.port).unwrap(), 1, &request);
             ErrorCode::from_code(response.error_code).filter(|error| !error.is_retriable())
         })
     }
@@ -93,7 +93,7 @@ impl ShareConsumer {
     }
 
     pub fn send_fetch(&mut self, request: &ShareFetchRequest) -> PartitionData {
-        let mut response = ask_on(&mut self.stream, 2, request);
+        let mut response = call_on(&mut self.stream, 2, request);
         assert_eq!(response.error_code, 0, "{response:?}");
         response.responses.remove(0).partitions.remove(0)
     }
@@ -153,7 +153,7 @@ impl ShareConsumer {
             topics: vec![AcknowledgeTopic { topic_id: self.topic_id, partitions }],
         };
         self.epoch += 1;
-        let response = ask_on(&mut self.stream, 2, &request);
+        let response = call_on(&mut self.stream, 2, &request);
         let code = response.responses.first().map_or(response.error_code, |topic| topic.partitions[0].error_code);
         ErrorCode::from_code(code).unwrap()
     }

@@ -14,7 +14,7 @@ mod data;
 mod interface;
 mod upgrade;
 
-use crate::harness::{Cluster, Role, ask, run};
+use crate::harness::{Cluster, Role, call, run};
 use rookery_protocol::messages::{ApiVersionsRequest, ApiVersionsResponse};
 use serde_json::Value;
 use std::path::{Path, PathBuf};
@@ -103,7 +103,7 @@ fn api_versions(cluster: &Cluster, i: usize) -> ApiVersionsResponse {
         client_software_version: "1".into(),
         ..Default::default()
     };
-    ask(cluster.nodes[i].kafka, 3, &request)
+    call(cluster.nodes[i].kafka, 3, &request)
 }
 
 /// The finalized `metadata.version` that a node reports.

@@ -1,7 +1,7 @@
 //! `rookery.retention.hold.groups`: retention waits for the named groups, within limits.
 
 use super::{FREQUENT_CHECKS, leader_and_log_start, start};
-use crate::harness::{Cluster, Role, ask};
+use crate::harness::{Cluster, Role, call};
 use crate::http_security::secured_node;
 use crate::mirroring::{assert_contains, attempt, await_text, both_streams, committed, exits, mirror, pair, run};
 use crate::raw_clients::send;
@@ -66,7 +66,7 @@ fn retention_waits_for_the_slowest_named_group() {
 
     let partitions = vec![DeleteRecordsPartition { partition_index: 0, offset: 5 }];
     let topics = vec![DeleteRecordsTopic { name: "t".into(), partitions }];
-    let deleted = ask(cluster.nodes[0].kafka, 1, &DeleteRecordsRequest { topics, timeout_ms: 30_000 });
+    let deleted = call(cluster.nodes[0].kafka, 1, &DeleteRecordsRequest { topics, timeout_ms: 30_000 });
     assert_eq!(deleted.topics[0].partitions[0].low_watermark, 5, "DeleteRecords does not wait");
 
     let shorter = format!("config set topic t {GROUPS}=fast");

@@ -2,7 +2,7 @@
 //! are correct.
 
 use super::{accept_losses, files, reported, warnings};
-use crate::harness::{Cluster, Role, ask, expected};
+use crate::harness::{Cluster, Role, call, expected};
 use crate::mirroring::run;
 use crate::quorum_recover::recover;
 use crate::raw_clients::{Producer, send};
@@ -70,7 +70,7 @@ fn a_lost_coordinator_record_commits_no_later_transaction() {
     cluster
         .until("the markers are written", || state(&cluster).transaction_state.starts_with("Complete").then_some(()));
     assert_eq!(cluster.consume("t"), ["committed"]);
-    assert_eq!(ask(cluster.nodes[0].kafka, 3, &commit).error_code, ErrorCode::ProducerFenced.code());
+    assert_eq!(call(cluster.nodes[0].kafka, 3, &commit).error_code, ErrorCode::ProducerFenced.code());
     Producer::init(&cluster, &id).produce("t", "next").commit();
     cluster.until("the successor commits", || (cluster.consume("t") == ["committed", "next"]).then_some(()));
 }

@@ -1,7 +1,7 @@
 //! Validation on produce, and the protection of `_schemas`.
 
 use super::{Client, avro, register};
-use crate::harness::{Cluster, Role, ask};
+use crate::harness::{Cluster, Role, call};
 use rookery_base::clock;
 use rookery_protocol::ErrorCode;
 use rookery_protocol::batch::RecordBatchBuilder;
@@ -44,7 +44,7 @@ fn produce(cluster: &Cluster, topic: &str, batch: RecordBatchBuilder) -> Partiti
     let request = ProduceRequest { acks: -1, timeout_ms: 30_000, topic_data, ..Default::default() };
     let early = [ErrorCode::UnknownTopicOrPartition, ErrorCode::NotLeaderOrFollower].map(ErrorCode::code);
     cluster.until("the first node leads", || {
-        let response = ask(cluster.nodes[0].kafka, 9, &request).responses.remove(0).partition_responses.remove(0);
+        let response = call(cluster.nodes[0].kafka, 9, &request).responses.remove(0).partition_responses.remove(0);
         (!early.contains(&response.error_code)).then_some(response)
     })
 }

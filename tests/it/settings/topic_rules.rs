@@ -1,7 +1,7 @@
 //! The rules for topics and the protection against deletion, as clients and operators meet them.
 
 use super::{TOPIC, alter, described};
-use crate::harness::{Cluster, agent, ask};
+use crate::harness::{Cluster, agent, call};
 use crate::mirroring::{assert_contains, exits, run};
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::MetadataRequest;
@@ -67,7 +67,7 @@ fn every_interface_names_the_rule_also_after_a_failover() {
         ["other", "app.auto"].map(|name| MetadataRequestTopic { name: Some(name.into()), ..Default::default() });
     let request =
         MetadataRequest { topics: Some(topics.into()), allow_auto_topic_creation: true, ..Default::default() };
-    let codes = Vec::from_iter(ask(port, 12, &request).topics.iter().map(|topic| topic.error_code));
+    let codes = Vec::from_iter(call(port, 12, &request).topics.iter().map(|topic| topic.error_code));
     assert_eq!(codes, [ErrorCode::InvalidTopicException.code(), ErrorCode::LeaderNotAvailable.code()]);
     cluster.until("the log names the rule", || {
         std::fs::read_to_string(cluster.log(0)).unwrap().contains("refuses topic other").then_some(())

@@ -1,7 +1,7 @@
 //! A config is validated where it is set, and described as it applies.
 
 use super::{TOPIC, alter, described};
-use crate::harness::{Cluster, Role, ask};
+use crate::harness::{Cluster, Role, call};
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::alter_configs::{AlterConfigsResource, AlterableConfig};
 use rookery_protocol::messages::create_topics::CreatableTopic;
@@ -28,7 +28,7 @@ fn replace(port: u16, resource: (i8, &str), configs: &[(&str, &str)]) -> i16 {
         resource_name: resource.1.into(),
         configs: configs.collect(),
     };
-    ask(port, 2, &AlterConfigsRequest { resources: vec![resource], validate_only: false }).responses[0].error_code
+    call(port, 2, &AlterConfigsRequest { resources: vec![resource], validate_only: false }).responses[0].error_code
 }
 
 #[test]
@@ -78,7 +78,7 @@ fn one_node_describes_the_values_that_it_applies() {
     }
     let name = GROUP_METADATA_TOPIC.into();
     let topics = vec![CreatableTopic { name, num_partitions: 3, replication_factor: -1, ..Default::default() }];
-    let response = ask(port, 7, &CreateTopicsRequest { topics, timeout_ms: 60_000, validate_only: false });
+    let response = call(port, 7, &CreateTopicsRequest { topics, timeout_ms: 60_000, validate_only: false });
     let min_isr = response.topics[0].configs.iter().flatten().find(|config| config.name == "min.insync.replicas");
     assert_eq!(min_isr.unwrap().value.as_deref(), Some("1"));
     assert_eq!(described(port, BROKER, "offsets.topic.num.partitions").0, "3");
@@ -100,7 +100,7 @@ fn a_throttle_is_described_only_while_it_is_set() {
             resource_name: BROKER.1.into(),
             configuration_keys: None,
         };
-        let response = ask(port, 4, &DescribeConfigsRequest { resources: vec![resource], ..Default::default() });
+        let response = call(port, 4, &DescribeConfigsRequest { resources: vec![resource], ..Default::default() });
         response.results[0].configs.iter().any(|config| config.name == name)
     };
     for name in [

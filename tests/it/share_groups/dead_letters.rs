@@ -65,7 +65,7 @@ fn records_wait_for_a_usable_topic_and_become_references_if_deleted_or_too_large
 
     let partitions = vec![DeleteRecordsPartition { partition_index: 0, offset: 1 }];
     let topics = vec![DeleteRecordsTopic { name: "t".into(), partitions }];
-    let deleted = ask(cluster.nodes[0].kafka, 2, &DeleteRecordsRequest { topics, timeout_ms: 60_000 });
+    let deleted = call(cluster.nodes[0].kafka, 2, &DeleteRecordsRequest { topics, timeout_ms: 60_000 });
     assert_eq!(deleted.topics[0].partitions[0].error_code, 0);
     run(&cluster, "config set topic dlq.t durability=fsync");
     let letters = read_dead_letters(&cluster, 0, 3);

@@ -46,7 +46,7 @@ fn members_share_a_partition_and_only_a_reset_returns_finished_records() {
     let partitions = vec![AlterShareGroupOffsetsRequestPartition { partition_index: 0, start_offset: 4 }];
     let topics = vec![AlterShareGroupOffsetsRequestTopic { topic_name: "t".into(), partitions }];
     let reset = AlterShareGroupOffsetsRequest { group_id: "g".into(), topics };
-    assert_eq!(ask(cluster.nodes[0].kafka, 0, &reset).error_code, 0);
+    assert_eq!(call(cluster.nodes[0].kafka, 0, &reset).error_code, 0);
     assert_eq!(join(&cluster, "c").take(2), [(4, 1), (5, 1)]);
 }
 

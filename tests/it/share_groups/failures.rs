@@ -1,7 +1,7 @@
 //! What survives `kill -9`, and the calls between nodes.
 
 use super::*;
-use crate::harness::{agent, ask_on, metadata};
+use crate::harness::{agent, call_on, metadata};
 use crate::raw_clients::share::{ACCEPT, REJECT, RELEASE};
 use rookery_client::share_groups;
 use rookery_protocol::ErrorCode;
@@ -104,7 +104,7 @@ fn calls_reach_other_nodes_and_follow_a_failed_coordinator_and_leader() {
     let mut misled = ShareConsumer::connect(cluster.nodes[third].kafka, "g", "a", "t");
     assert_eq!(misled.heartbeat(&cluster, 0), ErrorCode::None);
     let request = misled.fetch_request(1);
-    let response = ask_on(&mut misled.stream, 2, &request);
+    let response = call_on(&mut misled.stream, 2, &request);
     assert_eq!(response.responses[0].partitions[0].error_code, ErrorCode::NotLeaderOrFollower.code());
     let mut consumer = ShareConsumer::connect(cluster.nodes[leader].kafka, "g", "a", "t");
     consumer.take(4);
@@ -170,10 +170,10 @@ fn share_offsets_that_are_not_in_doubt_stay_readable_below_min_isr() {
     let mut cluster = start_with_two_replicas(0);
     run(&cluster, "topic create t --partitions 1");
     let write = |port, group: &str, offset: i32| {
-        share_groups::altered(&ask(port, 0, &share_groups::alter_offsets(group, "t", &[(0, offset.into())]))).is_ok()
+        share_groups::altered(&call(port, 0, &share_groups::alter_offsets(group, "t", &[(0, offset.into())]))).is_ok()
     };
     let read = |port, group: &str| {
-        let offsets = share_groups::described(ask(port, 0, &share_groups::describe_offsets(group))).ok()?;
+        let offsets = share_groups::described(call(port, 0, &share_groups::describe_offsets(group))).ok()?;
         offsets.into_values().next()?.ok()?.start_offset
     };
     assert_readable_below_min_isr(&mut cluster, "__consumer_offsets", write, read);
@@ -185,11 +185,11 @@ fn transactions_that_are_not_in_doubt_stay_readable_below_min_isr() {
     let write = |port, id: &str, transaction_timeout_ms| {
         let request =
             InitProducerIdRequest { transactional_id: Some(id.into()), transaction_timeout_ms, ..Default::default() };
-        ask(port, 2, &request).error_code == 0
+        call(port, 2, &request).error_code == 0
     };
     let read = |port, id: &str| {
         let request = DescribeTransactionsRequest { transactional_ids: vec![id.into()] };
-        let state = ask(port, 0, &request).transaction_states.remove(0);
+        let state = call(port, 0, &request).transaction_states.remove(0);
         (state.error_code == 0).then_some(i64::from(state.transaction_timeout_ms))
     };
     assert_readable_below_min_isr(&mut cluster, "__transaction_state", write, read);

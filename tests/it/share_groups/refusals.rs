@@ -1,7 +1,7 @@
 //! Bad requests get Kafka's error codes, and no record is lost.
 
 use super::*;
-use crate::harness::ask_on;
+use crate::harness::call_on;
 use crate::raw_clients::join_consumer_group;
 use crate::raw_clients::share::{ACCEPT, RENEW};
 use rookery_protocol::ErrorCode;
@@ -53,7 +53,7 @@ fn a_group_of_another_type_and_a_session_above_the_limit_get_no_records() {
     let mut members = ["a", "b", "c", "d"].map(|member| join(&cluster, member));
     let errors = members.each_mut().map(|member| {
         let request = member.fetch_request(0);
-        ask_on(&mut member.stream, 2, &request).error_code
+        call_on(&mut member.stream, 2, &request).error_code
     });
     assert_eq!(errors, [0, 0, 0, ErrorCode::ShareSessionLimitReached.code()]);
     intruder.close(&[]);

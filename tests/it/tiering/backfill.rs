@@ -1,7 +1,7 @@
 //! Replicas fill in their local retention, and switching tiering off waits for that.
 
 use super::*;
-use crate::harness::ask;
+use crate::harness::call;
 use crate::http::Api;
 use crate::raw_clients::Producer;
 use rookery_protocol::messages::AlterConfigsRequest;
@@ -25,11 +25,11 @@ fn switching_off_waits_for_a_throttled_backfill_on_every_path() {
 
     run(&cluster, "config set topic t local.retention.ms=-2 remote.log.delete.on.disable=true");
     assert_contains(&exits(1, &cluster, SWITCH_OFF), &[loss, "local.retention.bytes=0"]);
-    let response = Api::of(&cluster, 0).ask("DELETE", "/topics/t/configs/remote.storage.enable", "");
+    let response = Api::of(&cluster, 0).request("DELETE", "/topics/t/configs/remote.storage.enable", "");
     assert_contains(&json!(response.1).to_string(), &[loss]);
     let configs = vec![AlterableConfig { name: "remote.log.delete.on.disable".into(), value: Some("TRUE".into()) }];
     let resources = vec![AlterConfigsResource { resource_type: 2, resource_name: "t".into(), configs }];
-    let response = ask(cluster.nodes[0].kafka, 2, &AlterConfigsRequest { resources, validate_only: false });
+    let response = call(cluster.nodes[0].kafka, 2, &AlterConfigsRequest { resources, validate_only: false });
     assert_contains(&format!("{response:?}"), &[loss]);
 
     run(&cluster, "config set broker 1 remote.log.manager.fetch.max.bytes.per.second=1000000");

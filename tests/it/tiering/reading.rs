@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::group_lag::{self, HOUR_MS, NONE, RECENT, await_lag};
-use crate::harness::ask;
+use crate::harness::call;
 use crate::http::Api;
 use crate::mirroring::assert_same_batches;
 use crate::raw_clients::{Producer, send};
@@ -22,7 +22,7 @@ fn list_offset(cluster: &Cluster, topic: &str, timestamp: i64) -> i64 {
 }
 
 fn post(api: &Api, path: &str, body: &Value) -> Value {
-    api.ask("POST", path, &body.to_string()).1.remove(0)
+    api.request("POST", path, &body.to_string()).1.remove(0)
 }
 
 fn records(response: &Value) -> Vec<Value> {
@@ -121,7 +121,7 @@ fn a_queue_delivers_dead_letters_and_redrives_from_the_bucket() {
         let request = json!({ "max_records": 1, "lock_ms": 60_000, "consumer": "w" });
         let record = cluster.until("a record", || records(&post(&api, "/share-groups/jobs/receive", &request)).pop());
         let body = json!({ "acknowledgements": [{ "receipt": record["receipt"], "action": action }] });
-        assert_eq!(api.ask("POST", "/share-groups/jobs/acknowledge", &body.to_string()).0, 200);
+        assert_eq!(api.request("POST", "/share-groups/jobs/acknowledge", &body.to_string()).0, 200);
         record
     };
     run(&cluster, "queue create jobs --partitions 1");
@@ -168,12 +168,12 @@ fn each_replica_serves_a_rack_aware_consumer_from_the_bucket() {
     let partitions = vec![FetchPartition { partition_max_bytes: 1 << 20, ..Default::default() }];
     let topics = vec![FetchTopic { topic: "t".into(), partitions, ..Default::default() }];
     let request = FetchRequest { topics, rack_id: "r".into(), session_epoch: -1, ..Default::default() };
-    let fetch = |i: usize| ask(cluster.nodes[i].kafka, 11, &request).responses.remove(0).partitions.remove(0);
+    let fetch = |i: usize| call(cluster.nodes[i].kafka, 11, &request).responses.remove(0).partitions.remove(0);
 
     // A follower checks the bucket for itself, and would keep its copy if that were already gone.
     for node in &cluster.nodes {
         let size = || {
-            let directories = ask(node.kafka, 4, &DescribeLogDirsRequest { topics: None }).results;
+            let directories = call(node.kafka, 4, &DescribeLogDirsRequest { topics: None }).results;
             Some(directories.first()?.topics.iter().find(|topic| topic.name == "t")?.partitions[0].partition_size)
         };
         cluster.until("an empty replica", || size().filter(|size| *size == 0));

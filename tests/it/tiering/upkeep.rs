@@ -1,7 +1,7 @@
 //! New replicas, retention, damaged objects and the ownership of a prefix.
 
 use super::*;
-use crate::harness::{ask, rookery};
+use crate::harness::{call, rookery};
 use crate::raw_clients::Producer;
 use rookery_api::{ClusterHealth, HealthCheck, HealthStatus};
 use rookery_protocol::ErrorCode;
@@ -90,7 +90,7 @@ fn a_missing_or_damaged_segment_is_reported_and_never_skipped() {
         let topics = vec![FetchTopic { topic: topic.into(), partitions, ..Default::default() }];
         let request = FetchRequest { topics, ..Default::default() };
         let error = cluster.until("a fetch error", || {
-            let fetched = ask(cluster.nodes[0].kafka, 12, &request).responses.remove(0).partitions.remove(0);
+            let fetched = call(cluster.nodes[0].kafka, 12, &request).responses.remove(0).partitions.remove(0);
             assert!(fetched.records.unwrap_or_default().into_bytes().is_empty(), "{topic}");
             ErrorCode::from_code(fetched.error_code).filter(|error| *error != ErrorCode::None)
         });
@@ -281,7 +281,7 @@ fn the_finding_for_a_missing_segment_has_all_its_offsets() {
     let topics = vec![FetchTopic { topic: "t".into(), partitions, ..Default::default() }];
     let request = FetchRequest { topics, ..Default::default() };
     cluster.until("the finding", || {
-        ask(cluster.nodes[0].kafka, 12, &request);
+        call(cluster.nodes[0].kafka, 12, &request);
         run(&cluster, "tiering status").contains("offsets 0 to 2").then_some(())
     });
 }

@@ -15,7 +15,8 @@ fn start_with(cluster: &mut Cluster, id: i32, name: &str, value: &str) -> Result
     }
     let mut request = cluster.registration(id, &[(directory(id, 0), DirectoryState::Online)]);
     request.features.extend([declare(name, value)]);
-    let ControllerResponse::RegisterBroker { epoch } = cluster.ask(ControllerRequest::RegisterBroker(request))? else {
+    let ControllerResponse::RegisterBroker { epoch } = cluster.request(ControllerRequest::RegisterBroker(request))?
+    else {
         panic!("not a registration");
     };
     cluster.epochs.insert(NodeId(id), epoch);
@@ -37,7 +38,7 @@ fn set_for_all(cluster: &mut Cluster, name: &str, value: Option<&str>) -> Result
 
 fn tick(cluster: &mut Cluster) {
     cluster.now += RELIEF_INTERVAL;
-    cluster.ask(ControllerRequest::RebalanceLeaders).unwrap();
+    cluster.request(ControllerRequest::RebalanceLeaders).unwrap();
 }
 
 fn entries(cluster: &Cluster) -> Vec<(&str, &str)> {
@@ -163,7 +164,7 @@ fn only_a_capped_topic_grows() {
     let ids =
         [create(&mut cluster, "capped", -1), create(&mut cluster, "chosen", 1), cluster.create_on("placed", &[1])];
     create(&mut cluster, "deleted", -1);
-    cluster.ask(ControllerRequest::DeleteTopics { topics: vec![TopicRef::Name("deleted".into())] }).unwrap();
+    cluster.request(ControllerRequest::DeleteTopics { topics: vec![TopicRef::Name("deleted".into())] }).unwrap();
     assert_eq!(entries(&cluster), [(&*format!("capped:{}", ids[0].topic_id), "3")], "a stored format");
     for (broker, expected) in [(2, [1, 1, 1]), (3, [3, 1, 1])] {
         cluster.start(broker);

@@ -61,13 +61,13 @@ fn each_broker_state_change_produces_an_event_with_its_cause() {
     assert_eq!(kinds(&cluster)[0], (Cause::FenceRequested, "broker_fenced"));
     cluster.start(2);
     cluster.now += Duration::from_secs(1);
-    cluster.ask(ControllerRequest::ExpireSessions).expect("no session has expired yet");
+    cluster.request(ControllerRequest::ExpireSessions).expect("no session has expired yet");
     for _ in 0..3 {
         cluster.now += Duration::from_secs(1);
-        cluster.ask(ControllerRequest::ExpireSessions).expect("expired");
+        cluster.request(ControllerRequest::ExpireSessions).expect("expired");
     }
     assert_eq!(kinds(&cluster)[0], (Cause::SessionExpired, "broker_fenced"));
-    cluster.ask(ControllerRequest::UnregisterBroker { id: NodeId(2) }).expect("unregistered");
+    cluster.request(ControllerRequest::UnregisterBroker { id: NodeId(2) }).expect("unregistered");
     assert_eq!(kinds(&cluster)[0], (Cause::UnregistrationRequested, "broker_unregistered"));
 }
 
@@ -93,7 +93,7 @@ fn directory_disk_and_isr_changes_produce_events_with_their_causes() {
             lost: vec![],
             renewed: vec![],
         };
-        cluster.ask(ControllerRequest::UpdateDirectories(request)).expect("reported");
+        cluster.request(ControllerRequest::UpdateDirectories(request)).expect("reported");
     };
     report(&mut cluster, 1, DirectoryState::Online, true);
     let cause = Cause::DirectoriesReported { broker: NodeId(1), reopened: true };
@@ -131,14 +131,14 @@ fn preferred_and_unclean_elections_produce_events_with_their_causes() {
     cluster.now += Duration::from_secs(6);
     cluster.heartbeat(1);
     cluster.heartbeat(2);
-    cluster.ask(ControllerRequest::RebalanceLeaders).expect("rebalanced");
+    cluster.request(ControllerRequest::RebalanceLeaders).expect("rebalanced");
     assert_eq!(kinds(&cluster), [(Cause::LeaderBalance, "leader_elected")]);
     cluster.fence(1);
     cluster.heartbeat(1);
     cluster.alter_isr(id, &[1, 2]).expect("grown");
     let elect = |cluster: &mut Cluster, election| {
         let request = ElectLeadersRequest { election, partitions: None };
-        cluster.ask(ControllerRequest::ElectLeaders(request)).expect("elected");
+        cluster.request(ControllerRequest::ElectLeaders(request)).expect("elected");
         kinds(cluster)
     };
     let cause = Cause::ElectionRequested { unclean: false };
@@ -177,7 +177,7 @@ fn topic_and_config_changes_produce_events_with_their_causes() {
     assert_eq!((&*topics.listed[0].topic, topics.listed[0].partitions, happened.len()), ("t", 3, 1));
     let topics = vec![NewPartitions { topic: "t".into(), count: 5, assignments: None }];
     let request = CreatePartitionsRequest { topics, validate_only: false };
-    cluster.ask(ControllerRequest::CreatePartitions(request)).expect("grown");
+    cluster.request(ControllerRequest::CreatePartitions(request)).expect("grown");
     let happened = last(&cluster);
     let EventDetail::PartitionsAdded(topics) = &happened[0].1 else { panic!("{happened:?}") };
     assert_eq!((happened[0].0, topics.listed[0].partitions), (Cause::PartitionsRequested, 2));
@@ -192,13 +192,13 @@ fn topic_and_config_changes_produce_events_with_their_causes() {
         replication_factor: 1,
         configs: BTreeMap::new(),
     };
-    cluster.ask(ControllerRequest::EnsureInternalTopic(request)).expect("created");
+    cluster.request(ControllerRequest::EnsureInternalTopic(request)).expect("created");
     assert_eq!(kinds(&cluster), [(Cause::InternalTopicNeeded, "topics_created")]);
-    cluster.ask(ControllerRequest::DeleteTopics { topics: vec![TopicRef::Name("t".into())] }).expect("deleted");
+    cluster.request(ControllerRequest::DeleteTopics { topics: vec![TopicRef::Name("t".into())] }).expect("deleted");
     assert_eq!(kinds(&cluster), [(Cause::TopicDeletionRequested, "topics_deleted")]);
     let events = cluster.image.events.len();
     let (broker, epoch) = (NodeId(1), cluster.epochs[&NodeId(1)]);
-    cluster.ask(ControllerRequest::AllocateProducerIds { broker, epoch }).expect("allocated");
+    cluster.request(ControllerRequest::AllocateProducerIds { broker, epoch }).expect("allocated");
     assert_eq!(cluster.image.events.len(), events, "a producer id block produces no event");
 }
 

@@ -159,7 +159,7 @@ impl History {
         self.unclean_asked = matches!(step, Step::Elect { unclean: true });
         self.lose_data(step);
         // Requests may be refused; only the resulting state is checked.
-        let _ = self.ask(step);
+        let _ = self.request(step);
         let after = self.cluster.image.clone();
         self.check(&before, &after);
     }
@@ -210,7 +210,7 @@ impl History {
         }
     }
 
-    fn ask(&mut self, step: &Step) -> Option<ControllerResult> {
+    fn request(&mut self, step: &Step) -> Option<ControllerResult> {
         let epoch_of = |cluster: &Cluster, broker: i32| cluster.epochs.get(&NodeId(broker)).copied();
         let name = |topic: u8| format!("topic-{topic}");
         let answer = match step {
@@ -247,11 +247,11 @@ impl History {
             Step::Fence { broker } => {
                 let epoch = epoch_of(&self.cluster, *broker)?;
                 let why = FenceReason::SilentAndPingsUnanswered;
-                self.cluster.ask(ControllerRequest::FenceBroker { id: NodeId(*broker), epoch, why })
+                self.cluster.request(ControllerRequest::FenceBroker { id: NodeId(*broker), epoch, why })
             }
             Step::Directory { broker, state, reopened } => {
                 let (id, at) = (NodeId(*broker), self.directory_of(*broker));
-                self.cluster.ask(ControllerRequest::UpdateDirectories(UpdateDirectoriesRequest {
+                self.cluster.request(ControllerRequest::UpdateDirectories(UpdateDirectoriesRequest {
                     id,
                     epoch: epoch_of(&self.cluster, *broker)?,
                     directories: vec![Directory { id: at, state: *state }],
@@ -264,7 +264,7 @@ impl History {
                 let id = self.replica_of(*broker, pick)?;
                 let known = self.cluster.image.cluster.broker(NodeId(*broker))?;
                 let (lost, renewed) = if *renewed { (vec![], vec![id]) } else { (vec![id], vec![]) };
-                self.cluster.ask(ControllerRequest::UpdateDirectories(UpdateDirectoriesRequest {
+                self.cluster.request(ControllerRequest::UpdateDirectories(UpdateDirectoriesRequest {
                     id: NodeId(*broker),
                     epoch: epoch_of(&self.cluster, *broker)?,
                     directories: known.record.directories.clone(),
@@ -274,22 +274,22 @@ impl History {
                 }))
             }
             Step::Unregister { broker } => {
-                self.cluster.ask(ControllerRequest::UnregisterBroker { id: NodeId(*broker) })
+                self.cluster.request(ControllerRequest::UnregisterBroker { id: NodeId(*broker) })
             }
             Step::Create { topic, partitions, replication_factor } => {
                 let topics = vec![named(&name(*topic), *partitions, *replication_factor)];
                 let request = CreateTopicsRequest { topics, validate_only: false };
-                self.cluster.ask(ControllerRequest::CreateTopics(request))
+                self.cluster.request(ControllerRequest::CreateTopics(request))
             }
             Step::Delete { topic } => {
-                self.cluster.ask(ControllerRequest::DeleteTopics { topics: vec![TopicRef::Name(name(*topic))] })
+                self.cluster.request(ControllerRequest::DeleteTopics { topics: vec![TopicRef::Name(name(*topic))] })
             }
             Step::Grow { topic, partitions } => {
                 let topics = vec![NewPartitions { topic: name(*topic), count: *partitions, assignments: None }];
                 let request = CreatePartitionsRequest { topics, validate_only: false };
-                self.cluster.ask(ControllerRequest::CreatePartitions(request))
+                self.cluster.request(ControllerRequest::CreatePartitions(request))
             }
-            Step::Isr { pick, mask } => return self.ask_for_isr(pick, *mask),
+            Step::Isr { pick, mask } => return self.propose_isr(pick, *mask),
             Step::Move { pick, target } => {
                 let all: Vec<_> = self.cluster.image.topics.partitions().map(|(id, _)| id).collect();
                 let id = *all.get(pick.index(all.len().max(1)))?;
@@ -311,12 +311,13 @@ impl History {
             }
             Step::Elect { unclean } => {
                 let election = if *unclean { ElectionRequest::Unclean } else { ElectionRequest::Preferred };
-                self.cluster.ask(ControllerRequest::ElectLeaders(ElectLeadersRequest { election, partitions: None }))
+                self.cluster
+                    .request(ControllerRequest::ElectLeaders(ElectLeadersRequest { election, partitions: None }))
             }
-            Step::Rebalance => self.cluster.ask(ControllerRequest::RebalanceLeaders),
+            Step::Rebalance => self.cluster.request(ControllerRequest::RebalanceLeaders),
             Step::Time { millis } => {
                 self.cluster.now += Duration::from_millis(u64::from(*millis));
-                self.cluster.ask(ControllerRequest::ExpireSessions)
+                self.cluster.request(ControllerRequest::ExpireSessions)
             }
             Step::RollBack { broker } => {
                 let epoch = epoch_of(&self.cluster, *broker)?;
@@ -326,7 +327,7 @@ impl History {
                 request
                     .features
                     .insert(METADATA_VERSION_FEATURE.into(), FeatureRange { min: 1, max: previous_level() });
-                let outcome = self.cluster.ask(ControllerRequest::RegisterBroker(request));
+                let outcome = self.cluster.request(ControllerRequest::RegisterBroker(request));
                 if let Ok(ControllerResponse::RegisterBroker { epoch }) = outcome {
                     self.cluster.epochs.insert(NodeId(*broker), epoch);
                 }
@@ -338,7 +339,7 @@ impl History {
                 let direction = if *is_newest { FeatureDirection::Upgrade } else { FeatureDirection::UnsafeDowngrade };
                 let updates = vec![FeatureUpdate { feature: METADATA_VERSION_FEATURE.into(), level, direction }];
                 let request = UpdateFeaturesRequest { updates, validate_only: false };
-                self.cluster.ask(ControllerRequest::UpdateFeatures(request))
+                self.cluster.request(ControllerRequest::UpdateFeatures(request))
             }
             Step::FailOver => {
                 self.cluster.controller.resign();
@@ -350,7 +351,7 @@ impl History {
         Some(answer)
     }
 
-    fn ask_for_isr(&mut self, pick: &prop::sample::Index, mask: u8) -> Option<ControllerResult> {
+    fn propose_isr(&mut self, pick: &prop::sample::Index, mask: u8) -> Option<ControllerResult> {
         let led: Vec<_> = self.cluster.image.topics.partitions().filter(|(_, p)| p.has_leader()).collect();
         if led.is_empty() {
             return None;

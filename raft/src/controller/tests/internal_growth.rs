@@ -13,7 +13,7 @@ pub(super) fn ensure(cluster: &mut Cluster, replication_factor: i16) -> [TopicId
 fn ensure_named(cluster: &mut Cluster, name: &str, replication_factor: i16) -> [TopicIdPartition; 2] {
     let request =
         EnsureInternalTopicRequest { name: name.into(), partitions: 2, replication_factor, configs: BTreeMap::new() };
-    let response = cluster.ask(ControllerRequest::EnsureInternalTopic(request));
+    let response = cluster.request(ControllerRequest::EnsureInternalTopic(request));
     let Ok(ControllerResponse::InternalTopic { id }) = response else { panic!("{response:?}") };
     [0, 1].map(|partition| TopicIdPartition { topic_id: id, partition })
 }
@@ -123,7 +123,7 @@ fn replacing_all_configs_of_the_topic_keeps_growth_suspended() {
 
     let configs = BTreeMap::from([("cleanup.policy".to_owned(), "compact".to_owned())]);
     let request = AlterConfigsRequest { resources: vec![(topic.clone(), configs)], validate_only: false };
-    cluster.ask(ControllerRequest::AlterConfigs(request)).expect("accepted");
+    cluster.request(ControllerRequest::AlterConfigs(request)).expect("accepted");
 
     let names: Vec<_> = cluster.image.configs.of(&topic).expect("it has configs").keys().collect();
     assert_eq!(names, ["cleanup.policy", "replication.growth.suspended"]);

@@ -33,7 +33,7 @@ fn sessions_that_expire_together_are_fenced_in_entries_of_bounded_size() {
     cluster.create(named("t", 2_000, 12)).expect("created");
     let fenced = [(); 5].map(|()| {
         cluster.now += Duration::from_secs(1);
-        cluster.ask(ControllerRequest::ExpireSessions).expect("checked");
+        cluster.request(ControllerRequest::ExpireSessions).expect("checked");
         cluster.image.cluster.brokers().filter(|broker| broker.fenced).count()
     });
     assert_eq!(fenced, [0, 0, 0, 10, 12]);

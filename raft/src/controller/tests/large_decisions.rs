@@ -33,7 +33,7 @@ impl Cluster {
     fn fail_over(&mut self) {
         self.controller.resign();
         self.controller.activate(2, &self.image, self.now);
-        self.ask(ControllerRequest::RebalanceLeaders).expect("the first tick");
+        self.request(ControllerRequest::RebalanceLeaders).expect("the first tick");
     }
 
     fn places_of(&self, id: i32) -> usize {
@@ -86,7 +86,7 @@ fn a_split_decision_ends_with_the_brokers_record_and_equals_the_whole_one() {
     for removal in REMOVALS {
         let (mut split, mut whole) = (cluster(), cluster());
         let request = removal(&mut whole);
-        whole.ask(request).expect("accepted");
+        whole.request(request).expect("accepted");
 
         let request = removal(&mut split);
         let before = split.image.cluster.broker(NodeId(1)).cloned();
@@ -112,7 +112,7 @@ fn a_split_decision_is_made_again_after_a_failover_at_any_entry() {
     for removal in REMOVALS {
         let mut whole = cluster();
         let request = removal(&mut whole);
-        whole.ask(request).expect("accepted");
+        whole.request(request).expect("accepted");
         for written in 1.. {
             let mut cluster = cluster();
             let request = removal(&mut cluster);
@@ -123,7 +123,7 @@ fn a_split_decision_is_made_again_after_a_failover_at_any_entry() {
             entries.into_iter().take(written).for_each(|entry| cluster.commit(entry));
             cluster.fail_over();
             let request = removal(&mut cluster);
-            cluster.ask(request.clone()).expect("accepted");
+            cluster.request(request.clone()).expect("accepted");
             assert_eq!(sets(&cluster), sets(&whole), "{request:?} after {written} entries");
         }
     }

@@ -89,7 +89,8 @@ impl Fixture {
     }
 
     fn elect(&mut self, election: ElectionRequest) -> Result<i32, ControllerError> {
-        match self.cluster.ask(ControllerRequest::ElectLeaders(ElectLeadersRequest { election, partitions: None })) {
+        match self.cluster.request(ControllerRequest::ElectLeaders(ElectLeadersRequest { election, partitions: None }))
+        {
             Ok(ControllerResponse::ElectLeaders(mut results)) => results.remove(0).1.map(|elected| elected.leader.0),
             other => panic!("{other:?}"),
         }
@@ -192,7 +193,7 @@ fn failovers_single_replicas_and_older_clusters_need_no_report() {
 #[test]
 fn no_other_decision_elects_from_the_elr() {
     let mut fixture = Fixture::after_outage(&[1, 2, 3]);
-    fixture.cluster.ask(ControllerRequest::RebalanceLeaders).unwrap();
+    fixture.cluster.request(ControllerRequest::RebalanceLeaders).unwrap();
     fixture.cluster.move_to(fixture.id, Some(&[2, 3, 1])).unwrap();
     fixture.set(UNCLEAN_LEADER_ELECTION_ENABLE, "true");
     fixture.cluster.beat(3, |beat| beat.disk_space = DiskSpace::Low).unwrap();
@@ -287,7 +288,7 @@ fn a_power_loss_without_syncs_elects_the_best_log_without_an_operator() {
             let cluster = &mut fixture.cluster;
             let mut request = cluster.registration(broker, &[(directory(broker, 0), DirectoryState::Online)]);
             request.in_doubt = vec![fixture.id];
-            cluster.ask(ControllerRequest::RegisterBroker(request)).unwrap();
+            cluster.request(ControllerRequest::RegisterBroker(request)).unwrap();
             cluster.epochs.insert(NodeId(broker), cluster.image.cluster.broker(NodeId(broker)).unwrap().epoch());
             cluster.heartbeat(broker);
         }

@@ -137,7 +137,7 @@ fn a_topic_is_promoted_partition_by_partition_and_returns() {
     let second = TopicIdPartition { partition: 1, ..first };
     let topics = vec![NewPartitions { topic: "t".into(), count: 2, assignments: None }];
     let grown =
-        cluster.ask(ControllerRequest::CreatePartitions(CreatePartitionsRequest { topics, validate_only: false }));
+        cluster.request(ControllerRequest::CreatePartitions(CreatePartitionsRequest { topics, validate_only: false }));
     assert!(format!("{grown:?}").contains("PolicyViolation"));
     cluster.send(cluster.topic_change(first, TopicChange::Grow { partitions: 2 })).unwrap();
     assert_eq!(cluster.image.write_mode(second), FETCHING);

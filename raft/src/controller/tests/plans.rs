@@ -22,7 +22,7 @@ fn carry_out(cluster: &mut Cluster, partitions: Vec<PartitionReassignment>) {
 }
 
 fn complete(cluster: &mut Cluster, request: AlterPartitionReassignmentsRequest) {
-    cluster.ask(ControllerRequest::AlterPartitionReassignments(request)).expect("possible");
+    cluster.request(ControllerRequest::AlterPartitionReassignments(request)).expect("possible");
     let moving: Vec<_> = cluster.image.topics.partitions().map(|(id, p)| (id, p.clone())).collect();
     for (id, partition) in moving.into_iter().filter(|(_, p)| p.is_reassigning()) {
         let all: Vec<i32> = partition.replicas.iter().map(|r| r.0).collect();
@@ -115,7 +115,7 @@ fn a_cordoned_broker_gets_no_new_partitions_and_keeps_those_it_has() {
     let (resource, name, set) = cordon(ConfigOp::Set("*".to_owned()));
     cluster.set_config(resource, name, set).expect("a dynamic config");
     cluster.fence(4);
-    cluster.ask(ControllerRequest::UnregisterBroker { id: NodeId(4) }).expect("it is gone for good");
+    cluster.request(ControllerRequest::UnregisterBroker { id: NodeId(4) }).expect("it is gone for good");
     assert!(!cluster.image.is_cordoned(NodeId(4)), "the next broker of this id");
 }
 
@@ -127,7 +127,7 @@ fn rack(broker: NodeId) -> i32 {
 fn start_in_rack(cluster: &mut Cluster, id: i32) {
     let mut request = cluster.registration(id, &[(directory(id, 0), DirectoryState::Online)]);
     request.rack = Some(format!("rack-{}", rack(NodeId(id))));
-    let answer = cluster.ask(ControllerRequest::RegisterBroker(request));
+    let answer = cluster.request(ControllerRequest::RegisterBroker(request));
     let Ok(ControllerResponse::RegisterBroker { epoch }) = answer else { panic!("{answer:?}") };
     cluster.epochs.insert(NodeId(id), epoch);
     cluster.heartbeat(id);
@@ -156,7 +156,7 @@ fn a_topic_stays_even_over_equal_racks_as_it_grows() {
     for count in 2..=18 {
         let topics = vec![NewPartitions { topic: "t".into(), count, assignments: None }];
         let request = CreatePartitionsRequest { topics, validate_only: false };
-        cluster.ask(ControllerRequest::CreatePartitions(request)).expect("added");
+        cluster.request(ControllerRequest::CreatePartitions(request)).expect("added");
     }
     assert_eq!(loads(&cluster.image).into_values().collect::<Vec<_>>(), [(9, 3); 6]);
 }

@@ -17,7 +17,9 @@ fn after_a_deletion(mut cluster: Cluster) -> Cluster {
 
 fn add_partition(cluster: &mut Cluster) {
     let topics = vec![NewPartitions { topic: "t".into(), count: 2, assignments: Some(vec![vec![NodeId(2)]]) }];
-    cluster.ask(ControllerRequest::CreatePartitions(CreatePartitionsRequest { topics, validate_only: false })).unwrap();
+    cluster
+        .request(ControllerRequest::CreatePartitions(CreatePartitionsRequest { topics, validate_only: false }))
+        .unwrap();
 }
 
 fn epochs(cluster: &Cluster, topic: &str) -> Vec<i32> {

@@ -39,7 +39,7 @@ fn set(cluster: &mut Cluster, topic: &str, name: &str, value: &str) -> Result<()
 }
 
 fn delete(cluster: &mut Cluster) -> ControllerResult {
-    cluster.ask(ControllerRequest::DeleteTopics { topics: vec![TopicRef::Name(SCHEMAS_TOPIC.into())] })
+    cluster.request(ControllerRequest::DeleteTopics { topics: vec![TopicRef::Name(SCHEMAS_TOPIC.into())] })
 }
 
 fn restart(cluster: &mut Cluster, broker: i32, state: DirectoryState) {
@@ -75,7 +75,7 @@ fn the_topic_is_protected_until_its_release_and_its_successor_skips_ids() {
     let growth = ControllerRequest::CreatePartitions(CreatePartitionsRequest { topics, validate_only: false });
     for refusal in [
         format!("{:?}", delete(&mut cluster)),
-        format!("{:?}", cluster.ask(growth)),
+        format!("{:?}", cluster.request(growth)),
         format!("{:?}", set(&mut cluster, SCHEMAS_TOPIC, "cleanup.policy", "compact,delete")),
         format!("{:?}", cluster.set_config(ConfigResource::topic(SCHEMAS_TOPIC), DURABILITY, ConfigOp::Delete)),
     ] {

@@ -11,7 +11,7 @@ fn mark(cluster: &mut Cluster, id: i32, is_slow: bool) -> Result<(), ControllerE
 
 fn tick(cluster: &mut Cluster) {
     cluster.now += RELIEF_INTERVAL;
-    cluster.ask(ControllerRequest::RebalanceLeaders).unwrap();
+    cluster.request(ControllerRequest::RebalanceLeaders).unwrap();
 }
 
 fn with_slow_leader() -> (Cluster, TopicIdPartition) {

@@ -27,7 +27,7 @@ fn new_partitions_get_three_replicas_while_one_of_three_brokers_restarts() {
         ensure(&mut cluster, 3);
         let topics = vec![NewPartitions { topic: "old".into(), count: 3, assignments: None }];
         let request = ControllerRequest::CreatePartitions(CreatePartitionsRequest { topics, validate_only: false });
-        assert_eq!(cluster.ask(request), Ok(ControllerResponse::CreatePartitions(vec![Ok(())])));
+        assert_eq!(cluster.request(request), Ok(ControllerResponse::CreatePartitions(vec![Ok(())])));
         for name in ["explicit", "default", "manual", "old", OFFSETS] {
             for (_, p) in cluster.image.topics.by_name(name).expect("created").iter() {
                 assert_eq!((p.replicas.len(), p.isr.len()), (3, 2), "{name}");
@@ -54,7 +54,7 @@ fn an_assignment_to_stopped_brokers_only_also_fails_validation() {
     let mut cluster = restarting(true);
     for validate_only in [true, false] {
         let topics = vec![NewTopic { assignments: BTreeMap::from([(0, vec![NodeId(3)])]), ..named("t", -1, -1) }];
-        let response = cluster.ask(ControllerRequest::CreateTopics(CreateTopicsRequest { topics, validate_only }));
+        let response = cluster.request(ControllerRequest::CreateTopics(CreateTopicsRequest { topics, validate_only }));
         let Ok(ControllerResponse::CreateTopics(results)) = response else { panic!("{response:?}") };
         assert!(matches!(results[..], [Err(ControllerError::InvalidReplicaAssignment(_))]), "{results:?}");
     }

@@ -42,7 +42,7 @@ pub(super) fn set(cluster: &mut Cluster, topic: &str, configs: &str) -> Result<(
     let resource = if topic.is_empty() { ConfigResource::cluster() } else { ConfigResource::topic(topic) };
     let changes = pairs(configs).map(|(name, value)| ConfigChange { name, op: ConfigOp::Set(value) }).collect();
     let request = IncrementalAlterConfigsRequest { resources: vec![(resource, changes)], validate_only: false };
-    match cluster.ask(ControllerRequest::IncrementalAlterConfigs(request)) {
+    match cluster.request(ControllerRequest::IncrementalAlterConfigs(request)) {
         Ok(ControllerResponse::AlterConfigs(mut results)) => results.remove(0).map_err(|error| error.to_string()),
         other => panic!("{other:?}"),
     }

@@ -47,7 +47,7 @@ impl Cluster {
         validate_only: bool,
     ) -> Result<(), ControllerError> {
         let resources = vec![(resource.clone(), pairs(configs).collect())];
-        match self.ask(ControllerRequest::AlterConfigs(AlterConfigsRequest { resources, validate_only })) {
+        match self.request(ControllerRequest::AlterConfigs(AlterConfigsRequest { resources, validate_only })) {
             Ok(ControllerResponse::AlterConfigs(mut results)) => results.remove(0),
             other => panic!("{other:?}"),
         }
@@ -55,7 +55,7 @@ impl Cluster {
 
     fn grow_to(&mut self, topic: &str, count: i32, validate_only: bool) -> Result<(), ControllerError> {
         let topics = vec![NewPartitions { topic: topic.into(), count, assignments: None }];
-        match self.ask(ControllerRequest::CreatePartitions(CreatePartitionsRequest { topics, validate_only })) {
+        match self.request(ControllerRequest::CreatePartitions(CreatePartitionsRequest { topics, validate_only })) {
             Ok(ControllerResponse::CreatePartitions(mut results)) => results.remove(0),
             other => panic!("{other:?}"),
         }
@@ -97,7 +97,8 @@ fn a_new_topic_must_meet_every_rule_also_in_a_dry_run() {
         (configured("_schemas", "retention.ms=-1"), ""),
     ] {
         let dry_run = CreateTopicsRequest { topics: vec![topic.clone()], validate_only: true };
-        let Ok(ControllerResponse::CreateTopics(mut results)) = cluster.ask(ControllerRequest::CreateTopics(dry_run))
+        let Ok(ControllerResponse::CreateTopics(mut results)) =
+            cluster.request(ControllerRequest::CreateTopics(dry_run))
         else {
             panic!("no results for {topic:?}")
         };
@@ -170,7 +171,7 @@ fn a_default_cannot_move_outside_a_rule() {
     let mut cluster = with_rules(&format!("{RETENTION} log.retention.ms=1d"));
     let mut request = cluster.registration(4, &[(directory(4, 0), DirectoryState::Online)]);
     request.features.extend([retention_defaults::declare("log.retention.ms", -1)]);
-    cluster.ask(ControllerRequest::RegisterBroker(request)).unwrap();
+    cluster.request(ControllerRequest::RegisterBroker(request)).unwrap();
     cluster.create(named("t", 1, 3)).unwrap();
     let (all, one) = (ConfigResource::cluster(), ConfigResource::broker(NodeId(4)));
     assert_eq!(rule(cluster.replace_configs(&all, RETENTION, true)), MAX_RETENTION_MS);
@@ -243,7 +244,7 @@ fn a_protected_topic_is_deleted_neither_by_name_nor_by_id() {
     let mut cluster = with_rules("");
     let id = cluster.create(configured("t", "deletion.protection.enable=TRUE")).unwrap().id;
     let delete = |cluster: &mut Cluster, topic: TopicRef| match cluster
-        .ask(ControllerRequest::DeleteTopics { topics: vec![topic] })
+        .request(ControllerRequest::DeleteTopics { topics: vec![topic] })
     {
         Ok(ControllerResponse::DeleteTopics(mut results)) => results.remove(0),
         other => panic!("{other:?}"),

@@ -43,7 +43,7 @@ fn a_request_larger_than_a_frame_reaches_voters_and_observers_of_earlier_release
         cluster.hub.frame_bytes.lock().extend([1, 2, 3, 9].map(|id| (NodeId(id), RELEASED_FRAME_BYTES)));
         cluster.write(1).await;
         let observer = cluster.observer(None);
-        let response = Rt::timeout(WAIT_TIMEOUT, cluster.ask(set_large_values(VALUES))).await.expect("a response");
+        let response = Rt::timeout(WAIT_TIMEOUT, cluster.request(set_large_values(VALUES))).await.expect("a response");
         assert_eq!(response, ControllerResponse::AlterConfigs(vec![Ok::<_, ControllerError>(()); VALUES]));
         cluster.write(2).await;
         cluster.agree(2).await;
@@ -88,7 +88,7 @@ fn an_entry_that_cannot_be_replicated_is_reported_until_it_is() {
         cluster.until("the observer follows", || value_of(&observer.image())).await;
         cluster.kill(down).await;
         cluster.hub.frame_bytes.lock().extend([(NodeId(narrow), VALUE_BYTES), (NodeId(9), VALUE_BYTES)]);
-        cluster.ask(set_large_values(1)).await;
+        cluster.request(set_large_values(1)).await;
         let offset = leader.image().offset;
 
         Rt::sleep(Duration::from_secs(20)).await;
@@ -116,7 +116,7 @@ fn a_snapshot_that_cannot_be_replicated_is_reported() {
         let leader = cluster.active().await;
         let behind = leader % 3 + 1;
         cluster.kill(behind).await;
-        cluster.ask(set_large_values(1)).await;
+        cluster.request(set_large_values(1)).await;
         for value in 2..30 {
             cluster.write(value).await;
         }

@@ -64,7 +64,9 @@ fn before_finalization_nodes_send_only_released_requests() {
         cluster.set_outdated(&[]);
         let FeatureLevel { name, level, .. } = FeatureLevel::METADATA_7;
         let updates = vec![FeatureUpdate { feature: name.into(), level, direction: FeatureDirection::Upgrade }];
-        cluster.ask(ControllerRequest::UpdateFeatures(UpdateFeaturesRequest { updates, validate_only: false })).await;
+        cluster
+            .request(ControllerRequest::UpdateFeatures(UpdateFeaturesRequest { updates, validate_only: false }))
+            .await;
         assert_eq!(cluster.watch(5).await.inactive_ms, 0);
         cluster.write(2).await;
         cluster.agree(2).await;
@@ -85,11 +87,11 @@ fn outdated_unreachable_and_wiped_voters_block_finalization() {
         cluster.start(2).await;
         cluster.assert_blocked_by("unreachable voters: 2").await;
         cluster.add_voter(cluster.id(2)).await;
-        cluster.ask(finalization(false)).await;
+        cluster.request(finalization(false)).await;
         assert!(cluster.is_finalized());
 
         cluster.kill(3).await;
-        assert_eq!(cluster.ask(finalization(false)).await, ControllerResponse::Done, "a repeat needs no reports");
+        assert_eq!(cluster.request(finalization(false)).await, ControllerResponse::Done, "a repeat needs no reports");
     });
 }
 
@@ -98,7 +100,7 @@ fn a_report_from_before_a_rollback_does_not_count() {
     simulate(|| async {
         let cluster = Cluster::mixed().await;
         cluster.set_outdated(&[]);
-        cluster.ask(finalization(true)).await;
+        cluster.request(finalization(true)).await;
         cluster.set_outdated(&[2, 3]);
         cluster.assert_blocked_by("nodes on an older version: 2, 3").await;
     });

@@ -144,7 +144,7 @@ mod tests {
 
     fn assign(f: &mut Fixture, leader: &JoinGroupResponse, topics: &[&str]) {
         let assignment = (leader.member_id.clone(), f.classic_assignment(&f.partitions(topics), None));
-        f.bench.ask(GroupRequest::Sync(bench::sync(GROUP, leader, vec![assignment]))).unwrap();
+        f.bench.request(GroupRequest::Sync(bench::sync(GROUP, leader, vec![assignment]))).unwrap();
     }
 
     /// Sends heartbeats for a minute, which is longer than any delay.
@@ -156,7 +156,7 @@ mod tests {
     }
 
     fn is_rebalancing(f: &mut Fixture, member: &JoinGroupResponse) -> bool {
-        let error = f.bench.ask(bench::beat(GROUP, member.generation, &member.member_id)).err();
+        let error = f.bench.request(bench::beat(GROUP, member.generation, &member.member_id)).err();
         assert!(matches!(error, None | Some(CoordinatorError::RebalanceInProgress)), "{error:?}");
         error.is_some()
     }
@@ -253,12 +253,12 @@ mod tests {
     fn only_a_valid_heartbeat_after_the_delay_acts_on_an_assignment_of_no_bytes() {
         let f = &mut Fixture::new(&[]);
         let member = f.complete_join("");
-        f.bench.ask(GroupRequest::Sync(bench::sync(GROUP, &member, vec![]))).unwrap();
+        f.bench.request(GroupRequest::Sync(bench::sync(GROUP, &member, vec![]))).unwrap();
         assert!(!is_rebalancing(f, &member));
         f.bench.pass(super::DELAYS[0]);
-        let stale = f.bench.ask(bench::beat(GROUP, member.generation - 1, &member.member_id));
+        let stale = f.bench.request(bench::beat(GROUP, member.generation - 1, &member.member_id));
         assert!(matches!(stale, Err(CoordinatorError::IllegalGeneration)));
-        f.bench.ask(GroupRequest::Sync(bench::sync(GROUP, &member, vec![]))).expect("the group is still Stable");
+        f.bench.request(GroupRequest::Sync(bench::sync(GROUP, &member, vec![]))).expect("the group is still Stable");
         assert!(is_rebalancing(f, &member));
     }
 }

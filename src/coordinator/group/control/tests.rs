@@ -126,7 +126,7 @@ fn members_that_need_their_assignment_are_refused_or_wait_for_the_end_of_a_pause
         let b = &mut Bench::new();
         commit_without_generation(b, 5).unwrap();
         send(b, Some(ControlAction::Pause)).unwrap();
-        assert_eq!(b.ask_join(join.clone()).error, Some(CoordinatorError::CoordinatorLoadInProgress));
+        assert_eq!(b.request_join(join.clone()).error, Some(CoordinatorError::CoordinatorLoadInProgress));
         send(b, Some(ControlAction::Resume)).unwrap();
         b.send(GroupRequest::Join(join));
         assert!(matches!(send(b, Some(ControlAction::Pause)), Err(ControlError::Conflict(_))));
@@ -169,8 +169,8 @@ fn an_operation_right_after_a_resumption_waits_for_the_members_again() {
         send(b, Some(ControlAction::Resume)).unwrap();
         assert!(!send(b, action).unwrap().is_done);
         // This JoinGroup is no evidence that the member has released its partitions.
-        let member = b.ask_join(bench::rejoin("g", &member.member_id));
-        b.ask(GroupRequest::Sync(bench::sync("g", &member, Vec::new()))).unwrap();
+        let member = b.request_join(bench::rejoin("g", &member.member_id));
+        b.request(GroupRequest::Sync(bench::sync("g", &member, Vec::new()))).unwrap();
         let status = send(b, None).unwrap();
         assert_eq!((status.is_done, status.members[0].progress), (false, MemberProgress::Holding));
         assert_eq!(b.fetch("g", TOPIC, 0), -1);

@@ -175,7 +175,7 @@ fn a_copied_offset_keeps_its_metadata_but_not_its_leader_epoch() {
     let copied_epoch = || {
         let mut mirrored = Mirrored::new();
         mirrored.copy(CLASSIC, Some(50));
-        let response = mirrored.fixture.bench.ask(bench::fetch(CLASSIC, TOPIC, 0));
+        let response = mirrored.fixture.bench.request(bench::fetch(CLASSIC, TOPIC, 0));
         let Ok(GroupResponse::FetchOffsets(topics)) = response else { panic!() };
         assert_eq!(&*topics[0].partitions[0].metadata, "note");
         topics[0].partitions[0].leader_epoch
@@ -285,7 +285,7 @@ fn local_progress_is_a_conflict_until_the_group_is_deleted() {
         assert_eq!(mirrored.copy(id, Some(30)), Some(Conflict::LocalOffset));
         mirrored.copy(id, None);
         assert_eq!(mirrored.stored(id), Some(20));
-        mirrored.fixture.bench.ask(GroupRequest::DeleteGroups(vec![id.into()])).unwrap();
+        mirrored.fixture.bench.request(GroupRequest::DeleteGroups(vec![id.into()])).unwrap();
         assert_eq!(mirrored.copy(id, Some(30)), None);
     }
 }

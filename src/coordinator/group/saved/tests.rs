@@ -146,7 +146,7 @@ fn a_delayed_import_is_refused() {
     let mut bench = source();
     commit(&mut bench, "g", 5);
     let pages = capture(&bench);
-    bench.ask(GroupRequest::DeleteGroups(vec!["g".into()])).unwrap();
+    bench.request(GroupRequest::DeleteGroups(vec!["g".into()])).unwrap();
     assert_eq!(import(&mut bench, &pages), Err(CoordinatorError::InvalidRequest));
     assert_eq!(bench.fetch("g", "a", 0), -1);
     let _planted = plant(Mistake::ImportGroupsLate);

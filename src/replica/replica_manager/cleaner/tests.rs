@@ -508,7 +508,7 @@ fn cleaner_configs_that_the_first_release_accepted_are_accepted() {
     let accepts = |change: (&'static str, &'static str)| {
         let configs = stored.into_iter().chain([change]).map(|(name, value)| (name.to_owned(), value.to_owned()));
         let resources = vec![(ConfigResource::cluster(), configs.collect())];
-        match cluster.ask(ControllerRequest::AlterConfigs(AlterConfigsRequest { resources, validate_only: true })) {
+        match cluster.request(ControllerRequest::AlterConfigs(AlterConfigsRequest { resources, validate_only: true })) {
             ControllerResponse::AlterConfigs(results) => results[0].is_ok(),
             other => panic!("unexpected response {other:?}"),
         }

@@ -138,14 +138,14 @@ impl Operator {
         let partitions = (0..PARTITIONS).map(partition).collect();
         let topics = vec![OffsetCommitRequestTopic { name: PURGED.into(), partitions, ..Default::default() }];
         let request = OffsetCommitRequest { group_id: group.into(), topics, ..Default::default() };
-        let response = self.tools.session.ask(coordinator, &request, OFFSET_COMMIT)?;
+        let response = self.tools.session.request(coordinator, &request, OFFSET_COMMIT)?;
         succeeded(response.topics.iter().flat_map(|topic| &topic.partitions).map(|p| p.error_code))
     }
 
     /// Returns the error code.
     fn delete(&mut self, coordinator: i32, group: &str) -> Result<i16> {
         let request = DeleteGroupsRequest { groups_names: vec![group.into()] };
-        let response = self.tools.session.ask(coordinator, &request, DELETE_GROUPS)?;
+        let response = self.tools.session.request(coordinator, &request, DELETE_GROUPS)?;
         Ok(response.results.first().context("the response names no group")?.error_code)
     }
 
@@ -153,7 +153,7 @@ impl Operator {
         let partitions = vec![OffsetDeleteRequestPartition { partition_index: p }];
         let topics = vec![OffsetDeleteRequestTopic { name: PURGED.into(), partitions }];
         let request = OffsetDeleteRequest { group_id: group.into(), topics };
-        let response = self.tools.session.ask(coordinator, &request, OFFSET_DELETE)?;
+        let response = self.tools.session.request(coordinator, &request, OFFSET_DELETE)?;
         let codes = response.topics.iter().flat_map(|topic| &topic.partitions).map(|p| p.error_code);
         succeeded(codes.chain([response.error_code]))
     }

@@ -94,12 +94,12 @@ impl Session {
         result
     }
 
-    pub(super) fn ask<R: Request>(&mut self, node: i32, request: &R, version: i16) -> Result<R::Response> {
-        self.at(node, |wire, deadline| wire.ask(request, version, deadline))
+    pub(super) fn request<R: Request>(&mut self, node: i32, request: &R, version: i16) -> Result<R::Response> {
+        self.at(node, |wire, deadline| wire.request(request, version, deadline))
     }
 
-    pub(super) fn ask_any<R: Request>(&mut self, request: &R, version: i16) -> Result<R::Response> {
-        self.any(|wire, deadline| wire.ask(request, version, deadline))
+    pub(super) fn request_any<R: Request>(&mut self, request: &R, version: i16) -> Result<R::Response> {
+        self.any(|wire, deadline| wire.request(request, version, deadline))
     }
 
     /// A topic as some node sees it, which may be out of date. Its partitions are in order.
@@ -125,7 +125,7 @@ impl Session {
         let topic = TopicProduceData { topic_id: partition.id, partition_data: vec![data], ..Default::default() };
         let request =
             ProduceRequest { acks: -1, timeout_ms: TIMEOUT_MS, topic_data: vec![topic], ..Default::default() };
-        let response = self.ask(leader, &request, PRODUCE)?;
+        let response = self.request(leader, &request, PRODUCE)?;
         let result = response.responses.first().and_then(|topic| topic.partition_responses.first());
         let result = result.context("the response names no partition")?;
         succeeded([result.error_code]).map(|()| result.base_offset)
@@ -162,7 +162,7 @@ impl Session {
     pub(super) fn delete_topic(&mut self, topic_id: Uuid) -> Result<()> {
         let topics = vec![DeleteTopicState { name: None, topic_id }];
         let request = DeleteTopicsRequest { topics, timeout_ms: TIMEOUT_MS, ..Default::default() };
-        let response = self.ask_any(&request, DELETE_TOPICS)?;
+        let response = self.request_any(&request, DELETE_TOPICS)?;
         succeeded(response.responses.iter().map(|r| r.error_code).filter(|c| *c != ErrorCode::UnknownTopicId.code()))
     }
 
@@ -175,7 +175,7 @@ impl Session {
         let topics =
             vec![CreatePartitionsTopic { name: topic.name.clone().unwrap_or_default(), count: count + 1, assignments }];
         let request = CreatePartitionsRequest { topics, timeout_ms: TIMEOUT_MS, validate_only: false };
-        succeeded(self.ask_any(&request, CREATE_PARTITIONS)?.results.iter().map(|result| result.error_code))
+        succeeded(self.request_any(&request, CREATE_PARTITIONS)?.results.iter().map(|result| result.error_code))
     }
 
     /// Starts to move a partition.
@@ -183,14 +183,14 @@ impl Session {
         let partitions = vec![ReassignablePartition { partition_index: p, replicas: Some(replicas.to_vec()) }];
         let topics = vec![ReassignableTopic { name: topic.into(), partitions }];
         let request = AlterPartitionReassignmentsRequest { topics, timeout_ms: TIMEOUT_MS, ..Default::default() };
-        let response = self.ask_any(&request, REASSIGNMENTS)?;
+        let response = self.request_any(&request, REASSIGNMENTS)?;
         let codes = response.responses.iter().flat_map(|topic| &topic.partitions).map(|p| p.error_code);
         succeeded(codes.chain([response.error_code]))
     }
 
     /// Describes each reassignment that has not ended, of any topic.
     pub fn reassignments(&mut self) -> Result<Vec<String>> {
-        let response = self.ask_any(&ListPartitionReassignmentsRequest::default(), REASSIGNMENTS)?;
+        let response = self.request_any(&ListPartitionReassignmentsRequest::default(), REASSIGNMENTS)?;
         succeeded([response.error_code])?;
         let moving = response.topics.iter().flat_map(|topic| topic.partitions.iter().map(move |p| (&topic.name, p)));
         Ok(moving
@@ -202,7 +202,7 @@ impl Session {
     pub(super) fn elect(&mut self, topic: &str, p: i32) -> Result<()> {
         let topic_partitions = Some(vec![TopicPartitions { topic: topic.into(), partitions: vec![p] }]);
         let request = ElectLeadersRequest { election_type: 0, topic_partitions, timeout_ms: TIMEOUT_MS };
-        let response = self.ask_any(&request, ELECT_LEADERS)?;
+        let response = self.request_any(&request, ELECT_LEADERS)?;
         let results = response.replica_election_results.iter().flat_map(|topic| &topic.partition_result);
         succeeded(results.map(|result| result.error_code).chain([response.error_code]))
     }
@@ -212,7 +212,7 @@ impl Session {
         let configs = vec![AlterableConfig { name: name.into(), value: Some(value.into()), ..Default::default() }];
         let resource = AlterConfigsResource { resource_type: TOPIC_RESOURCE, resource_name: topic.into(), configs };
         let request = IncrementalAlterConfigsRequest { resources: vec![resource], validate_only: false };
-        succeeded(self.ask_any(&request, INCREMENTAL_ALTER_CONFIGS)?.responses.iter().map(|r| r.error_code))
+        succeeded(self.request_any(&request, INCREMENTAL_ALTER_CONFIGS)?.responses.iter().map(|r| r.error_code))
     }
 
     /// The value of a topic config.
@@ -222,7 +222,8 @@ impl Session {
             resource_name: topic.into(),
             configuration_keys: Some(vec![name.into()]),
         }];
-        let response = self.ask_any(&DescribeConfigsRequest { resources, ..Default::default() }, DESCRIBE_CONFIGS)?;
+        let response =
+            self.request_any(&DescribeConfigsRequest { resources, ..Default::default() }, DESCRIBE_CONFIGS)?;
         let value = response.results.first().and_then(|result| result.configs.first()?.value.as_ref());
         Ok(value.with_context(|| format!("the response lacks {name}"))?.to_string())
     }

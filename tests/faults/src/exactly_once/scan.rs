@@ -70,7 +70,7 @@ pub fn unfinished(nodes: &[i32]) -> Result<Vec<String>> {
     let request = ListTransactionsRequest::default();
     let mut open = Vec::new();
     for node in nodes {
-        let response = reader::any(&[*node], |wire, deadline| wire.ask(&request, LIST_TRANSACTIONS, deadline))?;
+        let response = reader::any(&[*node], |wire, deadline| wire.request(&request, LIST_TRANSACTIONS, deadline))?;
         if response.error_code != 0 {
             bail!("listing the transactions of node {node}: {}", explain(response.error_code));
         }

@@ -43,10 +43,10 @@ fn inject(world: &mut World, _: &str) -> Result<Box<dyn Active>> {
     let detail = world.role(node);
     let all = world.nodes.ids();
     let others: Vec<i32> = all.iter().copied().filter(|id| *id != node).collect();
-    retry_on_nodes(&all, &world.stop, |ask| move_to(&others, ask))?;
+    retry_on_nodes(&all, &world.stop, |via| move_to(&others, via))?;
     configure(world, "set", &CONFIGS.map(|(name, value)| format!("{name}={value}")))?;
-    let seen = retry_on_nodes(&all, &world.stop, |ask| {
-        let topics = reader::any(&[ask], movable_topics)?;
+    let seen = retry_on_nodes(&all, &world.stop, |via| {
+        let topics = reader::any(&[via], movable_topics)?;
         // The topics that clients create meanwhile have one partition.
         let partitions = topics.iter().filter(|topic| topic.partitions.len() > 1).flat_map(|topic| &topic.partitions);
         let moved = partitions.filter(|partition| partition.replica_nodes.contains(&node)).count();
@@ -57,8 +57,8 @@ fn inject(world: &mut World, _: &str) -> Result<Box<dyn Active>> {
 }
 
 fn configure(world: &World, verb: &str, configs: &[String]) -> Result<()> {
-    retry_on_nodes(&world.nodes.ids(), &world.stop, |ask| {
-        let bootstrap = address(ask).to_string();
+    retry_on_nodes(&world.nodes.ids(), &world.stop, |via| {
+        let bootstrap = address(via).to_string();
         let mut arguments = vec!["config", verb, "broker", "all", "--bootstrap", &bootstrap];
         arguments.extend(configs.iter().map(String::as_str));
         operate(&world.nodes.binary, &arguments)
@@ -82,6 +82,6 @@ impl Active for Balancing {
     fn heal(self: Box<Self>, world: &mut World) -> Result<()> {
         configure(world, "unset", &CONFIGS.map(|(name, _)| name.to_owned()))?;
         let all = world.nodes.ids();
-        retry_on_nodes(&all, &world.stop, |ask| move_to(&all, ask)).map(drop)
+        retry_on_nodes(&all, &world.stop, |via| move_to(&all, via)).map(drop)
     }
 }

@@ -78,7 +78,7 @@ pub fn kinds() -> Vec<Kind> {
 fn describe(node: i32) -> Result<Vec<DescribeLogDirsResult>> {
     let request = DescribeLogDirsRequest { topics: None };
     let mut directories =
-        reader::any(&[node], |wire, deadline| wire.ask(&request, DESCRIBE_LOG_DIRS, deadline))?.results;
+        reader::any(&[node], |wire, deadline| wire.request(&request, DESCRIBE_LOG_DIRS, deadline))?.results;
     ensure!(directories.len() == 2, "node {node} has {} log directories", directories.len());
     for directory in &mut directories {
         directory.topics.retain(|topic| !topic.name.starts_with(PREFIX));
@@ -109,7 +109,7 @@ fn request_layout(node: i32, way: ChangeDirection) -> Result<Vec<String>> {
         }
     }
     let request = AlterReplicaLogDirsRequest { dirs };
-    let response = reader::any(&[node], |wire, deadline| wire.ask(&request, ALTER_REPLICA_LOG_DIRS, deadline))?;
+    let response = reader::any(&[node], |wire, deadline| wire.request(&request, ALTER_REPLICA_LOG_DIRS, deadline))?;
     for result in response.results.iter().flat_map(|topic| &topic.partitions) {
         ensure!(result.error_code == 0, "moving a replica of node {node}: {}", explain(result.error_code));
     }

@@ -45,14 +45,14 @@ pub fn to_and_fro(
     change: impl Fn(ChangeDirection, i32) -> Result<String> + Send + Sync + 'static,
 ) -> Result<Box<dyn Active>> {
     let (detail, nodes, change): (_, _, Change) = (world.role(node), world.nodes.ids(), Arc::new(change));
-    let seen = retry_on_nodes(&nodes, &world.stop, |ask| change(ChangeDirection::Away, ask))?;
+    let seen = retry_on_nodes(&nodes, &world.stop, |via| change(ChangeDirection::Away, via))?;
     let ((go_on, goes_on), (changed, changes)) = (mpsc::channel(), mpsc::channel());
     let again = Arc::clone(&change);
     let thread = std::thread::spawn(move || {
         let mut way = ChangeDirection::Back;
         let paused = |_: &i32| goes_on.recv_timeout(PAUSE) == Err(RecvTimeoutError::Timeout);
-        for ask in nodes.into_iter().cycle().take_while(paused) {
-            if again(way, ask).is_ok() && changed.send(()).is_ok() {
+        for via in nodes.into_iter().cycle().take_while(paused) {
+            if again(way, via).is_ok() && changed.send(()).is_ok() {
                 way = if way == ChangeDirection::Back { ChangeDirection::Away } else { ChangeDirection::Back };
             }
         }
@@ -63,11 +63,11 @@ pub fn to_and_fro(
 /// Calls `once` with each node in turn until it succeeds, for at most `RETRY_TIMEOUT`.
 pub fn retry_on_nodes<T>(nodes: &[i32], stop: &Stop, once: impl Fn(i32) -> Result<T>) -> Result<T> {
     let end = Instant::now() + RETRY_TIMEOUT;
-    for ask in nodes.iter().cycle() {
-        match once(*ask) {
+    for via in nodes.iter().cycle() {
+        match once(*via) {
             Ok(done) => return Ok(done),
             Err(error) if Instant::now() > end => {
-                return Err(error.context(format!("in vain for {} s, at last at node {ask}", RETRY_TIMEOUT.as_secs())));
+                return Err(error.context(format!("in vain for {} s, at last at node {via}", RETRY_TIMEOUT.as_secs())));
             }
             Err(_) => stop.sleep(PAUSE)?,
         }
@@ -101,6 +101,6 @@ impl Active for ToAndFro {
     fn heal(self: Box<Self>, world: &mut World) -> Result<()> {
         drop(self.go_on);
         self.thread.join().map_err(|_| anyhow!("the operator's thread panicked"))?;
-        retry_on_nodes(&world.nodes.ids(), &world.stop, |ask| (self.change)(ChangeDirection::Back, ask)).map(drop)
+        retry_on_nodes(&world.nodes.ids(), &world.stop, |via| (self.change)(ChangeDirection::Back, via)).map(drop)
     }
 }

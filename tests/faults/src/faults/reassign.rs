@@ -33,8 +33,8 @@ pub fn kinds() -> Vec<Kind> {
             let (node, all) = (world.target(target)?, world.nodes.ids());
             world.nodes.mark(node, "its replicas go and come");
             let others: Vec<i32> = all.iter().copied().filter(|id| *id != node).collect();
-            to_and_fro(world, node, move |way, ask| {
-                move_to(if way == ChangeDirection::Back { &all } else { &others }, ask)
+            to_and_fro(world, node, move |way, via| {
+                move_to(if way == ChangeDirection::Back { &all } else { &others }, via)
             })
         }),
     };
@@ -53,9 +53,9 @@ pub(super) fn movable_topics(wire: &mut Wire, deadline: Instant) -> Result<Vec<M
 
 /// Moves every partition of those topics to exactly these nodes, which lead in turn. An error until
 /// that is complete.
-pub(super) fn move_to(nodes: &[i32], ask: i32) -> Result<String> {
+pub(super) fn move_to(nodes: &[i32], via: i32) -> Result<String> {
     let deadline = Instant::now() + ANSWER_MAX;
-    let mut wire = Wire::open(address(ask), deadline)?;
+    let mut wire = Wire::open(address(via), deadline)?;
     let target = |p: i32| {
         let mut replicas = nodes.to_vec();
         replicas.rotate_left(p.unsigned_abs() as usize % nodes.len());
@@ -68,12 +68,12 @@ pub(super) fn move_to(nodes: &[i32], ask: i32) -> Result<String> {
         ReassignableTopic { name: topic.name.clone().unwrap_or_default(), partitions }
     });
     let request = AlterPartitionReassignmentsRequest { topics: topics.collect(), ..Default::default() };
-    let response = wire.ask(&request, ALTER, deadline)?;
+    let response = wire.request(&request, ALTER, deadline)?;
     let of_partitions = response.responses.iter().flat_map(|t| &t.partitions).map(|p| p.error_code);
     if let Some(code) = of_partitions.chain([response.error_code]).find(|code| *code != 0) {
         bail!("{}", explain(code));
     }
-    let moving = wire.ask(&ListPartitionReassignmentsRequest::default(), LIST, deadline)?.topics;
+    let moving = wire.request(&ListPartitionReassignmentsRequest::default(), LIST, deadline)?.topics;
     if let Some(topic) = moving.iter().find(|topic| !topic.name.starts_with(PREFIX)) {
         bail!("replicas of {} are still moving", topic.name);
     }

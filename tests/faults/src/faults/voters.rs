@@ -20,12 +20,12 @@ pub fn kinds() -> Vec<Kind> {
         inject: Box::new(move |world: &mut World, _: &str| {
             let (node, binary) = (world.target(target)?, world.nodes.binary.clone());
             world.nodes.mark(node, "its vote goes and comes");
-            to_and_fro(world, node, move |way, ask| {
+            to_and_fro(world, node, move |way, via| {
                 // Removing one who is no voter is an error, and an earlier try may have done it.
-                if way == ChangeDirection::Back || voters(ask)?.contains(&node) {
-                    change_voters(&binary, if way == ChangeDirection::Back { "add" } else { "remove" }, node, ask)?;
+                if way == ChangeDirection::Back || voters(via)?.contains(&node) {
+                    change_voters(&binary, if way == ChangeDirection::Back { "add" } else { "remove" }, node, via)?;
                 }
-                let voters = voters(ask)?;
+                let voters = voters(via)?;
                 if voters.contains(&node) != (way == ChangeDirection::Back) {
                     bail!("the voters are still {voters:?}");
                 }

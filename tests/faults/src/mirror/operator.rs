@@ -267,7 +267,7 @@ fn commit_offset(partition: Partition, committed_offset: Offset) -> Result<()> {
     reader::any(&[SOURCE], |wire, deadline| {
         // The first such request creates `__consumer_offsets`.
         reader::find_coordinator(wire, GROUP, deadline)?;
-        let response = wire.ask(&request, OFFSET_COMMIT, deadline)?;
+        let response = wire.request(&request, OFFSET_COMMIT, deadline)?;
         let result = response.topics.first().and_then(|topic| topic.partitions.first());
         let code = result.context("the response names no partition")?.error_code;
         ensure!(code == 0, "{}", explain(code));

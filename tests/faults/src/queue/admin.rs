@@ -67,7 +67,7 @@ fn configure_group(nodes: &[i32], group: &str) -> Result<()> {
     let resources = vec![AlterConfigsResource { resource_type: GROUP_RESOURCE, resource_name: group.into(), configs }];
     let request = IncrementalAlterConfigsRequest { resources, validate_only: false };
     reader::any(nodes, |wire, deadline| {
-        let response = wire.ask(&request, INCREMENTAL_ALTER_CONFIGS, deadline)?;
+        let response = wire.request(&request, INCREMENTAL_ALTER_CONFIGS, deadline)?;
         let result = response.responses.first().context("the response names no group")?;
         ensure!(result.error_code == 0, "configuring {group}: {:?}", result.error_message);
         Ok(())
@@ -82,7 +82,7 @@ pub fn unfinished(nodes: &[i32], group: &str) -> Result<Vec<String>> {
     let request = DescribeShareGroupOffsetsRequest { groups };
     let coordinator = reader::coordinator(nodes, group)?;
     let response =
-        reader::any(&[coordinator], |wire, deadline| wire.ask(&request, DESCRIBE_SHARE_GROUP_OFFSETS, deadline))?;
+        reader::any(&[coordinator], |wire, deadline| wire.request(&request, DESCRIBE_SHARE_GROUP_OFFSETS, deadline))?;
     let described = response.groups.first().context("the response names no group")?;
     let topic = described.topics.first().with_context(|| explain(described.error_code))?;
     let behind = topic.partitions.iter().filter(|p| p.error_code != 0 || p.lag != 0);

@@ -641,7 +641,7 @@ impl Run {
         let (mut ending, going_on): (Vec<Client>, Vec<Client>) =
             self.clients.drain(..).partition(|c| roles.contains(&c.plan.role));
         self.clients = going_on;
-        ending.iter_mut().for_each(Client::ask_to_end);
+        ending.iter_mut().for_each(Client::request_stop);
         for client in ending {
             let (what, since) = (format!("{} ends when asked", client.plan.name), Clock::now());
             let ended = client.wait(CLIENT_PATIENCE, &self.world.stop);

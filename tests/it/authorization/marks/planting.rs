@@ -102,7 +102,7 @@ fn plant_by_kafka(plan: &mut Plan, broker: &Broker) {
         renewers: vec![renewer],
         max_lifetime_ms: -1
     });
-    let token = broker.login(0).ask(3, &request);
+    let token = broker.login(0).request(3, &request);
     assert_eq!(token.error_code, 0);
     plan.define("$TOKEN", &BASE64_STANDARD.encode(&token.hmac));
 }

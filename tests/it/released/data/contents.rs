@@ -1,6 +1,6 @@
 //! What every data fixture holds. The committed fixtures depend on these values: only add to them.
 
-use crate::harness::{Cluster, ask};
+use crate::harness::{Cluster, call};
 use crate::released::{fixtures, metadata_version};
 use rookery_protocol::batch::{RecordBatch, RecordBatchBuilder};
 use rookery_protocol::compression::Compression;
@@ -66,7 +66,7 @@ pub fn batch(number: i64, producer_id: i64) -> RecordBatch {
 
 pub fn new_producer_id(cluster: &Cluster) -> i64 {
     let request = InitProducerIdRequest { transactional_id: None, ..Default::default() };
-    cluster.until("a producer id", || Some(ask(cluster.nodes[0].kafka, 4, &request).producer_id).filter(|id| *id >= 0))
+    cluster.until("a producer id", || Some(call(cluster.nodes[0].kafka, 4, &request).producer_id).filter(|id| *id >= 0))
 }
 
 /// Produces a [`batch`], which must be acknowledged at the offset that its number implies.
@@ -75,7 +75,7 @@ pub fn produce(cluster: &Cluster, number: i64, producer_id: i64) {
     let partition_data = vec![PartitionProduceData { index: 0, records }];
     let topic_data = vec![TopicProduceData { name: TOPIC.into(), partition_data, ..Default::default() }];
     let request = ProduceRequest { acks: -1, timeout_ms: 30_000, topic_data, ..Default::default() };
-    let response = &ask(cluster.nodes[0].kafka, 9, &request).responses[0].partition_responses[0];
+    let response = &call(cluster.nodes[0].kafka, 9, &request).responses[0].partition_responses[0];
     assert_eq!(response.base_offset, number * RECORDS_PER_BATCH, "{response:?}");
 }
 

@@ -2,7 +2,7 @@
 //! marks of their owners, topic rules, and the groups of users, tokens and dead letters.
 
 use crate::authentication::{PASSWORD, authenticate, handshake, scram};
-use crate::harness::{Cluster, ask_on, free_ports};
+use crate::harness::{Cluster, call_on, free_ports};
 use crate::http_security::bearer::{claiming, provider};
 use crate::mirroring::{assert_contains, await_text, exits, run};
 use crate::raw_clients::share::{REJECT, ShareConsumer};
@@ -115,7 +115,7 @@ impl SaslListener {
 /// Whether a connection has the rights of the owner's group.
 fn is_member(stream: &mut TcpStream, owner: &str) -> bool {
     let topic = MetadataRequestTopic { name: Some(format!("{owner}-older").into()), ..Default::default() };
-    let response = ask_on(stream, 12, &MetadataRequest { topics: Some(vec![topic]), ..Default::default() });
+    let response = call_on(stream, 12, &MetadataRequest { topics: Some(vec![topic]), ..Default::default() });
     response.topics[0].error_code != ErrorCode::TopicAuthorizationFailed.code()
 }
 
@@ -127,7 +127,7 @@ pub fn write(cluster: &Cluster, listener: &SaslListener, owner: &str) {
 
     let mut bearer = listener.bearer(owner, &[owner]);
     let request = CreateDelegationTokenRequest { max_lifetime_ms: -1, ..Default::default() };
-    assert_eq!(ask_on(&mut bearer, 3, &request).error_code, 0);
+    assert_eq!(call_on(&mut bearer, 3, &request).error_code, 0);
     let configs = vec![AlterableConfig {
         name: "errors.deadletterqueue.topic.name".into(),
         value: Some(format!("dlq.{owner}-jobs").into()),
@@ -136,7 +136,7 @@ pub fn write(cluster: &Cluster, listener: &SaslListener, owner: &str) {
     let resource_name = format!("{owner}-jobs").into();
     let resources = vec![AlterConfigsResource { resource_type: GROUP_RESOURCE, resource_name, configs }];
     let request = IncrementalAlterConfigsRequest { resources, validate_only: false };
-    assert_eq!(ask_on(&mut bearer, 1, &request).responses[0].error_code, 0);
+    assert_eq!(call_on(&mut bearer, 1, &request).responses[0].error_code, 0);
 }
 
 /// Each delegation token has the group that its owner claimed when it created the token.
@@ -144,7 +144,7 @@ pub fn check_tokens(listener: &SaslListener) {
     for owner in OWNERS {
         let mut bearer = listener.bearer(owner, &[]);
         assert!(!is_member(&mut bearer, owner));
-        let tokens = ask_on(&mut bearer, 3, &DescribeDelegationTokenRequest { owners: None }).tokens;
+        let tokens = call_on(&mut bearer, 3, &DescribeDelegationTokenRequest { owners: None }).tokens;
         let [token] = &tokens[..] else { panic!("{owner} has {} tokens", tokens.len()) };
         let password = BASE64_STANDARD.encode(&token.hmac);
         let mut holder = scram(listener.port, &token.token_id, &password, ",tokenauth=true").unwrap();

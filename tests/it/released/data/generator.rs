@@ -2,7 +2,7 @@
 
 use super::contents::{self, BATCHES_PER_RUN, CONFIGS, LOG_START, RUNS, SETTINGS, TOPIC};
 use super::{access, deleted_topics, exactly_once, extents, move_log_start, queues, retained_offsets, security};
-use crate::harness::{Cluster, Role, ask_on, free_ports, run};
+use crate::harness::{Cluster, Role, call_on, free_ports, run};
 use crate::released::{command, metadata_version, path_from};
 use rookery_protocol::ErrorCode;
 use rookery_protocol::messages::IncrementalAlterConfigsRequest;
@@ -161,7 +161,7 @@ pub fn force_metadata_snapshot(cluster: &Cluster) {
         let resource =
             AlterConfigsResource { resource_type: TOPIC_RESOURCE, resource_name: TOPIC.into(), configs: vec![config] };
         let request = IncrementalAlterConfigsRequest { resources: vec![resource], validate_only: false };
-        assert_eq!(ask_on(&mut connection, 1, &request).responses[0].error_code, ErrorCode::None.code());
+        assert_eq!(call_on(&mut connection, 1, &request).responses[0].error_code, ErrorCode::None.code());
     }
     panic!("the node wrote no metadata snapshot");
 }

@@ -25,7 +25,7 @@ mod standby;
 mod tiered;
 
 use super::{command, committed_offset, extract_to, fixtures, metadata_version, planned};
-use crate::harness::{Cluster, Role, ask, expected, refused, server_args};
+use crate::harness::{Cluster, Role, call, expected, refused, server_args};
 use crate::raw_clients::Producer;
 use contents::{BATCHES_PER_RUN, CONFIGS, LOG_START, RECORDS_PER_BATCH, RECORDS_PER_RUN, RUNS, SETTINGS, TOPIC};
 use rookery_protocol::ErrorCode;
@@ -221,7 +221,7 @@ fn fetch(cluster: &Cluster, topic: &str, partition: i32, offset: i64) -> Partiti
     let topics = vec![FetchTopic { topic: topic.into(), partitions: vec![partition], ..Default::default() }];
     let request = FetchRequest { topics, ..Default::default() };
     cluster.until(&format!("offset {offset} can be fetched"), || {
-        let partition = ask(cluster.nodes[0].kafka, 12, &request).responses.pop()?.partitions.pop();
+        let partition = call(cluster.nodes[0].kafka, 12, &request).responses.pop()?.partitions.pop();
         partition.filter(|partition| partition.error_code == ErrorCode::None.code())
     })
 }
@@ -229,7 +229,7 @@ fn fetch(cluster: &Cluster, topic: &str, partition: i32, offset: i64) -> Partiti
 fn move_log_start(cluster: &Cluster, topic: &str, offset: i64) {
     let partitions = vec![DeleteRecordsPartition { partition_index: 0, offset }];
     let topics = vec![DeleteRecordsTopic { name: topic.into(), partitions }];
-    let response = ask(cluster.nodes[0].kafka, 2, &DeleteRecordsRequest { topics, timeout_ms: 30_000 });
+    let response = call(cluster.nodes[0].kafka, 2, &DeleteRecordsRequest { topics, timeout_ms: 30_000 });
     assert_eq!(response.topics[0].partitions[0].low_watermark, offset);
 }
 
@@ -237,12 +237,12 @@ fn end_of_epoch(cluster: &Cluster, topic: &str, leader_epoch: i32) -> i64 {
     let partitions = vec![OffsetForLeaderPartition { leader_epoch, ..Default::default() }];
     let topics = vec![OffsetForLeaderTopic { topic: topic.into(), partitions }];
     let request = OffsetForLeaderEpochRequest { replica_id: -1, topics };
-    ask(cluster.nodes[0].kafka, 4, &request).topics[0].partitions[0].end_offset
+    call(cluster.nodes[0].kafka, 4, &request).topics[0].partitions[0].end_offset
 }
 
 fn offset_at(cluster: &Cluster, timestamp: i64) -> i64 {
     let partitions = vec![ListOffsetsPartition { timestamp, ..Default::default() }];
     let topics = vec![ListOffsetsTopic { name: TOPIC.into(), partitions }];
     let request = ListOffsetsRequest { replica_id: -1, topics, ..Default::default() };
-    ask(cluster.nodes[0].kafka, 7, &request).topics[0].partitions[0].offset
+    call(cluster.nodes[0].kafka, 7, &request).topics[0].partitions[0].offset
 }

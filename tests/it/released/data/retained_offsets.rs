@@ -2,7 +2,7 @@
 //! stored value ends with a topic id.
 
 use super::contents::{TOPIC, group_offset};
-use crate::harness::{Cluster, ask};
+use crate::harness::{Cluster, call};
 use crate::released::committed_offset;
 use rookery_protocol::messages::OffsetCommitRequest;
 use rookery_protocol::messages::offset_commit::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
@@ -18,7 +18,7 @@ pub fn write(cluster: &Cluster, run: i64) {
         topics: vec![OffsetCommitRequestTopic { name: TOPIC.into(), partitions, ..Default::default() }],
         ..Default::default()
     };
-    let commit = || ask(cluster.nodes[0].kafka, 4, &request).topics[0].partitions[0].error_code;
+    let commit = || call(cluster.nodes[0].kafka, 4, &request).topics[0].partitions[0].error_code;
     cluster.until("the offset is committed", || (commit() == 0).then_some(()));
 }
 

@@ -3,7 +3,7 @@
 
 use super::contents::SETTINGS;
 use super::{archives, extract};
-use crate::harness::{Cluster, ask, ask_on, free_ports};
+use crate::harness::{Cluster, call, call_on, free_ports};
 use crate::released::{command, try_command};
 use aws_lc_rs::hmac;
 use rookery_protocol::messages::alter_user_scram_credentials::ScramCredentialUpsertion;
@@ -46,9 +46,9 @@ pub fn write_admin_password(cluster: &Cluster) {
 
 fn login(port: u16, user: &str) -> TcpStream {
     let mut stream = TcpStream::connect(("127.0.0.1", port)).unwrap();
-    ask_on(&mut stream, 1, &SaslHandshakeRequest { mechanism: "PLAIN".into() });
+    call_on(&mut stream, 1, &SaslHandshakeRequest { mechanism: "PLAIN".into() });
     let request = SaslAuthenticateRequest { auth_bytes: format!("\0{user}\0{PASSWORD}").into() };
-    assert_eq!(ask_on(&mut stream, 2, &request).error_code, 0, "{user} cannot log in");
+    assert_eq!(call_on(&mut stream, 2, &request).error_code, 0, "{user} cannot log in");
     stream
 }
 
@@ -57,7 +57,7 @@ pub fn write(cluster: &Cluster, port: u16, user: &str) {
     command(cluster, &format!("acl allow {user} read --topic topic- --prefixed --bootstrap"));
     command(cluster, &format!("acl deny {user} read --topic topic-1 --bootstrap"));
     command(cluster, &format!("quota set --user {user} producer_byte_rate=424242 --bootstrap"));
-    assert_eq!(ask_on(&mut login(port, user), 3, &CreateDelegationTokenRequest::default()).error_code, 0);
+    assert_eq!(call_on(&mut login(port, user), 3, &CreateDelegationTokenRequest::default()).error_code, 0);
 }
 
 pub fn write_balancer_state(cluster: &Cluster) {
@@ -89,7 +89,7 @@ fn stored_security_and_balancer_state_still_applies() {
             let may_read =
                 |topic| try_command(&cluster, &format!("acl check {user} read --topic {topic} --http")).is_ok();
             assert_eq!(["topic-0", "topic-1", "batches"].map(may_read), [true, false, false]);
-            let tokens = ask_on(&mut login(port, user), 3, &DescribeDelegationTokenRequest { owners: None }).tokens;
+            let tokens = call_on(&mut login(port, user), 3, &DescribeDelegationTokenRequest { owners: None }).tokens;
             let [token] = &tokens[..] else { panic!("{user} has {} tokens", tokens.len()) };
             let key = hmac::Key::new(hmac::HMAC_SHA512, TOKEN_KEY.as_bytes());
             hmac::verify(&key, token.token_id.as_bytes(), &token.hmac).unwrap();
@@ -124,7 +124,7 @@ fn setting_one_mechanism_ends_a_stored_password() {
                     salted_password: vec![1_u8; 32 * mechanism as usize].into(),
                 }];
                 let request = AlterUserScramCredentialsRequest { upsertions, deletions: Vec::new() };
-                assert_eq!(ask(cluster.nodes[0].kafka, 0, &request).results[0].error_code, 0);
+                assert_eq!(call(cluster.nodes[0].kafka, 0, &request).results[0].error_code, 0);
                 let users = command(&cluster, "user list --bootstrap");
                 let listed = users.as_array().unwrap().iter().find(|listed| listed["name"] == user).unwrap();
                 listed["mechanisms"].as_object().unwrap().len()

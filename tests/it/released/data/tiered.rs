@@ -7,7 +7,7 @@
 use super::contents::{self, BATCHES_PER_RUN, LOG_START, RECORDS_PER_RUN, SETTINGS, TOPIC};
 use super::declared::{self, OWNERS, SaslListener};
 use super::{check_batches, extract_to, generator, move_log_start, offset_at, queues, schemas};
-use crate::harness::{Cluster, ask, expected};
+use crate::harness::{Cluster, call, expected};
 use crate::raw_clients::Producer;
 use crate::released::{
     bucket, bucket_arguments, command, committed_offset, fixtures, path_from, planned, release_folder,
@@ -43,13 +43,13 @@ fn begin_move(cluster: &Cluster, topic: &str, directory: usize) {
     let topics = vec![AlterReplicaLogDirTopic { name: topic.into(), partitions: vec![0] }];
     let path = log_dirs(cluster)[directory].to_str().unwrap().into();
     let request = AlterReplicaLogDirsRequest { dirs: vec![AlterReplicaLogDir { path, topics }] };
-    assert_eq!(ask(cluster.nodes[0].kafka, 2, &request).results[0].partitions[0].error_code, 0);
+    assert_eq!(call(cluster.nodes[0].kafka, 2, &request).results[0].partitions[0].error_code, 0);
 }
 
 /// Waits until exactly these directories have a current or future replica of the topic.
 fn wait_for_placement(cluster: &Cluster, topic: &str, directories: &[usize]) {
     cluster.until(&format!("{topic} is in the directories {directories:?}"), || {
-        let results = ask(cluster.nodes[0].kafka, 4, &DescribeLogDirsRequest { topics: None }).results;
+        let results = call(cluster.nodes[0].kafka, 4, &DescribeLogDirsRequest { topics: None }).results;
         let found = (0..results.len()).filter(|i| results[*i].topics.iter().any(|found| found.name == topic));
         found.eq(directories.iter().copied()).then_some(())
     });

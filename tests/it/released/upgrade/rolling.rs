@@ -4,7 +4,7 @@
 //! also roll in clusters whose earlier upgrades were never finalized.
 
 use super::{FINALIZE, LoadedCluster, NODES, check, form_old_cluster, new_binary, old_binary, supported_version};
-use crate::harness::{Cluster, ask};
+use crate::harness::{Cluster, call};
 use crate::released::{command, extract_to, fixtures, metadata_version, planned, try_command, try_command_at};
 use crate::support_bundle::Bundle;
 use rookery_protocol::ErrorCode;
@@ -136,7 +136,7 @@ fn update_features(cluster: &Cluster, levels: &[(&str, i16)]) -> UpdateFeaturesR
         ..Default::default()
     };
     let request = UpdateFeaturesRequest { feature_updates: levels.iter().map(update).collect(), ..Default::default() };
-    ask(cluster.nodes[0].kafka, 2, &request)
+    call(cluster.nodes[0].kafka, 2, &request)
 }
 
 fn roll(cluster: Cluster) {

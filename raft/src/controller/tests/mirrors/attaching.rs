@@ -131,7 +131,7 @@ fn a_topic_attaches_until_its_history_is_full_and_an_empty_mirror_reopens() {
     }
     cluster.fail_over_at(&[id], 100);
     assert!(cluster.send(cluster.attachment(&[id])).unwrap_err().contains("copied whole"));
-    cluster.ask(ControllerRequest::DeleteTopics { topics: vec![TopicRef::Name("t".into())] }).unwrap();
+    cluster.request(ControllerRequest::DeleteTopics { topics: vec![TopicRef::Name("t".into())] }).unwrap();
     cluster.send(cluster.attachment(&[])).unwrap();
     cluster.send(cluster.claim(1)).unwrap();
     let id = cluster.copy_topic("t", 1);

@@ -161,7 +161,9 @@ fn random_histories_keep_the_invariants_after_every_entry() {
                 0..4 => cluster.beat(random.random_range(1..=3), |beat| beat.want_fence = true).map(drop).unwrap(),
                 4..16 => cluster.heartbeat(random.random_range(1..=3)),
                 16 => {
-                    cluster.ask(ControllerRequest::DeleteTopics { topics: vec![TopicRef::Name("v".into())] }).unwrap();
+                    cluster
+                        .request(ControllerRequest::DeleteTopics { topics: vec![TopicRef::Name("v".into())] })
+                        .unwrap();
                 }
                 _ => {}
             }

@@ -76,7 +76,7 @@ fn a_topic_cannot_be_deleted_until_its_promotion_is_cancelled() {
     let (mut cluster, _) = three_topics();
     for (step, remains) in [(PROMOTE, true), (Resume, false)] {
         cluster.send(action(&[], step)).unwrap();
-        cluster.ask(ControllerRequest::DeleteTopics { topics: vec![TopicRef::Name("v".into())] }).unwrap();
+        cluster.request(ControllerRequest::DeleteTopics { topics: vec![TopicRef::Name("v".into())] }).unwrap();
         assert_eq!(cluster.image.topics.by_name("v").is_some(), remains);
     }
 }

@@ -56,7 +56,7 @@ fn groups_are_listed_by_type_and_state() {
     let mut list = |state: &str, group_type: &str| {
         let words = |text: &str| text.split_whitespace().map(str::to_owned).collect();
         let filter = ListGroupsFilter { states: words(state), types: words(group_type) };
-        let Ok(GroupResponse::List(groups)) = f.bench.ask(GroupRequest::List(filter)) else { panic!() };
+        let Ok(GroupResponse::List(groups)) = f.bench.request(GroupRequest::List(filter)) else { panic!() };
         groups.iter().map(|group| format!("{} {}", group.group_id, group.group_type)).collect::<Vec<_>>()
     };
     assert_eq!(list("STABLE", ""), ["old classic", "g consumer"]);
@@ -73,7 +73,7 @@ fn a_group_is_deleted_without_a_trace_once_its_members_are_removed() {
     commit(f, "a");
     Consumer::join(f, &as_static(join_by_pattern("x", "a")));
     Consumer::join(f, &join("y", &[]));
-    let delete = |f: &mut Fixture| match f.bench.ask(GroupRequest::DeleteGroups(vec![GROUP.into()])) {
+    let delete = |f: &mut Fixture| match f.bench.request(GroupRequest::DeleteGroups(vec![GROUP.into()])) {
         Ok(GroupResponse::DeleteGroups(results)) => results[0].1,
         other => panic!("{other:?}"),
     };
@@ -84,7 +84,7 @@ fn a_group_is_deleted_without_a_trace_once_its_members_are_removed() {
         ("", Some("instance"), None),
         ("y", None, None),
     ] {
-        let Ok(GroupResponse::Leave(left)) = f.bench.ask(bench::leave(GROUP, member, instance)) else { panic!() };
+        let Ok(GroupResponse::Leave(left)) = f.bench.request(bench::leave(GROUP, member, instance)) else { panic!() };
         assert_eq!(left[0].error, error);
     }
     assert_eq!(delete(f), None);
@@ -104,7 +104,9 @@ fn offsets_of_subscribed_topics_neither_expire_nor_can_be_deleted() {
         group_id: GROUP.into(),
         topics: vec![("a".into(), vec![0]), ("deleted".into(), vec![0])],
     };
-    let Ok(GroupResponse::DeleteOffsets(errors)) = f.bench.ask(GroupRequest::DeleteOffsets(delete)) else { panic!() };
+    let Ok(GroupResponse::DeleteOffsets(errors)) = f.bench.request(GroupRequest::DeleteOffsets(delete)) else {
+        panic!()
+    };
     assert_eq!(errors[0].1, [(0, Some(CoordinatorError::GroupSubscribedToTopic))]);
     assert_eq!(topics.map(|topic| f.bench.fetch(GROUP, topic, 0)), [7, -1, 7]);
     f.bench.pass(30 * SECOND);

@@ -187,7 +187,7 @@ fn an_assignment_for_a_deleted_group_does_not_reach_its_successor() {
     let Some(Effect::Compute(assign)) = f.bench.event_loop.take_effects().pop() else { panic!("no assignor runs") };
     let assignment = assign();
     f.send(&heartbeat("x", -1, None)).unwrap();
-    f.bench.ask(GroupRequest::DeleteGroups(vec![GROUP.into()])).unwrap();
+    f.bench.request(GroupRequest::DeleteGroups(vec![GROUP.into()])).unwrap();
     f.configure("consumer.assignment.interval.ms", "0");
     Consumer::join(f, &join("y", &["a"]));
     let before = f.describe();

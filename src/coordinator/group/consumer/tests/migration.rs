@@ -17,7 +17,9 @@ fn classic_group(f: &mut Fixture, join: JoinGroupRequest, assignment: Bytes) -> 
     let request = f.bench.send(GroupRequest::Join(join));
     f.bench.pass(SECOND);
     let joined = f.bench.joined(request);
-    f.bench.ask(GroupRequest::Sync(bench::sync(GROUP, &joined, vec![(joined.member_id.clone(), assignment)]))).unwrap();
+    f.bench
+        .request(GroupRequest::Sync(bench::sync(GROUP, &joined, vec![(joined.member_id.clone(), assignment)])))
+        .unwrap();
     joined
 }
 
@@ -27,15 +29,15 @@ fn classic_owner_of_all(f: &mut Fixture) -> JoinGroupResponse {
 
 /// JoinGroup and SyncGroup; returns the assignment.
 fn rejoin(f: &mut Fixture, member: &mut JoinGroupResponse, owned: &Partitions) -> Partitions {
-    *member = f.bench.ask_join(f.classic_join(&member.member_id, &["a"], owned));
-    match f.bench.ask(GroupRequest::Sync(bench::sync(GROUP, member, Vec::new()))) {
+    *member = f.bench.request_join(f.classic_join(&member.member_id, &["a"], owned));
+    match f.bench.request(GroupRequest::Sync(bench::sync(GROUP, member, Vec::new()))) {
         Ok(GroupResponse::Sync(synced)) => parse_assignment(&f.bench.image, "range", &synced.assignment).unwrap(),
         other => panic!("{other:?}"),
     }
 }
 
 fn beat(f: &mut Fixture, member: &JoinGroupResponse) -> Option<CoordinatorError> {
-    f.bench.ask(bench::beat(GROUP, member.generation, &member.member_id)).err()
+    f.bench.request(bench::beat(GROUP, member.generation, &member.member_id)).err()
 }
 
 #[test]
@@ -61,7 +63,7 @@ fn a_group_is_upgraded_and_downgraded_while_a_member_keeps_its_partitions() {
     assert_eq!(beat(f, &old), Some(RebalanceInProgress));
     f.bench.fail_over(true);
     assert_eq!(f.bench.state(GROUP), "PreparingRebalance", "it still needs a leader");
-    assert_eq!(f.bench.ask_join(f.classic_join(&old.member_id, &["a"], &all)).leader, old.member_id);
+    assert_eq!(f.bench.request_join(f.classic_join(&old.member_id, &["a"], &all)).leader, old.member_id);
     assert_eq!((f.bench.fetch(GROUP, "a", 0), f.bench.event_loop.live_keys().len()), (7, 2));
 }
 
@@ -96,7 +98,7 @@ fn the_migration_policy_allows_each_direction_separately() {
         f.restart_with(&[(POLICY, policy)]);
         beat(f, &old);
         assert_eq!(f.describe().is_none(), downgrades, "{policy}");
-        let error = f.bench.ask_join(f.classic_join(&old.member_id, &["a"], &Partitions::new())).error;
+        let error = f.bench.request_join(f.classic_join(&old.member_id, &["a"], &Partitions::new())).error;
         assert_eq!(error, (policy == "disabled").then_some(InconsistentGroupProtocol));
     }
 }
@@ -107,10 +109,10 @@ fn an_empty_group_changes_its_type_under_any_policy() {
     for _ in 0..2 {
         let old = classic_owner_of_all(f);
         assert_eq!(f.bench.event_loop.live_keys().len(), 1);
-        f.bench.ask(bench::leave(GROUP, &old.member_id, None)).unwrap();
+        f.bench.request(bench::leave(GROUP, &old.member_id, None)).unwrap();
         assert_eq!(Consumer::join(f, &join("new", &["a"])).owned.len(), 4);
         f.send(&heartbeat("new", -1, None)).unwrap();
-        assert_eq!(f.bench.ask_join(bench::rejoin(GROUP, "unknown")).error, Some(UnknownMemberId));
+        assert_eq!(f.bench.request_join(bench::rejoin(GROUP, "unknown")).error, Some(UnknownMemberId));
         assert_eq!(f.state(), "Empty", "a refused join converts nothing");
     }
 }
@@ -149,10 +151,10 @@ fn a_consumer_group_validates_classic_requests() {
         JoinGroupRequest { protocols: vec![bench::protocol("other")], ..first_join(f) },
         JoinGroupRequest { protocols: vec![malformed], ..first_join(f) },
     ] {
-        assert_eq!(f.bench.ask_join(invalid).error, Some(InconsistentGroupProtocol));
+        assert_eq!(f.bench.request_join(invalid).error, Some(InconsistentGroupProtocol));
     }
-    assert_eq!(f.bench.ask(bench::beat(GROUP, 9, &old.member_id)), Err(IllegalGeneration));
-    assert_eq!(f.bench.ask(bench::beat(GROUP, new.epoch, "new")), Err(UnknownMemberId));
+    assert_eq!(f.bench.request(bench::beat(GROUP, 9, &old.member_id)), Err(IllegalGeneration));
+    assert_eq!(f.bench.request(bench::beat(GROUP, new.epoch, "new")), Err(UnknownMemberId));
     assert_eq!(f.refusal(&heartbeat(&old.member_id, old.generation, None)), ErrorCode::UnknownMemberId);
     assert_eq!(f.describe(), before);
 }
@@ -164,7 +166,7 @@ fn a_classic_member_that_only_heartbeats_misses_its_join_or_sync_deadline() {
         let mut old = classic_owner_of_all(f);
         Consumer::join(f, &join("new", &["a"]));
         if joins {
-            old = f.bench.ask_join(f.classic_join(&old.member_id, &["a"], &Partitions::new()));
+            old = f.bench.request_join(f.classic_join(&old.member_id, &["a"], &Partitions::new()));
         }
         for _ in 0..2 {
             assert_eq!(beat(f, &old), (!joins).then_some(RebalanceInProgress));

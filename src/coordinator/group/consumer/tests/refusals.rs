@@ -68,7 +68,7 @@ fn a_full_consumer_group_refuses_new_members_of_both_protocols() {
     f.pair();
     assert_eq!(f.refusal(&join("z", &["a"])), ErrorCode::GroupMaxSizeReached);
     let classic = f.classic_join("", &["a"], &Partitions::new());
-    assert_eq!(f.bench.ask_join(classic).error, Some(CoordinatorError::GroupMaxSizeReached));
+    assert_eq!(f.bench.request_join(classic).error, Some(CoordinatorError::GroupMaxSizeReached));
 }
 
 #[test]

@@ -109,14 +109,14 @@ fn other_protocols_cannot_use_or_replace_an_empty_share_group() {
     let mut f = Fixture::new(&[]);
     f.load_state(0, 7);
     let end = f.bench.log_end();
-    assert_eq!(f.bench.ask_join(bench::join(GROUP)).error, Some(CoordinatorError::InconsistentGroupProtocol));
+    assert_eq!(f.bench.request_join(bench::join(GROUP)).error, Some(CoordinatorError::InconsistentGroupProtocol));
     let delete = OffsetDeleteRequest { group_id: GROUP.into(), topics: vec![("a".into(), vec![0])] };
     for (request, expected) in [
         (bench::beat(GROUP, 1, "m"), CoordinatorError::UnknownMemberId),
         (bench::leave(GROUP, "m", None), CoordinatorError::UnknownMemberId),
         (GroupRequest::DeleteOffsets(delete), CoordinatorError::GroupIdNotFound),
     ] {
-        assert_eq!(f.bench.ask(request).unwrap_err(), expected);
+        assert_eq!(f.bench.request(request).unwrap_err(), expected);
     }
     assert_eq!(f.bench.commit_offsets(bench::commit(GROUP, -1, "", "a", 1)), Err(ErrorCode::GroupIdNotFound));
     let consumer = ConsumerGroupHeartbeatRequest {
@@ -151,7 +151,7 @@ fn a_group_is_listed_and_can_be_reset_or_deleted_only_when_empty() {
     let token = f.load_state(0, 0).token;
     f.write_state(token, 1, 200, (0..200).map(waiting).collect()).unwrap();
     let filter = ListGroupsFilter { states: vec!["stable".into()], types: vec!["Share".into()] };
-    let Ok(GroupResponse::List(listed)) = f.bench.ask(GroupRequest::List(filter)) else { panic!("no list") };
+    let Ok(GroupResponse::List(listed)) = f.bench.request(GroupRequest::List(filter)) else { panic!("no list") };
     assert_eq!((&*listed[0].group_id, &*listed[0].protocol_type), (GROUP, "share"));
 
     assert_eq!(f.reset_offset(0, 0), ErrorCode::NonEmptyGroup.code());

@@ -84,7 +84,7 @@ impl Fixture {
 
     fn create_topics(&mut self, topics: Vec<NewTopic>) {
         if !topics.is_empty() {
-            self.cluster.ask(ControllerRequest::CreateTopics(CreateTopicsRequest { topics, validate_only: false }));
+            self.cluster.request(ControllerRequest::CreateTopics(CreateTopicsRequest { topics, validate_only: false }));
             self.bench.set_image(&self.cluster.image);
         }
     }

@@ -239,11 +239,11 @@ fn only_an_empty_group_changes_its_protocol_and_it_keeps_its_offsets() {
     let commit = bench::commit(GROUP, classic.generation, &classic.member_id, "input", 7);
     f.bench.commit_offsets(commit).unwrap();
     assert_eq!(f.refusal(Client::new(0, 0).request()), ErrorCode::GroupIdNotFound);
-    f.bench.ask(bench::leave(GROUP, &classic.member_id, None)).unwrap();
+    f.bench.request(bench::leave(GROUP, &classic.member_id, None)).unwrap();
 
     let [client] = f.stable();
     f.bench.fail_over(false);
-    assert_eq!(f.bench.ask_join(bench::join(GROUP)).error, Some(CoordinatorError::InconsistentGroupProtocol));
+    assert_eq!(f.bench.request_join(bench::join(GROUP)).error, Some(CoordinatorError::InconsistentGroupProtocol));
     f.send(client.bare_request(-1));
     f.bench.stable(GROUP, 1);
     f.bench.fail_over(false);
@@ -254,7 +254,7 @@ fn only_an_empty_group_changes_its_protocol_and_it_keeps_its_offsets() {
 fn deleting_an_empty_group_removes_all_its_records_and_memory() {
     let mut f = Fixture::new(&[]);
     let [client] = f.stable();
-    let delete = |f: &mut Fixture| match f.bench.ask(GroupRequest::DeleteGroups(vec![GROUP.into()])) {
+    let delete = |f: &mut Fixture| match f.bench.request(GroupRequest::DeleteGroups(vec![GROUP.into()])) {
         Ok(GroupResponse::DeleteGroups(results)) => results[0].1,
         other => panic!("{other:?}"),
     };
