@@ -78,8 +78,7 @@ impl Security {
             true => Some(ClusterSecret::generate(path)),
             false => ClusterSecret::configured(settings)?,
         };
-        // A generated secret is stored beside the audit files, so it cannot authenticate them.
-        let audit = audit::Audit::new(config, secret.clone().filter(|_| !config.generates_secret))?;
+        let audit = audit::Audit::new(config, secret.clone())?;
         let authorizer = acl::Authorizer::new(settings, audit.clone())?;
         oauth::check_groups_claims(config)?;
         let oidc = oauth::oidc::OidcClient::new(&settings.node())?;

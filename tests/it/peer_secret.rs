@@ -53,6 +53,8 @@ fn a_sole_voter_generates_its_secret_and_admits_only_a_broker_that_has_it() {
     cluster.launch_with(0, &AUTHORIZER);
     cluster.wait_ready(0);
     assert!(fs::read(&file).unwrap() == secret);
+    let verify = || cluster.rookery_fallible(&["audit", "verify", "--http", &cluster.url(0, "")], "");
+    cluster.until("both nodes have an intact audit log", || verify().status.success().then_some(()));
 }
 
 #[test]
@@ -67,7 +69,7 @@ fn a_node_that_lists_only_itself_does_not_lock_out_the_nodes_that_have_joined_it
         assert!(cluster.terminate(0).success());
         let (output, _) = refusal(&cluster, 0, &AUTHORIZER);
         assert!(output.contains("with node 2") && output.contains(REMEDY), "{output}");
-        assert!(!cluster.data_dir(0).join(GENERATED_SECRET).exists());
+        assert!(!cluster.data_dir(0).join(GENERATED_SECRET).exists() && !cluster.data_dir(0).join("audit").exists());
     }
 }
 

@@ -411,7 +411,7 @@ pub const OWN: &[ConfigDef] = &[
         "audit.log.enable",
         OneOf(&["auto", "true", "false"]),
         "auto",
-        "record logins, denials and administrative changes; `auto` does so if a cluster secret is set",
+        "record logins, denials and administrative changes; `auto` does so with a cluster secret",
     ),
     ConfigDef::setting(
         "audit.log.dir",

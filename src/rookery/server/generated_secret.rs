@@ -2,11 +2,13 @@
 //! generated.
 //!
 //! Its settings cannot show that other nodes have joined it. Only the metadata can, so the secret
-//! stays in memory until the broker has registered, and a refused start leaves no file.
+//! stays in memory until the broker has registered, and a refused start leaves no file. The audit
+//! log waits as long, because entries that a lost secret has signed would look like tampering.
 
 use super::addresses::Addresses;
 use super::context::NodeContext;
 use super::error::StartError;
+use super::security_tasks;
 use rookery_base::config::SHARE_A_SECRET;
 use rookery_broker::Metadata;
 use rookery_raft::ids::NodeId;
@@ -19,7 +21,8 @@ use tokio::time::sleep;
 
 const POLL: Duration = Duration::from_millis(100);
 
-fn unstored(node: &NodeContext) -> Option<Arc<ClusterSecret>> {
+/// The generated secret, while it is only in memory.
+pub fn unstored(node: &NodeContext) -> Option<Arc<ClusterSecret>> {
     node.security.secret.clone().filter(|secret| !secret.is_stored())
 }
 
@@ -48,7 +51,7 @@ pub fn refusal(node: &NodeContext) -> impl Future<Output = StartError> + use<> {
     }
 }
 
-/// Fails if the new secret would lock out another node.
+/// Stores a new secret, and then starts the audit log. Fails if it would lock out another node.
 pub async fn store(node: &NodeContext) -> Result<(), StartError> {
     let Some(secret) = unstored(node) else { return Ok(()) };
     check_alone(node.config.node_id, &node.metadata.image(), &node.addresses)?;
@@ -59,5 +62,5 @@ pub async fn store(node: &NodeContext) -> Result<(), StartError> {
         // The secret in memory still protects the peer port, and the next start tries again.
         Some(Err(error)) => tracing::warn!(path, %error, "cannot store the generated cluster secret"),
     }
-    Ok(())
+    security_tasks::start_audit(node)
 }

@@ -43,7 +43,8 @@ impl SecurityChannel {
     }
 }
 
-/// Starts the audit log's writer. The node must hold its data directory.
+/// Starts the audit log's writer. The node must hold its data directory. Events are queued until
+/// then.
 pub fn start_audit(node: &NodeContext) -> Result<(), StartError> {
     let Some(log) = node.security.audit.log() else { return Ok(()) };
     node.tasks.spawn(log.clone().follow_secret());

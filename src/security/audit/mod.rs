@@ -57,6 +57,7 @@ use series::SeriesCounts;
 use std::fmt;
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use tokio::sync::{Semaphore, watch};
 
 /// The client that caused an event.
@@ -76,6 +77,7 @@ pub struct Audit(Option<Arc<AuditLog>>);
 pub struct AuditLog {
     config: ChainConfig,
     records_access: bool,
+    has_writer: AtomicBool,
     queue: Mutex<Queue>,
     queue_changed: Condvar,
     series: Mutex<SeriesCounts>,
@@ -115,6 +117,7 @@ impl Audit {
         Self(Some(Arc::new(AuditLog {
             config,
             records_access,
+            has_writer: AtomicBool::new(false),
             queue: Mutex::default(),
             queue_changed: Condvar::new(),
             series: Mutex::default(),

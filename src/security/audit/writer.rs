@@ -8,6 +8,7 @@ use rookery_raft::controller::security_control::AuditAnchor;
 use std::collections::VecDeque;
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 use tokio::sync::{oneshot, watch};
 
@@ -27,11 +28,16 @@ impl AuditLog {
         self.update(|queue| queue.push(AuditEvent::of_log("start", AuditOutcome::Success)));
         let log = self.clone();
         std::thread::Builder::new().name("audit".to_owned()).spawn(move || log.run(chain)).map_err(failed)?;
+        self.has_writer.store(true, Ordering::Release);
         Ok(())
     }
 
-    /// Writes the remaining entries and ends the writer. Never returns while the disk fails.
+    /// Writes the remaining entries and ends the writer, if it was started. Never returns while the
+    /// disk fails.
     pub async fn stop(&self) {
+        if !self.has_writer.load(Ordering::Acquire) {
+            return;
+        }
         let (done, written) = oneshot::channel();
         self.update(|queue| {
             queue.end_window();
