@@ -143,13 +143,14 @@ fn command(cluster: &Cluster, mechanism: &str, user: &str, command: &str) {
 }
 
 #[test]
-fn a_password_change_ends_the_old_password_and_keeps_connections() {
+fn a_password_change_ends_the_old_password_and_keeps_connections_until_a_lockout() {
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&file, PASSWORD).unwrap();
     let cluster = start(
         1,
         &[
             "listener.name.plaintext.sasl.enabled.mechanisms=PLAIN,SCRAM-SHA-256,SCRAM-SHA-512",
+            "delegation.token.secret.key=key",
             "bootstrap.admin.user=first",
             &format!("bootstrap.admin.password.file={}", file.path().display()),
         ],
@@ -165,7 +166,13 @@ fn a_password_change_ends_the_old_password_and_keeps_connections() {
     assert_eq!([PASSWORD, "new"].map(logins), [[false; 2], [true; 2]]);
     assert_eq!(alter(port, vec![upsertion("first")], &[]), [0]);
     assert_eq!([PASSWORD, "new"].map(logins), [[true; 2], [false; 2]]);
-    assert_eq!(call_on(&mut open, 0, &ApiVersionsRequest::default()).error_code, 0);
+    let token = call_on(&mut open, 3, &CreateDelegationTokenRequest::default());
+    assert_eq!(token.error_code, 0);
+
+    command(&cluster, "PLAIN", "admin", "clients close --user first --yes");
+    assert_closed(open);
+    command(&cluster, "PLAIN", "admin", "user revoke first --yes");
+    assert!(scram(port, &token.token_id, &BASE64_STANDARD.encode(&token.hmac), ",tokenauth=true").is_none());
 }
 
 #[test]

@@ -57,6 +57,9 @@ enum UserCommand {
 The command hashes the password locally, and sends only the result to the cluster.")]
     Create(NewPassword),
     /// Change the password of a user
+    #[command(after_help = "\
+Open connections and delegation tokens stay. After a leak, next run `rookery clients close --user NAME`, and then \
+`rookery user revoke NAME`.")]
     SetPassword(NewPassword),
     /// Delete a user with its tokens and connections; its ACLs, quotas and denied groups stay
     Delete {
