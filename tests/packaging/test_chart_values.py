@@ -67,6 +67,12 @@ class Values(unittest.TestCase):
             self.assertEqual(rules["spec"]["groups"], expected["groups"])
             self.assertEqual(rules["metadata"]["labels"]["release"], "ours")
 
+    def test_allows_the_memory_that_the_manual_recommends(self) -> None:
+        (size,) = re.findall(r"a container of (\d+) GiB", (PACKAGING / "../../docs/operate/memory.md").read_text())
+        (nodes,) = rendered("statefulset")
+        limits = nodes["spec"]["template"]["spec"]["containers"][0]["resources"]["limits"]
+        self.assertEqual(limits["memory"], f"{size}Gi")
+
     def test_refuses_unknown_keys_and_what_helm_would_alter(self) -> None:
         for text, error in [
             ("replicaCount: 5", "'replicaCount' not allowed"),

@@ -95,11 +95,11 @@ networkPolicy:
   # must set this if the namespace has others.
   clients: null
 
-# memory.budget defaults to half of the memory limit, and to at most 1280 MiB. The default limits
-# on state follow it too.
+# The memory limit covers all of a node's default limits, which shrink with a lower one: see
+# docs/operate/memory.md. A node normally uses less than the request.
 resources:
   requests: {cpu: "1", memory: 3Gi}
-  limits: {memory: 3Gi}
+  limits: {memory: 5Gi}
 
 # Keep this well above controlled.shutdown.timeout.ms.
 terminationGracePeriodSeconds: 60
