@@ -11,6 +11,7 @@ use crate::http::{HttpAddress, Typed};
 use crate::output::{OutputArgument, counted};
 use anyhow::Result;
 use rookery_api::{ChangePreview, MirrorStatus, MirrorTopicStatus};
+use rookery_raft::shell;
 
 pub(super) fn resync(http: &HttpAddress, scope: &MirrorScope, confirm: Confirm, output: OutputArgument) -> Result<()> {
     let mirror = scope.status(http, false)?;
@@ -24,7 +25,13 @@ pub(super) fn resync(http: &HttpAddress, scope: &MirrorScope, confirm: Confirm, 
     let cause =
         |topic: &MirrorTopicStatus| format!("topic {}: {}", topic.name, topic.error.as_ref().unwrap_or(&topic.state));
     let mut losses = abridged(topics.iter().copied().map(cause));
-    losses.push("records that the source does not have are removed here, and this may be their only copy".to_owned());
+    losses.push("each replica saves and removes the records that differ; `rookery saved-tails` exports them".into());
+    if !mirror.settings.local_retention {
+        let keep = shell::command("rookery mirror alter {} --local-retention", &[&scope.name]);
+        losses.push(format!(
+            "copies of the records that the source has deleted are deleted unsaved; to keep them, first run `{keep}`"
+        ));
+    }
     confirm.ask(losses, &format!("Resync {}?", counted(topics.len(), "topic")))?;
     // A topic that stops during the prompt is not confirmed.
     let topics = topics.iter().map(|topic| topic.name.clone()).collect();

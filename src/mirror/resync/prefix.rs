@@ -79,8 +79,10 @@ impl PrefixSearch {
         // then has their only copy.
         let is_uncompared_copy = self.is_bound_at_switch && self.local.start < self.bound && self.bound <= start;
         let is_equal = !window.differs && (self.bound == self.local.end || is_uncompared_copy);
-        let keeps_unchecked = !window.is_proven && self.local_retention && self.local.start < start;
-        if keeps_unchecked && (window.differs || self.has_diverged) {
+        // Records that cannot be compared may be the ones that have diverged. Only a truncation
+        // saves them: otherwise they would stay, or be deleted with the source's log start.
+        let has_unchecked = !window.is_proven && self.local.start < start;
+        if has_unchecked && (self.has_diverged || (self.local_retention && window.differs)) {
             return Ok(kept(0));
         }
         let end = if is_equal { self.bound } else { window.common_end };
@@ -219,6 +221,17 @@ mod tests {
         let logs = Logs { source: &source, local: &local, decompressors: &Decompressors::default() };
         for (local, is_bound_at_switch, expected) in [(0..3, true, 2), (0..3, false, 0), (2..3, true, 0)] {
             let search = PrefixSearch { local, source_start: 2, bound: 2, is_bound_at_switch, ..Default::default() };
+            assert_eq!(search.kept(logs, 1000).await.unwrap().end, expected);
+        }
+    }
+
+    #[tokio::test]
+    async fn diverged_records_that_cannot_be_compared_are_truncated_so_that_they_are_saved() {
+        let source = TestLog::parse("_ _ c=1", COPIED_EPOCH);
+        let local = TestLog::parse("a=1 b=1", 0);
+        let logs = Logs { source: &source, local: &local, decompressors: &Decompressors::default() };
+        for (has_diverged, expected) in [(true, 0), (false, 2)] {
+            let search = PrefixSearch { local: 0..2, source_start: 2, bound: 2, has_diverged, ..Default::default() };
             assert_eq!(search.kept(logs, 1000).await.unwrap().end, expected);
         }
     }

@@ -121,6 +121,8 @@ fn a_recreated_or_trimmed_topic_stops_alone_until_a_resync() {
     assert_contains(&exits(1, &target, "mirror verify old recreated"), &["recreated"]);
     exits(1, &target, "mirror promote old");
 
+    let losses = ["saved-tails", "deleted unsaved", "`rookery mirror alter old --local-retention`", "--yes"];
+    assert_contains(&exits(1, &target, "mirror resync old"), &losses);
     run(&target, "mirror resync old --yes");
     run(&target, "mirror status old --wait");
     for topic in ["recreated", "trimmed"] {
