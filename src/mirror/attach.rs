@@ -26,6 +26,7 @@ use rookery_protocol::messages::CreatePartitionsRequest;
 use rookery_protocol::messages::create_partitions::CreatePartitionsTopic;
 use rookery_raft::controller::{ControllerCommand, ControllerError};
 use rookery_raft::image::MetadataImage;
+use rookery_raft::image::config_def::words;
 use rookery_raft::mirror::{
     GROWTH_REMEDY, Mirror, MirrorCommand, MirrorPhase, MirrorSpec, READ_ONLY, SwitchKind, TopicState,
 };
@@ -116,13 +117,16 @@ impl Difference {
 
     fn notices(&self, topic: &str) -> impl Iterator<Item = MirrorFinding> {
         let all = [
-            (self.lost_on_source, "from before the switch are missing on the source, so it stops until a `resync`"),
-            (self.retained, "that only this cluster retains are removed too if the topic is copied whole"),
-            (self.expired, "were deleted on the source before they could be copied"),
-            (self.deleted_here, "that were deleted only here stay missing; delete the topic here to copy it whole"),
+            (self.lost_on_source, "the source lacks {} from before the switch, so the topic stops until a `resync`"),
+            (self.retained, "if it is copied whole, it also loses {} that only this cluster retains"),
+            (self.expired, "the source has deleted {} that this cluster has not copied"),
+            (
+                self.deleted_here,
+                "the copy omits {} that only this cluster has deleted; delete it here to copy it whole",
+            ),
         ];
         let found = all.into_iter().filter(|(count, _)| *count > 0);
-        found.map(move |(count, what)| notice("topic", topic, format!("{count} offsets {what}")))
+        found.map(move |(count, text)| notice("topic", topic, text.replace("{}", &words::counted(count, "offset"))))
     }
 }
 
@@ -291,7 +295,7 @@ fn consequences(image: &MetadataImage, topics: &[LocalTopic]) -> Vec<MirrorFindi
 }
 
 /// Finds the local groups whose members read the topics. A member would keep a position among the
-/// removed records, and commit it.
+/// removed records, and commit it. A notice names the groups whose offsets may be replaced.
 async fn check_groups(run: &MirrorRun, topics: &[LocalTopic]) -> Vec<MirrorFinding> {
     let unknown = |why: String| problem("group", "*", format!("cannot check this cluster's groups: {why}"));
     let (expected, promoted) = (BTreeMap::new(), BTreeMap::new());
@@ -305,7 +309,13 @@ async fn check_groups(run: &MirrorRun, topics: &[LocalTopic]) -> Vec<MirrorFindi
         let topic = topics.iter().find(|topic| group.uses(&topic.name))?;
         Some(problem("group", id, format!("has members here that read {}; stop them", topic.name)))
     });
-    active.chain(groups.gap().map(|gap| unknown(format!("waiting for {gap}")))).collect()
+    let names: BTreeSet<&str> = topics.iter().map(|topic| topic.name.as_str()).collect();
+    let readers = groups.groups.iter().filter(|(_, group)| group.offsets.keys().any(|key| names.contains(&*key.topic)));
+    let readers: Vec<String> = readers.map(|(id, _)| id.clone()).collect();
+    let message = "the source's offsets, if it has any, replace those here; a failover before they are copied can \
+                   resume at the log start";
+    let replaced = (!readers.is_empty()).then(|| notice("group", listed(&readers), message));
+    active.chain(groups.gap().map(|gap| unknown(format!("waiting for {gap}")))).chain(replaced).collect()
 }
 
 fn check_mirror(run: &MirrorRun, mirror: &Mirror, topics: &[LocalTopic]) -> Vec<MirrorFinding> {
@@ -363,5 +373,7 @@ mod tests {
             difference.add(10, local.clone(), source.clone());
             assert_eq!(difference, expected, "{local:?} {source:?}");
         }
+        let notice = Difference { expired: 1, ..none() }.notices("orders").next().unwrap();
+        assert!(notice.message.contains("deleted 1 offset that"), "{notice}");
     }
 }

@@ -76,10 +76,6 @@ fn consequences(plan: &MirrorAttachPlan) -> Vec<String> {
     let mut lines = Vec::new();
     if !plan.topics.is_empty() {
         lines.push("each replica saves the records that it removes; `rookery saved-tails` exports them".to_owned());
-        lines.push("the source's group offsets replace those that were committed here".to_owned());
-        let held = "if the copy needs over 5 s to catch up, those offsets fall to the log start until it has, and a \
-                    failover in that time makes the groups read whole topics again";
-        lines.push(held.to_owned());
     }
     if plan.reopens {
         let active = "the mirror becomes active: it copies new topics again, and any ACLs, users and quotas that it \

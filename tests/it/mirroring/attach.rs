@@ -47,7 +47,8 @@ fn a_drill_is_saved_and_removed_and_the_standby_follows_again() {
     assert_contains(&exits(1, &target, "mirror attach old --yes"), &[loss, "--discard"]);
     let refusal = Client::plain(&target, 0).send("POST", "/admin/v1/mirrors/old/attach", "{}");
     assert_eq!(refusal.status, 409);
-    assert_contains(&run(&target, "mirror attach old --discard --dry-run"), &[loss, "0 obstacles"]);
+    let replaced = "group billing, only-here: the source's offsets";
+    assert_contains(&run(&target, "mirror attach old --discard --dry-run"), &[loss, replaced, "0 obstacles"]);
     let (code, screen) = on_terminal(&format!("mirror attach old --discard --http {}", target.url(0, "")), Some("n\n"));
     assert_eq!(code, 1, "{screen}");
     assert_contains(&screen, &[loss]);
@@ -169,7 +170,8 @@ fn a_key_that_the_drill_has_compacted_away_comes_back() {
     run(&target, "mirror failover old --yes");
     produce(&target, "a:drill\n");
     target.until("compaction", || (target.consume("table") == ["drill", "other"]).then_some(()));
-    assert_contains(&attach(&target, " --discard"), &["is compacted"]);
+    let printed = attach(&target, " --discard");
+    assert!(printed.contains("is compacted") && !printed.contains("log start"), "{printed}");
     assert_eq!(target.consume("table"), ["kept", "other"]);
 }
 
@@ -183,7 +185,7 @@ fn local_retention_keeps_the_records_that_the_source_has_deleted_during_the_dril
     source.produce("orders", 3..5);
     source.produce("orders", 5..6);
     assert_eq!(delete_records(&source, "orders", 5), 0);
-    assert_contains(&attach(&target, " --discard"), &["2 offsets were deleted on the source"]);
+    assert_contains(&attach(&target, " --discard"), &["the source has deleted 2 offsets"]);
     assert_eq!(target.consume("orders"), [0, 1, 2, 5].map(|number| format!("record-{number:06}")));
 }
 
@@ -220,7 +222,7 @@ fn a_returned_topic_needs_discard_once_the_source_has_deleted_its_records() {
     run(&old, "group reset rookery-mirror-old orders --to 6 --yes");
     run(&new, "mirror attach old --dry-run");
     assert_eq!(delete_records(&old, "orders", 5), 0);
-    assert_contains(&exits(1, &new, "mirror attach old"), &["--discard", "2 offsets were deleted on the source"]);
+    assert_contains(&exits(1, &new, "mirror attach old"), &["--discard", "the source has deleted 2 offsets"]);
 }
 
 #[test]
