@@ -493,9 +493,16 @@ mod tests {
     #[test]
     fn an_unsupported_acl_stops_the_copy_only_if_it_denies() {
         for (permission, stops) in [("ALLOW", false), ("DENY", true), ("UNKNOWN", true)] {
-            let source = [AclBinding { host: "a.example".into(), ..acl(permission, "a") }, acl("ALLOW", "*")].into();
-            let changes = decide(&source, &Acls::new(), &Acls::new(), &SourceGroups::default(), Some(&open()));
-            assert_eq!((changes.obstacle.is_some(), changes.findings.len()), (stops, 1));
+            let with_host_name = AclBinding { host: "a.example".into(), ..acl(permission, "a") };
+            let with_role = AclBinding { principal: "Role:interns".into(), ..acl(permission, "a") };
+            for entry in [with_host_name, with_role] {
+                let source = [entry.clone(), acl("ALLOW", "*")].into();
+                let changes = decide(&source, &Acls::new(), &Acls::new(), &SourceGroups::default(), Some(&open()));
+                assert_eq!((changes.obstacle.is_some(), changes.findings.len()), (stops, 1));
+                assert_eq!(changes.findings[0].subject, describe(&entry));
+                assert_eq!(changes.add, [acl("ALLOW", "*")]);
+                assert!(changes.missing.contains(&entry));
+            }
         }
     }
 

@@ -33,7 +33,11 @@ fn after_a_failover_the_old_cluster_drops_its_divergent_tail_and_takes_over_agai
         &exits(1, &new, &format!("mirror reverse old --to-http {} --yes", new.url(0, ""))),
         &["but the source"],
     );
-    run(&new, &format!("mirror reverse old --to-http {} --yes", old.url(0, "")));
+    create_topic(&new, "later");
+    let reverse = format!("mirror reverse old --to-http {}", old.url(0, ""));
+    assert_contains(&exits(1, &new, &reverse), &["topic later also matches the patterns", "nothing was changed"]);
+    run(&new, &format!("{reverse} --yes"));
+    await_end(&old, "later", 3);
     run(&old, "mirror status old --wait");
     assert_same_batches(&new, &old, "orders");
     let tails = rookery(&["saved-tails", "list", "--data-dir", old.data_dir(0).to_str().unwrap()], "");
