@@ -79,7 +79,7 @@ impl PeerService for ReplicaLane {
                     }
                     _ => Ok(RunResponse::refused(&ReplicaError::InconsistentClusterId).encode()),
                 },
-                kind::DIVERGENCE => Ok(leader_epochs::serve(self.manager.get().map(|manager| &**manager), &body)),
+                kind::DIVERGENCE => Ok(leader_epochs::serve(self.manager.get().map(|manager| &**manager), &body).await),
                 kind::TIGHT_DISKS => tight_disks::serve(self.manager.get().map(|manager| &**manager), &body),
                 _ => Err(PeerError::UnknownKind(kind)),
             }

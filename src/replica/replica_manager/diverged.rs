@@ -254,7 +254,7 @@ impl DivergedLogs {
     ) -> Result<Range<i64>, ComparisonError> {
         let _turn = self.requests.acquire().await;
         let leader = self.leader_of(log, &self.table.image.load());
-        let from = leader.first_missing(log).await?.map_or(held_from, |from| from.min(held_from));
+        let from = leader.first_missing(log, None).await?.map_or(held_from, |from| from.min(held_from));
         Ok(from..leader.log_end().await?)
     }
 

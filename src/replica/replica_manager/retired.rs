@@ -22,6 +22,10 @@
 //! 3. No proof is stored. After a restart or a reopen, the log is compared again.
 //! 4. During a quorum recovery, only failed logs are retired.
 //! 5. A tiered log also waits until the bucket has confirmed its records (`uploaded.rs`).
+//! 6. A log may be the last intact copy. So it is deleted only after another copy has passed its
+//!    checksums: a new replica's as it was copied, or else the leader's, which the leader reads for
+//!    the comparison (`leader_epochs.rs`). While that copy is damaged, the log stays. Records that
+//!    the other replica has left to the bucket have only the check of 5.
 
 use rookery_base::planted::planted;
 use rookery_raft::ids::{LeaderEpoch, NodeId};

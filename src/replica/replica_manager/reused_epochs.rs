@@ -32,6 +32,8 @@ pub(super) enum ComparisonError {
     NoResponse,
     #[error("the leader is changing, or its own copy is damaged (docs/operate/divergence.md)")]
     Unconfirmed,
+    #[error("the leader has not checked its copy from offset {0} yet")]
+    Unscrubbed(i64),
     #[error("the leader responds with {0}")]
     Refused(&'static str),
     #[error(transparent)]

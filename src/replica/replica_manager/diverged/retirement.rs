@@ -2,6 +2,7 @@
 //! (`retired.rs`). If a comparison finds records that the other log lacks, the log is kept (*held*)
 //! or those records (its *tail*) are saved to a file.
 
+use super::super::leader_epochs::LeaderEpochs;
 use super::super::retired::{Proof, Retired, first_missing_in};
 use super::super::reused_epochs::ComparisonError;
 use super::super::uploaded::{confirm_uploaded, uploaded_offsets};
@@ -9,8 +10,9 @@ use super::{DivergedLogs, PAUSE, retry_pause};
 use crate::partition::hold::{awaits_election, is_loss_accepted, tail_header};
 use rookery_base::backoff::Backoff;
 use rookery_base::stalls::StallGuard;
-use rookery_raft::ids::TopicIdPartition;
+use rookery_raft::ids::{NodeId, TopicIdPartition};
 use rookery_storage::{self as storage, PartitionLog, StorageError};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -26,11 +28,13 @@ const WAIVING_RETENTION_MS: i64 = 1000;
 pub(super) struct Retirement {
     stall: StallGuard,
     backoff: Backoff,
+    /// For each leader so far, the offset below which it has found its own copy intact.
+    scrubbed: BTreeMap<NodeId, i64>,
 }
 
 impl Retirement {
     pub fn new(stall: StallGuard) -> Self {
-        Self { stall, backoff: BACKOFF }
+        Self { stall, backoff: BACKOFF, scrubbed: BTreeMap::new() }
     }
 }
 
@@ -49,7 +53,7 @@ impl DivergedLogs {
             let Some(why) = self.reconciler.retired(&self.table.image.load(), &log) else { continue };
             has_retired = true;
             let started = Instant::now();
-            match (self.retire(&log, &why).await, log.held_from()) {
+            match (self.retire(&log, &why, state).await, log.held_from()) {
                 // Other held logs can be elected, and are reported with that choice.
                 (Ok(false), Some(from)) if matches!(why, Retired::Duplicate { .. }) => {
                     state.stall.failed(format_args!(
@@ -90,15 +94,26 @@ impl DivergedLogs {
     }
 
     /// Deletes one log if it can get a proof, and returns whether it did.
-    async fn retire(&self, log: &Arc<PartitionLog>, why: &Retired) -> Result<bool, ComparisonError> {
-        let Some(proof) = self.prove(log, why).await? else { return Ok(false) };
+    async fn retire(
+        &self,
+        log: &Arc<PartitionLog>,
+        why: &Retired,
+        state: &mut Retirement,
+    ) -> Result<bool, ComparisonError> {
+        let Some(proof) = self.prove(log, why, state).await? else { return Ok(false) };
         let reconciler = self.reconciler.clone();
         let log = log.clone();
         Ok(storage::blocking(move || reconciler.delete_retired(&log, proof)).await.ok_or(StorageError::Closed)??)
     }
 
-    /// The proof for one log, or `None` if the log is held or is in use again.
-    async fn prove(&self, log: &Arc<PartitionLog>, why: &Retired) -> Result<Option<Proof>, ComparisonError> {
+    /// The proof for one log, or `None` if the log is held, is in use again, or needs another
+    /// attempt.
+    async fn prove(
+        &self,
+        log: &Arc<PartitionLog>,
+        why: &Retired,
+        state: &mut Retirement,
+    ) -> Result<Option<Proof>, ComparisonError> {
         let id = log.topic_id_partition();
         let removed_in = self.reconciler.unfinished.lock().removed_in_sync.remove(&id);
         if why.needs_bucket(log)
@@ -113,7 +128,7 @@ impl DivergedLogs {
         if awaits_election(&image, log) {
             return Ok(None);
         }
-        let is_unchanged = image.partition(id).is_some_and(|state| Some(state.partition_epoch) == removed_in);
+        let is_unchanged = image.partition(id).is_some_and(|now| Some(now.partition_epoch) == removed_in);
         if is_unchanged && self.logs.copies(id).len() == 1 {
             return Ok(Some(Proof::RemovedInSync));
         }
@@ -123,13 +138,27 @@ impl DivergedLogs {
         let end = log.end();
         let missing = match why {
             Retired::Duplicate { used } => first_missing_in(used, log),
-            Retired::Unassigned | Retired::Failed { .. } => self.leader_of(log, &image).first_missing(log).await?,
+            Retired::Unassigned | Retired::Failed { .. } => {
+                let leader = self.leader_of(log, &image);
+                let scrub_from = state.scrubbed.get(&leader.leader).copied().unwrap_or(0);
+                match leader.first_missing(log, Some(scrub_from)).await {
+                    Err(ComparisonError::Unscrubbed(from)) => {
+                        drop(turn);
+                        drop(image);
+                        // This can take hours, so the next attempt repeats the other checks.
+                        self.await_scrub(log, &leader, from, state).await?;
+                        return Ok(None);
+                    }
+                    missing => missing?,
+                }
+            }
         };
         drop(turn);
         if log.end() != end || self.reconciler.retired(&self.table.image.load(), log).is_none() {
             return Ok(None);
         }
-        // Evidence: by its leader epochs, the other log has every record below `from`.
+        // Evidence: by its leader epochs, the other log has every record below `from`. A leader
+        // has also read them.
         let Some(from) = missing.into_iter().chain(log.held_from()).min() else {
             return Ok(Some(Proof::Replicated(end)));
         };
@@ -146,5 +175,26 @@ impl DivergedLogs {
         }
         self.save(log, &tail_header(&image, log, from, high_watermark)).await?;
         Ok(Some(Proof::TailSaved(end)))
+    }
+
+    /// Has the leader scrub the rest of what it shares with `log`, while that is retired. Logs take
+    /// turns step by step, so a long one does not delay short ones.
+    async fn await_scrub(
+        &self,
+        log: &Arc<PartitionLog>,
+        leader: &LeaderEpochs<'_>,
+        mut from: i64,
+        state: &mut Retirement,
+    ) -> Result<(), ComparisonError> {
+        state.stall.succeeded();
+        while self.reconciler.retired(&self.table.image.load(), log).is_some() {
+            state.scrubbed.insert(leader.leader, from);
+            let _turn = self.requests.acquire().await;
+            match leader.first_missing(log, Some(from)).await {
+                Err(ComparisonError::Unscrubbed(next)) => from = next,
+                result => return result.map(drop),
+            }
+        }
+        Ok(())
     }
 }

@@ -90,6 +90,28 @@ async fn a_removed_replica_stays_while_the_leaders_copy_is_damaged() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_removed_replica_stays_if_the_leader_has_damage_that_no_read_has_found() {
+    for (damaged, log) in [("nothing", "deleted"), ("a batch", "abcde"), ("the index", "abcde")] {
+        // The leader needs several steps to reach the last batch.
+        let mut pair = Pair::ahead(600_000).await;
+        pair.until(|pair| pair.log(OTHER) == "abcde").await;
+        pair.run_for(Duration::from_secs(1)).await;
+        pair.elect(OTHER, Recovered);
+        let store = &pair.brokers[&OTHER].store;
+        match damaged {
+            "a batch" => store.rot(P, 4, 1000),
+            "the index" => store.corrupt_key(LocalPartitionId(0), LogClass::Infinite, 4),
+            _ => {}
+        }
+        pair.assign(&[OTHER]);
+        pair.until(|pair| pair.manager(ME).directory().log_count() == 0 || pair.reports(Kind::Storage)).await;
+        pair.run_for(Duration::from_secs(5)).await;
+        assert_eq!(pair.log(ME), log, "{damaged}");
+        assert_eq!(pair.manager(OTHER).damage().batches > 0, log != "deleted", "{damaged}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_damaged_log_serves_until_another_replica_is_in_sync() {
     let mut pair = Pair::ahead(1).await;
     pair.damage_index(ME, 0);
