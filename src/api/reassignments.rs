@@ -46,7 +46,8 @@ pub struct MovePage {
     pub total: usize,
     /// The `after` value for the next page; null on the last page.
     pub next: Option<String>,
-    /// The replication throttle for each receiving broker; null if there is none.
+    /// The replication throttle for each receiving broker: that of the running reassignments or, if
+    /// none runs, the one that is still set. Null if there is none.
     pub bytes_per_second: Option<u64>,
 }
 
@@ -58,8 +59,8 @@ pub struct Moves {
     /// What a plan loses by lowering replication factors. Absent for a cancellation.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub losses: Option<Vec<String>>,
-    /// The throttle of a plan: the requested one, or else the one that is set. Absent if none
-    /// applies.
+    /// The throttle of a plan: the requested one, or else the one that would apply. Absent if there
+    /// is none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub bytes_per_second: Option<u64>,
 }

@@ -67,7 +67,7 @@ export function byteMeter(bytes) {
 
 /**
  * @param {Int64 | null} [bytesPerSecond] The throttle to change. Omit it for new moves, which by
- * default join the throttle that is set.
+ * default join the throttle of the running ones.
  */
 export function throttleField(bytesPerSecond) {
   return field({
@@ -78,7 +78,7 @@ export function throttleField(bytesPerSecond) {
     min: 0.001,
     max: 1_000_000,
     step: "any",
-    placeholder: bytesPerSecond === undefined ? "The current throttle, if any" : "None",
+    placeholder: bytesPerSecond === undefined ? "That of running moves, if any" : "None",
     hint: "The copy rate of each receiving broker. It must exceed the rate at which producers write.",
   });
 }

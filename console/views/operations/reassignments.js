@@ -165,8 +165,7 @@ function progressCell({ topic, partition, copied_bytes, total_bytes, stalled }) 
 /** @param {MovePage} data */
 function idle({ bytes_per_second }) {
   const leftover = html`<div class="row">
-    A throttle of ${format.byteRate(bytes_per_second)} is still set. It limits new moves, and can delay a replica's
-    recovery.
+    A throttle of ${format.byteRate(bytes_per_second)} is still set. It can delay a replica's recovery.
     ${operatorButton({ label: "Remove throttle", small: true, onClick: () => setThrottle(null).then(reloadAll) })}
   </div>`;
   return [

@@ -39,8 +39,8 @@ pub fn routes() -> OpenApiRouter<Api> {
 #[derive(Debug, Default, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 struct DrainToBegin {
-    /// The replication throttle for each receiving broker (default: the one that is set, if any).
-    /// It stays until `DELETE /admin/v1/reassignments/throttle`.
+    /// The replication throttle for each receiving broker (default: that of the running
+    /// reassignments, if any). It stays until `DELETE /admin/v1/reassignments/throttle`.
     bytes_per_second: Option<u64>,
 }
 

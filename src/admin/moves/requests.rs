@@ -8,7 +8,7 @@ use crate::kafka::Kafka;
 use crate::named::{self, topic};
 use crate::previews::words::counted;
 use rookery_api::PartitionToMove;
-use rookery_client::reassignment::throttle_rate;
+use rookery_client::reassignment::{ReplicaChange, moving, throttle_rate_of};
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::DescribeLogDirsRequest;
 use rookery_raft::controller::PartitionReassignment;
@@ -42,8 +42,8 @@ pub(super) struct MovesToBegin {
     /// Only return the plan.
     #[serde(default)]
     pub dry_run: bool,
-    /// The replication throttle for each receiving broker (default: the one that is set, if any).
-    /// It stays until `DELETE /admin/v1/reassignments/throttle`.
+    /// The replication throttle for each receiving broker (default: that of the running
+    /// reassignments, if any). It stays until `DELETE /admin/v1/reassignments/throttle`.
     pub bytes_per_second: Option<u64>,
 }
 
@@ -62,8 +62,8 @@ pub(super) struct ReplicationFactorChange {
     /// Only return the plan.
     #[serde(default)]
     pub dry_run: bool,
-    /// The replication throttle for each receiving broker (default: the one that is set, if any).
-    /// It stays until `DELETE /admin/v1/reassignments/throttle`.
+    /// The replication throttle for each receiving broker (default: that of the running
+    /// reassignments, if any). It stays until `DELETE /admin/v1/reassignments/throttle`.
     pub bytes_per_second: Option<u64>,
 }
 
@@ -73,12 +73,18 @@ pub(super) fn rate(bytes_per_second: u64) -> Result<NonZeroU64, Problem> {
 }
 
 /// The throttle of a new plan. A broker's rate limits only the replicas that are listed, so a plan
-/// without a rate of its own must join the throttle that is set.
+/// without a rate of its own joins the throttle of the running reassignments. It does not join one
+/// that finished reassignments have left.
 pub(super) fn rate_of_plan(image: &MetadataImage, requested: Option<u64>) -> Result<Option<NonZeroU64>, Problem> {
     match requested {
         Some(bytes_per_second) => rate(bytes_per_second).map(Some),
-        None => Ok(throttle_rate(image).and_then(NonZeroU64::new)),
+        None => Ok(running_rates(image).min().and_then(NonZeroU64::new)),
     }
+}
+
+/// The rate of each running reassignment that is throttled.
+pub(super) fn running_rates(image: &MetadataImage) -> impl Iterator<Item = u64> {
+    moving(image).filter_map(move |running| throttle_rate_of(image, &ReplicaChange::running(running)))
 }
 
 fn not_null<'de, D: Deserializer<'de>, T: Deserialize<'de>>(deserializer: D) -> Result<Option<T>, D::Error> {

@@ -1,7 +1,7 @@
 //! The routes under `/admin/v1/reassignments`.
 
 use super::copies::Sizes;
-use super::requests::{MovesToBegin, ReplicationFactorChange, rate, rate_of_plan};
+use super::requests::{MovesToBegin, ReplicationFactorChange, rate, rate_of_plan, running_rates};
 use super::responses;
 use crate::extract::{JsonBody, NoQuery, Path, Query};
 use crate::pages::{PageQuery, PartitionKey};
@@ -12,7 +12,7 @@ use axum::Json;
 use axum::http::StatusCode;
 use rookery_api::{Move, MovePage, Moves};
 use rookery_client::reassignment::{
-    ExecutionError, Executor, Moving, OnFailure, moving, throttle_rate, throttle_rate_of,
+    ExecutionError, Executor, Moving, OnFailure, ReplicaChange, moving, throttle_rate, throttle_rate_of,
 };
 use rookery_protocol::error::ErrorCode;
 use rookery_raft::controller::PartitionReassignment;
@@ -20,7 +20,6 @@ use rookery_raft::controller::topic_rules;
 use rookery_raft::ids::{TopicIdPartition, TopicPartition};
 use rookery_raft::image::MetadataImage;
 use serde::Deserialize;
-use std::num::NonZeroU64;
 use std::sync::Arc;
 use utoipa::ToSchema;
 use utoipa_axum::router::OpenApiRouter;
@@ -77,11 +76,13 @@ async fn list_moves(caller: Caller, Query(query): Query<PageQuery>) -> Result<Js
         let (topic, partition, _) = moving;
         let id = image.topics.by_name(topic).map(|topic| TopicIdPartition { topic_id: topic.id, partition });
         let stalled = id.and_then(|id| stalls.reassignment_cause(&image, id));
-        let bytes_per_second = throttle_rate_of(&image, moving);
+        let bytes_per_second = throttle_rate_of(&image, &ReplicaChange::running(moving));
         Move { copied_bytes, total_bytes, stalled, bytes_per_second, ..responses::in_progress(moving) }
     };
     let moves = page.into_iter().map(shown).collect();
-    Ok(Json(MovePage { moves, total: moving(&image).count(), next, bytes_per_second: throttle_rate(&image) }))
+    let total = moving(&image).count();
+    let bytes_per_second = if total == 0 { throttle_rate(&image) } else { running_rates(&image).next() };
+    Ok(Json(MovePage { moves, total, next, bytes_per_second }))
 }
 
 /// Start reassignments from a plan, or balance replicas and preferred leaders across all brokers
@@ -162,7 +163,13 @@ async fn start(
     }
     let moves: Vec<Move> = plan.iter().map(|planned| responses::planned(&image, planned)).collect();
     let copies = moves.iter().any(|planned| !planned.adding.is_empty());
-    let bytes_per_second = rate.filter(|_| copies).map(NonZeroU64::get);
+    let bytes_per_second = match rate {
+        Some(rate) => copies.then_some(rate.get()),
+        // As in Kafka, a replica that its topic already lists is throttled in any plan.
+        None => {
+            plan.iter().filter_map(|planned| throttle_rate_of(&image, &ReplicaChange::planned(&image, planned))).min()
+        }
+    };
     if !options.dry_run {
         Executor::new(caller.kafka()).start(image, plan, rate, options.on_failure).await?;
     }

@@ -8,6 +8,8 @@ use rookery_client::reassignment::{ExecutionError, Moving};
 use rookery_protocol::error::ErrorCode;
 use rookery_raft::controller::{AlterPartitionReassignmentsRequest as Alter, ControllerRequest, PartitionReassignment};
 use rookery_raft::ids::{NodeId, TopicPartition};
+use rookery_raft::image::config_def::{FOLLOWER_THROTTLED_RATE, FOLLOWER_THROTTLED_REPLICAS};
+use rookery_raft::record::{ConfigResource, MetadataRecord};
 use rookery_testing::scenario::Scenario;
 use serde_json::{Value, json};
 
@@ -49,6 +51,36 @@ async fn a_dry_run_lists_the_reassignments_and_starts_none() {
         json!({"moves": [], "total": 0, "next": null, "bytes_per_second": null}),
         "nothing has begun"
     );
+}
+
+/// The throttle of a plan that requests none, and adds broker 3 to `topic`.
+async fn planned_throttle(scenario: &Scenario, topic: &str) -> Option<u64> {
+    let plan = json!({ "dry_run": true, "partitions": [{ "topic": topic, "partition": 0, "replicas": [3, 1] }] });
+    let request = post_of("/admin/v1/reassignments", "content-type: application/json\r\n", &plan.to_string());
+    let response = response_from(fake(scenario), &request).await;
+    assert!(response.starts_with("HTTP/1.1 200"), "{response}");
+    body(&response)["bytes_per_second"].as_u64()
+}
+
+#[tokio::test]
+async fn a_plan_joins_the_throttle_of_running_reassignments_but_not_a_leftover_one() {
+    let mut scenario = Scenario::with_brokers(3);
+    ["listed", "other", "t"].iter().for_each(|topic| scenario.create(topic, &[1, 2]));
+    let config = |resource, name: &str, value: &str| MetadataRecord::Config {
+        resource,
+        name: name.to_owned(),
+        value: Some(value.to_owned()),
+    };
+    scenario.replay(&[
+        config(ConfigResource::broker(NodeId(3)), FOLLOWER_THROTTLED_RATE, "1000"),
+        config(ConfigResource::topic("listed"), FOLLOWER_THROTTLED_REPLICAS, "0:3"),
+    ]);
+    assert_eq!(planned_throttle(&scenario, "t").await, None);
+    assert_eq!(planned_throttle(&scenario, "listed").await, Some(1000));
+    move_to(&mut scenario, "other", &[3, 1]);
+    assert_eq!(planned_throttle(&scenario, "t").await, None);
+    move_to(&mut scenario, "listed", &[3, 1]);
+    assert_eq!(planned_throttle(&scenario, "t").await, Some(1000));
 }
 
 #[tokio::test]

@@ -8,7 +8,7 @@
 //! A plan appends its replicas to a topic's list and a rollback subtracts them, so the entries of a
 //! concurrent plan stay.
 
-use super::replica_change::{Moving, ReplicaChange};
+use super::replica_change::ReplicaChange;
 use crate::configs::{self, Change};
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::topics::is_internal;
@@ -101,14 +101,15 @@ pub fn rate(image: &MetadataImage) -> Option<u64> {
 }
 
 /// The lowest rate among the throttled new replicas of a reassignment, in bytes per second.
-pub fn rate_of(image: &MetadataImage, moving: Moving<'_>) -> Option<u64> {
-    let (topic, partition, state) = moving;
+pub fn rate_of(image: &MetadataImage, change: &ReplicaChange) -> Option<u64> {
+    let topic: &str = &change.partition.topic;
+    let partition = change.partition.partition;
     let list = value(image, &ConfigResource::topic(topic))?;
     let is_listed = |broker: &NodeId| {
         let replica = format!("{partition}:{broker}");
         list.split(',').map(str::trim).any(|entry| entry == ALL || entry == replica)
     };
-    state.adding.iter().copied().filter(is_listed).filter_map(|broker| broker_rate(image, broker)).min()
+    change.adding.iter().copied().filter(is_listed).filter_map(|broker| broker_rate(image, broker)).min()
 }
 
 fn broker_rate(image: &MetadataImage, id: NodeId) -> Option<u64> {
