@@ -33,7 +33,7 @@ pub struct NewRecord {
 
 /// The offset and timestamp of a written record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Written {
+pub struct RecordMetadata {
     pub offset: i64,
     /// Milliseconds since 1970: the record's own, or when it was appended.
     pub timestamp: i64,
@@ -94,7 +94,7 @@ impl ProducerLease {
         &mut self,
         topic: &TopicImage,
         records: &[(i32, NewRecord)],
-    ) -> Vec<Result<Written, ClientError>> {
+    ) -> Vec<Result<RecordMetadata, ClientError>> {
         if records.is_empty() {
             return Vec::new();
         }
@@ -127,7 +127,7 @@ impl Producer {
         kafka: &Kafka,
         topic: &TopicImage,
         records: &[(i32, NewRecord)],
-    ) -> Vec<Result<Written, ClientError>> {
+    ) -> Vec<Result<RecordMetadata, ClientError>> {
         let mut by_partition: BTreeMap<i32, Vec<usize>> = BTreeMap::new();
         for (at, (partition, _)) in records.iter().enumerate() {
             by_partition.entry(*partition).or_default().push(at);
@@ -163,7 +163,7 @@ async fn write(
     topic: &str,
     partition: i32,
     records: &[&NewRecord],
-) -> (Vec<Result<Written, ClientError>>, Option<i32>) {
+) -> (Vec<Result<RecordMetadata, ClientError>>, Option<i32>) {
     let (mut results, mut pending) = (Vec::with_capacity(records.len()), vec![records]);
     while let Some(part) = pending.pop() {
         match append(kafka, (id, sequence), topic, partition, part).await {
@@ -193,7 +193,7 @@ async fn append(
     topic: &str,
     partition: i32,
     records: &[&NewRecord],
-) -> Result<Vec<Written>, ClientError> {
+) -> Result<Vec<RecordMetadata>, ClientError> {
     let mut batch = RecordBatchBuilder::new().producer(id, 0, sequence);
     for NewRecord { timestamp, key, value, headers } in records {
         let headers: Vec<_> = headers.iter().map(|(name, value)| (name.as_str(), value.as_deref())).collect();
@@ -205,7 +205,7 @@ async fn append(
         async move { leader.produce(batch).await }
     });
     let appended = appended.await?;
-    let written = |(offset, record): (i64, &&NewRecord)| Written {
+    let written = |(offset, record): (i64, &&NewRecord)| RecordMetadata {
         offset,
         timestamp: if appended.log_append_time_ms < 0 { record.timestamp } else { appended.log_append_time_ms },
     };

@@ -50,7 +50,7 @@ const PLAIN_BYTES_MAX: usize = 4 << 20;
 const FETCHED_COST: usize = 2;
 
 /// The response to a fetch.
-pub struct Fetched {
+pub struct PartitionFetch {
     /// Where the fetch began.
     pub offset: i64,
     pub data: PartitionData,
@@ -71,7 +71,7 @@ pub async fn fetch(
     offset: Option<i64>,
     max_bytes: i32,
     isolation: IsolationLevel,
-) -> Result<Fetched, Problem> {
+) -> Result<PartitionFetch, Problem> {
     let expected = batch_bytes_max(api, &kafka.image(), &id.topic).max(max_bytes as usize);
     let partition = id.partition;
     let fetched = kafka.on_leader(&id.topic, partition, |leader| async move {
@@ -92,7 +92,7 @@ pub async fn fetch(
             ..Default::default()
         };
         let fetched = fetch_within_memory(api, &leader, &request, expected * FETCHED_COST).await?;
-        Ok(fetched.map(|(data, memory)| Fetched { offset: fetch_offset, data, memory }))
+        Ok(fetched.map(|(data, memory)| PartitionFetch { offset: fetch_offset, data, memory }))
     });
     within(FETCH_TIMEOUT, fetched).await?.ok_or_else(used_up)
 }
@@ -303,7 +303,7 @@ impl<'a> RecordReader<'a> {
 
     /// Fetches a page, and also returns the memory that it takes.
     async fn read(&mut self, id: &TopicPartition, offset: i64) -> Result<(RecordPage, usize), Problem> {
-        let Fetched { data: fetched, memory: _fetch_memory, .. } =
+        let PartitionFetch { data: fetched, memory: _fetch_memory, .. } =
             fetch(self.api, self.kafka, id, Some(offset), READER_FETCH_BYTES, IsolationLevel::ReadUncommitted).await?;
         // A small record keeps its whole batch in memory.
         let stored_bytes = fetched.records.as_ref().map_or(0, Records::len);

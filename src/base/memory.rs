@@ -230,13 +230,13 @@ impl MemoryReservation {
 
     /// Returns the same `bytes`, which keep this reservation until their last slice is dropped.
     pub fn attach(self, bytes: Bytes) -> Bytes {
-        struct Counted(Bytes, #[allow(dead_code, reason = "it is held")] MemoryReservation);
-        impl AsRef<[u8]> for Counted {
+        struct ReservedBytes(Bytes, #[allow(dead_code, reason = "it is held")] MemoryReservation);
+        impl AsRef<[u8]> for ReservedBytes {
             fn as_ref(&self) -> &[u8] {
                 &self.0
             }
         }
-        Bytes::from_owner(Counted(bytes, self))
+        Bytes::from_owner(ReservedBytes(bytes, self))
     }
 }
 

@@ -102,7 +102,7 @@ impl ControllerChannel {
         timeout: Duration,
     ) -> Result<(MetadataOffset, ControllerResponse), ChannelError> {
         let applied = self.metadata.image().cluster.history().stamp();
-        if request.speaker().is_none() || (applied.is_none() && stored.iter().all(Option::is_none)) {
+        if request.required_sender().is_none() || (applied.is_none() && stored.iter().all(Option::is_none)) {
             return self.call_request(lane, request, timeout).await;
         }
         let command = ControllerCommand::Stamped(Box::new(StampedRequest::new(request, applied, stored)));

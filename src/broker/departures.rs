@@ -7,10 +7,10 @@
 //!
 //! - **doubted**: the last connection with the broker's incarnation has just ended abruptly, and
 //!   none has opened since. A response that would name it as a leader waits, for at most
-//!   [`PATIENCE`] from the loss. A broker that returns is not doubted again for [`REMEMBERED_FOR`],
-//!   so that a flapping link does not delay every response. The first lost connection already
-//!   counts for [`OTHERS_FOLLOW`], because a client's request can arrive before the other
-//!   connections close.
+//!   [`DELAY_MAX`] from the loss. A broker that returns is not doubted again for
+//!   [`REMEMBERED_FOR`], so that a flapping link does not delay every response. The first lost
+//!   connection already counts for [`CLOSE_WINDOW`], because a client's request can arrive before
+//!   the other connections close.
 //! - **just fenced**: fenced within [`LISTED_FOR`]. Metadata responses still list the broker,
 //!   though not as a leader. librdkafka 2.10 and later drops an unlisted broker before it reads the
 //!   new leaders, which leaves its partitions without a broker until the next refresh, a second
@@ -33,12 +33,12 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 /// The longest delay of a response. It exceeds a controller and leader failover on a busy machine.
-pub(super) const PATIENCE: Duration = Duration::from_secs(2);
+pub(super) const DELAY_MAX: Duration = Duration::from_secs(2);
 /// How long a fenced broker stays listed. Covers a client's first Metadata requests after the
 /// failure.
 const LISTED_FOR: Duration = Duration::from_secs(10);
 /// The time to notice that all connections of a dead process have closed.
-const OTHERS_FOLLOW: Duration = Duration::from_millis(50);
+const CLOSE_WINDOW: Duration = Duration::from_millis(50);
 /// After this time the controller has long decided, so the loss is irrelevant.
 const REMEMBERED_FOR: Duration = Duration::from_secs(10);
 /// Bounds the table of losses, because node ids come from peers.
@@ -131,7 +131,7 @@ impl Departures {
                 !loss.back && image.cluster.broker(**id).is_some_and(|b| named(b))
             });
             doubted
-                .map(|(id, loss)| (*id, loss.at + if loss.complete { PATIENCE } else { OTHERS_FOLLOW }))
+                .map(|(id, loss)| (*id, loss.at + if loss.complete { DELAY_MAX } else { CLOSE_WINDOW }))
                 .filter(|(_, until)| *until > now)
                 .collect()
         };
@@ -316,7 +316,7 @@ mod tests {
         departures.on_connection(&open(Lane::Control), now);
         departures.on_connection(&open(Lane::Replication), now);
         departures.on_connection(&closed(incarnation(1), Lane::Replication, ClosedReason::Lost), now);
-        let soon = now + OTHERS_FOLLOW;
+        let soon = now + CLOSE_WINDOW;
         let until = departures.doubted_until(&image, || BTreeSet::from([NODE])).expect("the other one may follow");
         assert!(until == soon && departures.lost().is_empty(), "it is open yet");
         departures.on_connection(&closed(incarnation(1), Lane::Control, ClosedReason::Lost), now);
@@ -343,7 +343,7 @@ mod tests {
         let back = [register(again, incarnation(2)), MetadataRecord::UnfenceBroker { id: NODE, epoch: again }];
         assert!(!is_doubted(&departures, &replay(&departures, &back)));
         let late = Departures::new();
-        let long_ago = Instant::now().checked_sub(PATIENCE).expect("the machine runs longer than that");
+        let long_ago = Instant::now().checked_sub(DELAY_MAX).expect("the machine runs longer than that");
         late.on_connection(&closed(incarnation(1), Lane::Control, ClosedReason::Lost), long_ago);
         assert!(!is_doubted(&late, &replay(&late, &[])));
     }

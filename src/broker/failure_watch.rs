@@ -21,7 +21,7 @@ use rookery_peer::{ClosedReason, Direction, Lane, PeerError, PeerEvent, PeerPool
 use rookery_raft::control_runtime::until_tick;
 use rookery_raft::controller::ControllerRequest;
 use rookery_raft::controller::failure_watcher::{Evidence, FailureWatcher, FailureWatcherConfig, WatchAction};
-use rookery_raft::controller::leader_watch::{Followed, LeaderWatch};
+use rookery_raft::controller::leader_watch::{FollowedLeader, LeaderWatch};
 use rookery_raft::ids::{BrokerEpoch, IncarnationId, NodeId};
 use rookery_raft::image::EventsImage;
 use rookery_raft::quorum::Leadership;
@@ -51,10 +51,10 @@ pub struct FailureWatch {
     pool: PeerPool,
     departures: Arc<Departures>,
     began: Instant,
-    watching: Mutex<Watching>,
+    watching: Mutex<WatchState>,
 }
 
-struct Watching {
+struct WatchState {
     leader: LeaderWatch,
     /// Set while this node is the active controller, or paused without its lease.
     brokers: Option<FailureWatcher>,
@@ -68,7 +68,7 @@ impl FailureWatch {
     pub fn new(me: NodeId, heartbeat_interval: Duration, pool: PeerPool, departures: Arc<Departures>) -> Arc<Self> {
         let config = FailureWatcherConfig { heartbeat_interval, ..Default::default() };
         let leader = LeaderWatch::new(config.clone(), Duration::ZERO);
-        let watching = Mutex::new(Watching { leader, brokers: None, term: 0, paused_since: None });
+        let watching = Mutex::new(WatchState { leader, brokers: None, term: 0, paused_since: None });
         Arc::new(Self { me, config, pool, departures, began: Instant::now(), watching })
     }
 
@@ -188,7 +188,7 @@ impl FailureWatch {
         let followed = heard.and_then(|(id, at)| {
             let broker = image.cluster.broker(id)?;
             // Independent of `now`, so that one message has the same time at every tick.
-            Some(Followed { id, epoch: broker.epoch(), heard: at.saturating_duration_since(self.began) })
+            Some(FollowedLeader { id, epoch: broker.epoch(), heard: at.saturating_duration_since(self.began) })
         });
         let ping = watching.leader.tick(followed, now);
         let is_idle = watching.leader.is_idle(followed, now);

@@ -42,7 +42,8 @@ pub use metadata::{
 };
 pub use producer_ids::ProducerIds;
 pub use quorum_admin::{
-    Changed, KIND_CHANGE_VOTERS, KIND_TRANSFER_CONTROLLER, QuorumAdmin, QuorumChangeError, VoterChange, VoterState,
+    KIND_CHANGE_VOTERS, KIND_TRANSFER_CONTROLLER, QuorumAdmin, QuorumChangeError, VoterChange, VoterChangeOutcome,
+    VoterState,
 };
 pub use quorum_lane::{KIND_QUORUM, QuorumLane, QuorumService};
 pub use service::{ControllerService, KIND_COMMAND, KIND_CONTROLLER};
@@ -146,7 +147,7 @@ impl Broker {
     /// failed ([`Departures`]).
     pub async fn settled_image(&self, leaders: impl Fn(&MetadataImage) -> BTreeSet<NodeId>) -> Arc<MetadataImage> {
         let (mut images, mut doubts) = (self.metadata.images(), self.departures.changes());
-        let bound = Instant::now() + departures::PATIENCE;
+        let bound = Instant::now() + departures::DELAY_MAX;
         let mut is_held = false;
         loop {
             let image = images.borrow_and_update().clone();

@@ -151,16 +151,16 @@ impl Confirmations {
         Self { session, waiting: VecDeque::new() }
     }
 
-    /// Records the response to the heartbeat sent at `sent`. `there` is the controller's offset.
-    fn responded(&mut self, sent: Instant, there: MetadataOffset) {
+    /// Records the response to the heartbeat sent at `sent`.
+    fn responded(&mut self, sent: Instant, controller_offset: MetadataOffset) {
         while self.waiting.pop_front_if(|(_, earlier)| sent.duration_since(*earlier) > self.session).is_some() {}
-        while self.waiting.pop_back_if(|(earlier, _)| *earlier >= there).is_some() {}
-        self.waiting.push_back((there, sent));
+        while self.waiting.pop_back_if(|(earlier, _)| *earlier >= controller_offset).is_some() {}
+        self.waiting.push_back((controller_offset, sent));
     }
 
-    /// The send time of the newest heartbeat that the local offset `here` confirms.
-    fn covered(&mut self, here: MetadataOffset) -> Option<Instant> {
-        let covered = self.waiting.partition_point(|(there, _)| *there <= here);
+    /// The send time of the newest heartbeat that `local_offset` confirms.
+    fn covered(&mut self, local_offset: MetadataOffset) -> Option<Instant> {
+        let covered = self.waiting.partition_point(|(controller_offset, _)| *controller_offset <= local_offset);
         self.waiting.drain(..covered).next_back().map(|(_, sent)| sent)
     }
 
@@ -173,19 +173,21 @@ impl Confirmations {
 /// An image that stays at one offset behind the controller's for this long is stuck, not just late.
 /// If an observer's voter is cut off from the controller, the observer's partitions stall
 /// meanwhile.
-const STANDSTILL: Duration = Duration::from_millis(500);
+const STALL_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The offset at which the local image has been stuck behind the controller's, and since when.
 #[derive(Debug, Default)]
-struct Standstill(Option<(MetadataOffset, Instant)>);
+struct StallDetector(Option<(MetadataOffset, Instant)>);
 
-impl Standstill {
-    /// Returns `true` once per [`STANDSTILL`] while the image stays at `here`, behind `there`.
-    fn lasts(&mut self, now: Instant, here: MetadataOffset, there: MetadataOffset) -> bool {
-        let since = self.0.and_then(|(at, since)| (at == here).then_some(since));
-        let lasts = there > here && since.is_some_and(|since| now.duration_since(since) >= STANDSTILL);
-        self.0 = (there > here).then(|| (here, since.filter(|_| !lasts).unwrap_or(now)));
-        lasts
+impl StallDetector {
+    /// Returns `true` once per [`STALL_TIMEOUT`] while the local offset is behind and unchanged.
+    fn is_stalled(&mut self, now: Instant, local_offset: MetadataOffset, controller_offset: MetadataOffset) -> bool {
+        let since = self.0.and_then(|(at, since)| (at == local_offset).then_some(since));
+        let is_stalled =
+            controller_offset > local_offset && since.is_some_and(|since| now.duration_since(since) >= STALL_TIMEOUT);
+        self.0 =
+            (controller_offset > local_offset).then(|| (local_offset, since.filter(|_| !is_stalled).unwrap_or(now)));
+        is_stalled
     }
 }
 
@@ -362,7 +364,7 @@ impl Lifecycle {
         let mut leave_by: Option<Instant> = None;
         let mut responded = Instant::now();
         let mut confirmations = Confirmations::new(self.config.session);
-        let mut standstill = Standstill::default();
+        let mut detector = StallDetector::default();
         loop {
             tokio::select! {
                 biased;
@@ -383,21 +385,21 @@ impl Lifecycle {
             }
             let sent = Instant::now();
             match self.beat(registration, leave_by.is_some()).await {
-                Ok((there, reply)) => {
+                Ok((controller_offset, reply)) => {
                     responded = Instant::now();
                     if reply.is_fenced {
                         confirmations.withdraw();
                     } else {
-                        confirmations.responded(sent, there);
+                        confirmations.responded(sent, controller_offset);
                     }
-                    let here = self.metadata.image().offset;
-                    if let Some(sent) = confirmations.covered(here) {
+                    let local_offset = self.metadata.image().offset;
+                    if let Some(sent) = confirmations.covered(local_offset) {
                         self.hooks.confirmed(sent);
                     }
-                    if standstill.lasts(responded, here, there) {
+                    if detector.is_stalled(responded, local_offset, controller_offset) {
                         tracing::warn!(
-                            here = here.0,
-                            there = there.0,
+                            here = local_offset.0,
+                            there = controller_offset.0,
                             "this node's metadata is behind the controller's and is not advancing"
                         );
                         self.metadata.report_stalled_image();
@@ -453,7 +455,7 @@ impl Lifecycle {
         let patience = self.config.session / 3;
         let call = self.channel.send_stamped(Lane::Heartbeat, request, self.hooks.stamps(), patience);
         match timeout(patience, call).await {
-            Ok(Ok((there, ControllerResponse::BrokerHeartbeat(reply)))) => Ok((there, reply)),
+            Ok(Ok((controller_offset, ControllerResponse::BrokerHeartbeat(reply)))) => Ok((controller_offset, reply)),
             Ok(Ok((_, other))) => {
                 Err(ChannelError::TimedOut(format!("unexpected heartbeat response from the controller: {other:?}")))
             }
@@ -488,18 +490,22 @@ mod tests {
 
     #[test]
     fn an_image_stands_still_only_where_the_controllers_goes_on() {
-        let (mut standstill, began) = (Standstill::default(), Instant::now());
-        let mut lasts = |step: u32, here, there| {
-            standstill.lasts(began + STANDSTILL / 10 * step, MetadataOffset(here), MetadataOffset(there))
+        let (mut detector, began) = (StallDetector::default(), Instant::now());
+        let mut is_stalled = |step: u32, local_offset, controller_offset| {
+            detector.is_stalled(
+                began + STALL_TIMEOUT / 10 * step,
+                MetadataOffset(local_offset),
+                MetadataOffset(controller_offset),
+            )
         };
-        assert!(!(0..50).any(|n| lasts(n, 7, 7)), "nothing new");
-        assert!(!(50..60).any(|n| lasts(n, 7, 8)), "late");
-        assert!(!(60..70).any(|n| lasts(n, 8, 9)), "late again, at the next entry");
-        assert!(lasts(70, 8, 9));
-        assert!(!(71..80).any(|n| lasts(n, 8, 9)), "another voter gets as long");
-        assert!(lasts(80, 8, 9));
-        assert!(!lasts(81, 9, 9));
-        assert!(!lasts(95, 9, 10), "it begins when the controller is seen to be ahead");
+        assert!(!(0..50).any(|n| is_stalled(n, 7, 7)), "nothing new");
+        assert!(!(50..60).any(|n| is_stalled(n, 7, 8)), "late");
+        assert!(!(60..70).any(|n| is_stalled(n, 8, 9)), "late again, at the next entry");
+        assert!(is_stalled(70, 8, 9));
+        assert!(!(71..80).any(|n| is_stalled(n, 8, 9)), "another voter gets as long");
+        assert!(is_stalled(80, 8, 9));
+        assert!(!is_stalled(81, 9, 9));
+        assert!(!is_stalled(95, 9, 10), "it begins when the controller is seen to be ahead");
     }
 
     /// A queue of fixed length would drop each response before a lagging image reaches it.

@@ -71,7 +71,7 @@ impl LocalMetadata {
             LocalMetadata::Voter { quorum, candidates, .. } => {
                 let is_cut_off = quorum.disk_stall() > DISK_STALL_MAX && !quorum.is_active();
                 let is_unreached =
-                    candidates.has_moved.load(Ordering::Relaxed) && quorum.controller_in_sight().is_none();
+                    candidates.has_moved.load(Ordering::Relaxed) && quorum.reachable_controller().is_none();
                 (quorum.failure().is_some() || is_cut_off || is_unreached || quorum.no_vote().is_some())
                     .then_some(candidates)
             }
@@ -109,14 +109,14 @@ pub struct ControllerCandidates {
     me: NodeId,
     /// The configured voters, used until the metadata lists the voters.
     listed: BTreeSet<NodeId>,
-    believed: AtomicUsize,
+    presumed: AtomicUsize,
     has_moved: AtomicBool,
 }
 
 impl ControllerCandidates {
     /// Starts with the first listed node other than `me`.
     pub fn new(me: NodeId, listed: BTreeSet<NodeId>) -> Self {
-        Self { me, listed, believed: AtomicUsize::new(0), has_moved: AtomicBool::new(false) }
+        Self { me, listed, presumed: AtomicUsize::new(0), has_moved: AtomicBool::new(false) }
     }
 
     /// Sets whether this voter is registered under another address, where the leader dials it.
@@ -131,14 +131,14 @@ impl ControllerCandidates {
         others.get(turn % others.len().max(1)).copied()
     }
 
-    fn believed(&self, image: &MetadataImage) -> Option<NodeId> {
-        self.at(self.believed.load(Ordering::Relaxed), image)
+    fn presumed(&self, image: &MetadataImage) -> Option<NodeId> {
+        self.at(self.presumed.load(Ordering::Relaxed), image)
     }
 
     fn was_wrong(&self, node: NodeId, image: &MetadataImage) {
-        let at = self.believed.load(Ordering::Relaxed);
+        let at = self.presumed.load(Ordering::Relaxed);
         if self.at(at, image) == Some(node) {
-            let _ = self.believed.compare_exchange(at, at.wrapping_add(1), Ordering::Relaxed, Ordering::Relaxed);
+            let _ = self.presumed.compare_exchange(at, at.wrapping_add(1), Ordering::Relaxed, Ordering::Relaxed);
         }
     }
 }
@@ -202,7 +202,7 @@ impl Metadata for MetadataCell {
             (None, LocalMetadata::Voter { quorum, .. }) => {
                 quorum.leadership().borrow().leader.as_ref().map(|leader| leader.id.node_id)
             }
-            (candidates, _) => candidates?.believed(&self.image()),
+            (candidates, _) => candidates?.presumed(&self.image()),
         }
     }
 

@@ -18,13 +18,13 @@ pub struct ProducerIds {
     channel: ControllerChannel,
     registration: watch::Receiver<Option<Registration>>,
     // An async lock, held while fetching a block, so that waiting producers share one request.
-    stock: Mutex<Stock>,
+    blocks: Mutex<IdBlocks>,
     taken: Notify,
 }
 
 /// The block in use, and the one after it.
 #[derive(Default)]
-struct Stock {
+struct IdBlocks {
     block: Range<i64>,
     reserve: Range<i64>,
 }
@@ -35,20 +35,20 @@ const RETRY: Duration = Duration::from_secs(1);
 impl ProducerIds {
     /// Requests blocks under the current `registration`.
     pub fn new(channel: ControllerChannel, registration: watch::Receiver<Option<Registration>>) -> Arc<Self> {
-        Arc::new(Self { channel, registration, stock: Mutex::default(), taken: Notify::new() })
+        Arc::new(Self { channel, registration, blocks: Mutex::default(), taken: Notify::new() })
     }
 
     /// The next producer id. Requests a block from the controller if none is left.
     pub async fn next(&self) -> Result<i64, ChannelError> {
-        let mut stock = self.stock.lock().await;
-        if stock.block.is_empty() {
-            stock.block = std::mem::take(&mut stock.reserve);
+        let mut blocks = self.blocks.lock().await;
+        if blocks.block.is_empty() {
+            blocks.block = std::mem::take(&mut blocks.reserve);
             self.taken.notify_one();
         }
-        if stock.block.is_empty() {
-            stock.block = self.fetch().await?;
+        if blocks.block.is_empty() {
+            blocks.block = self.fetch().await?;
         }
-        let id = stock.block.next();
+        let id = blocks.block.next();
         id.ok_or_else(|| ChannelError::TimedOut("the controller returned an empty block of producer ids".to_owned()))
     }
 
@@ -62,10 +62,10 @@ impl ProducerIds {
             }
             let mut stall = self.channel.stalls().guard(Work::new(Kind::Metadata, "reserve producer ids"));
             loop {
-                if self.stock.lock().await.reserve.is_empty() {
+                if self.blocks.lock().await.reserve.is_empty() {
                     match self.fetch().await {
                         // The lock is free during the request, so producers keep getting ids.
-                        Ok(block) => self.stock.lock().await.reserve = block,
+                        Ok(block) => self.blocks.lock().await.reserve = block,
                         Err(error) => {
                             tracing::debug!(%error, "cannot prefetch producer ids");
                             stall.failed(error);

@@ -27,7 +27,7 @@ const RETRY: Duration = Duration::from_millis(200);
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a voter that is added again may take to report its identity.
 const IDENTIFY_MAX: Duration = Duration::from_secs(20);
-/// The response body for [`Changed::NotNeeded`].
+/// The response body for [`VoterChangeOutcome::NotNeeded`].
 const NOT_NEEDED: &[u8] = &[1];
 
 /// A voter's state, from its response to a status request.
@@ -76,7 +76,7 @@ impl VoterChange {
 
 /// The outcome of a change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Changed {
+pub enum VoterChangeOutcome {
     /// The voters have changed.
     Done,
     /// The voters were already as requested.
@@ -188,7 +188,7 @@ impl QuorumAdmin {
     }
 
     /// Changes the voters, retrying across controller failovers.
-    pub async fn change_voters(&self, change: VoterChange) -> Result<Changed, QuorumChangeError> {
+    pub async fn change_voters(&self, change: VoterChange) -> Result<VoterChangeOutcome, QuorumChangeError> {
         let began = Instant::now();
         let before = self.metadata.image().cluster.voters().iter().find(|voter| change.names(voter.id)).cloned();
         let (mut was_tried, mut without_controller) = (false, began);
@@ -203,19 +203,21 @@ impl QuorumAdmin {
                 }
                 // An earlier attempt succeeded and its response was lost, unless the node still has
                 // the identity and the address with which it voted before.
-                Ok(Changed::NotNeeded) if was_tried => {
-                    let Some(voter) = before else { return Ok(Changed::Done) };
+                Ok(VoterChangeOutcome::NotNeeded) if was_tried => {
+                    let Some(voter) = before else { return Ok(VoterChangeOutcome::Done) };
                     let report = self.report_of(change.node(), &QuorumNode { address: voter.address }).await;
                     let is_same = report.is_some_and(|report| report.id == voter.id);
-                    return Ok(if is_same { Changed::NotNeeded } else { Changed::Done });
+                    return Ok(if is_same { VoterChangeOutcome::NotNeeded } else { VoterChangeOutcome::Done });
                 }
-                Err(QuorumChangeError::NoVoter(_)) if was_tried && before.is_some() => return Ok(Changed::Done),
+                Err(QuorumChangeError::NoVoter(_)) if was_tried && before.is_some() => {
+                    return Ok(VoterChangeOutcome::Done);
+                }
                 outcome => return outcome,
             }
         }
     }
 
-    async fn try_to_change(&self, change: &VoterChange) -> Result<Changed, QuorumChangeError> {
+    async fn try_to_change(&self, change: &VoterChange) -> Result<VoterChangeOutcome, QuorumChangeError> {
         let Some(controller) = self.metadata.controller() else {
             return Err(QuorumChangeError::NoController("none is known".to_owned()));
         };
@@ -225,8 +227,8 @@ impl QuorumAdmin {
         let body = vec![Bytes::from(serde_json::to_vec(change).expect("a change is JSON"))];
         let response = self.pool.call(controller, Lane::Controller, KIND_CHANGE_VOTERS, body, TIMEOUT).await;
         match response {
-            Ok(response) if response == NOT_NEEDED => Ok(Changed::NotNeeded),
-            Ok(_) => Ok(Changed::Done),
+            Ok(response) if response == NOT_NEEDED => Ok(VoterChangeOutcome::NotNeeded),
+            Ok(_) => Ok(VoterChangeOutcome::Done),
             Err(error) => Err(self.refused_by(controller, &error, change.node())),
         }
     }
@@ -301,7 +303,10 @@ impl QuorumAdmin {
 
     /// Applies the change on this controller. It runs in its own task, so that a caller's timeout
     /// cannot interrupt it between two steps.
-    fn change_here<'a>(&'a self, change: &'a VoterChange) -> BoxFuture<'a, Result<Changed, QuorumChangeError>> {
+    fn change_here<'a>(
+        &'a self,
+        change: &'a VoterChange,
+    ) -> BoxFuture<'a, Result<VoterChangeOutcome, QuorumChangeError>> {
         Box::pin(async move {
             let (this, change) = (self.clone(), change.clone());
             let changed = tokio::spawn(async move { this.change_now(&change).await }).await;
@@ -309,7 +314,7 @@ impl QuorumAdmin {
         })
     }
 
-    async fn change_now(&self, change: &VoterChange) -> Result<Changed, QuorumChangeError> {
+    async fn change_now(&self, change: &VoterChange) -> Result<VoterChangeOutcome, QuorumChangeError> {
         let quorum = self.active_here()?;
         let changed = match change {
             VoterChange::Add(requested, address) => self.add_here(quorum, *requested, address.as_deref()).await?,
@@ -318,7 +323,7 @@ impl QuorumAdmin {
                 false => return Err(QuorumChangeError::NoVoter(requested.node_id)),
             },
         };
-        Ok(if changed { Changed::Done } else { Changed::NotNeeded })
+        Ok(if changed { VoterChangeOutcome::Done } else { VoterChangeOutcome::NotNeeded })
     }
 
     async fn add_here(
@@ -445,8 +450,8 @@ impl PeerService for QuorumAdmin {
                 return Err(PeerError::Service { code: 3, message });
             };
             match self.change_here(&change).await {
-                Ok(Changed::Done) => Ok(Vec::new()),
-                Ok(Changed::NotNeeded) => Ok(vec![Bytes::from_static(NOT_NEEDED)]),
+                Ok(VoterChangeOutcome::Done) => Ok(Vec::new()),
+                Ok(VoterChangeOutcome::NotNeeded) => Ok(vec![Bytes::from_static(NOT_NEEDED)]),
                 Err(error) => Err(error.to_service(change.node())),
             }
         })

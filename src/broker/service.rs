@@ -42,10 +42,10 @@ impl ControllerService {
 impl PeerService for ControllerService {
     fn call(&self, from: PeerIdentity, kind: u16, body: Bytes) -> ServiceFuture<'_> {
         Box::pin(async move {
-            let is_another = |speaker| speaker != from.node_id;
+            let is_another = |sender| sender != from.node_id;
             if kind == KIND_COMMAND {
                 let response = match decode_request::<ControllerCommand>(&body) {
-                    Ok(command) if command.speaker().is_some_and(is_another) => Err(wrong_sender(&from)),
+                    Ok(command) if command.required_sender().is_some_and(is_another) => Err(wrong_sender(&from)),
                     Ok(ControllerCommand::Stamped(stamped)) if registers_older_release(&stamped.request) => {
                         Err(older_release(&from))
                     }
@@ -56,7 +56,7 @@ impl PeerService for ControllerService {
                 return Ok(self.respond(&response, body.len()));
             }
             let response = match decode_request::<ControllerRequest>(&body) {
-                Ok(request) if request.speaker().is_some_and(is_another) => Err(wrong_sender(&from)),
+                Ok(request) if request.required_sender().is_some_and(is_another) => Err(wrong_sender(&from)),
                 Ok(request) if registers_older_release(&request) => Err(older_release(&from)),
                 Ok(request) if is_allowed_from_peers(&request) => self.metadata.submit(request).await,
                 Ok(_) => Err(ControllerError::InvalidRequest("this request is internal to the controller".to_owned())),

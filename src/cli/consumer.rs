@@ -10,7 +10,7 @@ use super::client::{KafkaClient, check};
 use super::member::{Assignment, Member};
 use super::output::say;
 use super::position::Place;
-use super::record_output::{Printer, Unwritten};
+use super::record_output::{PendingOutput, Printer};
 use super::tries::{NotRetriable, Tries, is_permanent};
 use anyhow::{Context, Result, bail};
 use rookery_client::{ClientError, EARLIEST, IsolationLevel, LATEST, NAMED_TOPICS_VERSION_MAX, decode_fetched};
@@ -263,7 +263,7 @@ impl Consumer {
             response => response?,
         };
         check(response.error_code, None)?;
-        let mut selected = Unwritten::default();
+        let mut selected = PendingOutput::default();
         let mut offsets = BTreeMap::new();
         let mut out_of_range = Vec::new();
         let mut failure = None;

@@ -4,7 +4,7 @@ use super::output::OutputArgument;
 use anyhow::{Result, anyhow};
 use clap::Args;
 use rookery_raft::ids::NodeId;
-use rookery_storage::quorum_rebuild::{Rebuilt, rebuild};
+use rookery_storage::quorum_rebuild::{RebuildOutcome, rebuild};
 use serde_json::json;
 use std::path::PathBuf;
 
@@ -32,7 +32,8 @@ pub struct RebuildArguments {
 pub fn run(arguments: &RebuildArguments) -> Result<()> {
     let voters = arguments.voter_ids.as_ref().map(|ids| ids.iter().copied().map(NodeId).collect());
     // The message includes its cause; as a source it would be printed twice.
-    let Rebuilt { voter, old_logs } = rebuild(&arguments.data_dir, voters).map_err(|error| anyhow!("{error}"))?;
+    let RebuildOutcome { voter, old_logs } =
+        rebuild(&arguments.data_dir, voters).map_err(|error| anyhow!("{error}"))?;
     let node = voter.node_id;
     let old_logs: Vec<_> = old_logs.iter().map(|path| path.display().to_string()).collect();
     let result = json!({ "node_id": node, "directory_id": voter.directory_id.to_string(), "old_logs": old_logs });

@@ -91,7 +91,7 @@ pub struct Printer {
 
 /// The records of one fetch response, until they are written.
 #[derive(Default)]
-pub struct Unwritten {
+pub struct PendingOutput {
     text: Vec<u8>,
     undecoded: Vec<(TopicPartition, Vec<Record>)>,
 }
@@ -99,7 +99,7 @@ pub struct Unwritten {
 impl Printer {
     /// Adds records to `unwritten`. Formats them at once unless that can block, because records
     /// take more memory than their text.
-    pub fn add(&self, unwritten: &mut Unwritten, id: &TopicPartition, records: Vec<Record>) {
+    pub fn add(&self, unwritten: &mut PendingOutput, id: &TopicPartition, records: Vec<Record>) {
         match self.decoder {
             Some(_) => unwritten.undecoded.push((id.clone(), records)),
             None => records.iter().for_each(|record| self.print(&mut unwritten.text, id, record)),
@@ -107,7 +107,7 @@ impl Printer {
     }
 
     /// Decodes and writes the records. Blocks on `out` and on the schema registry.
-    pub fn write(&self, mut out: impl Write, Unwritten { mut text, undecoded }: Unwritten) -> io::Result<()> {
+    pub fn write(&self, mut out: impl Write, PendingOutput { mut text, undecoded }: PendingOutput) -> io::Result<()> {
         for (id, records) in &undecoded {
             for record in records {
                 self.print(&mut text, id, record);

@@ -220,12 +220,12 @@ pub fn run(command: ServerCommand, node: &dyn NodeRunner) -> anyhow::Result<()> 
     let on_bound = || notify_systemd(NotifyState::Ready);
     let (on_ready, ready) = oneshot::channel();
     let (on_end, mut outcome) = oneshot::channel();
-    let attending = ephemeral.as_ref().map(|ephemeral| ephemeral.attend(ready, security.tls.http().is_some()));
+    let supervision = ephemeral.as_ref().map(|ephemeral| ephemeral.supervise(ready, security.tls.http().is_some()));
     let stop = Box::pin(async {
-        let Some(attending) = attending else { return stop.await };
+        let Some(supervision) = supervision else { return stop.await };
         tokio::select! {
             () = stop => {}
-            result = attending => drop(on_end.send(result)),
+            result = supervision => drop(on_end.send(result)),
         }
     });
     let on_ready = ephemeral.is_some().then_some(on_ready);

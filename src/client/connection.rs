@@ -25,9 +25,9 @@ const API_VERSIONS_VERSION: i16 = 3;
 pub const FRAME_BYTES_MAX: usize = 256 << 20;
 
 /// Highest version of each API that a broker offers.
-pub struct Offered(BTreeMap<i16, i16>);
+pub struct OfferedVersions(BTreeMap<i16, i16>);
 
-impl Offered {
+impl OfferedVersions {
     pub(super) fn of(response: &ApiVersionsResponse) -> Self {
         Self(response.api_keys.iter().map(|row| (row.api_key, row.max_version)).collect())
     }
@@ -46,7 +46,7 @@ pub struct Connection<S = TcpStream> {
     address: String,
     client_id: &'static str,
     framed: Framed<S>,
-    offered: Offered,
+    offered: OfferedVersions,
     correlation_id: i32,
     sasl: Option<SaslSession>,
 }
@@ -129,7 +129,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
         client_id: &'static str,
         memory: Option<FrameMemory>,
     ) -> Result<Self, ClientError> {
-        let offered = Offered(BTreeMap::new());
+        let offered = OfferedVersions(BTreeMap::new());
         let framed = Framed { stream, buffer: BytesMut::new(), memory, held: None };
         let mut connection =
             Connection { address: address.to_owned(), client_id, framed, offered, correlation_id: 0, sasl: None };
@@ -150,7 +150,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
                 frames::decode::<ApiVersionsRequest>(frame, API_VERSIONS_VERSION, connection.correlation_id)
             })
             .map_err(|why| stream::handshake_failed("Kafka", address, &why))?;
-        connection.offered = Offered::of(&response);
+        connection.offered = OfferedVersions::of(&response);
         Ok(connection)
     }
 
@@ -164,7 +164,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
     }
 
     /// The broker's API versions, and a new correlation id.
-    pub(super) fn next_request(&mut self) -> (&Offered, i32) {
+    pub(super) fn next_request(&mut self) -> (&OfferedVersions, i32) {
         self.correlation_id = self.correlation_id.wrapping_add(1);
         (&self.offered, self.correlation_id)
     }
@@ -183,7 +183,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
     }
 
     /// Returns the stream, for a caller that pipelines requests.
-    pub fn into_parts(self) -> (S, Offered) {
+    pub fn into_parts(self) -> (S, OfferedVersions) {
         (self.framed.stream, self.offered)
     }
 

@@ -5,7 +5,7 @@
 //! that wait counts against their timeout.
 
 use super::connection::request_failed;
-use super::{ClientError, ClientSecurity, Connection, Offered, Relay, Stream, frames, relay};
+use super::{ClientError, ClientSecurity, Connection, OfferedVersions, Relay, Stream, frames, relay};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
@@ -210,13 +210,13 @@ impl Call<'_> {
 
 /// The transport of one request. Dropping it closes its connection.
 enum Link<'a> {
-    Relayed { relay: &'a dyn Relay, offered: &'a Offered },
+    Relayed { relay: &'a dyn Relay, offered: &'a OfferedVersions },
     Pooled { connection: Box<Connection<Stream>>, broker_pool: Arc<BrokerPool>, _permit: OwnedSemaphorePermit },
 }
 
 impl Link<'_> {
     /// The broker's API versions, and the correlation id to use.
-    fn next_request(&mut self) -> (&Offered, i32) {
+    fn next_request(&mut self) -> (&OfferedVersions, i32) {
         match self {
             Self::Relayed { offered, .. } => (offered, 0),
             Self::Pooled { connection, .. } => connection.next_request(),

@@ -65,7 +65,7 @@ pub mod users;
 
 pub use assignor::Assignor;
 pub use cluster::{Bootstrap, Cluster};
-pub use connection::{Connection, FRAME_BYTES_MAX, Offered};
+pub use connection::{Connection, FRAME_BYTES_MAX, OfferedVersions};
 pub use connections::{ClientConfig, Connections, Silence};
 pub use connections::{Connecting, Connector, changes_nothing, send_in_turn};
 pub use error::{ClientError, check};

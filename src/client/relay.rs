@@ -1,6 +1,6 @@
 //! Requests that reach a broker by another transport than its Kafka listener.
 
-use super::{ClientError, Offered, frames};
+use super::{ClientError, OfferedVersions, frames};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use rookery_protocol::codec::Segments;
@@ -13,11 +13,11 @@ pub trait Relay: Send + Sync {
     fn exchange(&self, frame: Segments) -> BoxFuture<'_, Result<Bytes, ClientError>>;
 
     /// Caches the API versions of the broker's current incarnation.
-    fn offered(&self) -> &OnceLock<Offered>;
+    fn offered(&self) -> &OnceLock<OfferedVersions>;
 }
 
 /// The broker's API versions. Requests them if they are not cached.
-pub(super) async fn offered<'a>(relay: &'a dyn Relay, client_id: &str) -> Result<&'a Offered, ClientError> {
+pub(super) async fn offered<'a>(relay: &'a dyn Relay, client_id: &str) -> Result<&'a OfferedVersions, ClientError> {
     if let Some(offered) = relay.offered().get() {
         return Ok(offered);
     }
@@ -29,5 +29,5 @@ pub(super) async fn offered<'a>(relay: &'a dyn Relay, client_id: &str) -> Result
     })?;
     let response = frames::decode::<ApiVersionsRequest>(frame, 0, 0)
         .map_err(|why| ClientError::Unreachable(format!("invalid ApiVersions response: {why}")))?;
-    Ok(relay.offered().get_or_init(|| Offered::of(&response)))
+    Ok(relay.offered().get_or_init(|| OfferedVersions::of(&response)))
 }

@@ -54,12 +54,12 @@ mod rewrite;
 
 pub(crate) use calls::Access;
 pub(super) use direct_write::{DirectAppend, DirectAppendError, DirectWrite};
-pub(crate) use rewrite::Rewriting;
+pub(crate) use rewrite::RewriteOutcome;
 
 use super::batch::RECORD_BYTES_MAX;
 use super::effects::Effect;
 use super::live_keys::RewriteLimits;
-use super::shard::{When, Written};
+use super::shard::{RespondWhen, Written};
 use super::{
     Appended, CoordinatorError, CoordinatorRecord, CoordinatorShard, LiveKeys, Now, Output, RequestId, Response,
     encode_batch,
@@ -106,7 +106,7 @@ impl Default for LoopLimits {
     }
 }
 
-struct Unwritten<C> {
+struct UnwrittenRecord<C> {
     record: CoordinatorRecord,
     /// `None` for a copy made by a rewrite, and for a record that `C` does not cover. The shard is
     /// not notified when these commit.
@@ -138,7 +138,7 @@ enum Waiter<R> {
     Call(FinishCall),
 }
 
-struct Deferred<R> {
+struct DeferredResponse<R> {
     waiter: Waiter<R>,
     sequence: u64,
     deadline: Duration,
@@ -156,13 +156,13 @@ pub struct EventLoop<S: CoordinatorShard> {
     high_watermark: i64,
     /// The offset after the last record known to be in the log.
     end_offset: i64,
-    unwritten: VecDeque<Unwritten<S::Change>>,
+    unwritten: VecDeque<UnwrittenRecord<S::Change>>,
     appending: Option<Batch<S::Change>>,
     in_flight: VecDeque<Batch<S::Change>>,
     uncommitted_bytes: usize,
     /// The pool memory for the uncommitted bytes beyond `OWN_BYTES`.
     held: MemoryReservation,
-    deferred: VecDeque<Deferred<S::Response>>,
+    deferred: VecDeque<DeferredResponse<S::Response>>,
     outstanding: BTreeSet<RequestId>,
     responses: Vec<Response<S::Response>>,
     live: LiveKeys,
@@ -449,16 +449,18 @@ impl<S: CoordinatorShard> EventLoop<S> {
         out.allow_split();
         for (written, may_split) in out.changes {
             self.emit(match written {
-                Written::Change(change) => Unwritten { record: S::encode(&change), change: Some(change), may_split },
-                Written::Encoded(record) => Unwritten { record, change: None, may_split },
+                Written::Change(change) => {
+                    UnwrittenRecord { record: S::encode(&change), change: Some(change), may_split }
+                }
+                Written::Encoded(record) => UnwrittenRecord { record, change: None, may_split },
             });
         }
         self.resize_reservation();
         self.queue_effects();
         for (request, result, when) in out.responses {
             match when {
-                When::Now => self.respond(request, result),
-                When::Committed => self.defer(now, Waiter::Request(Response { request, result })),
+                RespondWhen::Now => self.respond(request, result),
+                RespondWhen::Committed => self.defer(now, Waiter::Request(Response { request, result })),
             }
         }
         returned
@@ -470,7 +472,7 @@ impl<S: CoordinatorShard> EventLoop<S> {
             return self.finish(waiter, Ok(()));
         }
         let deadline = now.monotonic + self.limits.write_timeout;
-        self.deferred.push_back(Deferred { waiter, sequence: self.next_sequence, deadline });
+        self.deferred.push_back(DeferredResponse { waiter, sequence: self.next_sequence, deadline });
     }
 
     fn finish(&mut self, waiter: Waiter<S::Response>, outcome: Result<(), CoordinatorError>) {
@@ -488,7 +490,7 @@ impl<S: CoordinatorShard> EventLoop<S> {
         self.held.keep(needed);
     }
 
-    fn emit(&mut self, unwritten: Unwritten<S::Change>) {
+    fn emit(&mut self, unwritten: UnwrittenRecord<S::Change>) {
         self.live.emitted(&unwritten.record, self.next_sequence);
         self.next_sequence += 1;
         self.uncommitted_bytes += unwritten.record.batch_bytes();

@@ -106,7 +106,7 @@ pub use effects::Effects;
 pub(crate) use effects::{Completion, Effect};
 pub use elections::{Coordinator, Elections};
 pub use error::CoordinatorError;
-pub(crate) use event_loop::{Access, Rewriting};
+pub(crate) use event_loop::{Access, RewriteOutcome};
 pub use event_loop::{EventLoop, LoopLimits};
 pub use group::GroupElections;
 pub use live_keys::{LiveKeys, RewriteLimits};

@@ -21,22 +21,22 @@ struct Round {
 }
 
 /// A running or waiting load. Ends when it is dropped.
-pub(super) struct Loading(Arc<Loads>);
+pub(super) struct LoadGuard(Arc<Loads>);
 
 impl Loads {
     pub(super) fn new(topic: &'static str) -> Arc<Self> {
         Arc::new(Self { topic, round: Mutex::default() })
     }
 
-    pub(super) fn begin(self: &Arc<Self>) -> Loading {
+    pub(super) fn begin(self: &Arc<Self>) -> LoadGuard {
         let mut round = self.round.lock();
         round.running += 1;
         round.began.get_or_insert_with(Instant::now);
-        Loading(self.clone())
+        LoadGuard(self.clone())
     }
 }
 
-impl Loading {
+impl LoadGuard {
     /// Records that the partition has loaded, with `keys` live keys.
     pub(super) fn done(self, keys: usize) {
         let mut round = self.0.round.lock();
@@ -45,7 +45,7 @@ impl Loading {
     }
 }
 
-impl Drop for Loading {
+impl Drop for LoadGuard {
     fn drop(&mut self) {
         let mut round = self.0.round.lock();
         round.running -= 1;
@@ -87,7 +87,7 @@ mod tests {
         let _second = tracing::Dispatch::new(tracing::subscriber::NoSubscriber::default());
         tracing::subscriber::with_default(subscriber, || {
             let loads = Loads::new("t");
-            let round: Vec<Loading> = (0..3).map(|_| loads.begin()).collect();
+            let round: Vec<LoadGuard> = (0..3).map(|_| loads.begin()).collect();
             for (keys, loading) in round.into_iter().enumerate() {
                 // The last load does not finish, as when another broker becomes the leader.
                 if keys < 2 { loading.done(keys) } else { drop(loading) }

@@ -63,7 +63,7 @@ pub enum DecodeError {
 
 /// When a response may be sent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum When {
+pub(super) enum RespondWhen {
     Now,
     Committed,
 }
@@ -95,7 +95,7 @@ pub type ShardOutput<S> = Output<<S as CoordinatorShard>::Change, <S as Coordina
 pub struct Output<C, R> {
     /// The records, each with whether a batch may end after it.
     pub(super) changes: Vec<(Written<C>, bool)>,
-    pub(super) responses: Vec<(RequestId, Result<R, CoordinatorError>, When)>,
+    pub(super) responses: Vec<(RequestId, Result<R, CoordinatorError>, RespondWhen)>,
     pub(super) settled: bool,
     pub(super) is_read_only: bool,
     pub(super) coordinator_epoch: i32,
@@ -144,31 +144,31 @@ impl<C, R> Output<C, R> {
 
     /// Responds at once. The response must report nothing that a failover could undo.
     pub fn respond(&mut self, request: RequestId, response: R) {
-        self.responses.push((request, Ok(response), When::Now));
+        self.responses.push((request, Ok(response), RespondWhen::Now));
     }
 
     /// Refuses at once.
     pub fn refuse(&mut self, request: RequestId, error: CoordinatorError) {
-        self.responses.push((request, Err(error), When::Now));
+        self.responses.push((request, Err(error), RespondWhen::Now));
     }
 
     /// Responds once everything that this event wrote is committed, or at once if it wrote nothing.
     /// A removal needs [`respond_stable`](Self::respond_stable): its retry writes nothing, although
     /// the first attempt may be uncommitted.
     pub fn respond_written(&mut self, request: RequestId, response: R) {
-        let when = if self.changes.is_empty() { When::Now } else { When::Committed };
+        let when = if self.changes.is_empty() { RespondWhen::Now } else { RespondWhen::Committed };
         self.responses.push((request, Ok(response), when));
     }
 
     /// Responds once everything written so far, also by earlier events, is committed.
     pub fn respond_stable(&mut self, request: RequestId, response: R) {
-        self.responses.push((request, Ok(response), When::Committed));
+        self.responses.push((request, Ok(response), RespondWhen::Committed));
     }
 
     /// Refuses once everything written so far is committed: for an error that reports as absent
     /// what an uncommitted record may have removed.
     pub(crate) fn refuse_stable(&mut self, request: RequestId, error: CoordinatorError) {
-        self.responses.push((request, Err(error), When::Committed));
+        self.responses.push((request, Err(error), RespondWhen::Committed));
     }
 
     /// Holds back the result of this [`Access::Read`](crate::Access::Read) until everything written

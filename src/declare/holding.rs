@@ -47,7 +47,7 @@ impl Desired {
 
 /// What the cluster has reported about other owners.
 #[derive(Default)]
-pub struct Others {
+pub struct OtherOwners {
     holders: HashMap<Mark, String>,
     /// The groups that have configs.
     pub groups: BTreeSet<String>,

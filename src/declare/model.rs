@@ -24,35 +24,35 @@ use std::rc::Rc;
 const ACL_BYTES: usize = 32;
 
 #[derive(Clone)]
-pub(crate) struct At<T> {
+pub(crate) struct Located<T> {
     pub place: Place,
     pub value: T,
 }
 
 /// Normalized values by config name.
-pub(crate) type Configs = BTreeMap<&'static str, At<String>>;
+pub(crate) type Configs = BTreeMap<&'static str, Located<String>>;
 
 #[derive(Clone, Default)]
 pub struct Declarations {
-    pub(crate) owner: Option<At<String>>,
-    pub(crate) topics: BTreeMap<String, At<Topic>>,
+    pub(crate) owner: Option<Located<String>>,
+    pub(crate) topics: BTreeMap<String, Located<Topic>>,
     /// Topics that the files name, but leave to others.
     pub(crate) unmanaged: BTreeSet<String>,
     /// Topics that only a queue names.
     pub(crate) implied_topics: BTreeSet<String>,
     /// The topic of each queue.
-    pub(crate) queues: BTreeMap<String, At<String>>,
+    pub(crate) queues: BTreeMap<String, Located<String>>,
     /// The configs of topics, groups and the cluster.
     pub(crate) configs: BTreeMap<ConfigResource, Configs>,
-    pub(crate) users: BTreeMap<String, At<Option<Password>>>,
+    pub(crate) users: BTreeMap<String, Located<Option<Password>>>,
     /// Users whose credentials, ACLs, quotas and groups stay as they are.
     pub(crate) paused_users: BTreeSet<String>,
     /// Users that get their password only if they are new.
     pub(crate) kept_passwords: BTreeSet<String>,
-    pub(crate) members: BTreeMap<String, At<UserGroups>>,
+    pub(crate) members: BTreeMap<String, Located<UserGroups>>,
     pub(crate) acls: BTreeMap<AclBinding, Place>,
-    pub(crate) quotas: BTreeMap<Entity, BTreeMap<&'static str, At<f64>>>,
-    pub(crate) schemas: BTreeMap<String, At<Schema>>,
+    pub(crate) quotas: BTreeMap<Entity, BTreeMap<&'static str, Located<f64>>>,
+    pub(crate) schemas: BTreeMap<String, Located<Schema>>,
     pub(crate) warnings: Vec<String>,
 }
 
@@ -132,7 +132,7 @@ fn is_declarable(def: &ConfigDef) -> bool {
 
 /// Adds a declaration, unless there is one with this key.
 pub(crate) fn declare<K: Ord, T>(
-    all: &mut BTreeMap<K, At<T>>,
+    all: &mut BTreeMap<K, Located<T>>,
     key: K,
     place: &Place,
     value: T,
@@ -143,7 +143,7 @@ pub(crate) fn declare<K: Ord, T>(
             Err(place.problem(format_args!("{what} is already declared at {}; keep only one", first.get().place)))
         }
         Entry::Vacant(entry) => {
-            entry.insert(At { place: place.clone(), value });
+            entry.insert(Located { place: place.clone(), value });
             Ok(())
         }
     }

@@ -8,7 +8,7 @@
 
 use crate::admin::Admin;
 use crate::change::{Action, Change, Refusal, Step, acl_name, entity_name};
-use crate::holding::{Desired, Others};
+use crate::holding::{Desired, OtherOwners};
 use crate::marks::{Kind, Mark};
 use crate::model::Declarations;
 use crate::ownership::{MARKS_MAX, Ownership};
@@ -65,7 +65,7 @@ pub(crate) struct Planner<'a> {
     pub options: Options,
     pub purpose: Purpose,
     pub ownership: Ownership,
-    pub others: Others,
+    pub others: OtherOwners,
     pub changes: Vec<Change>,
     pub drift: Vec<String>,
     pub refusals: Vec<Refusal>,
@@ -112,7 +112,7 @@ pub(crate) async fn compare(
         options,
         purpose,
         ownership,
-        others: Others::default(),
+        others: OtherOwners::default(),
         changes: Vec::new(),
         drift: Vec::new(),
         refusals: Vec::new(),

@@ -11,7 +11,7 @@ use crate::apply::changes_rules;
 use crate::change::{Action, Change, Refusal, Step, resource_kind, resource_name};
 use crate::holding::Desired;
 use crate::marks::{ConfigKey, Kind, Mark};
-use crate::model::{At, Configs, Topic, definitions, is_internal};
+use crate::model::{Configs, Located, Topic, definitions, is_internal};
 use crate::plan::{Planner, Purpose};
 use crate::state::{self, LiveTopic, Metadata, is_own};
 use crate::{Error, Problem};
@@ -293,7 +293,7 @@ impl<'a> Planner<'a> {
             () => Resource::Plain,
         };
         let mut changes = Vec::from_iter(self.configure(&resource, base, configs, kind));
-        let Some(At { place, value: size }) = topic.filter(|_| self.adds()) else { return (changes, Vec::new()) };
+        let Some(Located { place, value: size }) = topic.filter(|_| self.adds()) else { return (changes, Vec::new()) };
         if let Some(count) = size.partitions.filter(|count| *count > live.partitions) {
             let change = Change::new(Action::Update, "topic", name, Step::Grow(count), Some(place));
             changes.push(Change { details: vec![format!("partitions {} -> {count}", live.partitions)], ..change });
@@ -454,7 +454,7 @@ impl<'a> Planner<'a> {
         &mut self,
         admin: &mut A,
         name: &str,
-        queue: &At<String>,
+        queue: &Located<String>,
         exists: bool,
         configure: Option<Change>,
     ) -> Result<(), Error> {
@@ -533,7 +533,7 @@ fn size_conflict(Topic { partitions, replicas }: Topic, live: &LiveTopic) -> Opt
     Some(format!("has a replication factor of {}, not {count}; change it with `rookery reassign`", live.replicas))
 }
 
-fn new_topic(name: &str, topic: &At<Topic>, configs: &Configs) -> Change {
+fn new_topic(name: &str, topic: &Located<Topic>, configs: &Configs) -> Change {
     let Topic { partitions, replicas } = topic.value;
     let mut details = Vec::from_iter(partitions.map(|count| format!("partitions {count}")));
     details.extend(replicas.map(|count| format!("replicas {count}")));

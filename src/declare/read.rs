@@ -1,7 +1,7 @@
 //! Reads the files of `rookery apply` into declarations, and collects the problems of all of them.
 
 use crate::fields::{Field, quoted};
-use crate::model::{At, Declarations, Grant, Topic, is_internal};
+use crate::model::{Declarations, Grant, Located, Topic, is_internal};
 use crate::{Error, Place, Problem, resources, strimzi, yaml};
 use rookery_base::encoding;
 use std::collections::BTreeMap;
@@ -21,9 +21,9 @@ const PROBLEMS_MAX: usize = 1000;
 pub struct Reader {
     pub(crate) found: Declarations,
     /// The partitions and replicas that queues give their topics.
-    pub(crate) queue_topics: BTreeMap<String, At<Topic>>,
+    pub(crate) queue_topics: BTreeMap<String, Located<Topic>>,
     /// The `strimzi.io/cluster` label of the first resource that has one.
-    pub(crate) strimzi_cluster: Option<At<String>>,
+    pub(crate) strimzi_cluster: Option<Located<String>>,
     pub(crate) secrets: Option<PathBuf>,
     /// Where the current file's relative paths start.
     pub(crate) directory: PathBuf,
@@ -130,8 +130,8 @@ impl Reader {
             let rule = format!("use up to {OWNER_BYTES_MAX} letters, digits, `_` and `-`");
             return Err(place.problem(format_args!("{} is not a valid owner: {rule}", quoted(name))));
         }
-        let At { place: first, value } =
-            self.found.owner.get_or_insert(At { place: place.clone(), value: name.into() });
+        let Located { place: first, value } =
+            self.found.owner.get_or_insert(Located { place: place.clone(), value: name.into() });
         if value != name {
             let cause = format!("the owner is {name} here and {value} at {first}; apply each owner's files separately");
             return Err(place.problem(cause));
@@ -155,8 +155,8 @@ impl Reader {
                 problems.push(sized.place.problem(cause));
             }
         }
-        for At { place, value: topic } in found.queues.values().filter(|queue| !is_internal(&queue.value)) {
-            found.topics.entry(topic.clone()).or_insert(At { place: place.clone(), value: Topic::default() });
+        for Located { place, value: topic } in found.queues.values().filter(|queue| !is_internal(&queue.value)) {
+            found.topics.entry(topic.clone()).or_insert(Located { place: place.clone(), value: Topic::default() });
         }
         let mut metric_names = BTreeMap::new();
         for (name, topic) in &found.topics {

@@ -9,7 +9,7 @@ use crate::admin::{Admin, Method, unless};
 use crate::change::{Action, Change, Step};
 use crate::holding::Desired;
 use crate::marks::{ConfigKey, Kind, Mark};
-use crate::model::{At, Schema};
+use crate::model::{Located, Schema};
 use crate::plan::Planner;
 use rookery_api::{SchemaBody, SchemaReference, ScopeSettings, segment};
 use rookery_client::ClientError;
@@ -160,7 +160,7 @@ impl Comparison<'_> {
         &mut self,
         admin: &mut impl Admin,
         subject: &str,
-        schema: &At<Schema>,
+        schema: &Located<Schema>,
     ) -> Result<Option<Change>, ClientError> {
         let Schema { format, text, references, compatibility } = &schema.value;
         let mut body =

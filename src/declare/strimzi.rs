@@ -4,7 +4,7 @@
 
 use crate::Problem;
 use crate::fields::{Field, Fields, nearest, quoted};
-use crate::model::{At, Grant, Password};
+use crate::model::{Grant, Located, Password};
 use crate::read::Reader;
 use crate::resources::topic_size;
 use rookery_api::AclBinding;
@@ -54,8 +54,8 @@ pub fn document(reader: &mut Reader, document: Field<'_>) -> Result<(), Problem>
     document.fields(&["apiVersion", "kind", "metadata", "spec", "status"])?;
     if let Some(label) = metadata.optional("labels", Field::entries)?.and_then(|all| all.get("strimzi.io/cluster")) {
         let cluster = label.text()?;
-        let At { place, value } =
-            reader.strimzi_cluster.get_or_insert(At { place: label.place().clone(), value: cluster.to_owned() });
+        let Located { place, value } =
+            reader.strimzi_cluster.get_or_insert(Located { place: label.place().clone(), value: cluster.to_owned() });
         if value != cluster {
             return Err(label.problem(format_args!("{place} names another cluster; apply one cluster's resources")));
         }

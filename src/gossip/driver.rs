@@ -4,7 +4,7 @@
 //! timers. It sends without waiting for the socket, and drops a datagram that does not fit the send
 //! buffer. It also publishes the view and emits events.
 
-use super::packet::{Dropped, PACKET_MAX};
+use super::packet::{DropReason, PACKET_MAX};
 use super::swim::{Swim, SwimConfig};
 use super::{GossipEvent, GossipIdentity, GossipProfile, Liveness, MembershipView, Signatures};
 use metrics::{counter, gauge};
@@ -218,7 +218,7 @@ impl<S: DatagramSocket> Driver<S> {
                     counter!("rookery_gossip_received_bytes_total").increment(length as u64);
                     let packet = self.signatures.open(&mut buffer[..length]).ok_or("unauthenticated");
                     let handled =
-                        packet.and_then(|packet| self.swim.handle_datagram(packet, now()).map_err(Dropped::as_str));
+                        packet.and_then(|packet| self.swim.handle_datagram(packet, now()).map_err(DropReason::as_str));
                     if let Err(dropped) = handled {
                         counter!("rookery_gossip_dropped_datagrams_total", "reason" => dropped).increment(1);
                         tracing::debug!(%from, dropped, "gossip datagram dropped");

@@ -89,7 +89,7 @@ mod swim;
 pub use driver::{DatagramSocket, Gossip, GossipConfig};
 pub use identity::GossipIdentity;
 pub use membership::{GossipEvent, Liveness, MemberStatus, MembershipView};
-pub use packet::{Dropped, PACKET_MAX};
+pub use packet::{DropReason, PACKET_MAX};
 pub use profile::GossipProfile;
 pub use signature::Signatures;
 pub use swim::{MEMBERS_MAX, Swim, SwimConfig};

@@ -36,7 +36,7 @@ pub(super) enum Packet<'a> {
 
 /// The reason for dropping a datagram.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Dropped {
+pub enum DropReason {
     /// Larger than [`PACKET_MAX`].
     TooLarge,
     /// Not a gossip datagram, or corrupt.
@@ -54,17 +54,17 @@ pub enum Dropped {
     Protocol,
 }
 
-impl Dropped {
+impl DropReason {
     /// Its name as a metric label.
     pub fn as_str(self) -> &'static str {
         match self {
-            Dropped::TooLarge => "too_large",
-            Dropped::Malformed => "malformed",
-            Dropped::Version => "version",
-            Dropped::ForeignCluster => "foreign_cluster",
-            Dropped::Members => "members",
-            Dropped::Superseded => "superseded",
-            Dropped::Protocol => "protocol",
+            DropReason::TooLarge => "too_large",
+            DropReason::Malformed => "malformed",
+            DropReason::Version => "version",
+            DropReason::ForeignCluster => "foreign_cluster",
+            DropReason::Members => "members",
+            DropReason::Superseded => "superseded",
+            DropReason::Protocol => "protocol",
         }
     }
 }
@@ -97,23 +97,23 @@ pub(super) fn encode(cluster_id: ClusterId, packet: &Packet<'_>) -> Bytes {
     bytes.freeze()
 }
 
-pub(super) fn decode(cluster_id: ClusterId, bytes: &[u8]) -> Result<Packet<'_>, Dropped> {
+pub(super) fn decode(cluster_id: ClusterId, bytes: &[u8]) -> Result<Packet<'_>, DropReason> {
     if bytes.len() > PACKET_MAX {
-        return Err(Dropped::TooLarge);
+        return Err(DropReason::TooLarge);
     }
     if bytes.len() < HEAD_LEN + CRC_LEN || bytes[..2] != *MAGIC {
-        return Err(Dropped::Malformed);
+        return Err(DropReason::Malformed);
     }
     let (checked, mut crc) = bytes.split_at(bytes.len() - CRC_LEN);
     if crc.get_u32() != crc32c(checked) {
-        return Err(Dropped::Malformed);
+        return Err(DropReason::Malformed);
     }
     let mut rest = &checked[2..];
     if (rest.get_u8(), rest.get_u8()) != (VERSION, 0) {
-        return Err(Dropped::Version);
+        return Err(DropReason::Version);
     }
     if ClusterId(Uuid::from_u128(rest.get_u128())) != cluster_id {
-        return Err(Dropped::ForeignCluster);
+        return Err(DropReason::ForeignCluster);
     }
     match rest.get_u8() {
         0 => Ok(Packet::Swim(rest)),
@@ -124,7 +124,7 @@ pub(super) fn decode(cluster_id: ClusterId, bytes: &[u8]) -> Result<Packet<'_>, 
             refutations: rest.get_u16(),
             accuser: NodeId(rest.get_i32()),
         }),
-        _ => Err(Dropped::Malformed),
+        _ => Err(DropReason::Malformed),
     }
 }
 
@@ -156,7 +156,7 @@ mod tests {
     #[test]
     fn a_foreign_cluster_is_dropped() {
         let bytes = encode(ClusterId::random(), &Packet::Swim(b"hello"));
-        assert_eq!(decode(ClusterId::random(), &bytes), Err(Dropped::ForeignCluster));
+        assert_eq!(decode(ClusterId::random(), &bytes), Err(DropReason::ForeignCluster));
     }
 
     proptest! {

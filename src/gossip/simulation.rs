@@ -503,7 +503,7 @@ fn a_datagram_from_another_cluster_is_dropped() {
     let mut foreigner = Swim::new(foreigner, world.now);
     foreigner.set_seeds(BTreeMap::from([(NodeId(1), identity(1, 1).address)]), world.now);
     let (_, greeting) = foreigner.pop_datagram().expect("it greets its seed");
-    world.on(1, |swim, now| assert_eq!(swim.handle_datagram(&greeting, now), Err(Dropped::ForeignCluster)));
+    world.on(1, |swim, now| assert_eq!(swim.handle_datagram(&greeting, now), Err(DropReason::ForeignCluster)));
     assert_eq!(world.nodes[&1].swim.view().members.len(), 2);
 }
 

@@ -10,7 +10,7 @@ use super::codec::SwimCodec;
 use super::health::LocalHealth;
 use super::identity::GENERATION_MAX;
 use super::leaving::{self, LeavingNodes};
-use super::packet::{self, Dropped, Packet};
+use super::packet::{self, DropReason, Packet};
 use super::report::Reporter;
 use super::{GossipEvent, GossipIdentity, GossipProfile, Liveness, MembershipView};
 use bytes::{Buf, Bytes};
@@ -139,7 +139,7 @@ impl Swim {
     ///
     /// # Errors
     /// Returns the reason if it drops the datagram.
-    pub fn handle_datagram(&mut self, bytes: &[u8], now: Instant) -> Result<(), Dropped> {
+    pub fn handle_datagram(&mut self, bytes: &[u8], now: Instant) -> Result<(), DropReason> {
         if self.left {
             return Ok(());
         }
@@ -153,7 +153,7 @@ impl Swim {
                 self.refute_accusation(node_id, generation, refutations, accuser);
                 Ok(())
             }
-            Packet::Superseded { .. } => Err(Dropped::Malformed),
+            Packet::Superseded { .. } => Err(DropReason::Malformed),
         };
         self.finish_input(now);
         handled
@@ -247,7 +247,7 @@ impl Swim {
         self.foca.identity().node_id
     }
 
-    fn handle_swim(&mut self, payload: &[u8], now: Instant) -> Result<(), Dropped> {
+    fn handle_swim(&mut self, payload: &[u8], now: Instant) -> Result<(), DropReason> {
         let (sender, message) = self.inspect(payload, now)?;
         let handled = self.foca.handle_data(payload, &mut self.effects);
         if self.foca.iter_members().any(|member| *member.id() == sender) {
@@ -263,7 +263,7 @@ impl Swim {
         }
         handled.map_err(|error| {
             tracing::debug!(%error, node = sender.node_id.0, "gossip datagram dropped");
-            Dropped::Protocol
+            DropReason::Protocol
         })
     }
 
@@ -273,8 +273,8 @@ impl Swim {
         &mut self,
         mut payload: &[u8],
         now: Instant,
-    ) -> Result<(GossipIdentity, Message<GossipIdentity>), Dropped> {
-        let malformed = |_| Dropped::Malformed;
+    ) -> Result<(GossipIdentity, Message<GossipIdentity>), DropReason> {
+        let malformed = |_| DropReason::Malformed;
         let buf = &mut payload;
         let Header { src, message, .. } = SwimCodec.decode_header(&mut *buf).map_err(malformed)?;
         let mut new_members = usize::from(self.check_identity(&src, now)?);
@@ -292,19 +292,19 @@ impl Swim {
                 }
             }
         }
-        if self.seen.len() + new_members > MEMBERS_MAX { Err(Dropped::Members) } else { Ok((src, message)) }
+        if self.seen.len() + new_members > MEMBERS_MAX { Err(DropReason::Members) } else { Ok((src, message)) }
     }
 
     // Returns whether the identity belongs to an unknown node. Fails if it is outdated, or if it
     // supersedes this node's own.
-    fn check_identity(&mut self, identity: &GossipIdentity, now: Instant) -> Result<bool, Dropped> {
+    fn check_identity(&mut self, identity: &GossipIdentity, now: Instant) -> Result<bool, DropReason> {
         let ours = *self.foca.identity();
         if identity.node_id == ours.node_id {
             if identity.incarnation != ours.incarnation && identity.beats(&ours) {
                 // An earlier process of this node whose clock was ahead, or a second process with
                 // the same node id.
                 self.supersede(identity.generation, now);
-                return Err(Dropped::Superseded);
+                return Err(DropReason::Superseded);
             }
             return Ok(false);
         }
@@ -312,7 +312,7 @@ impl Swim {
             Some((known, _)) if known.incarnation != identity.incarnation && known.beats(identity) => {
                 let packet = Packet::Superseded { node_id: known.node_id, generation: known.generation };
                 self.outgoing.push_back((identity.address, packet::encode(self.cluster_id, &packet)));
-                Err(Dropped::Superseded)
+                Err(DropReason::Superseded)
             }
             known => Ok(known.is_none()),
         }

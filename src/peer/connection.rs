@@ -34,7 +34,7 @@ use tokio_util::task::TaskTracker;
 const READ_BUFFER: usize = 32 * 1024;
 
 /// A connection whose handshake has succeeded.
-pub(super) struct Dialed {
+pub(super) struct DialedConnection {
     pub stream: PeerStream,
     pub peer: PeerIdentity,
     pub version: u16,
@@ -49,7 +49,7 @@ pub(super) async fn dial(
     local: &PeerIdentity,
     config: &PeerConfig,
     security: Option<&PeerSecurity>,
-) -> Result<Dialed, PeerError> {
+) -> Result<DialedConnection, PeerError> {
     let mut greeting = hello::Hello::new(*local, lane, node, entry.directory_id);
     greeting.version_max = config.version_max;
     let first = dial_at(node, &entry.address, &greeting, local, config, security).await;
@@ -72,7 +72,7 @@ async fn dial_at(
     local: &PeerIdentity,
     config: &PeerConfig,
     security: Option<&PeerSecurity>,
-) -> Result<Dialed, PeerError> {
+) -> Result<DialedConnection, PeerError> {
     let refused = |kind| PeerError::Connect { node, address: address.clone(), kind };
     let mut stream = timeout(config.connect_timeout, TcpStream::connect(&**address))
         .await
@@ -90,7 +90,7 @@ async fn dial_at(
         .await
         .map_err(|_| failed("the request timed out".to_owned()))?
         .map_err(|error| failed(error.to_string()))?;
-    Ok(Dialed { stream, peer: reply.identity, version: hello::check_reply(&reply, local, node)? })
+    Ok(DialedConnection { stream, peer: reply.identity, version: hello::check_reply(&reply, local, node)? })
 }
 
 /// An open connection to one node on one lane. Dropping the last handle sends a goodbye frame and
@@ -127,7 +127,7 @@ impl Connection {
         local: Arc<PeerIdentity>,
         context: ConnectionContext<'_>,
     ) -> Result<Arc<Self>, PeerError> {
-        let Dialed { mut stream, peer, version } =
+        let DialedConnection { mut stream, peer, version } =
             dial(node, lane, &entry, &local, context.config, context.security).await?;
         if version < UNAMBIGUOUS_VERSION && context.releases.is_older(&peer, &entry).await == Some(true) {
             probe::send_goodbye(&mut stream).await;
@@ -188,10 +188,10 @@ impl Connection {
 
 /// The calls of one connection that wait for their response.
 #[derive(Default)]
-struct Calls(Mutex<Waiting>);
+struct Calls(Mutex<PendingRequests>);
 
 #[derive(Default)]
-struct Waiting {
+struct PendingRequests {
     last_correlation: u64,
     by_correlation: BTreeMap<u64, oneshot::Sender<Result<Bytes, PeerError>>>,
     closed: Option<ClosedReason>,

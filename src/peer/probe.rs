@@ -1,6 +1,6 @@
 //! Checks on a new connection whether a node's process is alive.
 
-use super::connection::{Dialed, dial, goodbye};
+use super::connection::{DialedConnection, dial, goodbye};
 use super::frame::{self, Coverage, Outbound, Role};
 use super::secure::{PeerSecurity, PeerStream};
 use super::service::KIND_PING;
@@ -53,7 +53,8 @@ pub(super) async fn probe(
     let within = timeout.saturating_mul(2);
     let config = PeerConfig { connect_timeout: within, handshake_timeout: within, ..config.clone() };
     let attempt = async {
-        let Dialed { mut stream, peer, .. } = dial(node, Lane::Probe, entry, local, &config, security).await?;
+        let DialedConnection { mut stream, peer, .. } =
+            dial(node, Lane::Probe, entry, local, &config, security).await?;
         ping(&mut stream, config.lane(Lane::Probe).frame_bytes_max)
             .await
             .map_err(|error| PeerError::Handshake { node, detail: error.to_string().into() })?;

@@ -204,7 +204,7 @@ struct Handshake {
 }
 
 /// A connection whose hello was accepted.
-struct Admitted {
+struct AdmittedConnection {
     peer: PeerIdentity,
     lane: Lane,
     /// Whether the peer may still turn out to be older than 0.4.0.
@@ -271,7 +271,7 @@ impl Handshake {
         Ok((hello, payload))
     }
 
-    async fn reply(&self, stream: &mut (impl AsyncWrite + Unpin), hello: &Hello) -> Option<Admitted> {
+    async fn reply(&self, stream: &mut (impl AsyncWrite + Unpin), hello: &Hello) -> Option<AdmittedConnection> {
         let local = *self.shared.identity.current();
         let version_max = hello.version_max.min(self.shared.config.version_max);
         let validated = Hello { version_max, ..*hello }.validate(&local);
@@ -293,7 +293,12 @@ impl Handshake {
             })?;
             Ok((
                 version,
-                Admitted { peer: hello.identity, lane, is_release_unknown: is_older.is_none(), _permit: permit },
+                AdmittedConnection {
+                    peer: hello.identity,
+                    lane,
+                    is_release_unknown: is_older.is_none(),
+                    _permit: permit,
+                },
             ))
         });
         let outcome = validated.as_ref().map(|(version, _)| *version).map_err(|refusal| *refusal);
@@ -319,10 +324,10 @@ impl Handshake {
         moved.inspect_err(|error| tracing::warn!(remote = %self.remote, %error, "peer connection closed")).ok()
     }
 
-    async fn serve(self, stream: PeerStream, admitted: Admitted) {
+    async fn serve(self, stream: PeerStream, admitted: AdmittedConnection) {
         let Self { shared, remote, pending: login, socket } = self;
         drop((login, socket));
-        let Admitted { peer, lane, is_release_unknown, .. } = admitted;
+        let AdmittedConnection { peer, lane, is_release_unknown, .. } = admitted;
         let direction = Direction::Inbound;
         tracing::debug!(%remote, node = peer.node_id.0, %lane, "peer connected");
         shared.events.send(PeerEvent::Opened { peer, lane, direction });

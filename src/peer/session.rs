@@ -151,8 +151,8 @@ impl Session {
                     self.spawn(request);
                 }
             }
-            Err(Refused::Ping) => respond(queue, self.response(&header, Ok(vec![body]))).await,
-            Err(Refused::Error(error)) => respond(queue, self.response(&header, Err(error))).await,
+            Err(Refusal::Ping) => respond(queue, self.response(&header, Ok(vec![body]))).await,
+            Err(Refusal::Error(error)) => respond(queue, self.response(&header, Err(error))).await,
         }
         Ok(None)
     }
@@ -165,17 +165,17 @@ impl Session {
         ReservedBytes { gauge, bytes, _held: held }
     }
 
-    fn admit(&self, header: &FrameHeader) -> Result<Admitted, Refused> {
+    fn admit(&self, header: &FrameHeader) -> Result<AdmittedRequest, Refusal> {
         if header.kind == KIND_PING {
-            return Err(Refused::Ping);
+            return Err(Refusal::Ping);
         }
         let service = self.shared.services.find(self.lane, header.kind);
-        let service = service.ok_or(Refused::Error(PeerError::UnknownKind(header.kind)))?.clone();
+        let service = service.ok_or(Refusal::Error(PeerError::UnknownKind(header.kind)))?.clone();
         match self.in_flight.clone().try_acquire_owned() {
-            Ok(permit) => Ok(Admitted { service, permit }),
+            Ok(permit) => Ok(AdmittedRequest { service, permit }),
             Err(_) => {
                 self.metrics.overloaded.increment(1);
-                Err(Refused::Error(PeerError::Overloaded))
+                Err(Refusal::Error(PeerError::Overloaded))
             }
         }
     }
@@ -188,7 +188,7 @@ impl Session {
     /// Calls the service and queues its response.
     fn serve(
         &self,
-        Admitted { service, permit }: Admitted,
+        AdmittedRequest { service, permit }: AdmittedRequest,
         header: &FrameHeader,
         body: Bytes,
         bytes: ReservedBytes,
@@ -211,12 +211,12 @@ impl Session {
     }
 }
 
-struct Admitted {
+struct AdmittedRequest {
     service: Arc<dyn PeerService>,
     permit: OwnedSemaphorePermit,
 }
 
-enum Refused {
+enum Refusal {
     Ping,
     Error(PeerError),
 }

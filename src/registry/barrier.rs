@@ -35,14 +35,14 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 const CONTROLLER_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The route (the topic's leader and ownership) and the committed end, or `None` without a topic.
-type Found = Result<Option<(Route, i64)>, String>;
+type RoundResult = Result<Option<(Route, i64)>, String>;
 
 #[derive(Default)]
 pub(crate) struct Barrier {
     /// The number of requests for a round.
     requested: watch::Sender<u64>,
     /// The last round, with the number of requests before it began.
-    completed: watch::Sender<Option<(u64, Found)>>,
+    completed: watch::Sender<Option<(u64, RoundResult)>>,
 }
 
 impl Barrier {
@@ -75,7 +75,7 @@ impl Barrier {
         Err(unavailable(cause))
     }
 
-    async fn next_round(&self) -> Found {
+    async fn next_round(&self) -> RoundResult {
         let mut rounds = self.completed.subscribe();
         let mut ticket = 0;
         self.requested.send_modify(|count| {
@@ -90,7 +90,7 @@ impl Barrier {
         }
     }
 
-    pub async fn run<F: Future<Output = Found>>(&self, round: impl Fn() -> F) {
+    pub async fn run<F: Future<Output = RoundResult>>(&self, round: impl Fn() -> F) {
         let mut requests = self.requested.subscribe();
         let mut covered = 0;
         loop {
@@ -100,7 +100,7 @@ impl Barrier {
     }
 }
 
-pub(crate) async fn round(registry: &Registry) -> Found {
+pub(crate) async fn round(registry: &Registry) -> RoundResult {
     let parts = &registry.parts;
     let image = parts.image();
     if let Some(route) = Route::of(&image).filter(|route| route.id_epoch.is_some())

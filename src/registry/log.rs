@@ -48,7 +48,7 @@ pub(crate) struct ReadLog {
     pub may_wait: bool,
 }
 
-pub(crate) struct Fetched {
+pub(crate) struct FetchedBatches {
     pub progress: Progress,
     /// Without markers and aborted batches.
     pub batches: Vec<RecordBatch>,
@@ -63,11 +63,11 @@ pub(crate) enum Progress {
 }
 
 impl Call for ReadLog {
-    type Response = Fetched;
-    const RPC: Rpc<Self, Fetched> = Rpc::repeatable(Lane::Replication, kind::SCHEMAS_LOG);
+    type Response = FetchedBatches;
+    const RPC: Rpc<Self, FetchedBatches> = Rpc::repeatable(Lane::Replication, kind::SCHEMAS_LOG);
     const TIMEOUT: Duration = Duration::from_secs(10);
 
-    fn serve(self, on: &Registry) -> BoxFuture<'_, Result<Fetched, PeerError>> {
+    fn serve(self, on: &Registry) -> BoxFuture<'_, Result<FetchedBatches, PeerError>> {
         Box::pin(async move {
             let partition = on.parts.replica(self.route)?;
             let epoch = self.route.leader_epoch;
@@ -90,8 +90,9 @@ pub(crate) fn committed_end(partition: &Partition, epoch: LeaderEpoch) -> Result
 }
 
 /// Reads committed batches at `from`, or returns [`Progress::Reload`]. **Blocks.**
-fn read(partition: &Partition, epoch: LeaderEpoch, from: Option<Cursor>) -> Result<Fetched, PeerError> {
-    let reload = |cause: &str| Fetched { progress: Progress::Reload { cause: cause.to_owned() }, batches: Vec::new() };
+fn read(partition: &Partition, epoch: LeaderEpoch, from: Option<Cursor>) -> Result<FetchedBatches, PeerError> {
+    let reload =
+        |cause: &str| FetchedBatches { progress: Progress::Reload { cause: cause.to_owned() }, batches: Vec::new() };
     let log = partition.log_as_leader(epoch).map_err(refusal)?;
     let horizon = log.compaction_state().horizon;
     let from = from.unwrap_or(Cursor { offset: log.offsets().log_start, epoch: LeaderEpoch::NONE, horizon });
@@ -128,11 +129,11 @@ fn read(partition: &Partition, epoch: LeaderEpoch, from: Option<Cursor>) -> Resu
         aborted.map(|txn| AbortedTransaction { producer_id: txn.producer_id, first_offset: txn.first_offset });
     let mut filter = BatchFilter::new(Some(aborted.collect()));
     batches.retain(|batch| filter.is_visible(batch.header()));
-    Ok(Fetched { progress: Progress::Continue { next, end }, batches })
+    Ok(FetchedBatches { progress: Progress::Continue { next, end }, batches })
 }
 
 /// The length of `progress`, its MessagePack, and the batches with their own checksums.
-impl Body for Fetched {
+impl Body for FetchedBatches {
     fn encode(&self) -> Vec<Bytes> {
         let progress = message::to_bytes(&self.progress);
         let head = Bytes::from([&(progress.len() as u32).to_be_bytes()[..], &progress[..]].concat());
@@ -164,13 +165,13 @@ mod tests {
         let mut builder = RecordBatchBuilder::new();
         builder.push(0, Some(b"key"), None, &[]);
         let progress = Progress::Continue { next: Cursor { offset: 1, epoch: LeaderEpoch(2), horizon: 0 }, end: 3 };
-        let sent = Fetched { progress, batches: vec![builder.build().unwrap(); 2] };
+        let sent = FetchedBatches { progress, batches: vec![builder.build().unwrap(); 2] };
         let mut bytes = sent.encode().concat();
-        let received = Fetched::decode(bytes.clone().into()).unwrap();
+        let received = FetchedBatches::decode(bytes.clone().into()).unwrap();
         assert_eq!((received.progress, received.batches), (sent.progress, sent.batches));
         *bytes.last_mut().unwrap() ^= 1;
         for length in [0, 6, bytes.len() - 1, bytes.len()] {
-            assert!(Fetched::decode(Bytes::copy_from_slice(&bytes[..length])).is_err(), "{length}");
+            assert!(FetchedBatches::decode(Bytes::copy_from_slice(&bytes[..length])).is_err(), "{length}");
         }
     }
 }

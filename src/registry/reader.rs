@@ -21,7 +21,7 @@
 
 use crate::catalog::Catalog;
 use crate::context::Route;
-use crate::log::{Fetched, Progress, ReadLog};
+use crate::log::{FetchedBatches, Progress, ReadLog};
 use crate::replay::replay;
 use crate::service::Registry;
 use parking_lot::Mutex;
@@ -130,7 +130,7 @@ impl Reader {
             match registry.call_leader(route, ReadLog { route, from, may_wait: published == Some(route) }).await {
                 // Only after a response, so that known ids are served until a reload is possible.
                 Ok(_) if route.id_epoch != first.id_epoch => break,
-                Ok(Fetched { progress: Progress::Continue { next, end }, batches }) => {
+                Ok(FetchedBatches { progress: Progress::Continue { next, end }, batches }) => {
                     replay(&parts.decompressors, catalog, batches, bytes_max).await?;
                     from = Some(next);
                     if published.is_some() || next.offset >= end {
@@ -139,7 +139,7 @@ impl Reader {
                     }
                     self.report(stall, None);
                 }
-                Ok(Fetched { progress: Progress::Reload { cause }, .. }) => {
+                Ok(FetchedBatches { progress: Progress::Reload { cause }, .. }) => {
                     tracing::info!(%cause, "reloading the schema registry");
                     self.view.send_replace(View::Empty);
                     self.report(stall, Some(cause));

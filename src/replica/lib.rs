@@ -80,7 +80,7 @@ pub use producer_admission::ProducerAdmission;
 pub use replica_lane::ReplicaLane;
 pub use replica_manager::cleaner::CompactionProblem;
 pub use replica_manager::delete_records::RecordsDeleted;
-pub use replica_manager::group_hold::{Expired, GroupHold};
+pub use replica_manager::group_hold::{ExpiredRecords, GroupHold};
 pub use replica_manager::links::ReplicaLinks;
 pub use replica_manager::local_store::LocalStore;
 pub use replica_manager::log_mover::FutureLog;

@@ -74,9 +74,9 @@ pub enum StringFormats {
 ///
 /// A *payload* is a key or value without its schema id. `message` selects a Protobuf message by its
 /// indexes, and the other formats ignore it.
-pub struct Schema(Parsed);
+pub struct Schema(ParsedSchema);
 
-enum Parsed {
+enum ParsedSchema {
     Avro(Box<AvroSchema>),
     Protobuf(Box<ProtobufSchema>),
     Json(Box<JsonSchema>),
@@ -113,17 +113,17 @@ impl Schema {
         within(text.len() + referenced, RESOLVED_BYTES, "bytes with its references")?;
         let text = text.trim_start_matches('\u{feff}');
         Ok(Self(match format {
-            Format::Avro => Parsed::Avro(Box::new(AvroSchema::parse(text, references, strictness)?)),
-            Format::Protobuf => Parsed::Protobuf(Box::new(ProtobufSchema::parse(text, references)?)),
-            Format::Json => Parsed::Json(Box::new(JsonSchema::parse(text, references, strictness, admits)?)),
+            Format::Avro => ParsedSchema::Avro(Box::new(AvroSchema::parse(text, references, strictness)?)),
+            Format::Protobuf => ParsedSchema::Protobuf(Box::new(ProtobufSchema::parse(text, references)?)),
+            Format::Json => ParsedSchema::Json(Box::new(JsonSchema::parse(text, references, strictness, admits)?)),
         }))
     }
 
     pub fn format(&self) -> Format {
         match self.0 {
-            Parsed::Avro(_) => Format::Avro,
-            Parsed::Protobuf(_) => Format::Protobuf,
-            Parsed::Json(_) => Format::Json,
+            ParsedSchema::Avro(_) => Format::Avro,
+            ParsedSchema::Protobuf(_) => Format::Protobuf,
+            ParsedSchema::Json(_) => Format::Json,
         }
     }
 
@@ -131,26 +131,26 @@ impl Schema {
     /// defaults, docs and unknown attributes, and parses to the same canonical text again.
     pub fn canonical(&self) -> &str {
         match &self.0 {
-            Parsed::Avro(schema) => schema.canonical(),
-            Parsed::Protobuf(schema) => schema.canonical(),
-            Parsed::Json(schema) => schema.canonical(),
+            ParsedSchema::Avro(schema) => schema.canonical(),
+            ParsedSchema::Protobuf(schema) => schema.canonical(),
+            ParsedSchema::Json(schema) => schema.canonical(),
         }
     }
 
     /// Like [`Self::canonical`], but it also sorts whatever has no meaningful order.
     pub fn normalized(&self) -> String {
         match &self.0 {
-            Parsed::Avro(schema) => schema.normalized(),
-            Parsed::Protobuf(schema) => schema.normalized(),
-            Parsed::Json(schema) => schema.normalized(),
+            ParsedSchema::Avro(schema) => schema.normalized(),
+            ParsedSchema::Protobuf(schema) => schema.normalized(),
+            ParsedSchema::Json(schema) => schema.normalized(),
         }
     }
 
     /// The text for the parameter `format`, or `None` if that does not change the stored text.
     pub fn formatted(&self, format: &str) -> Option<String> {
         match &self.0 {
-            Parsed::Avro(schema) if format.eq_ignore_ascii_case("resolved") => Some(schema.resolved()),
-            Parsed::Protobuf(schema) if format.eq_ignore_ascii_case("serialized") => Some(schema.serialized()),
+            ParsedSchema::Avro(schema) if format.eq_ignore_ascii_case("resolved") => Some(schema.resolved()),
+            ParsedSchema::Protobuf(schema) if format.eq_ignore_ascii_case("serialized") => Some(schema.serialized()),
             _ => None,
         }
     }
@@ -158,18 +158,18 @@ impl Schema {
     /// An estimate of the heap that this value holds.
     pub fn memory_bytes(&self) -> usize {
         match &self.0 {
-            Parsed::Avro(schema) => schema.memory_bytes(),
-            Parsed::Protobuf(schema) => schema.memory_bytes(),
-            Parsed::Json(schema) => schema.memory_bytes(),
+            ParsedSchema::Avro(schema) => schema.memory_bytes(),
+            ParsedSchema::Protobuf(schema) => schema.memory_bytes(),
+            ParsedSchema::Json(schema) => schema.memory_bytes(),
         }
     }
 
     /// Lists why a reader with this schema cannot read all that `writer` allows. Empty if it can.
     pub fn check_reads(&self, writer: &Self, policy: Policy) -> Vec<Incompatibility> {
         match (&self.0, &writer.0) {
-            (Parsed::Avro(reader), Parsed::Avro(writer)) => reader.check_reads(writer),
-            (Parsed::Protobuf(reader), Parsed::Protobuf(writer)) => reader.check_reads(writer),
-            (Parsed::Json(reader), Parsed::Json(writer)) => reader.check_reads(writer, policy),
+            (ParsedSchema::Avro(reader), ParsedSchema::Avro(writer)) => reader.check_reads(writer),
+            (ParsedSchema::Protobuf(reader), ParsedSchema::Protobuf(writer)) => reader.check_reads(writer),
+            (ParsedSchema::Json(reader), ParsedSchema::Json(writer)) => reader.check_reads(writer, policy),
             _ => vec![Incompatibility {
                 rule: "SCHEMA_TYPE_CHANGED",
                 field: "schemaType".to_owned(),
@@ -187,7 +187,7 @@ impl Schema {
     /// connectors generate such schemas and other registries have stored them.
     pub fn check_defaults(&self) -> Result<(), SchemaError> {
         match &self.0 {
-            Parsed::Avro(schema) => schema.check_defaults(),
+            ParsedSchema::Avro(schema) => schema.check_defaults(),
             _ => Ok(()),
         }
     }
@@ -195,34 +195,34 @@ impl Schema {
     /// The name that subject name strategies use: the full name, or a JSON Schema's `title`.
     pub fn record_name(&self, message: &[u32]) -> Option<String> {
         match &self.0 {
-            Parsed::Avro(schema) => schema.record_name(),
-            Parsed::Protobuf(schema) => schema.record_name(message),
-            Parsed::Json(schema) => schema.record_name(),
+            ParsedSchema::Avro(schema) => schema.record_name(),
+            ParsedSchema::Protobuf(schema) => schema.record_name(message),
+            ParsedSchema::Json(schema) => schema.record_name(),
         }
     }
 
     /// The indexes of the Protobuf message `name`, by default of the first. Otherwise empty.
     pub fn message_indexes(&self, name: Option<&str>) -> Result<Vec<u32>, PayloadError> {
         match &self.0 {
-            Parsed::Protobuf(schema) => schema.message_indexes(name),
+            ParsedSchema::Protobuf(schema) => schema.message_indexes(name),
             _ => Ok(Vec::new()),
         }
     }
 
     pub fn validate(&self, message: &[u32], payload: &[u8], formats: StringFormats) -> Result<(), PayloadError> {
         match &self.0 {
-            Parsed::Avro(schema) => schema.validate(payload),
-            Parsed::Protobuf(schema) => schema.validate(message, payload),
-            Parsed::Json(schema) => schema.validate(payload, formats),
+            ParsedSchema::Avro(schema) => schema.validate(payload),
+            ParsedSchema::Protobuf(schema) => schema.validate(message, payload),
+            ParsedSchema::Json(schema) => schema.validate(payload, formats),
         }
     }
 
     /// The payload as JSON on one line, which [`Self::encode`] accepts. No integer is rounded.
     pub fn decode(&self, message: &[u32], payload: &[u8]) -> Result<String, PayloadError> {
         match &self.0 {
-            Parsed::Avro(schema) => schema.decode(payload),
-            Parsed::Protobuf(schema) => schema.decode(message, payload),
-            Parsed::Json(schema) => schema.decode(payload),
+            ParsedSchema::Avro(schema) => schema.decode(payload),
+            ParsedSchema::Protobuf(schema) => schema.decode(message, payload),
+            ParsedSchema::Json(schema) => schema.decode(payload),
         }
     }
 
@@ -231,9 +231,9 @@ impl Schema {
             return Err(PayloadError::new(format!("the JSON exceeds {DECODED_BYTES} bytes")));
         }
         match &self.0 {
-            Parsed::Avro(schema) => schema.encode(json),
-            Parsed::Protobuf(schema) => schema.encode(message, json),
-            Parsed::Json(schema) => schema.encode(json),
+            ParsedSchema::Avro(schema) => schema.encode(json),
+            ParsedSchema::Protobuf(schema) => schema.encode(message, json),
+            ParsedSchema::Json(schema) => schema.encode(json),
         }
     }
 }

@@ -123,12 +123,12 @@ pub use log_store::{Durability, LocalPartitionId, LogStore, Loss, StoreGeneratio
 pub use memory_store::MemoryStore;
 pub use partition_log::{
     AppendInfo, AppendOrigin, Damage, LeaderAppend, LogListener, LogOffsets, LogRead, PartitionLog, ReadLimit,
-    RepairError, Scrubbed, TimestampType,
+    RepairError, ScrubStep, TimestampType,
 };
 pub use partition_log::{CleanerBacklog, CleanerBounds, CleanerError, CleanerPass, CleanerPolicy, CleanerStep};
 pub use partition_log::{
-    CleanerPause, CopiedTimes, DownloadedRange, LeaderRecords, LogBackfill, LogCopy, PeerBatch, Rechecked, Repaired,
-    TailCopy, TailCopyError, gap_batch,
+    CleanerPause, CopiedTimes, DownloadedRange, LeaderRecords, LogBackfill, LogCopy, PeerBatch, RecheckOutcome,
+    RepairOutcome, TailCopy, TailCopyError, gap_batch,
 };
 pub use shared_gauge::SharedGauge;
 pub use store_config::RocksDbConfig;

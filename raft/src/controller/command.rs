@@ -81,14 +81,14 @@ impl ControllerCommand {
     }
 
     /// The only node that may send the command, if it is about that node.
-    pub fn speaker(&self) -> Option<NodeId> {
+    pub fn required_sender(&self) -> Option<NodeId> {
         match self {
-            Self::Stamped(stamped) => stamped.request.speaker(),
+            Self::Stamped(stamped) => stamped.request.required_sender(),
             Self::DedicatedController(node) | Self::Policy { node, .. } => Some(*node),
             Self::SlowDisk { broker, .. } | Self::AssignDirectories { broker, .. } => Some(*broker),
-            Self::Election(command) => command.speaker(),
-            Self::Mirror(command) => command.speaker(),
-            Self::Tiering(command) => command.speaker(),
+            Self::Election(command) => command.required_sender(),
+            Self::Mirror(command) => command.required_sender(),
+            Self::Tiering(command) => command.required_sender(),
             Self::Security(_) | Self::Balancer(_) | Self::Recovery(_) | Self::Configs { .. } | Self::Schemas(_) => None,
         }
     }

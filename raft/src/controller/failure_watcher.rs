@@ -198,7 +198,7 @@ enum Proposal {
 
 /// The watcher's state for one broker epoch.
 #[derive(Clone, Debug)]
-struct Watched {
+struct WatchedBroker {
     epoch: BrokerEpoch,
     incarnation: IncarnationId,
     /// Whether the broker is unfenced in the image. Fenced brokers are not checked.
@@ -229,7 +229,7 @@ struct Outage {
 pub struct FailureWatcher {
     config: FailureWatcherConfig,
     own_id: NodeId,
-    brokers: BTreeMap<NodeId, Watched>,
+    brokers: BTreeMap<NodeId, WatchedBroker>,
     last_tick: Duration,
     /// Whether most brokers were silent at the last tick.
     was_isolated: bool,
@@ -267,7 +267,7 @@ impl FailureWatcher {
     pub fn on_cluster(&mut self, cluster: &ClusterImage, now: Duration) {
         self.brokers.retain(|id, watched| cluster.broker(*id).is_some_and(|b| b.epoch() == watched.epoch));
         for broker in cluster.brokers() {
-            let watched = self.brokers.entry(broker.id()).or_insert_with(|| Watched {
+            let watched = self.brokers.entry(broker.id()).or_insert_with(|| WatchedBroker {
                 epoch: broker.epoch(),
                 incarnation: broker.record.incarnation,
                 unfenced: false,
@@ -427,8 +427,8 @@ impl FailureWatcher {
             self.findings.note(self.own_id, BrokerEpoch::UNKNOWN, Finding::WatcherLagged);
             return vec![];
         }
-        let silent = |w: &Watched| now.saturating_sub(w.last_heartbeat) > silence;
-        let is_checked = |id: &NodeId, w: &Watched| w.unfenced && *id != self.own_id;
+        let silent = |w: &WatchedBroker| now.saturating_sub(w.last_heartbeat) > silence;
+        let is_checked = |id: &NodeId, w: &WatchedBroker| w.unfenced && *id != self.own_id;
         let is_isolated = self.are_most(silent);
         if std::mem::replace(&mut self.was_isolated, is_isolated) && !is_isolated {
             for watched in self.brokers.values_mut() {
@@ -465,7 +465,7 @@ impl FailureWatcher {
     }
 
     /// Whether more than half of the unfenced brokers are `silent`. This node never is.
-    fn are_most(&self, silent: impl Fn(&Watched) -> bool) -> bool {
+    fn are_most(&self, silent: impl Fn(&WatchedBroker) -> bool) -> bool {
         let unfenced = || self.brokers.iter().filter(|(_, watched)| watched.unfenced);
         unfenced().filter(|(id, watched)| **id != self.own_id && silent(watched)).count() * 2 > unfenced().count()
     }
@@ -515,7 +515,7 @@ impl FailureWatcher {
     }
 }
 
-impl Watched {
+impl WatchedBroker {
     fn may_be_declared_dead(&self, now: Duration) -> bool {
         matches!(self.proposal, Proposal::AllowedFrom(from) if now >= from)
     }
@@ -534,11 +534,11 @@ impl Outage {
     }
 }
 
-fn start_probe(watched: &mut Watched, now: Duration) {
+fn start_probe(watched: &mut WatchedBroker, now: Duration) {
     watched.probe.get_or_insert(Probe::open(now));
 }
 
-fn declare_dead(id: NodeId, watched: &mut Watched, why: FenceReason) -> WatchAction {
+fn declare_dead(id: NodeId, watched: &mut WatchedBroker, why: FenceReason) -> WatchAction {
     tracing::info!(broker = id.0, epoch = watched.epoch.0, %why, "broker declared dead");
     watched.probe = None;
     watched.proposal = Proposal::InFlight;
@@ -547,7 +547,7 @@ fn declare_dead(id: NodeId, watched: &mut Watched, why: FenceReason) -> WatchAct
 
 #[cfg(test)]
 mod tests {
-    use super::super::leader_watch::{Followed, LeaderWatch};
+    use super::super::leader_watch::{FollowedLeader, LeaderWatch};
     use super::*;
     use crate::delta::MetadataDelta;
     use crate::ids::{ClusterId, MetadataOffset};
@@ -680,7 +680,7 @@ mod tests {
         let pinged = |from: u64, to: u64, epoch: BrokerEpoch| {
             let mut voter = LeaderWatch::new(FailureWatcherConfig::default(), ms(0));
             for at in (0..to).step_by(20) {
-                voter.tick(Some(Followed { id, epoch, heard: ms(at.min(from)) }), ms(at));
+                voter.tick(Some(FollowedLeader { id, epoch, heard: ms(at.min(from)) }), ms(at));
             }
             let mut w = FailureWatcher::new(FailureWatcherConfig::default(), NodeId(1), ms(to));
             w.on_cluster(&cluster(1..=3, &[]), ms(to));

@@ -23,7 +23,7 @@ use std::time::Duration;
 
 /// A follower's view of the quorum leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Followed {
+pub struct FollowedLeader {
     /// The leader's node id.
     pub id: NodeId,
     /// The epoch of the broker on that node.
@@ -35,7 +35,7 @@ pub struct Followed {
 /// An open suspicion of an unresponsive leader.
 #[derive(Debug)]
 pub struct Suspicion {
-    of: Followed,
+    of: FollowedLeader,
     probe: Probe,
     next_ping: Duration,
 }
@@ -60,7 +60,7 @@ impl LeaderWatch {
     /// Starts, continues or drops a suspicion, and returns the ping that is due. Call about every
     /// 20 ms while this voter is not the active controller. `leader` is the last known leader, or
     /// `None` once this voter leads.
-    pub fn tick(&mut self, leader: Option<Followed>, now: Duration) -> Option<WatchAction> {
+    pub fn tick(&mut self, leader: Option<FollowedLeader>, now: Duration) -> Option<WatchAction> {
         let own_lag = now.saturating_sub(self.last_tick);
         self.last_tick = now;
         if own_lag > self.config.heartbeat_interval * 3 {
@@ -68,7 +68,9 @@ impl LeaderWatch {
             self.suspicion = None;
         }
         match leader {
-            Some(followed) => self.follow(Followed { heard: followed.heard.max(self.not_before), ..followed }, now),
+            Some(followed) => {
+                self.follow(FollowedLeader { heard: followed.heard.max(self.not_before), ..followed }, now)
+            }
             None => self.not_before = now,
         }
         let Suspicion { of, probe, next_ping } = self.suspicion.as_mut()?;
@@ -82,16 +84,17 @@ impl LeaderWatch {
     }
 
     /// Whether [`Self::tick`] has nothing to do for a heartbeat interval.
-    pub fn is_idle(&self, leader: Option<Followed>, now: Duration) -> bool {
+    pub fn is_idle(&self, leader: Option<FollowedLeader>, now: Duration) -> bool {
         self.suspicion.is_none()
             && leader.is_none_or(|leader| now.saturating_sub(leader.heard) <= self.config.heartbeat_interval)
     }
 
-    fn follow(&mut self, of: Followed, now: Duration) {
+    fn follow(&mut self, of: FollowedLeader, now: Duration) {
         // A suspicion starts after two intervals of silence, so a new message is more than one
         // interval later than the previous one.
-        let has_new_message = |before: Followed| of.heard.saturating_sub(before.heard) > self.config.heartbeat_interval;
-        let is_other_leader = |before: Followed| (before.id, before.epoch) != (of.id, of.epoch);
+        let has_new_message =
+            |before: FollowedLeader| of.heard.saturating_sub(before.heard) > self.config.heartbeat_interval;
+        let is_other_leader = |before: FollowedLeader| (before.id, before.epoch) != (of.id, of.epoch);
         if self
             .suspicion
             .as_ref()
@@ -146,8 +149,8 @@ mod tests {
         Duration::from_millis(n)
     }
 
-    fn followed(heard: u64) -> Option<Followed> {
-        Some(Followed { id: LEADER, epoch: EPOCH, heard: ms(heard) })
+    fn followed(heard: u64) -> Option<FollowedLeader> {
+        Some(FollowedLeader { id: LEADER, epoch: EPOCH, heard: ms(heard) })
     }
 
     /// Ticks while the leader is silent. Returns the times of the pings.
@@ -184,7 +187,7 @@ mod tests {
         let mut watch = LeaderWatch::new(FailureWatcherConfig::default(), ms(0));
         let off = |at: u64| Duration::from_micros(at * 7 % 13);
         let pinged = (0..600).step_by(20).filter(|at| {
-            let leader = Followed { id: LEADER, epoch: EPOCH, heard: off(*at) };
+            let leader = FollowedLeader { id: LEADER, epoch: EPOCH, heard: off(*at) };
             watch.tick(Some(leader), ms(*at)).is_some()
         });
         assert_eq!(pinged.collect::<Vec<u64>>(), [220, 320, 420, 520]);
@@ -203,7 +206,7 @@ mod tests {
         assert!(watch.take().is_none(), "it spoke");
         silence(&mut watch, 900, 1400, 900);
         assert_eq!(
-            watch.tick(Some(Followed { epoch: BrokerEpoch(9), ..followed(900).expect("some") }), ms(1400)),
+            watch.tick(Some(FollowedLeader { epoch: BrokerEpoch(9), ..followed(900).expect("some") }), ms(1400)),
             Some(WatchAction::Ping { id: LEADER, epoch: BrokerEpoch(9) }),
             "another life of it is another case"
         );

@@ -38,13 +38,13 @@ impl LogReport {
     }
 }
 
-struct Received {
+struct ReceivedReport {
     report: LogReport,
     broker_epoch: BrokerEpoch,
     first_at: Duration,
 }
 
-impl Received {
+impl ReceivedReport {
     fn is_current(&self, image: &MetadataImage, broker: NodeId) -> bool {
         image.cluster.broker(broker).is_some_and(|broker| broker.epoch() == self.broker_epoch)
             && self.report.is_current(image)
@@ -55,7 +55,7 @@ impl Received {
 #[derive(Default)]
 pub(super) struct LogReports {
     pub(super) is_enabled: bool,
-    received: BTreeMap<(TopicIdPartition, NodeId), Received>,
+    received: BTreeMap<(TopicIdPartition, NodeId), ReceivedReport>,
     starting: BTreeMap<NodeId, Duration>,
     /// The time for which the controller's lease had lapsed, in which no broker could report.
     /// Stored times exclude it.
@@ -96,7 +96,7 @@ impl LogReports {
             earlier.broker_epoch == broker_epoch && earlier.report.partition_epoch == report.partition_epoch
         });
         let first_at = earlier.map_or(now.saturating_sub(self.paused), |earlier| earlier.first_at);
-        self.received.insert(key, Received { report, broker_epoch, first_at });
+        self.received.insert(key, ReceivedReport { report, broker_epoch, first_at });
     }
 
     /// The replica's current report, and the time since it first arrived.

@@ -26,14 +26,14 @@ const PAIRS_MAX: usize = 4096;
 
 #[derive(Default)]
 pub(super) struct Observations {
-    seen: BTreeMap<(NodeId, Finding), Tracked>,
+    seen: BTreeMap<(NodeId, Finding), TrackedObservation>,
     /// The sequence number of the latest observation.
     noted: u64,
     /// The voters at the last check.
     voters: BTreeSet<QuorumNodeId>,
 }
 
-struct Tracked {
+struct TrackedObservation {
     /// The pending observation. Its count is 0 once it is written.
     unreported: Observation,
     since: Duration,
@@ -42,7 +42,7 @@ struct Tracked {
     reported: Option<Duration>,
 }
 
-impl Tracked {
+impl TrackedObservation {
     fn is_due(&self, now: Duration) -> bool {
         self.unreported.count > 0
             && self.reported.is_none_or(|reported| now.saturating_sub(reported) >= REPEAT_INTERVAL)
@@ -76,7 +76,12 @@ impl Observations {
             return;
         }
         let empty = Observation { count: 0, ..observation };
-        let seen = self.seen.entry(key).or_insert(Tracked { unreported: empty, since: now, last: 0, reported: None });
+        let seen = self.seen.entry(key).or_insert(TrackedObservation {
+            unreported: empty,
+            since: now,
+            last: 0,
+            reported: None,
+        });
         if seen.unreported.count == 0 {
             seen.since = now;
         }
@@ -103,7 +108,7 @@ impl Observations {
     /// Takes the due observations, ordered by their latest occurrence. `has_entry` means that a log
     /// entry is written anyway, so they need not wait.
     pub(super) fn take(&mut self, has_entry: bool, now: Duration) -> Vec<Observation> {
-        let waited = |seen: &Tracked| seen.is_due(now) && now.saturating_sub(seen.since) >= WAIT_MAX;
+        let waited = |seen: &TrackedObservation| seen.is_due(now) && now.saturating_sub(seen.since) >= WAIT_MAX;
         if !has_entry && !self.seen.values().any(waited) {
             return Vec::new();
         }

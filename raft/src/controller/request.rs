@@ -82,7 +82,7 @@ pub enum ControllerRequest {
 
 impl ControllerRequest {
     /// The only broker that may send this request, or `None` if it is not tied to a broker.
-    pub fn speaker(&self) -> Option<NodeId> {
+    pub fn required_sender(&self) -> Option<NodeId> {
         use ControllerRequest::*;
         match self {
             RegisterBroker(request) => Some(request.id),

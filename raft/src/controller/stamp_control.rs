@@ -32,7 +32,7 @@ use std::time::Duration;
 /// A broker's request about itself, with the metadata that the broker has seen.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct StampedRequest {
-    /// A request with a [`speaker`](ControllerRequest::speaker).
+    /// A request with a [`required_sender`](ControllerRequest::required_sender).
     pub request: ControllerRequest,
     /// The stamp of the broker's image.
     pub applied: Option<Stamp>,
@@ -71,7 +71,7 @@ impl Controller {
         stamped: &StampedRequest,
         now: Duration,
     ) -> ControllerResult {
-        let Some(broker) = stamped.request.speaker() else {
+        let Some(broker) = stamped.request.required_sender() else {
             return Err(ControllerError::InvalidRequest("only a broker's own requests carry stamps".to_owned()));
         };
         stamped.check(broker, batch.image().cluster.history())?;

@@ -58,10 +58,10 @@ fn of_broker<'a>(image: &'a MetadataImage, id: NodeId, name: &'a str) -> Option<
 
 /// Caches which brokers have the longest defaults, so that a lookup does not visit every broker.
 #[derive(Clone, Debug, Default)]
-pub(super) struct LongestDefaults(Arc<Mutex<Cached>>);
+pub(super) struct LongestDefaults(Arc<Mutex<CachedRetention>>);
 
 #[derive(Debug, Default)]
-struct Cached {
+struct CachedRetention {
     brokers: RedBlackTreeMapSync<NodeId, Arc<BrokerRegistration>>,
     configs: RedBlackTreeMapSync<ConfigResource, ResourceConfigs>,
     longest: [Option<NodeId>; OF_RECORDS.len()],
@@ -73,7 +73,7 @@ impl LongestDefaults {
         let index = OF_RECORDS.iter().position(|name| *name == own.name)?;
         let mut cached = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if !cached.brokers.ptr_eq(&image.cluster.brokers) || !cached.configs.ptr_eq(&image.configs.others) {
-            *cached = Cached {
+            *cached = CachedRetention {
                 brokers: image.cluster.brokers.clone(),
                 configs: image.configs.others.clone(),
                 longest: OF_RECORDS.map(|name| limits(image, name).max_by_key(|(_, limit)| *limit).map(|(id, _)| id)),

@@ -183,7 +183,7 @@ pub(crate) enum ControllerState {
 }
 
 /// The controller must resign.
-struct Lost;
+struct LeadershipLost;
 
 impl<Rt: AsyncRuntime> ControllerTask<Rt> {
     pub(crate) async fn run(mut self) {
@@ -323,7 +323,7 @@ impl<Rt: AsyncRuntime> ControllerTask<Rt> {
                     self.tick().await
                 }
                 Select4::Fourth(Some(first)) => self.batch(Some(first)).await,
-                Select4::First(()) | Select4::Second(Err(_)) | Select4::Fourth(None) => Err(Lost),
+                Select4::First(()) | Select4::Second(Err(_)) | Select4::Fourth(None) => Err(LeadershipLost),
             };
             if served.is_err() {
                 return;
@@ -337,13 +337,13 @@ impl<Rt: AsyncRuntime> ControllerTask<Rt> {
         ControllerRequest::Form(FormRequest { cluster_id: *self.peers.cluster_id.read(), voters })
     }
 
-    async fn tick(&mut self) -> Result<(), Lost> {
+    async fn tick(&mut self) -> Result<(), LeadershipLost> {
         self.own_request(ControllerRequest::ExpireSessions).await?;
         self.own_request(ControllerRequest::RebalanceLeaders).await
     }
 
     /// Submits a request of the task itself. Queued requests join its batch.
-    async fn own_request(&mut self, request: ControllerRequest) -> Result<(), Lost> {
+    async fn own_request(&mut self, request: ControllerRequest) -> Result<(), LeadershipLost> {
         let (response, result) = oneshot::channel();
         let request = QueuedRequest::prepare(request, &self.peers, &self.raft, &self.voter_change_lock).await;
         self.batch(Some(Submission::Call(Call::Request(request, MatchedNames::default(), response)))).await?;
@@ -354,14 +354,14 @@ impl<Rt: AsyncRuntime> ControllerTask<Rt> {
                 tracing::warn!(%error, "an internal controller request failed");
                 Ok(())
             }
-            Err(_) => Err(Lost),
+            Err(_) => Err(LeadershipLost),
         }
     }
 
     /// Decides `next` and the queued requests, writes the batch and responds. Without the lease,
     /// refuses `next`.
-    async fn batch(&mut self, mut next: Option<Submission>) -> Result<(), Lost> {
-        let term = self.controller.active_term().ok_or(Lost)?;
+    async fn batch(&mut self, mut next: Option<Submission>) -> Result<(), LeadershipLost> {
+        let term = self.controller.active_term().ok_or(LeadershipLost)?;
         if self.update_state(term) != ControllerState::Active {
             next.into_iter().for_each(|submission| self.refuse(submission));
             return Ok(());
@@ -418,7 +418,7 @@ impl<Rt: AsyncRuntime> ControllerTask<Rt> {
                     tracing::warn!(%error, requests = responders.len(), "metadata write failed");
                 }
                 responders.into_iter().for_each(|respond| respond(Err(error.clone())));
-                Err(Lost)
+                Err(LeadershipLost)
             }
         }
     }

@@ -70,7 +70,7 @@ impl ElectionBackoff {
     }
 
     /// Records a message from the leader of term `number`.
-    pub(crate) fn hear(&mut self, number: u64, leader: NodeId, now: Instant) {
+    pub(crate) fn record_message(&mut self, number: u64, leader: NodeId, now: Instant) {
         let was_silent = self.term.is_some_and(|term| now - term.heard > self.lease);
         match &mut self.term {
             // A message of the next leader has overtaken this one.
@@ -103,17 +103,17 @@ impl ElectionBackoff {
 
     /// Whether this voter must delay a candidacy that openraft would start.
     pub(crate) fn delays_candidacy(&self, now: Instant) -> bool {
-        self.term.and_then(|term| term.steady_until).is_some_and(|steady| now - steady < self.patience(now))
+        self.term.and_then(|term| term.steady_until).is_some_and(|steady| now - steady < self.campaign_delay(now))
     }
 
     fn ended(&mut self, lasted: Duration, now: Instant) {
-        let before = self.patience(now);
+        let before = self.campaign_delay(now);
         if lasted < self.lease * EARLY + before {
             self.early_ends = Some(((self.count(now) + 1).min(EARLY_ENDS_MAX), now));
         }
-        let patience = self.patience(now);
-        if patience > before {
-            tracing::warn!(?patience, "repeated controller elections; raising this voter's election timeout");
+        let campaign_delay = self.campaign_delay(now);
+        if campaign_delay > before {
+            tracing::warn!(patience = ?campaign_delay, "repeated controller elections; raising this voter's election timeout");
         }
     }
 
@@ -123,7 +123,7 @@ impl ElectionBackoff {
     }
 
     /// The silence after which this voter may campaign; zero without a backoff.
-    fn patience(&self, now: Instant) -> Duration {
+    fn campaign_delay(&self, now: Instant) -> Duration {
         match self.count(now) {
             0 | 1 => Duration::ZERO,
             count => self.lease * (1 << count),
@@ -144,7 +144,7 @@ mod tests {
         for (term, speaks, silent) in spells {
             for _ in 0..speaks / HEARTBEAT {
                 now += Duration::from_millis(HEARTBEAT);
-                backoff.hear(*term, LEADER, now);
+                backoff.record_message(*term, LEADER, now);
             }
             now += Duration::from_millis(*silent);
         }
@@ -155,22 +155,22 @@ mod tests {
         (1..=count).map(|term| (term, speaks, silent)).collect()
     }
 
-    fn patience(spells: &[(u64, u64, u64)]) -> u128 {
+    fn campaign_delay(spells: &[(u64, u64, u64)]) -> u128 {
         let (backoff, now) = after(spells);
-        backoff.patience(now).as_millis()
+        backoff.campaign_delay(now).as_millis()
     }
 
     #[test]
     fn it_grows_with_terms_that_end_early_and_goes_with_time() {
-        assert_eq!([2, 3, 4, 9].map(|count| patience(&terms(count, 1000, 600))), [0, 1400, 2800, 2800]);
-        let calm_for = |ms| patience(&[terms(9, 1000, 600), vec![(9, ms, 0)]].concat());
+        assert_eq!([2, 3, 4, 9].map(|count| campaign_delay(&terms(count, 1000, 600))), [0, 1400, 2800, 2800]);
+        let calm_for = |ms| campaign_delay(&[terms(9, 1000, 600), vec![(9, ms, 0)]].concat());
         assert_eq!([30_000, 60_000].map(calm_for), [1400, 0]);
     }
 
     #[test]
     fn long_terms_and_hand_overs_do_not_count() {
-        assert_eq!(patience(&terms(9, 5000, 600)), 0);
-        assert_eq!(patience(&terms(9, 1000, 0)), 0);
+        assert_eq!(campaign_delay(&terms(9, 5000, 600)), 0);
+        assert_eq!(campaign_delay(&terms(9, 1000, 0)), 0);
     }
 
     #[test]

@@ -302,17 +302,17 @@ impl<Rt: AsyncRuntime> MetadataQuorum<Rt> {
     }
 
     /// The active controller, for status output: this node, or a leader that it has heard recently.
-    pub fn controller_in_sight(&self) -> Option<NodeId> {
+    pub fn reachable_controller(&self) -> Option<NodeId> {
         let leadership = self.inner.context.leadership.borrow().clone();
         let run = self.run();
         let leader = leadership.leader?.id;
-        let in_sight = if leader == run.service.peers.me {
+        let is_reachable = if leader == run.service.peers.me {
             leadership.active
         } else {
             let heard = run.service.heard();
             heard.is_some_and(|(id, at)| id == leader.node_id && at.elapsed() < UNREACHABLE_AFTER)
         };
-        in_sight.then_some(leader.node_id)
+        is_reachable.then_some(leader.node_id)
     }
 
     /// Why Raft has stopped on this node, if it has: a failed disk, or an entry that cannot be

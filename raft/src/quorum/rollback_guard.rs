@@ -64,13 +64,13 @@ pub(crate) struct RollbackGuard<Rt> {
     pub(super) divergence: Arc<Divergence>,
     /// The leader whose requests are in progress. Each holds a read lock until its response.
     pub(super) leader: RwLock<Option<VoteValue>>,
-    pub(super) covering: Mutex<Option<Covering>>,
+    pub(super) covering: Mutex<Option<CoveringLeader>>,
 }
 
 /// The last leader whose log covered this one. Its own entries cannot change that, so a voter
 /// that is far behind needs the whole lineage only once.
 #[derive(PartialEq)]
-pub(super) struct Covering {
+pub(super) struct CoveringLeader {
     vote: VoteValue,
     /// The last terms of the leader's lineage, without the end of its log.
     spans: Vec<TermSpan>,
@@ -191,12 +191,12 @@ impl<Rt: AsyncRuntime> RollbackGuard<Rt> {
         current.downgrade()
     }
 
-    fn covering(&self, vote: VoteValue, lineage: Lineage) -> Covering {
+    fn covering(&self, vote: VoteValue, lineage: Lineage) -> CoveringLeader {
         let mut spans = lineage.excerpt().spans;
         if let Some(current) = spans.last_mut() {
             current.last = current.first;
         }
-        Covering { vote, spans, observed: self.observed() }
+        CoveringLeader { vote, spans, observed: self.observed() }
     }
 
     /// The published stamp, if the standby observer has fetched it and the applied log lacks it.

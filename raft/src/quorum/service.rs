@@ -41,7 +41,7 @@ const SNAPSHOT_BYTES_MAX: u64 = 16 << 30;
 const OBSERVERS_MAX: usize = 4096;
 
 /// A partly received snapshot.
-struct Receiving {
+struct IncomingSnapshot {
     from: Envelope,
     session: u64,
     at: u64,
@@ -56,7 +56,7 @@ pub(crate) struct Service<Rt: AsyncRuntime> {
     pub(crate) formation: FormationHandle,
     pub(crate) image: watch::Receiver<Arc<MetadataImage>>,
     pub(crate) guard: Arc<RollbackGuard<Rt>>,
-    receiving: Mutex<Option<Receiving>>,
+    receiving: Mutex<Option<IncomingSnapshot>>,
     observers: Mutex<BTreeMap<NodeId, MetadataOffset>>,
 }
 
@@ -184,7 +184,7 @@ impl<Rt: AsyncRuntime> Service<Rt> {
                 };
                 if !matches!(reply, AppendReply::HigherVote(_)) {
                     let leader = vote.leader_id;
-                    self.peers.backoff.lock().hear(leader.term, leader.voted_for.node_id, Instant::now());
+                    self.peers.backoff.lock().record_message(leader.term, leader.voted_for.node_id, Instant::now());
                 }
                 Ok(Reply::Append(reply))
             }
@@ -256,7 +256,7 @@ impl<Rt: AsyncRuntime> Service<Rt> {
         });
         let sink = written.await.map_err(not_running)?;
         if end < total {
-            *self.receiving.lock() = Some(Receiving { from, session, at: end, sink });
+            *self.receiving.lock() = Some(IncomingSnapshot { from, session, at: end, sink });
             return Ok(Reply::Snapshot { vote });
         }
         let whole = self.snapshots.blocking::<Rt, _>(move |_| VerifiedSnapshot::verify(sink.finish()?));

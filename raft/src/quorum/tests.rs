@@ -1271,9 +1271,9 @@ fn an_isolated_leader_does_not_become_active_again() {
         assert_eq!(warnings.load(Ordering::Relaxed), 1, "the lease was lost once");
         let outcome = cluster.voter(old).submit(set(3)).await;
         assert!(matches!(outcome, Err(QuorumError::NotController(_))), "{outcome:?}");
-        assert_eq!(cluster.voter(old).controller_in_sight(), None);
+        assert_eq!(cluster.voter(old).reachable_controller(), None);
         let follower = cluster.voter((1..=3).find(|i| ![old, new].contains(i)).expect("the third"));
-        assert_eq!(follower.controller_in_sight(), Some(NodeId(new)));
+        assert_eq!(follower.reachable_controller(), Some(NodeId(new)));
         cluster.restore_links();
         cluster.voter(new).submit(set(2)).await.expect("the majority goes on");
         cluster.agree(2).await;
@@ -1335,10 +1335,10 @@ fn a_voter_without_a_majority_names_no_controller() {
         cluster.agree(1).await;
         let leader = cluster.active().await;
         let follower = leader % 3 + 1;
-        cluster.until("it knows", || cluster.voter(follower).controller_in_sight()).await;
+        cluster.until("it knows", || cluster.voter(follower).reachable_controller()).await;
         cluster.cut_off(follower);
-        cluster.until("it sees none", || cluster.voter(follower).controller_in_sight().is_none().then_some(())).await;
-        assert_eq!(cluster.voter(leader).controller_in_sight(), Some(NodeId(leader)));
+        cluster.until("it sees none", || cluster.voter(follower).reachable_controller().is_none().then_some(())).await;
+        assert_eq!(cluster.voter(leader).reachable_controller(), Some(NodeId(leader)));
     });
 }
 

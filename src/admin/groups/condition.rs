@@ -22,7 +22,7 @@ use tokio::time::{Instant, timeout_at};
 /// For the whole page. A little more than one coordinator waits for a silent leader.
 const TIME_LIMIT: Duration = Duration::from_secs(5);
 
-pub(super) struct Measured {
+pub(super) struct GroupMeasurement {
     pub condition: GroupCondition,
     /// The topics that the group reads, also without a commit.
     pub topics: BTreeSet<TopicName>,
@@ -30,7 +30,11 @@ pub(super) struct Measured {
 
 /// One result for each of the first groups; `None` if its coordinator has not responded in time.
 /// With `topic`, the lag and the troubles of a consumer group are those in that topic.
-pub(super) async fn measure(caller: &Caller, groups: &[GroupSummary], topic: Option<&str>) -> Vec<Option<Measured>> {
+pub(super) async fn measure(
+    caller: &Caller,
+    groups: &[GroupSummary],
+    topic: Option<&str>,
+) -> Vec<Option<GroupMeasurement>> {
     let groups = &groups[..groups.len().min(MEASURED_GROUPS_MAX)];
     let deadline = Instant::now() + TIME_LIMIT;
     let mut requests = Vec::new();
@@ -54,13 +58,13 @@ fn is_queue(group: &GroupSummary) -> bool {
     group.group_type == "share"
 }
 
-async fn measure_group(caller: &Caller, group: &GroupSummary, topic: Option<&str>) -> Option<Measured> {
+async fn measure_group(caller: &Caller, group: &GroupSummary, topic: Option<&str>) -> Option<GroupMeasurement> {
     if is_queue(group) {
         let (lag_seconds, dead_letter_count) =
             tokio::join!(queue_lag_seconds(caller, &group.id, topic), pending_dead_letters(caller, &group.id));
         let shares_dead_letters = dead_letter_count > Some(0) && shares_dead_letter_topic(&caller.image(), &group.id);
         let condition = GroupCondition { lag_seconds, troubles: Vec::new(), dead_letter_count, shares_dead_letters };
-        return Some(Measured { condition, topics: BTreeSet::new() });
+        return Some(GroupMeasurement { condition, topics: BTreeSet::new() });
     }
     let mut history = group_history(caller, &group.id).await?;
     history.partitions.retain(|at| topic.is_none_or(|topic| topic == &*at.id.topic));
@@ -70,7 +74,7 @@ async fn measure_group(caller: &Caller, group: &GroupSummary, topic: Option<&str
         troubles: group_troubles(&group.id, &group.state, &group.protocol_type, &history),
         ..Default::default()
     };
-    Some(Measured { condition, topics: history.partitions.into_iter().map(|at| at.id.topic).collect() })
+    Some(GroupMeasurement { condition, topics: history.partitions.into_iter().map(|at| at.id.topic).collect() })
 }
 
 fn largest_seconds(lags_ms: Vec<i64>) -> Option<f64> {

@@ -4,7 +4,7 @@
 //! In the order of names and without a filter, a coordinator sends only the groups up to the end of
 //! the page, and counts the others. A filter, another order or the caller's ACLs need every group.
 
-use super::condition::{Measured, measure};
+use super::condition::{GroupMeasurement, measure};
 use super::rpc::{self, FirstGroups, ShardRequest};
 use super::{Group, GroupProtocol, PARTITION_BYTES};
 use crate::blocking::off_runtime;
@@ -164,7 +164,7 @@ pub async fn list_group_summaries(
     if let Some(caller) = measuring {
         let measured = measure(&caller, &groups, topic.as_deref()).await;
         for ((row, group), measured) in rows.iter_mut().zip(&groups).zip(measured) {
-            if let Some(Measured { condition, mut topics }) = measured {
+            if let Some(GroupMeasurement { condition, mut topics }) = measured {
                 topics.extend(group.topics.iter().map(|(topic, _)| topic.clone()));
                 row.topics = topics.iter().take(TOPICS_SHOWN).map(ToString::to_string).collect();
                 row.topic_count = topics.len();

@@ -34,7 +34,7 @@ use rookery_peer::PeerPool;
 use rookery_raft::ids::{NodeId, TopicId};
 use rookery_raft::image::TopicImage;
 use rookery_replica::ReplicaManager;
-use rpc::{Gathering, Request};
+use rpc::{FanOut, Request};
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock, Weak};
@@ -86,9 +86,9 @@ impl TopicRates {
 
 /// Requests the last sample of every unfenced broker.
 pub(super) async fn topic_rates(caller: &Caller, memory: &Memory) -> Result<TopicRates, Problem> {
-    let mut gathering = Gathering::new(caller, memory)?;
+    let mut fan_out = FanOut::new(caller, memory)?;
     let mut rates = TopicRates { reported: BTreeSet::new(), busy: BTreeMap::new() };
-    for (node, topics) in gathering.request::<Option<Vec<(TopicId, TrafficRow)>>>(Request::Rates).await? {
+    for (node, topics) in fan_out.request::<Option<Vec<(TopicId, TrafficRow)>>>(Request::Rates).await? {
         let Some(topics) = topics else { continue };
         rates.reported.insert(node);
         for (topic, row) in topics {

@@ -1,7 +1,7 @@
 //! The routes below `/admin/v1/history`: the last hour of throughput, produce latency and lag.
 
 use super::merge::{self, LoadSeries, Sum, TrafficSeries};
-use super::rpc::{Gathering, NAMES_MAX, PARTITIONS_MAX, Request};
+use super::rpc::{FanOut, NAMES_MAX, PARTITIONS_MAX, Request};
 use super::sampler::SETTLE_MS;
 use super::series::{Rows, STEP_MS, Span};
 use super::store::{CurrentGroup, HistoryLimits, TOTALS, TRAFFIC};
@@ -111,7 +111,7 @@ fn span_since(since: Option<u64>) -> Span {
 /// Builds, serializes and compresses a response on a blocking thread.
 async fn respond<T: Serialize>(
     headers: &HeaderMap,
-    gathering: Gathering,
+    fan_out: FanOut,
     span: Span,
     build: impl FnOnce(HistoryWindow, &MetadataImage) -> T + Send + 'static,
 ) -> Result<Response, Problem> {
@@ -119,11 +119,11 @@ async fn respond<T: Serialize>(
         start_ms: span.slots().start() * STEP_MS,
         step_ms: STEP_MS as i32,
         points: span.points(),
-        missing_nodes: gathering.missing.iter().map(|id| id.0).collect(),
-        truncated: gathering.is_truncated,
-        limits: gathering.history.limits,
+        missing_nodes: fan_out.missing.iter().map(|id| id.0).collect(),
+        truncated: fan_out.is_truncated,
+        limits: fan_out.history.limits,
     };
-    let image = gathering.image.clone();
+    let image = fan_out.image.clone();
     let may_compress = accepts_gzip(headers);
     let response = off_runtime(move || {
         let json = serde_json::to_vec(&build(window, &image)).expect("the response is plain data");
@@ -163,15 +163,15 @@ async fn cluster_history(
 ) -> Result<Response, Problem> {
     type Totals = BTreeMap<NodeId, Rows<TOTALS>>;
     let span = span_since(query?.0.since);
-    let mut gathering = Gathering::new(&caller, &api.memory)?;
-    let mut responses = gathering.request::<Totals>(Request::Totals { others: Vec::new(), span }).await?;
+    let mut fan_out = FanOut::new(&caller, &api.memory)?;
+    let mut responses = fan_out.request::<Totals>(Request::Totals { others: Vec::new(), span }).await?;
     // A broker that has just restarted responds, but has not read its past back yet.
     let empty = responses.iter().filter(|(_, totals)| totals.is_empty()).map(|(id, _)| id);
-    let others: Vec<NodeId> = gathering.missing.iter().chain(empty).copied().collect();
+    let others: Vec<NodeId> = fan_out.missing.iter().chain(empty).copied().collect();
     if !others.is_empty() {
-        responses.extend(gathering.request::<Totals>(Request::Totals { others, span }).await?);
+        responses.extend(fan_out.request::<Totals>(Request::Totals { others, span }).await?);
     }
-    respond(&headers, gathering, span, move |window, image| {
+    respond(&headers, fan_out, span, move |window, image| {
         let copies_of = |id: NodeId| responses.values().filter_map(|totals| totals.get(&id)).collect::<Vec<_>>();
         let all: Vec<_> = image.cluster.brokers().map(|broker| (broker.id(), copies_of(broker.id()))).collect();
         let load = |brokers: &[(NodeId, Vec<&Rows<TOTALS>>)]| {
@@ -211,13 +211,13 @@ async fn topic_history(
 ) -> Result<Response, Problem> {
     let query = NamesQuery::parse(parameters)?;
     let span = span_since(query.since);
-    let mut gathering = Gathering::new(&caller, &api.memory)?;
-    let image = gathering.image.clone();
+    let mut fan_out = FanOut::new(&caller, &api.memory)?;
+    let image = fan_out.image.clone();
     let visible = |id| visible_topic(&caller, &image, id);
     let topics: Vec<Arc<TopicImage>> = match query.name {
         Some(names) => names.iter().filter_map(|name| visible(image.topics.id_of(name)?)).collect(),
         None => {
-            let weights = gathering.request::<Vec<(TopicId, f32)>>(Request::TopicWeights).await?;
+            let weights = fan_out.request::<Vec<(TopicId, f32)>>(Request::TopicWeights).await?;
             let mut sums = BTreeMap::<TopicId, f32>::new();
             weights.into_values().flatten().for_each(|(id, weight)| *sums.entry(id).or_default() += weight);
             let mut busy = Vec::from_iter(sums);
@@ -226,8 +226,8 @@ async fn topic_history(
         }
     };
     let request = Request::Topics { topics: topics.iter().map(|topic| topic.id).collect(), span };
-    let responses = gathering.request::<Vec<Rows<TRAFFIC>>>(request).await?;
-    respond(&headers, gathering, span, move |window, image| {
+    let responses = fan_out.request::<Vec<Rows<TRAFFIC>>>(request).await?;
+    respond(&headers, fan_out, span, move |window, image| {
         let topics = topics.iter().enumerate().map(|(at, topic)| {
             let hosts: BTreeSet<NodeId> = topic.iter().flat_map(|(_, p)| p.replicas.iter().copied()).collect();
             let sum = |point: usize| {
@@ -278,11 +278,11 @@ async fn group_history(
 ) -> Result<Response, Problem> {
     let query = NamesQuery::parse(parameters)?;
     let span = span_since(query.since);
-    let mut gathering = Gathering::new(&caller, &api.memory)?;
-    let current = gathering.request::<Vec<CurrentGroup>>(Request::CurrentGroups).await?;
+    let mut fan_out = FanOut::new(&caller, &api.memory)?;
+    let current = fan_out.request::<Vec<CurrentGroup>>(Request::CurrentGroups).await?;
     let groups = select_groups(&caller, current.into_values().flatten().collect(), query.name);
-    let responses = gathering.request::<Vec<Rows<1>>>(Request::Groups { groups: groups.clone(), span }).await?;
-    respond(&headers, gathering, span, move |window, _| {
+    let responses = fan_out.request::<Vec<Rows<1>>>(Request::Groups { groups: groups.clone(), span }).await?;
+    respond(&headers, fan_out, span, move |window, _| {
         let groups = groups.iter().enumerate().map(|(at, id)| {
             let copies: Vec<_> = responses.values().filter_map(|groups| groups.get(at)).collect();
             GroupSeries { name: id.to_string(), lag: merge::lag(&copies, span.points()) }
@@ -341,11 +341,11 @@ async fn partition_history(
 ) -> Result<Response, Problem> {
     caller.authorize(Action::group(Describe, &query.group))?;
     let span = span_since(query.since);
-    let mut gathering = Gathering::new(&caller, &api.memory)?;
-    let topic = query.topic.map(|name| gathering.image.topics.id_of(&name).unwrap_or(TopicId::NONE));
+    let mut fan_out = FanOut::new(&caller, &api.memory)?;
+    let topic = query.topic.map(|name| fan_out.image.topics.id_of(&name).unwrap_or(TopicId::NONE));
     let request = Request::Partitions { group: query.group.into(), topic, span };
-    let responses = gathering.request::<Vec<(TopicIdPartition, Rows<1>)>>(request).await?;
-    respond(&headers, gathering, span, move |mut window, image| {
+    let responses = fan_out.request::<Vec<(TopicIdPartition, Rows<1>)>>(request).await?;
+    respond(&headers, fan_out, span, move |mut window, image| {
         let mut copies = BTreeMap::<_, Vec<_>>::new();
         for (id, rows) in responses.values().flatten() {
             if let Some(topic) = visible_topic(&caller, image, id.topic_id) {

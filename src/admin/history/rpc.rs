@@ -123,7 +123,7 @@ impl PeerService for History {
 }
 
 /// The requests to all brokers that one HTTP request makes. It holds the memory of the responses.
-pub struct Gathering {
+pub struct FanOut {
     pub history: History,
     pub image: Arc<MetadataImage>,
     /// The brokers that are fenced or did not respond. They get no further request.
@@ -133,7 +133,7 @@ pub struct Gathering {
     bytes: usize,
 }
 
-impl Gathering {
+impl FanOut {
     pub fn new(caller: &Caller, memory: &Memory) -> Result<Self, Problem> {
         let history = caller.history()?.clone();
         let image = caller.image();

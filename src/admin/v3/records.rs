@@ -5,7 +5,9 @@ mod download;
 mod partitions;
 mod search;
 
-use super::super::record_reader::{FETCH_BYTES, Fetched, SHOWN_COST, decode_page, decoded, fetch, record_escape_bytes};
+use super::super::record_reader::{
+    FETCH_BYTES, PartitionFetch, SHOWN_COST, decode_page, decoded, fetch, record_escape_bytes,
+};
 use super::super::{Api, Problem};
 use super::resource::{List, ListMetadata, Metadata};
 use super::schemas::{Decoder, Encoded, decoded_bytes};
@@ -97,7 +99,7 @@ async fn list_records(
     let (topic, number, _) = scope.partition()?;
     let topic = topic.name.clone();
     let id = TopicPartition { topic: topic.clone(), partition: number };
-    let Fetched { offset, data: fetched, memory } =
+    let PartitionFetch { offset, data: fetched, memory } =
         fetch(&api, scope.caller.kafka(), &id, offset, FETCH_BYTES, IsolationLevel::ReadCommitted).await?;
     // Refuse before the work, if slow clients hold the memory for responses.
     api.memory.take(fetched.records.as_ref().map_or(0, Records::len).min(FETCH_BYTES as usize))?;

@@ -2,7 +2,7 @@
 //! returns their offsets. The records that are written together are a *round*.
 
 use super::super::Problem;
-use super::super::producers::{NewRecord, ProducerLease, Written};
+use super::super::producers::{NewRecord, ProducerLease, RecordMetadata};
 use super::schemas::{self, SubjectNameStrategy};
 use super::scope::Scope;
 use crate::extract::Prefix;
@@ -216,7 +216,7 @@ impl Writer {
                 Some(problem) => return Err(problem),
                 None => written.next().expect("there is a result for each record"),
             };
-            let Written { offset, timestamp } = result?;
+            let RecordMetadata { offset, timestamp } = result?;
             Ok(WrittenRecord {
                 cluster_id: self.scope.cluster.clone(),
                 topic_name: topic.name.to_string(),

@@ -1,6 +1,6 @@
 //! Explains a broker's state: why it does not serve, and which partitions that affects.
 
-use super::chain::{Chain, Found, clause};
+use super::chain::{Chain, NumberedEvent, clause};
 use super::{Scene, Why};
 use crate::Problem;
 use crate::events::{because, concerns_broker, what};
@@ -117,7 +117,7 @@ fn is_about(event: &Event, id: NodeId) -> bool {
 }
 
 fn has_just_registered(scene: &Scene, id: NodeId) -> bool {
-    let by: Option<Found<'_>> = scene.fenced_by(id);
+    let by: Option<NumberedEvent<'_>> = scene.fenced_by(id);
     by.is_some_and(|(_, event)| matches!(event.what, EventDetail::BrokerRegistered { .. }))
 }
 

@@ -21,16 +21,16 @@ pub(super) struct Chain {
 }
 
 /// An event and its number.
-pub(super) type Found<'s> = (u64, &'s Arc<Event>);
+pub(super) type NumberedEvent<'s> = (u64, &'s Arc<Event>);
 
 impl Scene {
     /// The newest event for which `test` holds.
-    pub(super) fn newest(&self, test: impl Fn(&Event) -> bool) -> Option<Found<'_>> {
+    pub(super) fn newest(&self, test: impl Fn(&Event) -> bool) -> Option<NumberedEvent<'_>> {
         self.image.events.iter().rev().find(|(_, event)| test(event))
     }
 
     /// The event that left a broker fenced: its fencing, or its registration, which starts fenced.
-    pub(super) fn fenced_by(&self, id: NodeId) -> Option<Found<'_>> {
+    pub(super) fn fenced_by(&self, id: NodeId) -> Option<NumberedEvent<'_>> {
         let current = self.image.cluster.broker(id)?.epoch();
         self.newest(|event| match &event.what {
             EventDetail::BrokerFenced { id: of, epoch } | EventDetail::BrokerRegistered { id: of, epoch, .. } => {
@@ -42,7 +42,7 @@ impl Scene {
 
     /// The latest finding about the broker's disk, if it is a fault. A new controller clears it,
     /// because that controller reports the current faults again.
-    pub(crate) fn bad_disk(&self, id: NodeId) -> Option<(Found<'_>, Finding)> {
+    pub(crate) fn bad_disk(&self, id: NodeId) -> Option<(NumberedEvent<'_>, Finding)> {
         let disk = |event: &Event| match &event.what {
             EventDetail::Observed(seen) if seen.finding == Finding::ControllerActivated => Some(Finding::DiskInOrder),
             EventDetail::Observed(seen) if seen.broker == id => {
@@ -77,14 +77,14 @@ pub(super) fn clause(event: &Event) -> String {
 
 impl Chain {
     /// Adds an event with its standard description and cause.
-    pub(super) fn event(&mut self, (number, event): Found<'_>) {
+    pub(super) fn event(&mut self, (number, event): NumberedEvent<'_>) {
         let why = because(event);
         let text = if why.is_empty() { what(&event.what) } else { format!("{}, because {why}", what(&event.what)) };
         self.event_as((number, event), text);
     }
 
     /// Adds an event with a custom description.
-    pub(super) fn event_as(&mut self, (number, event): Found<'_>, text: String) {
+    pub(super) fn event_as(&mut self, (number, event): NumberedEvent<'_>, text: String) {
         self.events.entry(number).or_insert(text);
         self.times.insert(number, rfc3339(event.provenance.unix_ms));
     }
@@ -122,7 +122,13 @@ impl Chain {
         }
     }
 
-    pub(super) fn into_why(self, scene: &Scene, subject: String, summary: String, last: Option<Found<'_>>) -> Why {
+    pub(super) fn into_why(
+        self,
+        scene: &Scene,
+        subject: String,
+        summary: String,
+        last: Option<NumberedEvent<'_>>,
+    ) -> Why {
         let mut times = self.times;
         let events = self.events.into_iter().map(|(number, text)| Reason {
             time: times.remove(&number),

@@ -1,7 +1,7 @@
 //! Why a partition has no leader, or fewer in-sync replicas than it should.
 
 use super::broker::troubles;
-use super::chain::{Chain, Found};
+use super::chain::{Chain, NumberedEvent};
 use super::{Scene, Why};
 use crate::Problem;
 use crate::events::{because, set, transition};
@@ -53,7 +53,7 @@ impl Diagnosis<'_> {
     }
 
     /// The newest event that lists this partition and passes `test`.
-    fn newest(&self, test: impl Fn(PartitionChangeKind, &Event) -> bool) -> Option<Found<'_>> {
+    fn newest(&self, test: impl Fn(PartitionChangeKind, &Event) -> bool) -> Option<NumberedEvent<'_>> {
         let (topic, number) = (self.topic, self.number);
         let lists = |event: &Event| event.what.partition(topic, number).is_some_and(|(kind, _)| test(kind, event));
         // Events before the creation concern an earlier topic of the same name.
@@ -63,7 +63,7 @@ impl Diagnosis<'_> {
     }
 
     /// Adds the part of an event that concerns this partition to `chain`.
-    fn add_event(&self, chain: &mut Chain, found: Found<'_>) {
+    fn add_event(&self, chain: &mut Chain, found: NumberedEvent<'_>) {
         if let Some((kind, change)) = found.1.what.partition(self.topic, self.number) {
             let head = match kind {
                 PartitionChangeKind::UncleanLeader => "UNCLEAN election, committed records may be LOST: ",
@@ -74,7 +74,7 @@ impl Diagnosis<'_> {
     }
 
     /// The newest event about this partition or its topic.
-    fn last(&self) -> Option<Found<'_>> {
+    fn last(&self) -> Option<NumberedEvent<'_>> {
         let (topic, number) = (self.topic, self.number);
         self.scene.newest(|event| match &event.what {
             EventDetail::PartitionsChanged { .. } => event.what.partition(topic, number).is_some(),

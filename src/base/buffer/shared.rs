@@ -15,18 +15,18 @@ use std::sync::{Arc, Weak};
 pub const SHARED_BYTES_MIN: usize = 8 << 10;
 
 /// Each buffer and its end, by its start. No buffer is dropped under this lock.
-static SHARED: Mutex<BTreeMap<usize, (usize, Weak<Listed>)>> = Mutex::new(BTreeMap::new());
+static SHARED: Mutex<BTreeMap<usize, (usize, Weak<ListedBuffer>)>> = Mutex::new(BTreeMap::new());
 
 /// A buffer that is in [`SHARED`]. It leaves the list before its address can be reused.
-struct Listed(Buffer);
+struct ListedBuffer(Buffer);
 
-impl Drop for Listed {
+impl Drop for ListedBuffer {
     fn drop(&mut self) {
         SHARED.lock().remove(&self.0.range.start);
     }
 }
 
-struct Owner(Arc<Listed>);
+struct Owner(Arc<ListedBuffer>);
 
 impl AsRef<[u8]> for Owner {
     fn as_ref(&self) -> &[u8] {
@@ -40,7 +40,7 @@ impl Buffer {
         if self.len() < SHARED_BYTES_MIN {
             return Bytes::from_owner(self);
         }
-        let listed = Arc::new(Listed(self));
+        let listed = Arc::new(ListedBuffer(self));
         SHARED.lock().insert(listed.0.range.start, (listed.0.range.end, Arc::downgrade(&listed)));
         Bytes::from_owner(Owner(listed))
     }

@@ -10,7 +10,7 @@
 //! A lost quorum isolates no broker: its peers respond, and no controller can fence it. A refused
 //! connection also counts as contact, so the last running node of a cluster is not isolated.
 
-use super::probe::Probed;
+use super::probe::ProbeOutcome;
 use crate::Connectivity;
 use rookery_base::planted::planted;
 use rookery_raft::ids::MetadataOffset;
@@ -36,11 +36,11 @@ impl IsolationDetector {
         }
     }
 
-    pub fn on_probe(&mut self, probed: Probed) {
-        if probed != Probed::Silent {
+    pub fn on_probe(&mut self, probed: ProbeOutcome) {
+        if probed != ProbeOutcome::Silent {
             self.on_contact();
         }
-        if let Probed::Responded { fenced_at } = probed {
+        if let ProbeOutcome::Responded { fenced_at } = probed {
             self.fenced_at = self.fenced_at.or(fenced_at);
         }
     }
@@ -66,16 +66,16 @@ mod tests {
     use super::*;
     use Connectivity::{Connected, CutOff, Deposed};
 
-    const FENCED: Probed = Probed::Responded { fenced_at: Some(MetadataOffset(8)) };
+    const FENCED: ProbeOutcome = ProbeOutcome::Responded { fenced_at: Some(MetadataOffset(8)) };
 
-    fn tick(detector: &mut IsolationDetector, probed: Probed, applied: i64) -> Connectivity {
+    fn tick(detector: &mut IsolationDetector, probed: ProbeOutcome, applied: i64) -> Connectivity {
         detector.on_probe(probed);
         detector.tick(MetadataOffset(applied))
     }
 
     #[test]
     fn a_broker_whose_peers_respond_or_are_down_is_not_isolated() {
-        for probed in [Probed::Responded { fenced_at: None }, Probed::Refused] {
+        for probed in [ProbeOutcome::Responded { fenced_at: None }, ProbeOutcome::Refused] {
             let mut detector = IsolationDetector::default();
             assert!((0..50).all(|_| tick(&mut detector, probed, 7) == Connected));
         }
@@ -84,10 +84,14 @@ mod tests {
     #[test]
     fn a_broker_stays_isolated_from_the_cut_until_it_has_applied_its_fencing() {
         let mut detector = IsolationDetector::default();
-        assert!((0..SILENT_TICKS).all(|_| tick(&mut detector, Probed::Silent, 7) == Connected));
-        assert_eq!(tick(&mut detector, Probed::Silent, 7), CutOff);
+        assert!((0..SILENT_TICKS).all(|_| tick(&mut detector, ProbeOutcome::Silent, 7) == Connected));
+        assert_eq!(tick(&mut detector, ProbeOutcome::Silent, 7), CutOff);
         assert_eq!(tick(&mut detector, FENCED, 7), Deposed);
-        assert_eq!(tick(&mut detector, Probed::Responded { fenced_at: None }, 7), Deposed, "a peer that is behind");
+        assert_eq!(
+            tick(&mut detector, ProbeOutcome::Responded { fenced_at: None }, 7),
+            Deposed,
+            "a peer that is behind"
+        );
         assert_eq!(tick(&mut detector, FENCED, 8), Connected);
     }
 

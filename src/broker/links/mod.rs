@@ -26,7 +26,7 @@ use super::{Broker, Connectivity};
 use followers::FollowerDetector;
 use futures_util::future::BoxFuture;
 use isolation::IsolationDetector;
-use probe::{Probed, Prober};
+use probe::{ProbeOutcome, Prober};
 use rookery_base::planted::planted;
 use rookery_peer::PeerPool;
 use rookery_raft::control_runtime::until_tick;
@@ -83,7 +83,7 @@ impl LinkMonitor {
                 biased;
                 (node, probed) = self.prober.next() => {
                     self.isolation.on_probe(probed);
-                    if matches!(probed, Probed::Responded { .. }) {
+                    if matches!(probed, ProbeOutcome::Responded { .. }) {
                         self.followers.on_response(node);
                     }
                 }

@@ -37,7 +37,7 @@ pub fn service(metadata: MetadataCell) -> PeerServices {
 
 /// The result of one probe.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Probed {
+pub(super) enum ProbeOutcome {
     Responded {
         fenced_at: Option<MetadataOffset>,
     },
@@ -46,7 +46,7 @@ pub(super) enum Probed {
     Silent,
 }
 
-impl From<PeerError> for Probed {
+impl From<PeerError> for ProbeOutcome {
     fn from(error: PeerError) -> Self {
         match error {
             PeerError::BackingOff(cause) => Self::from(*cause),
@@ -60,7 +60,7 @@ impl From<PeerError> for Probed {
 pub(super) struct Prober {
     pool: PeerPool,
     nodes: BTreeSet<NodeId>,
-    in_flight: FuturesUnordered<BoxFuture<'static, (NodeId, Probed)>>,
+    in_flight: FuturesUnordered<BoxFuture<'static, (NodeId, ProbeOutcome)>>,
 }
 
 impl Prober {
@@ -71,19 +71,19 @@ impl Prober {
     pub fn start(&mut self, node: NodeId) {
         if self.nodes.insert(node) {
             let probed = probe(self.pool.clone(), node);
-            self.in_flight.push(probed.map(move |result| (node, result.unwrap_or_else(Probed::from))).boxed());
+            self.in_flight.push(probed.map(move |result| (node, result.unwrap_or_else(ProbeOutcome::from))).boxed());
         }
     }
 
     /// Drives the probes until one ends. Cancel-safe.
-    pub async fn next(&mut self) -> (NodeId, Probed) {
+    pub async fn next(&mut self) -> (NodeId, ProbeOutcome) {
         let Some((node, probed)) = self.in_flight.next().await else { return pending().await };
         self.nodes.remove(&node);
         (node, probed)
     }
 }
 
-async fn probe(pool: PeerPool, node: NodeId) -> Result<Probed, PeerError> {
+async fn probe(pool: PeerPool, node: NodeId) -> Result<ProbeOutcome, PeerError> {
     let FencingStatus { fenced_at } = FENCING_STATUS.call(&pool, node, &NO_BODY, TIMEOUT).await?;
-    Ok(Probed::Responded { fenced_at })
+    Ok(ProbeOutcome::Responded { fenced_at })
 }

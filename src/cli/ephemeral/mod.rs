@@ -107,7 +107,7 @@ impl Ephemeral {
 
     /// Prints the addresses once `ready` delivers them. Resolves when the node should stop: its
     /// parent has ended, it is not ready in time, or the addresses could not be printed.
-    pub fn attend(
+    pub fn supervise(
         &self,
         ready: oneshot::Receiver<Arc<ServerConfig>>,
         has_https: bool,

@@ -50,10 +50,10 @@ pub struct Origin {
 pub trait Dispatcher: Send + Sync {
     /// Runs a request for `origin`. `frame` has no length prefix. The request completes even if the
     /// future is dropped.
-    fn dispatch(&self, origin: Origin, frame: Bytes) -> BoxFuture<'static, Result<Dispatched, PeerError>>;
+    fn dispatch(&self, origin: Origin, frame: Bytes) -> BoxFuture<'static, Result<DispatchedResponse, PeerError>>;
 }
 
-pub struct Dispatched {
+pub struct DispatchedResponse {
     /// With its length prefix.
     pub response: Segments,
     /// The memory reservation of the response.
@@ -151,12 +151,12 @@ fn unseal<H: DeserializeOwned>(mut envelope: Bytes) -> Result<(H, Bytes), PeerEr
 pub struct EnvelopeService(OnceLock<Box<dyn Dispatcher>>);
 
 /// Keeps a response's reservation until its bytes are dropped.
-struct Reserved {
+struct ReservedEnvelope {
     envelope: Vec<u8>,
     _held: Option<Box<dyn Send>>,
 }
 
-impl AsRef<[u8]> for Reserved {
+impl AsRef<[u8]> for ReservedEnvelope {
     fn as_ref(&self) -> &[u8] {
         &self.envelope
     }
@@ -171,11 +171,11 @@ impl EnvelopeService {
         self.0.get().is_some()
     }
 
-    async fn serve(&self, envelope: Bytes) -> Result<Reserved, PeerError> {
+    async fn serve(&self, envelope: Bytes) -> Result<ReservedEnvelope, PeerError> {
         let (header, frame) = unseal::<RequestHeader>(envelope)?;
         let dispatcher = self.0.get().ok_or(PeerError::ShuttingDown)?;
-        let Dispatched { response, held, throttle } = dispatcher.dispatch(header.into(), frame).await?;
-        Ok(Reserved { envelope: seal(&ResponseHeader { throttle }, &response), _held: held })
+        let DispatchedResponse { response, held, throttle } = dispatcher.dispatch(header.into(), frame).await?;
+        Ok(ReservedEnvelope { envelope: seal(&ResponseHeader { throttle }, &response), _held: held })
     }
 }
 

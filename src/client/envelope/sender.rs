@@ -5,7 +5,7 @@
 //! the sender delays the principal's next requests to that broker instead.
 
 use super::{EnvelopeService, Origin, RequestHeader, ResponseHeader, seal, unseal};
-use crate::{ClientError, Offered, Relay};
+use crate::{ClientError, OfferedVersions, Relay};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
@@ -41,7 +41,7 @@ pub struct EnvelopeSender {
 struct Destination {
     id: NodeId,
     epoch: BrokerEpoch,
-    offered: OnceLock<Offered>,
+    offered: OnceLock<OfferedVersions>,
     /// By principal, because a broker holds back the requests of one that it throttles.
     in_flight: Mutex<BTreeMap<Principal, Weak<Semaphore>>>,
 }
@@ -146,7 +146,7 @@ impl Relay for EnvelopeRelay {
         })
     }
 
-    fn offered(&self) -> &OnceLock<Offered> {
+    fn offered(&self) -> &OnceLock<OfferedVersions> {
         &self.destination.offered
     }
 }

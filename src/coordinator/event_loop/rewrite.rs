@@ -2,13 +2,13 @@
 //! each key in a prefix of the log again, so that the prefix can be deleted.
 //! [`LiveKeys`](crate::LiveKeys) has the rules.
 
-use super::{EventLoop, Unwritten};
+use super::{EventLoop, UnwrittenRecord};
 use crate::CoordinatorShard;
 use crate::batch::LogBatch;
 
 /// The result of [`EventLoop::rewrite`] for a prefix of the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Rewriting {
+pub(crate) enum RewriteOutcome {
     /// Copies of its live records were emitted. [`EventLoop::log_start_due`] reports when the log
     /// start may move.
     Emitted,
@@ -26,7 +26,7 @@ impl<S: CoordinatorShard> EventLoop<S> {
     }
 
     /// Emits copies of the live records in `batches`, which must be the first batches of the log.
-    pub(crate) fn rewrite(&mut self, batches: Vec<LogBatch>) -> Rewriting {
+    pub(crate) fn rewrite(&mut self, batches: Vec<LogBatch>) -> RewriteOutcome {
         let mut upto = None;
         for batch in batches {
             // The log can hold a batch whose append is not reported yet. Its records have no
@@ -38,14 +38,14 @@ impl<S: CoordinatorShard> EventLoop<S> {
             upto = Some(batch.last_offset + 1);
             for (offset, record) in batch.records {
                 if self.live.is_live(&record.key, offset) {
-                    self.emit(Unwritten { record, change: None, may_split: true });
+                    self.emit(UnwrittenRecord { record, change: None, may_split: true });
                 }
             }
         }
         self.resize_reservation();
-        let Some(upto) = upto else { return Rewriting::Stuck };
+        let Some(upto) = upto else { return RewriteOutcome::Stuck };
         self.rewriting = Some((upto, self.next_sequence));
-        Rewriting::Emitted
+        RewriteOutcome::Emitted
     }
 
     /// The new log start offset, once all records that replace those below it are committed. Each

@@ -6,7 +6,7 @@ use super::*;
 use crate::batch::LogBatch;
 use crate::{
     Access, Appended, CoordinatorError, CoordinatorRecord, CoordinatorShard, EventLoop, LoopLimits, Now, RequestId,
-    Rewriting, ShardOutput, encode_batch,
+    RewriteOutcome, ShardOutput, encode_batch,
 };
 use bytes::{Bytes, BytesMut};
 use rand::SeedableRng;
@@ -302,7 +302,7 @@ impl Bench {
             size += bytes.len();
             prefix.extend(LogBatch::decode_all(bytes).unwrap());
         }
-        assert_eq!(self.event_loop.rewrite(prefix), Rewriting::Emitted);
+        assert_eq!(self.event_loop.rewrite(prefix), RewriteOutcome::Emitted);
         true
     }
 

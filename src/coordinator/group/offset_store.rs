@@ -30,11 +30,11 @@ struct Entry {
     /// The value of the last written record; `None` for a tombstone.
     latest: Option<OffsetAndMetadata>,
     /// `None` if `latest` is committed.
-    unreplicated: Option<Box<Unreplicated>>,
+    unreplicated: Option<Box<UnreplicatedCommits>>,
 }
 
 #[derive(Debug)]
-struct Unreplicated {
+struct UnreplicatedCommits {
     /// The value of the last committed record.
     committed: Option<OffsetAndMetadata>,
     /// Records of this key that are written and not committed; at least 1.
@@ -85,8 +85,10 @@ impl OffsetStore {
         let before = entry.metadata_bytes();
         let previous = std::mem::replace(&mut entry.latest, value);
         self.memory.replace(group, before, entry.metadata_bytes());
-        entry.unreplicated.get_or_insert_with(|| Box::new(Unreplicated { committed: previous, records: 0 })).records +=
-            1;
+        entry
+            .unreplicated
+            .get_or_insert_with(|| Box::new(UnreplicatedCommits { committed: previous, records: 0 }))
+            .records += 1;
     }
 
     /// Applies the commit of a record. Must be called for each written record, in log order.

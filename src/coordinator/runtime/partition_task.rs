@@ -4,10 +4,10 @@
 use super::running_effects::RunningEffects;
 use super::{Command, CoordinatorRuntime, Reply, RuntimeConfig};
 use crate::batch::LogBatch;
-use crate::loads::{Loading, Loads};
+use crate::loads::{LoadGuard, Loads};
 use crate::{
     AppendError, Appended, CoordinatorError, CoordinatorLog, CoordinatorShard, DecodeError, EventLoop, Now, ReadError,
-    RequestId, Rewriting, ShardFactory,
+    RequestId, RewriteOutcome, ShardFactory,
 };
 use bytes::Bytes;
 use futures_util::FutureExt;
@@ -93,7 +93,7 @@ pub(super) struct PartitionTask<S: CoordinatorShard, L> {
     log: Arc<L>,
     factory: Arc<dyn ShardFactory<S>>,
     loads: Arc<Loads>,
-    loading: Option<Loading>,
+    loading: Option<LoadGuard>,
     config: RuntimeConfig,
     image: watch::Receiver<Option<Arc<MetadataImage>>>,
     partition: i32,
@@ -333,10 +333,10 @@ impl<S: CoordinatorShard, L: CoordinatorLog> PartitionTask<S, L> {
             return Ok(step);
         }
         match event_loop.rewrite(batches) {
-            Rewriting::Emitted => {
+            RewriteOutcome::Emitted => {
                 metrics::counter!("rookery_coordinator_rewrites_total", "topic" => self.config.topic).increment(1);
             }
-            Rewriting::Stuck => {
+            RewriteOutcome::Stuck => {
                 tracing::debug!(
                     partition = self.partition,
                     offset = bounds.start,

@@ -24,12 +24,12 @@ const TOPICS_MAX: usize = 64;
 const TOPIC_USER_SECONDS: u32 = 25 * 3600;
 
 #[derive(Default)]
-pub struct Departed {
+pub struct DepartedClients {
     families: HashMap<Identity, Vec<(Identity, Usage)>>,
     rows: usize,
 }
 
-impl Departed {
+impl DepartedClients {
     pub fn add(&mut self, identity: &Identity, usage: &Usage, now: u32) {
         let identity = self.row_for(identity);
         let rows = self.families.entry(identity.of_family()).or_insert_with(|| Vec::with_capacity(1));

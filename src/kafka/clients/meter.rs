@@ -179,7 +179,7 @@ impl Meter {
     }
 
     /// Counts a batch that was appended.
-    pub(crate) fn wrote(&self, topic: TopicId, batch: &RecordBatchHeader) {
+    pub(crate) fn count_batch(&self, topic: TopicId, batch: &RecordBatchHeader) {
         self.update(|state, now| {
             // Several producers may take turns on one connection, so the sequence must be new too.
             let is_other = state.producer_id.replace(batch.producer_id) != Some(batch.producer_id);
@@ -197,7 +197,7 @@ impl Meter {
     }
 
     /// Counts a request that has appended at least one batch to `topic`.
-    pub(crate) fn wrote_request(&self, topic: TopicId) {
+    pub(crate) fn count_produce_request(&self, topic: TopicId) {
         self.update(|state, now| {
             if let Some(used) = state.usage.topics.get_mut(&topic) {
                 used.count_written(now, [1, 0, 0]);

@@ -8,7 +8,7 @@
 //! | `meter.rs` | counts the requests of one connection |
 //! | `usage.rs` | the counts of the last minute, and the topics in use |
 //! | `departed.rs` | keeps the usage of closed connections, in bounded memory |
-//! | `habits.rs` | finds the clients that need an operator's attention |
+//! | `problems.rs` | finds the clients that need an operator's attention |
 //! | `report.rs` | builds the rows that a caller may see |
 //!
 //! # Invariants
@@ -24,8 +24,8 @@
 //!    that user exists.
 
 mod departed;
-mod habits;
 mod meter;
+mod problems;
 mod report;
 #[cfg(test)]
 mod tests;
@@ -33,11 +33,11 @@ mod usage;
 
 pub use meter::Meter;
 
-use departed::Departed;
-use habits::Habits;
+use departed::DepartedClients;
 use meter::{Identity, Shared};
 use metrics::Counter;
 use parking_lot::Mutex;
+use problems::ClientProblems;
 use rookery_api::CloseConnections;
 use rookery_base::findings::Finding;
 use rookery_base::stalls::shorten;
@@ -63,7 +63,7 @@ pub struct Clients {
     /// The seconds from `started` to the last tick.
     now: Arc<AtomicU32>,
     table: Mutex<Table>,
-    habits: Mutex<Arc<Habits>>,
+    problems: Mutex<Arc<ClientProblems>>,
 }
 
 #[derive(Default)]
@@ -72,8 +72,8 @@ struct Table {
     reviewed: u32,
     open: HashMap<u64, Arc<Shared>>,
     /// Apart, so that failed logins cannot crowd out the clients that have logged in.
-    logged_in: Departed,
-    not_logged_in: Departed,
+    logged_in: DepartedClients,
+    not_logged_in: DepartedClients,
     /// The received and the sent bytes of each user.
     counters: HashMap<Arc<str>, [Counter; 2]>,
 }
@@ -87,7 +87,7 @@ pub struct OpenConnection {
 
 impl Default for Clients {
     fn default() -> Self {
-        Self { started: Instant::now(), now: Arc::default(), table: Mutex::default(), habits: Mutex::default() }
+        Self { started: Instant::now(), now: Arc::default(), table: Mutex::default(), problems: Mutex::default() }
     }
 }
 
@@ -118,26 +118,26 @@ impl Clients {
         table.reviewed = now;
         table.logged_in.expire(now);
         table.not_logged_in.expire(now);
-        let mut survey = habits::Survey::new(now);
-        table.departed().for_each(|(identity, usage)| survey.add(identity, usage));
+        let mut detector = problems::ProblemDetector::new(now);
+        table.departed().for_each(|(identity, usage)| detector.add(identity, usage));
         let open = Vec::from_iter(table.open.values().cloned());
         drop(table);
         let mut traffic = Vec::new();
         for connection in open {
             let mut state = connection.state.lock();
             state.usage.forget_unused_topics(now);
-            survey.add(&state.identity, &state.usage);
+            detector.add(&state.identity, &state.usage);
             traffic.extend(state.take_unreported());
         }
         let mut table = self.table.lock();
         traffic.into_iter().for_each(|(user, bytes)| table.count_bytes(user, bytes));
         drop(table);
-        *self.habits.lock() = Arc::new(survey.finish());
+        *self.problems.lock() = Arc::new(detector.finish());
     }
 
     /// The findings about clients, as of the last update.
     pub fn findings(&self) -> Vec<Finding> {
-        self.habits.lock().findings.clone()
+        self.problems.lock().findings.clone()
     }
 
     /// Stops the matching connections from reading requests, which closes them. Returns their

@@ -1,8 +1,8 @@
 //! Builds this broker's rows of `rookery clients`, with only what their caller may see.
 
 use super::Clients;
-use super::habits::Habits;
 use super::meter::Identity;
+use super::problems::ClientProblems;
 use super::usage::{Count, Fault, RECENT_SECONDS, TopicUse, Usage, rates_since};
 use rookery_api::{BrokerClients, ClientCounts, ClientRow, ClientSelection, ClientTopic};
 use rookery_raft::ids::{NodeId, TopicId};
@@ -18,8 +18,8 @@ impl Clients {
     pub fn report(&self, node: NodeId, selection: &ClientSelection, image: &MetadataImage) -> BrokerClients {
         let now = self.now.load(Ordering::Relaxed);
         let seconds = (self.started.elapsed().as_secs_f64() - f64::from(rates_since(now))).max(1.0);
-        let habits = self.habits.lock().clone();
-        let report = Report { node, selection, image, habits: &habits, now, seconds };
+        let problems = self.problems.lock().clone();
+        let report = Report { node, selection, image, problems: &problems, now, seconds };
         // Older rows are kept to tell who uses a topic.
         let is_shown =
             |usage: &Usage| selection.topic.is_some() || now.saturating_sub(usage.last_active) < RECENT_SECONDS;
@@ -47,7 +47,7 @@ struct Report<'a> {
     node: NodeId,
     selection: &'a ClientSelection,
     image: &'a MetadataImage,
-    habits: &'a Habits,
+    problems: &'a ClientProblems,
     now: u32,
     /// The length of the period that rates cover.
     seconds: f64,
@@ -121,7 +121,7 @@ impl Report<'_> {
         let ClientSelection { topic, viewer, .. } = self.selection;
         let recent = usage.recent(self.now);
         let minute = usage.last_minute(self.now);
-        let codes = self.habits.codes.get(&identity.of_family()).into_iter().flatten();
+        let codes = self.problems.codes.get(&identity.of_family()).into_iter().flatten();
         let last_error = usage.last_fault.as_ref().map(|fault| match fault {
             // A re-authentication can claim any name, and the reason tells whether it exists.
             Fault::Login(_) if viewer.is_some() => "login failed".to_owned(),

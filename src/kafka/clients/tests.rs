@@ -29,7 +29,7 @@ fn produce(connection: &OpenConnection, records: usize) {
         batch.push(0, None, None, &[]);
     }
     connection.meter().request(&frame(b""), 100);
-    connection.meter().wrote(TopicId::NONE, batch.build().unwrap().header());
+    connection.meter().count_batch(TopicId::NONE, batch.build().unwrap().header());
 }
 
 fn rows(clients: &Clients) -> Vec<ClientRow> {

@@ -6,7 +6,7 @@ use super::Handlers;
 use super::context::RequestContext;
 use super::errors::quorum_code;
 use super::request::{bounded_timeout, is_other_cluster};
-use rookery_broker::{Changed, VoterChange};
+use rookery_broker::{VoterChange, VoterChangeOutcome};
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::{AddRaftVoterRequest, AddRaftVoterResponse};
@@ -40,8 +40,8 @@ pub async fn handle(
     let id = QuorumNodeId { node_id: NodeId(request.voter_id), directory_id: DirectoryId(request.voter_directory_id) };
     let change = handlers.broker.quorum.change_voters(VoterChange::Add(id, Some(address)));
     match tokio::time::timeout(bounded_timeout(request.timeout_ms), change).await {
-        Ok(Ok(Changed::Done)) => AddRaftVoterResponse { error_message: None, ..Default::default() },
-        Ok(Ok(Changed::NotNeeded)) => refused(ErrorCode::DuplicateVoter, format!("{id} is already a voter")),
+        Ok(Ok(VoterChangeOutcome::Done)) => AddRaftVoterResponse { error_message: None, ..Default::default() },
+        Ok(Ok(VoterChangeOutcome::NotNeeded)) => refused(ErrorCode::DuplicateVoter, format!("{id} is already a voter")),
         Ok(Err(error)) => refused(quorum_code(&error), error.to_string()),
         Err(_) => refused(
             ErrorCode::RequestTimedOut,

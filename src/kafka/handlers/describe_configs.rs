@@ -69,7 +69,7 @@ pub async fn handle(
                     .into_iter()
                     // A client that requests documentation lists what can be set.
                     .filter(|described| request.include_documentation || !described.is_unset_throttle())
-                    .map(|Described { def, mut config }| {
+                    .map(|DescribedConfig { def, mut config }| {
                         if !request.include_synonyms {
                             config.synonyms.clear();
                         }
@@ -90,12 +90,12 @@ pub async fn handle(
 }
 
 /// One config of the response, before the optional documentation is added.
-struct Described {
+struct DescribedConfig {
     def: Option<&'static ConfigDef>,
     config: DescribeConfigsResourceResult,
 }
 
-impl Described {
+impl DescribedConfig {
     fn is_unset_throttle(&self) -> bool {
         self.config.config_source == source_number(ConfigSource::Default)
             && THROTTLES.contains(&self.config.name.as_str())
@@ -110,7 +110,7 @@ impl Described {
     }
 }
 
-type Outcome = Result<Vec<Described>, Refusal>;
+type Outcome = Result<Vec<DescribedConfig>, Refusal>;
 
 /// Whether the request selects this config. A null or empty list of keys selects all.
 fn is_requested(resource: &DescribeConfigsResource, name: &str) -> bool {
@@ -192,7 +192,7 @@ fn loggers(handlers: &Handlers, resource: &DescribeConfigsResource) -> Outcome {
             ..Default::default()
         }
     });
-    Ok(configs.map(|config| Described { def: None, config }).collect())
+    Ok(configs.map(|config| DescribedConfig { def: None, config }).collect())
 }
 
 /// All configs of a group. The group need not exist.
@@ -232,10 +232,10 @@ fn client_metrics(image: &MetadataImage, resource: &DescribeConfigsResource) -> 
         config_source: CLIENT_METRICS_CONFIG,
         ..Default::default()
     };
-    Ok(set.into_iter().flatten().map(|set| Described { def: None, config: config(set) }).collect())
+    Ok(set.into_iter().flatten().map(|set| DescribedConfig { def: None, config: config(set) }).collect())
 }
 
-fn entry(def: &'static ConfigDef, name: &str, values: &[SourcedValue<'_>]) -> Described {
+fn entry(def: &'static ConfigDef, name: &str, values: &[SourcedValue<'_>]) -> DescribedConfig {
     // An empty value is reported as null, unless it is a list. So is every password.
     let shown = |value: &str| {
         (def.kind != ConfigType::Password && (def.kind.is_list() || !value.is_empty()))
@@ -256,7 +256,7 @@ fn entry(def: &'static ConfigDef, name: &str, values: &[SourcedValue<'_>]) -> De
         config_type: type_number(def.kind),
         ..Default::default()
     };
-    Described { def: Some(def), config }
+    DescribedConfig { def: Some(def), config }
 }
 
 /// Kafka's `ConfigEntry.ConfigType`.

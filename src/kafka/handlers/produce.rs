@@ -23,7 +23,7 @@ use super::endpoints::{alive_endpoint, leader_of};
 use super::memory::WAITING_BYTES;
 use super::outcome::{Completion, Outcome};
 use super::produce_config::ProduceConfig;
-use super::produce_verification::{Unverified, Verifications};
+use super::produce_verification::{VerificationFailure, Verifications};
 use super::record_validation::{RecordRules, RecordValidator};
 use super::schema_validation::{BatchCheck, CaughtUp, SchemaRefusal, SchemaRules};
 use crate::clients::Meter;
@@ -81,7 +81,7 @@ const LOCAL_TIMEOUT_MIN: Duration = Duration::from_secs(30);
 const SLOW: Duration = Duration::from_millis(50);
 
 /// The result of one partition's append.
-type Appended = Result<AppendOutcome, Refusal>;
+type AppendResult = Result<AppendOutcome, Refusal>;
 
 /// Why one partition's batch was not appended, or not acknowledged.
 struct Refusal {
@@ -149,11 +149,11 @@ impl From<CheckedAppendError<ReplicaError>> for Refusal {
     }
 }
 
-impl From<Unverified> for Refusal {
-    fn from(unverified: Unverified) -> Self {
+impl From<VerificationFailure> for Refusal {
+    fn from(unverified: VerificationFailure) -> Self {
         match unverified {
-            Unverified::Partition(error) => error.into(),
-            Unverified::Transaction(code, why) => Self::new(code, why),
+            VerificationFailure::Partition(error) => error.into(),
+            VerificationFailure::Transaction(code, why) => Self::new(code, why),
         }
     }
 }
@@ -247,7 +247,7 @@ pub async fn handle(handlers: &Handlers, context: &mut RequestContext, mut reque
             if let Ok((known, _)) = &found
                 && partitions.iter().any(|(.., appended)| appended.is_ok())
             {
-                shared.meter.wrote_request(known.id);
+                shared.meter.count_produce_request(known.id);
             }
             topics.push((topic.name, topic.topic_id, found.ok().map(|(topic, _)| topic.id), partitions));
         }
@@ -325,7 +325,7 @@ fn separate_batches(request: &mut ProduceRequest) {
 }
 
 /// Waits until the append is acknowledged. One that already is succeeds even after `deadline`.
-async fn acknowledged(appended: Appended, deadline: tokio::time::Instant) -> Result<AppendInfo, Refusal> {
+async fn acknowledged(appended: AppendResult, deadline: tokio::time::Instant) -> Result<AppendInfo, Refusal> {
     let waiting = tokio::time::timeout_at(deadline, appended?.acknowledged());
     Ok(waiting.await.map_err(|_| ErrorCode::RequestTimedOut)??)
 }
@@ -353,7 +353,7 @@ async fn append(
     (topic, named): (&TopicImage, &NamedTopic),
     acks: RequiredAcks,
     data: PartitionProduceData,
-) -> Appended {
+) -> AppendResult {
     // Only coordinators write to internal topics. A client's records could make groups unreadable,
     // or forge their offsets.
     if is_internal(&topic.name) {
@@ -372,7 +372,7 @@ async fn append(
     let batch = RecordBatch::from_produce(records, &header_rules)?;
     if let Some(refusal) = partition.write_refusal_for(batch.header().producer_id) {
         if refusal.code == ErrorCode::NotEnoughReplicas {
-            partition.note_unverified(batch.header(), &ReplicaError::NotEnoughReplicas);
+            partition.record_refusal(batch.header(), &ReplicaError::NotEnoughReplicas);
         }
         return Err(Refusal::new(refusal.code, refusal.message));
     }
@@ -408,13 +408,13 @@ async fn append(
         .is_some_and(|producers| !producers.admit(&partition, header.producer_id, shared.principal))
     {
         // Every client retries this error with the same sequence, as after a failed verification.
-        partition.note_unverified(&header, &ReplicaError::NotEnoughReplicas);
+        partition.record_refusal(&header, &ReplicaError::NotEnoughReplicas);
         let message = "the topic accepts no new producer ids for now: the broker has reached producer.state.max.bytes";
         return Err(Refusal::new(ErrorCode::NotEnoughReplicas, message));
     }
     let appended = partition.append_checked(LeaderRecords::Checked(batch), append_request, check)?;
     handlers.replicas.traffic().received(id.topic_id, &header);
-    shared.meter.wrote(id.topic_id, &header);
+    shared.meter.count_batch(id.topic_id, &header);
     if let Some(writes) = &mut shared.local_writes {
         writes.push(partition.log().when_written());
     }
@@ -437,7 +437,7 @@ async fn validate_schemas(
     let header = *batch.header();
     // Only the leader knows whether the batch is already stored.
     if !partition.leads_with_lease(LeaderEpoch::NONE) {
-        partition.note_unverified(&header, &ReplicaError::NotLeaderOrFollower);
+        partition.record_refusal(&header, &ReplicaError::NotLeaderOrFollower);
         return Err(ReplicaError::NotLeaderOrFollower.into());
     }
     let image = handlers.broker.image();
@@ -462,7 +462,7 @@ async fn validate_schemas(
         }
         SchemaRefusal::Unavailable(why) => {
             // Every client retries this error with the same sequence.
-            partition.note_unverified(&header, &ReplicaError::NotEnoughReplicas);
+            partition.record_refusal(&header, &ReplicaError::NotEnoughReplicas);
             Refusal::new(ErrorCode::NotEnoughReplicas, format!("cannot validate schemas now: {why}"))
         }
     })

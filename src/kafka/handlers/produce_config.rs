@@ -76,18 +76,18 @@ impl ProduceConfig {
 /// The configs of the topics that were produced to since the last metadata change.
 pub struct ProduceConfigCache {
     configs: Arc<TopicConfigs>,
-    parsed: RwLock<Parsed>,
+    parsed: RwLock<ParsedConfigs>,
 }
 
 #[derive(Default)]
-struct Parsed {
+struct ParsedConfigs {
     /// Compared by address. `Weak` prevents reuse of the address without keeping the contents
     /// alive.
     image: Weak<MetadataImage>,
     topics: BTreeMap<TopicId, ProduceConfig>,
 }
 
-impl Parsed {
+impl ParsedConfigs {
     fn is_of(&self, image: &Arc<MetadataImage>) -> bool {
         self.image.as_ptr() == Arc::as_ptr(image)
     }

@@ -23,13 +23,15 @@ const TRANSACTION_V2_FROM: i16 = 12;
 
 /// Why a transactional batch may not be appended.
 #[derive(Clone)]
-pub enum Unverified {
+pub enum VerificationFailure {
     Partition(ReplicaError),
     Transaction(ErrorCode, &'static str),
 }
 
 /// The result of the verification, for each partition or for the whole request.
-pub struct Verifications(Result<BTreeMap<TopicIdPartition, Result<TransactionCheck, Unverified>>, Unverified>);
+pub struct Verifications(
+    Result<BTreeMap<TopicIdPartition, Result<TransactionCheck, VerificationFailure>>, VerificationFailure>,
+);
 
 impl Verifications {
     /// Returns at once for a request without a transactional id. `by_id`: it names topics by id.
@@ -40,7 +42,7 @@ impl Verifications {
         version: i16,
         by_id: bool,
     ) -> Self {
-        let refused = |code, why| Self(Err(Unverified::Transaction(code, why)));
+        let refused = |code, why| Self(Err(VerificationFailure::Transaction(code, why)));
         let Some(protocol) = handlers.transaction_version(version >= TRANSACTION_V2_FROM) else {
             return refused(ErrorCode::InvalidTxnState, "transactions require `rookery cluster finalize-upgrade`");
         };
@@ -58,7 +60,7 @@ impl Verifications {
             match partition.begin_verification(sender.id, sender.epoch) {
                 Ok(Some(guard)) => _ = guards.insert(id, guard),
                 Ok(None) => _ = results.insert(id, Ok(TransactionCheck::Data(None))),
-                Err(error) => _ = results.insert(id, Err(Unverified::Partition(error))),
+                Err(error) => _ = results.insert(id, Err(VerificationFailure::Partition(error))),
             }
         }
         let Some(producer) = producer.filter(|_| !guards.is_empty()) else { return Self(Ok(results)) };
@@ -82,23 +84,30 @@ impl Verifications {
 
     /// What the append of a batch must check. After a retriable refusal, the partition also refuses
     /// the batches that the producer has pipelined behind this one.
-    pub fn check_for(&self, partition: &Partition, batch: &RecordBatchHeader) -> Result<TransactionCheck, Unverified> {
+    pub fn check_for(
+        &self,
+        partition: &Partition,
+        batch: &RecordBatchHeader,
+    ) -> Result<TransactionCheck, VerificationFailure> {
         if !batch.is_transactional() {
             return Ok(TransactionCheck::Data(None));
         }
-        let results = self.0.as_ref().map_err(Unverified::clone)?;
+        let results = self.0.as_ref().map_err(VerificationFailure::clone)?;
         if !batch.has_producer_id() {
-            return Err(Unverified::Transaction(ErrorCode::InvalidRecord, "a transactional batch needs a producer id"));
+            return Err(VerificationFailure::Transaction(
+                ErrorCode::InvalidRecord,
+                "a transactional batch needs a producer id",
+            ));
         }
         // Without a result, the replica was created during the request.
         let result = results.get(&partition.id()).cloned();
-        let result = result.unwrap_or(Err(Unverified::Partition(ReplicaError::NotLeaderOrFollower)));
+        let result = result.unwrap_or(Err(VerificationFailure::Partition(ReplicaError::NotLeaderOrFollower)));
         result.inspect_err(|unverified| match unverified {
-            Unverified::Partition(error) => partition.note_unverified(batch, error),
-            Unverified::Transaction(ErrorCode::NotEnoughReplicas | ErrorCode::ConcurrentTransactions, _) => {
-                partition.note_unverified(batch, &ReplicaError::NotEnoughReplicas);
+            VerificationFailure::Partition(error) => partition.record_refusal(batch, error),
+            VerificationFailure::Transaction(ErrorCode::NotEnoughReplicas | ErrorCode::ConcurrentTransactions, _) => {
+                partition.record_refusal(batch, &ReplicaError::NotEnoughReplicas);
             }
-            Unverified::Transaction(..) => {}
+            VerificationFailure::Transaction(..) => {}
         })
     }
 }
@@ -124,20 +133,22 @@ fn transactional_batches(
 }
 
 /// Translates the coordinator's error into one that a producer of this version handles.
-fn refusal(code: ErrorCode, version: i16) -> Unverified {
+fn refusal(code: ErrorCode, version: i16) -> VerificationFailure {
     const NOT_ADDED: &str = "the partition was not added to the transaction";
     match code {
         ErrorCode::TransactionAbortable if version < ABORTABLE_FROM => {
-            Unverified::Transaction(ErrorCode::InvalidTxnState, NOT_ADDED)
+            VerificationFailure::Transaction(ErrorCode::InvalidTxnState, NOT_ADDED)
         }
-        ErrorCode::TransactionAbortable => Unverified::Transaction(code, NOT_ADDED),
+        ErrorCode::TransactionAbortable => VerificationFailure::Transaction(code, NOT_ADDED),
         // Every client retries NOT_ENOUGH_REPLICAS, and without a metadata refresh.
-        ErrorCode::ConcurrentTransactions if version < TRANSACTION_V2_FROM => {
-            Unverified::Transaction(ErrorCode::NotEnoughReplicas, "the producer's previous transaction is not complete")
-        }
-        ErrorCode::CoordinatorNotAvailable => {
-            Unverified::Transaction(ErrorCode::NotEnoughReplicas, "the transaction coordinator is not available")
-        }
-        code => Unverified::Transaction(code, code.message()),
+        ErrorCode::ConcurrentTransactions if version < TRANSACTION_V2_FROM => VerificationFailure::Transaction(
+            ErrorCode::NotEnoughReplicas,
+            "the producer's previous transaction is not complete",
+        ),
+        ErrorCode::CoordinatorNotAvailable => VerificationFailure::Transaction(
+            ErrorCode::NotEnoughReplicas,
+            "the transaction coordinator is not available",
+        ),
+        code => VerificationFailure::Transaction(code, code.message()),
     }
 }

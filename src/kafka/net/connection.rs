@@ -85,7 +85,7 @@ impl Drop for CloseGuard<'_> {
 
 /// Why a connection ended, unless it closed normally.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum Ended {
+pub(super) enum CloseReason {
     #[error("invalid request size {0}; the limit is {1} bytes (socket.request.max.bytes)")]
     FrameLength(i32, usize),
     #[error("only {arrived} of a request's {length} bytes arrived in {} s, and {cause}", .after.as_secs())]
@@ -111,7 +111,7 @@ pub(super) enum Ended {
     Io(#[from] io::Error),
 }
 
-impl Ended {
+impl CloseReason {
     /// Whether the client will probably send the same request again.
     fn refuses_valid_request(&self) -> bool {
         /// The first bytes of TLS and of HTTP decode to larger lengths than this.
@@ -205,7 +205,7 @@ async fn serve(
     let result = tokio::select! {
         // After a revocation, no request is read and no response is written.
         biased;
-        Some(()) = OptionFuture::from(revoked) => Err(Ended::Revoked),
+        Some(()) = OptionFuture::from(revoked) => Err(CloseReason::Revoked),
         () = Gated::new(drained) => Ok(()),
         result = memory::track_holdings(run_reader_and_writer(read, write)) => result,
     };
@@ -217,12 +217,12 @@ async fn serve(
     let _ = timeout(DRAIN_MAX, output.shutdown()).await;
     match result {
         Ok(()) => tracing::debug!(peer = %info.peer, "connection closed"),
-        Err(Ended::Io(error)) => tracing::debug!(peer = %info.peer, %error, "connection lost"),
-        Err(reason @ Ended::Idle(_)) => tracing::debug!(peer = %info.peer, %reason, "connection closed"),
+        Err(CloseReason::Io(error)) => tracing::debug!(peer = %info.peer, %error, "connection lost"),
+        Err(reason @ CloseReason::Idle(_)) => tracing::debug!(peer = %info.peer, %reason, "connection closed"),
         Err(reason) => {
             if reason.refuses_valid_request() {
                 let work = Work::new(Kind::Client, format!("accept requests from {}", info.peer.ip()));
-                if let Ended::FrameLength(..) = reason {
+                if let CloseReason::FrameLength(..) = reason {
                     limits.stalls.failed(work, &reason);
                     metrics::counter!("rookery_net_requests_too_large_total", "api" => "unknown").increment(1);
                     if !refusal::is_time_to_log() {
@@ -244,9 +244,9 @@ async fn serve(
 /// Runs the reader and the writer. The first error ends both. If the reader ends normally, the
 /// writer gets [`DRAIN_MAX`] to finish.
 async fn run_reader_and_writer(
-    read: impl Future<Output = Result<(), Ended>>,
-    write: impl Future<Output = Result<(), Ended>>,
-) -> Result<(), Ended> {
+    read: impl Future<Output = Result<(), CloseReason>>,
+    write: impl Future<Output = Result<(), CloseReason>>,
+) -> Result<(), CloseReason> {
     tokio::pin!(read, write);
     match pipeline(read, write.as_mut()).await {
         // A client that has closed its side may still read pending responses, for a limited time.
@@ -262,7 +262,7 @@ async fn run_reader_and_writer(
 }
 
 /// Completes if the next read is the end of the stream. Stays pending if more data arrives.
-pub(super) async fn client_closed(input: &mut (impl AsyncBufRead + Unpin)) -> Result<(), Ended> {
+pub(super) async fn client_closed(input: &mut (impl AsyncBufRead + Unpin)) -> Result<(), CloseReason> {
     if input.fill_buf().await?.is_empty() { Ok(()) } else { pending().await }
 }
 
@@ -274,7 +274,7 @@ async fn read_requests<'a>(
     limits: &'a ConnectionLimits,
     activity: &'a Activity,
     queue: &mpsc::Sender<QueuedResponse<'a>>,
-) -> Result<(), Ended> {
+) -> Result<(), CloseReason> {
     let mut idle_check = pin!(sleep(limits.idle_max));
     loop {
         let pause = &client.session.read_pause;
@@ -303,7 +303,7 @@ async fn read_requests<'a>(
         if let Some(authenticator) = &mut client.authenticator {
             match authenticator.route(&frame) {
                 Route::Handler => {}
-                Route::Expired => return Err(Ended::SessionExpired),
+                Route::Expired => return Err(CloseReason::SessionExpired),
                 Route::Authenticator => {
                     let result = Box::pin(authenticator.receive(frame, &mut client.session)).await;
                     drop(held);
@@ -324,7 +324,7 @@ async fn read_requests<'a>(
         let admitted = if length > TINY_BYTES { Some(limits.backlog.admit(length).await) } else { None };
         let handled = match handler.handle_in_session(client.info, &mut client.session, frame, held).await {
             Handled::NoReply => continue,
-            Handled::Close(reason) => return Err(Ended::Refused(reason)),
+            Handled::Close(reason) => return Err(CloseReason::Refused(reason)),
             handled => handled,
         };
         // Stop the clock now: the wait behind earlier responses is not this request's handling
@@ -355,7 +355,7 @@ async fn read_length(
     activity: &Activity,
     pause: &ReadPause,
     mut idle_check: Pin<&mut Sleep>,
-) -> Result<Option<(usize, Pace)>, Ended> {
+) -> Result<Option<(usize, Pace)>, CloseReason> {
     // A pause is not idle time.
     let idle_at = || {
         let at = activity.idle_at(limits.idle_max)?;
@@ -370,7 +370,7 @@ async fn read_length(
         }
         let now = Instant::now();
         match idle_at() {
-            Some(at) if at <= now => return Err(Ended::Idle(limits.idle_max)),
+            Some(at) if at <= now => return Err(CloseReason::Idle(limits.idle_max)),
             // There is no deadline while a response is due.
             at => idle_check.as_mut().reset(at.unwrap_or(now + limits.idle_max)),
         }
@@ -389,12 +389,12 @@ async fn read_length(
     let length = usize::try_from(announced)
         .ok()
         .filter(|length| *length <= limits.frame_bytes_max)
-        .ok_or(Ended::FrameLength(announced, limits.frame_bytes_max))?;
+        .ok_or(CloseReason::FrameLength(announced, limits.frame_bytes_max))?;
     Ok(Some((length, pace)))
 }
 
-fn too_slow(pace: &Pace, length: usize, arrived: usize, cause: TooSlow) -> Ended {
-    Ended::SlowRequest { length, arrived, after: pace.elapsed(), cause }
+fn too_slow(pace: &Pace, length: usize, arrived: usize, cause: TooSlow) -> CloseReason {
+    CloseReason::SlowRequest { length, arrived, after: pace.elapsed(), cause }
 }
 
 /// Reads a frame of `length` bytes. Returns it with its reservation from the budget.
@@ -403,7 +403,7 @@ async fn read_body(
     length: usize,
     budget: &RequestBudget,
     mut pace: Pace,
-) -> Result<(Bytes, MemoryReservation), Ended> {
+) -> Result<(Bytes, MemoryReservation), CloseReason> {
     let mut held = match length {
         0..=FRAME_STEP_BYTES => wait_for_memory(budget.take(length), length, &mut pace).await?,
         _ => wait_for_memory(budget.take_first_step(), FRAME_STEP_BYTES, &mut pace).await?,
@@ -432,11 +432,11 @@ async fn fill(
     mut arrived: usize,
     length: usize,
     pace: &Pace,
-) -> Result<(), Ended> {
+) -> Result<(), CloseReason> {
     while arrived < buffer.len() {
         let read = pace.transfer(arrived, input.read(&mut buffer[arrived..])).await;
         match read.map_err(|cause| too_slow(pace, length, arrived, cause))?? {
-            0 => return Err(Ended::Io(io::ErrorKind::UnexpectedEof.into())),
+            0 => return Err(CloseReason::Io(io::ErrorKind::UnexpectedEof.into())),
             bytes => arrived += bytes,
         }
     }
@@ -449,14 +449,14 @@ pub(super) async fn wait_for_memory(
     taken: impl Future<Output = MemoryReservation>,
     bytes: usize,
     pace: &mut Pace,
-) -> Result<MemoryReservation, Ended> {
+) -> Result<MemoryReservation, CloseReason> {
     let mut taken = pin!(taken);
     if let Some(held) = poll_immediate(&mut taken).await {
         record_memory_wait(Duration::ZERO);
         return Ok(held);
     }
     let wait_began = Instant::now();
-    let held = timeout(MEMORY_WAIT_MAX, taken).await.map_err(|_| Ended::MemoryTimeout { bytes })?;
+    let held = timeout(MEMORY_WAIT_MAX, taken).await.map_err(|_| CloseReason::MemoryTimeout { bytes })?;
     let waited = wait_began.elapsed();
     record_memory_wait(waited);
     pace.exclude(waited);
@@ -469,7 +469,7 @@ pub(super) async fn write_response(
     clock: &RequestClock,
     meter: &Meter,
     idle_max: Duration,
-) -> Result<(), Ended> {
+) -> Result<(), CloseReason> {
     loop {
         match handled {
             Handled::Later(response) => {
@@ -477,7 +477,7 @@ pub(super) async fn write_response(
                 clock.stop();
             }
             Handled::NoReply => return Ok(()),
-            Handled::Close(reason) => return Err(Ended::Refused(reason)),
+            Handled::Close(reason) => return Err(CloseReason::Refused(reason)),
             Handled::Reply(Reply { frame, held }) => {
                 cached!(Counter, metrics::counter!("rookery_net_response_bytes_total")).increment(frame.len() as u64);
                 count_errors(clock.api, frame.error_codes());
@@ -495,12 +495,16 @@ pub(super) async fn write_response(
 }
 
 /// Writes up to [`WRITE_STEP_BYTES`], or a little more, and flushes them.
-async fn write_step(output: &mut (impl AsyncWrite + Unpin), outgoing: &mut Outgoing, pace: Pace) -> Result<(), Ended> {
+async fn write_step(
+    output: &mut (impl AsyncWrite + Unpin),
+    outgoing: &mut Outgoing,
+    pace: Pace,
+) -> Result<(), CloseReason> {
     let rest = outgoing.remaining().saturating_sub(WRITE_STEP_BYTES);
-    let too_slow = |cause| Ended::SlowResponse { after: pace.elapsed(), cause };
+    let too_slow = |cause| CloseReason::SlowResponse { after: pace.elapsed(), cause };
     while outgoing.remaining() > rest {
         if pace.transfer(0, output.write_buf(outgoing)).await.map_err(too_slow)?? == 0 {
-            return Err(Ended::Io(io::ErrorKind::WriteZero.into()));
+            return Err(CloseReason::Io(io::ErrorKind::WriteZero.into()));
         }
     }
     // A TLS stream may keep bytes until it is flushed.

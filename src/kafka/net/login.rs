@@ -3,7 +3,7 @@
 //! Its frames take nothing from the request budget, so it cannot delay authenticated clients.
 
 use super::authenticator::{Authenticator, Failure, Route};
-use super::connection::{Client, Ended, client_closed, write_response};
+use super::connection::{Client, CloseReason, client_closed, write_response};
 use super::request_clock::RequestClock;
 use super::{ConnectionInfo, LoginKind, RequestBudget, RequestHandler, Session};
 use bytes::Bytes;
@@ -68,12 +68,12 @@ impl Login {
                             Err(failure) => return Ok(Some((failure, clock))),
                         },
                         // Cancels the login, which may be queued for the CPU.
-                        _ = client_closed(input) => return Err(Ended::Io(io::ErrorKind::UnexpectedEof.into())),
+                        _ = client_closed(input) => return Err(CloseReason::Io(io::ErrorKind::UnexpectedEof.into())),
                     }
                 };
                 write_response(output, response, &clock, &info.meter, LOGIN_TIME_MAX).await?;
             }
-            Ok::<Option<(Failure, RequestClock)>, Ended>(None)
+            Ok::<Option<(Failure, RequestClock)>, CloseReason>(None)
         };
         match pending.bound(exchange).await {
             Ok(Ok(None)) => return Some(Client { info, session, authenticator: Some(authenticator) }),
@@ -87,10 +87,10 @@ impl Login {
                 let _ = pending.bound(refusal).await;
             }
             // Port probes and version checks end here.
-            Ok(Err(Ended::Io(error))) if !authenticator.has_begun() => {
+            Ok(Err(CloseReason::Io(error))) if !authenticator.has_begun() => {
                 tracing::debug!(peer = %info.peer, %error, "connection lost")
             }
-            Ok(Err(Ended::Io(_))) => authenticator.report(None, "the client disconnected during its login"),
+            Ok(Err(CloseReason::Io(_))) => authenticator.report(None, "the client disconnected during its login"),
             Ok(Err(reason)) => authenticator.report(None, &reason.to_string()),
             Err(cut) => authenticator.report(None, &cut.to_string()),
         }
@@ -102,17 +102,17 @@ async fn read_frame(
     input: &mut (impl AsyncBufRead + Unpin),
     bytes_max: usize,
     pending: &PendingLogin,
-) -> Result<Bytes, Ended> {
+) -> Result<Bytes, CloseReason> {
     let announced = input.read_u32().await?;
     let length = announced as usize;
     if length > bytes_max {
-        return Err(Ended::Refused(if announced.to_be_bytes().starts_with(&TLS_PREFIX) {
+        return Err(CloseReason::Refused(if announced.to_be_bytes().starts_with(&TLS_PREFIX) {
             "the client began a TLS handshake; check its security.protocol".to_owned()
         } else {
             format!("the request exceeds {bytes_max} bytes (sasl.server.max.receive.size)")
         }));
     }
-    pending.reserve(length).map_err(|cut| Ended::Refused(cut.to_string()))?;
+    pending.reserve(length).map_err(|cut| CloseReason::Refused(cut.to_string()))?;
     let mut frame = vec![0; length];
     input.read_exact(&mut frame).await?;
     Ok(frame.into())

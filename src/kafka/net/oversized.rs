@@ -6,7 +6,7 @@
 
 use super::authenticator::Route;
 use super::budget::RequestBudget;
-use super::connection::{Client, ConnectionLimits, Ended, wait_for_memory};
+use super::connection::{Client, CloseReason, ConnectionLimits, wait_for_memory};
 use super::pace::{Pace, TooSlow};
 use super::produce_parts::PartWriter;
 use super::refusal::{self, PREFIX_BYTES};
@@ -31,11 +31,11 @@ pub(super) async fn handle(
     handler: &dyn RequestHandler,
     budget: &RequestBudget,
     limits: &ConnectionLimits,
-) -> Result<(Handled, RequestClock), Ended> {
+) -> Result<(Handled, RequestClock), CloseReason> {
     let start = frame.bytes(HEADER_START_BYTES).await?;
     match client.authenticator.as_mut().map(|authenticator| authenticator.route(&start)) {
         None | Some(Route::Handler) => {}
-        Some(Route::Expired) => return Err(Ended::SessionExpired),
+        Some(Route::Expired) => return Err(CloseReason::SessionExpired),
         Some(Route::Authenticator) => return Err(frame.malformed("it is too large for a login")),
     }
     let clock = RequestClock::start(&start);
@@ -44,13 +44,13 @@ pub(super) async fn handle(
     let version = header.api_version;
     if !versions::accepts(key, version) {
         client.info.meter.unsupported(key, version);
-        return Err(Ended::Refused(format!("{} version {version} is not supported", key.name())));
+        return Err(CloseReason::Refused(format!("{} version {version} is not supported", key.name())));
     }
     if key == ApiKey::Produce {
         let writer = PartWriter::new(header, client, handler, budget, limits);
         let length = frame.length;
         return match writer.write(frame).await {
-            Err(Ended::Io(error)) => Err(Ended::Abandoned { length, error }),
+            Err(CloseReason::Io(error)) => Err(CloseReason::Abandoned { length, error }),
             handled => Ok((handled?, clock)),
         };
     }
@@ -58,8 +58,8 @@ pub(super) async fn handle(
     let _prefix_memory = frame.reserve(budget.take(PREFIX_BYTES), PREFIX_BYTES).await?;
     let rest = frame.bytes(frame.remaining().min(PREFIX_BYTES)).await?;
     let cause = format!("the request has {} bytes; this broker takes at most {}", frame.length, budget.frame_max());
-    let response =
-        refusal::refuse(&limits.stalls, client.info, [start, rest].concat().into(), &cause).map_err(Ended::Refused)?;
+    let response = refusal::refuse(&limits.stalls, client.info, [start, rest].concat().into(), &cause)
+        .map_err(CloseReason::Refused)?;
     let response =
         encode_response(&response, version, header.correlation_id).map_err(|error| frame.malformed(error))?;
     frame.skip(frame.remaining()).await?;
@@ -83,8 +83,8 @@ impl<'a, R: AsyncBufRead + Unpin> FrameStream<'a, R> {
         self.length - self.position
     }
 
-    pub fn malformed(&self, why: impl std::fmt::Display) -> Ended {
-        Ended::Refused(format!("invalid request of {} bytes, at byte {}: {why}", self.length, self.position))
+    pub fn malformed(&self, why: impl std::fmt::Display) -> CloseReason {
+        CloseReason::Refused(format!("invalid request of {} bytes, at byte {}: {why}", self.length, self.position))
     }
 
     /// Waits for memory. That time does not count against the client's time limit (`pace.rs`).
@@ -92,7 +92,7 @@ impl<'a, R: AsyncBufRead + Unpin> FrameStream<'a, R> {
         &mut self,
         taken: impl Future<Output = MemoryReservation>,
         bytes: usize,
-    ) -> Result<MemoryReservation, Ended> {
+    ) -> Result<MemoryReservation, CloseReason> {
         wait_for_memory(taken, bytes, &mut self.pace).await
     }
 
@@ -101,26 +101,26 @@ impl<'a, R: AsyncBufRead + Unpin> FrameStream<'a, R> {
         self.pace.exclude(time);
     }
 
-    fn end_of(&self, count: usize) -> Result<usize, Ended> {
+    fn end_of(&self, count: usize) -> Result<usize, CloseReason> {
         if count > self.remaining() {
             return Err(self.malformed(format_args!("a field of {count} bytes exceeds the request")));
         }
         Ok(self.position + count)
     }
 
-    fn count_read(&mut self, read: Result<io::Result<usize>, TooSlow>) -> Result<usize, Ended> {
+    fn count_read(&mut self, read: Result<io::Result<usize>, TooSlow>) -> Result<usize, CloseReason> {
         let Self { length, position: arrived, .. } = *self;
         let read =
-            read.map_err(|cause| Ended::SlowRequest { length, arrived, after: self.pace.elapsed(), cause })??;
+            read.map_err(|cause| CloseReason::SlowRequest { length, arrived, after: self.pace.elapsed(), cause })??;
         if read == 0 {
-            return Err(Ended::Io(io::ErrorKind::UnexpectedEof.into()));
+            return Err(CloseReason::Io(io::ErrorKind::UnexpectedEof.into()));
         }
         self.position += read;
         Ok(read)
     }
 
     /// Reads `count` bytes. The caller has reserved memory for them, or has bounded their number.
-    pub async fn bytes(&mut self, count: usize) -> Result<Bytes, Ended> {
+    pub async fn bytes(&mut self, count: usize) -> Result<Bytes, CloseReason> {
         let end = self.end_of(count)?;
         let mut bytes = BytesMut::with_capacity(count);
         while self.position < end {
@@ -131,7 +131,7 @@ impl<'a, R: AsyncBufRead + Unpin> FrameStream<'a, R> {
         Ok(bytes.freeze())
     }
 
-    pub async fn skip(&mut self, count: usize) -> Result<(), Ended> {
+    pub async fn skip(&mut self, count: usize) -> Result<(), CloseReason> {
         let end = self.end_of(count)?;
         while self.position < end {
             let buffered = self.pace.transfer(self.position, self.input.fill_buf()).await;
@@ -143,15 +143,15 @@ impl<'a, R: AsyncBufRead + Unpin> FrameStream<'a, R> {
         Ok(())
     }
 
-    pub async fn i16(&mut self) -> Result<i16, Ended> {
+    pub async fn i16(&mut self) -> Result<i16, CloseReason> {
         Ok(self.bytes(2).await?.get_i16())
     }
 
-    pub async fn i32(&mut self) -> Result<i32, Ended> {
+    pub async fn i32(&mut self) -> Result<i32, CloseReason> {
         Ok(self.bytes(4).await?.get_i32())
     }
 
-    async fn uvarint(&mut self) -> Result<usize, Ended> {
+    async fn uvarint(&mut self) -> Result<usize, CloseReason> {
         let mut encoded = Vec::new();
         while encoded.len() < 5 && encoded.last().is_none_or(|byte| byte & 0x80 != 0) {
             encoded.push(self.bytes(1).await?.get_u8());
@@ -160,7 +160,7 @@ impl<'a, R: AsyncBufRead + Unpin> FrameStream<'a, R> {
     }
 
     /// The length of an array or of bytes; `None` is null.
-    pub async fn length(&mut self, is_compact: bool) -> Result<Option<usize>, Ended> {
+    pub async fn length(&mut self, is_compact: bool) -> Result<Option<usize>, CloseReason> {
         if is_compact {
             return Ok(self.uvarint().await?.checked_sub(1));
         }
@@ -168,11 +168,11 @@ impl<'a, R: AsyncBufRead + Unpin> FrameStream<'a, R> {
         self.nullable(length)
     }
 
-    fn nullable(&self, length: i32) -> Result<Option<usize>, Ended> {
+    fn nullable(&self, length: i32) -> Result<Option<usize>, CloseReason> {
         if length < -1 { Err(self.malformed("a length is negative")) } else { Ok(usize::try_from(length).ok()) }
     }
 
-    pub async fn text(&mut self, is_compact: bool) -> Result<Option<SmolStr>, Ended> {
+    pub async fn text(&mut self, is_compact: bool) -> Result<Option<SmolStr>, CloseReason> {
         let length = if is_compact {
             self.length(true).await?
         } else {
@@ -188,7 +188,7 @@ impl<'a, R: AsyncBufRead + Unpin> FrameStream<'a, R> {
     }
 
     /// Skips the tagged fields that end a struct in a flexible version.
-    pub async fn skip_tags(&mut self, is_flexible: bool) -> Result<(), Ended> {
+    pub async fn skip_tags(&mut self, is_flexible: bool) -> Result<(), CloseReason> {
         let count = if is_flexible { self.uvarint().await? } else { 0 };
         for _ in 0..count {
             let _tag = self.uvarint().await?;

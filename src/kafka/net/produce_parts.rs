@@ -22,7 +22,7 @@
 //! If the connection ends or the rest is malformed, earlier parts stay written. The client has no
 //! response then, so it must expect that.
 
-use super::connection::{Client, ConnectionLimits, Ended};
+use super::connection::{Client, CloseReason, ConnectionLimits};
 use super::oversized::FrameStream;
 use super::{Handled, Reply, RequestBudget, RequestHandler, Session, count_errors, encode_response, refusal};
 use bytes::Buf;
@@ -154,7 +154,10 @@ impl<'a, 'c> PartWriter<'a, 'c> {
     }
 
     /// Reads and writes all parts, and returns the response. `frame` is at the header's client id.
-    pub async fn write(mut self, mut frame: FrameStream<'_, impl AsyncBufRead + Unpin>) -> Result<Handled, Ended> {
+    pub async fn write(
+        mut self,
+        mut frame: FrameStream<'_, impl AsyncBufRead + Unpin>,
+    ) -> Result<Handled, CloseReason> {
         let version = self.header.api_version;
         let is_flexible = ApiKey::Produce.is_flexible(version);
         let is_compact = false;
@@ -192,7 +195,7 @@ impl<'a, 'c> PartWriter<'a, 'c> {
         &mut self,
         frame: &mut FrameStream<'_, impl AsyncBufRead + Unpin>,
         is_flexible: bool,
-    ) -> Result<bool, Ended> {
+    ) -> Result<bool, CloseReason> {
         let topics = frame.length(is_flexible).await?.ok_or_else(|| frame.malformed("the topics are null"))?;
         for _ in 0..topics {
             let topic = if self.header.api_version >= TOPIC_IDS_FROM {
@@ -227,7 +230,7 @@ impl<'a, 'c> PartWriter<'a, 'c> {
         frame: &mut FrameStream<'_, impl AsyncBufRead + Unpin>,
         topic: &Topic,
         is_flexible: bool,
-    ) -> Result<(), Ended> {
+    ) -> Result<(), CloseReason> {
         let index = frame.i32().await?;
         let length = frame.length(is_flexible).await?;
         let record_bytes = length.unwrap_or(0);
@@ -273,7 +276,7 @@ impl<'a, 'c> PartWriter<'a, 'c> {
     }
 
     /// Passes the current part to the handler, and waits for its local write.
-    async fn flush(&mut self, frame: &mut FrameStream<'_, impl AsyncBufRead + Unpin>) -> Result<(), Ended> {
+    async fn flush(&mut self, frame: &mut FrameStream<'_, impl AsyncBufRead + Unpin>) -> Result<(), CloseReason> {
         let Some(Part { topics, mut memory, .. }) = self.part.take() else { return Ok(()) };
         let began = Instant::now();
         let version = self.header.api_version;
@@ -293,7 +296,7 @@ impl<'a, 'c> PartWriter<'a, 'c> {
         let _unwritten = self.limits.backlog.admit(encoded.len()).await;
         let handled = self.handler.handle_in_session(self.client.info, &mut self.session, encoded, held).await;
         if let Handled::Close(reason) = handled {
-            return Err(Ended::Refused(reason));
+            return Err(CloseReason::Refused(reason));
         }
         self.replicating.spawn(response_of(handled, version));
         while let Some(response) = self.replicating.try_join_next() {
@@ -303,8 +306,8 @@ impl<'a, 'c> PartWriter<'a, 'c> {
         Ok(())
     }
 
-    fn collect(&mut self, joined: Result<Result<ProduceResponse, String>, JoinError>) -> Result<(), Ended> {
-        self.results.add(joined.unwrap_or_else(|error| Err(error.to_string())).map_err(Ended::Refused)?);
+    fn collect(&mut self, joined: Result<Result<ProduceResponse, String>, JoinError>) -> Result<(), CloseReason> {
+        self.results.add(joined.unwrap_or_else(|error| Err(error.to_string())).map_err(CloseReason::Refused)?);
         Ok(())
     }
 }

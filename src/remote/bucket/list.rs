@@ -49,7 +49,7 @@ struct Selection {
 
 /// What a page, or a whole list, has yielded.
 #[derive(Default)]
-struct Selected {
+struct SelectedObjects {
     objects: Vec<ListedObject>,
     /// Includes the objects that do not match.
     bytes: u64,
@@ -93,7 +93,7 @@ impl Bucket {
         matches: impl Fn(&str) -> bool + Send + Sync + 'static,
     ) -> Result<(u64, Vec<String>), RemoteError> {
         let selection = Selection { matches: Arc::new(matches), limit, measures: true };
-        let Selected { objects, bytes } = self.select(folder, &mut ListPosition::default(), selection).await?;
+        let SelectedObjects { objects, bytes } = self.select(folder, &mut ListPosition::default(), selection).await?;
         Ok((bytes, objects.into_iter().map(|object| object.key).collect()))
     }
 
@@ -116,8 +116,8 @@ impl Bucket {
         folder: &str,
         position: &mut ListPosition,
         selection: Selection,
-    ) -> Result<Selected, RemoteError> {
-        let mut all = Selected::default();
+    ) -> Result<SelectedObjects, RemoteError> {
+        let mut all = SelectedObjects::default();
         let mut token = position.0.clone();
         loop {
             let rest = Selection { limit: selection.limit - all.objects.len(), ..selection.clone() };
@@ -149,7 +149,7 @@ impl Bucket {
 }
 
 impl Selection {
-    fn is_satisfied(&self, selected: &Selected) -> bool {
+    fn is_satisfied(&self, selected: &SelectedObjects) -> bool {
         !self.measures && selected.objects.len() == self.limit
     }
 }
@@ -166,7 +166,12 @@ fn without_evidence(failure: Failure) -> Failure {
 }
 
 /// A directory has a single page, whose objects are not all held at once.
-fn read_objects(store: Store, folder: Path, token: Option<String>, selection: Selection) -> Attempt<Page<Selected>> {
+fn read_objects(
+    store: Store,
+    folder: Path,
+    token: Option<String>,
+    selection: Selection,
+) -> Attempt<Page<SelectedObjects>> {
     Box::pin(async move {
         let (mut listing, next_token) = match &store.pages {
             Some(pages) => {
@@ -175,7 +180,7 @@ fn read_objects(store: Store, folder: Path, token: Option<String>, selection: Se
             }
             None => (store.objects.list(Some(&folder)), None),
         };
-        let mut selected = Selected::default();
+        let mut selected = SelectedObjects::default();
         while !selection.is_satisfied(&selected) {
             let Some(object) = next(&folder, 0, &mut listing).await? else { break };
             selected.bytes += object.size;

@@ -18,7 +18,7 @@ const PROBES_MAX: usize = 64;
 
 /// The result of [`Manifest::confirm`].
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub struct Confirmed {
+pub struct ConfirmOutcome {
     /// The bucket has the requested offsets below this one, unless they have expired.
     pub end: i64,
     /// The segment or page at `end`, if that is why the check stopped.
@@ -58,7 +58,7 @@ impl Manifest {
 
     /// Reads the last byte of each segment that has any of `offsets`. A long range takes several
     /// calls.
-    pub async fn confirm(&self, bucket: &Bucket, offsets: Range<i64>) -> Result<Confirmed, RemoteError> {
+    pub async fn confirm(&self, bucket: &Bucket, offsets: Range<i64>) -> Result<ConfirmOutcome, RemoteError> {
         let mut stack = self.walk().stack;
         let mut probes = 0;
         while let Some(entry) = stack.pop().filter(|entry| entry.start < offsets.end && !offsets.is_empty()) {
@@ -67,7 +67,7 @@ impl Manifest {
             }
             let end = entry.start.max(offsets.start);
             if probes == PROBES_MAX {
-                return Ok(Confirmed { end, lost: None });
+                return Ok(ConfirmOutcome { end, lost: None });
             }
             probes += 1;
             let children = if entry.is_page() {
@@ -76,10 +76,10 @@ impl Manifest {
                 let size = entry.object_bytes();
                 bucket.get_range(&entry.key(self.partition), size.saturating_sub(1)..size).await.map(|_| Vec::new())
             };
-            let Some(children) = intact(children)? else { return Ok(Confirmed { end, lost: Some(entry) }) };
+            let Some(children) = intact(children)? else { return Ok(ConfirmOutcome { end, lost: Some(entry) }) };
             stack.extend(children.into_iter().rev());
         }
-        Ok(Confirmed { end: offsets.end.min(self.root.end), lost: None })
+        Ok(ConfirmOutcome { end: offsets.end.min(self.root.end), lost: None })
     }
 
     /// Puts consecutive `segments` in the place of a segment or page, and writes the pages above

@@ -18,7 +18,7 @@ mod losses;
 #[cfg(test)]
 mod tests;
 
-pub use losses::{Confirmed, object_sizes};
+pub use losses::{ConfirmOutcome, object_sizes};
 
 use crate::keys::{self, ObjectKind};
 use crate::segment::{PARALLEL_REQUESTS, SegmentEntry};

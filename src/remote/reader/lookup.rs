@@ -51,9 +51,9 @@ impl RemoteLogs {
         let mut from = offsets.start.max(pointer.log_start);
         while from < offsets.end.min(pointer.end) {
             let segment = match log.descend(|entry| entry.end > from && entry.max_timestamp >= timestamp).await? {
-                Descent::Segment(segment) if segment.start >= offsets.end => break,
-                Descent::Segment(segment) => segment,
-                Descent::NoneBelow(end) => {
+                SearchOutcome::Segment(segment) if segment.start >= offsets.end => break,
+                SearchOutcome::Segment(segment) => segment,
+                SearchOutcome::NoneBelow(end) => {
                     from = end;
                     continue;
                 }
@@ -113,7 +113,7 @@ impl RemoteLogs {
     }
 }
 
-enum Descent {
+enum SearchOutcome {
     Segment(SegmentEntry),
     /// No segment below this offset matches.
     NoneBelow(i64),
@@ -172,22 +172,22 @@ impl RemoteLog {
     }
 
     /// Follows the first matching entry of each level.
-    async fn descend(&self, matches: impl Fn(&SegmentEntry) -> bool) -> Result<Descent, RemoteError> {
+    async fn descend(&self, matches: impl Fn(&SegmentEntry) -> bool) -> Result<SearchOutcome, RemoteError> {
         let mut page = None;
         loop {
             let entries = self.entries(page).await?;
             match entries.iter().copied().find(&matches) {
                 Some(entry) if entry.is_page() => page = Some(entry),
-                Some(entry) => return Ok(Descent::Segment(entry)),
-                None => return Ok(Descent::NoneBelow(page.map_or(self.pointer.end, |page| page.end))),
+                Some(entry) => return Ok(SearchOutcome::Segment(entry)),
+                None => return Ok(SearchOutcome::NoneBelow(page.map_or(self.pointer.end, |page| page.end))),
             }
         }
     }
 
     pub(super) async fn segment_at(&self, offset: i64) -> Result<SegmentEntry, RemoteError> {
         match self.descend(|entry| (entry.start..entry.end).contains(&offset)).await? {
-            Descent::Segment(segment) => Ok(segment),
-            Descent::NoneBelow(_) => Err(not_covered(self.partition, offset)),
+            SearchOutcome::Segment(segment) => Ok(segment),
+            SearchOutcome::NoneBelow(_) => Err(not_covered(self.partition, offset)),
         }
     }
 

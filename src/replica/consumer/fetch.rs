@@ -9,7 +9,7 @@
 
 use super::fetch_clock::FetchClock;
 use super::fetch_session::{ConsumerFetch, FetchContext, RequestedPartition};
-use super::read_ahead::{ReadAheadJob, Served};
+use super::read_ahead::{ReadAheadJob, ServedPartition};
 use super::remote_wait::{self, RemoteMiss};
 use super::replica_selector::ClientLocation;
 use super::response_budget;
@@ -213,7 +213,7 @@ impl ConsumerFetches {
         let served = reads.iter().filter_map(|entry| {
             let found = entry.read().filter(|found| found.size > 0)?;
             let (read, max_bytes) = (found.from_disk?, entry.requested.fetch.max_bytes.min(capacity));
-            Some(Served { read, log: self.table.get(read.place.id)?.log(), size: found.size, max_bytes })
+            Some(ServedPartition { read, log: self.table.get(read.place.id)?.log(), size: found.size, max_bytes })
         });
         self.context.read_ahead.prefetch_after(served, &self.context.config.response_budget);
     }

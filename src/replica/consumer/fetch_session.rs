@@ -46,7 +46,7 @@
 
 mod table;
 
-use super::readers::{Seen, Wakeups, Watch};
+use super::readers::{ChangeCount, Wakeups, Watch};
 use crate::named_topic::{NamedPartition, NamedTopic};
 use crate::partition::consumer_read::IsolationLevel;
 use parking_lot::Mutex;
@@ -107,7 +107,7 @@ pub struct RequestedPartition {
 }
 
 #[derive(Debug)]
-struct Cached {
+struct CachedPartition {
     name: NamedPartition,
     fetch: ConsumerFetch,
     /// The high watermark, last stable offset and log start that the client knows.
@@ -126,7 +126,7 @@ struct Partitions {
     turn: u64,
     isolation: IsolationLevel,
     /// By slot. Slots are never reused.
-    cached: BTreeMap<usize, Cached>,
+    cached: BTreeMap<usize, CachedPartition>,
     next_slot: usize,
     slots: HashMap<NamedPartition, usize>,
     queue: Vec<usize>,
@@ -144,7 +144,7 @@ impl Partitions {
         let slot = self.next_slot;
         self.next_slot += 1;
         self.slots.insert(name.clone(), slot);
-        let cached = Cached { name, fetch, last_sent: None, queued: true, served: false, watch: None };
+        let cached = CachedPartition { name, fetch, last_sent: None, queued: true, served: false, watch: None };
         self.cached.insert(slot, cached);
         self.queue.push(slot);
     }
@@ -297,7 +297,7 @@ impl FetchContext {
     }
 
     /// Watches the partitions that were read, so that their next change marks them.
-    pub fn watch<'s>(&self, read: impl Iterator<Item = (usize, &'s Seen)>) {
+    pub fn watch<'s>(&self, read: impl Iterator<Item = (usize, &'s ChangeCount)>) {
         let mut partitions = self.session.partitions.lock();
         if partitions.turn != self.turn {
             return;

@@ -65,7 +65,7 @@ pub struct FromDisk {
 }
 
 /// A partition's part of a response, from which the next read is predicted.
-pub struct Served {
+pub struct ServedPartition {
     /// The read that was served.
     pub read: FromDisk,
     /// The partition's log.
@@ -210,7 +210,7 @@ impl ReadAhead {
 
     /// Removes the read-aheads that a response has used, and starts reading the following records
     /// if they are not cached. Must be called inside a tokio runtime.
-    pub fn prefetch_after(&self, served: impl Iterator<Item = Served>, budget: &ResponseBudget) {
+    pub fn prefetch_after(&self, served: impl Iterator<Item = ServedPartition>, budget: &ResponseBudget) {
         let mut served = served.peekable();
         if served.peek().is_none() {
             return;
@@ -248,8 +248,8 @@ impl ReadAhead {
         is_short && self.forget(read.place)
     }
 
-    fn plan(&self, served: &Served, budget: &ResponseBudget, job: &ReadAheadJob) -> Option<Arc<Prefetch>> {
-        let Served { read, log, size, max_bytes } = served;
+    fn plan(&self, served: &ServedPartition, budget: &ResponseBudget, job: &ReadAheadJob) -> Option<Arc<Prefetch>> {
+        let ServedPartition { read, log, size, max_bytes } = served;
         let FromDisk { place, next_offset, high_watermark } = *read;
         self.forget(place);
         let uncached = log.note_served(place.offset..next_offset, *size, high_watermark);

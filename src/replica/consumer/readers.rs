@@ -9,11 +9,11 @@
 //! # No lost wake-ups
 //!
 //! A writer calls [`Readers::notify`] **after** its change. A reader calls [`Readers::capture`]
-//! **before** its read, and [`Seen::watch`] after it. If a read misses a change, its `capture`
-//! preceded the `notify`. Then either `notify` follows `watch` and finds the reader in the list, or
-//! it precedes `watch`, which sees a higher change counter and marks at once. A fetch takes its
-//! marks before it reads ([`Wakeups::take`]), so a mark set during a read remains for the next
-//! round.
+//! **before** its read, and [`ChangeCount::watch`] after it. If a read misses a change, its
+//! `capture` preceded the `notify`. Then either `notify` follows `watch` and finds the reader in
+//! the list, or it precedes `watch`, which sees a higher change counter and marks at once. A fetch
+//! takes its marks before it reads ([`Wakeups::take`]), so a mark set during a read remains for the
+//! next round.
 //!
 //! Lock order: a partition's list, then a reader's marks. Both are held only for map operations and
 //! enclose no other lock, so they may be taken under any other.
@@ -38,9 +38,9 @@ struct List {
 }
 
 impl Readers {
-    /// Captures the change counter before a read, for a later [`Seen::watch`].
-    pub fn capture(self: &Arc<Self>) -> Seen {
-        Seen { readers: Arc::clone(self), changes: self.0.lock().changes }
+    /// Captures the change counter before a read, for a later [`ChangeCount::watch`].
+    pub fn capture(self: &Arc<Self>) -> ChangeCount {
+        ChangeCount { readers: Arc::clone(self), changes: self.0.lock().changes }
     }
 
     /// Marks the partition for all watching readers, and ends their watches.
@@ -60,12 +60,12 @@ impl Readers {
 
 /// A partition's change counter, captured by [`Readers::capture`].
 #[derive(Debug, Clone)]
-pub struct Seen {
+pub struct ChangeCount {
     readers: Arc<Readers>,
     changes: u64,
 }
 
-impl Seen {
+impl ChangeCount {
     /// Makes the partition's next change mark `slot`. If it has already changed, marks the slot now
     /// and returns `None`.
     pub fn watch(&self, wakeups: &Arc<Wakeups>, slot: usize) -> Option<Watch> {
@@ -93,7 +93,7 @@ pub struct Watch {
 impl Watch {
     /// Whether this watch was still active when `seen` was captured, and on the same partition: a
     /// recreated topic has new partitions with the same name.
-    pub fn was_active_at(&self, seen: &Seen) -> bool {
+    pub fn was_active_at(&self, seen: &ChangeCount) -> bool {
         Arc::ptr_eq(&self.readers, &seen.readers) && self.changes == seen.changes
     }
 }

@@ -85,7 +85,7 @@ const REMOTE_PAUSE: Duration = Duration::from_secs(2);
 
 /// What all fetch tasks of a broker share.
 #[derive(Clone)]
-pub struct FetchSurroundings {
+pub struct FetchTaskContext {
     /// Connections to the leaders.
     pub pool: PeerPool,
     /// This broker's replicas.
@@ -111,21 +111,21 @@ impl FetchTask {
     pub fn start(
         source: NodeId,
         (cluster, node, broker_epoch): (ClusterId, NodeId, BrokerEpoch),
-        surroundings: FetchSurroundings,
+        context: FetchTaskContext,
     ) -> FetchTask {
-        let fetcher = Fetcher::new(cluster, node, broker_epoch, surroundings.config.clone());
+        let fetcher = Fetcher::new(cluster, node, broker_epoch, context.config.clone());
         let (fetcher, wake) = (Arc::new(Mutex::new(fetcher)), Arc::new(Notify::new()));
-        let clock = surroundings.clock.clone();
-        let stalls = surroundings.pool.stalls().clone();
-        let thread = surroundings.pool.on_thread_for(source, "replica fetch");
+        let clock = context.clock.clone();
+        let stalls = context.pool.stalls().clone();
+        let thread = context.pool.on_thread_for(source, "replica fetch");
         let may_block = thread.is_some();
-        let (pool, runtime) = thread.unwrap_or_else(|| (surroundings.pool.clone(), Handle::current()));
-        let surroundings = FetchSurroundings { pool, ..surroundings };
+        let (pool, runtime) = thread.unwrap_or_else(|| (context.pool.clone(), Handle::current()));
+        let context = FetchTaskContext { pool, ..context };
         let stream = Stream {
             source,
             fetcher: fetcher.clone(),
             wake: wake.clone(),
-            surroundings,
+            context,
             may_block,
             response_limit: ResponseLimit::new(),
         };
@@ -202,14 +202,14 @@ impl Drop for FetchTask {
 }
 
 /// A fetch response, with the optional sections that precede it in the message.
-struct Fetched {
+struct ExtendedResponse {
     response: ReplicaFetchResponse,
     states: CompactionStates,
     producers: FetchedProducers,
     times: FetchedTimes,
 }
 
-impl Fetched {
+impl ExtendedResponse {
     fn decode(body: Bytes) -> Result<Self, MessageError> {
         let (times, body) = FetchedTimes::decode(body)?;
         let (producers, body) = FetchedProducers::decode(body)?;
@@ -224,15 +224,15 @@ impl Fetched {
 }
 
 /// The error is the cause, for the operator.
-type FetchResult = Result<Fetched, String>;
+type FetchResult = Result<ExtendedResponse, String>;
 /// Completes when a write is on disk.
-type Written = oneshot::Receiver<Result<(), StorageError>>;
+type PendingWrite = oneshot::Receiver<Result<(), StorageError>>;
 
 /// What the next fetch waits for. Copies go on meanwhile, because one may hold its disk's turn.
 struct FetchWrites {
-    required: Vec<Written>,
+    required: Vec<PendingWrite>,
     /// The writes of the large response before the last.
-    earlier: Vec<Written>,
+    earlier: Vec<PendingWrite>,
 }
 
 impl FetchWrites {
@@ -254,7 +254,7 @@ struct Stream {
     source: NodeId,
     fetcher: Arc<Mutex<Fetcher>>,
     wake: Arc<Notify>,
-    surroundings: FetchSurroundings,
+    context: FetchTaskContext,
     /// Whether the task's thread may wait for the disk.
     may_block: bool,
     response_limit: ResponseLimit,
@@ -273,7 +273,7 @@ impl Stream {
         let mut stall = self.stalls().guard(work.with_peer(self.source));
         loop {
             let due = {
-                let now = self.surroundings.clock.now();
+                let now = self.context.clock.now();
                 let mut fetcher = self.fetcher.lock();
                 if fetch.is_none() && fetch_writes.is_none() {
                     fetch =
@@ -322,7 +322,7 @@ impl Stream {
     }
 
     fn stalls(&self) -> &Stalls {
-        self.surroundings.pool.stalls()
+        self.context.pool.stalls()
     }
 
     fn report_refusals(&self, response: &FetchResult, stream: &mut StallGuard) {
@@ -353,40 +353,38 @@ impl Stream {
 
     async fn until(&self, due: Option<Duration>) {
         match due {
-            Some(due) => tokio::time::sleep(due.saturating_sub(self.surroundings.clock.now())).await,
+            Some(due) => tokio::time::sleep(due.saturating_sub(self.context.clock.now())).await,
             None => pending().await,
         }
     }
 
     /// The memory for one response. The two streams share what is reserved for this leader.
     fn response_bytes_max(&self, has_copies: bool) -> u32 {
-        let bytes = u32::try_from(self.surroundings.replicas.response_bytes_max()).unwrap_or(u32::MAX);
+        let bytes = u32::try_from(self.context.replicas.response_bytes_max()).unwrap_or(u32::MAX);
         if has_copies { bytes.div_ceil(2) } else { bytes }
     }
 
     async fn fetch(&self, mut request: ReplicaFetchRequest, has_copies: bool) -> FetchResult {
         request.max_bytes = request.max_bytes.min(self.response_bytes_max(has_copies)).min(self.response_limit.bytes());
         let timeout = Duration::from_millis(u64::from(request.max_wait_ms)) + RESPONSE_TIMEOUT;
-        let sent = self.surroundings.clock.now();
-        let result = self.send(&self.surroundings.pool, KIND_FETCH, &request, timeout).await;
+        let sent = self.context.clock.now();
+        let result = self.send(&self.context.pool, KIND_FETCH, &request, timeout).await;
         match &result {
-            Ok(fetched) => {
-                self.response_limit.received(fetched.bytes(), self.surroundings.clock.now().saturating_sub(sent))
-            }
+            Ok(fetched) => self.response_limit.received(fetched.bytes(), self.context.clock.now().saturating_sub(sent)),
             Err(_) => self.response_limit.failed(),
         }
         result
     }
 
     async fn send(&self, pool: &PeerPool, kind: u16, request: &ReplicaFetchRequest, timeout: Duration) -> FetchResult {
-        let replicas = request.changed.iter().filter_map(|requested| self.surroundings.replicas.replica(requested.id));
+        let replicas = request.changed.iter().filter_map(|requested| self.context.replicas.replica(requested.id));
         let mut consumed = ConsumedPartitions::default();
         let replicas =
             replicas.inspect(|replica| consumed.0.extend(replica.has_follower_consumers().then(|| replica.id())));
         let states: CompactionStates = replicas.map(|replica| (replica.id(), replica.compaction_state())).collect();
         let body = consumed.encode(states.encode(vec![request.encode()]));
         match pool.call(self.source, Lane::Replication, kind, body, timeout).await {
-            Ok(body) => match Fetched::decode(body) {
+            Ok(body) => match ExtendedResponse::decode(body) {
                 Ok(response) => Ok(response),
                 Err(error) => {
                     tracing::warn!(source = self.source.0, %error, "cannot decode a replica fetch response");
@@ -403,8 +401,7 @@ impl Stream {
     /// Sends a progress message, and returns it if it must be repeated.
     async fn progress(&self, message: ReplicaProgress) -> Option<ReplicaProgress> {
         let body = vec![message.encode()];
-        let sent =
-            self.surroundings.pool.call(self.source, Lane::Replication, KIND_PROGRESS, body, RESPONSE_TIMEOUT).await;
+        let sent = self.context.pool.call(self.source, Lane::Replication, KIND_PROGRESS, body, RESPONSE_TIMEOUT).await;
         match sent {
             Ok(response) if response.as_ref() == [0] => None,
             _ => Some(message),
@@ -413,14 +410,18 @@ impl Stream {
 
     /// Returns the writes that the next fetch must wait for. `large_writes` are those of the last
     /// large response.
-    async fn apply_response(&self, response: Option<Fetched>, large_writes: &mut Vec<Written>) -> Option<FetchWrites> {
-        let now = self.surroundings.clock.now();
+    async fn apply_response(
+        &self,
+        response: Option<ExtendedResponse>,
+        large_writes: &mut Vec<PendingWrite>,
+    ) -> Option<FetchWrites> {
+        let now = self.context.clock.now();
         let Some(fetched) = response else {
             self.fetcher.lock().on_failure(now);
             return None;
         };
         let is_large = fetched.bytes() >= LARGE_RESPONSE_BYTES;
-        let Fetched { response, states, producers, times } = fetched;
+        let ExtendedResponse { response, states, producers, times } = fetched;
         let events = self.fetcher.lock().on_response(response, now);
         let has_records =
             |event: &FetchEvent| matches!(event, FetchEvent::Records { batches, .. } if !batches.is_empty());
@@ -457,20 +458,20 @@ impl Stream {
         states: &CompactionStates,
         producers: &FetchedProducers,
         times: &FetchedTimes,
-        queued: Option<&mut Vec<Written>>,
-    ) -> Option<Written> {
+        queued: Option<&mut Vec<PendingWrite>>,
+    ) -> Option<PendingWrite> {
         let (id, leader_epoch) = match &event {
             FetchEvent::Records { id, leader_epoch, .. }
             | FetchEvent::Diverged { id, leader_epoch, .. }
             | FetchEvent::OutOfRange { id, leader_epoch, .. } => (*id, *leader_epoch),
         };
-        let Some(partition) = self.surroundings.replicas.replica(id) else {
+        let Some(partition) = self.context.replicas.replica(id) else {
             self.fetcher.lock().stop(id);
             return None;
         };
         if restarts_from_bucket(&partition, &event) {
             // Pause before queueing the restart, because the restart ends this pause.
-            self.fetcher.lock().hold(id, leader_epoch, self.surroundings.clock.now() + REMOTE_PAUSE);
+            self.fetcher.lock().hold(id, leader_epoch, self.context.clock.now() + REMOTE_PAUSE);
             partition.queue_tiered_step();
             return None;
         }
@@ -492,13 +493,13 @@ impl Stream {
                     partition.append_fetched(leader_epoch, expected_end, &batches, high_watermark, compaction);
                 if let (Ok(position), Some(ages)) = (&appended, producers.0.get(&id))
                     && let Err(error) =
-                        partition.log().adopt_producer_ages(ages, position.end(), self.surroundings.clock.wall_ms())
+                        partition.log().adopt_producer_ages(ages, position.end(), self.context.clock.wall_ms())
                 {
                     tracing::debug!(partition = %id, %error, "failed to store the leader's producer ages");
                 }
                 if appended.as_ref().is_ok_and(|position| log_start > position.log_start) {
                     let start = LeaderLogStart { id, leader_epoch, offset: log_start };
-                    self.fetcher.lock().queue_log_start(start, self.surroundings.clock.now());
+                    self.fetcher.lock().queue_log_start(start, self.context.clock.now());
                 }
                 if copied > 0 && partition.lag() > 0 {
                     written = Some(partition.log().when_written());
@@ -537,15 +538,15 @@ impl Stream {
                 // Checked under the lock, so that this pause cannot replace a `resume`.
                 let mut fetcher = self.fetcher.lock();
                 let is_saved = partition.is_tail_saved() == Some(true);
-                let pause = if is_saved { self.surroundings.config.backoff } else { DIVERGED_PAUSE };
-                fetcher.hold(id, leader_epoch, self.surroundings.clock.now() + pause);
+                let pause = if is_saved { self.context.config.backoff } else { DIVERGED_PAUSE };
+                fetcher.hold(id, leader_epoch, self.context.clock.now() + pause);
             }
             Err(error) => {
                 let cause = format!("cannot apply the response of leader {}: {error}", self.source);
                 self.stalls().failed(replication(self.source, id), cause);
                 // Part of the response may have been appended, so continue from the log end.
                 let position = partition.follower_position(leader_epoch).ok();
-                let stuck = self.fetcher.lock().stuck(id, leader_epoch, position, self.surroundings.clock.now());
+                let stuck = self.fetcher.lock().stuck(id, leader_epoch, position, self.context.clock.now());
                 if stuck.is_some_and(|stuck| partition.fail_if_unreadable(&error, stuck)) {
                     // An offline log must not report a position.
                     self.fetcher.lock().stop(id);
@@ -562,8 +563,8 @@ impl Stream {
         if replica.is_in_isr() {
             return None;
         }
-        let now = self.surroundings.clock.now();
-        let pause = self.surroundings.replicas.pause_after_copying(replica.id(), bytes, now);
+        let now = self.context.clock.now();
+        let pause = self.context.replicas.pause_after_copying(replica.id(), bytes, now);
         // Do not throttle a replica that has caught up: producers may be waiting for it.
         (!pause.is_zero() && replica.lag() > 0).then(|| now + pause)
     }

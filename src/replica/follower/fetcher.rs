@@ -170,7 +170,7 @@ struct FetchState {
     /// otherwise `None`. The position passed to [`Fetcher::moved`] may predate that sync.
     synced_meanwhile: Option<i64>,
     /// Set while applying responses to the log keeps failing.
-    stuck: Option<Stuck>,
+    stuck: Option<RetryState>,
     /// Paused by [`Fetcher::hold`]. Not even the synced offset is reported until the pause ends.
     held: bool,
     /// See [`FetchPartition::has_space`].
@@ -196,7 +196,7 @@ impl FetchState {
 }
 
 #[derive(Debug, Clone, Copy)]
-struct Stuck {
+struct RetryState {
     since: Duration,
     backoff: Backoff,
 }
@@ -354,7 +354,7 @@ impl Fetcher {
             self.set_position(id, leader_epoch, position);
         }
         let backoff = self.config.new_backoff();
-        let stuck = self.state(id, leader_epoch)?.stuck.get_or_insert(Stuck { since: now, backoff });
+        let stuck = self.state(id, leader_epoch)?.stuck.get_or_insert(RetryState { since: now, backoff });
         let since = stuck.since;
         let pause = stuck.backoff.next_delay();
         self.rest_for(id, leader_epoch, now + pause);

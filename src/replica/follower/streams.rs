@@ -5,7 +5,7 @@
 //! The map's own lock is taken before a fetcher's lock, which is taken before a log's `state` and
 //! its partition's `replication`. None of them is held during disk I/O.
 
-use super::fetch_task::{FetchSurroundings, FetchTask};
+use super::fetch_task::{FetchTask, FetchTaskContext};
 use super::fetcher::FetchPosition;
 use crate::context::ReplicaContext;
 use crate::partition::{Partition, Role};
@@ -54,7 +54,7 @@ pub(crate) struct FollowerStreams {
     pub context: Arc<ReplicaContext>,
     pub table: Arc<PartitionTable>,
     pub tasks: Arc<FetchTasks>,
-    pub surroundings: FetchSurroundings,
+    pub task_context: FetchTaskContext,
 }
 
 impl FollowerStreams {
@@ -69,7 +69,7 @@ impl FollowerStreams {
             self.unfollow(id, None);
             return self.context.diverged.add(id); // called again after the comparison
         }
-        let start = || FetchTask::start(leader, (cluster, self.context.node, broker_epoch), self.surroundings.clone());
+        let start = || FetchTask::start(leader, (cluster, self.context.node, broker_epoch), self.task_context.clone());
         let has_space = self.has_space_for(id);
         self.lock().entry(leader).or_insert_with(start).follow(id, leader_epoch, position, has_space);
         // A commit that completed after `position` was read had no stream to notify.

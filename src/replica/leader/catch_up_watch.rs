@@ -31,11 +31,11 @@ pub(crate) struct CatchUpWatch {
     stalls: Stalls,
     /// The image from which `brokers` was built.
     scanned_at: Option<MetadataOffset>,
-    brokers: BTreeMap<NodeId, BTreeMap<TopicIdPartition, Watched>>,
+    brokers: BTreeMap<NodeId, BTreeMap<TopicIdPartition, WatchedReplica>>,
 }
 
 #[derive(Default)]
-struct Watched {
+struct WatchedReplica {
     /// The last synced offset that the replica has reported.
     synced: Option<i64>,
     has_zero_rate: bool,
@@ -96,7 +96,7 @@ impl CatchUpWatch {
                 let rate = throttled_rate(image, id, *broker);
                 if matches!(rate, 0 | UNLIMITED) {
                     let watched = before.get_mut(broker).and_then(|replicas| replicas.remove(&id));
-                    let watched = Watched { has_zero_rate: rate == 0, ..watched.unwrap_or_default() };
+                    let watched = WatchedReplica { has_zero_rate: rate == 0, ..watched.unwrap_or_default() };
                     self.brokers.entry(*broker).or_default().insert(id, watched);
                 }
             }

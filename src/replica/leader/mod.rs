@@ -20,4 +20,6 @@ pub mod replica_service;
 pub mod replica_session;
 pub mod state;
 
-pub use state::{BrokerView, Fetched, FollowerFetch, FollowerReplica, IsrProposal, LeaderState, PartitionState};
+pub use state::{
+    BrokerView, FollowerFetch, FollowerPosition, FollowerReplica, IsrProposal, LeaderState, PartitionState,
+};

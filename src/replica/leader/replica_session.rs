@@ -55,9 +55,9 @@ struct SessionPartition {
 /// The partitions that have one kind of mark. The mark itself is a flag in [`SessionPartition`], so
 /// an entry whose flag has been cleared since counts for nothing.
 #[derive(Debug, Default)]
-struct Marked(Vec<TopicIdPartition>);
+struct MarkedPartitions(Vec<TopicIdPartition>);
 
-impl Marked {
+impl MarkedPartitions {
     /// Sets `flag`, and returns whether it was clear.
     fn add(&mut self, id: TopicIdPartition, flag: &mut bool) -> bool {
         let is_new = !std::mem::replace(flag, true);
@@ -90,8 +90,8 @@ pub struct ReplicaSession {
     /// The session epoch of the latest fetch.
     epoch: u32,
     known: PartitionMap<SessionPartition>,
-    ready: Marked,
-    quiet: Marked,
+    ready: MarkedPartitions,
+    quiet: MarkedPartitions,
     /// Respond to the current fetch at once, even if the response is empty.
     called_back: bool,
 }
@@ -104,8 +104,8 @@ impl ReplicaSession {
             broker_epoch: request.broker_epoch,
             epoch: 0,
             known: PartitionMap::default(),
-            ready: Marked::default(),
-            quiet: Marked::default(),
+            ready: MarkedPartitions::default(),
+            quiet: MarkedPartitions::default(),
             // The follower needs the session id from the first response to send progress messages.
             called_back: true,
         };

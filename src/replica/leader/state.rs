@@ -9,8 +9,8 @@
 //! * **A follower's position is fenced by leader epoch and broker epoch.** The leader accepts a
 //!   synced offset only from a request with the current leader epoch and a broker epoch no older
 //!   than the newest it has seen, and only up to the offset that passed the divergence check
-//!   ([`Fetched::matched`]). When either epoch changes, the leader discards the position, and the
-//!   follower must fetch again.
+//!   ([`FollowerPosition::matched`]). When either epoch changes, the leader discards the position,
+//!   and the follower must fetch again.
 //! * **The high watermark** is the lowest synced offset among the leader, the members of the
 //!   maximal ISR (even fenced ones, until their removal is committed), and the caught-up replicas
 //!   that are eligible to join. Without the last group, the high watermark could keep moving ahead
@@ -97,7 +97,7 @@ pub struct BrokerView {
 
 /// The position that a follower has reported in this leader epoch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Fetched {
+pub struct FollowerPosition {
     /// The offset of the last fetch that passed the divergence check. Below it, the follower's log
     /// matches the leader's.
     pub matched: i64,
@@ -115,7 +115,7 @@ pub struct FollowerReplica {
     /// The broker's state in the metadata.
     pub view: Option<BrokerView>,
     /// `None` until it fetches in this leader epoch.
-    pub fetched: Option<Fetched>,
+    pub fetched: Option<FollowerPosition>,
     /// The log start offset that this incarnation has reported in this leader epoch, or -1.
     log_start: i64,
     /// The clean offset that this incarnation has reported in this leader epoch, or 0.
@@ -146,13 +146,13 @@ impl FollowerReplica {
 
     fn set_view(&mut self, view: Option<BrokerView>) {
         if let Some(view) = view {
-            self.see_broker_epoch(view.epoch);
+            self.update_broker_epoch(view.epoch);
         }
         self.view = view;
     }
 
     /// Discards the position if `epoch` is new. Returns `false` if it is stale.
-    fn see_broker_epoch(&mut self, epoch: BrokerEpoch) -> bool {
+    fn update_broker_epoch(&mut self, epoch: BrokerEpoch) -> bool {
         if epoch > self.broker_epoch {
             // However recently it caught up, a restarted broker can be far behind.
             if self.broker_epoch != BrokerEpoch::UNKNOWN {
@@ -389,7 +389,7 @@ impl LeaderState {
     /// Checks a request's sender; call this before using its positions. Returns `false` for a stale
     /// broker epoch, or a broker that is not a follower of this partition.
     pub fn accept_broker_epoch(&mut self, from: NodeId, epoch: BrokerEpoch) -> bool {
-        self.followers.get_mut(&from).is_some_and(|follower| follower.see_broker_epoch(epoch))
+        self.followers.get_mut(&from).is_some_and(|follower| follower.update_broker_epoch(epoch))
     }
 
     /// Records a fetch that has passed the epoch checks and the divergence check at `fetch_offset`.
@@ -398,7 +398,7 @@ impl LeaderState {
         let Some(follower) = self.followers.get_mut(&from) else { return };
         let synced = if planted!(CountUnsynced) { fetch_offset } else { synced.min(fetch_offset) };
         follower.update_caught_up(synced, log_end, now, is_needed);
-        follower.fetched = Some(Fetched { matched: fetch_offset, synced, at: now });
+        follower.fetched = Some(FollowerPosition { matched: fetch_offset, synced, at: now });
     }
 
     /// Records the follower's log start offset, which even a fetch for no records reports.

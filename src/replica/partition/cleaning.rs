@@ -10,7 +10,7 @@ use rookery_protocol::batch::RecordBatchHeader;
 use rookery_raft::ids::LeaderEpoch;
 use rookery_storage::{
     CleanerBacklog, CleanerBounds, CleanerPass, CleanerPolicy, CompactionState, PartitionLog, PeerBatch, RepairError,
-    Repaired, StorageError,
+    RepairOutcome, StorageError,
 };
 use std::collections::BTreeMap;
 
@@ -122,7 +122,7 @@ impl Partition {
         leader_epoch: LeaderEpoch,
         copies: &BTreeMap<i64, Option<Bytes>>,
         peer_state: Option<CompactionState>,
-    ) -> Result<Vec<Result<Repaired, RepairError>>, RepairError> {
+    ) -> Result<Vec<Result<RepairOutcome, RepairError>>, RepairError> {
         let role = self.role.read();
         if role.role == Role::Offline || role.leader_epoch != leader_epoch {
             return Err(RepairError::NotDamaged);

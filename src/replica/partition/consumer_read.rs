@@ -19,7 +19,7 @@ use super::remote_read::slow_download;
 use super::{Partition, Role};
 use crate::consumer::fetch_session::ConsumerFetch;
 use crate::consumer::read_ahead::{FromDisk, Place, ReadAheadJob};
-use crate::consumer::readers::Seen;
+use crate::consumer::readers::ChangeCount;
 use crate::error::ReplicaError;
 use crate::message::DivergingEpoch;
 use bytes::Bytes;
@@ -48,7 +48,7 @@ pub struct ConsumerRead {
     /// Set if the consumer's position has diverged from this log (KIP-320, KIP-595).
     pub diverging: Option<DivergingEpoch>,
     /// The partition's change counter before the read, from which the fetch watches for changes.
-    pub seen: Seen,
+    pub seen: ChangeCount,
     /// Set if the records did not come from the tail cache, so the consumer is catching up.
     pub from_disk: Option<FromDisk>,
 }

@@ -12,14 +12,14 @@ use std::sync::Arc;
 
 /// What a leader knows about the end of its committed records.
 #[derive(Clone, Copy)]
-struct Committed {
+struct CommittedEnd {
     high_watermark: i64,
     /// The log end at its election.
     epoch_start: i64,
     read_limit: i64,
 }
 
-impl Committed {
+impl CommittedEnd {
     /// Whether the high watermark has reached the start of this leader epoch. Until then, an
     /// earlier leader may have reported a higher high watermark (KIP-207).
     fn is_known(self) -> bool {
@@ -107,7 +107,7 @@ impl Partition {
     fn find_offset(
         &self,
         current_leader_epoch: LeaderEpoch,
-        find: impl FnOnce(&PartitionLog, Committed) -> Result<FoundOffset, ReplicaError>,
+        find: impl FnOnce(&PartitionLog, CommittedEnd) -> Result<FoundOffset, ReplicaError>,
     ) -> Result<FoundOffset, ReplicaError> {
         let now = self.context.clock.now();
         let (log, leader_epoch, read_limit) = {
@@ -117,7 +117,8 @@ impl Partition {
         };
         let epoch_start = self.with_leader(|leader_state| leader_state.epoch_start_offset());
         let epoch_start = epoch_start.ok_or(ReplicaError::NotLeaderOrFollower)?;
-        let found = find(log.as_ref(), Committed { high_watermark: self.high_watermark(), epoch_start, read_limit })?;
+        let found =
+            find(log.as_ref(), CommittedEnd { high_watermark: self.high_watermark(), epoch_start, read_limit })?;
         // If the role changed meanwhile, the result may be a follower's, and lower than an offset
         // that clients have already seen.
         match self.role() {
@@ -141,7 +142,7 @@ impl Partition {
     }
 }
 
-fn visible_end(log: &PartitionLog, committed: Committed, isolation: IsolationLevel) -> i64 {
+fn visible_end(log: &PartitionLog, committed: CommittedEnd, isolation: IsolationLevel) -> i64 {
     let high_watermark = limited(committed.high_watermark, committed.read_limit, log.offsets().log_start);
     isolation.upper_bound(high_watermark, log.last_stable_offset(high_watermark))
 }

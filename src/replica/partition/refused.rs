@@ -100,14 +100,14 @@ impl ProducerBatch {
 #[derive(Debug, Default)]
 pub struct RefusedProducers {
     any: AtomicBool,
-    by_id: Mutex<BTreeMap<i64, Refused>>,
+    by_id: Mutex<BTreeMap<i64, RefusedBatches>>,
     next_number: AtomicU64,
     /// Gaps that await confirmation, by producer id: batch, leader epoch and first arrival.
     unconfirmed_gaps: Mutex<BTreeMap<i64, (ProducerBatch, LeaderEpoch, Duration)>>,
 }
 
 #[derive(Debug)]
-struct Refused {
+struct RefusedBatches {
     /// Orders the entries by age. Producers that give up leave theirs behind.
     number: u64,
     epoch: i16,
@@ -188,7 +188,7 @@ impl RefusedProducers {
             None => {
                 let number = self.next_number.fetch_add(1, Ordering::Relaxed);
                 let refused =
-                    Refused { number, epoch, first: sequence, last: sequence, error: error.clone(), behind: 0 };
+                    RefusedBatches { number, epoch, first: sequence, last: sequence, error: error.clone(), behind: 0 };
                 by_id.insert(producer_id, refused);
             }
         }

@@ -120,9 +120,9 @@ impl Partition {
         Ok(role.log.begin_verification(producer_id, producer_epoch, role.leader_epoch)?)
     }
 
-    /// Records that a batch was not verified or admitted. If `error` is retriable, the batches that
-    /// its producer has pipelined behind it get the same error.
-    pub fn note_unverified(&self, batch: &RecordBatchHeader, error: &ReplicaError) {
+    /// Records that a produce request has refused `batch` before its append. If `error` is
+    /// retriable, the batches that its producer has pipelined behind it get the same error.
+    pub fn record_refusal(&self, batch: &RecordBatchHeader, error: &ReplicaError) {
         // As in an append, a retry of the refused batch starts a new count of those behind it.
         if self.refused.refusal_before(batch.into(), || self.log()).is_none() {
             self.refused.note(batch.into(), error);

@@ -198,7 +198,7 @@ impl DivergedLogs {
     }
 
     fn leader_of(&self, log: &PartitionLog, image: &MetadataImage) -> LeaderEpochs<'_> {
-        LeaderEpochs::new(&self.reconciler.streams.surroundings.pool, image, log.topic_id_partition())
+        LeaderEpochs::new(&self.reconciler.streams.task_context.pool, image, log.topic_id_partition())
     }
 
     async fn compare(&self, partition: &Arc<Partition>) {

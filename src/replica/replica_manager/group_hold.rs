@@ -53,7 +53,7 @@ pub struct GroupHold {
 }
 
 /// The expired records of a partition.
-pub struct Expired {
+pub struct ExpiredRecords {
     /// From the log start.
     pub offsets: Range<i64>,
     pub bytes: u64,
@@ -65,7 +65,7 @@ pub struct Expired {
 
 impl GroupHold {
     /// The new log start.
-    pub fn log_start(&self, expired: &Expired) -> i64 {
+    pub fn log_start(&self, expired: &ExpiredRecords) -> i64 {
         let Range { start, end } = expired.offsets;
         // Evidence: the coordinator of each group has just reported its committed offset.
         let read_end = self.slowest.offset.unwrap_or(start).max(start).min(end);
@@ -85,7 +85,9 @@ impl GroupHold {
             }
         }
         match log_start < end {
-            true => state.held.insert(self.id, Held { group: self.slowest.clone(), bytes: expired.bytes, passes: 0 }),
+            true => state
+                .held
+                .insert(self.id, HeldPartition { group: self.slowest.clone(), bytes: expired.bytes, passes: 0 }),
             false => state.held.remove(&self.id),
         };
         log_start
@@ -109,7 +111,7 @@ impl GroupHold {
         let retained_bytes = if end < offsets.log_end { log.bytes_from(end)? } else { 0 };
         let size_max = i64::try_from(retained_bytes.saturating_add(self.cap_bytes)).unwrap_or(i64::MAX);
         let size_max = if self.rule_bytes < 0 { size_max } else { size_max.min(self.rule_bytes) };
-        let log_start = self.log_start(&Expired {
+        let log_start = self.log_start(&ExpiredRecords {
             offsets: offsets.log_start..end,
             bytes: log.size_bytes().saturating_sub(retained_bytes),
             excess_end: log.retention_candidate(now_ms, self.rule_ms, size_max, end)?.unwrap_or(0),
@@ -126,7 +128,7 @@ enum Cause {
     TightDisk(NodeId),
 }
 
-struct Held {
+struct HeldPartition {
     group: SlowestGroup,
     bytes: u64,
     /// Retention passes since the decision.
@@ -141,7 +143,7 @@ struct Override {
 
 #[derive(Default)]
 struct Decisions {
-    held: BTreeMap<TopicIdPartition, Held>,
+    held: BTreeMap<TopicIdPartition, HeldPartition>,
     overrides: BTreeMap<TopicIdPartition, Override>,
 }
 

@@ -114,7 +114,7 @@ use super::consumer::response_budget::ResponseBudget;
 use super::context::{Clock, ReplicaConfig, ReplicaContext};
 use super::decompressors::Decompressors;
 use super::error::ReplicaError;
-use super::follower::fetch_task::FetchSurroundings;
+use super::follower::fetch_task::FetchTaskContext;
 use super::follower::fetcher::FetcherConfig;
 use super::follower::streams::FollowerStreams;
 use super::leader::isr_task::IsrChannel;
@@ -240,13 +240,13 @@ impl ReplicaManager {
             config.fetcher.memory_bytes,
         ));
 
-        let surroundings =
-            FetchSurroundings { pool: pool.clone(), replicas: replicas.clone(), clock, config: config.fetcher.clone() };
+        let task_context =
+            FetchTaskContext { pool: pool.clone(), replicas: replicas.clone(), clock, config: config.fetcher.clone() };
         let streams = FollowerStreams {
             context: context.clone(),
             table: table.clone(),
             tasks: events.fetch_tasks.clone(),
-            surroundings,
+            task_context,
         };
         let reconciler = Arc::new(Reconciler::new(
             context.clone(),

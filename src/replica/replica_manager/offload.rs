@@ -51,7 +51,7 @@ enum Obstacle {
     Failed(String),
 }
 
-struct Checked {
+struct CheckedProposal {
     proposal: Proposal,
     confirmed_end: i64,
     obstacle: Option<Obstacle>,
@@ -139,14 +139,14 @@ impl Offload {
         is_valid.then_some(partition)
     }
 
-    async fn check(&self, proposal: Proposal) -> Checked {
-        let unconfirmed = |obstacle| Checked { proposal, confirmed_end: 0, obstacle };
+    async fn check(&self, proposal: Proposal) -> CheckedProposal {
+        let unconfirmed = |obstacle| CheckedProposal { proposal, confirmed_end: 0, obstacle };
         let Some(partition) = self.partition_of(&proposal) else { return unconfirmed(None) };
         let Some((remote, pointer)) = self.context.remote().zip(partition.remote_pointer()) else {
             return unconfirmed(None);
         };
         if planted!(TrustUploadedObjects) {
-            return Checked { proposal, confirmed_end: proposal.local_start, obstacle: None };
+            return CheckedProposal { proposal, confirmed_end: proposal.local_start, obstacle: None };
         }
         let offsets = partition.log().local_start().max(pointer.log_start)..proposal.local_start;
         drop(partition);
@@ -157,7 +157,7 @@ impl Offload {
         match confirmed {
             Ok(confirmed) => {
                 let obstacle = confirmed.lost.map(|lost| Obstacle::Lost(lost.describe_loss(proposal.partition)));
-                Checked { proposal, confirmed_end: confirmed.end, obstacle }
+                CheckedProposal { proposal, confirmed_end: confirmed.end, obstacle }
             }
             Err(error @ (RemoteError::Missing { .. } | RemoteError::Damaged { .. })) => {
                 unconfirmed(Some(Obstacle::Lost(error.to_string())))
@@ -167,7 +167,7 @@ impl Offload {
     }
 
     /// Advances the confirmed local starts, and returns whether any has moved. **Blocks.**
-    fn apply(&self, checked: Vec<Checked>) -> bool {
+    fn apply(&self, checked: Vec<CheckedProposal>) -> bool {
         let items = checked.into_iter().map(|checked| {
             let partition = self.partition_of(&checked.proposal);
             (partition.filter(|replica| replica.log().local_start() < checked.confirmed_end), checked)
@@ -189,8 +189,8 @@ impl Offload {
         advanced.contains(&true)
     }
 
-    fn finish(&self, checked: Checked, advanced: Result<bool, ReplicaError>) -> bool {
-        let Checked { proposal, confirmed_end, obstacle } = checked;
+    fn finish(&self, checked: CheckedProposal, advanced: Result<bool, ReplicaError>) -> bool {
+        let CheckedProposal { proposal, confirmed_end, obstacle } = checked;
         let id = proposal.partition;
         let has_advanced = matches!(advanced, Ok(true));
         let failure = advanced.err().map(|error| Obstacle::Failed(format!("{id}: {error}")));

@@ -22,7 +22,7 @@ use std::sync::Arc;
 /// still in transit.
 const IDLE_MS_MIN: i64 = 60_000;
 /// The usage to get down to, below that at which the health check stops warning.
-const COMFORTABLE_PERCENT: usize = 70;
+const TARGET_PERCENT: usize = 70;
 const CRITICAL_PERCENT: usize = 90;
 
 struct Step {
@@ -33,7 +33,7 @@ struct Step {
 }
 
 const STEPS: [Step; 2] = [
-    Step { above_percent: COMFORTABLE_PERCENT, topic_percent_min: 50 },
+    Step { above_percent: TARGET_PERCENT, topic_percent_min: 50 },
     // Keeps a transactional application running beside a heavier one that can free nothing.
     Step { above_percent: CRITICAL_PERCENT, topic_percent_min: 2 },
 ];
@@ -54,7 +54,7 @@ pub(crate) fn bytes_by_topic(directories: &[impl Borrow<LogDirectory>]) -> BTree
 
 /// Whether [`shrink`] may have something to do.
 pub(crate) fn is_short_of_memory(directories: &[impl Borrow<LogDirectory>], limit: usize) -> bool {
-    exceeds(directories, limit, COMFORTABLE_PERCENT)
+    exceeds(directories, limit, TARGET_PERCENT)
 }
 
 fn exceeds(directories: &[impl Borrow<LogDirectory>], limit: usize, percent: usize) -> bool {

@@ -15,7 +15,7 @@
 //! - **An update never blocks on the disk.** Log creation is queued, and fetch tasks truncate.
 //! - **A config change visits only the replicas that it can affect**: those of its topic, or all
 //!   for a broker's config. No replica depends on a group's configs.
-//! - **Work that the store refuses is retried** by the maintenance task ([`Unfinished`]).
+//! - **Work that the store refuses is retried** by the maintenance task ([`RemainingWork`]).
 //!   [`super::strays`] and [`super::retired`] explain which logs are deleted, and why that is safe.
 
 mod deletions;
@@ -54,7 +54,7 @@ const CHANGES_PER_SIGNAL: usize = 512;
 
 /// Where the store does not match the metadata yet.
 #[derive(Default)]
-pub(super) struct Unfinished {
+pub(super) struct RemainingWork {
     /// Assigned replicas without a log, because the store was busy or offline.
     missing: BTreeSet<TopicIdPartition>,
     /// Some logs may not have their topic's configs.
@@ -78,7 +78,7 @@ pub(super) struct Reconciler {
     /// The newest image, whether or not it was applied.
     publishing: Mutex<Arc<MetadataImage>>,
     /// Written while `publishing` is held.
-    pub unfinished: Mutex<Unfinished>,
+    pub unfinished: Mutex<RemainingWork>,
     pub early_refusals: EarlyRefusals,
 }
 
@@ -102,7 +102,7 @@ impl Reconciler {
             store_failure,
             streams,
             publishing: Mutex::new(MetadataImage::empty()),
-            unfinished: Mutex::new(Unfinished { strays: true, ..Unfinished::default() }),
+            unfinished: Mutex::new(RemainingWork { strays: true, ..RemainingWork::default() }),
             early_refusals: EarlyRefusals::default(),
         }
     }

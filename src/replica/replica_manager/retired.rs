@@ -72,7 +72,7 @@ impl Proof {
 }
 
 /// Why a log is retired.
-pub(super) enum Retired {
+pub(super) enum RetireReason {
     Unassigned,
     /// With the replica's high watermark, which the log can no longer store.
     Failed {
@@ -83,7 +83,7 @@ pub(super) enum Retired {
     },
 }
 
-impl Retired {
+impl RetireReason {
     /// Whether the log that takes over may lack uploaded records that `log` has.
     pub fn needs_bucket(&self, log: &PartitionLog) -> bool {
         !matches!(self, Self::Duplicate { used } if used.local_start() <= log.local_start())

@@ -21,7 +21,7 @@ use parking_lot::Mutex;
 use rookery_base::throttle::Throttle;
 use rookery_raft::controller::DiskSpace;
 use rookery_raft::ids::{TopicId, TopicIdPartition};
-use rookery_storage::{self as storage, IoClass, Scrubbed};
+use rookery_storage::{self as storage, IoClass, ScrubStep};
 use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -235,7 +235,7 @@ impl Scrub {
         self.save_progress().await;
     }
 
-    fn count(&self, id: TopicIdPartition, step: &Scrubbed) {
+    fn count(&self, id: TopicIdPartition, step: &ScrubStep) {
         metrics::counter!("rookery_storage_scrub_batches_total").increment(step.batches);
         metrics::counter!("rookery_storage_scrub_bytes_total").increment(step.bytes);
         metrics::counter!("rookery_storage_scrub_damaged_total").increment(step.damaged);

@@ -179,7 +179,7 @@ async fn batches_behind_an_unverified_one_wait_for_its_retry_however_often_it_fa
     let leader = Leader::start();
     let first = RecordBatchHeader::parse(&transactional_batch(1, 0, 0)).unwrap();
     for _ in 0..10 {
-        leader.partition.note_unverified(&first, &ReplicaError::NotEnoughReplicas);
+        leader.partition.record_refusal(&first, &ReplicaError::NotEnoughReplicas);
         leader.end(1, true).unwrap();
         let second = leader.partition.append_as_leader(transactional_batch(1, 0, 1), acks_of_leader(LeaderEpoch::NONE));
         assert_eq!(second.unwrap_err(), ReplicaError::NotEnoughReplicas);

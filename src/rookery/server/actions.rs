@@ -4,7 +4,7 @@ use super::view::View;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use rookery_admin::{NodeActions, Problem};
-use rookery_broker::{Changed, QuorumChangeError, VoterChange};
+use rookery_broker::{QuorumChangeError, VoterChange, VoterChangeOutcome};
 use rookery_protocol::error::ErrorCode;
 
 impl NodeActions for View {
@@ -20,7 +20,7 @@ impl NodeActions for View {
         let admin = self.admin.clone();
         async move {
             let changed = admin.change_voters(change).await;
-            changed.map(|changed| changed == Changed::Done).map_err(|error| problem(&error))
+            changed.map(|changed| changed == VoterChangeOutcome::Done).map_err(|error| problem(&error))
         }
         .boxed()
     }

@@ -65,14 +65,14 @@ struct State {
     trust: Trust,
     /// The voters of the settings.
     listed: BTreeMap<NodeId, String>,
-    recorded: BTreeMap<NodeId, Recorded>,
+    recorded: BTreeMap<NodeId, RecordedNode>,
     /// Unlisted voters that have sent a request, and whose recorded address is not confirmed.
     callers: BTreeMap<NodeId, IncarnationId>,
 }
 
 /// A node's addresses and identity in the metadata.
 #[derive(Default, PartialEq)]
-struct Recorded {
+struct RecordedNode {
     peer: String,
     gossip: Option<String>,
     incarnation: Option<IncarnationId>,
@@ -229,12 +229,14 @@ impl MetadataPublisher for Addresses {
     }
 }
 
-fn recorded(image: &MetadataImage) -> BTreeMap<NodeId, Recorded> {
+fn recorded(image: &MetadataImage) -> BTreeMap<NodeId, RecordedNode> {
     let mut nodes = BTreeMap::new();
     for voter in image.cluster.voters() {
         let peer = voter.address.clone();
-        nodes
-            .insert(voter.id.node_id, Recorded { gossip: Some(peer.clone()), peer, incarnation: None, is_voter: true });
+        nodes.insert(
+            voter.id.node_id,
+            RecordedNode { gossip: Some(peer.clone()), peer, incarnation: None, is_voter: true },
+        );
     }
     for broker in image.cluster.brokers() {
         let node = nodes.entry(broker.id()).or_default();

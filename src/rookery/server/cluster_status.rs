@@ -51,12 +51,12 @@ impl View {
         let voter_states =
             scene.voters.iter().map(|(id, state)| VoterSummary { node_id: id.0, state: name(*state) }).collect();
         // Not `scene.controller`, which a voter may remember from before it lost the majority.
-        let in_sight = match self.metadata.get() {
-            Some(LocalMetadata::Voter { quorum, .. }) if quorum.no_vote().is_none() => quorum.controller_in_sight(),
+        let reachable = match self.metadata.get() {
+            Some(LocalMetadata::Voter { quorum, .. }) if quorum.no_vote().is_none() => quorum.reachable_controller(),
             // Other nodes try the voters in turn, so they always have a candidate.
             _ => scene.controller.filter(|id| !scene.has_lost_majority() && !scene.is_unreachable(*id)),
         };
-        let controller = in_sight.map(|id| ControllerSummary { node_id: id.0 });
+        let controller = reachable.map(|id| ControllerSummary { node_id: id.0 });
         let image = self.metadata.image();
         let term = match self.metadata.get() {
             Some(LocalMetadata::Voter { quorum, .. }) => quorum.leadership().borrow().term,

@@ -5,7 +5,7 @@
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use rookery_base::memory::track_holdings;
-use rookery_client::envelope::{Dispatched, Dispatcher, HTTP_LISTENER, Origin};
+use rookery_client::envelope::{DispatchedResponse, Dispatcher, HTTP_LISTENER, Origin};
 use rookery_kafka::clients::{Clients, OpenConnection};
 use rookery_kafka::handlers::Handlers;
 use rookery_kafka::net::{ConnectionInfo, Handled, LoginKind, Reply, RequestBudget, RequestHandler, Session};
@@ -38,7 +38,7 @@ pub struct EnvelopeDispatcher {
 }
 
 impl Dispatcher for EnvelopeDispatcher {
-    fn dispatch(&self, origin: Origin, frame: Bytes) -> BoxFuture<'static, Result<Dispatched, PeerError>> {
+    fn dispatch(&self, origin: Origin, frame: Bytes) -> BoxFuture<'static, Result<DispatchedResponse, PeerError>> {
         // A throttled request then stops waiting when others need its memory.
         let task = self.tracker.spawn(track_holdings(self.clone().run(origin, frame)));
         Box::pin(async { task.await.map_err(|_| message::invalid("the request handler failed"))? })
@@ -46,7 +46,7 @@ impl Dispatcher for EnvelopeDispatcher {
 }
 
 impl EnvelopeDispatcher {
-    async fn run(self, origin: Origin, frame: Bytes) -> Result<Dispatched, PeerError> {
+    async fn run(self, origin: Origin, frame: Bytes) -> Result<DispatchedResponse, PeerError> {
         if frame.len() > self.frame_bytes_max {
             return Err(message::invalid("the request exceeds socket.request.max.bytes or memory.budget"));
         }
@@ -75,7 +75,7 @@ impl EnvelopeDispatcher {
             () = self.abandoned() => return Err(message::invalid("the request did not complete in time")),
         };
         connection.meter.response(frame.len(), frame.error_codes());
-        Ok(Dispatched { response: frame, held, throttle: session.read_pause.remaining() })
+        Ok(DispatchedResponse { response: frame, held, throttle: session.read_pause.remaining() })
     }
 
     /// Resolves [`STOP_GRACE`] after the response timeout or the start of a shutdown.

@@ -2,7 +2,7 @@
 //!
 //! The futures are boxed, because tokio compiles its task code once for each type of future.
 
-use super::vital::Vital;
+use super::vital::VitalTasks;
 use futures_util::FutureExt;
 use std::time::Duration;
 use tokio::runtime::Handle;
@@ -33,13 +33,13 @@ impl TaskGroup {
 pub struct Tasks {
     /// The runtime for gossip, heartbeats and the metadata quorum.
     pub control: Handle,
-    pub vital: Vital,
+    pub vital: VitalTasks,
     pub group: TaskGroup,
 }
 
 impl Tasks {
     pub fn new(control: Handle) -> Self {
-        Self { control, vital: Vital::new(), group: TaskGroup::default() }
+        Self { control, vital: VitalTasks::new(), group: TaskGroup::default() }
     }
 
     /// The token that is cancelled when the tasks must stop.

@@ -1,4 +1,4 @@
-//! [`Vital`]: stops a node when a task that it cannot run without ends.
+//! [`VitalTasks`]: stops a node when a task that it cannot run without ends.
 //!
 //! If the broker lifecycle, the replica manager, the commit thread, the controller or a similar
 //! task ends, by a panic or otherwise, the node is only half alive: it serves some requests, leaves
@@ -6,10 +6,10 @@
 //! and a non-zero exit code. Its supervisor restarts it, and other brokers lead its partitions
 //! meanwhile.
 //!
-//! Each such task runs inside [`Vital::task`]. A module that spawns its own task instead returns a
-//! future that resolves when the task ends, which goes into [`Vital::task`] or [`Vital::failure`].
-//! A guard reports the end when it is dropped with the task, so a panic is detected too. The
-//! panic's own message is printed where it happens.
+//! Each such task runs inside [`VitalTasks::task`]. A module that spawns its own task instead
+//! returns a future that resolves when the task ends, which goes into [`VitalTasks::task`] or
+//! [`VitalTasks::failure`]. A guard reports the end when it is dropped with the task, so a panic is
+//! detected too. The panic's own message is printed where it happens.
 //!
 //! These are not vital: a client or peer connection (a panic closes that connection), one HTTP or
 //! peer request, one coordinator partition (the coordinator reloads it), and the updates of the
@@ -23,13 +23,13 @@ use tokio_util::sync::CancellationToken;
 
 /// Watches a node's vital tasks. Cheap to clone.
 #[derive(Clone)]
-pub struct Vital {
+pub struct VitalTasks {
     first_end: Arc<watch::Sender<Option<StartError>>>,
     /// Cancelled when the node begins to shut down, after which tasks may end.
     stopping: CancellationToken,
 }
 
-impl Vital {
+impl VitalTasks {
     pub fn new() -> Self {
         Self { first_end: Arc::new(watch::Sender::new(None)), stopping: CancellationToken::new() }
     }
@@ -90,7 +90,7 @@ impl Vital {
 
 struct Guard {
     name: &'static str,
-    vital: Vital,
+    vital: VitalTasks,
 }
 
 impl Drop for Guard {
@@ -106,26 +106,26 @@ mod tests {
 
     #[tokio::test]
     async fn a_node_stops_when_a_vital_task_panics_or_ends() {
-        let vital = Vital::new();
+        let vital = VitalTasks::new();
         let panics = tokio::spawn(vital.task("the panicking one", async { panic!("planted") }));
         assert!(panics.await.unwrap_err().is_panic(), "nothing is swallowed");
         assert_eq!(vital.ended().await.to_string(), "the panicking one: it panicked; the node cannot run without it");
 
-        let vital = Vital::new();
+        let vital = VitalTasks::new();
         tokio::spawn(vital.task("the ending one", async {}));
         assert_eq!(
             vital.ended().await.to_string(),
             "the ending one: it exited unexpectedly; the node cannot run without it"
         );
 
-        let vital = Vital::new();
+        let vital = VitalTasks::new();
         tokio::spawn(vital.failure("the log", async { "the disk is full".to_owned() }));
         assert_eq!(vital.ended().await.to_string(), "the log: the disk is full; the node cannot run without it");
     }
 
     #[tokio::test]
     async fn tasks_that_end_when_the_node_stops_are_no_failure() {
-        let vital = Vital::new();
+        let vital = VitalTasks::new();
         vital.begin_shutdown();
         tokio::spawn(vital.task("one", async {})).await.unwrap();
         assert!(vital.first_end.borrow().is_none());

@@ -57,7 +57,7 @@ pub fn check(reader: &AvroSchema, writer: &AvroSchema) -> Vec<Incompatibility> {
 }
 
 #[derive(Clone, Copy)]
-enum Flaw<'a> {
+enum Mismatch<'a> {
     Type,
     Name,
     Size { reader: usize, writer: usize },
@@ -81,7 +81,7 @@ struct Link<'a> {
 struct Pair<'a> {
     reader: NodeId,
     writer: NodeId,
-    flaws: Vec<Flaw<'a>>,
+    mismatches: Vec<Mismatch<'a>>,
     needs: Vec<Link<'a>>,
     dependents: Vec<usize>,
     /// For a reader's union, the branches that have not failed.
@@ -127,17 +127,17 @@ impl<'a> PairGraph<'a> {
         let writer = &self.writers[self.pairs[at].writer];
         self.steps += reader.aliases.len() + (reader.properties.len() + writer.properties.len()) / PAIR_STEPS;
         if kinds_match(&reader.kind, &writer.kind) && !names_match(reader, writer) {
-            self.pairs[at].flaws.push(Flaw::Name);
+            self.pairs[at].mismatches.push(Mismatch::Name);
         }
         if let Some((reader, writer)) = reader.decimal.zip(writer.decimal)
             && (reader.scale != writer.scale || reader.precision < writer.precision)
         {
-            self.pairs[at].flaws.push(Flaw::Decimal { reader, writer });
+            self.pairs[at].mismatches.push(Mismatch::Decimal { reader, writer });
         }
         if let Some((reader, writer)) = time_type(reader).zip(time_type(writer))
             && reader != writer
         {
-            self.pairs[at].flaws.push(Flaw::Time { reader, writer });
+            self.pairs[at].mismatches.push(Mismatch::Time { reader, writer });
         }
         match (&reader.kind, &writer.kind) {
             (_, Kind::Union(union)) => union.branches.iter().for_each(|branch| self.link(at, "", reader_id, *branch)),
@@ -147,14 +147,14 @@ impl<'a> PairGraph<'a> {
             }
             (Kind::Record(reader), Kind::Record(writer)) => self.compare_fields(at, reader, writer),
             (&Kind::Fixed(reader), &Kind::Fixed(writer)) if reader != writer => {
-                self.pairs[at].flaws.push(Flaw::Size { reader, writer });
+                self.pairs[at].mismatches.push(Mismatch::Size { reader, writer });
             }
             (Kind::Enum(reader), Kind::Enum(writer)) if reader.default.is_none() => {
                 self.steps += writer.symbols.len();
                 let missing = writer.symbols.iter().filter(|symbol| reader.position(symbol).is_none());
-                self.pairs[at].flaws.extend(missing.map(|symbol| Flaw::Symbol(symbol)));
+                self.pairs[at].mismatches.extend(missing.map(|symbol| Mismatch::Symbol(symbol)));
             }
-            (reader, writer) if !kinds_match(reader, writer) => self.pairs[at].flaws.push(Flaw::Type),
+            (reader, writer) if !kinds_match(reader, writer) => self.pairs[at].mismatches.push(Mismatch::Type),
             _ => {}
         }
     }
@@ -168,11 +168,11 @@ impl<'a> PairGraph<'a> {
                 Some(source) if sources.all(|other| other == source) => {
                     self.link(at, &field.name, field.node, writer.fields[source].node);
                 }
-                Some(_) => self.pairs[at].flaws.push(Flaw::AmbiguousAlias(field)),
+                Some(_) => self.pairs[at].mismatches.push(Mismatch::AmbiguousAlias(field)),
                 None => match &field.default {
                     Some(default) if is_valid_default(self.readers, field.node, default, &mut self.defaults) => {}
-                    Some(_) => self.pairs[at].flaws.push(Flaw::InvalidDefault(field)),
-                    None => self.pairs[at].flaws.push(Flaw::NoDefault(field)),
+                    Some(_) => self.pairs[at].mismatches.push(Mismatch::InvalidDefault(field)),
+                    None => self.pairs[at].mismatches.push(Mismatch::NoDefault(field)),
                 },
             }
         }
@@ -202,11 +202,11 @@ impl<'a> PairGraph<'a> {
         }
         let pair = &mut self.pairs[at];
         pair.alternatives = Some(pair.needs.len());
-        pair.flaws.extend(pair.needs.is_empty().then_some(Flaw::Branch));
+        pair.mismatches.extend(pair.needs.is_empty().then_some(Mismatch::Branch));
     }
 
     fn spread_failure(&mut self) {
-        let mut failing: Vec<_> = (0..self.pairs.len()).filter(|at| !self.pairs[*at].flaws.is_empty()).collect();
+        let mut failing: Vec<_> = (0..self.pairs.len()).filter(|at| !self.pairs[*at].mismatches.is_empty()).collect();
         while let Some(at) = failing.pop() {
             self.pairs[at].failed = true;
             for dependent in std::mem::take(&mut self.pairs[at].dependents) {
@@ -224,7 +224,7 @@ impl<'a> PairGraph<'a> {
         let mut unions = Vec::new();
         let mut queue = VecDeque::from_iter(self.pairs[0].failed.then_some(0));
         while let Some(at) = queue.pop_front() {
-            found.extend(self.pairs[at].flaws.iter().map(|flaw| (at, *flaw)));
+            found.extend(self.pairs[at].mismatches.iter().map(|mismatch| (at, *mismatch)));
             let queued = queue.len();
             for Link { pair, segment } in std::mem::take(&mut self.pairs[at].needs) {
                 let parent = Some(Link { pair: at, segment });
@@ -235,20 +235,25 @@ impl<'a> PairGraph<'a> {
                 if needed.parent.is_none() {
                     needed.parent = parent;
                     queue.push_back(pair);
-                } else if let [flaw @ Flaw::Type] = needed.flaws[..]
+                } else if let [mismatch @ Mismatch::Type] = needed.mismatches[..]
                     && queue.len() < INCOMPATIBILITIES
                 {
                     // Fields share the nodes of their types, but each has to be changed by itself.
                     let copy = Pair { reader: needed.reader, writer: needed.writer, parent, ..Pair::default() };
                     queue.push_back(self.pairs.len());
-                    self.pairs.push(Pair { flaws: vec![flaw], ..copy });
+                    self.pairs.push(Pair { mismatches: vec![mismatch], ..copy });
                 }
             }
             if self.pairs[at].alternatives.is_some() && queue.len() > queued {
-                unions.push((at, Flaw::Branch));
+                unions.push((at, Mismatch::Branch));
             }
         }
-        found.into_iter().chain(unions).take(INCOMPATIBILITIES).map(|(at, flaw)| self.describe(at, flaw)).collect()
+        found
+            .into_iter()
+            .chain(unions)
+            .take(INCOMPATIBILITIES)
+            .map(|(at, mismatch)| self.describe(at, mismatch))
+            .collect()
     }
 
     fn path(&self, at: usize) -> String {
@@ -264,30 +269,30 @@ impl<'a> PairGraph<'a> {
         segments.iter().rev().fold(excerpt(start), |path, segment| path + dot(segment) + &excerpt(segment))
     }
 
-    fn describe(&self, at: usize, flaw: Flaw<'_>) -> Incompatibility {
+    fn describe(&self, at: usize, mismatch: Mismatch<'_>) -> Incompatibility {
         let titled = |node: &Node| match &node.name {
             Some(name) => excerpt(&format!("{} {name}", node.kind.keyword())),
             None => node.label(),
         };
         let reader = titled(&self.readers[self.pairs[at].reader]);
         let writer = titled(&self.writers[self.pairs[at].writer]);
-        let (rule, problem, remedy) = match flaw {
-            Flaw::Type => (
+        let (rule, problem, remedy) = match mismatch {
+            Mismatch::Type => (
                 "TYPE_MISMATCH",
                 format!("the reader's {reader} cannot read the writer's {writer}"),
                 "keep the type, or add a field with a new name and a default",
             ),
-            Flaw::Name => (
+            Mismatch::Name => (
                 "NAME_MISMATCH",
                 format!("the reader has {reader}, and the writer has {writer}"),
                 "keep the name, or add the writer's full name to the reader's aliases",
             ),
-            Flaw::Size { reader, writer } => (
+            Mismatch::Size { reader, writer } => (
                 "FIXED_SIZE_MISMATCH",
                 format!("the reader expects {reader} bytes, and the writer writes {writer}"),
                 "keep the size",
             ),
-            Flaw::Decimal { reader, writer } => (
+            Mismatch::Decimal { reader, writer } => (
                 "DECIMAL_MISMATCH",
                 format!(
                     "the reader's decimal has precision {} and scale {}, and the writer's has {} and {}",
@@ -295,22 +300,22 @@ impl<'a> PairGraph<'a> {
                 ),
                 "keep the scale and do not lower the precision, or add a field with a new name and a default",
             ),
-            Flaw::Time { reader, writer } => (
+            Mismatch::Time { reader, writer } => (
                 "LOGICAL_TYPE_MISMATCH",
                 format!("the reader would take the writer's {writer} for {reader}"),
                 "keep the logical type, or add a field with a new name and a default",
             ),
-            Flaw::Symbol(symbol) => (
+            Mismatch::Symbol(symbol) => (
                 "MISSING_ENUM_SYMBOLS",
                 format!("the reader's {reader} lacks the writer's symbol {}", excerpt(symbol)),
                 "keep the symbol in both versions, or give the reader's enum a default",
             ),
-            Flaw::Branch => (
+            Mismatch::Branch => (
                 "MISSING_UNION_BRANCH",
                 format!("no branch of the reader's union can read the writer's {writer}"),
                 "keep a compatible branch for it in the reader's union",
             ),
-            Flaw::NoDefault(field) => (
+            Mismatch::NoDefault(field) => (
                 match &self.readers[field.node].kind {
                     // An enum's default does not replace the field's. This is Java's name for it.
                     Kind::Enum(values) if values.default.is_some() => "TYPE_MISMATCH",
@@ -319,7 +324,7 @@ impl<'a> PairGraph<'a> {
                 "the writer lacks the field, and the reader has no default for it".to_owned(),
                 "give the reader's field a default, or keep the field in both versions",
             ),
-            Flaw::InvalidDefault(field) => (
+            Mismatch::InvalidDefault(field) => (
                 "INVALID_DEFAULT_VALUE",
                 format!(
                     "the writer lacks the field, and the reader's default is not a usable {}",
@@ -328,14 +333,14 @@ impl<'a> PairGraph<'a> {
                 "give the field a default of its type; for the default null, make the type a union with null",
             ),
             // Java throws an exception here.
-            Flaw::AmbiguousAlias(_) => (
+            Mismatch::AmbiguousAlias(_) => (
                 "AMBIGUOUS_FIELD_ALIAS",
                 "the reader's field matches several of the writer's fields".to_owned(),
                 "remove the alias that names another field",
             ),
         };
-        let field = match flaw {
-            Flaw::NoDefault(field) | Flaw::InvalidDefault(field) | Flaw::AmbiguousAlias(field) => {
+        let field = match mismatch {
+            Mismatch::NoDefault(field) | Mismatch::InvalidDefault(field) | Mismatch::AmbiguousAlias(field) => {
                 self.path(at) + "." + &excerpt(&field.name)
             }
             _ => self.path(at),

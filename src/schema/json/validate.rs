@@ -77,13 +77,13 @@ enum Expected<'a> {
     Format(&'static StringFormat),
 }
 
-type Checked<'a, T = ()> = Result<T, Failure<'a>>;
+type CheckResult<'a, T = ()> = Result<T, Failure<'a>>;
 
-fn ensure<'a>(holds: bool, at: usize, keyword: &'static str) -> Checked<'a> {
+fn ensure<'a>(holds: bool, at: usize, keyword: &'static str) -> CheckResult<'a> {
     if holds { Ok(()) } else { Err(Failure { at, keyword, expected: None }) }
 }
 
-fn within<'a>(count: usize, bounds: Count, at: usize, keywords: [&'static str; 2]) -> Checked<'a> {
+fn within<'a>(count: usize, bounds: Count, at: usize, keywords: [&'static str; 2]) -> CheckResult<'a> {
     ensure(count >= bounds.min, at, keywords[0]).and(ensure(count <= bounds.max, at, keywords[1]))
 }
 
@@ -101,7 +101,7 @@ pub struct Validation<'a> {
     guessed: bool,
     /// Whether a caller distinguishes a guess from a certain success. It is part of a cache key.
     needs_certainty: bool,
-    cache: HashMap<(NodeId, usize, bool), Checked<'a, bool>>,
+    cache: HashMap<(NodeId, usize, bool), CheckResult<'a, bool>>,
     canonical: String,
 }
 
@@ -124,13 +124,13 @@ impl<'a> Validation<'a> {
         if self.formats.is_some() { node.optional } else { Optional::default() }
     }
 
-    fn spend(&mut self, steps: usize) -> Checked<'a> {
+    fn spend(&mut self, steps: usize) -> CheckResult<'a> {
         self.steps = if self.depth < DEPTH { self.steps.saturating_sub(steps) } else { 0 };
         ensure(self.steps > 0, 0, "")
     }
 
     /// Applies a subschema that may fail. Returns whether the success is certain.
-    pub fn attempt(&mut self, id: NodeId, at: usize, evaluated: &mut [bool]) -> Checked<'a, bool> {
+    pub fn attempt(&mut self, id: NodeId, at: usize, evaluated: &mut [bool]) -> CheckResult<'a, bool> {
         let outer = std::mem::replace(&mut self.needs_certainty, true);
         let result = self.alternative(id, at, evaluated);
         self.needs_certainty = outer;
@@ -138,7 +138,7 @@ impl<'a> Validation<'a> {
     }
 
     /// Like [`Self::attempt`], for a subschema whose success cannot cause a failure.
-    fn alternative(&mut self, id: NodeId, at: usize, evaluated: &mut [bool]) -> Checked<'a, bool> {
+    fn alternative(&mut self, id: NodeId, at: usize, evaluated: &mut [bool]) -> CheckResult<'a, bool> {
         self.spend(1 + evaluated.len() / 16)?;
         let mut marked = evaluated.to_vec();
         let outer = std::mem::take(&mut self.guessed);
@@ -151,7 +151,7 @@ impl<'a> Validation<'a> {
         })
     }
 
-    fn apply(&mut self, id: NodeId, at: usize, evaluated: &mut [bool]) -> Checked<'a> {
+    fn apply(&mut self, id: NodeId, at: usize, evaluated: &mut [bool]) -> CheckResult<'a> {
         let id = if self.formats.is_some() { self.graph.payload_target(id) } else { self.graph.target(id) };
         let node = &self.graph[id];
         let children = self.assertions(node, at)?;
@@ -178,13 +178,13 @@ impl<'a> Validation<'a> {
     }
 
     /// Applies a subschema to a child, and names `keyword` if that subschema is `false`.
-    fn descend(&mut self, id: NodeId, child: usize, keyword: &'static str) -> Checked<'a> {
+    fn descend(&mut self, id: NodeId, child: usize, keyword: &'static str) -> CheckResult<'a> {
         ensure(!self.graph[id].allows_nothing(), child, keyword)?;
         self.apply(id, child, &mut [])
     }
 
     /// Checks the keywords that have no subschema. Returns the number of the value's children.
-    fn assertions(&mut self, node: &'a Node, at: usize) -> Checked<'a, usize> {
+    fn assertions(&mut self, node: &'a Node, at: usize) -> CheckResult<'a, usize> {
         self.spend(1)?;
         let asserts = &node.asserts;
         let token = &self.payload.tokens[at];
@@ -233,7 +233,7 @@ impl<'a> Validation<'a> {
         Ok(children)
     }
 
-    fn string(&mut self, node: &Node, text: &str, at: usize) -> Checked<'a> {
+    fn string(&mut self, node: &Node, text: &str, at: usize) -> CheckResult<'a> {
         if node.asserts.length != Count::default() {
             self.spend(text.len() / 64)?;
             within(text.chars().count(), node.asserts.length, at, ["minLength", "maxLength"])?;
@@ -251,7 +251,7 @@ impl<'a> Validation<'a> {
         if (format.allows)(text) { Ok(()) } else { Err(Failure { at, keyword: "format", expected }) }
     }
 
-    fn number(&mut self, asserts: &Assertions, number: impl Fn() -> Number, at: usize) -> Checked<'a> {
+    fn number(&mut self, asserts: &Assertions, number: impl Fn() -> Number, at: usize) -> CheckResult<'a> {
         let is_rounded = matches!(self.payload.tokens[at], Token::Rounded(_));
         let mut allows = |bound: Bound, number: Number| {
             let is_unknown = is_rounded && number == bound.limit;
@@ -271,7 +271,7 @@ impl<'a> Validation<'a> {
         ensure(is_rounded || number().is_multiple_of(divisor), at, "multipleOf")
     }
 
-    fn required(&mut self, asserts: &'a Assertions, at: usize) -> Checked<'a> {
+    fn required(&mut self, asserts: &'a Assertions, at: usize) -> CheckResult<'a> {
         let payload = self.payload;
         let mut keys = None;
         if asserts.required.len() > SCANNED_NAMES {
@@ -291,13 +291,13 @@ impl<'a> Validation<'a> {
         Ok(())
     }
 
-    fn has(&mut self, at: usize, name: &str) -> Checked<'a, bool> {
+    fn has(&mut self, at: usize, name: &str) -> CheckResult<'a, bool> {
         let Token::Object { len, .. } = self.payload.tokens[at] else { return self.spend(1).map(|()| false) };
         self.spend((1 + len / 4) * (1 + name.len() / 64))?;
         Ok(self.payload.children(at).any(|child| self.payload.name(child) == name))
     }
 
-    fn canonical(&mut self, at: usize) -> Checked<'a, &str> {
+    fn canonical(&mut self, at: usize) -> CheckResult<'a, &str> {
         self.canonical.clear();
         self.payload.write_canonical(at, &mut self.canonical);
         let text = self.canonical.starts_with('"');
@@ -305,7 +305,7 @@ impl<'a> Validation<'a> {
         Ok(&self.canonical)
     }
 
-    fn matches(&mut self, pattern: &Pattern, text: &str) -> Checked<'a, Option<bool>> {
+    fn matches(&mut self, pattern: &Pattern, text: &str) -> CheckResult<'a, Option<bool>> {
         // A compatibility check validates the values of an enum.
         self.spend(if interrupt::is_due() { usize::MAX } else { pattern.steps(text) })?;
         let matches = pattern.matches(text);
@@ -313,7 +313,7 @@ impl<'a> Validation<'a> {
         Ok(matches)
     }
 
-    fn subschemas(&mut self, node: &'a Node, at: usize, children: usize, evaluated: &mut [bool]) -> Checked<'a> {
+    fn subschemas(&mut self, node: &'a Node, at: usize, children: usize, evaluated: &mut [bool]) -> CheckResult<'a> {
         let token = &self.payload.tokens[at];
         let (rest, keyword) = match token {
             Token::Object { .. } => (node.unevaluated_properties, "unevaluatedProperties"),
@@ -343,7 +343,7 @@ impl<'a> Validation<'a> {
         Ok(())
     }
 
-    fn members(&mut self, node: &'a Node, at: usize, evaluated: &mut [bool]) -> Checked<'a> {
+    fn members(&mut self, node: &'a Node, at: usize, evaluated: &mut [bool]) -> CheckResult<'a> {
         let optional = self.optional(node);
         self.guessed |= optional.hides_properties && node.additional.is_some();
         for (index, child) in self.payload.children(at).enumerate() {
@@ -374,7 +374,7 @@ impl<'a> Validation<'a> {
         Ok(())
     }
 
-    fn items(&mut self, node: &'a Node, at: usize, evaluated: &mut [bool]) -> Checked<'a> {
+    fn items(&mut self, node: &'a Node, at: usize, evaluated: &mut [bool]) -> CheckResult<'a> {
         let optional = self.optional(node);
         self.guessed |= optional.hidden_items > 0 && node.items.is_some();
         let hidden = node.tuple.len()..optional.hidden_items;
@@ -398,7 +398,7 @@ impl<'a> Validation<'a> {
         ensure(found.min <= node.asserts.contained.max, at, "maxContains")
     }
 
-    fn in_place(&mut self, node: &'a Node, at: usize, evaluated: &mut [bool]) -> Checked<'a> {
+    fn in_place(&mut self, node: &'a Node, at: usize, evaluated: &mut [bool]) -> CheckResult<'a> {
         for &id in &node.all_of {
             self.apply(id, at, evaluated)?;
         }
@@ -425,7 +425,7 @@ impl<'a> Validation<'a> {
     }
 
     /// Applies `then` and `else` after a guess for `if`. The value fails only if it fails both.
-    fn either_branch(&mut self, node: &Node, at: usize, evaluated: &mut [bool]) -> Checked<'a> {
+    fn either_branch(&mut self, node: &Node, at: usize, evaluated: &mut [bool]) -> CheckResult<'a> {
         self.guessed = true;
         evaluated.fill(true);
         let (Some(then), Some(otherwise)) = (node.then, node.otherwise) else { return Ok(()) };
@@ -435,7 +435,7 @@ impl<'a> Validation<'a> {
 
     /// Applies `anyOf`, or `oneOf` if `exclusive`. If only one branch allows the value's type, its
     /// failure is the most precise to report.
-    fn union(&mut self, branches: &[NodeId], exclusive: bool, at: usize, evaluated: &mut [bool]) -> Checked<'a> {
+    fn union(&mut self, branches: &[NodeId], exclusive: bool, at: usize, evaluated: &mut [bool]) -> CheckResult<'a> {
         if branches.is_empty() {
             return Ok(());
         }

@@ -12,7 +12,7 @@ use prost_reflect::DynamicMessage;
 use prost_types::field_descriptor_proto::Type;
 use std::collections::BTreeMap;
 
-type Written = Result<(), PayloadError>;
+type WriteResult = Result<(), PayloadError>;
 
 pub fn decode(model: &Model, message: &Message, payload: &[u8]) -> Result<String, PayloadError> {
     if payload.len() > DECODED_BYTES {
@@ -58,7 +58,7 @@ struct Decoder<'a> {
 }
 
 impl Decoder<'_> {
-    fn message(&mut self, message: &Message, parts: &[&[u8]], depth: usize) -> Written {
+    fn message(&mut self, message: &Message, parts: &[&[u8]], depth: usize) -> WriteResult {
         let depth = deeper(depth)?;
         let found = Occurrences::read(message, parts)?;
         match &message.form {
@@ -80,7 +80,7 @@ impl Decoder<'_> {
         }
     }
 
-    fn members(&mut self, message: &Message, found: &Occurrences<'_>, depth: usize) -> Written {
+    fn members(&mut self, message: &Message, found: &Occurrences<'_>, depth: usize) -> WriteResult {
         for (index, parts) in &found.0 {
             let field = &message.fields[*index];
             self.comma();
@@ -90,7 +90,7 @@ impl Decoder<'_> {
         Ok(())
     }
 
-    fn any(&mut self, url: &str, content: &[u8], depth: usize) -> Written {
+    fn any(&mut self, url: &str, content: &[u8], depth: usize) -> WriteResult {
         if url.is_empty() && content.is_empty() {
             return self.push("{}");
         }
@@ -108,7 +108,7 @@ impl Decoder<'_> {
         self.push("}")
     }
 
-    fn field(&mut self, field: &Field, parts: &[&[u8]], depth: usize) -> Written {
+    fn field(&mut self, field: &Field, parts: &[&[u8]], depth: usize) -> WriteResult {
         if let Some(entry) = self.model.map_entry(field) {
             return self.map(entry, parts, depth);
         }
@@ -131,7 +131,7 @@ impl Decoder<'_> {
     }
 
     /// Writes a map, sorted by key. The last entry of a key wins.
-    fn map(&mut self, entry: &Message, parts: &[&[u8]], depth: usize) -> Written {
+    fn map(&mut self, entry: &Message, parts: &[&[u8]], depth: usize) -> WriteResult {
         let mut entries = BTreeMap::new();
         for part in parts {
             entries.insert(self.scalar(&entry.fields[0], last(Occurrences::read(entry, &[part])?.of(0)))?, part);
@@ -146,7 +146,7 @@ impl Decoder<'_> {
         self.push("}")
     }
 
-    fn value(&mut self, field: &Field, parts: &[&[u8]], depth: usize) -> Written {
+    fn value(&mut self, field: &Field, parts: &[&[u8]], depth: usize) -> WriteResult {
         match field.kind {
             Type::Message | Type::Group => self.message(&self.model.messages[field.target], parts, depth),
             _ => self.push(&self.scalar(field, last(parts))?),
@@ -193,7 +193,7 @@ impl Decoder<'_> {
         }
     }
 
-    fn push(&mut self, text: &str) -> Written {
+    fn push(&mut self, text: &str) -> WriteResult {
         if self.json.len() + text.len() > DECODED_BYTES {
             return Err(PayloadError::new(format!("the JSON exceeds {DECODED_BYTES} bytes")));
         }

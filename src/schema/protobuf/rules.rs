@@ -14,7 +14,7 @@ use prost_types::FieldDescriptorProto;
 use prost_types::field_descriptor_proto::{Label, Type};
 use std::collections::BTreeMap;
 
-type Checked = Result<(), SchemaError>;
+type CheckResult = Result<(), SchemaError>;
 
 pub struct Rules<'a> {
     dialects: &'a Dialects,
@@ -23,7 +23,7 @@ pub struct Rules<'a> {
 }
 
 impl<'a> Rules<'a> {
-    pub fn check(file: &FileDescriptor, dialects: &'a Dialects) -> Checked {
+    pub fn check(file: &FileDescriptor, dialects: &'a Dialects) -> CheckResult {
         let mut rules = Self { dialects, open: BTreeMap::new() };
         let dialect = dialects[file.name()];
         check_features("the file", dialect, &file.options(), |_, value| value != "LEGACY_REQUIRED")?;
@@ -32,7 +32,7 @@ impl<'a> Rules<'a> {
         file.messages().try_for_each(|message| rules.message(&message, dialect))
     }
 
-    fn message(&mut self, message: &MessageDescriptor, dialect: Dialect) -> Checked {
+    fn message(&mut self, message: &MessageDescriptor, dialect: Dialect) -> CheckResult {
         check_features(message.full_name(), dialect, &message.options(), |feature, _| feature == "json_format")?;
         let dialect = dialect.within(|| message.options());
         check_json_names(message, dialect)?;
@@ -46,7 +46,7 @@ impl<'a> Rules<'a> {
         message.child_messages().try_for_each(|nested| self.message(&nested, dialect))
     }
 
-    fn extension(&mut self, field: &ExtensionDescriptor, dialect: Dialect) -> Checked {
+    fn extension(&mut self, field: &ExtensionDescriptor, dialect: Dialect) -> CheckResult {
         self.field(field.full_name(), field.field_descriptor_proto(), &field.kind(), field.options(), dialect)
     }
 
@@ -57,7 +57,7 @@ impl<'a> Rules<'a> {
         kind: &Kind,
         options: DynamicMessage,
         dialect: Dialect,
-    ) -> Checked {
+    ) -> CheckResult {
         if !dialect.syntax.is_edition() {
             return Ok(());
         }
@@ -93,7 +93,7 @@ impl<'a> Rules<'a> {
         Err(invalid(format!("the field {name} {problem}")))
     }
 
-    fn enumeration(&mut self, enumeration: &EnumDescriptor, dialect: Dialect) -> Checked {
+    fn enumeration(&mut self, enumeration: &EnumDescriptor, dialect: Dialect) -> CheckResult {
         let name = enumeration.full_name();
         check_features(name, dialect, &enumeration.options(), |feature, _| {
             matches!(feature, "enum_type" | "json_format")
@@ -115,7 +115,7 @@ fn check_features(
     dialect: Dialect,
     options: &DynamicMessage,
     allows: impl Fn(&str, &str) -> bool,
-) -> Checked {
+) -> CheckResult {
     for (feature, value) in features(options) {
         if value.is_empty() {
             return Err(invalid(format!("{name} has an unknown value for features.{feature}")));
@@ -128,7 +128,7 @@ fn check_features(
 }
 
 /// The default names must differ, as must the effective ones. Proto2 compares only custom names.
-fn check_json_names(message: &MessageDescriptor, dialect: Dialect) -> Checked {
+fn check_json_names(message: &MessageDescriptor, dialect: Dialect) -> CheckResult {
     let options = message.options();
     if options.get_field_by_name("deprecated_legacy_json_field_conflicts").is_some_and(|it| it.as_bool() == Some(true))
     {

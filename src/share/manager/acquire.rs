@@ -1,7 +1,7 @@
 //! One fetch on one loaded share-partition (a `Slot`): reads batches, and locks the records of
 //! those that fit.
 
-use super::batches::{Decoded, is_compressed, is_worth_trimming};
+use super::batches::{DecodedBatch, is_compressed, is_worth_trimming};
 use super::fetch::{Acquired, ShareFetch};
 use super::reader::Chunk;
 use super::slot::{Slot, isolation};
@@ -154,7 +154,7 @@ impl<'a> Acquisition<'a> {
         &mut self,
         from: i64,
         batch: &RecordBatch,
-        cached: Option<&Decoded>,
+        cached: Option<&DecodedBatch>,
         is_hidden: bool,
         space: &mut Space,
     ) -> Result<(), RpcError> {

@@ -15,10 +15,10 @@ const INLINE_BYTES_MAX: usize = 64 << 10;
 const TRIM_BYTES_MIN: usize = 2 << 10;
 const TRIM_COMPRESSED_BYTES_MIN: usize = 32 << 10;
 /// The memory of a cached batch beside its contents: a map entry and six allocations.
-const ENTRY_BYTES: usize = size_of::<Decoded>() + 256;
+const ENTRY_BYTES: usize = size_of::<DecodedBatch>() + 256;
 
 /// A batch without compression, and what its keys and headers mean for delivery.
-pub(super) struct Decoded {
+pub(super) struct DecodedBatch {
     /// The batch in the log, if it is compressed and consumers can use it so.
     pub compressed: Option<RecordBatch>,
     pub plain: RecordBatch,
@@ -28,7 +28,7 @@ pub(super) struct Decoded {
     largest_record_bytes: usize,
 }
 
-impl Decoded {
+impl DecodedBatch {
     pub async fn new(batch: &RecordBatch, decompressors: &Decompressors) -> Result<Self, RpcError> {
         let source = batch.clone();
         let decode = move |limit| Self::within(source, limit);

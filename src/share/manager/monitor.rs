@@ -201,7 +201,7 @@ impl ShareManager {
                     if held.contains(&start.partition.topic_id) {
                         sample.retention_ms = -1;
                     }
-                    Some(Measured { start, lag: offset.map(|at| at.lag(sample.high_watermark)), sample })
+                    Some(PartitionMeasurement { start, lag: offset.map(|at| at.lag(sample.high_watermark)), sample })
                 });
                 round.add(&group, partitions, self.context.now().wall_ms);
             }
@@ -230,7 +230,7 @@ fn starts(
     offsets.iter().map(|(&partition, &at)| (BacklogStart { partition, offset: at.map_or(0, |at| at.start_offset) }, at))
 }
 
-struct Measured {
+struct PartitionMeasurement {
     start: BacklogStart,
     /// The unfinished offsets in the stored state, deleted or not. `None` without such state.
     lag: Option<i64>,
@@ -239,13 +239,13 @@ struct Measured {
 
 impl Round {
     /// A queue with an unmeasured partition gets no metrics, because they would be too low.
-    fn add(&mut self, group: &Arc<str>, partitions: impl Iterator<Item = Option<Measured>>, now_ms: i64) {
+    fn add(&mut self, group: &Arc<str>, partitions: impl Iterator<Item = Option<PartitionMeasurement>>, now_ms: i64) {
         let mut queue = QueueBacklog { group: group.clone(), ..QueueBacklog::default() };
         let mut threats = BTreeMap::<TopicId, Threat>::new();
         let mut is_complete = true;
         for measured in partitions {
             is_complete &= measured.is_some();
-            let Some(Measured { start, lag, sample }) = measured else { continue };
+            let Some(PartitionMeasurement { start, lag, sample }) = measured else { continue };
             let retained = lag.unwrap_or(i64::MAX).min(sample.high_watermark.saturating_sub(sample.log_start)).max(0);
             let age_ms = sample.age_ms(now_ms).unwrap_or(0);
             let (used, threat) = match lag.filter(|_| start.offset < sample.log_start) {
@@ -320,7 +320,8 @@ mod tests {
 
     /// The depth and the threat of a queue that has not read the offsets from 10 on.
     fn assess(samples: &[Option<LogSample>]) -> (Option<i64>, Option<Threat>) {
-        let measured = |sample| Measured { start: BacklogStart { partition: P, offset: 10 }, lag: Some(20), sample };
+        let measured =
+            |sample| PartitionMeasurement { start: BacklogStart { partition: P, offset: 10 }, lag: Some(20), sample };
         let mut round = Round::default();
         round.add(&"g".into(), samples.iter().map(|sample| sample.map(measured)), 1000);
         (round.queues.pop().map(|queue| queue.depth), round.risks.pop().map(|risk| risk.threat))
@@ -355,7 +356,7 @@ mod tests {
         let sample = LogSample { log_start: 5, timestamp: Some(125), ..SAMPLE };
         let start = starts(&[(P, None)].into()).next().unwrap().0;
         let mut round = Round::default();
-        round.add(&"g".into(), [Some(Measured { start, lag: None, sample })].into_iter(), 1000);
+        round.add(&"g".into(), [Some(PartitionMeasurement { start, lag: None, sample })].into_iter(), 1000);
         assert_eq!((round.queues[0].depth, round.risks[0].threat), (25, Threat::Age { percent: 87 }));
     }
 

@@ -86,7 +86,7 @@ struct Offer {
 
 /// The combined [`Offer`]s of a request's partitions.
 #[derive(Default)]
-struct Survey {
+struct CombinedOffer {
     ready: Vec<Arc<Slot>>,
     awaiting_coordinator: Vec<TopicIdPartition>,
     /// A partition with records waits for the barrier. To go on without it would starve it, because
@@ -120,26 +120,29 @@ impl<'a> LongPoll<'a> {
     /// Waits for slots to acquire about `max_records` from. Returns none when the wait is over.
     pub async fn next(&mut self, max_records: usize) -> Vec<Arc<Slot>> {
         loop {
-            let survey = self.survey(max_records);
-            let wait = if survey.awaiting_coordinator.is_empty() {
+            let combined_offer = self.combined_offer(max_records);
+            let wait = if combined_offer.awaiting_coordinator.is_empty() {
                 self.max_wait
             } else {
                 self.max_wait.max(COORDINATOR_WAIT)
             };
-            let download_deadline = survey.downloading.iter().map(|(_, deadline)| *deadline).max();
+            let download_deadline = combined_offer.downloading.iter().map(|(_, deadline)| *deadline).max();
             let wait = wait.max(download_deadline.map_or(Duration::ZERO, |at| at - self.started).min(DOWNLOAD_WAIT));
             let is_over = self.started.elapsed() >= wait;
             if is_over && self.requester.purpose() == Purpose::Receiver {
                 // Kafka clients just poll again, but a script would take the queue for empty.
-                for id in survey.awaiting_coordinator {
+                for id in combined_offer.awaiting_coordinator {
                     self.fail(id, ErrorCode::CoordinatorNotAvailable.into());
                 }
-                for (id, _) in survey.downloading {
+                for (id, _) in combined_offer.downloading {
                     self.fail(id, RpcError::new(ErrorCode::KafkaStorageError, "the bucket is slow or unavailable"));
                 }
             }
-            if is_over || survey.leader_moved || !(survey.ready.is_empty() || survey.has_records_at_barrier) {
-                return survey.ready;
+            if is_over
+                || combined_offer.leader_moved
+                || !(combined_offer.ready.is_empty() || combined_offer.has_records_at_barrier)
+            {
+                return combined_offer.ready;
             }
             let _ = timeout_at(self.started + wait, self.waiter.wake.notified()).await;
         }
@@ -179,21 +182,21 @@ impl<'a> LongPoll<'a> {
         self.targets.iter().filter_map(|target| Some((target.id, target.slot.as_ref().err()?.clone())))
     }
 
-    fn survey(&mut self, max_records: usize) -> Survey {
-        let mut survey = Survey::default();
+    fn combined_offer(&mut self, max_records: usize) -> CombinedOffer {
+        let mut combined_offer = CombinedOffer::default();
         let mut unchecked = Unchecked::new();
         let mut missing = max_records;
         for target in &mut self.targets {
             match target.visit(self.table, self.group, self.requester, &self.waiter, &mut unchecked) {
                 Ok((slot, offer)) => {
                     self.max_wait = self.max_wait.min(offer.max_wait.unwrap_or(Duration::MAX));
-                    survey.awaiting_coordinator.extend(offer.needs_coordinator.then_some(target.id));
-                    survey.has_records_at_barrier |= offer.needs_coordinator && offer.backlog > 0;
-                    survey.ready.extend((!offer.needs_coordinator && offer.backlog > 0).then_some(slot));
-                    survey.downloading.extend(offer.download_deadline.map(|deadline| (target.id, deadline)));
+                    combined_offer.awaiting_coordinator.extend(offer.needs_coordinator.then_some(target.id));
+                    combined_offer.has_records_at_barrier |= offer.needs_coordinator && offer.backlog > 0;
+                    combined_offer.ready.extend((!offer.needs_coordinator && offer.backlog > 0).then_some(slot));
+                    combined_offer.downloading.extend(offer.download_deadline.map(|deadline| (target.id, deadline)));
                     missing = missing.saturating_sub(offer.backlog);
                 }
-                Err(ErrorCode::NotLeaderOrFollower) => survey.leader_moved = true,
+                Err(ErrorCode::NotLeaderOrFollower) => combined_offer.leader_moved = true,
                 Err(_) => self.max_wait = self.max_wait.min(ERROR_WAIT),
             }
             if missing == 0 {
@@ -201,7 +204,7 @@ impl<'a> LongPoll<'a> {
             }
         }
         self.table.check(self.group, unchecked);
-        survey
+        combined_offer
     }
 }
 

@@ -8,7 +8,7 @@
 //! No fetch waits here for tiered storage. During a download the slot has no backlog, and its task
 //! wakes a fetch afterwards. Records are acquired only once read, so an outage counts no delivery.
 
-use super::batches::Decoded;
+use super::batches::DecodedBatch;
 use super::slot::Slot;
 use crate::rpc::RpcError;
 use parking_lot::Mutex;
@@ -51,7 +51,7 @@ struct Cache {
 #[derive(Default)]
 struct DecodedCache {
     /// By last offset, with the isolation level under which the batch is visible.
-    batches: BTreeMap<i64, (Arc<Decoded>, IsolationLevel, MemoryReservation)>,
+    batches: BTreeMap<i64, (Arc<DecodedBatch>, IsolationLevel, MemoryReservation)>,
     bytes: usize,
     ticks: u32,
     #[cfg(test)]
@@ -134,7 +134,7 @@ impl Reader {
     }
 
     /// The cached batch that spans `offset`.
-    pub fn decoded_at(&self, offset: i64, isolation: IsolationLevel) -> Option<Arc<Decoded>> {
+    pub fn decoded_at(&self, offset: i64, isolation: IsolationLevel) -> Option<Arc<DecodedBatch>> {
         let cache = self.decoded.lock();
         let (_, (decoded, visible_under, _)) = cache.batches.range(offset..).next()?;
         (*visible_under == isolation && decoded.plain.base_offset() <= offset).then(|| decoded.clone())
@@ -214,16 +214,16 @@ impl Slot {
     }
 
     /// Decompresses a batch, and reads its keys and headers.
-    pub async fn decode(&self, batch: &RecordBatch) -> Result<Decoded, RpcError> {
+    pub async fn decode(&self, batch: &RecordBatch) -> Result<DecodedBatch, RpcError> {
         #[cfg(test)]
         {
             self.reader.decoded.lock().misses += 1;
         }
-        Decoded::new(batch, self.context.parts.replicas.decompressors()).await
+        DecodedBatch::new(batch, self.context.parts.replicas.decompressors()).await
     }
 
     /// Keeps a batch that is visible under `isolation`, if there is spare memory.
-    pub fn cache_decoded(&self, decoded: Decoded, isolation: IsolationLevel) {
+    pub fn cache_decoded(&self, decoded: DecodedBatch, isolation: IsolationLevel) {
         let budget = self.context.parts.replicas.response_budget();
         let last_offset = decoded.plain.last_offset();
         let bytes = decoded.bytes();

@@ -26,7 +26,7 @@ pub(super) const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 const DEAD_LETTER_BACKOFF: Backoff = Backoff::new(RETRY_BACKOFF, Duration::from_secs(2));
 const DEAD_LETTERS_PER_WRITE: usize = 500;
 
-type Ended = Result<Infallible, RpcError>;
+type TaskExit = Result<Infallible, RpcError>;
 
 pub(super) async fn run(table: &Table, slot: &Slot) {
     let Err(mut cause) = tokio::select! {
@@ -43,7 +43,7 @@ pub(super) async fn run(table: &Table, slot: &Slot) {
     slot.close(cause);
 }
 
-async fn serve(table: &Table, slot: &Slot) -> Ended {
+async fn serve(table: &Table, slot: &Slot) -> TaskExit {
     let began = Instant::now();
     let active = load(slot).await?;
     metrics::histogram!("rookery_share_load_seconds").record(began.elapsed());
@@ -59,7 +59,7 @@ async fn serve(table: &Table, slot: &Slot) -> Ended {
 }
 
 /// Wakes a fetch when a download from the bucket has ended.
-async fn follow_downloads(slot: &Slot) -> Ended {
+async fn follow_downloads(slot: &Slot) -> TaskExit {
     loop {
         slot.signals.download.notified().await;
         if let Some((download, _)) = slot.with(|active| active.download.clone())? {
@@ -70,7 +70,7 @@ async fn follow_downloads(slot: &Slot) -> Ended {
 }
 
 /// Wakes a fetch when records are committed. Ends when this broker stops leading.
-async fn follow_log(slot: &Slot) -> Ended {
+async fn follow_log(slot: &Slot) -> TaskExit {
     loop {
         let epoch = slot.current_epoch()?;
         if let Ok(mut high_watermark) = slot.replica.watch_high_watermark(epoch) {
@@ -90,7 +90,7 @@ async fn follow_log(slot: &Slot) -> Ended {
 }
 
 /// Commits the changes. Those that arrive during one write share the next.
-async fn write_state(slot: &Slot, token: FencingToken) -> Ended {
+async fn write_state(slot: &Slot, token: FencingToken) -> TaskExit {
     let latency = metrics::histogram!("rookery_share_state_write_seconds");
     let mut sequence = 0;
     loop {
@@ -148,7 +148,7 @@ async fn retry_until_outcome_known<'a>(send: impl Fn() -> Reply<'a, StateMemory>
 }
 
 /// Expires locks and makes due records available.
-async fn run_timers(table: &Table, slot: &Slot) -> Ended {
+async fn run_timers(table: &Table, slot: &Slot) -> TaskExit {
     let mut tick_at = Instant::now() + TICK;
     loop {
         let timer_at = slot.with(|active| active.timer_at)?;
@@ -193,7 +193,7 @@ fn tick(table: &Table, slot: &Slot) -> Result<(), RpcError> {
 }
 
 /// Writes the Archiving records to the dead-letter topic, and keeps them for as long as that fails.
-async fn write_dead_letters(slot: &Slot) -> Ended {
+async fn write_dead_letters(slot: &Slot) -> TaskExit {
     let mut backoff = DEAD_LETTER_BACKOFF;
     loop {
         let Some(letters) = slot.with(|active| next_dead_letters(slot, active))? else {

@@ -215,7 +215,7 @@ impl<'a> Record<'a> {
 }
 
 /// A record whose header is intact, or has one flipped bit.
-struct Found<'a> {
+struct LocatedRecord<'a> {
     numbers: CommitNumbers,
     has_flipped_header: bool,
     /// Where the body begins in the bytes that were searched.
@@ -239,7 +239,7 @@ fn header_in(bytes: &[u8], salt: u64) -> Option<[u8; HEADER]> {
 
 /// The first record in `content` from `at` on. Moves `at` past its header, and past its body if
 /// that is intact.
-fn next_record<'a>(content: &'a [u8], at: &mut usize, salt: u64) -> Option<Found<'a>> {
+fn next_record<'a>(content: &'a [u8], at: &mut usize, salt: u64) -> Option<LocatedRecord<'a>> {
     let mut candidates = (*at..).zip(content[*at..].windows(HEADER));
     let (begin, header) = candidates.find_map(|(begin, bytes)| Some((begin, header_in(bytes, salt)?)))?;
     let mut fields = &header[8..];
@@ -249,7 +249,13 @@ fn next_record<'a>(content: &'a [u8], at: &mut usize, salt: u64) -> Option<Found
     let body = content[body_at..].get(..batches + changes).map(|bytes| Body { bytes, batches_end: batches, crc });
     let is_body_intact = body.is_some_and(|body| crc32c(body.bytes) == crc);
     *at = if is_body_intact { body_at + batches + changes } else { body_at };
-    Some(Found { numbers, has_flipped_header: content[begin..body_at] != header, body_at, body, is_body_intact })
+    Some(LocatedRecord {
+        numbers,
+        has_flipped_header: content[begin..body_at] != header,
+        body_at,
+        body,
+        is_body_intact,
+    })
 }
 
 /// A commit whose changes are provably those that were written.
@@ -419,7 +425,11 @@ impl Replay<'_> {
     }
 
     /// The changes to apply for a record found after `from`, or `None` if it is unusable.
-    fn changes<'c>(&mut self, found: &Found<'c>, from: Position) -> Result<Option<Cow<'c, [u8]>>, StorageError> {
+    fn changes<'c>(
+        &mut self,
+        found: &LocatedRecord<'c>,
+        from: Position,
+    ) -> Result<Option<Cow<'c, [u8]>>, StorageError> {
         let Some(body) = found.body else { return Ok(None) };
         let (commit, body_at) = (found.numbers.commit, from.offset + found.body_at as u64);
         if found.has_flipped_header {

@@ -91,9 +91,9 @@ struct Bin {
 #[derive(Default)]
 struct Files {
     /// Files that may be reused as new segments.
-    spare: VecDeque<Dead>,
+    spare: VecDeque<RemovedFile>,
     /// Files to delete. The first is being deleted.
-    doomed: VecDeque<Dead>,
+    doomed: VecDeque<RemovedFile>,
     /// When a spare was last wanted.
     last_request: Option<Instant>,
     /// The time between the last two requests.
@@ -110,23 +110,23 @@ impl Files {
         (self.interval * RESERVED).clamp(SPARE_FOR, RESERVED_FOR_MAX)
     }
 
-    fn take(&mut self, now: Instant) -> Option<Dead> {
+    fn take(&mut self, now: Instant) -> Option<RemovedFile> {
         self.interval = now - self.last_request.replace(now).unwrap_or(now);
         self.spare.pop_back()
     }
 
     /// Schedules the deletion of the spares that have expired, or of all if space `is_short`.
-    fn doom(&mut self, is_short: bool, now: Instant) {
+    fn expire_spares(&mut self, is_short: bool, now: Instant) {
         let older_than = |age| self.spare.partition_point(|file| is_short || now >= file.since + age);
         let unreserved = self.spare.len().saturating_sub(RESERVED as usize);
         let old = older_than(SPARE_FOR).min(unreserved).max(older_than(self.reserved_for()));
-        self.doomed.extend(self.spare.drain(..old).map(|file| Dead { since: now, ..file }));
+        self.doomed.extend(self.spare.drain(..old).map(|file| RemovedFile { since: now, ..file }));
     }
 }
 
 /// A removed segment file that awaits reuse or deletion.
 #[derive(Clone)]
-struct Dead {
+struct RemovedFile {
     path: PathBuf,
     bytes: u64,
     /// When the file joined its current list.
@@ -135,7 +135,7 @@ struct Dead {
     rate_max: f64,
 }
 
-impl Dead {
+impl RemovedFile {
     fn at(path: PathBuf) -> io::Result<Self> {
         let found = fs::metadata(&path)?;
         // This underestimates the write rate of a recycled file. That is harmless, because the
@@ -182,7 +182,7 @@ impl Trash {
     fn on(directory: &Path, free_min: u64) -> io::Result<Self> {
         let paths = fs::read_dir(directory).into_iter().flatten().flatten().map(|entry| entry.path());
         let left = paths.filter(|path| path.extension().is_some_and(|ending| ending == ENDING));
-        let files = Mutex::new(Files { doomed: left.flat_map(Dead::at).collect(), ..Files::default() });
+        let files = Mutex::new(Files { doomed: left.flat_map(RemovedFile::at).collect(), ..Files::default() });
         let bin = Arc::new(Bin { directory: directory.to_owned(), free_min, files, changed: Condvar::new() });
         let emptied = bin.clone();
         let thread = std::thread::Builder::new().name("log-delete".into()).spawn(move || emptied.empty())?;
@@ -194,15 +194,15 @@ impl Trash {
         // Segment numbers are reused, so a random part keeps the name unique.
         let renamed = path.with_extension(format!("{:016x}.{ENDING}", rand::random::<u64>()));
         fs::rename(path, &renamed)?;
-        let dead = Dead::at(renamed)?;
-        if self.bin.is_short(0) || !dead.is_exclusive() {
-            dead.delete(|| Some(PIECE_MAX));
+        let removed = RemovedFile::at(renamed)?;
+        if self.bin.is_short(0) || !removed.is_exclusive() {
+            removed.delete(|| Some(PIECE_MAX));
             return Ok(());
         }
         let mut files = self.bin.files.lock();
-        let is_wanted = SPARE_BYTES.contains(&dead.bytes)
+        let is_wanted = SPARE_BYTES.contains(&removed.bytes)
             && files.last_request.is_some_and(|at| at.elapsed() < files.reserved_for());
-        if is_wanted { &mut files.spare } else { &mut files.doomed }.push_back(dead);
+        if is_wanted { &mut files.spare } else { &mut files.doomed }.push_back(removed);
         self.bin.changed.notify_one();
         Ok(())
     }
@@ -234,7 +234,7 @@ impl Bin {
         if self.is_short(0) {
             let Files { spare, doomed, .. } = std::mem::take(&mut *self.files.lock());
             // A file that cannot be removed is retried when the store next opens.
-            spare.iter().chain(&doomed).for_each(|dead| drop(fs::remove_file(&dead.path)));
+            spare.iter().chain(&doomed).for_each(|removed| drop(fs::remove_file(&removed.path)));
         }
     }
 
@@ -242,7 +242,7 @@ impl Bin {
     fn delete_next(&self) -> Option<()> {
         let is_short = self.is_short(0);
         let (mut files, mut last) = (self.files.lock(), Instant::now());
-        files.doom(is_short, last);
+        files.expire_spares(is_short, last);
         let Some(doomed) = files.doomed.front().cloned() else {
             match (files.is_closed, files.spare.is_empty()) {
                 (true, _) => return None,
@@ -272,7 +272,7 @@ impl Bin {
 }
 
 /// Bytes per second for the first file: the lowest rate that meets the deadline of every file.
-fn rate(doomed: &VecDeque<Dead>, now: Instant) -> f64 {
+fn rate(doomed: &VecDeque<RemovedFile>, now: Instant) -> f64 {
     let (mut bytes, mut rate) = (0, RATE_MIN);
     for file in doomed {
         bytes += file.bytes;
@@ -310,7 +310,7 @@ mod tests {
         // Some file systems do not record creation times.
         if let Ok(created) = temp.as_file().metadata().unwrap().created() {
             temp.as_file().set_modified(created + Duration::from_millis(200)).unwrap();
-            let rate_max = Dead::at(temp.path().to_owned()).unwrap().rate_max;
+            let rate_max = RemovedFile::at(temp.path().to_owned()).unwrap().rate_max;
             assert_eq!(pieces_a_second(&[(64, 20); 150], rate_max), 480.0);
         }
         let pieces = [1, 10, 1000].map(|ms| piece(480.0 * PIECE as f64, Duration::from_millis(ms)) / PIECE);
@@ -320,7 +320,7 @@ mod tests {
     /// Each file is its size in pieces and the seconds until its deadline.
     fn pieces_a_second(files: &[(u64, u64)], rate_max: f64) -> f64 {
         let begin = Instant::now();
-        let doomed = |&(pieces, left): &(u64, u64)| Dead {
+        let doomed = |&(pieces, left): &(u64, u64)| RemovedFile {
             path: PathBuf::new(),
             bytes: pieces * PIECE,
             since: begin + Duration::from_secs(left),
@@ -359,8 +359,9 @@ mod tests {
             let mut files = Files::default();
             files.take(at(0));
             files.take(at(interval));
-            files.spare = vec![Dead { path: PathBuf::new(), bytes: 1, since: at(interval), rate_max: 1.0 }; 6].into();
-            files.doom(is_short, at(interval + age));
+            files.spare =
+                vec![RemovedFile { path: PathBuf::new(), bytes: 1, since: at(interval), rate_max: 1.0 }; 6].into();
+            files.expire_spares(is_short, at(interval + age));
             files.spare.len()
         };
         assert_eq!([14, 15, 119, 120].map(|age| spares_left(30, false, age)), [6, 4, 4, 0]);
@@ -424,7 +425,7 @@ mod tests {
         put(SEGMENT_BYTES);
         assert_eq!(trash.take(), None, "nobody had asked for one");
         put(SEGMENT_BYTES);
-        trash.bin.files.lock().doom(false, Instant::now() + SPARE_FOR);
+        trash.bin.files.lock().expire_spares(false, Instant::now() + SPARE_FOR);
         [SEGMENT_BYTES + 1, SEGMENT_BYTES + 2, PIECE, 2 * SEGMENT_BYTES].into_iter().for_each(put);
         let taken: Vec<u64> = std::iter::from_fn(|| trash.take()).map(|path| path.metadata().unwrap().len()).collect();
         assert_eq!(taken, [SEGMENT_BYTES + 2, SEGMENT_BYTES + 1]);

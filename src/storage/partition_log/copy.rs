@@ -270,11 +270,11 @@ pub(crate) fn discard_copy(
     generation: StoreGeneration,
     partition: LocalPartitionId,
 ) -> Result<(), StorageError> {
-    struct Unobserved;
-    impl WriteCompletion for Unobserved {
+    struct NoObserver;
+    impl WriteCompletion for NoObserver {
         fn complete(&self, _: u64, _: &Result<(), StorageError>) {}
     }
     let ops = SmallVec::from([StoreOp::DeletePartition { classes: LogClass::ALL.to_vec() }, StoreOp::IgnoreQueueLimit]);
     let write = StoreWrite::new(partition, Durability::Fsync, ops);
-    store.submit(generation, write, Arc::new(Unobserved), 0)
+    store.submit(generation, write, Arc::new(NoObserver), 0)
 }

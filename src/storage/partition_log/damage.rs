@@ -97,7 +97,7 @@ impl SalvagedHeader {
 
 /// One step of a scrub.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Scrubbed {
+pub struct ScrubStep {
     /// The offset at which to continue, or `None` at the end.
     pub next: Option<i64>,
     /// Batches read.
@@ -301,14 +301,14 @@ impl PartitionLog {
 
     /// Validates the stored batches from `from` up to the synced end, and notes damaged ones. Reads
     /// at most `max_bytes`, but at least one batch. **Blocks.**
-    pub fn scrub(&self, from: i64, max_bytes: usize) -> Result<Scrubbed, StorageError> {
+    pub fn scrub(&self, from: i64, max_bytes: usize) -> Result<ScrubStep, StorageError> {
         let pass = {
             let state = self.state.lock();
             state.check_online()?;
             // The disk may still hold what a queued truncation removes.
             state.disk_pass(from.max(state.local_start), state.synced_end.min(state.settled_end()))
         };
-        let mut step = Scrubbed::default();
+        let mut step = ScrubStep::default();
         if pass.from >= pass.to {
             return Ok(step);
         }
@@ -319,7 +319,7 @@ impl PartitionLog {
         let mut state = self.state.lock();
         state.check_online()?;
         if state.truncations != pass.truncations {
-            return Ok(Scrubbed { next: Some(pass.from), ..step });
+            return Ok(ScrubStep { next: Some(pass.from), ..step });
         }
         for DiskBatch { last_offset, batch, header } in found {
             step.batches += 1;

@@ -56,8 +56,8 @@ impl Rig {
     fn noted(&self) -> Vec<i64> {
         self.log.damaged().iter().map(|damage| damage.last_offset).collect()
     }
-    fn scrub(&self) -> Scrubbed {
-        let (mut total, mut at) = (Scrubbed::default(), Some(0));
+    fn scrub(&self) -> ScrubStep {
+        let (mut total, mut at) = (ScrubStep::default(), Some(0));
         while let Some(from) = at {
             let step = self.log.scrub(from, 0).unwrap();
             total.batches += step.batches;

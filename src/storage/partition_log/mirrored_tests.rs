@@ -153,7 +153,7 @@ fn a_damaged_batch_after_a_gap_is_repaired() {
     rig.store.rot(rig.log.topic_id_partition(), 5, HEADER_BYTES);
     let rig = rig.restarted(0);
     let copies = [(5, intact.last().cloned())].into();
-    assert_eq!(rig.log.repair_run(&copies, 6, Some(Default::default())), Ok(vec![Ok(Repaired::Queued)]));
+    assert_eq!(rig.log.repair_run(&copies, 6, Some(Default::default())), Ok(vec![Ok(RepairOutcome::Queued)]));
     rig.store.commit();
     assert_eq!(stored(&rig), intact);
 }

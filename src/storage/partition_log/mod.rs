@@ -152,15 +152,15 @@ pub use backfill::{DownloadedRange, LogBackfill};
 pub use compaction::{CleanerBacklog, CleanerBounds, CleanerError, CleanerPass, CleanerPolicy, CleanerStep};
 pub use copy::LogCopy;
 pub(super) use copy::discard_copy;
-pub use damage::{Damage, RepairError, Scrubbed};
+pub use damage::{Damage, RepairError, ScrubStep};
 pub use divergence::{TailCopy, TailCopyError};
 pub use export::CleanerPause;
 pub use mirrored::gap_batch;
-pub use peer_repair::{PeerBatch, Repaired};
+pub use peer_repair::{PeerBatch, RepairOutcome};
 pub use producer_memory::ProducerAges;
 pub use read::{LogRead, ReadLimit};
 pub(crate) use rebuild::replay_batch;
-pub use recheck::Rechecked;
+pub use recheck::RecheckOutcome;
 pub use rookery_protocol::batch::TimestampType;
 pub(super) use state_lock::ProducerTotal;
 
@@ -637,14 +637,14 @@ impl PartitionLog {
     }
 
     /// Applies a completed write. Returns the notifications to send after the lock is released.
-    fn settle(&self, ticket: u64, result: &Result<(), StorageError>) -> Settled {
+    fn settle(&self, ticket: u64, result: &Result<(), StorageError>) -> WriteNotifications {
         let mut state = self.state.lock();
         let write = state.in_flight.pop_front().expect("a completion belongs to a write in flight");
         assert_eq!(write.ticket, ticket, "writes of one log complete in order");
         let mut waiters: Vec<_> = write.waiters.into_iter().map(|waiter| (waiter, result.clone())).collect();
         if let Err(error) = result {
             waiters.extend(state.fail(error.clone()));
-            return Settled { waiters, moved: None };
+            return WriteNotifications { waiters, moved: None };
         }
         state.settle_piece(ticket);
         state.unwritten_start.take_if(|start| start.ticket == ticket);
@@ -657,7 +657,7 @@ impl PartitionLog {
         }
         self.settle_repairs(&mut state, &write.repairs);
         let Some(synced_end) = write.synced_end.filter(|end| *end > state.synced_end) else {
-            return Settled { waiters, moved: None };
+            return WriteNotifications { waiters, moved: None };
         };
         state.synced_end = synced_end;
         if write.is_fetched {
@@ -666,12 +666,12 @@ impl PartitionLog {
         let later = state.waiters.split_off(&(synced_end + 1, 0));
         let due = std::mem::replace(&mut state.waiters, later);
         waiters.extend(due.into_values().map(|waiter| (waiter, Ok(()))));
-        Settled { waiters, moved: Some(state.offsets()) }
+        WriteNotifications { waiters, moved: Some(state.offsets()) }
     }
 }
 
 /// The notifications for a completed write. `moved` has the offsets if the synced end has advanced.
-struct Settled {
+struct WriteNotifications {
     waiters: Vec<Notification>,
     moved: Option<LogOffsets>,
 }

@@ -39,7 +39,7 @@ pub struct PeerBatch {
 
 /// The result of a repair with an intact copy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Repaired {
+pub enum RepairOutcome {
     Queued,
     /// The copy could revive or lose records. It may fit after either replica has caught up.
     Incompatible,
@@ -101,7 +101,7 @@ impl PartitionLog {
         copies: &BTreeMap<i64, Option<Bytes>>,
         committed_end: i64,
         peer_state: Option<CompactionState>,
-    ) -> Result<Vec<Result<Repaired, RepairError>>, RepairError> {
+    ) -> Result<Vec<Result<RepairOutcome, RepairError>>, RepairError> {
         let _removal = self.removal.lock();
         let mut run = Run {
             write: RepairWrite::new(committed_end),
@@ -111,7 +111,7 @@ impl PartitionLog {
         };
         let add = |(&last_offset, batch): (&i64, &Option<Bytes>)| match (peer_state, batch) {
             (Some(state), _) => self.add_version(&mut run, last_offset, &PeerBatch { batch: batch.clone(), state }),
-            (None, Some(copy)) => self.add_copy(&mut run.write, last_offset, copy).map(|()| Repaired::Queued),
+            (None, Some(copy)) => self.add_copy(&mut run.write, last_offset, copy).map(|()| RepairOutcome::Queued),
             (None, None) => Err(RepairError::WrongCopy("it is missing".to_owned())),
         };
         let results = copies.iter().map(add).collect();
@@ -124,11 +124,11 @@ impl PartitionLog {
         run: &mut Run,
         last_offset: i64,
         peer: &PeerBatch,
-    ) -> Result<Repaired, RepairError> {
+    ) -> Result<RepairOutcome, RepairError> {
         let state = self.state.lock();
         let is_compacted = last_offset < state.compaction_state().basis_offset.max(peer.state.basis_offset);
         if is_compacted && run.is_step_in_flight {
-            return Ok(Repaired::Incompatible);
+            return Ok(RepairOutcome::Incompatible);
         }
         let can_take = state.can_take(peer, last_offset);
         let epoch = state.epochs.epoch_of(last_offset).ok_or(RepairError::NotDamaged)?;
@@ -136,10 +136,10 @@ impl PartitionLog {
         if let Some(copy) = &peer.batch
             && (!is_compacted || self.stored_batch(run, last_offset)?.is_some_and(|stored| is_same(&stored, copy)))
         {
-            return self.add_copy(&mut run.write, last_offset, copy).map(|()| Repaired::Queued);
+            return self.add_copy(&mut run.write, last_offset, copy).map(|()| RepairOutcome::Queued);
         }
         if !can_take {
-            return Ok(Repaired::Incompatible);
+            return Ok(RepairOutcome::Incompatible);
         }
 
         self.update_compaction_state(|own, _| {
@@ -156,7 +156,7 @@ impl PartitionLog {
         if !RecordBatchHeader::parse(&copy).is_ok_and(|header| header.is_control()) {
             run.write.dropped_markers.push(last_offset);
         }
-        Ok(Repaired::Queued)
+        Ok(RepairOutcome::Queued)
     }
 
     /// The bytes on disk under `last_offset`. One read serves the following batches of the run too.

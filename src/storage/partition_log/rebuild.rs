@@ -67,7 +67,7 @@ pub(crate) fn replay_batch(
 }
 
 /// The in-memory state of a log at a given end offset.
-pub(super) struct Rebuilt {
+pub(super) struct RebuiltState {
     chunk: OpenChunk,
     pub producers: ProducerState,
     replayed: u64,
@@ -99,7 +99,7 @@ impl LogState {
 
     /// Returns the damage that is new, for the caller to report once it has released the lock.
     #[must_use]
-    pub(super) fn take_rebuilt(&mut self, rebuilt: Rebuilt) -> Vec<String> {
+    pub(super) fn take_rebuilt(&mut self, rebuilt: RebuiltState) -> Vec<String> {
         self.chunk = rebuilt.chunk;
         self.producers = rebuilt.producers;
         self.since_snapshot.appended_bytes = rebuilt.replayed;
@@ -239,7 +239,7 @@ impl PartitionLog {
 
     /// Rebuilds the producer state and the time index's open chunk as of `replay.end`, which is a
     /// batch boundary. Changes nothing. **Blocks.**
-    pub(super) fn rebuilt(&self, replay: &Replay, now_ms: i64) -> Result<Rebuilt, StorageError> {
+    pub(super) fn rebuilt(&self, replay: &Replay, now_ms: i64) -> Result<RebuiltState, StorageError> {
         let last_entry = self.last_entry_before(replay, replay.end)?;
         let mut chunk = last_entry.map_or(OpenChunk::at_position(replay.start_position), |e| OpenChunk::after(Some(e)));
         chunk.shift(
@@ -291,7 +291,7 @@ impl PartitionLog {
         if last_entry.is_none() && replay.local_start > 0 && replay.synced_end < replay.end {
             chunk.shift(self.position_of(replay.end)?.wrapping_sub(chunk.position()).cast_signed());
         }
-        Ok(Rebuilt { chunk, producers, replayed, damaged })
+        Ok(RebuiltState { chunk, producers, replayed, damaged })
     }
 
     /// The producers as they were when the log ended where the replay does, without the times at

@@ -23,7 +23,7 @@ const RECHECK_NOTED_MAX: usize = 2 * NOTED_MAX;
 
 /// The result of [`PartitionLog::recheck`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Rechecked {
+pub struct RecheckOutcome {
     /// The last offsets of the damaged batches that need a repair, ascending. They are noted.
     pub damaged: Vec<i64>,
     /// The offset at which to continue, or `None` at the end of the log.
@@ -36,8 +36,8 @@ impl PartitionLog {
     /// Validates the stored batches from `from` on, notes the damaged ones and forgets the others.
     /// Reads 64 KiB at a time, until it has read `max_bytes` or found 1,000 damaged batches.
     /// **Blocks.**
-    pub fn recheck(&self, from: i64, max_bytes: usize) -> Result<Rechecked, StorageError> {
-        let mut run = Rechecked::default();
+    pub fn recheck(&self, from: i64, max_bytes: usize) -> Result<RecheckOutcome, StorageError> {
+        let mut run = RecheckOutcome::default();
         let mut bytes = self.recheck_piece(from..i64::MAX, PIECE_BYTES, &mut run)?;
         while let Some(next) = run.next
             && bytes < max_bytes
@@ -58,13 +58,18 @@ impl PartitionLog {
             state.check_online().map(|()| state.damaged.contains_key(&last_offset))
         };
         if is_noted()? {
-            self.recheck_piece(last_offset..last_offset + 1, 0, &mut Rechecked::default())?;
+            self.recheck_piece(last_offset..last_offset + 1, 0, &mut RecheckOutcome::default())?;
         }
         is_noted()
     }
 
     /// Adds the result of one read to `run`, and returns its size.
-    fn recheck_piece(&self, offsets: Range<i64>, max_bytes: usize, run: &mut Rechecked) -> Result<usize, StorageError> {
+    fn recheck_piece(
+        &self,
+        offsets: Range<i64>,
+        max_bytes: usize,
+        run: &mut RecheckOutcome,
+    ) -> Result<usize, StorageError> {
         let state = self.state.lock();
         state.check_online()?;
         // The disk may still hold what a queued truncation removes.

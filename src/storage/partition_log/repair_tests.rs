@@ -57,7 +57,7 @@ impl Replica {
     }
 
     /// Finds all damage, and offers the peer's versions.
-    fn repair_from(&self, peer: &Replica) -> Vec<Repaired> {
+    fn repair_from(&self, peer: &Replica) -> Vec<RepairOutcome> {
         let copies = peer.copies(&self.log.recheck(0, usize::MAX).unwrap().damaged);
         let results = self.log.repair_run(&copies, self.end(), Some(peer.log.compaction_state())).unwrap();
         results.into_iter().map(Result::unwrap).collect()
@@ -75,7 +75,7 @@ fn one_read_finds_a_run_and_forgets_stale_notes() {
     own.log.scrub(0, usize::MAX).unwrap();
     own.corrupt([1, 3, 4]);
     own.store.set_reads_left(Some(1));
-    let expected = Rechecked { damaged: vec![3, 4], next: None, is_interrupted: false };
+    let expected = RecheckOutcome { damaged: vec![3, 4], next: None, is_interrupted: false };
     assert_eq!(own.log.recheck(1, usize::MAX), Ok(expected));
     assert_eq!(own.log.damaged().len(), 2);
 }
@@ -85,7 +85,7 @@ fn a_recheck_reads_nothing_that_it_cannot_note() {
     let own = Replica::new(&"a ".repeat(4000));
     own.corrupt(0..4000);
     let mut from = 0;
-    while let Rechecked { next: Some(next), is_interrupted, .. } = own.log.recheck(from, usize::MAX).unwrap() {
+    while let RecheckOutcome { next: Some(next), is_interrupted, .. } = own.log.recheck(from, usize::MAX).unwrap() {
         from = next;
         if is_interrupted {
             break;
@@ -93,7 +93,10 @@ fn a_recheck_reads_nothing_that_it_cannot_note() {
     }
     assert_eq!((from, own.log.damaged().len()), (2000, 2000));
     own.store.set_reads_left(Some(0));
-    assert_eq!(own.log.recheck(from, 0), Ok(Rechecked { damaged: vec![], next: Some(from), is_interrupted: true }));
+    assert_eq!(
+        own.log.recheck(from, 0),
+        Ok(RecheckOutcome { damaged: vec![], next: Some(from), is_interrupted: true })
+    );
 }
 
 #[test]
@@ -114,7 +117,7 @@ fn each_copy_of_a_run_is_checked_and_the_usable_ones_take_one_write() {
     let queued = copies.keys().zip(results).filter(|(_, result)| result.is_ok()).map(|(last_offset, _)| *last_offset);
     assert_eq!(queued.collect::<Vec<_>>(), [0, 2, 4, 8]);
     assert_eq!(own.store.commit(), 1);
-    assert_eq!(own.repair_from(&peer), [Repaired::Queued; 4]);
+    assert_eq!(own.repair_from(&peer), [RepairOutcome::Queued; 4]);
     own.store.commit();
     assert_eq!((own.record_offsets(), own.log.damaged()), (peer.record_offsets(), vec![]));
 }
@@ -147,7 +150,7 @@ fn a_run_takes_removed_and_rewritten_batches_from_a_peer_that_has_cleaned_more()
     let [own, peer] = [(); 2].map(|()| Replica::new("a b cd e abc z"));
     peer.clean();
     own.corrupt([0, 1, 3, 4]);
-    assert_eq!(own.repair_from(&peer), [Repaired::Queued; 4]);
+    assert_eq!(own.repair_from(&peer), [RepairOutcome::Queued; 4]);
     assert_eq!(own.store.commit(), 2, "the peer's basis, then the batches");
     assert_eq!(own.record_offsets(), [3, 4, 5, 6, 7, 8]);
     assert_eq!(own.log.compaction_state().basis_offset, peer.log.compaction_state().basis_offset);
@@ -158,7 +161,7 @@ fn a_run_takes_only_identical_batches_from_a_peer_that_has_cleaned_less() {
     let [own, peer] = [(); 2].map(|()| Replica::new("x ab y a z"));
     own.clean();
     own.corrupt([0, 2, 3]);
-    assert_eq!(own.repair_from(&peer), [Repaired::Queued, Repaired::Incompatible, Repaired::Queued]);
+    assert_eq!(own.repair_from(&peer), [RepairOutcome::Queued, RepairOutcome::Incompatible, RepairOutcome::Queued]);
     assert_eq!(own.store.commit(), 1);
     assert_eq!(own.log.recheck(0, usize::MAX).unwrap().damaged, [2]);
 }

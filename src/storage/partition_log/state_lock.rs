@@ -21,16 +21,16 @@ pub(crate) struct ProducerSums {
     pub bytes_by_topic: BTreeMap<TopicId, usize>,
 }
 
-pub(super) struct StateLock(Mutex<Counted>);
+pub(super) struct StateLock(Mutex<CountedState>);
 
-struct Counted {
+struct CountedState {
     state: LogState,
     total: Option<(ProducerTotal, TopicId)>,
     /// This log's share of `total`.
     usage: StateUsage,
 }
 
-impl Counted {
+impl CountedState {
     fn set_usage(&mut self, usage: StateUsage) {
         if usage != self.usage
             && let Some((total, topic_id)) = &self.total
@@ -54,7 +54,7 @@ impl Counted {
 
 impl StateLock {
     pub fn new(state: LogState) -> Self {
-        Self(Mutex::new(Counted { state, total: None, usage: StateUsage::default() }))
+        Self(Mutex::new(CountedState { state, total: None, usage: StateUsage::default() }))
     }
 
     pub fn lock(&self) -> StateGuard<'_> {
@@ -75,7 +75,7 @@ impl StateLock {
 }
 
 pub(super) struct StateGuard<'a> {
-    counted: MutexGuard<'a, Counted>,
+    counted: MutexGuard<'a, CountedState>,
     is_changed: bool,
 }
 

@@ -33,7 +33,7 @@ pub(super) struct LastMarker {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-struct Unreplicated {
+struct UnreplicatedMarker {
     marker_offset: i64,
     /// The first offset of the oldest transaction that was open just before the marker.
     first_unstable_offset: i64,
@@ -64,7 +64,7 @@ pub(super) struct Transactions {
     /// By producer id; of known producers only.
     pub last_markers: BTreeMap<i64, LastMarker>,
     /// Ascending in both fields.
-    unreplicated: VecDeque<Unreplicated>,
+    unreplicated: VecDeque<UnreplicatedMarker>,
 }
 
 impl Transactions {
@@ -88,7 +88,7 @@ impl Transactions {
     fn end(&mut self, first_offset: i64, marker_offset: i64) {
         if let Some(first_unstable_offset) = self.first_open_offset() {
             self.open.remove(&first_offset);
-            self.unreplicated.push_back(Unreplicated { marker_offset, first_unstable_offset });
+            self.unreplicated.push_back(UnreplicatedMarker { marker_offset, first_unstable_offset });
         }
     }
 
@@ -115,7 +115,7 @@ impl Transactions {
     pub fn memory_bytes(&self) -> usize {
         self.open.len() * map_entry_bytes::<i64, OngoingTransaction>()
             + self.last_markers.len() * map_entry_bytes::<i64, LastMarker>()
-            + self.unreplicated.capacity() * size_of::<Unreplicated>()
+            + self.unreplicated.capacity() * size_of::<UnreplicatedMarker>()
     }
 
     /// The number of bytes that [`encode`](Self::encode) writes.
@@ -160,7 +160,7 @@ impl Transactions {
             let marker_offset = input.try_get_i64().ok()?;
             let first_unstable_offset = input.try_get_i64().ok()?;
             if !planted!(SnapshotOmitsUnreplicated) {
-                self.unreplicated.push_back(Unreplicated { marker_offset, first_unstable_offset });
+                self.unreplicated.push_back(UnreplicatedMarker { marker_offset, first_unstable_offset });
             }
         }
         Some(())

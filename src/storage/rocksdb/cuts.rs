@@ -27,20 +27,20 @@ use std::ops::Range;
 /// What a write other than an append does to the batches of its log.
 pub struct Replacement {
     partition: LocalPartitionId,
-    classes: BTreeMap<LogClass, Replaced>,
+    classes: BTreeMap<LogClass, ReplacedBatches>,
     /// The local start that the write stores.
     local_start: Option<i64>,
 }
 
 #[derive(Default)]
-struct Replaced {
+struct ReplacedBatches {
     /// Deleted or overwritten; ascending and disjoint.
     ranges: Vec<Range<i64>>,
     /// The last offsets of new batches, ascending.
     puts: Vec<i64>,
 }
 
-impl Replaced {
+impl ReplacedBatches {
     fn contains(&self, offset: i64) -> bool {
         let next = self.ranges.partition_point(|range| range.end <= offset);
         self.ranges.get(next).is_some_and(|range| range.start <= offset)
@@ -69,7 +69,7 @@ impl Replacement {
     /// `None` if the write neither deletes nor stages a batch.
     pub fn of(write: &StoreWrite) -> Option<Self> {
         let single = |offset: i64| offset..offset.saturating_add(1);
-        let mut classes = BTreeMap::<LogClass, Replaced>::new();
+        let mut classes = BTreeMap::<LogClass, ReplacedBatches>::new();
         let mut meta = None;
         for op in &write.ops {
             match op {
@@ -108,7 +108,7 @@ impl Replacement {
 
     pub fn note(&self, edits: &mut Edits) {
         edits.has_deletions = true;
-        for (&class, Replaced { ranges, .. }) in &self.classes {
+        for (&class, ReplacedBatches { ranges, .. }) in &self.classes {
             edits.note(LogKey { class, partition: self.partition }, ranges[0].start..ranges[ranges.len() - 1].end);
         }
     }

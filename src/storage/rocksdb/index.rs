@@ -58,7 +58,7 @@ impl Piece {
 }
 
 #[derive(Default)]
-struct Pending {
+struct PendingPieces {
     /// Oldest first. All but the last are full.
     pieces: VecDeque<Piece>,
     failure: Option<StorageError>,
@@ -73,7 +73,7 @@ pub struct Index {
     /// Held during a write to RocksDB, and taken before `pending`.
     applying: Mutex<()>,
     /// Held only briefly.
-    pending: Mutex<Pending>,
+    pending: Mutex<PendingPieces>,
     on_failure: Box<dyn Fn(StorageError) + Send + Sync>,
 }
 

@@ -19,7 +19,7 @@ use super::errors::{directory_error, store_error};
 use super::keys::COMMIT;
 use super::salvage::metadata_log;
 use super::sync_mark::{SyncMarkHandle, SyncMarkWriter};
-use super::witness::{Evidence, Witnessed};
+use super::witness::{CheckedDatabase, Evidence};
 use super::{options, properties};
 use crate::fs::io_error;
 use crate::journal::CommitNumbers;
@@ -160,14 +160,14 @@ impl QuorumLog {
         if let Some(what) = evidence.loss() {
             return Err(QuorumStorageError::Lost(what));
         }
-        let witnessed = evidence.open(|| open_database(&database)).map_err(quorum_error)?;
-        if witnessed.lost {
-            let (found, named) = (witnessed.recovered, witnessed.mark.commit());
+        let checked = evidence.open(|| open_database(&database)).map_err(quorum_error)?;
+        if checked.lost {
+            let (found, named) = (checked.recovered, checked.mark.commit());
             let text = format!("{}: found {found} commits, but {named} were synced", database.display());
             return Err(QuorumStorageError::Lost(text));
         }
-        let commit = witnessed.last_commit();
-        let Witnessed { db, mark, .. } = witnessed;
+        let commit = checked.last_commit();
+        let CheckedDatabase { db, mark, .. } = checked;
         check_format(db.get(FORMAT_KEY).map_err(|e| quorum_error(store_error(e)))?.as_deref())?;
         let db = Arc::new(db);
         let reporter = properties::reporter("quorum", Arc::downgrade(&db), |_| {});

@@ -90,7 +90,7 @@ pub enum RebuildError {
 
 /// The result of [`rebuild`].
 #[derive(Debug)]
-pub struct Rebuilt {
+pub struct RebuildOutcome {
     /// The node's new identity in the quorum.
     pub voter: QuorumNodeId,
     /// The `quorum.old-<id>` directories of this and earlier rebuilds, oldest first. Each holds the
@@ -100,7 +100,7 @@ pub struct Rebuilt {
 
 /// Gives a stopped node an empty metadata log and a new voter identity. `voters` overrides what
 /// [`record_voters`] has written. Blocks.
-pub fn rebuild(path: &Path, voters: Option<BTreeSet<NodeId>>) -> Result<Rebuilt, RebuildError> {
+pub fn rebuild(path: &Path, voters: Option<BTreeSet<NodeId>>) -> Result<RebuildOutcome, RebuildError> {
     rebuild_locked(&mut lock(path)?, voters)
 }
 
@@ -146,7 +146,7 @@ fn check(directory: &DataDirectory, voters: Option<BTreeSet<NodeId>>) -> Result<
 pub fn rebuild_locked(
     directory: &mut DataDirectory,
     voters: Option<BTreeSet<NodeId>>,
-) -> Result<Rebuilt, RebuildError> {
+) -> Result<RebuildOutcome, RebuildError> {
     let cluster_id = check(directory, voters)?;
     move_aside(directory)?;
     directory.renew_voter_id()?;
@@ -154,7 +154,7 @@ pub fn rebuild_locked(
     let voter = directory.voter_id();
     create_empty_log(path, cluster_id, voter.directory_id)?;
     let old_logs = directory.former_ids().iter().map(|id| old_log(path, *id)).filter(|old| old.exists()).collect();
-    Ok(Rebuilt { voter, old_logs })
+    Ok(RebuildOutcome { voter, old_logs })
 }
 
 /// Keeps the voters' node ids in a data directory, for [`rebuild`]. Writes only a change. Blocks.
@@ -264,7 +264,7 @@ mod tests {
             let opened = QuorumLog::open(&mut directory, MARK_INTERVAL);
             assert!(matches!(opened, Err(QuorumStorageError::Lost(_))), "after step {steps}");
             drop(directory);
-            let Rebuilt { voter, old_logs } = rebuild(temp.path(), Some(ids(&[1, 2, 3]))).unwrap();
+            let RebuildOutcome { voter, old_logs } = rebuild(temp.path(), Some(ids(&[1, 2, 3]))).unwrap();
             assert_ne!(voter, first);
             assert!(old_logs[0].join("log/CURRENT").exists(), "after step {steps}");
             let mut found: BTreeSet<_> = fs::read_dir(temp.path()).unwrap().map(|e| e.unwrap().path()).collect();

@@ -64,7 +64,7 @@ use crate::log_class::LogClass;
 use crate::shared_gauge::SharedGauge;
 use ::rocksdb::BoundColumnFamily;
 use bytes::Bytes;
-use draining::Draining;
+use draining::DrainingSegments;
 use moved_files::MovedFiles;
 use parking_lot::Mutex;
 use rookery_base::buffer::Buffer;
@@ -146,7 +146,7 @@ struct History {
     retry_at: HashMap<SegmentId, Instant>,
     /// Segments that held garbage when the disk was last short of space.
     backlog: BTreeSet<SegmentId>,
-    draining: Draining,
+    draining: DrainingSegments,
     /// The result of the last census, which equals the stored usages.
     usages: Option<Usages>,
     /// Whether damage outside the tables' blocks has stopped a census. Passes then walk.
@@ -432,7 +432,7 @@ impl<'a> Pass<'a> {
     fn checkpoint(&self) -> Result<(), StorageError> {
         self.reclaimer.queue.run(|writer| writer.sync_all(true))?;
         // Until the next commit, there are no appends for the rate limit to protect.
-        self.engine.pace.hurry();
+        self.engine.pace.lift_limit();
         let done = self.engine.checkpoint();
         self.reclaimer.queue.run(|writer| writer.sync_all(false)).and(done)
     }

@@ -17,7 +17,7 @@
 //! early at a record boundary, RocksDB silently continues with the next one. It then reaches the
 //! latest commit number despite the hole. A power loss can do that to unsynced data, and a faulty
 //! disk to any data. So each file must begin where the previous file ends, and the first where the
-//! *tables* end: the SST files into which RocksDB has flushed older commits ([`Flushed`]).
+//! *tables* end: the SST files into which RocksDB has flushed older commits ([`FlushedPosition`]).
 //!
 //! This module lists the files after a hole. [`witness`](super::witness), which detects lost synced
 //! data when a store opens, removes them before its check. Files that RocksDB has already flushed
@@ -77,7 +77,7 @@ impl Position {
 
 /// How far a database's tables reach without its WAL.
 #[derive(Clone, Copy, Debug)]
-pub struct Flushed {
+pub struct FlushedPosition {
     /// Files of lower numbers are not replayed.
     pub first_file: u64,
     /// Where the tables end, or `None` if their commit number is unreadable.
@@ -116,7 +116,7 @@ impl Wal {
     }
 
     /// The files that follow a hole, and so must not be replayed. Damage counts as a file's end.
-    pub fn files_after_hole(&self, flushed: Flushed) -> impl Iterator<Item = &Path> {
+    pub fn files_after_hole(&self, flushed: FlushedPosition) -> impl Iterator<Item = &Path> {
         let mut end = flushed.end;
         let is_contiguous = move |(_, scan): &&(PathBuf, Scan)| {
             let before = end;
@@ -132,7 +132,7 @@ impl Wal {
     }
 
     /// The last commit that an open can recover; `None` if the tables do not say where they end.
-    pub fn reach(&self, flushed: Flushed) -> Option<u64> {
+    pub fn reach(&self, flushed: FlushedPosition) -> Option<u64> {
         let hole = self.files_after_hole(flushed).next();
         let files = self.0.range(flushed.first_file..).map(|(_, file)| file);
         let replayed = files.take_while(|(path, _)| Some(path.as_path()) != hole);
@@ -338,7 +338,7 @@ mod tests {
         let damaged = Scan { damage: Some(0), ..Scan::default() };
         let whole = Scan { start: Some(Position { commit: 3, sequence: 6 }), ..Scan::default() };
         let wal = Wal([(4, ("4".into(), damaged)), (9, ("9".into(), whole))].into());
-        let after_hole = |first_file| wal.files_after_hole(Flushed { first_file, end: None }).count();
+        let after_hole = |first_file| wal.files_after_hole(FlushedPosition { first_file, end: None }).count();
         assert_eq!((after_hole(4), after_hole(9)), (1, 0));
     }
 

@@ -10,7 +10,7 @@ use super::errors::{damaged, store_error};
 use super::inspection;
 use super::keys::COMMIT;
 use super::sync_mark::{Mark, SyncMark};
-use super::wal_scan::{Flushed, Position, Wal};
+use super::wal_scan::{FlushedPosition, Position, Wal};
 use crate::fs::{io_error, sync_parent};
 use crate::journal::CommitNumbers;
 use ::rocksdb::properties;
@@ -18,7 +18,7 @@ use std::fs::{self, File};
 use std::path::Path;
 
 /// An open database, and the result of its check for lost data.
-pub struct Witnessed {
+pub struct CheckedDatabase {
     pub db: Database,
     pub mark: SyncMark,
     /// The last commit that was recovered.
@@ -27,7 +27,7 @@ pub struct Witnessed {
     pub lost: bool,
 }
 
-impl Witnessed {
+impl CheckedDatabase {
     /// The number that new commits continue from. It is at least that of every commit known to be
     /// synced, so no new commit reuses the number of a lost one and hides the loss.
     pub fn last_commit(&self) -> u64 {
@@ -55,7 +55,7 @@ pub struct Evidence<'a> {
     mark: Mark,
     wal: Wal,
     /// `None` for a new database.
-    flushed: Option<Flushed>,
+    flushed: Option<FlushedPosition>,
     synced: u64,
 }
 
@@ -118,7 +118,7 @@ impl<'a> Evidence<'a> {
 
     /// Opens the database. Saves the WAL's last synced commit in `sync.mark` first, because opening
     /// removes the WAL.
-    pub fn open(self, open: impl FnOnce() -> Result<Database, StorageError>) -> Result<Witnessed, StorageError> {
+    pub fn open(self, open: impl FnOnce() -> Result<Database, StorageError>) -> Result<CheckedDatabase, StorageError> {
         let mut mark = SyncMark::open(self.mark_path).map_err(io_error)?;
         if self.synced > mark.commit() {
             mark.write(self.synced).map_err(io_error)?;
@@ -139,7 +139,7 @@ impl<'a> Evidence<'a> {
         if lost {
             report_loss(self.database, recovered, mark.commit(), witness_gone);
         }
-        Ok(Witnessed { db, mark, recovered, lost })
+        Ok(CheckedDatabase { db, mark, recovered, lost })
     }
 }
 
@@ -150,7 +150,7 @@ fn report_loss(database: &Path, recovered: u64, must_hold: u64, witness_gone: bo
 /// Removes and truncates WAL files so that they hold a history without holes. After a crash partway
 /// through, the next open finds the same end. `sync.mark` already covers any synced commits beyond
 /// it.
-fn trim_wal_for_replay(wal: &Wal, flushed: Flushed) -> Result<(), StorageError> {
+fn trim_wal_for_replay(wal: &Wal, flushed: FlushedPosition) -> Result<(), StorageError> {
     // Remove first: truncating a file can erase the only evidence of the hole after it.
     let removed: Vec<&Path> = wal.files_after_hole(flushed).collect();
     for path in &removed {
@@ -171,11 +171,11 @@ pub fn last_commit(db: &Database) -> Result<u64, StorageError> {
 }
 
 /// The state of a database's tables. `db` must have been opened without its WAL.
-fn flushed(db: &Database) -> Result<Flushed, StorageError> {
+fn flushed(db: &Database) -> Result<FlushedPosition, StorageError> {
     let first_file = db.property_int_value(properties::MIN_LOG_NUMBER_TO_KEEP).map_err(store_error)?.unwrap_or(0);
     // A damaged number does not keep the store closed: the WAL has a newer one.
     let end = last_commit(db).ok().map(|commit| Position { commit, sequence: db.latest_sequence_number() });
-    Ok(Flushed { first_file, end })
+    Ok(FlushedPosition { first_file, end })
 }
 
 #[cfg(test)]
@@ -190,16 +190,16 @@ mod tests {
     struct Disk(tempfile::TempDir);
 
     impl Disk {
-        fn open(&self) -> Witnessed {
+        fn open(&self) -> CheckedDatabase {
             let path = self.0.path().join("log");
             let options = options::database(&path, &WriteBufferManager::new_write_buffer_manager(64 << 20, false));
             let database = || Database::open(&options, &path).map_err(store_error);
             let mark = self.0.path().join("sync.mark");
             let evidence = Evidence::gather(&mark, &path, 0, |_| Ok(())).unwrap();
             let predicted = evidence.loss();
-            let witnessed = evidence.open(database).unwrap();
-            assert_eq!(predicted.is_some(), witnessed.lost, "{predicted:?}");
-            witnessed
+            let checked = evidence.open(database).unwrap();
+            assert_eq!(predicted.is_some(), checked.lost, "{predicted:?}");
+            checked
         }
 
         fn newest(&self) -> PathBuf {
@@ -235,7 +235,7 @@ mod tests {
         fn new(synced: fn(u64) -> u64) -> Self {
             let [during, after] = [(); 2].map(|()| Disk(tempfile::tempdir().unwrap()));
             let newest = || after.newest().strip_prefix(after.0.path()).unwrap().to_owned();
-            let Witnessed { db, mut mark, .. } = after.open();
+            let CheckedDatabase { db, mut mark, .. } = after.open();
             commit(&db, 1, 0);
             // No file may disappear during the copy.
             db.disable_file_deletions().unwrap();

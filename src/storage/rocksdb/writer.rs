@@ -459,7 +459,7 @@ impl Writer {
     pub fn close(&mut self) -> Result<(), StorageError> {
         self.sync()?;
         self.engine.index.apply()?;
-        self.engine.pace.hurry();
+        self.engine.pace.lift_limit();
         self.engine.checkpoint()
     }
 }

@@ -20,7 +20,7 @@ const POLLS: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_mi
 const PARTITIONS_PER_REQUEST: usize = 10_000;
 
 /// Each partition with its target, and the leader epoch in which that was requested.
-type Pending = BTreeMap<TopicIdPartition, Option<(LeaderEpoch, FlushTarget)>>;
+type PendingTargets = BTreeMap<TopicIdPartition, Option<(LeaderEpoch, FlushTarget)>>;
 
 /// The flush for one restore point (one *round*).
 pub(super) struct Flushed {
@@ -30,15 +30,15 @@ pub(super) struct Flushed {
     /// The partitions whose uploads did not finish in time.
     late: BTreeSet<TopicIdPartition>,
     /// The partitions whose configs delay or stop uploads. The round does not wait for them.
-    deferred: Pending,
+    deferred: PendingTargets,
 }
 
 /// Flushes all tiered partitions, and waits at most `wait`. An operator's request overrides
 /// `remote.copy.lag.*`.
 pub(super) async fn all(tiering: &Arc<Tiering>, wait: Duration, is_requested: bool) -> Flushed {
     let image = tiering.image();
-    let mut pending = Pending::new();
-    let mut deferred = Pending::new();
+    let mut pending = PendingTargets::new();
+    let mut deferred = PendingTargets::new();
     for topic in image.topics.iter().filter(|topic| image.is_tiered(topic.id)) {
         let set = if is_awaited(tiering, &image, topic.id, is_requested) { &mut pending } else { &mut deferred };
         set.extend(partitions_of(topic).map(|id| (id, None)));
@@ -58,7 +58,7 @@ impl Flushed {
             let schemas = image.schema_registry().map(|claim| claim.partition());
             let schemas = schemas.filter(|id| is_awaited(tiering, &image, id.topic_id, self.is_requested));
             let Some(id) = schemas else { return image };
-            let mut pending = Pending::from([(id, None)]);
+            let mut pending = PendingTargets::from([(id, None)]);
             request_targets(tiering, &image, &mut pending, self.is_requested).await;
             drop_covered(&image, &mut pending);
             if pending.is_empty() {
@@ -108,7 +108,7 @@ fn is_awaited(tiering: &Tiering, image: &MetadataImage, id: TopicId, is_requeste
     config.is_some_and(|config| !config.copy_disabled && (is_requested || config.compacted || !config.has_copy_lag()))
 }
 
-async fn finish(tiering: &Arc<Tiering>, pending: &mut Pending, deadline: Instant, is_requested: bool) {
+async fn finish(tiering: &Arc<Tiering>, pending: &mut PendingTargets, deadline: Instant, is_requested: bool) {
     let mut polls = POLLS;
     while !pending.is_empty() && Instant::now() < deadline {
         request_targets(tiering, &tiering.image(), pending, is_requested).await;
@@ -117,7 +117,7 @@ async fn finish(tiering: &Arc<Tiering>, pending: &mut Pending, deadline: Instant
     }
 }
 
-fn drop_covered(image: &MetadataImage, pending: &mut Pending) {
+fn drop_covered(image: &MetadataImage, pending: &mut PendingTargets) {
     pending.retain(|id, requested| {
         let is_covered = requested.is_some_and(|(_, target)| target.is_covered_by(image.remote_pointer(*id)));
         !is_covered && image.is_tiered(id.topic_id) && !planted!(PointBeforeUploads)
@@ -126,7 +126,12 @@ fn drop_covered(image: &MetadataImage, pending: &mut Pending) {
 
 /// Sends a [`Flush`] for the partitions without a target from their current leader. A new leader's
 /// target replaces the old one, which an unclean election may put out of reach.
-async fn request_targets(tiering: &Arc<Tiering>, image: &MetadataImage, pending: &mut Pending, is_requested: bool) {
+async fn request_targets(
+    tiering: &Arc<Tiering>,
+    image: &MetadataImage,
+    pending: &mut PendingTargets,
+    is_requested: bool,
+) {
     let mut by_leader = BTreeMap::<NodeId, Vec<TopicIdPartition>>::new();
     for (&id, requested) in pending.iter() {
         if let Some(partition) = image.partition(id)

@@ -1,10 +1,9 @@
-//! One attempt to write a partition's next pointer: retention, new segments, a merge, the manifest.
+//! Runs one upload attempt for a partition that this broker leads: applies retention in the bucket,
+//! uploads new segments, merges small ones, and writes a manifest (the list of segments). It
+//! returns the *pointer* to that manifest, which the caller commits to the cluster metadata.
 //!
-//! A partition's *pointer* is its entry in the cluster metadata that names its manifest (its list
-//! of segments) in the bucket. A *checkpoint* has the leader epochs and producers at a segment's
-//! end. The cleaner's *basis* is the offset below which records may have caused the removal of
-//! others. An object's *generation* is a number in its key that rises with each new pointer. The
-//! *sweep* deletes unused objects.
+//! The *local start* is the first offset on this broker's disk. A *checkpoint* holds the leader
+//! epochs and producer state at the end of a segment.
 //!
 //! | damage | repair |
 //! |---|---|
@@ -17,12 +16,14 @@
 //! # Invariants
 //!
 //! 1. The new pointer's log start and end are at least those of the old one.
-//! 2. It ends at or above the cleaner's basis, so the bucket lacks no tombstone that was applied.
+//! 2. It ends at or above [`PartitionLog::cleaner_basis`], so the bucket has every tombstone that
+//!    compaction has applied.
 //! 3. The log start rises in the log before it does in the pointer, except in an adoption.
 //! 4. Retention stops at the local start. From there on, the replica's own retention applies.
-//! 5. The new pointer names no object that a running sweep may delete: each is named by the old
-//!    pointer too, or has a higher generation. So an adopted manifest gets copies of its last
-//!    segments. Without an old pointer, only a topic that was switched off can have been swept.
+//! 5. The new pointer names no object that a running sweep of unused objects may delete: the old
+//!    pointer names it too, or its *generation* (a number in its key that rises with each pointer)
+//!    is higher. So an adopted manifest gets copies of its last segments. Without an old pointer,
+//!    a sweep can have run only if the topic's tiering was switched off.
 
 use super::adopt::Adoption;
 use super::merge;
@@ -42,20 +43,20 @@ use rookery_storage::{CleanerPause, LogCheckpoint, PartitionLog};
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-/// The most PUTs of one partition that run during its next read.
+/// The most PUT requests that stay in flight while the next segment is read from the disk.
 const PUTS_MAX: usize = 2;
-/// The size of the first segment of a cautious attempt.
+/// The size limit of the first segment after repeated failures ([`Plan::is_cautious`]).
 const CAUTIOUS_BYTES: usize = 256 << 10;
 
 /// What an attempt needs of the replica and the node.
 pub trait Leadership: Send + Sync {
     /// Fails once the attempt must stop writing.
     fn check(&self) -> Result<(), TieringError>;
-    /// The highest log start that retention by time may set, given the progress of queues.
+    /// The offset at which retention by time must stop, because a share group still needs it.
     fn age_retention_limit(&self) -> BoxFuture<'_, i64>;
-    /// The hold of consumer groups on the partition, if its topic names any.
+    /// The retention hold, if the topic keeps expired records for consumer groups.
     fn group_hold(&self) -> BoxFuture<'_, Option<GroupHold>>;
-    /// Advances the log start, unless retention has changed since `decided`. **Blocks.**
+    /// Advances the log start, unless the retention differs from that in `decided`. **Blocks.**
     fn expire(&self, offset: i64, decided: &Survey) -> Result<(), TieringError>;
 }
 
@@ -67,37 +68,38 @@ pub struct Attempt<'a> {
     pub plan: Plan,
 }
 
-pub struct Written {
-    /// The old pointer if nothing has changed.
+pub struct AttemptOutcome {
+    /// The pointer to commit. It equals the old one if nothing has changed.
     pub pointer: RemotePointer,
-    /// The bytes that remain above `retention.bytes`. 0 during a hold, which must be checked again.
+    /// The bytes that remain above `retention.bytes`. It is 0 during a retention hold, so that the
+    /// schedule keeps retrying.
     pub excess_left: u64,
 }
 
 impl Attempt<'_> {
-    pub async fn run(mut self) -> Result<Written, TieringError> {
+    pub async fn run(mut self) -> Result<AttemptOutcome, TieringError> {
         let old = self.survey.pointer;
         self.survey.log_start = self.survey.log_start.max(old.map_or(0, |old| old.log_start));
         let current = match old.filter(|_| !self.plan.replaces && !self.survey.has_hole()) {
             Some(old) => intact(Manifest::read(self.bucket(), self.id(), old.manifest).await)?,
             None => None,
         };
-        let continues = current.is_some();
+        let extends_old = current.is_some();
         let mut manifest = match current {
             Some(manifest) => manifest,
             None if self.survey.local_start > self.survey.log_start => self.adopt().await?,
             None => Manifest::new(self.id(), self.survey.log_start),
         };
-        let damage = self.trim(&mut manifest, continues).await?;
+        let damage = self.trim(&mut manifest, extends_old).await?;
         let excess_left = if self.survey.is_held { 0 } else { self.survey.excess_bytes(manifest.bytes()) };
         let unchanged =
-            old.filter(|old| continues && self.plan.segments == 0 && old.log_start == self.survey.log_start);
+            old.filter(|old| extends_old && self.plan.segments == 0 && old.log_start == self.survey.log_start);
         if let Some(pointer) = unchanged {
-            return damage.map_or(Ok(Written { pointer, excess_left }), |error| Err(error.into()));
+            return damage.map_or(Ok(AttemptOutcome { pointer, excess_left }), |error| Err(error.into()));
         }
 
-        let pause = if self.survey.compacted && !continues { Some(self.pause_cleaner().await?) } else { None };
-        self.append(&mut manifest, continues).await?;
+        let pause = if self.survey.compacted && !extends_old { Some(self.pause_cleaner().await?) } else { None };
+        self.append(&mut manifest, extends_old).await?;
         drop(pause);
         self.leadership.check()?;
         if let Err(error) = merge::rewrite_tail(self.transfer, self.id(), &self.survey, &mut manifest).await {
@@ -106,7 +108,7 @@ impl Attempt<'_> {
         self.leadership.check()?;
         let mut pointer = manifest.write(self.bucket(), self.survey.generation).await?;
         pointer.log_start = pointer.log_start.max(self.survey.log_start);
-        Ok(Written { pointer, excess_left })
+        Ok(AttemptOutcome { pointer, excess_left })
     }
 
     fn id(&self) -> TopicIdPartition {
@@ -117,11 +119,11 @@ impl Attempt<'_> {
         &self.transfer.bucket
     }
 
-    /// A manifest with the records below the local start.
+    /// Replaces a lost or incomplete manifest with one that has the records below the local start.
     async fn adopt(&mut self) -> Result<Manifest, TieringError> {
         let adoption = Adoption::begin(self.transfer, self.log, self.survey).await?;
         let choice = adoption.choose(self.survey.local_start).await?;
-        // Before the copies, which every retry would make again.
+        // Fail now rather than after `apply`, whose copies every retry would repeat.
         self.required_end(choice.end)?;
         self.leadership.check()?;
         self.survey.generation = adoption.generation();
@@ -129,16 +131,21 @@ impl Attempt<'_> {
         adoption.apply(choice).await
     }
 
-    /// Applies the log start, and retention if `retains`. Returns the damage that prevented that.
-    async fn trim(&mut self, manifest: &mut Manifest, retains: bool) -> Result<Option<RemoteError>, TieringError> {
+    /// Drops the segments below the log start from the manifest, and optionally the expired ones.
+    /// Returns `Some` if a missing or damaged object has prevented that.
+    async fn trim(
+        &mut self,
+        manifest: &mut Manifest,
+        applies_retention: bool,
+    ) -> Result<Option<RemoteError>, TieringError> {
         let survey = self.survey;
         let mut result = manifest.trim(self.bucket(), survey.log_start).await;
-        // Retention can pass a damaged page without reading it, even from a log start inside it.
+        // Continue after a damaged page: retention can drop a whole page without reading it.
         intact(result.clone())?;
         let excess = survey.excess_bytes(manifest.bytes());
         let oldest_ms = survey.pointer.map_or(i64::MAX, |pointer| pointer.oldest_segment_ms);
         let before_ms = survey.expired_before_ms().filter(|before_ms| oldest_ms < *before_ms);
-        if retains && (excess > 0 || before_ms.is_some()) {
+        if applies_retention && (excess > 0 || before_ms.is_some()) {
             let mut start = self.retention_start(manifest, before_ms, excess).await;
             if let Ok(expired_end) = start
                 && let Some(hold) = self.leadership.group_hold().await
@@ -174,7 +181,7 @@ impl Attempt<'_> {
         if start <= limit {
             return Ok(start);
         }
-        // Only retention by size passes the unfinished records of a queue.
+        // Only retention by size may delete records that a share group has not finished.
         Ok(limit.max(manifest.retention_start(self.bucket(), None, excess).await?))
     }
 
@@ -185,7 +192,8 @@ impl Attempt<'_> {
         Ok(pause)
     }
 
-    /// How far invariants 1 and 2 require an upload from `start` to go. `None` if none is needed.
+    /// The offset that invariants 1 and 2 require an upload from `start` to reach. `None` if
+    /// there is nothing to upload. Fails if the records up to that offset are not stable yet.
     fn required_end(&self, start: i64) -> Result<Option<i64>, TieringError> {
         let mut required = self.survey.pointer.map_or(0, |pointer| pointer.end);
         if self.plan.segments == 0 && !self.plan.replaces && start >= required {
@@ -201,12 +209,12 @@ impl Attempt<'_> {
     }
 
     /// Uploads the planned segments, and as many more as invariants 1 and 2 need.
-    async fn append(&self, manifest: &mut Manifest, continues: bool) -> Result<(), TieringError> {
+    async fn append(&self, manifest: &mut Manifest, extends_old: bool) -> Result<(), TieringError> {
         let survey = &self.survey;
         let start = manifest.end().max(survey.log_start);
         let Some(required) = self.required_end(start)? else { return Ok(()) };
         let expected =
-            if continues { survey.bytes_above.min(survey.ready_bytes + SIZE_ERROR) } else { survey.local_bytes };
+            if extends_old { survey.bytes_above.min(survey.ready_bytes + SIZE_ERROR) } else { survey.local_bytes };
         let full_bytes = self.transfer.segment_bytes.min((expected as usize).max(CAUTIOUS_BYTES));
         let mut previous = if start > survey.log_start { self.checkpoint(manifest).await? } else { None };
         let mut puts: VecDeque<Put> = VecDeque::new();
@@ -232,15 +240,15 @@ impl Attempt<'_> {
         for put in puts {
             manifest.append(self.finish(put).await?)?;
         }
-        let basis_max = if continues { start } else { from };
+        let basis_max = if extends_old { start } else { from };
         if survey.compacted && self.log.cleaner_basis() > basis_max {
             return Err(TieringError::Unavailable("the log was compacted during the upload".to_owned()));
         }
         Ok(())
     }
 
-    /// Waits for an upload. A segment without timestamps ages from then, or it would expire at
-    /// once.
+    /// Waits for an upload. A segment without timestamps gets the current time, because it would
+    /// otherwise expire at once.
     async fn finish(&self, put: Put) -> Result<SegmentEntry, TieringError> {
         let mut entry = put.finish().await?;
         if entry.max_timestamp < 0 {
@@ -249,7 +257,8 @@ impl Attempt<'_> {
         Ok(entry)
     }
 
-    /// The checkpoint at the manifest's end.
+    /// Reads the checkpoint at the manifest's end. If it is damaged, uploads the last segment again
+    /// from the disk. `None` if the disk no longer has that segment unchanged.
     async fn checkpoint(&self, manifest: &mut Manifest) -> Result<Option<LogCheckpoint>, TieringError> {
         if let Some(checkpoint) = intact(self.checkpoint_at(manifest, manifest.end()).await)? {
             return Ok(Some(checkpoint));

@@ -10,7 +10,7 @@ use futures_util::{StreamExt, stream};
 use rookery_raft::ids::TopicIdPartition;
 use rookery_remote::RemoteError;
 use rookery_remote::manifest::Manifest;
-use rookery_replica::{Expired, GroupHold, ReplicaError};
+use rookery_replica::{ExpiredRecords, GroupHold, ReplicaError};
 use rookery_storage::{PartitionLog, StorageError};
 use std::sync::Arc;
 use std::time::Duration;
@@ -65,10 +65,10 @@ fn expire_held(uploader: &Uploader, id: TopicIdPartition, hold: &GroupHold) -> R
 
 /// The records that only the bucket has, given that the local log alone exceeds `retention.bytes`.
 /// The expired records on the disk end at `disk_end`, and can be deleted only after these.
-fn expired_in_bucket(survey: &Survey, cap_bytes: u64, rule_bytes: i64, disk_end: Option<i64>) -> Expired {
+fn expired_in_bucket(survey: &Survey, cap_bytes: u64, rule_bytes: i64, disk_end: Option<i64>) -> ExpiredRecords {
     let by_rules = Survey { retention: RetentionLimits::new(-1, rule_bytes), ..*survey };
     let is_excess = survey.local_excess_bytes() > cap_bytes || by_rules.local_excess_bytes() > 0;
-    Expired {
+    ExpiredRecords {
         offsets: survey.log_start..survey.local_start,
         bytes: survey.excess_bytes(survey.pointer.map_or(0, |pointer| pointer.bytes)),
         excess_end: if is_excess { survey.local_start } else { survey.log_start },
@@ -101,7 +101,7 @@ impl Attempt<'_> {
         let excess = bytes.saturating_sub(hold.cap_bytes).max(by_rules.excess_bytes(manifest.bytes()));
         let excess_end = manifest.retention_start(bucket, by_rules.expired_before_ms(), excess).await?;
         let offsets = survey.log_start..expired_end;
-        Ok(hold.log_start(&Expired { offsets, bytes, excess_end, needs_disk: disk_bytes > 0 }))
+        Ok(hold.log_start(&ExpiredRecords { offsets, bytes, excess_end, needs_disk: disk_bytes > 0 }))
     }
 }
 

@@ -9,7 +9,7 @@
 //! | full segments | there is one |
 //! | no records | retention is due, the log start has moved, or the manifest must be replaced |
 
-use super::attempt::Written;
+use super::attempt::AttemptOutcome;
 use super::survey::{SIZE_ERROR, Survey};
 use crate::rpc::FlushTarget;
 use rookery_base::backoff::Backoff;
@@ -149,7 +149,7 @@ impl Schedule {
     }
 
     /// Records a successful attempt. `began` is the time of `survey`.
-    pub fn succeeded(&mut self, survey: &Survey, plan: Plan, written: &Written, began: Instant) {
+    pub fn succeeded(&mut self, survey: &Survey, plan: Plan, written: &AttemptOutcome, began: Instant) {
         if written.pointer.end >= survey.ready_end {
             self.arrivals.iter_mut().for_each(|arrival| arrival.since = arrival.since.max(began));
         }

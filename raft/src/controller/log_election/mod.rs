@@ -69,7 +69,7 @@ pub enum ElectionCommand {
 
 impl ElectionCommand {
     /// The only node that may send this command, if there is one.
-    pub fn speaker(&self) -> Option<NodeId> {
+    pub fn required_sender(&self) -> Option<NodeId> {
         match self {
             Self::Starting(broker) | Self::Report { broker, .. } => Some(*broker),
             Self::Choose { .. } => None,

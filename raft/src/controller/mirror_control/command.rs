@@ -82,7 +82,7 @@ impl MirrorCommand {
     }
 
     /// The only node that may send the command, if it is about that node.
-    pub(crate) fn speaker(&self) -> Option<NodeId> {
+    pub(crate) fn required_sender(&self) -> Option<NodeId> {
         match self {
             Self::Claim { broker, .. } | Self::Leader { broker, .. } => Some(*broker),
             _ => None,

@@ -34,7 +34,7 @@ pub enum TieringCommand {
 }
 
 impl TieringCommand {
-    pub(crate) fn speaker(&self) -> Option<NodeId> {
+    pub(crate) fn required_sender(&self) -> Option<NodeId> {
         if let Self::Commit { broker, .. } = self { Some(*broker) } else { None }
     }
 }

@@ -47,14 +47,14 @@ impl<O: FromStr> FromStr for ConfigKey<O> {
 }
 
 /// The configs of a page, and those of its last owners (topics or brokers) that are beyond it.
-struct Found<'a, O> {
+struct ConfigCollector<'a, O> {
     scope: &'a Scope,
     page: &'a Page,
     after: Option<ConfigKey<O>>,
     configs: Vec<(ConfigKey<O>, Config)>,
 }
 
-impl<'a, O: Clone + Ord + fmt::Display + FromStr> Found<'a, O> {
+impl<'a, O: Clone + Ord + fmt::Display + FromStr> ConfigCollector<'a, O> {
     fn new(scope: &'a Scope, page: &'a Page) -> Result<Self, Problem> {
         Ok(Self { scope, page, after: page.after()?, configs: Vec::new() })
     }
@@ -91,7 +91,7 @@ impl<'a, O: Clone + Ord + fmt::Display + FromStr> Found<'a, O> {
     responses((status = 200, body = List<ConfigData>))
 )]
 async fn list_configs_of_all_topics(scope: Scope, page: Page) -> Result<Json<List<ConfigData>>, Problem> {
-    let mut found = Found::<String>::new(&scope, &page)?;
+    let mut found = ConfigCollector::<String>::new(&scope, &page)?;
     let mut from = found.after.as_ref().map(|key| key.owner.clone()).unwrap_or_default();
     while found.missing() > 0 {
         let count = found.missing().div_ceil(TOPIC_CONFIGS.len()).min(TOPICS_PER_REQUEST);
@@ -117,7 +117,7 @@ async fn list_configs_of_all_topics(scope: Scope, page: Page) -> Result<Json<Lis
     responses((status = 200, body = List<ConfigData>))
 )]
 async fn list_configs_of_all_brokers(scope: Scope, page: Page) -> Result<Json<List<ConfigData>>, Problem> {
-    let mut found = Found::<i32>::new(&scope, &page)?;
+    let mut found = ConfigCollector::<i32>::new(&scope, &page)?;
     let from = found.after.as_ref().map_or(i32::MIN, |key| key.owner);
     let ids: Vec<i32> = scope.brokers().map(|broker| broker.id().0).filter(|id| *id >= from).collect();
     for id in ids {

@@ -3,7 +3,7 @@
 use super::super::scope::Scope;
 use crate::extract::Query;
 use crate::named::in_range;
-use crate::record_reader::{Fetched, PlainBatches, decoded, fetch};
+use crate::record_reader::{PartitionFetch, PlainBatches, decoded, fetch};
 use crate::routing::routes;
 use crate::{Api, Problem};
 use axum::extract::State;
@@ -55,7 +55,7 @@ async fn download_record(
 
     // A fetch always returns its first batch.
     let fetched = fetch(&api, scope.caller.kafka(), &id, Some(offset), 1, IsolationLevel::ReadUncommitted).await;
-    let Fetched { data: fetched, memory: _fetch_memory, .. } = match fetched {
+    let PartitionFetch { data: fetched, memory: _fetch_memory, .. } = match fetched {
         Ok(fetched) if offset < fetched.data.high_watermark => fetched,
         Err(problem) if !problem.is(ErrorCode::OffsetOutOfRange) => return Err(problem),
         _ => return Err(missing()),

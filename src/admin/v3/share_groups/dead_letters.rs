@@ -31,7 +31,7 @@ use std::str::FromStr;
 const FETCHES_MAX: usize = 16;
 
 /// The offsets from a group's cursor to the end of one partition of the dead-letter topic.
-pub struct Pending {
+pub struct PendingRange {
     pub id: TopicPartition,
     pub offsets: Range<i64>,
     /// A leader epoch in which the log reached the start of `offsets`, once a redrive has read it.
@@ -56,7 +56,7 @@ impl Letter {
 }
 
 /// One entry for each partition of `topic`, in order.
-pub async fn pending(caller: &Caller, group: &str, topic: &TopicImage) -> Result<Vec<Pending>, Problem> {
+pub async fn pending(caller: &Caller, group: &str, topic: &TopicImage) -> Result<Vec<PendingRange>, Problem> {
     let node = caller.acting_as_node();
     let kafka = node.kafka();
     let ids: Vec<_> =
@@ -70,7 +70,7 @@ pub async fn pending(caller: &Caller, group: &str, topic: &TopicImage) -> Result
         let cursors = &cursors;
         pending.push(async move {
             let start = cursors.next_offset(&id, start?).await?;
-            Ok::<_, Problem>(Pending { offsets: start..end?, id, epoch: None })
+            Ok::<_, Problem>(PendingRange { offsets: start..end?, id, epoch: None })
         });
     }
     try_join_all(pending).await
@@ -131,7 +131,7 @@ pub async fn list_dead_letters(
     let mut data = Vec::new();
     let mut reader = RecordReader::new(&api, kafka);
     for _ in 0..FETCHES_MAX {
-        let Some(Pending { id, offsets, .. }) = partitions.iter_mut().find(|pending| !pending.offsets.is_empty())
+        let Some(PendingRange { id, offsets, .. }) = partitions.iter_mut().find(|pending| !pending.offsets.is_empty())
         else {
             break;
         };

@@ -15,7 +15,7 @@
 //! 4. The dead-letter topic is only read.
 
 use super::cursor::Cursors;
-use super::dead_letters::{Letter, Pending, pending};
+use super::dead_letters::{Letter, PendingRange, pending};
 use super::{RECORDS_MAX, Scope, authorize_read, existing_group, in_range};
 use crate::extract::JsonBody;
 use crate::producers::NewRecord;
@@ -179,7 +179,7 @@ impl Step {
     }
 
     /// Handles the dead letters of one fetch, and moves the start of `pending` past those it has.
-    async fn advance(&mut self, pending: &mut Pending) -> Result<(), Problem> {
+    async fn advance(&mut self, pending: &mut PendingRange) -> Result<(), Problem> {
         let mut reader = RecordReader::new(&self.api, self.caller.kafka());
         let page = reader.page(&pending.id, pending.offsets.start).await?;
         pending.epoch = page.last_epoch;

@@ -556,11 +556,11 @@ impl ClassicGroup {
             identity.member_id.clone()
         };
         self.note(cx, Cause::Left, &id);
-        self.expel(cx, &id);
+        self.evict_member(cx, &id);
         Ok(())
     }
 
-    fn expel(&mut self, cx: &mut Context<'_>, id: &str) {
+    fn evict_member(&mut self, cx: &mut Context<'_>, id: &str) {
         cx.timers.cancel(&self.session_key(id));
         if let Some(member) = self.remove(id) {
             self.refuse_waiting(cx, &member, CoordinatorError::UnknownMemberId);
@@ -596,10 +596,10 @@ impl ClassicGroup {
                 // JoinGroups that clients abandoned during the outage were issued ids too. A client
                 // that is still there gets UNKNOWN_MEMBER_ID and requests another.
                 for pending in self.pending_join().clone() {
-                    self.expel(cx, &pending);
+                    self.evict_member(cx, &pending);
                 }
             }
-            self.expel(cx, id);
+            self.evict_member(cx, id);
             self.members_left(cx);
         }
     }

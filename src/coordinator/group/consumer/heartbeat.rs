@@ -101,7 +101,7 @@ pub(super) fn new_member_id(random: &mut impl RngExt) -> MemberId {
     uuid::Builder::from_random_bytes(random.random()).into_uuid().to_string().into()
 }
 
-pub(super) struct Accepted {
+pub(super) struct AcceptedHeartbeat {
     /// The member that it updates or replaces; `None` for a new one.
     old: Option<MemberId>,
     metadata: MemberMetadata,
@@ -155,7 +155,7 @@ impl ConsumerGroup {
     }
 
     /// Makes every check that can refuse a heartbeat.
-    pub(super) fn accept(&self, cx: &GroupContext<'_>, heartbeat: &Heartbeat) -> Result<Accepted, GroupError> {
+    pub(super) fn accept(&self, cx: &GroupContext<'_>, heartbeat: &Heartbeat) -> Result<AcceptedHeartbeat, GroupError> {
         let id = &heartbeat.member_id;
         let (old, metadata) = if heartbeat.epoch == 0 {
             // A join has all fields: a restarted static member inherits no subscription.
@@ -171,7 +171,7 @@ impl ConsumerGroup {
             (Some(id.clone()), heartbeat.applied_to(&member.metadata))
         };
         self.admit(cx, id, old.as_ref(), &metadata)?;
-        Ok(Accepted { old, metadata })
+        Ok(AcceptedHeartbeat { old, metadata })
     }
 
     /// The member whose place a joining one takes: itself, or the last one with its instance id.
@@ -194,7 +194,7 @@ impl ConsumerGroup {
         &mut self,
         cx: &mut GroupContext<'_>,
         heartbeat: &Heartbeat,
-        accepted: Accepted,
+        accepted: AcceptedHeartbeat,
     ) -> ConsumerGroupHeartbeatResponse {
         let id = &heartbeat.member_id;
         self.update_member(cx, id, accepted.old.as_ref(), accepted.metadata);

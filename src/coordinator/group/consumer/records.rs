@@ -47,11 +47,11 @@ const RECORDS: MembershipRecords = MembershipRecords {
 
 pub(in crate::group) const KIND: GroupKind = GroupKind {
     record_types: &[GROUP_EPOCH, MEMBER, ASSIGNMENT_EPOCH, TARGET, CURRENT, PATTERN],
-    validate: |record| Decoded::new(record).map(drop),
+    validate: |record| DecodedRecord::new(record).map(drop),
     restore,
 };
 
-enum Decoded {
+enum DecodedRecord {
     GroupEpoch(EpochValue),
     Member(MemberId, MemberValue),
     AssignmentEpoch(AssignmentEpochValue),
@@ -60,7 +60,7 @@ enum Decoded {
     Pattern(PatternKey, PatternValue),
 }
 
-impl Decoded {
+impl DecodedRecord {
     fn new(record: &ModernRecord) -> Result<Self, DecodeError> {
         Ok(match record.record_type() {
             GROUP_EPOCH => Self::GroupEpoch(record.value()?),
@@ -78,19 +78,19 @@ impl Decoded {
 fn restore(id: GroupId, records: &[ModernRecord]) -> Result<Box<dyn ModernGroup>, DecodeError> {
     let mut group = ConsumerGroup::new(id);
     for record in records {
-        match Decoded::new(record)? {
-            Decoded::GroupEpoch(value) => {
+        match DecodedRecord::new(record)? {
+            DecodedRecord::GroupEpoch(value) => {
                 group.epoch = value.epoch;
                 group.metadata_hash = value.metadata_hash;
             }
-            Decoded::Member(id, value) => group.roster.set_metadata(&id, decode_metadata(value)),
-            Decoded::AssignmentEpoch(value) => {
+            DecodedRecord::Member(id, value) => group.roster.set_metadata(&id, decode_metadata(value)),
+            DecodedRecord::AssignmentEpoch(value) => {
                 group.assignment_epoch = value.assignment_epoch;
                 group.assigned_unix_ms = value.assignment_timestamp;
             }
-            Decoded::Target(id, target) => group.roster.set_target(&id, target),
-            Decoded::Current(id, value) => group.roster.set_current(&id, decode_current(&value)),
-            Decoded::Pattern(key, value) => {
+            DecodedRecord::Target(id, target) => group.roster.set_target(&id, target),
+            DecodedRecord::Current(id, value) => group.roster.set_current(&id, decode_current(&value)),
+            DecodedRecord::Pattern(key, value) => {
                 let topics = Arc::new(value.topics.iter().map(shared).collect());
                 group.roster.set_matches(&shared(&key.regular_expression), Some(topics));
             }

@@ -1,7 +1,7 @@
 //! Parses the parts of a pattern that match one character: literals, escapes and classes.
 
 use super::Alphabet;
-use super::parser::{Parsed, Parser, is_word};
+use super::parser::{ParseResult, Parser, is_word};
 use regex_syntax::hir::{Class, ClassUnicode, ClassUnicodeRange, Hir, HirKind};
 
 const ASCII: (char, char) = ('\0', '\x7f');
@@ -11,7 +11,7 @@ const INVALID_ESCAPE: &str = "invalid escape sequence";
 const UNKNOWN_CLASS: &str = "unknown character class";
 
 impl<'a> Parser<'a> {
-    pub fn one_character(&mut self) -> Parsed<Hir> {
+    pub fn one_character(&mut self) -> ParseResult<Hir> {
         let class = if self.eat(r"\C") || (self.flags.dot_matches_newline && self.eat(".")) {
             ranges(&[('\0', char::MAX)])
         } else if self.eat(".") {
@@ -27,7 +27,7 @@ impl<'a> Parser<'a> {
         Ok(self.within_alphabet(class))
     }
 
-    pub fn literal(&mut self, code: u32) -> Parsed<Hir> {
+    pub fn literal(&mut self, code: u32) -> ParseResult<Hir> {
         let class = self.apply_case(code_points(code, code))?;
         Ok(self.within_alphabet(class))
     }
@@ -41,7 +41,7 @@ impl<'a> Parser<'a> {
 
     /// Adds the other case of each character if case is ignored. Must precede a negation:
     /// `(?i)[^a]` does not match `A`.
-    fn apply_case(&mut self, mut class: ClassUnicode) -> Parsed<ClassUnicode> {
+    fn apply_case(&mut self, mut class: ClassUnicode) -> ParseResult<ClassUnicode> {
         if self.flags.ignores_case {
             if self.alphabet == Alphabet::Ascii {
                 class.intersect(&ranges(&ASCII_IN_ANY_CASE));
@@ -53,7 +53,7 @@ impl<'a> Parser<'a> {
     }
 
     /// Parses what follows `[`. The first item may be `]`.
-    fn bracketed_class(&mut self) -> Parsed<ClassUnicode> {
+    fn bracketed_class(&mut self) -> ParseResult<ClassUnicode> {
         let is_negated = self.eat("^");
         let mut items = Vec::new();
         while !self.rest.is_empty() {
@@ -65,7 +65,7 @@ impl<'a> Parser<'a> {
         Err("missing ]")
     }
 
-    fn class_item(&mut self) -> Parsed<ClassUnicode> {
+    fn class_item(&mut self) -> ParseResult<ClassUnicode> {
         if let Some(inner) = self.rest.strip_prefix("[:") {
             if let Some((name, rest)) = inner.split_once(":]") {
                 self.rest = rest;
@@ -82,7 +82,7 @@ impl<'a> Parser<'a> {
     }
 
     /// `\d`, `\s`, `\w` or `\p`. The capital letters negate them.
-    fn escaped_class(&mut self) -> Parsed<Option<ClassUnicode>> {
+    fn escaped_class(&mut self) -> ParseResult<Option<ClassUnicode>> {
         let letter = match *self.rest.as_bytes() {
             [b'\\', letter, ..] if b"dswpDSWP".contains(&letter) => letter,
             _ => return Ok(None),
@@ -106,7 +106,7 @@ impl<'a> Parser<'a> {
         name: &str,
         is_negated: bool,
         find: fn(&str) -> Option<ClassUnicode>,
-    ) -> Parsed<ClassUnicode> {
+    ) -> ParseResult<ClassUnicode> {
         let bare_name = name.strip_prefix('^').unwrap_or(name);
         let class = Some(bare_name).filter(|name| is_word(name)).and_then(find).ok_or(UNKNOWN_CLASS)?;
         self.charge(size_of_val(class.ranges()))?;
@@ -124,7 +124,7 @@ impl<'a> Parser<'a> {
     }
 
     /// A plain or escaped character. An escape can also name a surrogate.
-    fn code_point(&mut self) -> Parsed<u32> {
+    fn code_point(&mut self) -> ParseResult<u32> {
         if !self.eat("\\") {
             return self.next_char().map(u32::from);
         }
@@ -147,7 +147,7 @@ impl<'a> Parser<'a> {
         Ok(escaped.into())
     }
 
-    fn numeric_escape(&mut self, length: usize, radix: u32) -> Parsed<u32> {
+    fn numeric_escape(&mut self, length: usize, radix: u32) -> ParseResult<u32> {
         let digits = self.argument(length).filter(|digits| is_word(digits)).ok_or(INVALID_ESCAPE)?;
         u32::from_str_radix(digits, radix).ok().filter(|code| *code <= u32::from(char::MAX)).ok_or(INVALID_ESCAPE)
     }

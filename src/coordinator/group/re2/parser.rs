@@ -13,7 +13,7 @@ const COUNT_MAX: u32 = 1000;
 /// See [`Parser::charge`].
 const WORK_MAX: usize = 4 << 20;
 
-pub(super) type Parsed<T> = Result<T, &'static str>;
+pub(super) type ParseResult<T> = Result<T, &'static str>;
 
 #[derive(Clone, Copy, Default)]
 pub(super) struct Flags {
@@ -45,7 +45,7 @@ impl<'a> Parser<'a> {
         true
     }
 
-    pub fn next_char(&mut self) -> Parsed<char> {
+    pub fn next_char(&mut self) -> ParseResult<char> {
         let next = self.rest.chars().next().ok_or("unexpected end")?;
         self.rest = &self.rest[next.len_utf8()..];
         Ok(next)
@@ -59,17 +59,17 @@ impl<'a> Parser<'a> {
     }
 
     /// Counts the bytes or characters of a step whose cost the pattern's length does not bound.
-    pub fn charge(&mut self, work: usize) -> Parsed<()> {
+    pub fn charge(&mut self, work: usize) -> ParseResult<()> {
         self.work += work;
         if self.work > WORK_MAX { Err("too many large character classes") } else { Ok(()) }
     }
 
-    fn descend(&mut self) -> Parsed<()> {
+    fn descend(&mut self) -> ParseResult<()> {
         self.depth += 1;
         if self.depth > DEPTH_MAX { Err("nested too deeply") } else { Ok(()) }
     }
 
-    fn alternatives(&mut self) -> Parsed<Hir> {
+    fn alternatives(&mut self) -> ParseResult<Hir> {
         let mut branches = vec![self.sequence()?];
         while self.eat("|") {
             branches.push(self.sequence()?);
@@ -77,7 +77,7 @@ impl<'a> Parser<'a> {
         Ok(Hir::alternation(branches))
     }
 
-    fn sequence(&mut self) -> Parsed<Hir> {
+    fn sequence(&mut self) -> ParseResult<Hir> {
         let mut items = Vec::new();
         while !self.rest.is_empty() && !self.rest.starts_with(['|', ')']) {
             if self.repetition()?.is_some() {
@@ -99,7 +99,7 @@ impl<'a> Parser<'a> {
     }
 
     /// Adds one item, except that flags add none and quoted text adds one for each character.
-    fn push_items(&mut self, items: &mut Vec<Hir>) -> Parsed<()> {
+    fn push_items(&mut self, items: &mut Vec<Hir>) -> ParseResult<()> {
         let assertions = [
             ("^", if self.flags.is_multiline { Look::StartLF } else { Look::Start }),
             ("$", if self.flags.is_multiline { Look::EndLF } else { Look::End }),
@@ -123,7 +123,7 @@ impl<'a> Parser<'a> {
     }
 
     /// The bounds of a repetition operator. A brace that does not begin one is a literal.
-    fn repetition(&mut self) -> Parsed<Option<(u32, Option<u32>)>> {
+    fn repetition(&mut self) -> ParseResult<Option<(u32, Option<u32>)>> {
         for (operator, bounds) in [("*", (0, None)), ("+", (1, None)), ("?", (0, Some(1)))] {
             if self.eat(operator) {
                 return Ok(Some(bounds));
@@ -154,7 +154,7 @@ impl<'a> Parser<'a> {
     }
 
     /// Parses what follows `(`; `None` if it only sets flags for the rest of the enclosing group.
-    fn group(&mut self) -> Parsed<Option<Hir>> {
+    fn group(&mut self) -> ParseResult<Option<Hir>> {
         let outer_flags = self.flags;
         if ["?=", "?!", "?<=", "?<!"].iter().any(|prefix| self.eat(prefix)) {
             return Err("lookaround is not supported");

@@ -29,7 +29,7 @@ pub(super) enum Delay {
     Memory,
 }
 
-struct Computed {
+struct ComputedTargets {
     group_epoch: i32,
     /// In order of the member ids.
     targets: Vec<Tasks>,
@@ -92,7 +92,8 @@ impl StreamsGroup {
         let group_epoch = self.metadata.epoch;
         let subtopologies = self.layout.subtopologies.clone();
         let members = self.member_specs(cx);
-        let compute = move || Computed { group_epoch, targets: assignor::assign(&subtopologies, &members, standbys) };
+        let compute =
+            move || ComputedTargets { group_epoch, targets: assignor::assign(&subtopologies, &members, standbys) };
         if !is_large {
             self.store_target(cx, compute());
             return None;
@@ -118,7 +119,7 @@ impl StreamsGroup {
         specs.collect()
     }
 
-    fn store_target(&mut self, cx: &mut GroupContext<'_>, computed: Computed) {
+    fn store_target(&mut self, cx: &mut GroupContext<'_>, computed: ComputedTargets) {
         for ((id, target), new) in self.members.targets_mut().zip(computed.targets) {
             if *target != new {
                 records::put_target(cx, &self.id, &self.topology, id, &new);

@@ -12,7 +12,7 @@
 //!    leader), or needs this replica to restore min ISR or a second in-sync replica.
 //! 4. A slow leader holds up the copies from other leaders for at most [`TURN_MAX`] per request.
 
-use super::{FetchEvent, Fetched, Stream, Written};
+use super::{ExtendedResponse, FetchEvent, PendingWrite, Stream};
 use crate::message::ReplicaFetchRequest;
 use crate::partition::Partition;
 use bytes::Bytes;
@@ -30,7 +30,7 @@ const TURN_BYTES: u32 = 256 << 10;
 
 /// A copy response that is being written.
 pub(super) struct CopyWrites {
-    writes: Vec<Written>,
+    writes: Vec<PendingWrite>,
     bytes: usize,
     turn: Option<CopyTurn>,
 }
@@ -61,10 +61,10 @@ impl Stream {
         &self,
         mut request: ReplicaFetchRequest,
         is_outpaced: bool,
-    ) -> (Option<Fetched>, Option<CopyTurn>) {
+    ) -> (Option<ExtendedResponse>, Option<CopyTurn>) {
         let budget = {
             let replicas =
-                || request.changed.iter().filter_map(|requested| self.surroundings.replicas.replica(requested.id));
+                || request.changed.iter().filter_map(|requested| self.context.replicas.replica(requested.id));
             let is_paced = !is_outpaced && !replicas().any(|replica| is_urgent(&replica));
             replicas().next().filter(|_| is_paced).map(|first| first.log().io_budget()).unwrap_or_default()
         };
@@ -84,8 +84,8 @@ impl Stream {
         (response.await, turn)
     }
 
-    async fn send_copy(&self, request: &ReplicaFetchRequest) -> Option<Fetched> {
-        let pool = self.surroundings.pool.dedicated("replica copy");
+    async fn send_copy(&self, request: &ReplicaFetchRequest) -> Option<ExtendedResponse> {
+        let pool = self.context.pool.dedicated("replica copy");
         let work = Work::new(Kind::Replication, format!("copy from broker {}", self.source)).with_peer(self.source);
         let cause = match self.send(&pool, kind::COPY, request, TIMEOUT).await {
             Ok(fetched) if fetched.response.error == 0 => {
@@ -100,10 +100,10 @@ impl Stream {
     }
 
     /// Queues the records, and returns their writes. Does not wait for the disk.
-    pub(super) async fn copied(&self, fetched: Option<Fetched>, turn: Option<CopyTurn>) -> CopyWrites {
-        let now = self.surroundings.clock.now();
-        let bytes = fetched.as_ref().map_or(0, Fetched::bytes);
-        let Some(Fetched { response, states, producers, times }) = fetched else {
+    pub(super) async fn copied(&self, fetched: Option<ExtendedResponse>, turn: Option<CopyTurn>) -> CopyWrites {
+        let now = self.context.clock.now();
+        let bytes = fetched.as_ref().map_or(0, ExtendedResponse::bytes);
+        let Some(ExtendedResponse { response, states, producers, times }) = fetched else {
             self.fetcher.lock().on_copy(None, now);
             return CopyWrites { writes: Vec::new(), bytes, turn };
         };
@@ -113,7 +113,7 @@ impl Stream {
         for event in events {
             let mut announced = None;
             if let FetchEvent::Records { id, batches, .. } = &event
-                && let Some(replica) = self.surroundings.replicas.replica(*id)
+                && let Some(replica) = self.context.replicas.replica(*id)
             {
                 let log = replica.log();
                 let bytes = batches.iter().map(Bytes::len).sum();
@@ -127,7 +127,7 @@ impl Stream {
                 log.io_budget().withdraw_copy(bytes);
             }
         }
-        let replicas = ids.into_iter().filter_map(|id| self.surroundings.replicas.replica(id));
+        let replicas = ids.into_iter().filter_map(|id| self.context.replicas.replica(id));
         CopyWrites { writes: replicas.map(|replica| replica.log().when_written()).collect(), bytes, turn }
     }
 }

@@ -15,7 +15,7 @@ pub(super) fn work(id: TopicIdPartition) -> Work {
 impl Stream {
     /// Completes when the group is on disk, and the fetcher has the results.
     pub(super) async fn advance_log_starts(&self, group: Vec<LeaderLogStart>) {
-        let replicas = self.surroundings.replicas.clone();
+        let replicas = self.context.replicas.clone();
         let queue_writes = move || {
             advance_in_groups(
                 group,
@@ -41,8 +41,8 @@ impl Stream {
     }
 
     fn report_log_start(&self, start: LeaderLogStart, result: Result<(), ReplicaError>) {
-        let now = self.surroundings.clock.now();
-        let partition = self.surroundings.replicas.replica(start.id);
+        let now = self.context.clock.now();
+        let partition = self.context.replicas.replica(start.id);
         let error = match (result, &partition) {
             (Ok(()), Some(partition)) => {
                 self.stalls().clear(work(start.id));

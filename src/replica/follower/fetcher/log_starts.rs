@@ -27,14 +27,14 @@ pub(crate) struct LeaderLogStart {
 }
 
 #[derive(Debug)]
-struct Pending {
+struct PendingLogStart {
     start: LeaderLogStart,
     failing_since: Option<Duration>,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct LogStarts {
-    pending: BTreeMap<TopicIdPartition, Pending>,
+    pending: BTreeMap<TopicIdPartition, PendingLogStart>,
     due: Pauses,
     /// The group that is being written. A cancelled member stays in it until its write ends.
     in_flight: BTreeSet<TopicIdPartition>,
@@ -56,7 +56,7 @@ impl Fetcher {
         let LogStarts { pending, due, .. } = &mut self.log_starts;
         let pending = pending.entry(start.id).or_insert_with(|| {
             due.insert(start.id, now);
-            Pending { start, failing_since: None }
+            PendingLogStart { start, failing_since: None }
         });
         pending.start.offset = pending.start.offset.max(start.offset);
     }

@@ -3,7 +3,7 @@
 //! or those records (its *tail*) are saved to a file.
 
 use super::super::leader_epochs::LeaderEpochs;
-use super::super::retired::{Proof, Retired, first_missing_in};
+use super::super::retired::{Proof, RetireReason, first_missing_in};
 use super::super::reused_epochs::ComparisonError;
 use super::super::uploaded::{confirm_uploaded, uploaded_offsets};
 use super::{DivergedLogs, PAUSE, retry_pause};
@@ -55,7 +55,7 @@ impl DivergedLogs {
             let started = Instant::now();
             match (self.retire(&log, &why, state).await, log.held_from()) {
                 // Other held logs can be elected, and are reported with that choice.
-                (Ok(false), Some(from)) if matches!(why, Retired::Duplicate { .. }) => {
+                (Ok(false), Some(from)) if matches!(why, RetireReason::Duplicate { .. }) => {
                     state.stall.failed(format_args!(
                         "an earlier log in another directory has committed records from offset {from} that the leader \
                      lacks; to save them to a file, name the leader in `rookery topic elect --unclean --broker`"
@@ -97,7 +97,7 @@ impl DivergedLogs {
     async fn retire(
         &self,
         log: &Arc<PartitionLog>,
-        why: &Retired,
+        why: &RetireReason,
         state: &mut Retirement,
     ) -> Result<bool, ComparisonError> {
         let Some(proof) = self.prove(log, why, state).await? else { return Ok(false) };
@@ -111,7 +111,7 @@ impl DivergedLogs {
     async fn prove(
         &self,
         log: &Arc<PartitionLog>,
-        why: &Retired,
+        why: &RetireReason,
         state: &mut Retirement,
     ) -> Result<Option<Proof>, ComparisonError> {
         let id = log.topic_id_partition();
@@ -137,8 +137,8 @@ impl DivergedLogs {
         }
         let end = log.end();
         let missing = match why {
-            Retired::Duplicate { used } => first_missing_in(used, log),
-            Retired::Unassigned | Retired::Failed { .. } => {
+            RetireReason::Duplicate { used } => first_missing_in(used, log),
+            RetireReason::Unassigned | RetireReason::Failed { .. } => {
                 let leader = self.leader_of(log, &image);
                 let scrub_from = state.scrubbed.get(&leader.leader).copied().unwrap_or(0);
                 match leader.first_missing(log, Some(scrub_from)).await {
@@ -163,8 +163,8 @@ impl DivergedLogs {
             return Ok(Some(Proof::Replicated(end)));
         };
         let high_watermark = match why {
-            Retired::Failed { high_watermark } => log.stored_high_watermark().max(*high_watermark),
-            Retired::Unassigned | Retired::Duplicate { .. } => log.stored_high_watermark(),
+            RetireReason::Failed { high_watermark } => log.stored_high_watermark().max(*high_watermark),
+            RetireReason::Unassigned | RetireReason::Duplicate { .. } => log.stored_high_watermark(),
         };
         if from < high_watermark && !is_loss_accepted(&image, log, high_watermark) {
             log.hold(from, high_watermark)?;

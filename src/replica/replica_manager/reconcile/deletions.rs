@@ -2,7 +2,7 @@
 //! deleting it is safe (`retired.rs`). A log without a local proof is queued for `diverged.rs`,
 //! which retries for as long as the log is retired.
 
-use super::super::retired::{Proof, Retired, is_replaceable, was_removed_in_sync};
+use super::super::retired::{Proof, RetireReason, is_replaceable, was_removed_in_sync};
 use super::super::strays::{Stray, stray};
 use super::super::uploaded::uploaded_offsets;
 use super::Reconciler;
@@ -14,13 +14,13 @@ use std::sync::Arc;
 
 impl Reconciler {
     /// Why `log` is retired, if it is. The result is stable only under `publishing`.
-    pub fn retired(&self, image: &MetadataImage, log: &Arc<PartitionLog>) -> Option<Retired> {
+    pub fn retired(&self, image: &MetadataImage, log: &Arc<PartitionLog>) -> Option<RetireReason> {
         let node = self.context.node;
         let id = log.topic_id_partition();
         let state = image.partition(id).filter(|_| self.logs.contains(log))?;
         let is_recovering = image.cluster.history().is_recovering();
         let Some(partition) = self.table.get(id) else {
-            return (!state.replicas.contains(&node) && !is_recovering).then_some(Retired::Unassigned);
+            return (!state.replicas.contains(&node) && !is_recovering).then_some(RetireReason::Unassigned);
         };
         if self.is_suspended(id) {
             return None;
@@ -28,12 +28,12 @@ impl Reconciler {
         let used = partition.log();
         if Arc::ptr_eq(&used, log) {
             let is_failed = is_replaceable(state, node, partition.failed_in()?);
-            return is_failed.then(|| Retired::Failed { high_watermark: partition.high_watermark() });
+            return is_failed.then(|| RetireReason::Failed { high_watermark: partition.high_watermark() });
         }
         let is_named = state.directory_of(node) == Some(used.directory_id());
         let is_intact = used.failure().is_none() && used.unreadable().is_none() && used.damaged().is_empty();
         let is_in_sync = is_named && is_intact && state.isr.contains(&node) && !is_recovering;
-        (is_in_sync && used.directory_id() != log.directory_id()).then_some(Retired::Duplicate { used })
+        (is_in_sync && used.directory_id() != log.directory_id()).then_some(RetireReason::Duplicate { used })
     }
 
     /// Deletes a compared log if it is still retired, and returns whether it did. **Blocks.**
@@ -44,7 +44,7 @@ impl Reconciler {
             return Ok(false);
         };
         self.logs.delete(log, proof)?;
-        if let (Retired::Failed { .. }, Some(partition)) = (why, self.table.get(log.topic_id_partition())) {
+        if let (RetireReason::Failed { .. }, Some(partition)) = (why, self.table.get(log.topic_id_partition())) {
             self.renew(&image, &partition)?;
         }
         Ok(true)
@@ -52,7 +52,8 @@ impl Reconciler {
 
     /// Deletes a retired log that has a local proof, and queues one that has none.
     fn delete_or_compare(&self, image: &MetadataImage, log: &Arc<PartitionLog>) -> Result<(), StorageError> {
-        let awaits_bucket = |why: &Retired| why.needs_bucket(log) && uploaded_offsets(&self.context, log).is_some();
+        let awaits_bucket =
+            |why: &RetireReason| why.needs_bucket(log) && uploaded_offsets(&self.context, log).is_some();
         match self.retired(image, log).map(|why| why.local_proof(image, log).filter(|_| !awaits_bucket(&why))) {
             Some(Some(proof)) => self.logs.delete(log, proof)?,
             Some(None) => self.context.diverged.add(log.topic_id_partition()),
@@ -134,7 +135,7 @@ impl Reconciler {
                 continue;
             }
             self.placement.lock().may_have_duplicates = true;
-            if matches!(self.retired(image, &log), Some(Retired::Duplicate { .. }))
+            if matches!(self.retired(image, &log), Some(RetireReason::Duplicate { .. }))
                 && let Err(error) = self.delete_or_compare(image, &log)
             {
                 self.report("delete the log of", id, &error);

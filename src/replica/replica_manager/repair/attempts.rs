@@ -29,7 +29,7 @@ use crate::error::{CORRUPT_MESSAGE, OFFSET_OUT_OF_RANGE};
 use crate::message::RUN_BATCHES_MAX;
 use crate::partition::{Partition, Role};
 use rookery_raft::ids::{LeaderEpoch, NodeId, TopicIdPartition};
-use rookery_storage::{self as storage, Damage, Rechecked, RepairError, Repaired};
+use rookery_storage::{self as storage, Damage, RecheckOutcome, RepairError, RepairOutcome};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -72,7 +72,7 @@ struct Wait {
 
 /// A batch of a run for which no source has had a usable copy so far.
 #[derive(Default)]
-struct Unrepaired {
+struct UnrepairedBatch {
     last_offset: i64,
     /// A source has an intact copy, or has not reported otherwise.
     may_exist: bool,
@@ -112,7 +112,7 @@ impl LogWaits {
         self.batches = damaged.into_iter().map(with_wait).collect();
     }
 
-    fn confirm(&mut self, rechecked: &Rechecked, now: Duration) {
+    fn confirm(&mut self, rechecked: &RecheckOutcome, now: Duration) {
         for last_offset in &rechecked.damaged {
             self.batches.entry(*last_offset).or_insert(Wait { since: now, ..Wait::default() }).confirmed_at = Some(now);
         }
@@ -163,7 +163,13 @@ impl Repair {
 
     /// Rereads the log from `from`, and confirms the damaged batches. Confirms nothing if the read
     /// fails.
-    async fn recheck(&self, partition: &Partition, from: i64, max_bytes: usize, waits: &mut LogWaits) -> Rechecked {
+    async fn recheck(
+        &self,
+        partition: &Partition,
+        from: i64,
+        max_bytes: usize,
+        waits: &mut LogWaits,
+    ) -> RecheckOutcome {
         let log = partition.log();
         let rechecked = storage::blocking(move || log.recheck(from, max_bytes)).await;
         let rechecked = rechecked.and_then(Result::ok).unwrap_or_default();
@@ -193,7 +199,7 @@ impl Repair {
         run.retain(|last_offset| *last_offset < high_watermark);
 
         let mut run: Vec<_> =
-            run.into_iter().map(|last_offset| Unrepaired { last_offset, ..Default::default() }).collect();
+            run.into_iter().map(|last_offset| UnrepairedBatch { last_offset, ..Default::default() }).collect();
         // `None` is the bucket.
         for source in self.sources(partition.id()).into_iter().map(Some).chain([None]) {
             let last_offsets: Vec<i64> = run.iter().map(|batch| batch.last_offset).collect();
@@ -223,7 +229,7 @@ impl Repair {
         leader_epoch: LeaderEpoch,
         source: Option<NodeId>,
         copies: Copies,
-        run: &mut Vec<Unrepaired>,
+        run: &mut Vec<UnrepairedBatch>,
     ) -> bool {
         let mut offered = BTreeMap::new();
         for (batch, copy) in run.iter_mut().zip(copies.batches) {
@@ -248,8 +254,8 @@ impl Repair {
         run.retain_mut(|batch| {
             let Ok(index) = last_offsets.binary_search(&batch.last_offset) else { return true };
             match results.get(index) {
-                Some(Ok(Repaired::Queued)) => return false,
-                Some(Ok(Repaired::Incompatible)) => {
+                Some(Ok(RepairOutcome::Queued)) => return false,
+                Some(Ok(RepairOutcome::Incompatible)) => {
                     batch.may_exist = true;
                     batch.is_incompatible |= is_in_sync;
                 }
@@ -265,7 +271,7 @@ impl Repair {
     }
 
     /// Schedules the retries of batches about which every source was asked.
-    fn record_failures(&self, partition: &Partition, run: &[Unrepaired], waits: &mut LogWaits) {
+    fn record_failures(&self, partition: &Partition, run: &[UnrepairedBatch], waits: &mut LogWaits) {
         let log = partition.log();
         let now = self.context.clock.now();
         let mut lost = Vec::new();

@@ -17,7 +17,7 @@ use rand::{RngExt, SeedableRng};
 use rookery_protocol::batch::TransactionMarker;
 use rookery_protocol::compression::DecompressionLimits;
 use rookery_raft::ids::{LeaderEpoch, NodeId};
-use rookery_storage::{AppendOrigin, CleanerPass, CleanerPolicy, Repaired};
+use rookery_storage::{AppendOrigin, CleanerPass, CleanerPolicy, RepairOutcome};
 use rookery_testing::invariants::{KeyedEntry, KeyedLog, Violation, same_table, stuck};
 use rookery_testing::{every_seed, seeds};
 use std::collections::{BTreeMap, BTreeSet};
@@ -197,7 +197,7 @@ impl Compacted {
         let run = self.world.nodes[source].partition.run_for_peer(epoch, &[offset]).expect("it served one batch");
         assert_eq!((run.batches, run.state), (vec![Ok(peer.batch.clone())], peer.state));
         let copies = [(offset, peer.batch.clone())].into();
-        if node.partition.repair_run(epoch, &copies, Some(peer.state)) == Ok(vec![Ok(Repaired::Queued)]) {
+        if node.partition.repair_run(epoch, &copies, Some(peer.state)) == Ok(vec![Ok(RepairOutcome::Queued)]) {
             node.store.commit();
         } else {
             node.store.rot(PARTITION, offset, DAMAGED_BYTE);

@@ -1,8 +1,7 @@
-//! The compatibility rules for `allOf`, `anyOf`, `oneOf`, `not` and `if`. `Written` is a set of
-//! values that the writer allows, and `Findings` are the incompatibilities.
+//! The compatibility rules for `allOf`, `anyOf`, `oneOf`, `not` and `if`.
 
 use super::finding::{Findings, Rule};
-use super::{Check, Union, Written};
+use super::{Check, Union, WriterValues};
 use crate::json::graph::{Node, NodeId, types};
 
 /// How many levels of subschemas are searched for a proof that two have no value in common.
@@ -15,7 +14,7 @@ impl<'a> Check<'a> {
     }
 
     /// A union of the writer for which no branch is chosen yet.
-    pub(super) fn unsplit(&mut self, written: &Written) -> Option<Union> {
+    pub(super) fn unsplit(&mut self, written: &WriterValues) -> Option<Union> {
         self.spend(written.parts.len()).then_some(())?;
         let mut unions =
             written.parts.iter().flat_map(|&owner| [false, true].map(|exclusive| Union { owner, exclusive }));
@@ -23,7 +22,7 @@ impl<'a> Check<'a> {
     }
 
     /// Compares each branch of the writer's union separately.
-    pub(super) fn split(&mut self, id: NodeId, written: &Written, union: Union) -> Findings {
+    pub(super) fn split(&mut self, id: NodeId, written: &WriterValues, union: Union) -> Findings {
         let mut findings = Findings::default();
         for &branch in self.branches(union) {
             let mut case = self.narrow(written, [branch]);
@@ -33,7 +32,7 @@ impl<'a> Check<'a> {
         findings
     }
 
-    pub(super) fn combined(&mut self, node: &Node, written: &Written) -> Findings {
+    pub(super) fn combined(&mut self, node: &Node, written: &WriterValues) -> Findings {
         let mut findings = Findings::default();
         for &id in &node.all_of {
             findings.add(self.reads(id, written));
@@ -49,7 +48,7 @@ impl<'a> Check<'a> {
         findings
     }
 
-    fn conditional(&mut self, node: &Node, condition: NodeId, written: &Written) -> Findings {
+    fn conditional(&mut self, node: &Node, condition: NodeId, written: &WriterValues) -> Findings {
         let mut findings = Findings::default();
         let mut parts = self.parts(written);
         parts.retain(|part| part.condition.is_some_and(|theirs| self.same(condition, theirs)));
@@ -65,7 +64,7 @@ impl<'a> Check<'a> {
     }
 
     /// For each type of the writer, one of the reader's branches must accept all values.
-    fn union(&mut self, branches: &[NodeId], exclusive: bool, written: &Written) -> Findings {
+    fn union(&mut self, branches: &[NodeId], exclusive: bool, written: &WriterValues) -> Findings {
         let mut findings = Findings::default();
         let unchanged = |&owner: &NodeId| {
             let theirs = self.branches(Union { owner, exclusive });
@@ -81,7 +80,7 @@ impl<'a> Check<'a> {
         findings
     }
 
-    fn some_branch(&mut self, branches: &[NodeId], exclusive: bool, written: &Written) -> Findings {
+    fn some_branch(&mut self, branches: &[NodeId], exclusive: bool, written: &WriterValues) -> Findings {
         let narrowed = Rule::Stricter("SUM_TYPE_NARROWED", if exclusive { "oneOf" } else { "anyOf" });
         if self.unsplit(written).is_some() {
             // The caller then splits the writer's union once, instead of once for each branch.
@@ -117,7 +116,7 @@ impl<'a> Check<'a> {
     }
 
     /// Like [`Self::disjoint`], but it also uses what the writer's `not` and `oneOf` rule out.
-    fn excludes(&mut self, id: NodeId, written: &Written) -> bool {
+    fn excludes(&mut self, id: NodeId, written: &WriterValues) -> bool {
         let negated: Vec<_> = self.parts(written).iter().filter_map(|part| part.not).collect();
         let mut unions = written.chosen.iter().filter(|(union, _)| union.exclusive);
         unions.any(|&(union, chosen)| self.branches(union).iter().any(|&other| other != chosen && self.same(id, other)))
@@ -132,7 +131,7 @@ impl<'a> Check<'a> {
     }
 
     /// Whether the reader's subschema `id` is known to refuse every value of `written`.
-    fn disjoint(&mut self, id: NodeId, written: &Written, levels: usize) -> bool {
+    fn disjoint(&mut self, id: NodeId, written: &WriterValues, levels: usize) -> bool {
         let node = &self.reader[self.reader.target(id)];
         let shared = written.types & !node.asserts.refused_types;
         if !self.spend(1) || shared == 0 {
@@ -154,7 +153,7 @@ impl<'a> Check<'a> {
     }
 
     /// Whether a property that one side requires has no value that both sides allow.
-    fn discriminated(&mut self, node: &Node, written: &Written, levels: usize) -> bool {
+    fn discriminated(&mut self, node: &Node, written: &WriterValues, levels: usize) -> bool {
         let theirs = self.parts(written).into_iter().flat_map(|part| &part.asserts.required);
         node.asserts.required.iter().chain(theirs).any(|name| {
             let values = self.property(written, name);

@@ -41,7 +41,7 @@ pub fn includes(reader: &Graph, writer: &Graph) -> bool {
 
 /// A set of the writer's values: those of `types` that match all `parts`.
 #[derive(Clone, PartialEq, Eq, Hash)]
-struct Written {
+struct WriterValues {
     types: u8,
     /// Includes what each part has in `allOf` and `$ref`.
     parts: BTreeSet<NodeId>,
@@ -56,7 +56,7 @@ struct Union {
     exclusive: bool,
 }
 
-impl Written {
+impl WriterValues {
     const ANY: Self = Self { types: types::ALL, parts: BTreeSet::new(), chosen: Vec::new() };
 
     fn only(&self, types: u8) -> Self {
@@ -74,9 +74,9 @@ struct Check<'a> {
     /// The remaining steps. At 0, results are meaningless.
     steps: usize,
     depth: usize,
-    results: HashMap<(NodeId, Written), Findings>,
+    results: HashMap<(NodeId, WriterValues), Findings>,
     /// The keys of the proven and assumed successes in `results`, oldest first.
-    successes: Vec<(NodeId, Written)>,
+    successes: Vec<(NodeId, WriterValues)>,
     /// The cached results of [`Self::same`].
     unchanged: HashMap<(NodeId, NodeId), bool>,
 }
@@ -104,14 +104,14 @@ impl<'a> Check<'a> {
 
     /// The nodes of `written.parts`. Empty once the steps are spent, which ends every loop over
     /// them.
-    fn parts(&mut self, written: &Written) -> Vec<&'a Node> {
+    fn parts(&mut self, written: &WriterValues) -> Vec<&'a Node> {
         let count = if self.spend(written.parts.len()) { usize::MAX } else { 0 };
         written.parts.iter().take(count).map(|id| &self.writer[*id]).collect()
     }
 
     /// The values of `written` that also match the writer's subschemas `ids`.
-    fn narrow(&mut self, written: &Written, ids: impl IntoIterator<Item = NodeId>) -> Written {
-        let mut written = if self.spend(written.parts.len()) { written.clone() } else { Written::ANY };
+    fn narrow(&mut self, written: &WriterValues, ids: impl IntoIterator<Item = NodeId>) -> WriterValues {
+        let mut written = if self.spend(written.parts.len()) { written.clone() } else { WriterValues::ANY };
         let mut pending: Vec<_> = ids.into_iter().collect();
         while let Some(id) = pending.pop().filter(|_| self.spend(1)) {
             let id = self.writer.target(id);
@@ -126,13 +126,13 @@ impl<'a> Check<'a> {
 
     /// Compares the reader's subschema `id` with the values that match all of the writer's `ids`.
     fn reads_all(&mut self, id: NodeId, ids: impl IntoIterator<Item = NodeId>) -> Findings {
-        let written = self.narrow(&Written::ANY, ids);
+        let written = self.narrow(&WriterValues::ANY, ids);
         self.reads(id, &written)
     }
 
     /// The reasons why the reader's subschema `id` may refuse a value of `written`. Results are
     /// cached.
-    fn reads(&mut self, id: NodeId, written: &Written) -> Findings {
+    fn reads(&mut self, id: NodeId, written: &WriterValues) -> Findings {
         let id = self.reader.target(id);
         if !self.spend(1 + written.parts.len()) || written.types == 0 || self.reader[id].allows_all() {
             return Findings::default();
@@ -161,7 +161,7 @@ impl<'a> Check<'a> {
         findings
     }
 
-    fn compare(&mut self, id: NodeId, written: &Written) -> Findings {
+    fn compare(&mut self, id: NodeId, written: &WriterValues) -> Findings {
         let node = &self.reader[id];
         let weight: usize = self.parts(written).iter().map(|part| part.weight).sum();
         if !self.spend(node.weight + weight) {

@@ -1,16 +1,15 @@
 //! The compatibility rules for objects. A content model is *open* if undeclared properties may have
-//! any value, *closed* if there may be none, and otherwise *partially open*. `Written` is a set of
-//! values that the writer allows, and `Findings` are the incompatibilities.
+//! any value, *closed* if there may be none, and otherwise *partially open*.
 
 use std::collections::BTreeSet;
 
 use super::finding::{Findings, Rule};
-use super::{Check, Written};
+use super::{Check, WriterValues};
 use crate::json::graph::{Node, NodeId, types};
 use crate::json::pattern::Pattern;
 
 impl Check<'_> {
-    pub(super) fn objects(&mut self, node: &Node, written: &Written) -> Findings {
+    pub(super) fn objects(&mut self, node: &Node, written: &WriterValues) -> Findings {
         let mut findings = Findings::default();
         let parts = self.parts(written);
         let declared = parts.iter().flat_map(|part| part.properties.keys().chain(&part.asserts.required));
@@ -23,7 +22,7 @@ impl Check<'_> {
         findings.add(self.undeclared(node, written));
         findings.add(self.dependencies(node, written));
         if let Some(id) = node.names {
-            let names = self.narrow(&Written::ANY.only(types::STRING), parts.iter().filter_map(|part| part.names));
+            let names = self.narrow(&WriterValues::ANY.only(types::STRING), parts.iter().filter_map(|part| part.names));
             findings.add(self.reads(id, &names).summarized(Rule::Stricter("PROPERTY_NAMES_NARROWED", "propertyNames")));
         }
         if node.unevaluated_properties.is_some_and(|id| !self.reader[id].allows_all()) {
@@ -32,7 +31,7 @@ impl Check<'_> {
         findings
     }
 
-    fn required(&mut self, node: &Node, written: &Written) -> Findings {
+    fn required(&mut self, node: &Node, written: &WriterValues) -> Findings {
         let mut findings = Findings::default();
         for name in &node.asserts.required {
             let has_default = |id: &NodeId| self.reader.aliases(*id).any(|id| self.reader[id].has_default);
@@ -44,7 +43,7 @@ impl Check<'_> {
         findings
     }
 
-    fn dependencies(&mut self, node: &Node, written: &Written) -> Findings {
+    fn dependencies(&mut self, node: &Node, written: &WriterValues) -> Findings {
         let mut findings = Findings::default();
         for (name, id) in &node.dependencies {
             let theirs: Vec<_> = self.parts(written).into_iter().flat_map(|part| &part.dependencies).collect();
@@ -62,12 +61,12 @@ impl Check<'_> {
     }
 
     /// Whether the policy rules out undeclared properties. A union's branches may declare more.
-    fn assumes_closed(&mut self, written: &Written) -> bool {
+    fn assumes_closed(&mut self, written: &WriterValues) -> bool {
         self.lenient && self.unsplit(written).is_none()
     }
 
     /// The values that the writer allows for a property. No types if it is always absent.
-    pub(super) fn property(&mut self, written: &Written, name: &str) -> Written {
+    pub(super) fn property(&mut self, written: &WriterValues, name: &str) -> WriterValues {
         let mut ids = Vec::new();
         let mut mentioned = false;
         for part in self.parts(written) {
@@ -81,12 +80,12 @@ impl Check<'_> {
             ids.extend(part.additional.filter(|_| !declared));
             mentioned |= declared || part.asserts.required.contains(name);
         }
-        let values = self.narrow(&Written::ANY, ids);
-        if !mentioned && values == Written::ANY && self.assumes_closed(written) { values.only(0) } else { values }
+        let values = self.narrow(&WriterValues::ANY, ids);
+        if !mentioned && values == WriterValues::ANY && self.assumes_closed(written) { values.only(0) } else { values }
     }
 
     /// The writer's subschemas under the same key of `patternProperties`.
-    fn under_pattern(&mut self, written: &Written, pattern: &Pattern) -> Vec<NodeId> {
+    fn under_pattern(&mut self, written: &WriterValues, pattern: &Pattern) -> Vec<NodeId> {
         let theirs = self.parts(written).into_iter().flat_map(|part| &part.patterns);
         theirs
             .filter(|(key, _)| self.spend(1 + key.source.len() / 64) && **key == *pattern)
@@ -94,7 +93,7 @@ impl Check<'_> {
             .collect()
     }
 
-    fn reads_property(&mut self, node: &Node, written: &Written, name: &str) -> Findings {
+    fn reads_property(&mut self, node: &Node, written: &WriterValues, name: &str) -> Findings {
         let values = self.property(written, name);
         let ours = node.properties.get(name);
         let mut findings = ours.map(|id| self.reads(*id, &values)).unwrap_or_default();
@@ -113,8 +112,8 @@ impl Check<'_> {
         }
         let rule = match ours {
             Some(_) if self.parts(written).iter().any(|part| part.properties.contains_key(name)) => return findings,
-            Some(_) if values == Written::ANY && self.lenient => return findings,
-            Some(_) if values == Written::ANY => Rule::AddedToOpen,
+            Some(_) if values == WriterValues::ANY && self.lenient => return findings,
+            Some(_) if values == WriterValues::ANY => Rule::AddedToOpen,
             Some(_) => Rule::AddedToPartiallyOpen,
             None if additional.is_some_and(|id| self.reader[id].allows_nothing()) => Rule::RemovedFromClosed,
             None => Rule::RemovedFromPartiallyOpen,
@@ -123,7 +122,7 @@ impl Check<'_> {
     }
 
     /// Compares the properties that neither schema names.
-    fn undeclared(&mut self, node: &Node, written: &Written) -> Findings {
+    fn undeclared(&mut self, node: &Node, written: &WriterValues) -> Findings {
         let mut findings = Findings::default();
         for (pattern, id) in &node.patterns {
             let theirs = self.under_pattern(written, pattern);
@@ -139,7 +138,7 @@ impl Check<'_> {
     }
 
     /// Compares `id` with the unnamed properties that match none of the sorted patterns `covered`.
-    fn reads_rest(&mut self, id: NodeId, written: &Written, covered: &[&String]) -> Findings {
+    fn reads_rest(&mut self, id: NodeId, written: &WriterValues, covered: &[&String]) -> Findings {
         let mut parts = self.parts(written);
         let restricts = |part: &&Node| part.additional.is_some_and(|id| !self.writer[id].allows_all());
         let mut findings = if let Some(part) = parts.iter().copied().find(restricts) {
@@ -148,7 +147,7 @@ impl Check<'_> {
         } else if self.assumes_closed(written) {
             Findings::default()
         } else {
-            return self.reads(id, &Written::ANY).summarized(Rule::Closed);
+            return self.reads(id, &WriterValues::ANY).summarized(Rule::Closed);
         };
         for (pattern, theirs) in parts.iter().flat_map(|part| &part.patterns) {
             if covered.binary_search(&&pattern.source).is_err() {

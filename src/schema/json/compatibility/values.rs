@@ -1,8 +1,7 @@
-//! The compatibility rules for types, enums, bounds and arrays. `Written` is a set of values that
-//! the writer allows, and `Findings` are the incompatibilities.
+//! The compatibility rules for types, enums, bounds and arrays.
 
 use super::finding::{Findings, Rule};
-use super::{Check, DEPTH, Written};
+use super::{Check, DEPTH, WriterValues};
 use crate::error::excerpt;
 use crate::json::graph::types::{self, ARRAY, FRACTION, NUMBER, OBJECT, STRING};
 use crate::json::graph::{Assertions, Graph, Node, NodeId};
@@ -23,7 +22,7 @@ impl<'a> Check<'a> {
     }
 
     /// The writer's values, if it lists them.
-    pub(super) fn values(&mut self, written: &Written) -> Option<Vec<&'a str>> {
+    pub(super) fn values(&mut self, written: &WriterValues) -> Option<Vec<&'a str>> {
         let lists = self.parts(written).into_iter().filter_map(|part| part.asserts.values.as_ref());
         let values = lists.min_by_key(|values| values.len())?.iter().map(String::as_str);
         let mut allows = |id: NodeId, json| self.steps > 0 && self.accepts(self.writer, id, json).is_ok();
@@ -32,7 +31,7 @@ impl<'a> Check<'a> {
 
     /// Validates each of the writer's values. `None` without a list, or if a result depends on
     /// something unchecked.
-    pub(super) fn enumerated(&mut self, id: NodeId, written: &Written) -> Option<Findings> {
+    pub(super) fn enumerated(&mut self, id: NodeId, written: &WriterValues) -> Option<Findings> {
         let mut findings = Findings::default();
         for json in self.values(written)? {
             match self.accepts(self.reader, id, json) {
@@ -44,7 +43,7 @@ impl<'a> Check<'a> {
         Some(findings)
     }
 
-    pub(super) fn assertions(&mut self, ours: &Assertions, written: &Written) -> Findings {
+    pub(super) fn assertions(&mut self, ours: &Assertions, written: &WriterValues) -> Findings {
         let mut findings = Findings::default();
         let shared = written.types & !ours.refused_types;
         if let Some((name, _)) = types::NAMES.iter().find(|(_, bits)| bits & written.types & ours.refused_types != 0) {
@@ -87,7 +86,7 @@ impl<'a> Check<'a> {
         limits.min().unwrap_or(usize::MAX)
     }
 
-    pub(super) fn arrays(&mut self, node: &Node, written: &Written) -> Findings {
+    pub(super) fn arrays(&mut self, node: &Node, written: &WriterValues) -> Findings {
         let mut findings = Findings::default();
         let parts = self.parts(written);
         // This index stands for all later ones.

@@ -27,7 +27,7 @@ pub(super) struct Filter {
 
 /// What the filter carries from one batch to the next.
 #[derive(Clone, Copy, Default)]
-pub(super) struct Seen {
+pub(super) struct FilterState {
     pub leader_epoch: Option<i32>,
     /// The first tombstone or marker that stayed only because it has not expired.
     pub first_expirable: Option<i64>,
@@ -42,7 +42,7 @@ impl Filter {
         batch: &RecordBatch,
         is_aborted: bool,
         limits: DecompressionLimits,
-        seen: &mut Seen,
+        seen: &mut FilterState,
     ) -> Result<Option<RecordBatch>, BatchError> {
         let header = batch.header();
         let is_needed = self.is_needed_by_copies(header, seen);
@@ -70,7 +70,7 @@ impl Filter {
         &self,
         batch: &RecordBatch,
         limits: DecompressionLimits,
-        seen: &mut Seen,
+        seen: &mut FilterState,
     ) -> Result<RecordBatch, BatchError> {
         let before = *seen;
         let keeps_tombstones = seen.last_malformed.is_some();
@@ -87,14 +87,14 @@ impl Filter {
         });
         match filtered {
             Err(error) if !error.is_beyond_limit() && self.is_malformed(batch, limits)? => {
-                *seen = Seen { last_malformed: Some(batch.last_offset()), ..before };
+                *seen = FilterState { last_malformed: Some(batch.last_offset()), ..before };
                 Ok(batch.clone())
             }
             other => other,
         }
     }
 
-    fn is_unexpired(&self, offset: i64, seen: &mut Seen) -> bool {
+    fn is_unexpired(&self, offset: i64, seen: &mut FilterState) -> bool {
         if offset >= self.expiry_end {
             seen.first_expirable.get_or_insert(offset);
         }
@@ -102,7 +102,7 @@ impl Filter {
     }
 
     /// Whether a replica that copies this log needs the batch, even if it is empty (invariant 4).
-    fn is_needed_by_copies(&self, header: &RecordBatchHeader, seen: &mut Seen) -> bool {
+    fn is_needed_by_copies(&self, header: &RecordBatchHeader, seen: &mut FilterState) -> bool {
         let epoch = header.partition_leader_epoch;
         let begins_epoch = seen.leader_epoch.replace(epoch) != Some(epoch);
         let marks_epoch = begins_epoch && !planted!(DropFirstBatchOfEpoch);

@@ -8,7 +8,7 @@
 
 use super::super::LogState;
 use super::StepWrite;
-use super::filter::Seen;
+use super::filter::FilterState;
 use super::pass::{CleanerError, CleanerPass, CleanerStep, Phase};
 use super::span::{Span, metered};
 use crate::LogClass;
@@ -41,14 +41,14 @@ pub(super) struct Cursor {
     chunk_start: i64,
     /// The position of `offset` as the entries above it count, once a step has ended there.
     position: Option<u64>,
-    seen: Seen,
+    seen: FilterState,
 }
 
 impl Cursor {
     pub fn at_local_start(state: &LogState) -> Self {
         let chunk = OpenChunk::at_position(state.start_position);
         let offset = state.local_start;
-        Self { offset, chunk, chunk_start: offset, position: None, seen: Seen::default() }
+        Self { offset, chunk, chunk_start: offset, position: None, seen: FilterState::default() }
     }
 
     /// This cursor or `local_start`, whichever is further: retention may overtake a pass.

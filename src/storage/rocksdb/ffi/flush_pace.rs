@@ -70,7 +70,7 @@ impl FlushPace {
     }
 
     /// Lifts the limit until the next commit, because a caller is waiting for a flush.
-    pub fn hurry(&self) {
+    pub fn lift_limit(&self) {
         self.limiter.set_rate(UNLIMITED);
     }
 }
@@ -102,7 +102,7 @@ mod tests {
         pace.compactions_pending(3 << 30);
         pace.adjust_rate();
         assert_eq!(pace.limiter.rate(), (3 << 30) / COMPACTION_S);
-        pace.hurry();
+        pace.lift_limit();
         assert_eq!(pace.limiter.rate(), UNLIMITED);
     }
 }

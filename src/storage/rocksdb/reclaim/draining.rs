@@ -22,9 +22,9 @@ struct Level {
 }
 
 #[derive(Default)]
-pub(super) struct Draining(HashMap<SegmentId, Level>);
+pub(super) struct DrainingSegments(HashMap<SegmentId, Level>);
 
-impl Draining {
+impl DrainingSegments {
     /// Records the result of a count of live bytes, and forgets all other segments.
     pub fn update(&mut self, files: &[File], now: Instant) {
         let level_of = |file: &File| {
@@ -49,7 +49,7 @@ mod tests {
     #[test]
     fn a_segment_drains_only_while_it_keeps_losing_batches() {
         let id = SegmentId::FIRST_JOURNAL;
-        let mut draining = Draining::default();
+        let mut draining = DrainingSegments::default();
         let mut now = Instant::now();
         for (live, expected) in [(320, false), (300, true), (200, true), (199, true), (198, false), (189, true)] {
             now += AGE_MIN / 2;

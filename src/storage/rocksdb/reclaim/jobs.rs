@@ -62,7 +62,7 @@ pub(super) enum Outcome {
     Blocked(Obstacle),
 }
 
-struct Running {
+struct RunningJob {
     family: &'static str,
     /// The disk space that passes leave to it.
     reserved_bytes: u64,
@@ -72,7 +72,7 @@ struct Running {
 
 /// The job of a store, if it has one.
 pub(super) struct Jobs {
-    running: Option<Running>,
+    running: Option<RunningJob>,
     pub wait: Duration,
     /// The column families whose compaction waits for the running job.
     pub deferred: BTreeSet<&'static str>,
@@ -124,7 +124,7 @@ impl Pass<'_> {
             has_finished.store(true, Ordering::Relaxed);
         });
         self.history.jobs.running =
-            Some(Running { family, reserved_bytes, thread: thread.map_err(io_error)?, outcome });
+            Some(RunningJob { family, reserved_bytes, thread: thread.map_err(io_error)?, outcome });
         self.collect_job(self.history.jobs.wait);
         Ok(())
     }
@@ -206,7 +206,7 @@ impl Job {
     pub fn sync_commits(&self) -> Result<SyncedCommits, StorageError> {
         self.on_commit_thread(|writer| writer.sync_all(true))?;
         // Until the next commit, there are no appends for the rate limit to protect.
-        self.engine.pace.hurry();
+        self.engine.pace.lift_limit();
         Ok(SyncedCommits(self.queue.clone()))
     }
 

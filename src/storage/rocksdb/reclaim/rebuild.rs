@@ -93,7 +93,7 @@ fn replace(job: &Job, base: NewFiles, mut deltas: Deltas) -> Result<(), StorageE
     let (engine, family) = (job.engine.clone(), job.family);
     // Only a failed checkpoint fails the store.
     job.on_commit_thread(move |_| {
-        engine.pace.hurry();
+        engine.pace.lift_limit();
         engine.checkpoint()?;
         // RocksDB itself checks only the active memtable.
         if engine.index.property(family, "rocksdb.num-immutable-mem-table") > 0 {

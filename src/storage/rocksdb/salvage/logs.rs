@@ -6,9 +6,9 @@ use super::candidates::Candidates;
 use super::log::{LogBuilder, OldLog};
 use super::merge::{Entry, Family, Merge};
 use super::output::Output;
-use super::recent::Recent;
+use super::recent::RecentState;
 use super::survey::{KEYS_END, Survey, after};
-use super::transactions::{Stored, Transactions};
+use super::transactions::{StoredEntries, Transactions};
 use crate::backup::{BackupProgress, OnProgress};
 use crate::error::StorageError;
 use crate::fs::io_error;
@@ -28,7 +28,7 @@ use std::path::Path;
 pub struct Logs<'a> {
     pub database: &'a Path,
     pub survey: &'a Survey,
-    pub recent: &'a Recent,
+    pub recent: &'a RecentState,
     /// Reads all batches, and accepts the losses.
     pub is_by_operator: bool,
     /// Tables that RocksDB had replaced may be among the sources.
@@ -195,10 +195,10 @@ impl Logs<'_> {
         if has_extents { output.put(DEFAULT, CONVERSION, &[]) } else { Ok(()) }
     }
 
-    fn stored(&self, merge: &mut Merge<'_>, key_at: impl Fn(i64) -> [u8; 13]) -> Result<Stored, StorageError> {
+    fn stored(&self, merge: &mut Merge<'_>, key_at: impl Fn(i64) -> [u8; 13]) -> Result<StoredEntries, StorageError> {
         let [start, end] = [0, i64::MAX].map(key_at);
         let is_complete = !self.survey.has_doubt(DEFAULT, &start[..]..&end[..]);
-        Ok(Stored { entries: merge.take(&start[..]..&end[..])?, is_complete })
+        Ok(StoredEntries { entries: merge.take(&start[..]..&end[..])?, is_complete })
     }
 
     fn complete_loss(&self, log: &mut OldLog<'_>, earlier: &LogLoss) {

@@ -170,7 +170,7 @@ pub fn salvage_automatically(data_dir: &Path) -> Result<(), StorageError> {
     Ok(())
 }
 
-struct Prepared {
+struct StagedStore {
     data_dir: PathBuf,
     report: SalvageReport,
     /// `None` in a dry run.
@@ -180,7 +180,7 @@ struct Prepared {
     is_directory_lost: bool,
 }
 
-impl Prepared {
+impl StagedStore {
     fn swap_in(self) -> io::Result<PathBuf> {
         let store = self.store.ok_or_else(|| io::Error::other("a dry run writes no store"))?;
         if self.is_directory_lost {
@@ -194,7 +194,11 @@ impl Prepared {
     }
 }
 
-fn prepare(data_dir: &Path, mode: Mode, progress: OnProgress<'_>) -> Result<(Prepared, OldStoreReader), StorageError> {
+fn prepare(
+    data_dir: &Path,
+    mode: Mode,
+    progress: OnProgress<'_>,
+) -> Result<(StagedStore, OldStoreReader), StorageError> {
     let database = data_dir.join("log");
     if mode != Mode::DryRun {
         finish_swap(data_dir).map_err(io_error)?;
@@ -246,7 +250,7 @@ fn prepare(data_dir: &Path, mode: Mode, progress: OnProgress<'_>) -> Result<(Pre
     report.lacks_commits |= !is_automatic && has_unaccepted_loss(data_dir);
     let is_marked = data_dir.join("log.damaged").exists();
     let has_changes = has_new_loss || report.lacks_commits || !report.damage.is_empty() || is_marked;
-    let prepared = Prepared { data_dir: data_dir.to_owned(), report, store, has_changes, is_directory_lost };
+    let prepared = StagedStore { data_dir: data_dir.to_owned(), report, store, has_changes, is_directory_lost };
     Ok((prepared, OldStoreReader { database, survey, logs: reader_logs }))
 }
 

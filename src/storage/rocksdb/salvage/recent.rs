@@ -39,7 +39,7 @@ pub struct Replay {
 }
 
 /// The state of the store once the run is applied.
-pub struct Recent {
+pub struct RecentState {
     /// At least the number of every commit that is applied or known to be synced.
     pub commit: u64,
     pub lacks_commits: bool,
@@ -62,7 +62,7 @@ struct Run {
 }
 
 /// Applies the journal's commits and the catalog on top of the survey's tables. **Blocks.**
-pub fn add(survey: &mut Survey, database: &Path, replay: Replay) -> Result<Recent, StorageError> {
+pub fn add(survey: &mut Survey, database: &Path, replay: Replay) -> Result<RecentState, StorageError> {
     let catalog = catalog::read_file(database).and_then(|keys| decode_catalog(&keys));
     let of_catalog = catalog.as_ref().map(|keys| Checkpoint::decode(keys.get(COMMIT), keys.get(JOURNAL_END)));
     let (generation, run) = find_run(survey, database, of_catalog, replay)?;
@@ -94,7 +94,7 @@ pub fn add(survey: &mut Survey, database: &Path, replay: Replay) -> Result<Recen
         forget_replaced_doubts(survey, run.first)?;
     }
     survey.sources.extend(overlay.into_sources(database));
-    Ok(Recent {
+    Ok(RecentState {
         commit: run.last.max(run.synced),
         lacks_commits: run.lacks_commits || first_lost.is_some(),
         lost_at,

@@ -23,7 +23,7 @@ use std::path::{Path, PathBuf};
 pub const KEYS_END: &[u8] = &[0xff; 16];
 
 /// What the manifest says of a table.
-struct Listed {
+struct ManifestEntry {
     family: Family,
     keys: Range<Key>,
     sequences: (u64, u64),
@@ -48,7 +48,7 @@ impl Survey {
         let tables = tables(database)?;
         let listed = survey.read_manifest(database)?;
         survey.has_manifest = listed.is_some();
-        let live: Vec<(PathBuf, Option<Listed>)> = match listed {
+        let live: Vec<(PathBuf, Option<ManifestEntry>)> = match listed {
             Some(listed) => listed.into_iter().map(|(path, listed)| (path, Some(listed))).collect(),
             None => tables.keys().map(|path| (path.clone(), None)).collect(),
         };
@@ -79,7 +79,7 @@ impl Survey {
     }
 
     /// The tables that the manifest lists, or `None` if it is missing or damaged.
-    fn read_manifest(&mut self, database: &Path) -> Result<Option<BTreeMap<PathBuf, Listed>>, StorageError> {
+    fn read_manifest(&mut self, database: &Path) -> Result<Option<BTreeMap<PathBuf, ManifestEntry>>, StorageError> {
         let db = match inspection::manifest(database) {
             Err(StorageError::Corrupt(what)) if !inspection::is_too_new(&what) => {
                 self.damage.push(what.to_string());
@@ -96,13 +96,13 @@ impl Survey {
             let start = Key::from_vec(file.start_key.unwrap_or_default());
             let end = file.end_key.map_or(KEYS_END.into(), |last| after(&last));
             let sequences = sequences.get(&file.name).copied().unwrap_or((0, JOURNAL_SEQUENCE - 1));
-            let table = Listed { family: known_family(&file.column_family_name)?, keys: start..end, sequences };
+            let table = ManifestEntry { family: known_family(&file.column_family_name)?, keys: start..end, sequences };
             listed.insert(database.join(file.name.trim_start_matches('/')), table);
         }
         Ok(Some(listed))
     }
 
-    fn add(&mut self, path: PathBuf, listed: Option<Listed>, scan: Scan) -> Result<(), StorageError> {
+    fn add(&mut self, path: PathBuf, listed: Option<ManifestEntry>, scan: Scan) -> Result<(), StorageError> {
         let Scan { pieces, tombstones, mut lost, may_lack_tombstones, family, .. } = scan;
         let family = match (&listed, family.filter(|(_, name)| !name.is_empty())) {
             (Some(listed), _) => Some(listed.family),

@@ -29,7 +29,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 /// The stored entries of one kind.
-pub struct Stored {
+pub struct StoredEntries {
     pub entries: Vec<Entry>,
     /// Whether they lie outside every damaged key range.
     pub is_complete: bool,
@@ -57,7 +57,7 @@ pub struct Transactions {
 }
 
 impl Transactions {
-    pub fn new(id: LocalPartitionId, meta: &PartitionMeta, aborted: &Stored, snapshots: &Stored) -> Self {
+    pub fn new(id: LocalPartitionId, meta: &PartitionMeta, aborted: &StoredEntries, snapshots: &StoredEntries) -> Self {
         let abort = |entry: &Entry| {
             let marker_offset = keys::offset_of_aborted(id, &entry.key).filter(|_| !entry.is_suspect)?;
             Some((marker_offset, AbortedTransaction::decode(marker_offset, &entry.value)?))

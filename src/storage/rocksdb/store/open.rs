@@ -17,7 +17,7 @@ use crate::rocksdb::index::Index;
 use crate::rocksdb::keys::{CONVERSION, NEXT_PARTITION, SALVAGED_FAMILY};
 use crate::rocksdb::reclaim::Reclaimer;
 use crate::rocksdb::sync_mark::SyncMarkWriter;
-use crate::rocksdb::witness::{Evidence, Witnessed};
+use crate::rocksdb::witness::{CheckedDatabase, Evidence};
 use crate::rocksdb::writer::{self, Engine, Writer};
 use crate::rocksdb::{options, properties, salvage};
 use ::rocksdb::ColumnFamilyDescriptor;
@@ -47,27 +47,27 @@ impl RocksDbStore {
         let segments = Arc::new(Segments::new(&path).map_err(io_error)?);
         let compaction_hook = Arc::<CompactionHook>::default();
         let mut synced = evidence.synced();
-        let mut witnessed = evidence.open(|| {
+        let mut checked = evidence.open(|| {
             let db = open_database(&path, &pace, &compaction_hook, &damaged_families)?;
             synced = writer::recover(&db, &segments, synced)?;
             Ok(db)
         })?;
-        witnessed.add_journal_witness(synced)?;
+        checked.add_journal_witness(synced)?;
         // A replay ends at a lost commit, and the next checkpoint would discard the later ones.
-        if synced > witnessed.recovered
+        if synced > checked.recovered
             && self.may_salvage.load(Ordering::Acquire)
-            && salvage::can_save_later_commits(&self.path, &witnessed.db, witnessed.recovered)?
+            && salvage::can_save_later_commits(&self.path, &checked.db, checked.recovered)?
         {
             return Err(damaged("a synced commit in the journal"));
         }
-        if witnessed.lost {
+        if checked.lost {
             // Record the loss first, because the next steps destroy the evidence.
             self.flag_loss()?;
         }
         // This must be durable before the first commit.
         directory.keep_part(Part::PartitionLogs).map_err(directory_error)?;
-        let last_commit = witnessed.last_commit();
-        let Witnessed { db, mark, .. } = witnessed;
+        let last_commit = checked.last_commit();
+        let CheckedDatabase { db, mark, .. } = checked;
         let in_doubt = self.open_mark.begin(self.generation().0 > 0).map_err(io_error)?;
         let loss = match self.lost_flag().exists() {
             true => Loss::Synced,
@@ -150,7 +150,7 @@ impl RocksDbStore {
         }
         // Commits have stopped. Let any flush or compaction that holds `open` end quickly.
         if let Some(open) = self.open.read().as_ref() {
-            open.engine.pace.hurry();
+            open.engine.pace.lift_limit();
             open.engine.index.abandon_compactions();
         }
         let Some(open) = self.open.write().take() else { return Ok(()) };

@@ -5,7 +5,7 @@ use super::merge::RecordSource;
 use crate::kafka::Kafka;
 use crate::leaders::{ByLeader, PartitionResults, within};
 use crate::positions::offsets_on;
-use crate::record_reader::{Fetched, fetch};
+use crate::record_reader::{PartitionFetch, fetch};
 use crate::{Api, Problem};
 use futures_util::future::BoxFuture;
 use rookery_client::{ClientError, EARLIEST, IsolationLevel, LATEST};
@@ -113,7 +113,7 @@ impl RecordSource for TopicReader<'_> {
         max_bytes: usize,
     ) -> BoxFuture<'_, Result<PartitionData, Problem>> {
         Box::pin(async move {
-            let Fetched { mut data, memory, .. } =
+            let PartitionFetch { mut data, memory, .. } =
                 fetch(self.api, self.kafka, &id, Some(offset), max_bytes as i32, self.isolation).await?;
             // Released with the batches, once their matches are copied.
             data.records = data.records.map(|records| memory.attach(records.into_bytes()).into());

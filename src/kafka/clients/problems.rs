@@ -15,32 +15,32 @@ use std::sync::Arc;
 const PRODUCE_REQUESTS_MIN: u64 = 3000;
 const NEW_PRODUCERS_MIN: u64 = 30;
 const FAILED_LOGINS_MIN: u64 = 5;
-/// The most findings of one code. They name the worst clients.
-const NAMED_MAX: usize = 3;
+/// Only the worst clients get a finding.
+const FINDINGS_PER_CODE_MAX: usize = 3;
 
-/// The result of a [`Survey`].
+/// The result of a [`ProblemDetector`].
 #[derive(Default)]
-pub struct Habits {
+pub struct ClientProblems {
     pub findings: Vec<Finding>,
-    /// The codes of each family that has any, also beyond the named ones.
+    /// The problems of every family, including those that have no finding of their own.
     pub codes: HashMap<Identity, Vec<Code>>,
 }
 
-/// Adds up the last minute of each family.
-pub struct Survey {
+/// Sums each family's usage in the last minute, and compares it with the thresholds.
+pub struct ProblemDetector {
     now: u32,
     families: HashMap<Identity, Family>,
 }
 
 struct Family {
-    /// The id of its only client, or else the family's.
+    /// The client id if the family has only one, or else the family's pattern, such as `app-*`.
     client_id: Arc<str>,
     counts: Counts,
     login_fault: Option<Fault>,
     version_fault: Option<Fault>,
 }
 
-impl Survey {
+impl ProblemDetector {
     pub fn new(now: u32) -> Self {
         Self { now, families: HashMap::new() }
     }
@@ -69,59 +69,60 @@ impl Survey {
         }
     }
 
-    pub fn finish(self) -> Habits {
+    pub fn finish(self) -> ClientProblems {
         let mut codes = HashMap::<_, Vec<_>>::new();
         let mut found = Vec::new();
         for (identity, family) in self.families {
-            for (code, weight, what) in family.habits() {
+            for (code, weight, description) in family.problems() {
                 let client = name(&identity, &family.client_id);
-                found.push((code, Reverse(weight), client, what));
+                found.push((code, Reverse(weight), client, description));
                 codes.entry(identity.clone()).or_default().push(code);
             }
         }
         found.sort();
-        let worst = found.chunk_by(|a, b| a.0 == b.0).flat_map(|of_code| of_code.iter().take(NAMED_MAX));
-        let findings =
-            worst.map(|(code, _, client, what)| Finding::new(*code, format!("{client} {what}")).about(client));
-        Habits { findings: findings.collect(), codes }
+        let worst =
+            found.chunk_by(|a, b| a.0 == b.0).flat_map(|same_code| same_code.iter().take(FINDINGS_PER_CODE_MAX));
+        let findings = worst
+            .map(|(code, _, client, description)| Finding::new(*code, format!("{client} {description}")).about(client));
+        ClientProblems { findings: findings.collect(), codes }
     }
 }
 
 impl Family {
-    /// Each problem with its code, a weight among those of that code, and the end of a sentence.
-    fn habits(&self) -> Vec<(Code, u64, String)> {
+    /// Each problem's code, its rank within that code, and the text that follows the client's name.
+    fn problems(&self) -> Vec<(Code, u64, String)> {
         let [requests, records, producers, logins] =
             [Count::ProduceRequests, Count::Records, Count::NewProducers, Count::FailedLogins].map(|c| self.counts[c]);
-        let mut habits = Vec::new();
+        let mut problems = Vec::new();
         if producers >= NEW_PRODUCERS_MIN && records <= 2 * producers {
-            let what = format!("created {producers} producers for {records} records in the last minute");
-            habits.push((Code::ClientProducerChurn, producers, what));
+            let description = format!("created {producers} producers for {records} records in the last minute");
+            problems.push((Code::ClientProducerChurn, producers, description));
         } else if requests >= PRODUCE_REQUESTS_MIN && (requests / 2..=requests + requests / 5).contains(&records) {
             // Far fewer records than requests mean that the requests fail.
-            let what = format!("sent {records} records in {requests} requests in the last minute");
-            habits.push((Code::ClientUnbatched, requests, what));
+            let description = format!("sent {records} records in {requests} requests in the last minute");
+            problems.push((Code::ClientUnbatched, requests, description));
         }
         if logins >= FAILED_LOGINS_MIN {
             let reason =
                 self.login_fault.as_ref().map(|fault| format!(" ({})", inert(&fault.to_string()))).unwrap_or_default();
-            habits.push((
+            problems.push((
                 Code::ClientLoginsFail,
                 logins,
                 format!("was refused {logins} times in the last minute{reason}"),
             ));
         }
         if let Some(fault) = &self.version_fault {
-            habits.push((
+            problems.push((
                 Code::ClientVersionUnsupported,
                 self.counts[Count::Errors],
                 format!("was disconnected: {fault}"),
             ));
         }
-        habits
+        problems
     }
 }
 
-/// Such as `client "billing" of user alice at 10.0.0.7 (librdkafka/2.8.0)`.
+/// Names a client in a finding: `client "billing" of user alice at 10.0.0.7 (librdkafka/2.8.0)`.
 fn name(identity: &Identity, client_id: &str) -> String {
     let user = match (&*identity.user, identity.is_logged_in) {
         ("", _) => String::new(),
