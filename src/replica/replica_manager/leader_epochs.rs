@@ -16,7 +16,7 @@ use rookery_peer::rpc::Rpc;
 use rookery_peer::{Lane, PeerPool, kind, message};
 use rookery_raft::ids::{LeaderEpoch, NodeId, TopicIdPartition};
 use rookery_raft::image::MetadataImage;
-use rookery_storage::{self as storage, IoBudget, IoClass, PartitionLog, Scrubbed};
+use rookery_storage::{self as storage, IoBudget, IoClass, PartitionLog, ScrubStep};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
@@ -90,7 +90,7 @@ fn is_damaged_below(log: &PartitionLog, end_offset: i64) -> bool {
 }
 
 /// Validates the next batches, at the pace of a copy to a new replica. `None` if the read fails.
-async fn scrub_step(manager: &ReplicaManager, partition: &Partition, from: i64) -> Option<Scrubbed> {
+async fn scrub_step(manager: &ReplicaManager, partition: &Partition, from: i64) -> Option<ScrubStep> {
     let log = partition.log();
     // The requester may have a failed log, and cannot rejoin the ISR until that is replaced.
     let is_urgent = partition.with_leader(LeaderState::needs_follower_urgently) == Some(true);
