@@ -1,4 +1,5 @@
-//! `StreamsGroupTopologyValue`.
+//! The value of the `__consumer_offsets` record that stores a streams group's topology. Generated
+//! by `scripts/messages`.
 
 use smol_str::SmolStr;
 
