@@ -3156,7 +3156,7 @@ interface Schemas {
     join_groups?: Array<Schemas["UserMemberships"]>;
     leave_groups?: Array<Schemas["UserMemberships"]>;
   };
-  ProposedAction: "alter_configs" | "delete_topic" | "delete_records" | "delete_group" | "reset_offsets" | "alter_access";
+  ProposedAction: "alter_configs" | "delete_topic" | "delete_records" | "delete_group" | "reset_offsets" | "alter_access" | "purge_queue" | "delete_schemas" | "abort_transaction" | "abort_hanging_transaction" | "drain_broker" | "unregister_broker" | "cancel_reassignments";
   ProposedChange: {
     access?: Schemas["ProposedAccess"] | null;
     action: Schemas["ProposedAction"];
@@ -3164,9 +3164,13 @@ interface Schemas {
     configs?: Record<string, string | null>;
     group?: string | null;
     offsets?: Array<Schemas["ProposedOffset"]>;
+    partition?: number | null;
+    schemas?: Schemas["ProposedSchemaDeletion"] | null;
     topic?: string | null;
+    transactional_id?: string | null;
   };
   ProposedOffset: { offset: Int64; partition: number };
+  ProposedSchemaDeletion: { permanent?: boolean; subject: string; version?: number | null };
   PurgeRequest: Record<string, never>;
   PurgeResponse: { purged: Int64 };
   QueueRequest: {

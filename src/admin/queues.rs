@@ -8,7 +8,7 @@ use rookery_client::share_groups::DEAD_LETTER_TOPIC;
 use rookery_protocol::error::ErrorCode;
 use rookery_raft::ids::{TopicId, TopicIdPartition, TopicPartition};
 use rookery_raft::image::MetadataImage;
-use rookery_raft::record::AclOperation;
+use rookery_raft::record::{AclOperation, FeatureLevel};
 use rookery_security::acl::Action;
 use rookery_share::manager::{PartitionReport, RecordQuery, RetentionRisk, Threat};
 use rookery_share::partition::{Holder, ORDERING_KEY_HEADER, Stall};
@@ -28,6 +28,15 @@ const KEY_BYTES_MAX: usize = 64;
 
 /// The state of one share-partition; `None` if the group has not started to consume it.
 pub type Report = Result<Option<PartitionReport>, Problem>;
+
+/// Fails while a leader may be too old to purge a queue.
+pub fn check_purgeable(image: &MetadataImage) -> Result<(), Problem> {
+    if image.features.is_finalized(FeatureLevel::METADATA_7) {
+        return Ok(());
+    }
+    let detail = "a purge needs metadata.version 7: run `rookery cluster finalize-upgrade`";
+    Err(Problem::bad_request(detail).kafka(ErrorCode::UnsupportedVersion))
+}
 
 pub async fn report(caller: &Caller, group: &str, id: &TopicPartition, query: RecordQuery) -> Report {
     let topic_id = named::topic(&caller.image(), &id.topic)?.id;

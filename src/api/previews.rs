@@ -89,9 +89,17 @@ pub enum ProposedAction {
     DeleteGroup,
     ResetOffsets,
     AlterAccess,
+    PurgeQueue,
+    DeleteSchemas,
+    AbortTransaction,
+    AbortHangingTransaction,
+    DrainBroker,
+    UnregisterBroker,
+    CancelReassignments,
 }
 
 /// One change. `alter_configs` names a topic, a group, a broker, or nothing for the whole cluster.
+/// `cancel_reassignments` names a topic and a partition, or nothing for all.
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ProposedChange {
@@ -102,12 +110,32 @@ pub struct ProposedChange {
     /// For `alter_configs`: the new values. Null resets a config.
     #[serde(default)]
     pub configs: BTreeMap<String, Option<String>>,
-    /// For `delete_records` the first offsets to keep, and for `reset_offsets` the new offsets.
+    /// For `delete_records` the first offsets to keep, for `reset_offsets` the new offsets, and for
+    /// `abort_hanging_transaction` the transaction's first offset.
     #[serde(default)]
     pub offsets: Vec<ProposedOffset>,
     /// For `alter_access`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub access: Option<ProposedAccess>,
+    /// For `cancel_reassignments`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub partition: Option<i32>,
+    /// For `abort_transaction`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub transactional_id: Option<String>,
+    /// For `delete_schemas`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub schemas: Option<ProposedSchemaDeletion>,
+}
+
+/// The deletion of a subject, or of one of its versions.
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct ProposedSchemaDeletion {
+    pub subject: String,
+    pub version: Option<i32>,
+    #[serde(default)]
+    pub permanent: bool,
 }
 
 /// Changes to ACLs, users and memberships that are made together. Their preview has a loss if no
@@ -142,6 +170,9 @@ impl ProposedChange {
             configs: BTreeMap::new(),
             offsets: Vec::new(),
             access: None,
+            partition: None,
+            transactional_id: None,
+            schemas: None,
         }
     }
 

@@ -1,14 +1,17 @@
 //! `rookery broker`: lists, drains and unregisters brokers, and shows their disk usage.
 
 use super::confirm::Confirm;
-use super::http::{HttpAddress, Typed};
+use super::http::{HttpAddress, Refusal, Typed};
 use super::maintenance::{self, MaintenanceArguments};
 use super::output::{OutputArgument, counted, or_dash, progress, row, say, size, table};
 use super::reassign::moving;
 use super::reassign::waiting::{StallNotices, across_restarts, stalls};
-use anyhow::Result;
+use anyhow::{Context, Result, ensure};
 use clap::{Args, Subcommand};
-use rookery_api::{BrokerState, BrokerSummary, ClusterHealth, Drain, QuorumInfo, StorageView};
+use rookery_api::{
+    BrokerState, BrokerSummary, ChangePreview, ChangePreviews, Drain, PreviewRequest, ProposedAction, ProposedChange,
+    QuorumInfo, StorageView,
+};
 use rookery_raft::shell;
 use serde_json::json;
 use std::thread::sleep;
@@ -142,25 +145,21 @@ pub fn run(arguments: &BrokerArguments) -> Result<()> {
     }
 }
 
-/// Prints what a removal loses, and prompts if needed. Does neither for a removal that the node
-/// refuses anyway.
+/// Prints what a removal loses, and prompts if needed. Fails if the node would refuse it.
 fn confirm_removal(http: &HttpAddress, id: i32, confirm: Confirm) -> Result<()> {
-    let (brokers, _) = http.pages::<BrokerState>("/admin/v1/brokers", "brokers")?;
-    if !brokers.iter().any(|b| b.broker.node_id == id && b.broker.fenced && b.broker.replicas == 0) {
-        return Ok(());
-    }
-    let loss = format!(
-        "removing broker {id} deletes its registration and leaves {}; its disks are not checked, and may \
-         hold records that the leaders lack: keep them unless `rookery broker drain {id}` finished without a warning",
-        counted(brokers.len() - 1, "broker")
-    );
-    let retention = match http.get::<ClusterHealth>("/admin/v1/health") {
-        Ok(health) => health.body.checks.into_iter().find(|check| check.name == "retention").map(|check| check.found),
-        Err(error) => Some(format!("cannot compare the brokers' retention defaults: {error}")),
+    let change = ProposedChange { broker: Some(id), ..ProposedChange::new(ProposedAction::UnregisterBroker) };
+    let request = PreviewRequest { changes: vec![change], ..Default::default() };
+    let lacks_route = |refusal: &Refusal| refusal.detail.starts_with("no such resource");
+    let preview = match http.post("/admin/v1/previews", &request, super::http::CHANGE_MAX) {
+        Err(error) if error.downcast_ref::<Refusal>().is_some_and(lacks_route) => {
+            ChangePreview::missing("the node has an older release")
+        }
+        response => {
+            Typed::<ChangePreviews>::parse(response?)?.body.previews.pop().context("the response has no preview")?
+        }
     };
-    let retention =
-        retention.map(|found| format!("{found}; if only broker {id} has the longest, removing it deletes older data"));
-    confirm.ask_if(retention.is_some(), [loss].into_iter().chain(retention), &format!("Remove broker {id}?"))
+    ensure!(preview.obstacles.is_empty(), "{}", preview.obstacles.join("; "));
+    confirm.ask_if(!preview.losses.is_empty(), preview.lines(), &format!("Remove broker {id}?"))
 }
 
 fn list(brokers: &[Typed<BrokerState>]) -> String {

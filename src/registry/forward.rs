@@ -82,6 +82,15 @@ impl Registry {
         self.compute(Workload::Schemas, tenant, move || catalog.preview_import(&request, &conditions)).await?
     }
 
+    /// Decides a deletion on this node, and writes nothing.
+    pub async fn preview_deletion(&self, tenant: Tenant, change: Change) -> Result<Outcome> {
+        let (route, catalog) = Box::pin(self.barrier.pass(self)).await?;
+        if route.is_some_and(|route| route.id_epoch.is_none()) {
+            return Err(unclaimed());
+        }
+        Ok(self.dry_run(tenant, route, catalog, Arc::new(change)).await?.outcome)
+    }
+
     fn dry_run_conditions(&self, route: Option<Route>) -> Conditions {
         Conditions {
             metadata_offset: 0,

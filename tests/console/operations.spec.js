@@ -139,10 +139,12 @@ test.describe("on a private cluster", () => {
     await test.step("a drain needs somewhere to go", async () => {
       await open("/brokers/3");
       await button(page, "Drain").click();
-      await button(page, "Drain broker").click();
-      await expect(page.getByRole("dialog").getByRole("alert")).toContainText("orders-0");
+      await expect(page.locator(".toasts")).toContainText("orders-0");
+      await button(page, "Dismiss").last().click();
       await cluster.up(4);
       await expect.poll(() => perBroker(cluster, "fenced")).toEqual([false, false, false, false]);
+      await button(page, "Drain").click();
+      await expect(page.getByRole("dialog")).toContainText("deleted from broker 3 once its replacement is in sync");
       await submit(page, "Drain broker");
       await expect(page.getByText("Drained", { exact: true })).toBeVisible();
       await button(page, "Restore").click();
@@ -157,6 +159,7 @@ test.describe("on a private cluster", () => {
       await button(page, "Drain").click();
       await submit(page, "Drain broker");
       await button(page, "Unregister").click();
+      await expect(page.getByRole("dialog")).toContainText("leaves 3 brokers");
       await submit(page, "Unregister broker");
       await expect(page.getByText("3 of 3")).toBeVisible();
       await open("/events?broker=4&kind=leader_elected,isr_shrunk");
@@ -186,6 +189,7 @@ test.describe("on a private cluster", () => {
       await expect(page.getByRole("meter", { name: "Copied" })).toHaveCount(2);
       await expectAccessible(page);
       await button(page, "Cancel orders-0").click();
+      await expect(page.getByRole("dialog")).toContainText("Cancelling 1 reassignment deletes 1 new replica");
       await submit(page, "Roll back");
       await expect(row(page, "orders-")).toHaveText([/orders-1/]);
       await button(page, "Throttle").click();

@@ -109,6 +109,7 @@ test("an alias names its target, and redirects no change", async ({ page, cluste
   await open(`/schemas/${subject}`);
   await button(page, "More subject actions").click();
   await button(page, "Delete subject").click();
+  await expect(dialog).toContainText("will no longer find 1 version");
   await cluster.api("PUT", `/config/${subject}`, { alias: target });
   await button(dialog, "Delete").click();
   await expect(dialog.getByRole("alert")).toContainText(target);

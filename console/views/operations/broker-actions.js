@@ -3,6 +3,7 @@
 import { api } from "../../lib/api.js";
 import * as format from "../../lib/format.js";
 import { html, nothing } from "../../lib/html.js";
+import { checkedPreviewOf, consequences } from "../../lib/preview.js";
 import { Resource, reloadAll } from "../../lib/resource.js";
 import { href, navigate } from "../../lib/router.js";
 import { mayOnCluster } from "../../lib/session.js";
@@ -111,15 +112,11 @@ async function endMaintenance({ node_id: broker }) {
 }
 
 /** @param {BrokerState} state */
-function drain({ node_id: broker, replicas, fenced }) {
+async function drain({ node_id: broker }) {
+  const preview = await checkedPreviewOf({ action: "drain_broker", broker });
   return dialog({
     title: `Drain broker ${broker}`,
-    body: () => html`<p>
-        This moves <strong>${format.plural(replicas, "replica")}</strong> to other brokers. Each is deleted from broker
-        ${broker} once its replacement is in sync.
-        ${fenced ? nothing : "The broker gets no new replicas until you restore it."}
-      </p>
-      ${throttleField()}`,
+    body: () => [consequences(preview), throttleField()],
     submit: "Drain broker",
     danger: true,
     async onSubmit(form) {
@@ -139,12 +136,11 @@ async function restore({ node_id: broker }) {
 }
 
 /** @param {BrokerState} state */
-function unregister({ node_id: broker }) {
+async function unregister({ node_id: broker }) {
+  const preview = await checkedPreviewOf({ action: "unregister_broker", broker });
   return confirmDestructive({
     title: `Unregister broker ${broker}`,
-    loses:
-      `This deletes the registration of broker ${broker}. Its disks may hold records that the leaders lack. ` +
-      `Keep them unless "rookery broker drain ${broker}" finished without a warning.`,
+    loses: consequences(preview),
     action: "Unregister broker",
     async onConfirm() {
       await api.delete("/admin/v1/brokers/{broker}", { path: { broker } });

@@ -3,6 +3,7 @@
 import { api } from "../../lib/api.js";
 import * as format from "../../lib/format.js";
 import { html, nothing } from "../../lib/html.js";
+import { checkedPreviewOf, consequences } from "../../lib/preview.js";
 import { reloadAll } from "../../lib/resource.js";
 import { href } from "../../lib/router.js";
 import {
@@ -65,7 +66,7 @@ export default function reassignments(page) {
       html`<div class="toolbar">
         ${list.search("Filter partitions")}<span class="spacer"></span>
         ${operatorButton({ label: "Throttle", icon: "gauge", onClick: () => changeThrottle(data) })}
-        ${operatorButton({ label: "Cancel all", kind: "danger", onClick: () => cancelAll(data) })}
+        ${operatorButton({ label: "Cancel all", kind: "danger", onClick: cancelAll })}
       </div>`,
       table({
         label: "Reassignments",
@@ -196,29 +197,25 @@ function changeThrottle({ bytes_per_second }) {
   });
 }
 
-/** @param {MovePage} data */
-function cancelAll({ moves, total }) {
-  return confirmCancel(`all moving partitions (now ${format.integer(total)})`, moves, () =>
-    api.delete("/admin/v1/reassignments"),
-  );
+function cancelAll() {
+  return confirmCancel(undefined, () => api.delete("/admin/v1/reassignments"));
 }
 
 /** @param {Move} move */
 function cancelOne(move) {
-  const request = () => api.delete("/admin/v1/reassignments/{topic}/{partition}", { path: move });
-  return confirmCancel(partitionName(move), [move], request);
+  return confirmCancel(move, () => api.delete("/admin/v1/reassignments/{topic}/{partition}", { path: move }));
 }
 
 /**
- * @param {string} subject
- * @param {Move[]} moves
+ * @param {Move | undefined} move Without one, all are cancelled.
  * @param {() => Promise<{ moves: Move[] }>} request
  */
-function confirmCancel(subject, moves, request) {
+async function confirmCancel(move, request) {
+  const only = move && { topic: move.topic, partition: move.partition };
+  const preview = await checkedPreviewOf({ action: "cancel_reassignments", ...only });
   return confirmDestructive({
-    title: `Roll back the reassignment of ${subject}`,
-    loses: html`The new copies (${format.bytes(sum(moves, "copied_bytes"))} so far) are deleted, and the original
-      replicas stay. Cancelling a move of an applied balancer plan also drops the plan's waiting moves.`,
+    title: `Roll back the reassignment of ${move ? partitionName(move) : "all moving partitions"}`,
+    loses: consequences(preview),
     action: "Roll back",
     onConfirm: async () => toast(`Cancelled ${format.plural((await request()).moves.length, "reassignment")}`),
   });

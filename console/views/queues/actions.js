@@ -73,12 +73,10 @@ export function queueActions({ name, authorized_operations: allowed }) {
 /** @param {string} name */
 async function purge(name) {
   const path = { share_group_id: name };
-  const { total_lag } = await api.get("/v3/clusters/{cluster_id}/share-groups/{share_group_id}", { path });
-  const amount = total_lag ? format.plural(total_lag, "unfinished record") : "all unfinished records";
+  const preview = await checkedPreviewOf({ action: "purge_queue", group: name });
   await confirmDestructive({
     title: `Purge queue ${name}?`,
-    loses: html`This discards <strong>${amount}</strong>, locked ones included. Dead letters stay, and other groups are
-      not affected.`,
+    loses: consequences(preview),
     action: "Purge queue",
     async onConfirm() {
       const options = { path, body: {} };

@@ -2,6 +2,7 @@
 
 import { api } from "../../lib/api.js";
 import * as format from "../../lib/format.js";
+import { checkedPreviewOf, consequences } from "../../lib/preview.js";
 import { href, navigate } from "../../lib/router.js";
 import { confirmDestructive, dialog, field, toast } from "../../lib/ui.js";
 import { contextOf } from "./parts.js";
@@ -60,13 +61,12 @@ export function removeAlias(subject, target) {
  * Deletes one version, or all. Only what is soft-deleted can be deleted permanently.
  * @param {{ subject: string, version?: number, permanent: boolean }} target
  */
-export function deleteVersions({ subject, version, permanent }) {
+export async function deleteVersions({ subject, version, permanent }) {
+  const preview = await checkedPreviewOf({ action: "delete_schemas", schemas: { subject, version, permanent } });
   const name = version === undefined ? `all versions of ${subject}` : `version ${version} of ${subject}`;
   return confirmDestructive({
     title: version === undefined ? "Delete subject" : "Delete version",
-    loses: permanent
-      ? `This erases ${name}. Records with an id that no other version has can no longer be decoded.`
-      : `Producers and compatibility checks will no longer find ${name}. Existing records stay readable.`,
+    loses: consequences(preview),
     action: permanent ? "Delete permanently" : "Delete",
     typeName: permanent ? subject : "",
     async onConfirm() {

@@ -1,22 +1,18 @@
 // The confirmations before a transaction is aborted.
 
 import { api } from "../../lib/api.js";
-import * as format from "../../lib/format.js";
-import { html } from "../../lib/html.js";
+import { checkedPreviewOf, consequences } from "../../lib/preview.js";
 import { confirmDestructive, toast } from "../../lib/ui.js";
 import { partitionName } from "../groups/parts.js";
 
 /** @import { Schema } from "../../lib/api.js" */
 
 /** @param {Schema<"Transaction">} transaction */
-export function abortTransaction({ transactional_id, partitions }) {
-  const count = format.plural(Object.values(partitions).flat().length, "partition");
-  const topics = Object.keys(partitions).join(", ");
-  const known = topics && html`, among them those in <strong>${count} of ${topics}</strong>`;
+export async function abortTransaction({ transactional_id }) {
+  const preview = await checkedPreviewOf({ action: "abort_transaction", transactional_id });
   return confirmDestructive({
     title: `Abort the transaction of ${transactional_id}?`,
-    loses: html`All its records are discarded${known}. The producer is fenced and must restart.
-      If it has begun another transaction meanwhile, that one is aborted.`,
+    loses: consequences(preview),
     action: "Abort transaction",
     async onConfirm() {
       const path = { transactional_id };
@@ -28,13 +24,13 @@ export function abortTransaction({ transactional_id, partitions }) {
 }
 
 /** @param {Schema<"BlockingTransaction">} blocking */
-export function abortHanging({ topic, partition, first_offset, producer_id }) {
+export async function abortHanging({ topic, partition, first_offset }) {
+  const offsets = [{ partition, offset: first_offset }];
+  const preview = await checkedPreviewOf({ action: "abort_hanging_transaction", topic, offsets });
   const name = partitionName({ topic, partition });
   return confirmDestructive({
     title: `Abort the hanging transaction in ${name}?`,
-    loses: html`No coordinator will end this transaction. The records of producer ${producer_id} from offset
-      ${format.integer(first_offset)} on are discarded in ${name}, <strong>even if it committed in other
-      partitions</strong>.`,
+    loses: consequences(preview),
     action: "Abort transaction",
     typeName: name,
     async onConfirm() {

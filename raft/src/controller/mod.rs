@@ -89,6 +89,7 @@ pub use feature_control::{UpgradeBlockers, VoterFeatures};
 pub use partition_change_builder::{BuiltChange, PartitionChangeBuilder};
 pub use placement::{Fitness, Placement, PlacementBroker};
 pub use producer_id_control::{PRODUCER_ID_BLOCK, PRODUCER_ID_MIN};
+pub use reassignment::check_cancellation;
 pub use request::*;
 pub use stamp_control::StampedRequest;
 pub use topic_control::check_deletable;

@@ -65,6 +65,18 @@ impl PartitionControl<'_> {
     }
 }
 
+/// Fails if the original replicas of a reassigning partition have too few copies of its committed
+/// records. The controller also refuses a cancellation after which it can elect no leader.
+pub fn check_cancellation(
+    image: &MetadataImage,
+    topic: &str,
+    old: &PartitionRegistration,
+) -> Result<(), ControllerError> {
+    let replicas = old.replicas.iter().copied().filter(|r| !old.adding.contains(r)).collect();
+    let new = PartitionRegistration { replicas, adding: ReplicaList::new(), ..old.clone() };
+    check_copies(old, &new, TopicRules::of(image, topic).min_insync_replicas)
+}
+
 /// Refuses a change that leaves too few copies of the committed records, or no leader. That can
 /// happen because a cancellation or a new target drops adding replicas at once.
 fn check_copies(

@@ -36,7 +36,7 @@ mod group_digests;
 mod login;
 pub mod oidc;
 mod operations;
-mod reach;
+pub mod reach;
 pub mod session;
 mod table;
 #[cfg(test)]

@@ -7,7 +7,7 @@
 //! | `condition` | the lag in seconds and the troubles of the groups on a page |
 //! | `rpc` | reads the groups of any coordinator in bulk |
 //! | `details` | one group's members, and its lag in each partition |
-//! | `previews` | what a deletion or a reset would lose, for `/admin/v1/previews` |
+//! | `previews` | what a deletion, a reset or a purge would lose, for `/admin/v1/previews` |
 //! | `reset` | previews and applies an offset reset |
 //! | `reset_effects` | what a reset does besides moving offsets |
 //! | `control` | pauses and resumes a running group, and skips its records |
@@ -26,7 +26,7 @@ pub mod rpc;
 
 pub(super) use list::consumers_of;
 pub(super) use list::visible_groups;
-pub(super) use previews::{preview_deletion, preview_reset};
+pub(super) use previews::{preview_deletion, preview_purge, preview_reset};
 
 use super::{Api, Caller, Problem, named};
 use crate::extract::{NoQuery, Path};

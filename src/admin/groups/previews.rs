@@ -1,15 +1,17 @@
-//! What the deletion of a group, or a reset to given offsets, would lose.
+//! What the deletion of a group, a reset to given offsets or the purge of a queue would lose.
 
 use super::Group;
 use super::reset::{current_offsets, has_members, plan};
 use crate::extract::Path;
 use crate::previews::words::counted;
+use crate::queues::check_purgeable;
 use crate::{Api, Caller, Problem, named};
 use rookery_api::{ChangePreview, ProposedOffset};
 use rookery_client::offset_reset::ResetTarget;
+use rookery_client::share_groups::WITH_LAG;
 use rookery_raft::ids::TopicPartition;
 use rookery_raft::image::config_def::{OFFSET_RESET, OffsetReset};
-use rookery_raft::record::AclOperation::Describe;
+use rookery_raft::record::AclOperation::{Describe, Read};
 use rookery_raft::record::{ConfigResource, ConfigResourceType};
 use rookery_security::acl::Action;
 use std::collections::BTreeMap;
@@ -86,5 +88,29 @@ pub(crate) async fn preview_reset(
         preview.details.push(state.to_owned());
     }
     preview.details.extend(planned.warnings);
+    Ok(preview)
+}
+
+pub(crate) async fn preview_purge(caller: &Caller, id: &str) -> Result<ChangePreview, Problem> {
+    caller.authorize(Action::group(Read, id))?;
+    if !Group::find(caller, Ok(Path(id.to_owned()))).await?.is_share() {
+        return Err(Problem::not_found(format!("group `{id}` is not a share group")));
+    }
+    let mut preview = ChangePreview::default();
+    preview.obstacles.extend(check_purgeable(&caller.image()).err().map(|problem| problem.detail));
+    // As the node, because a topic that is hidden from the caller prevents the purge.
+    let offsets = caller.acting_as_node().kafka().share_offsets(id, WITH_LAG).await?;
+    if offsets.keys().all(|partition| caller.may(Action::topic(Read, &partition.topic))) {
+        preview.records = offsets.into_values().map(|found| found.ok().map(|found| found.lag.unwrap_or(0))).sum();
+    } else {
+        preview.obstacles.push(format!("{} lacks Read on a topic of queue `{id}`", caller.identity().principal));
+    }
+    // Records can arrive before the purge, so an empty queue has a loss too.
+    let records = match preview.records {
+        Some(count @ 1..) => counted(count, "unfinished record"),
+        _ => "all unfinished records".to_owned(),
+    };
+    preview.losses.push(format!("purging queue {id} discards {records}, locked ones included"));
+    preview.details.push("dead letters stay, and other groups are not affected".to_owned());
     Ok(preview)
 }

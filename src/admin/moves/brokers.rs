@@ -18,10 +18,11 @@ use rookery_client::reassignment::{Executor, OnFailure};
 use rookery_client::{ClientError, check, configs};
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::messages::UnregisterBrokerRequest;
+use rookery_raft::controller::PartitionReassignment;
 use rookery_raft::controller::reassignment_plan::plan;
 use rookery_raft::ids::NodeId;
-use rookery_raft::image::MetadataImage;
 use rookery_raft::image::config_def::CORDONED_LOG_DIRS;
+use rookery_raft::image::{BrokerRegistration, MetadataImage};
 use rookery_raft::record::ConfigResource;
 use serde::Deserialize;
 use std::collections::BTreeSet;
@@ -64,18 +65,15 @@ async fn drain_broker(
     let rate = rate_of_plan(&image, request.bytes_per_second)?;
     let broker = broker(&image, &id?.0)?;
     let id = broker.id();
-    let leaving = BTreeSet::from([id]);
-    // Moves only the replicas that must leave, without balancing the others.
-    let plan_drain = |image: &MetadataImage| plan(image, &leaving, false).map_err(|e| Problem::conflict(e.to_string()));
     // A fenced broker cannot change its own configs, and gets no new partitions while other brokers
     // are available.
     if !broker.fenced && !image.is_cordoned(id) {
         // An impossible drain fails here, before the broker is cordoned.
-        plan_drain(&image)?;
+        plan_drain(&image, id)?;
         cordon(caller.kafka(), id, Some("*")).await?;
     }
     let image = caller.image();
-    let planned = plan_drain(&image)?;
+    let planned = plan_drain(&image, id)?;
     let assigned = replicas_on(&image, id);
     // Evidence: the broker itself reports that it has no logs left. Otherwise a warning says so.
     let Leftovers { logs, warnings } =
@@ -112,7 +110,17 @@ async fn remove_broker(caller: Caller, id: Result<Path<String>, Problem>) -> Res
     let image = caller.image();
     let broker = broker(&image, &id?.0)?;
     let id = broker.id();
-    let replicas = replicas_on(&image, id);
+    check_removable(&image, broker)?;
+    // Evidence: the operator's request. The disks stay, and the broker can register again. Health
+    // and the preview report retention defaults that the removal can shorten.
+    let response = caller.kafka().send_to_any(&UnregisterBrokerRequest { broker_id: id.0 }).await?;
+    check(response.error_code, response.error_message.as_ref())?;
+    Ok(StatusCode::NO_CONTENT)
+}
+
+pub(super) fn check_removable(image: &MetadataImage, broker: &BrokerRegistration) -> Result<(), Problem> {
+    let id = broker.id();
+    let replicas = replicas_on(image, id);
     if replicas > 0 {
         return Err(Problem::conflict(format!("broker {id} has {}: drain it first", counted(replicas, "replica"))));
     }
@@ -121,14 +129,15 @@ async fn remove_broker(caller: Caller, id: Result<Path<String>, Problem>) -> Res
             "broker {id} is still running: stop it first, or it will register again"
         )));
     }
-    // Evidence: the operator's request. The disks stay, and the broker can register again. Health
-    // and the command report retention defaults that the removal can shorten.
-    let response = caller.kafka().send_to_any(&UnregisterBrokerRequest { broker_id: id.0 }).await?;
-    check(response.error_code, response.error_message.as_ref())?;
-    Ok(StatusCode::NO_CONTENT)
+    Ok(())
 }
 
-fn replicas_on(image: &MetadataImage, id: NodeId) -> usize {
+/// Moves only the replicas that must leave, without balancing the others.
+pub(super) fn plan_drain(image: &MetadataImage, id: NodeId) -> Result<Vec<PartitionReassignment>, Problem> {
+    plan(image, &BTreeSet::from([id]), false).map_err(|error| Problem::conflict(error.to_string()))
+}
+
+pub(super) fn replicas_on(image: &MetadataImage, id: NodeId) -> usize {
     image.topics.partitions().filter(|(_, partition)| partition.replicas.contains(&id)).count()
 }
 

@@ -16,6 +16,7 @@
 //! | `requests` | request bodies, their validation and their plans |
 //! | `responses` | response bodies, and the status of each executor error |
 //! | `losses` | what a plan loses by lowering replication factors |
+//! | `previews` | what a drain, an unregistration or a cancellation would lose |
 //! | `copies` | the bytes that new replicas have copied |
 //! | `cluster_admin` | the executor's requests in Kafka's protocol |
 //!
@@ -26,11 +27,14 @@ mod cluster_admin;
 mod copies;
 mod leftovers;
 mod losses;
+mod previews;
 mod requests;
 mod responses;
 mod routes;
 #[cfg(test)]
 mod tests;
+
+pub(super) use previews::{preview_cancellation, preview_drain, preview_unregistration};
 
 use super::Api;
 use utoipa_axum::router::OpenApiRouter;

@@ -11,6 +11,7 @@
 //! | `ids` | `/schemas` |
 //! | `subjects` | `/subjects` and `/compatibility` |
 //! | `settings` | `/config`, `/mode`, `/contexts` and `/v1/metadata` |
+//! | `previews` | what a deletion would lose, for `/admin/v1/previews` |
 //! | `administration`, `diff` | `/admin/v1/schemas` |
 //!
 //! # Invariants
@@ -28,8 +29,11 @@ mod diff;
 pub mod disclosure;
 mod ids;
 mod parameters;
+mod previews;
 mod settings;
 mod subjects;
+
+pub(super) use previews::preview_deletion;
 
 use crate::{Api, Problem};
 use axum::http::StatusCode;

@@ -11,7 +11,7 @@ use super::parameters::{
 };
 use crate::extract::{JsonBody, Query};
 use crate::routing::routes;
-use crate::{Api, Problem};
+use crate::{Api, Caller, Problem};
 use axum::Json;
 use axum::response::{IntoResponse, Response};
 use rookery_api::{SchemaBody, SchemaCompatibility};
@@ -72,18 +72,17 @@ async fn subject_to_delete(call: &RegistryCall) -> Result<Subject, Problem> {
     authorize(&call.caller, Delete, &subject)?;
     let catalog = call.current().await?;
     let target = catalog.read().resolve_alias(&subject);
-    refuse_alias(call, &target, "a deletion")?;
+    refuse_alias(&call.caller, &subject, &target, "a deletion")?;
     Ok(subject)
 }
 
-/// Fails unless `target` is the subject in the path.
-fn refuse_alias(call: &RegistryCall, target: &Subject, change: &str) -> Result<(), Problem> {
-    let named = call.scope();
-    if *target == named {
+/// Fails unless `target` is the subject that the request has named.
+pub(super) fn refuse_alias(caller: &Caller, named: &Subject, target: &Subject, change: &str) -> Result<(), Problem> {
+    if target == named {
         return Ok(());
     }
     // The message quotes the subject's config.
-    authorize(&call.caller, Describe, &named)?;
+    authorize(caller, Describe, named)?;
     let message = format!(
         "Subject {} is an alias of {}, and {change} does not follow an alias. To change its own versions, first set \
          an empty alias, or remove all its settings with `rookery schema config SUBJECT --reset`.",
@@ -230,7 +229,7 @@ async fn register_schema(
     // Ids and GUIDs belong to all subjects.
     if schema.id.is_some_and(|id| id > 0) {
         call.caller.authorize(Action::cluster(Alter))?;
-        refuse_alias(&call, &subject, "an import")?;
+        refuse_alias(&call.caller, &call.scope(), &subject, "an import")?;
     }
     if let Some(expected) = expected_subject.map(|name| call.qualify(&name)).filter(|expected| *expected != subject) {
         let [actual, expected] = [&subject, &expected].map(Subject::quoted);

@@ -5,12 +5,16 @@
 //! | `coordinators` | requests to the transaction coordinators |
 //! | `blocking` | finds the transaction at each partition's last stable offset, and its owner |
 //! | `explanation` | describes such a transaction for health and `why` |
+//! | `previews` | what an abort would lose, for `/admin/v1/previews` |
 //!
 //! Nothing here aborts on its own: a hanging transaction may have lost a commit marker.
 
 pub mod blocking;
 mod coordinators;
 pub mod explanation;
+mod previews;
+
+pub(super) use previews::{preview_abort, preview_hanging_abort};
 
 use super::pages::PageQuery;
 use super::{Api, Caller, Problem, named};
@@ -92,6 +96,14 @@ async fn find(caller: &Caller, id: &str) -> Result<Transaction, Problem> {
     found.ok_or_else(|| Problem::not_found(format!("there is no transactional id `{id}`")))
 }
 
+fn check_open(transaction: &Transaction) -> Result<(), Problem> {
+    if transaction.is_ongoing() {
+        return Ok(());
+    }
+    let Transaction { transactional_id, state, .. } = transaction;
+    Err(Problem::conflict(format!("`{transactional_id}` has no open transaction: its state is {state}")))
+}
+
 /// Fence the producer of a transactional id and abort its open transaction
 ///
 /// Returns 409 if no transaction is open. A commit that reaches the coordinator first takes effect.
@@ -102,9 +114,7 @@ async fn find(caller: &Caller, id: &str) -> Result<Transaction, Problem> {
 )]
 async fn abort_transaction(caller: Caller, Path(id): Path<String>) -> Result<Json<Transaction>, Problem> {
     let transaction = find(&caller, &id).await?;
-    if !transaction.is_ongoing() {
-        return Err(Problem::conflict(format!("`{id}` has no open transaction: its state is {}", transaction.state)));
-    }
+    check_open(&transaction)?;
     coordinators::fence(caller.kafka(), &id).await?;
     let after = find(&caller, &id).await.map_err(|problem| {
         let detail = problem.detail;
@@ -148,20 +158,8 @@ async fn abort_hanging_transaction(
     let HangingTransaction { topic, partition, first_offset } = body;
     let leader = named::partition(named::topic(&caller.image(), &topic)?, partition)?.leader;
     let id = TopicPartition { topic: topic.as_str().into(), partition };
-    let mut found = blocking::in_partitions(caller.kafka(), vec![id.clone()]).await;
-    if found.unchecked_partitions > 0 {
-        return Err(Problem::unavailable(format!("the leader of {id} is not available")));
-    }
-    let blocking = found.transactions.pop().filter(|blocking| blocking.first_offset == first_offset);
-    let blocking = blocking
-        .ok_or_else(|| Problem::not_found(format!("no transaction holds back {id} at offset {first_offset}")))?;
-    if blocking.ownership != Ownership::Hanging {
-        return Err(Problem::conflict(format!(
-            "not known to be hanging: {}; {}",
-            explanation::summary(&blocking),
-            explanation::remedy(&blocking)
-        )));
-    }
+    let blocking = find_blocking(&caller, &id, first_offset).await?;
+    check_hanging(&blocking)?;
     let marker = WritableTxnMarker {
         producer_id: blocking.producer_id,
         producer_epoch: blocking.producer_epoch,
@@ -175,4 +173,29 @@ async fn abort_hanging_transaction(
     let result = response.markers.iter().flat_map(|marker| &marker.topics).flat_map(|topic| &topic.partitions).next();
     check(result.ok_or_else(|| ClientError::omitted(&id))?.error_code, None)?;
     Ok(Json(blocking))
+}
+
+/// The transaction that holds back a partition at `first_offset`.
+async fn find_blocking(
+    caller: &Caller,
+    id: &TopicPartition,
+    first_offset: i64,
+) -> Result<BlockingTransaction, Problem> {
+    let mut found = blocking::in_partitions(caller.kafka(), vec![id.clone()]).await;
+    if found.unchecked_partitions > 0 {
+        return Err(Problem::unavailable(format!("the leader of {id} is not available")));
+    }
+    let blocking = found.transactions.pop().filter(|blocking| blocking.first_offset == first_offset);
+    blocking.ok_or_else(|| Problem::not_found(format!("no transaction holds back {id} at offset {first_offset}")))
+}
+
+fn check_hanging(blocking: &BlockingTransaction) -> Result<(), Problem> {
+    if blocking.ownership == Ownership::Hanging {
+        return Ok(());
+    }
+    Err(Problem::conflict(format!(
+        "not known to be hanging: {}; {}",
+        explanation::summary(blocking),
+        explanation::remedy(blocking)
+    )))
 }

@@ -124,6 +124,50 @@ fn a_deletion_preview_names_the_groups_that_the_caller_may_describe() {
 }
 
 #[test]
+fn an_operation_is_previewed_only_for_a_caller_that_may_make_it() {
+    let cluster = start(&[]);
+    let admin = Client::admin(&cluster, 0);
+    let text = |change: &Value| preview(&cluster, &admin, change).to_string();
+    run(&cluster, "queue create jobs --partitions 1");
+    run(&cluster, "queue send jobs a b");
+    let purge = json!({ "action": "purge_queue", "group": "jobs" });
+    cluster.until("the purge has a count", || text(&purge).find("discards 2 unfinished records"));
+
+    admin.ok("POST", "/subjects/t-value/versions", json!({ "schema": r#""string""# }));
+    let [soft, hard] = [false, true].map(
+        |permanent| json!({ "action": "delete_schemas", "schemas": { "subject": "t-value", "permanent": permanent } }),
+    );
+    assert_contains(&text(&soft), &["no longer find 1 version", r#""obstacles":[]"#]);
+    assert_contains(&text(&hard), &["must be soft-deleted"]);
+    admin.ok("DELETE", "/subjects/t-value", "");
+    assert_contains(&text(&hard), &["this erases 1 version", r#""obstacles":[]"#]);
+
+    let drain = json!({ "action": "drain_broker", "broker": 1 });
+    assert_ne!(preview(&cluster, &admin, &drain)["obstacles"], json!([]), "there is no other broker");
+    let unregister = json!({ "action": "unregister_broker", "broker": 1 });
+    let response = admin.ok("POST", ROUTE, json!({ "changes": [unregister] }));
+    assert_contains(response["previews"][0]["obstacles"][0].as_str().unwrap(), &["drain it first"]);
+    let cancel = json!({ "action": "cancel_reassignments" });
+    assert_contains(&text(&cancel), &["no reassignment to cancel"]);
+    let half = json!({ "action": "cancel_reassignments", "topic": "t" });
+    assert_eq!(admin.send("POST", ROUTE, json!({ "changes": [half] })).status, 400);
+
+    let alice = admin.create_alice();
+    run(&cluster, "acl allow alice describe --topic t");
+    run(&cluster, "acl allow alice describe --group jobs");
+    let abort = json!({ "action": "abort_transaction", "transactional_id": "app" });
+    let hanging =
+        json!({ "action": "abort_hanging_transaction", "topic": "t", "offsets": [{ "partition": 0, "offset": 0 }] });
+    for change in [&purge, &hard, &drain, &unregister, &cancel, &abort, &hanging] {
+        assert_eq!(alice.send("POST", ROUTE, json!({ "changes": [change] })).status, 403, "{change}");
+    }
+    run(&cluster, "acl allow alice read --group jobs");
+    let hidden = preview(&cluster, &alice, &purge);
+    assert_contains(hidden["obstacles"][0].as_str().unwrap(), &["lacks Read on a topic"]);
+    assert_eq!(hidden["records"], Value::Null);
+}
+
+#[test]
 fn apply_shows_the_losses_and_obstacles_of_the_preview() {
     let cluster = start(&[]);
     let apply = |flags: &str, file: &str| {

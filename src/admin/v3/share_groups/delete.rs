@@ -11,7 +11,7 @@
 use super::create::Steps;
 use super::{Scope, authorize_topic_id, existing_group, group_id};
 use crate::extract::{JsonBody, NoQuery};
-use crate::queues::{CONCURRENCY, dead_letter_topic};
+use crate::queues::{CONCURRENCY, check_purgeable, dead_letter_topic};
 use crate::v3::topics::CHANGE_MAX_MS;
 use crate::{Api, Caller, Problem, groups, named};
 use axum::Json;
@@ -31,7 +31,6 @@ use rookery_raft::controller::topic_rules::{DELETION_PROTECTION, is_protected};
 use rookery_raft::ids::{TopicId, TopicIdPartition};
 use rookery_raft::image::{MetadataImage, queue_topics};
 use rookery_raft::record::AclOperation::{Delete, Describe};
-use rookery_raft::record::FeatureLevel;
 use rookery_security::acl::Action;
 use serde::Deserialize;
 use utoipa::ToSchema;
@@ -65,10 +64,7 @@ pub struct DeleteQueueRequest {
 )]
 pub async fn purge_queue(scope: Scope, _: NoQuery, _: JsonBody<PurgeRequest>) -> Result<Json<PurgeResponse>, Problem> {
     let Scope { caller, image, .. } = &scope;
-    if !image.features.is_finalized(FeatureLevel::METADATA_7) {
-        let detail = "a purge needs metadata.version 7: run `rookery cluster finalize-upgrade`";
-        return Err(Problem::bad_request(detail).kafka(ErrorCode::UnsupportedVersion));
-    }
+    check_purgeable(image)?;
     existing_group(&scope).await?;
     let queue = group_id(&scope)?;
     // As the node, so that a topic that is hidden from the caller is refused instead of skipped.
