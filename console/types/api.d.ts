@@ -2393,6 +2393,7 @@ interface Schemas {
     authorized_operations: Array<string>;
     coordinator: number;
     dead_letter_topic?: string | null;
+    is_controllable: boolean;
     members: Array<Schemas["GroupMember"]>;
     name: string;
     partitions: Array<Schemas["GroupPartition"]>;
@@ -2974,11 +2975,14 @@ interface Schemas {
   NewPassword: { iterations?: number | null; only_new?: boolean; password: string };
   NodeFinding: {
     cause: string;
+    client_id?: string | null;
     code: string;
+    group?: string | null;
     node_id: number;
     remedy: string;
     severity: string;
     subject?: string | null;
+    topic?: string | null;
   };
   NodeSecurity: {
     anonymous_clients: Array<string>;

@@ -84,6 +84,15 @@ pub struct NodeFinding {
     pub cause: String,
     /// What to do.
     pub remedy: String,
+    /// The client that misbehaves. A `*` stands for the varying part of several ids.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub client_id: Option<String>,
+    /// The group for which records are held.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub group: Option<String>,
+    /// The topic in which records are held.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub topic: Option<String>,
 }
 
 /// The health of the cluster as one node sees it.

@@ -32,6 +32,9 @@ test("a topic changes its replication factor and its brokers", async ({ page, cl
     await openMoveTopic(page);
     await factor.press("Enter");
     await expect(dialog.getByRole("alert")).toHaveText("The topic already has these replicas.");
+    await factor.fill("4");
+    await page.keyboard.press("Enter");
+    await expect(dialog.getByRole("alert")).toContainText("brokers");
     await factor.fill("1");
     await page.keyboard.press("Enter");
     await expect(dialog).toContainText("the loss of one disk then loses records");

@@ -7,7 +7,7 @@ import { sparkline } from "../../lib/sparkline.js";
 import { button, empty, listState, stats, status, table } from "../../lib/ui.js";
 import { whyLink } from "../../lib/why.js";
 import { groupFrame } from "./frame.js";
-import { amount, groupHref, isControllable, oldest, partitionName, sum, topicLink } from "./parts.js";
+import { amount, groupHref, oldest, partitionName, sum, topicLink } from "./parts.js";
 import { resetOffsets } from "./reset.js";
 import { skipRecords } from "./skip.js";
 import { lagChart, partitionTrends, TREND_LABEL } from "./trends.js";
@@ -124,7 +124,7 @@ function offsetCell({ topic, partition, offset }) {
 function rowActions(group, row) {
   if (!group.authorized_operations.includes("READ")) return nothing;
   const style = /** @type {const} */ ({ kind: "quiet", small: true });
-  const maySkip = isControllable(group) && Boolean(row.lag) && !row.held_back;
+  const maySkip = group.is_controllable && Boolean(row.lag) && !row.held_back;
   const reset = () => resetOffsets(group, row);
   return html`<div class="row">
     ${maySkip ? button({ label: "Skip…", ...style, onClick: () => skipRecords(group, row) }) : nothing}

@@ -28,15 +28,6 @@ export function stateOf({ state }) {
   return [format.words(state), state === "STABLE" ? "ok" : "warn"];
 }
 
-/**
- * Whether to offer a pause and a skip. The coordinator refuses a few more kinds of group.
- * @param {Group} group
- */
-export function isControllable({ type, protocol_type, authorized_operations }) {
-  const isConsumer = type === "CONSUMER" || (type === "CLASSIC" && ["", "consumer"].includes(protocol_type));
-  return isConsumer && authorized_operations.includes("READ");
-}
-
 /** @param {Schema<"GroupTrouble">} trouble */
 export function toneOf({ kind }) {
   return ["at risk", "not advancing"].includes(kind) ? "warn" : "bad";

@@ -4,13 +4,12 @@ import { api } from "../../lib/api.js";
 import { html, nothing } from "../../lib/html.js";
 import { button, dialog } from "../../lib/ui.js";
 import { Operation } from "./operation.js";
-import { isControllable } from "./parts.js";
 
 /** @import { Group } from "./parts.js" */
 
 /** @param {Group} group */
 export function pauseButton(group) {
-  if (!isControllable(group)) return nothing;
+  if (!group.is_controllable) return nothing;
   return group.state === "PAUSED"
     ? button({ label: "Resume", icon: "play", kind: "primary", onClick: () => resume(group) })
     : button({ label: "Pause", icon: "pause", onClick: () => pause(group) });

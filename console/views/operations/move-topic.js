@@ -9,6 +9,8 @@ import { planDialog } from "./plan-dialog.js";
 
 /** @typedef {import("../../lib/api.js").Schema<"BrokerState">} BrokerState */
 
+/** Kafka's protocol has 16 bits for it. The server compares it with the brokers. */
+const FACTOR_MAX = 32_767;
 const CHANGES = [
   ["factor", "The replication factor"],
   ["brokers", "The brokers"],
@@ -37,7 +39,7 @@ export async function moveTopic(topicName) {
       type: "number",
       value: draft.factor,
       min: 1,
-      max: brokers.length,
+      max: FACTOR_MAX,
       required: true,
       hint: "New replicas go first to racks that have none.",
       onInput: (factor) => Object.assign(draft, { factor }),

@@ -35,29 +35,26 @@ export function applicationsIn(findings) {
 }
 
 /**
- * @param {NodeFinding} finding Its subject begins with `client "ID"`.
+ * @param {NodeFinding} finding
  * @param {string} predicate
  */
-function client({ subject }, predicate) {
-  const id = subject?.match(/^client "([^"]*)"/)?.[1] ?? "";
-  // A `*` stands for the varying part of several ids, and a backslash begins an escape.
-  const search = id.split(/[*\\]/)[0];
+function client({ client_id }, predicate) {
   return {
-    title: `${id ? `Client ${id}` : "A client"} ${predicate}`,
-    link: href(["clients"], { search }),
+    title: `${client_id ? `Client ${client_id}` : "A client"} ${predicate}`,
+    // A `*` stands for the varying part of several ids.
+    link: href(["clients"], { search: client_id?.split("*")[0] ?? "" }),
     linkText: "Clients",
   };
 }
 
 /**
- * @param {NodeFinding} finding Its subject is `topic NAME`.
+ * @param {NodeFinding} finding
  * @param {string} predicate
  */
-function group({ subject, cause }, predicate) {
-  const topic = subject?.replace(/^topic /, "") ?? "";
-  const name = cause.match(/ that group (.*) (?:has not|may not have) read/)?.[1];
-  const title = `${name ? `Group ${name}` : "A group"} ${predicate} ${topic}`;
-  // An escaped name is not the group's id.
-  if (!name || name.includes("\\")) return { title, link: href(["topics", topic, "consumers"]), linkText: "Groups" };
-  return { title, link: href(["groups", name]), linkText: "Group" };
+function group({ group: name, topic }, predicate) {
+  return {
+    title: `${name ? `Group ${name}` : "A group"} ${predicate} ${topic ?? "a topic"}`,
+    link: href(name ? ["groups", name] : ["groups"]),
+    linkText: "Group",
+  };
 }

@@ -15,9 +15,11 @@ use rookery_api::GroupTrouble;
 use rookery_client::group_description::{GroupDescription, GroupType};
 use rookery_client::share_groups::WITH_LAG;
 use rookery_client::{EARLIEST, IsolationLevel, LATEST};
+use rookery_coordinator::group::control::is_controllable;
 use rookery_protocol::messages::describe_groups::DescribedGroupMember;
 use rookery_raft::ids::TopicPartition;
-use rookery_raft::record::ResourceType;
+use rookery_raft::record::{AclOperation, ResourceType};
+use rookery_security::acl::Action;
 use rookery_share::rpc::PartitionHistory;
 use serde::Serialize;
 use std::collections::BTreeMap;
@@ -39,6 +41,8 @@ pub struct GroupDetails {
     dead_letter_topic: Option<String>,
     /// What the caller may do with the group, such as `READ`.
     authorized_operations: Vec<String>,
+    /// Whether a group of this kind can be paused and skip records, and the caller has Read on it.
+    is_controllable: bool,
     /// What makes a group that commits offsets unhealthy, as in `why`.
     troubles: Vec<GroupTrouble>,
     members: Vec<GroupMember>,
@@ -106,6 +110,13 @@ pub async fn get_group_details(
     if !group.is_share() {
         add_held_back(&caller, &mut partitions).await;
     }
+    let accepts_control = match group.described.group_type {
+        GroupType::Consumer => true,
+        GroupType::Classic => {
+            common.protocol_type.is_empty() || is_controllable(&common.protocol_type, [common.protocol_data.as_str()])
+        }
+        GroupType::Streams | GroupType::Share => false,
+    };
     Ok(Json(GroupDetails {
         name: group.id.clone(),
         r#type: match group.described.group_type {
@@ -122,6 +133,7 @@ pub async fn get_group_details(
             .filter(|_| group.is_share())
             .map(str::to_owned),
         authorized_operations: authorized_operations(&caller, ResourceType::Group, &group.id),
+        is_controllable: accepts_control && caller.may(Action::group(AclOperation::Read, &group.id)),
         troubles,
         members: common.members.iter().map(|described| member(&group.described, described)).collect(),
         partitions,

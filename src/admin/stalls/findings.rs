@@ -31,7 +31,7 @@ impl ClusterStalls {
         let code = Kind::ALL.into_iter().find(|kind| kind.as_str() == report.kind)?.code();
         let partition = report.partition.map(|id| self.partition_name(id));
         let subject = partition.or_else(|| report.peer.map(|peer| format!("node {peer}")));
-        Some(displayed(node, &Finding { code, subject, cause: self.sentence(node, report) }.into()))
+        Some(displayed(node, &Finding { subject, ..Finding::new(code, self.sentence(node, report)) }.into()))
     }
 
     /// Adds the states to the explanation of their node. The node still works, so they do not
@@ -47,7 +47,8 @@ impl ClusterStalls {
     }
 }
 
-fn displayed(node: NodeId, State { code, severity, subject, cause, remedy }: &State) -> NodeFinding {
+fn displayed(node: NodeId, state: &State) -> NodeFinding {
+    let State { code, severity, subject, cause, remedy, client_id, group, topic } = state;
     let shown = |text: &String| escape(text).into_owned();
     NodeFinding {
         node_id: node.0,
@@ -56,5 +57,8 @@ fn displayed(node: NodeId, State { code, severity, subject, cause, remedy }: &St
         subject: subject.as_ref().map(shown),
         cause: shown(cause),
         remedy: shown(remedy),
+        client_id: client_id.clone(),
+        group: group.clone(),
+        topic: topic.clone(),
     }
 }

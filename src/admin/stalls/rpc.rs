@@ -48,13 +48,28 @@ pub(super) struct State {
     pub subject: Option<String>,
     pub cause: String,
     pub remedy: String,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub client_id: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub group: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub topic: Option<String>,
 }
 
 impl From<Finding> for State {
-    fn from(Finding { code, subject, cause }: Finding) -> Self {
+    fn from(Finding { code, subject, cause, client_id, group, topic }: Finding) -> Self {
         let entry = code.entry();
         let severity = entry.severity.as_str().to_owned();
-        Self { code: entry.name.to_owned(), severity, subject, cause, remedy: entry.remedy.to_owned() }
+        Self {
+            code: entry.name.to_owned(),
+            severity,
+            subject,
+            cause,
+            remedy: entry.remedy.to_owned(),
+            client_id,
+            group,
+            topic,
+        }
     }
 }
 
@@ -113,8 +128,9 @@ pub(super) fn bounded(mut response: Response) -> Response {
     }
     if let Some(states) = states {
         states.truncate(STATES_MAX);
-        for State { code, severity, subject, cause, remedy } in states {
+        for State { code, severity, subject, cause, remedy, client_id, group, topic } in states {
             texts.extend([code, severity, cause, remedy].into_iter().chain(subject));
+            texts.extend([client_id, group, topic].into_iter().flatten());
         }
     }
     for text in texts {

@@ -75,7 +75,7 @@ fn response_with(findings: Vec<Finding>) -> Response {
 
 #[test]
 fn the_texts_of_a_peer_are_shortened() {
-    let finding = |cause| Finding { code: Code::StateNearLimit, subject: Some("é".repeat(100_000)), cause };
+    let finding = |cause: String| Finding::new(Code::StateNearLimit, cause).about("é".repeat(100_000));
     let response = rpc::bounded(response_with(vec![finding("x".repeat(100_000)), finding("y is large".to_owned())]));
     let states = response.states.unwrap();
     for text in [&states[0].cause, states[0].subject.as_ref().unwrap()] {

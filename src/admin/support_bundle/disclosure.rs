@@ -101,6 +101,7 @@ fn filter_finding(finding: &mut NodeFinding, has_bucket: bool) {
         finding.cause = WITHHELD.to_owned();
         // It can be the user name of a failed login, where people type passwords by mistake.
         finding.subject = None;
+        (finding.client_id, finding.group, finding.topic) = (None, None, None);
     }
 }
 

@@ -48,11 +48,15 @@ pub struct Finding {
     pub subject: Option<String>,
     /// What is wrong, as a sentence that names the subject.
     pub cause: String,
+    /// The clients concerned. A `*` stands for the varying part of several ids.
+    pub client_id: Option<String>,
+    pub group: Option<String>,
+    pub topic: Option<String>,
 }
 
 impl Finding {
     pub fn new(code: Code, cause: impl Into<String>) -> Self {
-        Self { code, subject: None, cause: cause.into() }
+        Self { code, subject: None, cause: cause.into(), client_id: None, group: None, topic: None }
     }
 
     pub fn about(self, subject: impl fmt::Display) -> Self {

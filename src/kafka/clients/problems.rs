@@ -75,15 +75,17 @@ impl ProblemDetector {
         for (identity, family) in self.families {
             for (code, weight, description) in family.problems() {
                 let client = name(&identity, &family.client_id);
-                found.push((code, Reverse(weight), client, description));
+                found.push((code, Reverse(weight), client, description, family.client_id.clone()));
                 codes.entry(identity.clone()).or_default().push(code);
             }
         }
         found.sort();
         let worst =
             found.chunk_by(|a, b| a.0 == b.0).flat_map(|same_code| same_code.iter().take(FINDINGS_PER_CODE_MAX));
-        let findings = worst
-            .map(|(code, _, client, description)| Finding::new(*code, format!("{client} {description}")).about(client));
+        let findings = worst.map(|(code, _, client, description, client_id)| Finding {
+            client_id: Some(client_id.to_string()),
+            ..Finding::new(*code, format!("{client} {description}")).about(client)
+        });
         ClientProblems { findings: findings.collect(), codes }
     }
 }

@@ -171,6 +171,7 @@ impl HoldFindings {
             Code::RetentionHoldOverridden,
             &state.overrides,
             |it| it.at,
+            |it| &it.group,
             |partition, it| {
                 let cause = match it.cause {
                     Cause::Limit => format!("they exceeded {HOLD_BYTES} or a topic rule"),
@@ -185,6 +186,7 @@ impl HoldFindings {
             Code::RetentionHeld,
             &state.held,
             |held| held.bytes,
+            |held| &held.group,
             |partition, held| {
                 format!(
                     "{partition} keeps up to {} MiB of expired records that {}",
@@ -203,6 +205,7 @@ fn by_topic<T, R: Ord>(
     code: Code,
     decisions: &BTreeMap<TopicIdPartition, T>,
     rank: impl Fn(&T) -> R,
+    slowest: impl Fn(&T) -> &SlowestGroup,
     describe: impl Fn(&str, &T) -> String,
 ) -> Vec<Finding> {
     let decisions = Vec::from_iter(decisions);
@@ -214,7 +217,8 @@ fn by_topic<T, R: Ord>(
         let topic = &image.topics.by_id(id.topic_id)?.name;
         let others = if count > 1 { format!("; other such partitions: {}", count - 1) } else { String::new() };
         let cause = describe(&format!("{topic}-{}", id.partition), it) + &others;
-        Some(Finding::new(code, cause).about(format_args!("topic {topic}")))
+        let finding = Finding::new(code, cause).about(format_args!("topic {topic}"));
+        Some(Finding { group: Some(slowest(it).name.clone()), topic: Some(topic.to_string()), ..finding })
     });
     findings.collect()
 }

@@ -164,8 +164,8 @@ fn lists_partitions(subscription: &Bytes) -> Option<bool> {
 }
 
 /// Whether a classic member accepts an assignment from which the partitions were removed.
-pub(super) fn is_controllable(protocol_type: &str, protocols: &[JoinProtocol]) -> bool {
-    protocol_type == CONSUMER && !protocols.iter().any(|protocol| TASK_ASSIGNORS.contains(&&*protocol.name))
+pub fn is_controllable<'a>(protocol_type: &str, assignors: impl IntoIterator<Item = &'a str>) -> bool {
+    protocol_type == CONSUMER && !assignors.into_iter().any(|assignor| TASK_ASSIGNORS.contains(&assignor))
 }
 
 /// An assignment without its partitions. The assignor's own data stays.
@@ -249,7 +249,7 @@ impl GroupShard {
     /// Applies a JoinGroup. A member that cannot take part in a hold must wait for its end.
     pub(in crate::group) fn note_join(&mut self, now: Now, join: &JoinGroupRequest) -> Result<(), CoordinatorError> {
         let Some(control) = self.controls.0.get_mut(&join.group_id).filter(|it| it.is_held) else { return Ok(()) };
-        if !is_controllable(&join.protocol_type, &join.protocols) {
+        if !is_controllable(&join.protocol_type, join.protocols.iter().map(|it| &*it.name)) {
             return Err(CoordinatorError::CoordinatorLoadInProgress);
         }
         control.joined(now, &join.member_id, &join.protocols);

@@ -52,6 +52,7 @@ mod types;
 #[cfg(test)]
 mod tests;
 
+pub use members::is_controllable;
 pub(super) use members::{GroupView, MemberView};
 pub use types::*;
 

@@ -86,7 +86,10 @@ impl GroupShard {
             None => {
                 let group = self.groups.get(id)?;
                 let protocol_type = group.protocol_type.as_deref()?;
-                if group.members().all(|member| is_controllable(protocol_type, &member.protocols)) {
+                if group
+                    .members()
+                    .all(|member| is_controllable(protocol_type, member.protocols.iter().map(|it| &*it.name)))
+                {
                     None
                 } else if group.is_consumer_group() {
                     Some("a Kafka Streams or Faust application")
