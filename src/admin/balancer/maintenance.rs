@@ -88,23 +88,20 @@ async fn begin_maintenance(
 ) -> Result<Json<CanStop>, Problem> {
     let id = NodeId(number("broker", &id)?);
     let JsonBody(MaintenanceToBegin { duration_ms, extend, force }) = body?;
-    let requested = duration_ms.map_or(DURATION_DEFAULT, Duration::from_millis);
-    if requested.is_zero() {
+    let mut duration = duration_ms.map_or(DURATION_DEFAULT, Duration::from_millis);
+    if duration.is_zero() {
         return Err(Problem::bad_request("duration_ms: maintenance must last more than 0 s"));
     }
     let balancer = caller.balancer()?;
-    // A node that lags would overlook a maintenance that has just begun, and shorten it.
-    if !caller.view().catch_up().await {
-        return Err(Problem::unavailable("maintenance needs an active controller, and none responds"));
+    if extend {
+        // A node that lags would count from an outdated end.
+        if !caller.view().catch_up().await {
+            return Err(Problem::unavailable("maintenance needs an active controller, and none responds"));
+        }
+        let remaining_ms = maintenance_deadline(&caller.image(), id).map_or(0, |end| end.saturating_sub(now_ms()));
+        duration = duration.saturating_add(Duration::from_millis(u64::try_from(remaining_ms).unwrap_or(0)));
     }
-    let remaining_ms = maintenance_deadline(&caller.image(), id).map_or(0, |end| end.saturating_sub(now_ms()));
-    let remaining = Duration::from_millis(u64::try_from(remaining_ms).unwrap_or(0));
-    let duration = if extend { remaining.saturating_add(requested) } else { requested };
-    let check = match duration > remaining {
-        true => balancer.begin_maintenance(id, duration, force).await?,
-        false => balancer.can_stop(id).await?,
-    };
-    let mut check = can_stop_response(id, &check);
+    let mut check = can_stop_response(id, &balancer.begin_maintenance(id, duration, force).await?);
     if !(check.can_stop || force) {
         return Err(Problem::conflict(check.summary));
     }

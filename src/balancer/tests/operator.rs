@@ -145,6 +145,18 @@ pub(super) fn maintenance_moves_leaders_and_defers_healing_until_its_deadline() 
 }
 
 #[test]
+fn a_repeated_maintenance_keeps_the_later_deadline() {
+    let mut cluster = Cluster::new(3, 1);
+    let [first, shorter, longer] = [2, 1, 3].map(|hours| {
+        let (broker, duration) = (NodeId(1), Duration::from_secs(hours * 3600));
+        let command = BalancerCommand::BeginMaintenance { broker, lagging_voters: Vec::new(), duration, force: true };
+        cluster.command(command).unwrap();
+        maintenance_deadline(&cluster.scenario.image, broker).unwrap()
+    });
+    assert!(shorter == first && longer > first, "{first}, {shorter}, {longer}");
+}
+
+#[test]
 fn a_broker_in_maintenance_leads_as_a_last_resort_and_again_afterwards() {
     let mut cluster = Cluster::new(3, 1);
     cluster.scenario.kill(2);

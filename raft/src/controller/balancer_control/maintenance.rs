@@ -103,6 +103,9 @@ impl ClusterControl {
         id: NodeId,
         deadline: i64,
     ) -> Result<(), ControllerError> {
+        if maintenance_deadline(batch.image(), id) >= Some(deadline) {
+            return Ok(());
+        }
         let cause = Cause::Maintenance;
         batch.push(cause, vec![TABLE.put(id.to_string(), deadline.to_string())])?;
         tracing::info!(broker = id.0, "broker entered maintenance mode; moving its partition leadership");

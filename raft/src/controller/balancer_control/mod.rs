@@ -25,6 +25,7 @@
 //! - A move keeps the replication factor, needs a leader, and never elects uncleanly.
 //! - Unless one was forced, all brokers in maintenance could stop together when the last of them
 //!   entered it, and leave `min.insync.replicas` and a majority of the voters.
+//! - The deadline of a maintenance never moves to an earlier time.
 
 mod maintenance;
 mod marks;
@@ -85,7 +86,7 @@ pub enum BalancerCommand {
         broker: NodeId,
         /// As in `CanStop`.
         lagging_voters: Vec<NodeId>,
-        /// The time until the mode ends by itself; at most [`MAINTENANCE_MAX`].
+        /// The time until the mode ends, unless it already ends later; at most [`MAINTENANCE_MAX`].
         duration: Duration,
         /// Starts it even if the check fails.
         force: bool,
