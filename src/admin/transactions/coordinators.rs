@@ -83,7 +83,8 @@ async fn describe_once(kafka: &Kafka, ids: &[String]) -> Result<Vec<Transaction>
     Ok(found)
 }
 
-/// Raises the producer epoch, which aborts the open transaction.
+/// Raises the producer epoch, which aborts the open transaction. Fails with INVALID_TXN_STATE if
+/// that has committed, except on a coordinator of release 0.4.0.
 pub async fn fence(kafka: &Kafka, id: &str) -> Result<(), ClientError> {
     // A second request could fence the producer's successor.
     kafka.retry(Repeat::IfNotApplied, None, &|| Box::pin(fence_once(kafka, id))).await

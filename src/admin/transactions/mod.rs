@@ -24,6 +24,7 @@ use axum::Json;
 use rookery_api::{BlockingTransaction, BlockingTransactions, Ownership, Transaction};
 use rookery_client::{ClientError, check};
 use rookery_coordinator::transaction::{ListQuery, TransactionState};
+use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::write_txn_markers::{WritableTxnMarker, WritableTxnMarkerTopic};
 use rookery_protocol::messages::{ListTransactionsRequest, WriteTxnMarkersRequest};
 use rookery_raft::ids::TopicPartition;
@@ -106,7 +107,7 @@ fn check_open(transaction: &Transaction) -> Result<(), Problem> {
 
 /// Fence the producer of a transactional id and abort its open transaction
 ///
-/// Returns 409 if no transaction is open. A commit that reaches the coordinator first takes effect.
+/// Returns 409 if no transaction is open, or if its commit reaches the coordinator first.
 #[utoipa::path(
     post,
     path = "/admin/v1/transactions/{transactional_id}/abort",
@@ -115,7 +116,13 @@ fn check_open(transaction: &Transaction) -> Result<(), Problem> {
 async fn abort_transaction(caller: Caller, Path(id): Path<String>) -> Result<Json<Transaction>, Problem> {
     let transaction = find(&caller, &id).await?;
     check_open(&transaction)?;
-    coordinators::fence(caller.kafka(), &id).await?;
+    match coordinators::fence(caller.kafka(), &id).await {
+        Err(error) if error.kafka() == Some(ErrorCode::InvalidTxnState) => {
+            let detail = format!("the producer of `{id}` has ended the transaction first, and may have committed it");
+            return Err(Problem::conflict(detail));
+        }
+        result => result?,
+    }
     let after = find(&caller, &id).await.map_err(|problem| {
         let detail = problem.detail;
         Problem::unavailable(format!(

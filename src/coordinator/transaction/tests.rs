@@ -100,7 +100,7 @@ fn epoch(epoch: i16) -> Producer {
 }
 
 fn init(expected: Option<Producer>) -> Operation {
-    Operation::Init { timeout_ms: TIMEOUT_MS, expected, principal: Principal::anonymous() }
+    Operation::Init { timeout_ms: TIMEOUT_MS, expected, principal: Principal::anonymous(), must_abort: false }
 }
 
 fn add(producer: Producer, index: i32) -> Operation {
@@ -157,6 +157,17 @@ fn the_coordinators_abort_fences_only_the_producer_of_an_open_transaction() {
     f.run(abort(epoch(1))).unwrap();
     assert_eq!(f.run(end(epoch(1), true, V1)), refused(ProducerFenced));
     assert_eq!(f.run(init(Some(epoch(1)))), Ok(epoch(2)));
+}
+
+#[test]
+fn an_operators_abort_fails_if_the_commit_came_first() {
+    let abort = Operation::Init { timeout_ms: 1, expected: None, principal: Principal::anonymous(), must_abort: true };
+    for version in [V1, V2] {
+        let mut f = Fixture::ongoing(0);
+        f.run(end(epoch(0), true, version)).unwrap();
+        assert_eq!(f.run(abort.clone()), refused(InvalidTxnState));
+    }
+    assert_eq!(Fixture::ongoing(0).run(abort), Ok(epoch(2)));
 }
 
 #[test]

@@ -101,18 +101,20 @@ impl TransactionCoordinator {
         self.broker.ensure_internal_topic(&self.config.topic);
     }
 
-    /// Fences the id's previous producer and aborts its open transaction.
+    /// Fences the id's previous producer and aborts its open transaction. For `must_abort`, see
+    /// [`Operation::Init`].
     pub async fn init_producer(
         &self,
         id: &str,
         timeout_ms: i32,
         expected: Option<Producer>,
         principal: Principal,
+        must_abort: bool,
     ) -> Result<Producer, ErrorCode> {
         if !(1..=self.config.timeout_max_ms).contains(&timeout_ms) {
             return Err(ErrorCode::InvalidTransactionTimeout);
         }
-        Ok(self.request(id, Operation::Init { timeout_ms, expected, principal }).await?.producer)
+        Ok(self.request(id, Operation::Init { timeout_ms, expected, principal, must_abort }).await?.producer)
     }
 
     /// Adds partitions, which the caller has found in `image`.

@@ -31,6 +31,7 @@ pub(super) fn step(
     let fresh = request.spare_producer_id.map(|id| Producer { id, epoch: 0 }).ok_or(Refusal::NeedsProducerId);
     let Some(current) = current else {
         return match request.operation {
+            Operation::Init { must_abort: true, .. } => Err(ErrorCode::InvalidTxnState.into()),
             Operation::Init { timeout_ms, .. } => Ok(Step::Write(TransactionMetadata::empty(fresh?, timeout_ms))),
             _ => Err(ErrorCode::InvalidProducerIdMapping.into()),
         };
@@ -42,6 +43,10 @@ pub(super) fn step(
         Operation::Abort { producer } => current.abort(*producer),
         _ if current.state.is_prepared() => Ok(Step::Park),
         Operation::End { producer, commit, .. } => current.end_v2(*producer, *commit, fresh, unix_ms),
+        // After its own abort, the request is repeated in `CompleteAbort`.
+        Operation::Init { must_abort: true, .. } if !matches!(current.state, Ongoing | CompleteAbort) => {
+            Err(ErrorCode::InvalidTxnState.into())
+        }
         Operation::Init { timeout_ms, expected, .. } => current.init(*timeout_ms, *expected, fresh),
         Operation::Add { producer, partitions, version, .. } => current.add(*producer, partitions, *version, unix_ms),
     }

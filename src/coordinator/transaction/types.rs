@@ -152,6 +152,9 @@ pub enum Operation {
         expected: Option<Producer>,
         /// The principal that is charged for a new id.
         principal: Principal,
+        /// Set by an operator's abort. It gets INVALID_TXN_STATE and changes nothing, unless the
+        /// latest transaction is open or aborted.
+        must_abort: bool,
     },
     Add {
         producer: Producer,

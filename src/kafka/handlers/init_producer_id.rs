@@ -3,10 +3,10 @@
 use super::Handlers;
 use super::context::RequestContext;
 use super::transactions::response_code;
-use rookery_base::principal::Principal;
 use rookery_coordinator::transaction::Producer;
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::{InitProducerIdRequest, InitProducerIdResponse};
+use rookery_security::tunnel::QUOTA_CLIENT_ID;
 
 pub async fn handle(
     handlers: &Handlers,
@@ -15,7 +15,7 @@ pub async fn handle(
 ) -> InitProducerIdResponse {
     let result = match &request.transactional_id {
         None => idempotent(handlers).await,
-        Some(id) => transactional(handlers, id, &request, &context.session.principal).await,
+        Some(id) => transactional(handlers, id, &request, context).await,
     };
     let producer = result.unwrap_or(Producer::NONE);
     InitProducerIdResponse {
@@ -38,12 +38,15 @@ async fn transactional(
     handlers: &Handlers,
     id: &str,
     request: &InitProducerIdRequest,
-    principal: &Principal,
+    context: &RequestContext,
 ) -> Result<Producer, ErrorCode> {
     let producer = Producer { id: request.producer_id, epoch: request.producer_epoch };
     if id.is_empty() || (producer.id == -1) != (producer.epoch == -1) {
         return Err(ErrorCode::InvalidRequest);
     }
     let expected = (producer != Producer::NONE).then_some(producer);
-    handlers.transactions()?.init_producer(id, request.transaction_timeout_ms, expected, principal.clone()).await
+    // The HTTP API names a transactional id only to abort its transaction.
+    let must_abort = context.client_id.as_deref() == Some(QUOTA_CLIENT_ID);
+    let principal = context.session.principal.clone();
+    handlers.transactions()?.init_producer(id, request.transaction_timeout_ms, expected, principal, must_abort).await
 }

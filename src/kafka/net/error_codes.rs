@@ -139,7 +139,8 @@ table! {
         UnknownTopicOrPartition, TopicAuthorizationFailed, OperationNotAttempted, PolicyViolation,
         ClusterAuthorizationFailed(4..), InvalidTxnState(4), TransactionAbortable(5..);
     AddOffsetsToTxn => GroupAuthorizationFailed;
-    EndTxn => InvalidTxnState;
+    // Only the HTTP API gets it from InitProducerId.
+    InitProducerId | EndTxn => InvalidTxnState;
     TxnOffsetCommit =>
         NotCoordinator, CoordinatorNotAvailable, CoordinatorLoadInProgress(2..), GroupAuthorizationFailed,
         TransactionalIdAuthorizationFailed, InvalidGroupId, InvalidProducerEpoch, InvalidProducerIdMapping,

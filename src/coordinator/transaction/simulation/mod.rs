@@ -299,9 +299,12 @@ impl World {
         let Client { id, version, .. } = *client;
         let producer = client.producer.unwrap_or(Producer::NONE);
         let operation = match client.next_action(&mut self.net.rng, &mut self.histories) {
-            Action::Init => {
-                Operation::Init { timeout_ms: TIMEOUT_MS, expected: client.producer, principal: Principal::anonymous() }
-            }
+            Action::Init => Operation::Init {
+                timeout_ms: TIMEOUT_MS,
+                expected: client.producer,
+                principal: Principal::anonymous(),
+                must_abort: false,
+            },
             Action::End { commit } => Operation::End { producer, commit, version, connection, retries: true },
             Action::Add(partition) => {
                 let partitions = vec![testing::partition(partition)];

@@ -120,7 +120,12 @@ fn an_id_stays_until_its_holder_commits_a_maximum_timeout_later_and_only_that_ho
 #[test]
 fn a_principal_that_varies_its_names_is_refused_and_displaces_no_other() {
     let word: fn(usize) -> String = |n| n.to_string().bytes().map(|digit| char::from(digit - b'0' + b'g')).collect();
-    let init_by = |name| Operation::Init { timeout_ms: TIMEOUT_MS, expected: None, principal: Principal::user(name) };
+    let init_by = |name| Operation::Init {
+        timeout_ms: TIMEOUT_MS,
+        expected: None,
+        principal: Principal::user(name),
+        must_abort: false,
+    };
     let mut f = Fixture::new(0);
     f.budget.set_limit(256 << 10);
     f.now = 2 * TIMEOUT;
