@@ -192,7 +192,7 @@ impl Session {
         let http = address.http.clone();
         let cluster = address.kafka()?;
         let alternatives = vec![HttpAddress::through(cluster.clone()), http.clone()];
-        let mut kafka = if deletes_users { cluster.for_deleting_users() } else { cluster }.client();
+        let mut kafka = if deletes_users { cluster.with_own_client_id() } else { cluster }.client();
         kafka.patiently(async |client| Ok(client.metadata(Some(&[])).await?)).await?;
         Ok(Self { kafka, http, alternatives, bar: output::progress(0, String::new()) })
     }

@@ -12,7 +12,7 @@ use rookery_protocol::messages::{
     AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse, DescribeUserScramCredentialsRequest,
     DescribeUserScramCredentialsResponse,
 };
-use rookery_raft::controller::security_control::SCRAM_ITERATIONS;
+use rookery_raft::controller::security_control::{SCRAM_ITERATIONS, SecurityError};
 use rookery_raft::image::ScramImage;
 use rookery_raft::record::ScramMechanism;
 use rookery_security::sasl::scram::{ITERATIONS_MIN, random_salt, salted_password};
@@ -98,9 +98,22 @@ pub fn set_password(
     Ok(AlterUserScramCredentialsRequest { deletions: Vec::new(), upsertions: upsertions.into() })
 }
 
+/// Makes a [`set_password`] fail with [`is_taken`] if the user exists. Kafka's request has no field
+/// for that, so Rookery's own tools say it by naming SCRAM-SHA-256 first.
+pub fn only_new(mut request: AlterUserScramCredentialsRequest) -> AlterUserScramCredentialsRequest {
+    request.upsertions.sort_by_key(|upsertion| upsertion.mechanism != ScramMechanism::Sha256 as i8);
+    request
+}
+
+/// Whether an [`only_new`] has found the user. Its error code is also that of [`refuses_pair`].
+pub fn is_taken(error: &ClientError) -> bool {
+    let taken = SecurityError::UserExists.to_string();
+    matches!(error, ClientError::Refused { message: Some(message), .. } if message.as_str() == taken)
+}
+
 /// Whether Kafka or a node of 0.4.0 has refused to set both mechanisms, which needs [`one_by_one`].
 pub fn refuses_pair(error: &ClientError) -> bool {
-    error.kafka() == Some(ErrorCode::DuplicateResource)
+    error.kafka() == Some(ErrorCode::DuplicateResource) && !is_taken(error)
 }
 
 /// One request for each mechanism of a [`set_password`].

@@ -14,7 +14,7 @@ use rookery_protocol::messages::{AlterUserScramCredentialsRequest, AlterUserScra
 use rookery_raft::controller::security_control::{ScramChange, ScramUser, SecurityCommand, SecurityResponse};
 use rookery_raft::controller::{CommandResponse, ControllerCommand};
 use rookery_raft::image::MetadataImage;
-use rookery_raft::record::{ScramMechanism, UserScramCredential};
+use rookery_raft::record::{FeatureLevel, ScramMechanism, UserScramCredential};
 use rookery_security::sasl::scram::{self, ScramKeys};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -53,7 +53,11 @@ pub async fn handle(
         }
     }
     if !changes.is_empty() {
-        let command = ControllerCommand::Security(SecurityCommand::AlterScram(changes));
+        let can_create = is_own_tool && handlers.broker.image().features.is_finalized(FeatureLevel::METADATA_8);
+        let command = ControllerCommand::Security(match new_user(&changes).filter(|_| can_create) {
+            Some(user) => SecurityCommand::ImportUsers(vec![user]),
+            None => SecurityCommand::AlterScram(changes),
+        });
         let response = handlers.broker.command(command, TIMEOUT).await;
         results.extend(users.into_iter().map(|(index, user)| match &response {
             Ok(CommandResponse::Security(SecurityResponse::Results(all))) if index < all.len() => match &all[index] {
@@ -65,6 +69,16 @@ pub async fn handle(
         }));
     }
     AlterUserScramCredentialsResponse { results, ..Default::default() }
+}
+
+/// The user, if the changes are those of [`rookery_client::users::only_new`].
+fn new_user(changes: &[ScramChange]) -> Option<ScramUser> {
+    let [first, second] = ScramChange::pair(changes)?;
+    (first.mechanism == ScramMechanism::Sha256 && first.user == second.user).then(|| ScramUser {
+        name: first.user.clone(),
+        credentials: vec![first.clone(), second.clone()],
+        is_pair: true,
+    })
 }
 
 /// Whether the change deletes a credential, or replaces the stored password with another.
