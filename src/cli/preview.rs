@@ -4,7 +4,7 @@
 use super::ClusterAddress;
 use super::client::KafkaClient;
 use super::confirm::Confirm;
-use super::http::{CHANGE_MAX, HttpAddress, Typed};
+use super::http::{CHANGE_MAX, HttpAddress, Refusal, Typed};
 use super::output::say;
 use anyhow::{Context, Result, anyhow};
 use rookery_api::{ChangePreview, ChangePreviews, PreviewRequest, ProposedAccess, ProposedChange};
@@ -27,7 +27,13 @@ pub async fn request(
     match client.cluster().preview(request).await {
         Err(error) if error.kafka() == Some(ErrorCode::UnsupportedVersion) => {
             let response = http.post("/admin/v1/previews", request, CHANGE_MAX).and_then(Typed::parse);
-            response.map(|found| found.body).map_err(|error| ClientError::Invalid(format!("{error:#}")))
+            response.map(|found| found.body).map_err(|error| match error.downcast_ref::<Refusal>() {
+                Some(refusal) if refusal.status.is_server_error() => ClientError::Refused {
+                    code: ErrorCode::UnknownServerError.code(),
+                    message: Some(refusal.detail.as_str().into()),
+                },
+                _ => ClientError::Invalid(format!("{error:#}")),
+            })
         }
         result => result,
     }
@@ -67,10 +73,38 @@ pub async fn of_deletion(
 /// Prints how a change of access affects the caller, and needs consent if no administrator is known
 /// to remain. It proceeds without a preview, because `rookery user recover` undoes a lockout.
 pub async fn confirm_access(cluster: &ClusterAddress, access: ProposedAccess, confirm: Confirm) -> Result<()> {
-    let Ok(preview) = of(cluster, ProposedChange::of_access(access), false).await else { return Ok(()) };
+    let preview = match of(cluster, ProposedChange::of_access(access), false).await {
+        Ok(preview) => preview,
+        Err(error) => {
+            if !is_not_offered(&error) {
+                say(format_args!("warning: could not check whether this change locks you out: {error:#}"));
+            }
+            return Ok(());
+        }
+    };
     preview.warnings.iter().for_each(|warning| say(format_args!("warning: {warning}")));
     if preview.losses.is_empty() {
         return Ok(());
     }
     confirm.ask(preview.losses.iter().chain(&preview.details), "Lock yourself out?")
+}
+
+/// Whether the cluster gives this caller no preview by design, or refuses the change itself too.
+fn is_not_offered(error: &anyhow::Error) -> bool {
+    error.downcast_ref::<ClientError>().is_some_and(|error| {
+        matches!(error, ClientError::Invalid(_)) || error.kafka() == Some(ErrorCode::SaslAuthenticationFailed)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_preview_that_has_failed_needs_a_warning() {
+        assert!(is_not_offered(&ClientError::Invalid("no such route".to_owned()).into()));
+        let busy = ClientError::Refused { code: ErrorCode::RequestTimedOut.code(), message: None };
+        assert!(!is_not_offered(&ClientError::All(vec![busy]).into()));
+        assert!(!is_not_offered(&anyhow!("no response in time")));
+    }
 }

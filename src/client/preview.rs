@@ -44,6 +44,7 @@ fn content(response: &TunnelResponse) -> Result<ChangePreviews, ClientError> {
     Err(match response.status {
         501 => refused(ErrorCode::UnsupportedVersion),
         429 | 503 | 504 => refused(ErrorCode::RequestTimedOut),
+        500.. => refused(ErrorCode::UnknownServerError),
         _ => ClientError::Invalid(detail.to_owned()),
     })
 }
