@@ -155,7 +155,7 @@ impl ConfigDef {
         let Err(why) = self.kind.check(value) else { return Ok(()) };
         let Some(((min, max), syntax)) = self.kind.bounds().zip(self.syntax()) else { return Err(why) };
         let limit = |bound: i64| match words::meaning(self.name, &bound.to_string()) {
-            Some(meaning) if bound != i64::MAX => format!("{bound} ({meaning})"),
+            Some(meaning) if bound != 0 && bound != i64::MAX => format!("{bound} ({meaning})"),
             _ => bound.to_string(),
         };
         Err(match value.trim().parse::<i128>() {
@@ -352,6 +352,7 @@ mod tests {
         for (name, value, ending) in [
             ("retention.ms", "soon", "expected milliseconds, or a duration such as 12h or 7d"),
             ("retention.ms", "-5", "must be at least -1 (no limit)"),
+            ("delete.retention.ms", "-5", "must be at least 0"),
             ("segment.bytes", "1024", "must be at least 1048576 (1 MiB)"),
             ("segment.bytes", "1 ton", "expected bytes, or a size such as 512KiB or 2GiB"),
             ("min.insync.replicas", "many", "not a 32-bit integer"),
