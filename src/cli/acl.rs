@@ -194,7 +194,6 @@ fn cells(acl: &AclBinding) -> [String; 7] {
         .map(|cell| escape(cell).into_owned())
 }
 
-/// Fails if one of the ACLs can match nothing, so that none of them is created.
 fn bindings(new: &NewAcls, permission: &str) -> Result<Vec<AclBinding>> {
     let mut created = Vec::new();
     for (kind, name) in new.resources.all() {
@@ -209,12 +208,21 @@ fn bindings(new: &NewAcls, permission: &str) -> Result<Vec<AclBinding>> {
         }));
     }
     ensure!(!created.is_empty(), WrongUsage("name a resource, such as --topic NAME or --cluster".to_owned()));
-    for acl in &created {
-        let is_glob = acl.resource_name.ends_with('*') && acl.resource_name != "*" && !new.prefixed;
-        let hint = if is_glob { " (--prefixed)" } else { "" };
-        unmatchable::check_acl(acl).map_err(|why| WrongUsage(format!("{why}{hint}")))?;
-    }
     Ok(created)
+}
+
+/// Fails if one of the ACLs is new and can match nothing, so that none of them is created.
+async fn check_matchable(cluster: &ClusterAddress, created: &[AclBinding]) -> Result<()> {
+    for acl in created {
+        let Err(why) = unmatchable::check_acl(acl) else { continue };
+        // One attempt, so that a mistake is reported without a cluster too.
+        let response = cluster.clone().client().send_to_any(&acls::describe(Filter::exact(acl))?).await;
+        let is_stored = response.is_ok_and(|response| acls::described(&response).is_ok_and(|found| !found.is_empty()));
+        let is_glob = acl.resource_name.ends_with('*') && acl.resource_name != "*" && acl.pattern_type != "PREFIXED";
+        let hint = if is_glob { " (--prefixed)" } else { "" };
+        ensure!(is_stored, WrongUsage(format!("{why}{hint}")));
+    }
+    Ok(())
 }
 
 /// `confirm` is set for ACLs that can lock the caller out.
@@ -223,6 +231,7 @@ async fn create(
     created: Vec<AclBinding>,
     confirm: Option<Confirm>,
 ) -> Result<Vec<AclBinding>> {
+    check_matchable(&cluster, &created).await?;
     if let Some(confirm) = confirm.filter(|_| created.iter().any(|acl| acl.resource_type == "CLUSTER")) {
         let access = ProposedAccess { create_acls: created.clone(), ..Default::default() };
         confirm_access(&cluster, access, confirm).await?;

@@ -237,7 +237,14 @@ fn accepted<T>(scope: &Scope, body: Result<JsonBody<T>, Problem>) -> Result<T, P
 
 async fn create(scope: &Scope, new: &[AclBinding]) -> Result<(), Problem> {
     // Before the request, so that a mistake in one ACL does not leave the others created.
-    new.iter().try_for_each(unmatchable::check_acl).map_err(|why| Problem::refused(ErrorCode::InvalidRequest, why))?;
+    for acl in new {
+        let Err(why) = unmatchable::check_acl(acl) else { continue };
+        // As over the Kafka protocol, one that is stored can be repeated.
+        let request = acls::describe(Filter::exact(acl))?;
+        if scope.caller.kafka().send_idempotent(&request, |response| acls::described(&response)).await?.is_empty() {
+            return Err(Problem::refused(ErrorCode::InvalidRequest, why));
+        }
+    }
     Ok(scope.caller.kafka().send_idempotent(&acls::create(new)?, |response| acls::created(&response)).await?)
 }
 
