@@ -77,6 +77,9 @@ pub fn set_password(
             "a user name cannot be empty, `*` or `ANONYMOUS`, or contain a colon or a control character".to_owned(),
         );
     }
+    if password.contains(&b'\n') {
+        return invalid("password: it has more than one line".to_owned());
+    }
     if !(1..=PASSWORD_BYTES_MAX).contains(&password.len()) || password.iter().any(u8::is_ascii_control) {
         return invalid(format!("password: expected 1 to {PASSWORD_BYTES_MAX} bytes without control characters"));
     }
@@ -132,4 +135,15 @@ pub fn delete(user: &str, credentials: &Credentials) -> Vec<AlterUserScramCreden
 pub fn altered(response: &AlterUserScramCredentialsResponse) -> Result<(), ClientError> {
     let result = response.results.first().ok_or_else(|| ClientError::omitted("the user"))?;
     check(result.error_code, result.error_message.as_ref())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_password_of_several_lines_is_refused_for_that_reason() {
+        let error = set_password("alice", &"secret\r\n# rotated in May".into(), None).err().unwrap();
+        assert_eq!(error.to_string(), "password: it has more than one line");
+    }
 }

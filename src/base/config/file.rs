@@ -28,8 +28,15 @@ pub(super) fn read(path: &Path) -> Result<ConfigFile, String> {
     let text = read_text(path)?;
     let has_extension = |expected: &str| path.extension().is_some_and(|found| found.eq_ignore_ascii_case(expected));
     if has_extension("toml") {
-        let pairs = parse_toml(&text).map_err(|error| {
-            format!("invalid TOML in {error}. Quote its values, or end the name of a properties file in .properties")
+        let pairs = parse_toml(&text).map_err(|(line, cause)| match foreign_space(&text, line) {
+            Some((line, space)) => {
+                let name = if space == '\u{a0}' { "a no-break space" } else { "a Unicode space" };
+                format!("invalid TOML in line {line}: replace {name} (U+{:04X}) with a plain one", u32::from(space))
+            }
+            None => format!(
+                "invalid TOML in line {line}: {cause}. Quote its values, or end the name of a properties file in \
+                 .properties"
+            ),
         })?;
         return Ok(ConfigFile { pairs, is_properties: false });
     }
@@ -52,8 +59,8 @@ fn is_toml(name: &str, value: &str) -> bool {
 
 /// Flattens TOML into dotted names. In TOML, `log.dirs` cannot be both a value and the table that
 /// holds `log.dirs.reserve.bytes`. Both are settings, so a document that does not parse is read one
-/// statement at a time.
-fn parse_toml(text: &str) -> Result<Pairs, String> {
+/// statement at a time. The error has the first line of the statement, and the cause.
+fn parse_toml(text: &str) -> Result<Pairs, (usize, String)> {
     let mut pairs = Pairs::new();
     if let Ok(table) = text.parse::<toml::Table>() {
         flatten("", &table, &mut pairs);
@@ -73,16 +80,27 @@ fn parse_toml(text: &str) -> Result<Pairs, String> {
                 statement.extend(["\n", more]);
                 statement.parse().ok()
             });
-            completed.ok_or_else(|| format!("line {number}: {}", error.message()))
+            completed.ok_or_else(|| (number, error.message().to_owned()))
         })?;
         let before = pairs.len();
         flatten("", &table, &mut pairs);
         let (old, new) = pairs.split_at(before);
         if let Some((name, _)) = new.iter().find(|(name, _)| old.iter().any(|(other, _)| other == name)) {
-            return Err(format!("line {number}: {name} is set twice"));
+            return Err((number, format!("{name} is set twice")));
         }
     }
     Ok(pairs)
+}
+
+/// The first space outside ASCII from line `failed` on, with its line, if that statement is valid
+/// with plain spaces. Text from a web page often has them, and no editor shows the difference.
+fn foreign_space(text: &str, failed: usize) -> Option<(usize, char)> {
+    let is_foreign = |c: char| c.is_whitespace() && !c.is_ascii();
+    if parse_toml(&text.replace(is_foreign, " ")).is_err_and(|(line, _)| line <= failed) {
+        return None;
+    }
+    let mut lines = text.lines().zip(1..).skip(failed - 1);
+    lines.find_map(|(line, number)| Some((number, line.chars().find(|c| is_foreign(*c))?)))
 }
 
 fn flatten(prefix: &str, table: &toml::Table, pairs: &mut Pairs) {

@@ -99,7 +99,13 @@ impl JvmProperties {
     pub fn client_login(&self, mechanism: &str) -> Result<Option<Secret>, String> {
         let Some(path) = self.path(JAAS_FILE) else { return Ok(None) };
         let file = self.read_jaas(path)?;
-        let Some(modules) = file.entry("KafkaClient") else { return Ok(None) };
+        let Some(modules) = file.entry("KafkaClient") else {
+            // OAUTHBEARER can take all its options from other settings.
+            return match jaas::class_of(mechanism) {
+                None | Some(jaas::OAUTH) => Ok(None),
+                Some(_) => Err(format!("JAAS file {} ({JAAS_FILE}) has no entry KafkaClient", path.display())),
+            };
+        };
         // A Java client takes its password from any module.
         let own = modules.iter().find(|module| Some(module.class.as_str()) == jaas::class_of(mechanism));
         own.or(modules.first()).map(|module| self.expanded(module).map(|module| module.text())).transpose()

@@ -40,6 +40,8 @@ fn the_extension_of_a_file_decides_its_format() {
     }
     assert_refused(load_from("a.toml", b"node.id = 1\nssl.key.password = \"hunter2", &[]), "TOML in line 2");
     assert_refused(load_from("a.toml", b"log.dirs = /data # disk", &[]), "TOML in line 1");
+    let pasted = "# a\u{a0}node\nlog.dirs = [\n\u{a0} 'a',\n]";
+    assert_refused(load_from("a.toml", pasted.as_bytes(), &[]), "line 3: replace a no-break space (U+00A0)");
     for toml in [
         "ssl.key.password = 'hunter2'",
         "[log]",
