@@ -183,9 +183,8 @@ mod tests {
         assert_eq!(credentials.len(), 5);
         for (stored, password) in credentials.iter().zip(["p]=", "p]=", "1", "2", "c"]) {
             let salt = stored.salt.clone();
-            assert!(
-                **stored == scram::new_credential(&stored.user, stored.mechanism, password, salt, stored.iterations)
-            );
+            let expected = scram::new_credential(&stored.user, stored.mechanism, password, salt, stored.iterations);
+            assert!(**stored == expected);
         }
         assert_eq!([0, 2].map(|at| credentials[at].salt == credentials[at + 1].salt), [true, false]);
     }

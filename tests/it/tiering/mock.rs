@@ -196,7 +196,8 @@ impl State {
             if versions.is_limited() {
                 results += &format!("<Error><Key>{key}</Key><Code>SlowDown</Code><Message>wait</Message></Error>");
             } else {
-                *versions = Versions { content: None, markers: versions.markers + 1, changed: Some(Instant::now()) };
+                let markers = versions.markers + 1;
+                *versions = Versions { content: None, markers, changed: Some(Instant::now()) };
                 results += &format!("<Deleted><Key>{key}</Key></Deleted>");
             }
         }

@@ -15,7 +15,7 @@ if (keystore) {
     keystore: { content: readFileSync(keystore), passphrase: "changeit" },
   });
 }
-// Podman 4 lists the image's port among the bindings, and the library waits until each is published.
+// Podman 4 lists the image's port among the bindings, and the library waits for each to appear.
 await using container = await kafka.withExposedPorts(9092).start();
 console.log(`bootstrap ${container.getHost()}:${container.getMappedPort(port)}`);
 // The test uses the container, and stops it, before it closes stdin.
