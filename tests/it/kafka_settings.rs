@@ -147,6 +147,9 @@ fn a_node_and_a_command_take_their_logins_from_a_jaas_file() {
         String::from_utf8_lossy(&report).contains("also exist as SCRAM users").then_some(())
     });
     assert!(!fs::read_to_string(cluster.log(0)).unwrap().contains("hunter"));
+    fs::write(&jaas, "").unwrap();
+    let refusal = String::from_utf8(run("hunter2", &["topic", "list"]).stderr).unwrap();
+    assert!(refusal.contains("has no entry KafkaClient"), "{refusal}");
 }
 
 #[test]

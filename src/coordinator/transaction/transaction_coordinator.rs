@@ -101,8 +101,8 @@ impl TransactionCoordinator {
         self.broker.ensure_internal_topic(&self.config.topic);
     }
 
-    /// Fences the id's previous producer and aborts its open transaction. For `must_abort`, see
-    /// [`Operation::Init`].
+    /// Fences the id's previous producer and aborts its open transaction. With `must_abort`, it
+    /// fails with INVALID_TXN_STATE if no transaction is open or aborted.
     pub async fn init_producer(
         &self,
         id: &str,

@@ -1,10 +1,12 @@
 //! `rookery user`, `acl`, `quota` and `doctor`, and other commands over TLS and SASL.
 
 use super::{PASSWORD, secured_node};
-use crate::harness::{Cluster, Role, rookery};
+use crate::harness::{Cluster, Role, rookery, run_as};
 use serde_json::{Value, json};
 use std::fs;
+use std::io::Write;
 use std::path::Path;
+use std::process::Command;
 
 /// Runs a command with the password as its input, and checks its exit code and a part of its text.
 #[track_caller]
@@ -71,6 +73,26 @@ fn users_acls_and_quotas_are_managed_and_a_lockout_is_recovered() {
     expect(&cluster, &alice, &recover("wrong.secret"), 1, "does not have this cluster secret");
     let password = expect(&cluster, &alice, &recover("cluster.secret"), 0, "denies ALL on the cluster");
     expect(&cluster, &cluster.client_config("root", password.trim()), "acl list", 0, "User:root");
+}
+
+#[test]
+fn of_two_creations_of_a_user_only_the_first_succeeds() {
+    let cluster = secured_node(&[]);
+    let [admin, pipe] = ["client.properties", "password.pipe"].map(|name| cluster.security_file(name));
+    assert!(Command::new("mkfifo").arg(&pipe).status().unwrap().success());
+    let (binary, bootstrap) = (&cluster.binary, cluster.bootstrap());
+    let args = ["user", "create", "alice", "--password-file", pipe.to_str().unwrap(), "--bootstrap", &bootstrap];
+    let output = std::thread::scope(|scope| {
+        let second = scope.spawn(|| run_as(Some(&admin), binary, &args, ""));
+        // This waits until the command reads its password, after it has found no such user.
+        let mut password = fs::File::options().write(true).open(&pipe).unwrap();
+        expect(&cluster, &admin, "user create alice", 0, "");
+        password.write_all(b"another").unwrap();
+        drop(password);
+        second.join().unwrap()
+    });
+    assert!(String::from_utf8_lossy(&output.stderr).contains("the user exists"), "{output:?}");
+    expect(&cluster, &cluster.client_config("alice", PASSWORD), "cluster", 1, "lacks Describe on the cluster");
 }
 
 #[test]
