@@ -43,6 +43,7 @@ use crate::principal::Principal;
 use charges::Charges;
 use holders::Holdings;
 use parking_lot::Mutex;
+use rookery_raft::image::config_def::words::counted;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -332,10 +333,12 @@ impl StateBudget {
     fn describe(&self) -> String {
         let (kind, limit, usage) = (self.0.kind, self.limit(), self.usage());
         let held = match kind {
-            StateKind::Groups => format!("{} groups with {} offsets", usage.entries, usage.offsets),
-            StateKind::Producers => format!("{} producer ids (counted per partition)", usage.entries),
-            StateKind::Transactions => format!("{} transactional ids", usage.entries),
-            StateKind::SharePartitions => format!("the records of {} share-partitions", usage.entries),
+            StateKind::Groups => {
+                format!("{} with {}", counted(usage.entries, "group"), counted(usage.offsets, "offset"))
+            }
+            StateKind::Producers => format!("{} (counted per partition)", counted(usage.entries, "producer id")),
+            StateKind::Transactions => counted(usage.entries, "transactional id"),
+            StateKind::SharePartitions => format!("the records of {}", counted(usage.entries, "share-partition")),
         };
         let percent = |bytes: usize| bytes.saturating_mul(100) / limit.max(1);
         let mut text = format!(

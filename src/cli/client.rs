@@ -272,7 +272,9 @@ fn require_leaders(topic: MetadataResponseTopic) -> Result<MetadataResponseTopic
     check(topic.error_code, None).with_context(|| format!("topic {name}"))?;
     match topic.partitions.iter().filter(|p| p.leader_id < 0).count() {
         0 => Ok(topic),
-        without => bail!("topic {name}: {without} of {} partitions have no leader", topic.partitions.len()),
+        without => {
+            bail!("topic {name} has no leader for {without} of {}", counted(topic.partitions.len(), "partition"))
+        }
     }
 }
 

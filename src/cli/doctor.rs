@@ -11,7 +11,7 @@ mod upgrade_steps;
 use super::exit::{Failure, WrongUsage};
 use super::health::cluster_health;
 use super::http::{HttpAddress, Refusal, checked_url};
-use super::output::{OutputArgument, joined, table};
+use super::output::{OutputArgument, counted, joined, table};
 use super::server::ServerArguments;
 use super::upgrade;
 use anyhow::{Result, bail};
@@ -198,7 +198,7 @@ pub fn run(mut arguments: DoctorArguments) -> Result<()> {
     });
     match findings.iter().filter(|finding| finding.verdict == Verdict::Failed).count() {
         0 => shown,
-        failed => bail!("{failed} of {} checks failed", findings.len()),
+        failed => bail!("{failed} of {} failed", counted(findings.len(), "check")),
     }
 }
 

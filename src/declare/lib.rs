@@ -71,6 +71,7 @@ pub use startup::Startup;
 pub use test_node::TestNode;
 
 use rookery_client::ClientError;
+use rookery_raft::image::config_def::words::counted;
 use std::fmt;
 use std::sync::Arc;
 
@@ -83,7 +84,7 @@ pub enum Error {
     #[error("the files cannot be applied to this cluster; nothing was changed")]
     Conflict(Vec<Problem>),
     /// Some changes failed, and later ones were not attempted.
-    #[error("stopped after {done} of {total} changes; remove the cause and run the command again")]
+    #[error("stopped after {done} of {}; remove the cause and run the command again", counted(total, "change"))]
     Incomplete { done: usize, total: usize, failures: Vec<Problem>, source: ClientError },
     #[error("cannot {what}")]
     Request { what: String, source: ClientError },

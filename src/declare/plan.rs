@@ -154,8 +154,10 @@ pub(crate) async fn compare(
         warnings.extend(losses::lockout(admin, &changes).await);
     }
     if disowned > 0 {
-        warnings
-            .push(format!("the files no longer declare {disowned} resources and configs; they stay, without an owner"));
+        warnings.push(match disowned {
+            1 => "the files no longer declare 1 resource or config; it stays, without an owner".to_owned(),
+            _ => format!("the files no longer declare {disowned} resources and configs; they stay, without an owner"),
+        });
     }
     ownership.replace(&kept);
     let Planner { drift, uncompared, .. } = planner;

@@ -19,6 +19,7 @@ pub use replication_factor::{UnreachableFactor, plan_replication_factor};
 
 use super::PartitionReassignment;
 use crate::ids::{NodeId, TopicPartition};
+use crate::image::config_def::words::counted;
 use crate::image::{BrokerRegistration, MetadataImage, PartitionRegistration};
 use crate::record::ReplicaList;
 use crate::shell;
@@ -32,8 +33,10 @@ const PASSES_MAX: usize = 16;
 /// There are not enough brokers for the replicas.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "partition {partition} has {replicas} replicas, but only {brokers} brokers are active and neither drained nor \
+    "partition {partition} has {}, but the cluster has only {} active and neither drained nor \
      cordoned: add a broker, or lower the replication factor first (`{}`)",
+    counted(replicas, "replica"),
+    counted(brokers, "broker"),
     shell::command("rookery reassign replication-factor N --topic {}", &[&partition.topic])
 )]
 pub struct TooFewBrokers {

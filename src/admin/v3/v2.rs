@@ -10,6 +10,7 @@ use crate::blocking::off_runtime;
 use crate::body::WholeBody;
 use crate::guard::media_type;
 use crate::memory::{BODY_COST, Reservation};
+use crate::previews::words::counted;
 use crate::routing::routes;
 use crate::{Api, Problem, named};
 use axum::Json;
@@ -254,7 +255,8 @@ async fn write(
             offsets.push(entry);
         }
         if let Some(problem) = failure {
-            return Err(problem.with_note(&format!("{} of {total} records were acknowledged", offsets.len() - refused)));
+            let note = format!("{} of {} acknowledged", offsets.len() - refused, counted(total, "record"));
+            return Err(problem.with_note(&note));
         }
     }
     Ok(offsets)

@@ -38,12 +38,10 @@ pub fn broker(scene: &Scene, id: NodeId) -> Result<Why, Problem> {
     if !troubles.is_empty() {
         chain.undecided(scene, [id]);
     }
-    let effects = [
-        (counts.waiting, "partitions have no leader until it is back"),
-        (counts.out_of_sync, "partitions are out of sync on this broker"),
-    ];
+    let effects =
+        [(counts.waiting, "without a leader until it is back"), (counts.out_of_sync, "out of sync on this broker")];
     for (count, effect) in effects.into_iter().filter(|(count, _)| *count > 0) {
-        chain.now(format!("{count} of its {} {effect}", counts.replicas));
+        chain.now(format!("it has {count} of {} {effect}", counted(counts.replicas, "partition")));
     }
     if let Some(until) = maintenance_deadline(&scene.image, id).map(rfc3339) {
         chain.now(format!("it is in maintenance until {until}: it keeps its replicas, and leads only if it must"));
@@ -56,9 +54,10 @@ pub fn broker(scene: &Scene, id: NodeId) -> Result<Why, Problem> {
         match unconfirmed_leads {
             0 => format!("broker {id} still serves the {} that it leads; {why}", counted(leads, "partition")),
             _ => format!(
-                "as node {} sees it, broker {id} cannot serve {unconfirmed_leads} of the {leads} partitions that it \
+                "as node {} sees it, broker {id} cannot serve {unconfirmed_leads} of the {} that it \
                  leads: not all in-sync replicas confirm its leadership, and {why}",
-                scene.node
+                scene.node,
+                counted(leads, "partition")
             ),
         }
     } else if healthy {

@@ -182,7 +182,7 @@ fn each_state_of_a_broker_is_explained() {
     assert!(why.summary.starts_with("broker 2 fenced at 12:00:00 because its connection closed"), "{}", why.summary);
     let said = texts(&why);
     assert!(said.starts_with("broker 2 is suspected by gossip (3 times)\nbroker 2 fenced"), "{said}");
-    assert!(said.contains("1 of its 2 partitions have no leader until it is back"), "{said}");
+    assert!(said.contains("it has 1 of 2 partitions without a leader until it is back"), "{said}");
     assert!(why.what_to_do.unwrap().starts_with("start broker 2, or check why the controller cannot reach node2:9192"));
     scenario.register(2, DirectoryState::Online);
     let why = broker(&scenario.scene(&[]), NodeId(2)).unwrap();

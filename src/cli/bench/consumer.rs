@@ -18,6 +18,7 @@ use super::pace::{Clock, Nanos};
 use super::recorder::Recorder;
 use crate::client::check;
 use crate::client_properties::ClientProperties;
+use crate::output::counted;
 use crate::tries::{NotRetriable, is_permanent};
 use anyhow::{Context, Result, bail};
 use bytes::Bytes;
@@ -222,7 +223,7 @@ impl Consumer {
         }
         match idle.len() {
             0 => Ok(()),
-            without => bail!("{without} partitions have no leader"),
+            without => bail!("no leader for {}", counted(without, "partition")),
         }
     }
 

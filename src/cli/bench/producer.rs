@@ -28,6 +28,7 @@ use super::partition::{NumberedBatch, Outcome, Partition, RETRY_PAUSE};
 use super::payload::{BatchFactory, OpenBatch, Run, SealedBatch};
 use super::recorder::{Latencies, Recorder};
 use crate::client_properties::ClientProperties;
+use crate::output::counted;
 use crate::tries::Tries;
 use anyhow::{Context, Result, anyhow, bail};
 use bytes::Bytes;
@@ -709,7 +710,9 @@ async fn every_leader(settings: &ProducerSettings, lookup: &mut Lookup) -> Resul
         let ProducerSettings { topic, partitions, .. } = settings;
         let trouble = match lookup.leaders().await {
             Ok(leaders) if leaders.of.len() >= *partitions => return Ok(leaders),
-            Ok(leaders) => anyhow!("topic {topic}: {} of {partitions} partitions have a leader", leaders.of.len()),
+            Ok(leaders) => {
+                anyhow!("topic {topic} has leaders for {} of {}", leaders.of.len(), counted(partitions, "partition"))
+            }
             Err(error) => error,
         };
         tries.failed(trouble).await?;

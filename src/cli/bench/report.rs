@@ -1,6 +1,6 @@
 //! The final report of `rookery bench`: a table or a line of JSON, and whether the run succeeded.
 
-use super::super::output::Results;
+use super::super::output::{Results, counted};
 use super::arguments::LoadArguments;
 use super::check::Tally;
 use super::monitor::Cost;
@@ -222,17 +222,17 @@ impl Report {
         let mut wrong = Vec::new();
         if let Some(consumed) = &self.consumed {
             let of = [
-                (consumed.missing, "records are missing"),
-                (consumed.gaps, "offsets are missing"),
-                (consumed.damaged, "batches are corrupt"),
-                (consumed.repeated, "records were duplicated or out of order"),
+                (consumed.missing, counted(consumed.missing, "record"), "missing"),
+                (consumed.gaps, counted(consumed.gaps, "offset"), "missing"),
+                (consumed.damaged, batches(consumed.damaged), "corrupt"),
+                (consumed.repeated, counted(consumed.repeated, "record"), "duplicated or out of order"),
             ];
-            wrong.extend(of.iter().filter(|(count, _)| *count > 0).map(|(count, what)| format!("{count} {what}")));
+            wrong.extend(of.iter().filter(|(count, ..)| *count > 0).map(|(_, items, what)| format!("{items} {what}")));
         }
         // An interrupted run may end with records in flight, which is not a failure.
         let unacknowledged = self.produced.as_ref().map_or(0, |p| p.unacknowledged);
         if unacknowledged > 0 && !self.interrupted {
-            wrong.push(format!("{unacknowledged} records were not acknowledged"));
+            wrong.push(format!("{} not acknowledged", counted(unacknowledged, "record")));
         }
         if wrong.is_empty() { Ok(()) } else { bail!("{}", wrong.join(", ")) }
     }
@@ -243,7 +243,7 @@ impl Report {
         let mut row = |name: &str, value: String| {
             table.add_row([name.to_owned(), value]);
         };
-        row("topic", format!("{}, {} partitions", self.topic, self.partitions));
+        row("topic", format!("{}, {}", self.topic, counted(self.partitions, "partition")));
         if let Some(produced) = &self.produced {
             throughput(&mut row, "written", &produced.throughput);
             if produced.throughput.records > 0 {
@@ -253,14 +253,11 @@ impl Report {
                 latencies(&mut row, "of which send delay", late);
             }
             if produced.retried_batches > 0 {
-                row("retried", format!("{} batches", produced.retried_batches));
+                row("retried", batches(produced.retried_batches));
             }
             if produced.unacknowledged > 0 || produced.unsent > 0 {
-                let (unacknowledged, unsent) = (produced.unacknowledged, produced.unsent);
-                row(
-                    "not delivered",
-                    format!("{unacknowledged} records not acknowledged, {unsent} scheduled but never sent"),
-                );
+                let (unacknowledged, unsent) = (counted(produced.unacknowledged, "record"), produced.unsent);
+                row("not delivered", format!("{unacknowledged} not acknowledged, {unsent} scheduled but never sent"));
             }
             errors(&mut row, &produced.errors);
         }
@@ -271,15 +268,21 @@ impl Report {
             }
             let expected = consumed.expected.map_or(String::new(), |expected| {
                 format!(
-                    "{expected} records expected by {} consumers, {} missing; ",
-                    consumed.consumers, consumed.missing
+                    "{} expected by {}, {} missing; ",
+                    counted(expected, "record"),
+                    counted(consumed.consumers, "consumer"),
+                    consumed.missing
                 )
             });
             row(
                 "found",
                 format!(
-                    "{expected}{} records in {} batches; {} offsets missing, {} batches corrupt, {} records repeated",
-                    consumed.read, consumed.batches, consumed.gaps, consumed.damaged, consumed.repeated
+                    "{expected}{} in {}; {} missing, {} corrupt, {} repeated",
+                    counted(consumed.read, "record"),
+                    batches(consumed.batches),
+                    counted(consumed.gaps, "offset"),
+                    batches(consumed.damaged),
+                    counted(consumed.repeated, "record")
                 ),
             );
             errors(&mut row, &consumed.errors);
@@ -304,9 +307,14 @@ impl Report {
     }
 }
 
+fn batches(count: u64) -> String {
+    if count == 1 { "1 batch".to_owned() } else { format!("{count} batches") }
+}
+
 fn throughput(row: &mut impl FnMut(&str, String), name: &str, throughput: &Throughput) {
     let Throughput { elapsed_s, records, records_per_s, mb_per_s, .. } = throughput;
-    row(name, format!("{records} records in {elapsed_s:.1} s: {records_per_s:.0} records/s, {mb_per_s:.1} MB/s"));
+    let records = counted(records, "record");
+    row(name, format!("{records} in {elapsed_s:.1} s: {records_per_s:.0} records/s, {mb_per_s:.1} MB/s"));
 }
 
 fn latencies(row: &mut impl FnMut(&str, String), name: &str, found: &LatencySummary) {

@@ -14,7 +14,7 @@ use super::recorder::Recorder;
 use super::report::{ClientReport, ConsumedReport, LoadReport, ProducedReport, Report};
 use crate::client::KafkaClient;
 use crate::exit::WrongUsage;
-use crate::output::say;
+use crate::output::{counted, say};
 use crate::producer::producer_id;
 use crate::topic;
 use anyhow::{Context, Result, bail};
@@ -293,7 +293,8 @@ async fn prepare(client: &mut KafkaClient, common: &CommonArguments, load: &Load
     if let Some(requested) = load.partitions
         && usize::try_from(requested)? != partitions
     {
-        bail!("topic {name} has {partitions} partitions, not {requested}: choose another with --topic, or delete it");
+        let partitions = counted(partitions, "partition");
+        bail!("topic {name} has {partitions}, not {requested}: choose another with --topic, or delete it");
     }
     if !is_new && (!load.configs.is_empty() || usize::try_from(replication_factor) != Ok(replicas)) {
         say(format_args!(
@@ -414,7 +415,7 @@ async fn offsets(client: &mut KafkaClient, topic: &str, partitions: usize, at: i
         let mut offsets = BTreeMap::new();
         let leaders = client.leaders(topic).await?;
         if leaders.len() < partitions {
-            bail!("topic {topic}: {} of {partitions} partitions have a leader", leaders.len());
+            bail!("topic {topic} has leaders for {} of {}", leaders.len(), counted(partitions, "partition"));
         }
         let mut by_leader = BTreeMap::<i32, Vec<i32>>::new();
         for (partition, leader) in leaders {

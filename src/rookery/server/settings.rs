@@ -9,6 +9,7 @@ use rookery_coordinator::group::{GroupConfig, ProtocolConfigs};
 use rookery_raft::controller::capped_topics::DEFAULT_REPLICATION_FACTOR;
 use rookery_raft::controller::{ControllerConfig, RegisterBrokerRequest};
 use rookery_raft::ids::{BrokerEpoch, ClusterId, IncarnationId, NodeId, QuorumNodeId};
+use rookery_raft::image::config_def::words::counted;
 use rookery_raft::image::{MetadataImage, config_def, retention_defaults, supported_features};
 use rookery_raft::quorum::{QuorumConfig, QuorumNode};
 use rookery_raft::record::{Address, ConfigResourceType, FeatureLevel, Listener};
@@ -201,8 +202,10 @@ pub fn durability_warnings(config: &ServerConfig, image: &MetadataImage) -> Vec<
         if factor > brokers {
             let result =
                 if internal.contains(&name) { "its topic has fewer replicas" } else { "new topics are refused" };
-            warnings
-                .push(format!("{name} = {factor}, but the cluster has {brokers} broker(s): {result} until more join"));
+            warnings.push(format!(
+                "{name} = {factor}, but the cluster has {}: {result} until more join",
+                counted(brokers, "broker")
+            ));
         }
     }
     warnings

@@ -29,6 +29,7 @@ use rookery_peer::PeerOverload;
 use rookery_raft::controller::VoterFeatures;
 use rookery_raft::ids::NodeId;
 use rookery_raft::image::MetadataImage;
+use rookery_raft::image::config_def::words::counted;
 use rookery_registry::Registry;
 use rookery_replica::ReplicaManager;
 use rookery_security::Security;
@@ -238,7 +239,11 @@ impl NodeView for View {
             }
             let counts = replicas.counts();
             if counts.offline > 0 && (online == 0 || replicas.stores().len() == 1) {
-                reasons.push(format!("{} of {} replicas on this broker are offline", counts.offline, counts.replicas));
+                reasons.push(format!(
+                    "this broker has {} of {} offline",
+                    counts.offline,
+                    counted(counts.replicas, "replica")
+                ));
             }
         }
         reasons

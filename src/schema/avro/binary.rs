@@ -42,6 +42,7 @@ pub fn validate(schema: &AvroSchema, payload: &[u8]) -> PayloadResult<()> {
     input.skip(&schema.nodes, schema.root, 0)?;
     match input.rest.len() {
         0 => Ok(()),
+        1 => Err(invalid("1 byte follows the value".to_owned())),
         extra => Err(invalid(format!("{extra} bytes follow the value"))),
     }
 }

@@ -309,7 +309,7 @@ impl Acceptor {
         let expiry = match left {
             ..0 => Some("has expired, so clients cannot connect".to_owned()),
             _ if left >= self.warning_days * DAY_SECONDS => None,
-            0..DAY_SECONDS => Some("expires within a day".to_owned()),
+            0..=DAY_SECONDS => Some("expires within a day".to_owned()),
             _ => Some(format!("expires within {} days", (left + DAY_SECONDS - 1) / DAY_SECONDS)),
         };
         let expiry = expiry.map(|when| {

@@ -68,6 +68,7 @@ use draining::DrainingSegments;
 use moved_files::MovedFiles;
 use parking_lot::Mutex;
 use rookery_base::buffer::Buffer;
+use rookery_raft::image::config_def::words::counted;
 use runs::Usages;
 pub use schedule::SpaceState;
 use schedule::{Schedule, SortSchedule, WriteLoad};
@@ -303,7 +304,9 @@ impl Reclaimer {
         *self.failure.lock() = match &outcome {
             Err(error) => Some(error.to_string()),
             Ok(_) if postponed == 0 => None,
-            Ok(_) => Some(format!("{postponed} segments are unreadable, or there is too little space to copy them")),
+            Ok(_) => {
+                Some(format!("cannot copy {}: unreadable data, or too little space", counted(postponed, "segment")))
+            }
         };
         let next = outcome.or_else(|error| {
             pass.check_running()?;

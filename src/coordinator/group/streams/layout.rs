@@ -16,6 +16,7 @@ use rookery_protocol::codec::SmolStr;
 use rookery_protocol::messages::data::streams_group_topology_value::{CopartitionGroup, Subtopology};
 use rookery_protocol::messages::streams_group_heartbeat::Status;
 use rookery_raft::controller::NewTopic;
+use rookery_raft::image::config_def::words::counted;
 use std::collections::BTreeMap;
 
 /// The most tasks of one group. A member's assignment record takes 8 bytes for each.
@@ -95,7 +96,7 @@ impl Layout {
         for topic in internal() {
             let needed = self.partition_count(topic);
             if let Some(found) = existing(topic).filter(|&found| found != needed) {
-                let detail = format!("internal topic {topic} has {found} partitions, but needs {needed}");
+                let detail = format!("internal topic {topic} has {}, but needs {needed}", counted(found, "partition"));
                 return Err(StatusCode::IncorrectlyPartitionedTopics.with(detail));
             }
         }
