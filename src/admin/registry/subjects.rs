@@ -394,6 +394,7 @@ async fn test_against_version(
         read_subject(&call.caller, &catalog.read(), &call.scope(), Deleted::Exclude)?;
     let version = if call.path.version.is_empty() { None } else { Some(call.version()?) };
     let is_named = |opened: &StoredVersion| version == Some(Version::Number(opened.version));
+    let sees_all_versions = only.is_none();
     // A request without a text tests the latest version, which the messages would quote.
     if only.is_some_and(|versions| schema.schema.is_empty() || !versions.iter().any(is_named)) {
         authorize(&call.caller, Describe, &subject)?;
@@ -401,7 +402,9 @@ async fn test_against_version(
     call.compute(&catalog, move |call, catalog| {
         authorize_references(&call.caller, &catalog.read(), &subject, &mut schema)?;
         let messages = catalog.check(&subject, version, &schema, normalize)?;
-        if validate_defaults && messages.is_empty() {
+        // As in a registration, a stored version keeps its defaults.
+        let is_stored = || sees_all_versions && catalog.registered(&subject, &schema, normalize).is_some();
+        if validate_defaults && messages.is_empty() && !is_stored() {
             catalog.check_defaults(&subject, &schema)?;
         }
         Ok(Json(SchemaCompatibility { is_compatible: messages.is_empty(), messages: verbose.then_some(messages) }))

@@ -109,6 +109,17 @@ fn levels_modes_and_references_decide_what_may_change() {
     client.ok("DELETE", "/subjects/outer?permanent=true", "");
     refused(&client, "GET /schemas/ids/3", "", 40403);
     assert_eq!(register(&client, "other", "JSON", "{}"), 4);
+
+    // An invalid default is refused on request, unless the subject already has that schema.
+    let text = r#"{"type":"record","name":"R","fields":[{"name":"x","type":"string","default":null}]}"#;
+    let body = json!({ "schema": text });
+    let paths = ["/subjects/d", "/compatibility/subjects/d"].map(|of| format!("{of}/versions?validateDefaults=true"));
+    for path in &paths {
+        assert!(refused(&client, &format!("POST {path}"), &body, 42201).contains("not a usable string"));
+    }
+    let id = register(&client, "d", "AVRO", text);
+    assert_eq!(client.ok("POST", &paths[0], &body)["id"], id);
+    assert_eq!(client.ok("POST", &paths[1], &body)["is_compatible"], true);
 }
 
 #[test]
