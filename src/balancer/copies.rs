@@ -30,7 +30,7 @@ use std::time::Duration;
 const FULL_RATE_EIGHTHS: u64 = 8;
 const LISTED_MAX: usize = 1000;
 
-struct Running {
+struct RunningCopy {
     mark: MoveMark,
     /// The receivers that are not in sync yet.
     behind: Vec<NodeId>,
@@ -41,7 +41,7 @@ struct Running {
     cancelled_at: Option<Duration>,
 }
 
-impl Running {
+impl RunningCopy {
     fn bytes(&self, size: u64) -> u64 {
         size.saturating_mul(receivers(&self.mark.from, &self.mark.to).count() as u64)
     }
@@ -57,7 +57,7 @@ impl Running {
 
 #[derive(Default)]
 pub(super) struct Copies {
-    running: BTreeMap<TopicIdPartition, Running>,
+    running: BTreeMap<TopicIdPartition, RunningCopy>,
     /// The receivers that have backed off, with their rate in eighths.
     eighths: BTreeMap<NodeId, u64>,
     /// The brokers on which a copy got stuck, and when.
@@ -76,7 +76,7 @@ impl Copies {
         for (id, mark) in marks {
             let Some(partition) = image.partition(id) else { continue };
             let known = before.remove(&id).filter(|running| running.mark == mark);
-            let mut running = known.unwrap_or_else(|| Running {
+            let mut running = known.unwrap_or_else(|| RunningCopy {
                 mark,
                 behind: Vec::new(),
                 is_urgent: false,

@@ -50,7 +50,7 @@ struct Marks {
 
 /// The last plan's moves that have not started, and its obstacles.
 #[derive(Default)]
-struct Agenda {
+struct PendingPlan {
     moves: Vec<Move>,
     obstacles: Vec<Obstacle>,
     advised: usize,
@@ -69,7 +69,7 @@ pub(super) struct Engine {
     history: History,
     load: LoadTracker,
     triggers: Triggers,
-    agenda: Agenda,
+    pending_plan: PendingPlan,
     admission: Admission,
     copies: Copies,
     next_plan: Duration,
@@ -94,7 +94,7 @@ impl Engine {
             marks: Marks::default(),
             load: LoadTracker::default(),
             triggers: Triggers::default(),
-            agenda: Agenda::default(),
+            pending_plan: PendingPlan::default(),
             admission: Admission::default(),
             copies: Copies::default(),
             completed: 0,
@@ -109,7 +109,7 @@ impl Engine {
         let config = Config::read(&self.configs, &image);
         if config != self.config {
             if config.mode != self.config.mode {
-                self.agenda = Agenda::default();
+                self.pending_plan = PendingPlan::default();
                 self.triggers = Triggers::default();
             }
             self.config = config;
@@ -146,22 +146,22 @@ impl Engine {
     }
 
     fn replan_by(&mut self, at: Duration) {
-        self.agenda.is_current = false;
+        self.pending_plan.is_current = false;
         self.next_plan = self.next_plan.min(at);
     }
 
-    fn is_asleep(&self) -> bool {
+    fn is_inactive(&self) -> bool {
         self.config.mode == Mode::Off && self.copies.len() == 0 && self.marks.queued.is_empty()
     }
 
     /// When the next step is due, if the image does not change before.
     pub fn wake_at(&self) -> Option<Duration> {
         let poll = (self.copies.len() > 0).then_some(self.next_poll);
-        [Some(self.next_plan), poll, self.next_start].into_iter().flatten().min().filter(|_| !self.is_asleep())
+        [Some(self.next_plan), poll, self.next_start].into_iter().flatten().min().filter(|_| !self.is_inactive())
     }
 
     pub fn due_polls(&self, now: Duration) -> Option<Polls> {
-        if now >= self.next_plan && !self.is_asleep() {
+        if now >= self.next_plan && !self.is_inactive() {
             return Some(self.polls(true));
         }
         (now >= self.next_poll && self.copies.len() > 0).then(|| self.polls(false))
@@ -183,7 +183,7 @@ impl Engine {
         if polls.is_full {
             self.load.update(&self.image, &reports, self.config.load_window);
             drop(reports);
-            if now >= self.next_plan && !self.is_asleep() {
+            if now >= self.next_plan && !self.is_inactive() {
                 self.replan(now);
             }
         }
@@ -203,7 +203,7 @@ impl Engine {
         if mode == Mode::Off {
             plan.obstacles.retain(is_outage);
         }
-        for obstacle in plan.obstacles.iter().filter(|new| new.stalls() && !self.agenda.obstacles.contains(new)) {
+        for obstacle in plan.obstacles.iter().filter(|new| new.stalls() && !self.pending_plan.obstacles.contains(new)) {
             tracing::warn!("the balancer cannot reach a goal: {obstacle}");
         }
         let advised = if mode == Mode::Advise { plan.moves.len() } else { 0 };
@@ -211,8 +211,14 @@ impl Engine {
         let planned = moves.len();
         moves.retain(|planned| !self.is_overridden(planned));
         let overridden = planned - moves.len();
-        self.agenda =
-            Agenda { moves, obstacles: plan.obstacles, advised, overridden, is_current: true, is_over_budget: false };
+        self.pending_plan = PendingPlan {
+            moves,
+            obstacles: plan.obstacles,
+            advised,
+            overridden,
+            is_current: true,
+            is_over_budget: false,
+        };
     }
 
     /// The number of intervals until the next plan. Planning visits every partition, so a large
@@ -287,11 +293,11 @@ impl Engine {
     /// The planned and the queued moves that start now.
     fn admit(&mut self, now: Duration) -> (Vec<ProposedMove>, Vec<TopicIdPartition>) {
         self.next_start = None;
-        if !self.agenda.is_current || self.agenda.obstacles.iter().any(is_outage) {
+        if !self.pending_plan.is_current || self.pending_plan.obstacles.iter().any(is_outage) {
             return (Vec::new(), Vec::new());
         }
         let mut pass = self.admission.pass(&self.copies, &self.config, now);
-        let started = self.agenda.moves.extract_if(.., |planned| {
+        let started = self.pending_plan.moves.extract_if(.., |planned| {
             let is_budgeted = !MoveReason::from(planned.reason.goal()).is_healing();
             pass.admit(&Candidate { from: &planned.from, to: &planned.to, bytes: planned.bytes, is_budgeted })
         });
@@ -308,7 +314,7 @@ impl Engine {
         });
         let dequeued = dequeued.map(|(id, _)| *id).collect();
         self.next_start = pass.retry_at;
-        self.agenda.is_over_budget = pass.is_over_budget;
+        self.pending_plan.is_over_budget = pass.is_over_budget;
         (started, dequeued)
     }
 
@@ -364,7 +370,7 @@ impl Engine {
     }
 
     pub fn status(&self, controller: NodeId, now: Duration) -> Status {
-        let pending = self.agenda.moves.len() + self.marks.queued.len();
+        let pending = self.pending_plan.moves.len() + self.marks.queued.len();
         let (state, reason) = self.state(pending, now);
         Status {
             controller,
@@ -374,8 +380,8 @@ impl Engine {
             moves: self.copies.describe(&self.image, &self.load),
             running: self.copies.len(),
             pending,
-            advised: self.agenda.advised,
-            problems: if self.is_asleep() { Vec::new() } else { self.agenda.obstacles.clone() },
+            advised: self.pending_plan.advised,
+            problems: if self.is_inactive() { Vec::new() } else { self.pending_plan.obstacles.clone() },
             bytes_per_second: self.copies.lowest_rate(&self.config),
             completed: self.completed,
             copied_bytes: self.copied_bytes,
@@ -383,7 +389,7 @@ impl Engine {
     }
 
     fn state(&self, pending: usize, now: Duration) -> (State, String) {
-        let Agenda { obstacles, advised, overridden, is_current, is_over_budget, .. } = &self.agenda;
+        let PendingPlan { obstacles, advised, overridden, is_current, is_over_budget, .. } = &self.pending_plan;
         // A move that has ended is not in the totals until its mark is removed.
         let running = self.copies.len() + self.marks.ended.len();
         let heals = matches!(self.config.mode, Mode::Heal | Mode::Full);
@@ -392,7 +398,7 @@ impl Engine {
             let is_slowed = self.copies.lowest_rate(&self.config) < self.config.planner.bytes_per_second;
             let pace = if is_slowed { "; slowed down to protect producers" } else { "" };
             (State::Moving, format!("reassignments: {running} running, {pending} waiting{pace}"))
-        } else if self.is_asleep() {
+        } else if self.is_inactive() {
             (State::Idle, "balancer.mode is off".to_owned())
         } else if let Some(broker) = stall.filter(|stall| !is_outage(stall)).and(self.copies.avoided().next()) {
             (State::Stalled, format!("a copy to broker {broker} made no progress: check its disk and network"))

@@ -41,7 +41,7 @@ pub(super) struct Report {
 pub(super) struct Reporter {
     replicas: Arc<ReplicaManager>,
     space: watch::Receiver<SpaceReading>,
-    state: Mutex<(Capacity, Strain)>,
+    state: Mutex<(Capacity, LatencyImpact)>,
 }
 
 impl Reporter {
@@ -52,7 +52,7 @@ impl Reporter {
     /// Applies the poll's copy rate and measures the load. **Blocks**: it takes the lock of every
     /// log.
     pub fn report(&self, poll: Poll) -> Report {
-        let (capacity, strain) = &mut *self.state.lock();
+        let (capacity, impact) = &mut *self.state.lock();
         self.replicas.set_balancer_rate(poll.bytes_per_second);
         let load = self.replicas.take_load(poll.with_partitions);
         let SpaceReading { level, space, .. } = *self.space.borrow();
@@ -61,7 +61,7 @@ impl Reporter {
             capacity_bytes: capacity.update(load.live_bytes, space.available).min(space.total),
             free_bytes: if level == DiskSpace::Ample { space.available } else { 0 },
         };
-        let is_strained = strain.update(poll.is_involved, load.latency, load.lagging_followers);
+        let is_strained = impact.update(poll.is_involved, load.latency, load.lagging_followers);
         Report { disk, partitions: load.leaders, copies: load.copies, is_strained }
     }
 }
@@ -87,13 +87,13 @@ impl Capacity {
 
 /// Compares the producers' latency during moves with their latency before.
 #[derive(Default)]
-struct Strain {
+struct LatencyImpact {
     normal: Option<Duration>,
     was_involved: bool,
     lagging_followers: usize,
 }
 
-impl Strain {
+impl LatencyImpact {
     fn update(&mut self, is_involved: bool, latency: ProduceLatency, lagging_followers: usize) -> bool {
         let was_involved = std::mem::replace(&mut self.was_involved, is_involved);
         let isr_shrank = std::mem::replace(&mut self.lagging_followers, lagging_followers) < lagging_followers;
@@ -125,12 +125,12 @@ mod tests {
     #[test]
     fn a_broker_is_strained_if_latency_rises_or_an_isr_shrinks_during_a_move() {
         let latency = |requests, millis| ProduceLatency { requests, total: Duration::from_millis(requests * millis) };
-        let mut strain = Strain::default();
-        assert!(!strain.update(false, latency(100, 10), 1));
-        assert!(!strain.update(true, latency(100, 14), 1));
-        assert!(!strain.update(true, latency(2, 500), 1), "too few requests");
-        assert!((0..20).all(|_| strain.update(true, latency(100, 16), 1)), "this does not become normal");
-        assert!(strain.update(true, latency(100, 10), 2));
-        assert!(!strain.update(true, latency(100, 10), 2));
+        let mut impact = LatencyImpact::default();
+        assert!(!impact.update(false, latency(100, 10), 1));
+        assert!(!impact.update(true, latency(100, 14), 1));
+        assert!(!impact.update(true, latency(2, 500), 1), "too few requests");
+        assert!((0..20).all(|_| impact.update(true, latency(100, 16), 1)), "this does not become normal");
+        assert!(impact.update(true, latency(100, 10), 2));
+        assert!(!impact.update(true, latency(100, 10), 2));
     }
 }

@@ -59,7 +59,7 @@ pub(crate) use rewrite::RewriteOutcome;
 use super::batch::RECORD_BYTES_MAX;
 use super::effects::Effect;
 use super::live_keys::RewriteLimits;
-use super::shard::{RespondWhen, Written};
+use super::shard::{OutputRecord, RespondWhen};
 use super::{
     Appended, CoordinatorError, CoordinatorRecord, CoordinatorShard, LiveKeys, Now, Output, RequestId, Response,
     encode_batch,
@@ -449,10 +449,10 @@ impl<S: CoordinatorShard> EventLoop<S> {
         out.allow_split();
         for (written, may_split) in out.changes {
             self.emit(match written {
-                Written::Change(change) => {
+                OutputRecord::Change(change) => {
                     UnwrittenRecord { record: S::encode(&change), change: Some(change), may_split }
                 }
-                Written::Encoded(record) => UnwrittenRecord { record, change: None, may_split },
+                OutputRecord::Encoded(record) => UnwrittenRecord { record, change: None, may_split },
             });
         }
         self.resize_reservation();

@@ -79,7 +79,7 @@ pub struct Response<R> {
 
 /// One record that an event writes.
 #[derive(Debug)]
-pub(super) enum Written<C> {
+pub(super) enum OutputRecord<C> {
     Change(C),
     Encoded(CoordinatorRecord),
 }
@@ -94,7 +94,7 @@ pub type ShardOutput<S> = Output<<S as CoordinatorShard>::Change, <S as Coordina
 #[derive(Debug)]
 pub struct Output<C, R> {
     /// The records, each with whether a batch may end after it.
-    pub(super) changes: Vec<(Written<C>, bool)>,
+    pub(super) changes: Vec<(OutputRecord<C>, bool)>,
     pub(super) responses: Vec<(RequestId, Result<R, CoordinatorError>, RespondWhen)>,
     pub(super) settled: bool,
     pub(super) is_read_only: bool,
@@ -120,13 +120,13 @@ impl<C, R> Default for Output<C, R> {
 impl<C, R> Output<C, R> {
     /// Queues the record of a change that the shard has made to its state.
     pub fn write(&mut self, change: C) {
-        self.changes.push((Written::Change(change), false));
+        self.changes.push((OutputRecord::Change(change), false));
     }
 
     /// Like [`write`](Self::write), for a record that `C` does not cover. It is loaded through
     /// [`CoordinatorShard::replay_record`], and the shard is not notified when it commits.
     pub fn write_record(&mut self, record: CoordinatorRecord) {
-        self.changes.push((Written::Encoded(record), false));
+        self.changes.push((OutputRecord::Encoded(record), false));
     }
 
     /// Allows a batch to end here: the records so far are valid without those that follow.

@@ -1,4 +1,5 @@
-//! Reads what a cluster holds, in few requests.
+//! Reads a cluster's current topics, configs, groups, ACLs, users and quotas, in few requests, so
+//! that a plan can compare them with the declared ones.
 
 use crate::Error;
 use crate::admin::{Admin, batches, call, unless};

@@ -57,7 +57,7 @@ impl ClusterControl {
         assignments: &[DirectoryAssignment],
     ) -> Result<(), ControllerError> {
         let image = batch.image().clone();
-        let registration = Self::checked(&image, broker, epoch)?;
+        let registration = Self::check_broker_epoch(&image, broker, epoch)?;
         if assignments.len() > ASSIGNMENTS_MAX {
             let why = format!("a command can assign at most {ASSIGNMENTS_MAX} replicas");
             return Err(ControllerError::InvalidRequest(why));

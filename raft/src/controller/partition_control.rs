@@ -28,7 +28,7 @@ impl PartitionControl<'_> {
     // ---- ISR ----
 
     pub(super) fn alter_partition(&self, batch: &mut Batch, request: &AlterPartitionRequest) -> ControllerResult {
-        ClusterControl::checked(batch.image(), request.broker, request.epoch)?;
+        ClusterControl::check_broker_epoch(batch.image(), request.broker, request.epoch)?;
         let alter = |change: &IsrChange| self.alter_one(batch, request.broker, change);
         Ok(ControllerResponse::AlterPartition(request.partitions.iter().map(alter).collect()))
     }

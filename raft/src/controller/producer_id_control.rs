@@ -54,7 +54,7 @@ impl ProducerIdControl {
     }
 
     pub(super) fn allocate(&mut self, batch: &mut Batch, broker: NodeId, epoch: BrokerEpoch) -> ControllerResult {
-        ClusterControl::checked(batch.image(), broker, epoch)?;
+        ClusterControl::check_broker_epoch(batch.image(), broker, epoch)?;
         let unused = batch.image().next_producer_id;
         let floor = self.floor.get_or_insert_with(|| {
             let mut random = StdRng::seed_from_u64(self.seed);

@@ -1,4 +1,4 @@
-//! Brokers and voters that changed.
+//! Applies broker and voter records to the metadata image, and tracks what they have changed.
 
 use super::InvalidRecordReason;
 use crate::history::History;

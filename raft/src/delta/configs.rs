@@ -1,4 +1,4 @@
-//! Configs that changed.
+//! Applies config records to the metadata image, and tracks what they have changed.
 
 use crate::image::ConfigsImage;
 use crate::record::ConfigResource;

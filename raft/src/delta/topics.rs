@@ -1,4 +1,4 @@
-//! Topics and partitions that changed.
+//! Applies topic and partition records to the metadata image, and tracks what they have changed.
 
 use super::InvalidRecordReason;
 use crate::ids::{LeaderEpoch, TopicId, TopicIdPartition, TopicName};

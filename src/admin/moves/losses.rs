@@ -6,7 +6,7 @@ use rookery_protocol::topics::GROUP_METADATA_TOPIC;
 use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
-struct Lowering {
+struct FactorReduction {
     topic: String,
     from: usize,
     to: usize,
@@ -14,18 +14,18 @@ struct Lowering {
 
 /// One line per topic and change of factor in `moves`. Empty if none is lowered.
 pub(super) fn describe(moves: &[Move]) -> Vec<String> {
-    let mut lowered: BTreeMap<Lowering, Vec<&Move>> = BTreeMap::new();
+    let mut lowered: BTreeMap<FactorReduction, Vec<&Move>> = BTreeMap::new();
     for planned in moves {
         let [to, adding, removing] = [&planned.to, &planned.adding, &planned.removing].map(Vec::len);
         if removing > adding {
-            let lowering = Lowering { topic: planned.topic.clone(), from: to + removing - adding, to };
+            let lowering = FactorReduction { topic: planned.topic.clone(), from: to + removing - adding, to };
             lowered.entry(lowering).or_default().push(planned);
         }
     }
     lowered.iter().map(|(lowering, partitions)| lowering.describe(partitions)).collect()
 }
 
-impl Lowering {
+impl FactorReduction {
     fn describe(&self, partitions: &[&Move]) -> String {
         let Self { topic, from, to } = self;
         let removing: BTreeSet<_> = partitions.iter().flat_map(|planned| &planned.removing).collect();

@@ -1,4 +1,4 @@
-//! Keeps an explanation to what its caller may see.
+//! Limits an explanation to what its caller may see.
 //!
 //! The routes for a partition and a group gather their facts as the node, because a partial view
 //! would be misread: a transaction whose id is hidden would look like a hanging one. A caller who
@@ -30,6 +30,6 @@ pub async fn blocking_transactions(caller: &Caller, partitions: Vec<TopicPartiti
 }
 
 /// Says that an explanation leaves out `what`, so that `healthy` is not taken to cover it.
-pub fn note_omission(why: &mut Why, what: &str) {
+pub fn add_omission(why: &mut Why, what: &str) {
     why.context.push(Reason { time: None, event: None, text: format!("not checked with your rights: {what}") });
 }

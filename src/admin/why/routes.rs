@@ -11,7 +11,7 @@ use crate::positions::{Positions, group_history, lag_seconds, partial_offsets, p
 use crate::routing::routes;
 use crate::stalls::ClusterStalls;
 use crate::transactions::explanation;
-use crate::why::disclosure::{blocking_transactions, note_omission, shows_topic};
+use crate::why::disclosure::{add_omission, blocking_transactions, shows_topic};
 use crate::why::hold_advice::TopicConfigs;
 use crate::why::{self, GroupState, Scene, Why};
 use crate::{Api, Caller, Problem};
@@ -80,10 +80,10 @@ async fn why_partition(caller: Caller, Path((topic, partition)): Path<(String, S
     let mut why = why::partition(&scene, &topic, partition, &stalls)?;
     if let Some(found) = scene.image.topics.by_name(&topic).filter(|_| !may_diagnose) {
         if scene.image.mirrors().topic(found.id).is_some() {
-            note_omission(&mut why, "the mirror of this topic, which may refuse writes");
+            add_omission(&mut why, "the mirror of this topic, which may refuse writes");
         }
         if scene.image.is_tiered(found.id) {
-            note_omission(&mut why, "the tiered storage of this topic");
+            add_omission(&mut why, "the tiered storage of this topic");
         }
     }
     if let Some(mirrored) = mirrored.flatten() {
@@ -163,7 +163,7 @@ async fn why_group(State(api): State<Api>, caller: Caller, Path(id): Path<String
     let mut why = why::group(&scene, &id, Ok(state))?;
     why::group_protocol(&group, &mut why);
     if hides_topics {
-        note_omission(&mut why, "the topics that you may not describe");
+        add_omission(&mut why, "the topics that you may not describe");
     }
     let history = group_history(&caller, &id).await;
     let why = {

@@ -4,7 +4,7 @@
 //! are not members, so an empty group is judged by the age of its records.
 
 use super::chain::Chain;
-use super::disclosure::{note_omission, shows_topic};
+use super::disclosure::{add_omission, shows_topic};
 use super::{Reason, Scene, Why};
 use crate::backlog::OVERDUE_MINUTES;
 use crate::positions::lag_seconds;
@@ -81,7 +81,7 @@ pub(crate) async fn share_group(
     let risk = risk.map(|risk| queues::describe_risk(risk, &scene.image));
     let mut why = explain(scene, group, &partitions, risk.as_deref());
     if hides_topics {
-        note_omission(&mut why, "the topics that you may not describe");
+        add_omission(&mut why, "the topics that you may not describe");
     }
     Ok(why)
 }

@@ -1,4 +1,4 @@
-//! ConsumerGroupDescribe (key 69, KIP-848).
+//! ConsumerGroupDescribe (key 69, KIP-848): describes groups of the consumer protocol.
 
 use super::Handlers;
 use super::authorized_operations::ON_GROUP;

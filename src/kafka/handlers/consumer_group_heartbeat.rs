@@ -1,4 +1,4 @@
-//! ConsumerGroupHeartbeat (key 68, KIP-848).
+//! ConsumerGroupHeartbeat (key 68, KIP-848): passes a member's heartbeat to the coordinator.
 
 use super::Handlers;
 use super::context::RequestContext;

@@ -1,4 +1,4 @@
-//! CreateTopics (key 19).
+//! CreateTopics (key 19): has the controller create topics.
 
 use super::Handlers;
 use super::config_changes::{OFFSETS_POLICY, check_offsets_policy};

@@ -1,4 +1,4 @@
-//! DeleteGroups (key 42).
+//! DeleteGroups (key 42): has the group coordinator delete groups.
 
 use super::Handlers;
 use super::context::RequestContext;

@@ -1,4 +1,4 @@
-//! DescribeGroups (key 15).
+//! DescribeGroups (key 15): describes classic groups and their members.
 
 use super::Handlers;
 use super::authorized_operations::ON_GROUP;

@@ -1,4 +1,4 @@
-//! JoinGroup (key 11).
+//! JoinGroup (key 11): passes the join of a classic member to the group coordinator.
 
 use super::Handlers;
 use super::context::RequestContext;

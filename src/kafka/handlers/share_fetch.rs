@@ -16,7 +16,7 @@ use rookery_protocol::messages::share_fetch::{
 };
 use rookery_protocol::messages::{ShareFetchRequest, ShareFetchResponse};
 use rookery_raft::ids::{TopicId, TopicIdPartition};
-use rookery_share::manager::{Acquired, Fetched, ShareFetch};
+use rookery_share::manager::{AcquiredBatches, FetchOutcome, ShareFetch};
 use rookery_share::partition::Holder;
 use rookery_share::rpc::RpcError;
 use rookery_share::session::{INITIAL_EPOCH, SessionFetch, SessionKey, SessionUpdate};
@@ -183,7 +183,7 @@ async fn acquire(
     context: &RequestContext,
     session: &SessionFetch,
     fetch: ShareFetch<'_>,
-) -> Option<Fetched> {
+) -> Option<FetchOutcome> {
     if fetch.max_records == 0 || session.partitions.is_empty() {
         return None;
     }
@@ -210,7 +210,7 @@ async fn acquire(
     None
 }
 
-fn fill(data: &mut PartitionData, result: Result<Acquired, RpcError>) {
+fn fill(data: &mut PartitionData, result: Result<AcquiredBatches, RpcError>) {
     match result {
         Ok(acquired) => {
             let ranges = acquired.ranges.iter().map(|range| AcquiredRecords {

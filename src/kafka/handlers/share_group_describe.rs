@@ -1,4 +1,4 @@
-//! ShareGroupDescribe (key 77, KIP-932).
+//! ShareGroupDescribe (key 77, KIP-932): describes share groups and their members.
 
 use super::Handlers;
 use super::authorized_operations::ON_GROUP;

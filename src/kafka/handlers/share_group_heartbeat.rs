@@ -1,4 +1,4 @@
-//! ShareGroupHeartbeat (key 76, KIP-932).
+//! ShareGroupHeartbeat (key 76, KIP-932): passes a member's heartbeat to the coordinator.
 
 use super::Handlers;
 use super::context::RequestContext;

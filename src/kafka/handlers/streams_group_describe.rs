@@ -1,4 +1,4 @@
-//! StreamsGroupDescribe (key 89).
+//! StreamsGroupDescribe (key 89): describes streams groups and their members.
 
 use super::Handlers;
 use super::authorized_operations::ON_GROUP;

@@ -1,4 +1,4 @@
-//! SyncGroup (key 14).
+//! SyncGroup (key 14): distributes the assignment of a classic group to its members.
 
 use super::Handlers;
 use super::context::RequestContext;

@@ -60,10 +60,10 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// The mirrors that this broker coordinates.
 pub struct Coordinators {
     ctx: Arc<MirrorContext>,
-    running: Mutex<BTreeMap<String, Running>>,
+    running: Mutex<BTreeMap<String, RunningMirror>>,
 }
 
-struct Running {
+struct RunningMirror {
     task: Arc<MirrorTask>,
     spec: MirrorSpec,
     handle: AbortHandle,
@@ -147,7 +147,9 @@ impl Coordinators {
                     tracing::info!(mirror = name, epoch = run.epoch, "coordinating a mirror");
                     let task = Arc::new(MirrorTask::new(run));
                     let handle = tasks.spawn(task.clone().drive());
-                    self.running.lock().insert(name.to_owned(), Running { task, spec: mirror.spec.clone(), handle });
+                    self.running
+                        .lock()
+                        .insert(name.to_owned(), RunningMirror { task, spec: mirror.spec.clone(), handle });
                 } else if self.claim(name, mirror.coordinator_epoch).await {
                     replaced_epochs.insert(name.to_owned(), mirror.coordinator_epoch);
                 }
@@ -168,7 +170,7 @@ impl Coordinators {
     }
 }
 
-impl Running {
+impl RunningMirror {
     fn serves(&self, mirror: &Mirror) -> bool {
         fn fixed(spec: &MirrorSpec) -> [&Vec<String>; 5] {
             [&spec.source, &spec.topics, &spec.exclude_topics, &spec.groups, &spec.exclude_groups]

@@ -19,7 +19,7 @@
 
 use super::fence::{self, Fencer, Step};
 use super::obstacles::{self, Obstacles, OlderTransactions, offset_of, offsets_of};
-use super::readiness::{Quiet, SourceEnd, complete};
+use super::readiness::{QuietPeriod, SourceEnd, complete};
 use super::task::MirrorTask;
 use super::{LocalTopic, MirrorRun, Origin, listed, names_of, partitions_of, problem};
 use crate::remote::OffsetKind;
@@ -49,7 +49,7 @@ struct Attempt {
     check_passed_at: Option<Instant>,
     fenced_at: Option<Instant>,
     transactions: OlderTransactions,
-    quiet: BTreeMap<TopicId, Quiet>,
+    quiet: BTreeMap<TopicId, QuietPeriod>,
 }
 
 impl Promotions {
@@ -156,7 +156,7 @@ impl Attempt {
         run: &MirrorRun,
         topics: &[LocalTopic],
         fences: &BTreeMap<TopicId, SourceFence>,
-        mut previous: BTreeMap<TopicId, Quiet>,
+        mut previous: BTreeMap<TopicId, QuietPeriod>,
     ) -> Result<(), Obstacles> {
         let partitions = partitions_of(topics);
         let (log_ends, high_watermarks, last_stables, progress) = join4(
@@ -169,7 +169,7 @@ impl Attempt {
         let now = Instant::now();
         Obstacles::of(topics, |topic| {
             let fence = fences.get(&topic.id).copied();
-            let quiet = Quiet::observe(previous.remove(&topic.id), offsets_of(topic, &log_ends)?, fence, now);
+            let quiet = QuietPeriod::observe(previous.remove(&topic.id), offsets_of(topic, &log_ends)?, fence, now);
             self.quiet.entry(topic.id).or_insert(quiet).check(now)?;
             topic.partitions().iter().try_for_each(|(id, named)| {
                 let source = SourceEnd {
@@ -186,13 +186,13 @@ impl Attempt {
 
 /// Starts the quiet period early if no topic gets a fence, because it then need not wait for the
 /// check of obstacles.
-async fn begin_quiet(run: &MirrorRun, topics: &[LocalTopic], steps: &fence::Steps) -> BTreeMap<TopicId, Quiet> {
+async fn begin_quiet(run: &MirrorRun, topics: &[LocalTopic], steps: &fence::Steps) -> BTreeMap<TopicId, QuietPeriod> {
     if !steps.values().all(|step| matches!(step, Ok(Step::Proceed(None) | Step::Unfenceable(_)))) {
         return BTreeMap::new();
     }
     let log_ends = run.source.offsets_at_known_leaders(&partitions_of(topics), OffsetKind::LogEnd).await;
     let now = Instant::now();
-    let begin = |topic| Some(Quiet::observe(None, offsets_of(topic, &log_ends).ok()?, None, now));
+    let begin = |topic| Some(QuietPeriod::observe(None, offsets_of(topic, &log_ends).ok()?, None, now));
     topics.iter().filter_map(|topic| Some((topic.id, begin(topic)?))).collect()
 }
 

@@ -24,13 +24,13 @@ pub(super) struct SourceEnd {
 
 /// Since when a topic's log ends and its fence have not changed.
 #[derive(Debug)]
-pub(super) struct Quiet {
+pub(super) struct QuietPeriod {
     pub log_ends: Vec<i64>,
     fence: Option<SourceFence>,
     since: Instant,
 }
 
-impl Quiet {
+impl QuietPeriod {
     pub fn observe(previous: Option<Self>, log_ends: Vec<i64>, fence: Option<SourceFence>, now: Instant) -> Self {
         let unchanged = previous.filter(|previous| previous.log_ends == log_ends && previous.fence == fence);
         unchanged.unwrap_or(Self { log_ends, fence, since: now })
@@ -167,8 +167,8 @@ mod tests {
         let start = Instant::now();
         let later = start + QUIET_UNFENCED;
         for (end, fence, is_over) in [(9, None, true), (10, None, false), (9, Some(SourceFence::DenyAcl), false)] {
-            let first = Quiet::observe(None, vec![9], None, start);
-            assert_eq!(Quiet::observe(Some(first), vec![end], fence, later).check(later).is_ok(), is_over);
+            let first = QuietPeriod::observe(None, vec![9], None, start);
+            assert_eq!(QuietPeriod::observe(Some(first), vec![end], fence, later).check(later).is_ok(), is_over);
         }
     }
 }

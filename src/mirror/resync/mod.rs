@@ -19,7 +19,7 @@ use crate::reader::{Readers, SourceTopic, offsets, source_topics};
 use crate::remote::OffsetKind;
 use crate::sync::protection::Protection;
 use futures_util::future::{join4, try_join_all};
-use prefix::{Kept, PrefixSearch, end_without_transactions};
+use prefix::{KeptPrefix, PrefixSearch, end_without_transactions};
 use rookery_raft::ids::{TopicId, TopicIdPartition, TopicPartition};
 use rookery_raft::image::MetadataImage;
 use rookery_raft::mirror::{ResyncPosition, StopCause, TopicChange, TopicState};
@@ -210,7 +210,7 @@ impl TopicResync {
     async fn commit_positions(&self, readers: &Readers) -> Result<(), String> {
         let run = &readers.run;
         let all_kept = if self.is_copied_whole() {
-            vec![Kept::default(); self.partitions.len()]
+            vec![KeptPrefix::default(); self.partitions.len()]
         } else {
             let searches: Vec<_> = self.partitions.iter().map(|partition| partition.kept(readers)).collect();
             try_join_all(searches).await?
@@ -219,12 +219,12 @@ impl TopicResync {
         let names = partitions_of(std::slice::from_ref(&self.topic));
         let starts = offsets(&run.source, &names, OffsetKind::Start, RETRY_TIMEOUT).await;
         let mut positions = Vec::new();
-        for (resync, Kept { mut end, has_conflict }) in self.partitions.iter().zip(all_kept) {
+        for (resync, KeptPrefix { mut end, has_conflict }) in self.partitions.iter().zip(all_kept) {
             let resume_offset = starts.of(&resync.partition)?;
             if 0 < end && end < resume_offset {
                 end = resync.end_before_skip(readers, end).await?;
             }
-            if let Some(stop) = resync.stop_for_loss(Kept { end, has_conflict }) {
+            if let Some(stop) = resync.stop_for_loss(KeptPrefix { end, has_conflict }) {
                 return run.change_all(vec![self.topic.change(stop)]).await.map_err(|error| error.to_string());
             }
             let truncate_to = (end < resync.search.local.end).then_some(end);
@@ -236,7 +236,7 @@ impl TopicResync {
 }
 
 impl PartitionResync {
-    fn stop_for_loss(&self, kept: Kept) -> Option<TopicChange> {
+    fn stop_for_loss(&self, kept: KeptPrefix) -> Option<TopicChange> {
         let switch_offset = self.protected_end?;
         let cause = self.search.loss_before_switch(switch_offset, kept)?;
         let message = format!(
@@ -249,7 +249,7 @@ impl PartitionResync {
         Some(TopicChange::Stop { cause, message })
     }
 
-    async fn kept(&self, readers: &Readers) -> Result<Kept, String> {
+    async fn kept(&self, readers: &Readers) -> Result<KeptPrefix, String> {
         let reservation = readers.reserve(self.search.is_compacted).await;
         let source = readers.log(Side::Source, &self.partition);
         let local = readers.log(Side::Local, &self.partition);

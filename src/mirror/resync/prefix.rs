@@ -55,7 +55,7 @@ struct Window {
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Kept {
+pub(super) struct KeptPrefix {
     /// The end of the local records to keep. 0 means that the partition is copied whole.
     pub end: i64,
     /// Whether the source has other records below the bound, which compaction cannot explain.
@@ -63,7 +63,7 @@ pub(super) struct Kept {
 }
 
 impl PrefixSearch {
-    pub async fn kept(&self, logs: Logs<'_>, key_bytes: usize) -> Result<Kept, String> {
+    pub async fn kept(&self, logs: Logs<'_>, key_bytes: usize) -> Result<KeptPrefix, String> {
         let start = self.local.start.max(self.source_start);
         let mut length = FIRST_WINDOW;
         let window = loop {
@@ -74,7 +74,7 @@ impl PrefixSearch {
             }
             length = length.saturating_mul(WINDOW_GROWTH);
         };
-        let kept = |end| Kept { end, has_conflict: window.has_conflict };
+        let kept = |end| KeptPrefix { end, has_conflict: window.has_conflict };
         // The source may have deleted all records before the switch. With local retention, this log
         // then has their only copy.
         let is_uncompared_copy = self.is_bound_at_switch && self.local.start < self.bound && self.bound <= start;
@@ -104,7 +104,7 @@ impl PrefixSearch {
     }
 
     /// Why keeping only `kept` would remove the only copy of a record from before the switch.
-    pub fn loss_before_switch(&self, switch_offset: i64, kept: Kept) -> Option<StopCause> {
+    pub fn loss_before_switch(&self, switch_offset: i64, kept: KeptPrefix) -> Option<StopCause> {
         let removed = kept.end.max(self.local.start)..switch_offset.min(self.local.end);
         if removed.is_empty() {
             None

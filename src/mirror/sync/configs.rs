@@ -47,7 +47,7 @@ impl DesiredConfigs {
         changed.map(|(name, value)| ((*name).to_owned(), value.clone())).collect()
     }
 
-    fn noting_missing_schemas(mut self, image: &MetadataImage) -> Self {
+    fn with_missing_schemas_reported(mut self, image: &MetadataImage) -> Self {
         let is_on = |name| self.values.get(name).and_then(Option::as_deref) == Some("true");
         if (is_on(KEY_VALIDATION) || is_on(VALUE_VALIDATION)) && image.topics.by_name(SCHEMAS_TOPIC).is_none() {
             let message = "validates schema ids, so producers will need the schemas here; mirror _schemas too, or \
@@ -107,8 +107,9 @@ pub async fn read(
     let described = source.topic_configs(names).await;
     let image = ctx.image();
     let default = |name: &str| local_default(ctx, &image, name).to_owned();
-    let to_desired =
-        |all: Vec<_>| Ok(translate(&all, &default)?.noting_missing_schemas(&image).without_unavailable_hold(&image));
+    let to_desired = |all: Vec<_>| {
+        Ok(translate(&all, &default)?.with_missing_schemas_reported(&image).without_unavailable_hold(&image))
+    };
     described.into_iter().map(|(name, configs)| (name, configs.and_then(to_desired))).collect()
 }
 

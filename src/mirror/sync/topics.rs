@@ -31,7 +31,7 @@ pub struct TopicSync {
 
 /// The selected topics that a poll could not create.
 #[derive(Default)]
-struct Uncreated {
+struct UncreatedTopics {
     /// Those that need an operator, with the cause.
     stopped: BTreeMap<String, String>,
     /// The error of one that the next poll may create.
@@ -39,7 +39,7 @@ struct Uncreated {
     has_schemas: bool,
 }
 
-impl Uncreated {
+impl UncreatedTopics {
     fn add(&mut self, name: String, is_retriable: bool, cause: String) {
         self.has_schemas |= name == SCHEMAS_TOPIC;
         if is_retriable {
@@ -57,7 +57,7 @@ impl TopicSync {
         let topics = run.topics(|state| state.is_fetching());
         let creates_topics = followed_spec(run).is_some();
         let mut omissions = Omissions::default();
-        let mut uncreated = Uncreated::default();
+        let mut uncreated = UncreatedTopics::default();
         let mut errors = BTreeMap::new();
         let mut hidden = None;
         if creates_topics || !topics.is_empty() {
@@ -169,8 +169,8 @@ async fn create(
     listing: &Listing,
     mut new: Vec<String>,
     omissions: &mut Omissions,
-) -> Result<Uncreated, MirrorError> {
-    let mut uncreated = Uncreated::default();
+) -> Result<UncreatedTopics, MirrorError> {
+    let mut uncreated = UncreatedTopics::default();
     if !new.is_empty() {
         let protection = Protection::establish(run).await;
         let image = run.ctx.image();

@@ -36,9 +36,9 @@ const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The latest verification of each mirror that this broker coordinates.
 #[derive(Clone, Default)]
-pub struct Verifications(Arc<Mutex<BTreeMap<String, Started>>>);
+pub struct Verifications(Arc<Mutex<BTreeMap<String, RunningVerification>>>);
 
-struct Started {
+struct RunningVerification {
     verification: Arc<Verification>,
     number: u64,
     _task: AbortOnDropHandle<()>,
@@ -53,12 +53,12 @@ struct Verification {
 }
 
 /// Why a verification does not end as `equal`.
-enum Unverified {
+enum VerifyFailure {
     Different(MirrorFinding),
     Failed(String),
 }
 
-impl From<String> for Unverified {
+impl From<String> for VerifyFailure {
     fn from(cause: String) -> Self {
         Self::Failed(cause)
     }
@@ -93,7 +93,7 @@ impl Verifications {
         let compared_records = AtomicU64::new(0);
         let verification = Arc::new(Verification { run, topics, status: Mutex::new(status.clone()), compared_records });
         let task = AbortOnDropHandle::new(tokio::spawn(verification.clone().execute()));
-        all.insert(verification.run.name.clone(), Started { verification, number, _task: task });
+        all.insert(verification.run.name.clone(), RunningVerification { verification, number, _task: task });
         Ok(status)
     }
 
@@ -136,8 +136,8 @@ impl Verification {
         };
         let (state, finding) = match result {
             Ok(()) => ("equal", None),
-            Err(Unverified::Different(finding)) => ("different", Some(finding)),
-            Err(Unverified::Failed(cause)) => ("failed", Some(problem("source", &self.run.name, cause))),
+            Err(VerifyFailure::Different(finding)) => ("different", Some(finding)),
+            Err(VerifyFailure::Failed(cause)) => ("failed", Some(problem("source", &self.run.name, cause))),
         };
         let mut status = self.status.lock();
         status.state = state.to_owned();
@@ -161,7 +161,7 @@ impl Verification {
 
     /// Compares the metadata repeatedly. A resource counts as different only if it differs in every
     /// check.
-    async fn compare_configs(&self, names: &[String]) -> Result<(), Unverified> {
+    async fn compare_configs(&self, names: &[String]) -> Result<(), VerifyFailure> {
         let started = Instant::now();
         let timeout = RECHECK_TIMEOUT + RECHECK_TIMEOUT_PER_TOPIC * self.run.topics(|_| true).len() as u32;
         let mut first_check: Option<Instant> = None;
@@ -174,7 +174,7 @@ impl Verification {
                     lasting = findings.iter().map(resource).collect();
                     let Some(first) = findings.into_iter().next() else { return Ok(()) };
                     if first_check.get_or_insert_with(Instant::now).elapsed() >= timeout {
-                        return Err(Unverified::Different(first));
+                        return Err(VerifyFailure::Different(first));
                     }
                 }
                 Err(error) if error.is_retriable() && started.elapsed() < RETRY_TIMEOUT => {}
@@ -184,9 +184,9 @@ impl Verification {
         }
     }
 
-    async fn compare_groups(&self, names: &[String]) -> Result<(), Unverified> {
+    async fn compare_groups(&self, names: &[String]) -> Result<(), VerifyFailure> {
         let (count, findings) = groups::differences(&self.run, names).await.map_err(|error| error.to_string())?;
         self.status.lock().compared_groups = count;
-        findings.into_iter().next().map_or(Ok(()), |first| Err(Unverified::Different(first)))
+        findings.into_iter().next().map_or(Ok(()), |first| Err(VerifyFailure::Different(first)))
     }
 }

@@ -1,7 +1,7 @@
 //! The part of a mirror's `verify` that compares records. It chooses the range to compare in each
 //! partition, and compares the partitions in order.
 
-use super::{RECHECK_INTERVAL, RETRY_TIMEOUT, Unverified, Verification};
+use super::{RECHECK_INTERVAL, RETRY_TIMEOUT, Verification, VerifyFailure};
 use crate::comparison::{Comparison, Difference, Logs, Side};
 use crate::coordinator::{LocalTopic, MirrorRun, problem};
 use crate::reader::{Readers, SLOTS, offsets, source_topics};
@@ -20,7 +20,7 @@ struct ComparedRange {
     end: i64,
 }
 
-pub(super) async fn compare(verification: &Verification) -> Result<(), Unverified> {
+pub(super) async fn compare(verification: &Verification) -> Result<(), VerifyFailure> {
     let run = &verification.run;
     wait_for_topics(run).await?;
     let topics = verification.selected_topics();
@@ -62,15 +62,15 @@ async fn wait_for_topics(run: &MirrorRun) -> Result<(), String> {
     Ok(())
 }
 
-fn different(topic: &str, message: &str) -> Unverified {
-    Unverified::Different(problem("topic", topic, message))
+fn different(topic: &str, message: &str) -> VerifyFailure {
+    VerifyFailure::Different(problem("topic", topic, message))
 }
 
-fn different_at(partition: &TopicPartition, offset: i64, message: &str) -> Unverified {
+fn different_at(partition: &TopicPartition, offset: i64, message: &str) -> VerifyFailure {
     different(&partition.topic, &format!("partition {}, offset {offset}: {message}", partition.partition))
 }
 
-fn check_states(verification: &Verification, topics: &[LocalTopic]) -> Result<(), Unverified> {
+fn check_states(verification: &Verification, topics: &[LocalTopic]) -> Result<(), VerifyFailure> {
     for topic in topics {
         match &topic.mirrored.state {
             TopicState::Stopped { message, .. } => return Err(different(&topic.name, &format!("stopped: {message}"))),
@@ -88,7 +88,7 @@ fn check_states(verification: &Verification, topics: &[LocalTopic]) -> Result<()
 async fn mirrored_partitions(
     run: &MirrorRun,
     topics: &[LocalTopic],
-) -> Result<Vec<(TopicIdPartition, TopicPartition)>, Unverified> {
+) -> Result<Vec<(TopicIdPartition, TopicPartition)>, VerifyFailure> {
     let sources = source_topics(run, topics, RETRY_TIMEOUT).await;
     let image = run.ctx.image();
     let mut all = Vec::new();
@@ -112,7 +112,7 @@ async fn mirrored_partitions(
 async fn ranges(
     verification: &Verification,
     partitions: Vec<(TopicIdPartition, TopicPartition)>,
-) -> Result<Vec<ComparedRange>, Unverified> {
+) -> Result<Vec<ComparedRange>, VerifyFailure> {
     let run = &verification.run;
     let names: Vec<TopicPartition> = partitions.iter().map(|(_, partition)| partition.clone()).collect();
     // This cluster first: a source that is shorter afterwards has lost records.
@@ -157,7 +157,11 @@ async fn ranges(
     Ok(ranges)
 }
 
-async fn compare_range(verification: &Verification, readers: &Readers, range: ComparedRange) -> Result<(), Unverified> {
+async fn compare_range(
+    verification: &Verification,
+    readers: &Readers,
+    range: ComparedRange,
+) -> Result<(), VerifyFailure> {
     let ComparedRange { partition, start, stable_end, end } = range;
     let ctx = &verification.run.ctx;
     let is_compacted = ctx.image().is_compacted(&partition.topic);

@@ -147,7 +147,7 @@ async fn transact(
             let Some(base_offset) = base_offset else {
                 let message = format!("{} was truncated on the source, and has lost returned records", copy.partition);
                 // The error stops once aborted attempts have filled the lost offsets.
-                topics.entry(copy.topic).or_default().remark(&copy.partition.topic, message.clone());
+                topics.entry(copy.topic).or_default().warn(&copy.partition.topic, message.clone());
                 return Err(MirrorError::Invalid(message));
             };
             let source_end = base_offset.saturating_add(outgoing.batch.header().records_count.into());

@@ -1,6 +1,6 @@
 //! A *return*: produces records back to a mirror's source, such as Kafka. It covers those written
-//! here since the *switch*, the promotion or failover that made the topic writable. A *remark*
-//! warns the operator of records or offsets that were not returned exactly.
+//! here since the *switch*, the promotion or failover that made the topic writable. The operator
+//! gets a warning about records or offsets that were not returned exactly.
 //!
 //! The coordinator works in rounds. A round prepares the source's topics (`setup`), decides how far
 //! each partition may go (`topic`), and copies that much (`copy`, `chunk`, `producer`). Once a
@@ -14,13 +14,13 @@
 //!    record once, whatever crashes.
 //! 2. The copy never waits for a group. A translation needs only the checkpoint and the two logs.
 //! 3. A translated offset never lies above a returned record that its group would still read here.
-//!    It lies above all that the group has consumed, or the topic gets a remark.
+//!    It lies above all that the group has consumed, or the topic gets a warning.
 //! 4. Group offsets are committed after the topic's records, and the commit is safe to repeat.
-//! 5. A return whose checkpoints were deleted or have expired starts again only with a remark, and
+//! 5. A return whose checkpoints were deleted or have expired starts again only with a warning, and
 //!    after a promotion only on an operator's request.
 //! 6. A refused batch ends its partition's part of a transaction, and fails only its topic.
 //! 7. A partition that is behind for longer than `delete.retention.ms` does not pass a gap in its
-//!    log, which may have held a tombstone. If that config was raised, the topic gets a remark.
+//!    log, which may have held a tombstone. If that config was raised, the topic gets a warning.
 
 mod checkpoint;
 mod chunk;
@@ -183,26 +183,26 @@ impl WayBack {
         let mut changes = Vec::new();
         for topic in topics {
             let state = self.topics.entry(topic.id).or_default();
-            for (_, remark) in outcome.remarks.iter().filter(|(name, _)| *name == topic.image.name) {
-                state.remark(&topic.name, remark.clone());
+            for (_, warning) in outcome.warnings.iter().filter(|(name, _)| *name == topic.image.name) {
+                state.warn(&topic.name, warning.clone());
             }
             match outcome.errors.remove(&topic.image.name) {
                 Some(error) => state.fail(error),
                 None => changes.push(topic.change(TopicChange::Returned)),
             }
         }
-        // A command that waits for `Returned` must already see the remarks.
+        // A command that waits for `Returned` must already see the warnings.
         self.report(run, None);
         run.change_all(changes).await.map_err(|error| error.to_string())
     }
 
-    /// Publishes the notes and remarks, and forgets the topics whose return was cancelled.
+    /// Publishes the notes and warnings, and forgets the topics whose return was cancelled.
     fn report(&mut self, run: &MirrorRun, error: Option<&str>) {
         let mut previous = std::mem::take(&mut self.topics);
         let mut findings = Vec::new();
         for topic in run.topics(|state| matches!(state, TopicState::Returning { .. } | TopicState::Returned)) {
             let Some(state) = previous.remove(&topic.id) else { continue };
-            findings.extend(state.remarks.iter().map(|remark| notice("topic", &topic.name, remark)));
+            findings.extend(state.warnings.iter().map(|warning| notice("topic", &topic.name, warning)));
             if topic.mirrored.state != TopicState::Returned {
                 let error = error.map(str::to_owned).or_else(|| state.note.error.clone());
                 let lag = state.note.lag.filter(|_| error.is_none());

@@ -1,5 +1,6 @@
-//! Reads the local groups' offsets, and commits their translations on the mirror's source. That
-//! ends a *return*, which produces local records back to the source at other offsets.
+//! Moves the local groups' offsets to the mirror's source. This is the last step of a *return*,
+//! which produces local records back to the source. They get other offsets there, so each committed
+//! offset is translated first.
 
 use super::translation::Translations;
 use super::{by_topic, group_coordinator};
@@ -43,8 +44,8 @@ impl LocalGroups {
         let latest = read(ReadMode::Committed).await;
         let latest = latest.map_err(|error| error.to_string())?;
         let stable = read(ReadMode::Final).await.map_err(|error| error.to_string())?;
-        if let Some(gap) = latest.gap().or_else(|| stable.gap()) {
-            return Err(format!("cannot read {gap}"));
+        if let Some(missing) = latest.gap().or_else(|| stable.gap()) {
+            return Err(format!("cannot read {missing}"));
         }
         let mut offsets: BTreeMap<TopicPartition, BTreeMap<String, i64>> = BTreeMap::new();
         for (id, group) in latest.groups.iter().chain(&stable.groups) {
@@ -56,7 +57,7 @@ impl LocalGroups {
     }
 
     /// The groups that have members on the topic, or offsets in an open transaction.
-    pub fn active(&self, topic: &LocalTopic) -> Vec<&str> {
+    pub fn active_groups(&self, topic: &LocalTopic) -> Vec<&str> {
         let is_active = |group: &Group| group.uses(&topic.name) || group.topic_errors.contains_key(&topic.image.name);
         self.stable.groups.iter().filter(|(_, group)| is_active(group)).map(|(id, _)| id.as_str()).collect()
     }
@@ -65,9 +66,14 @@ impl LocalGroups {
         self.offsets.get(partition).into_iter().flat_map(BTreeMap::values).copied().collect()
     }
 
-    /// The source's offsets of the groups that are at the log start of a failed-over topic. They
-    /// may never have run here, and have that offset only because their real one was held back.
-    async fn unmoved(&self, run: &MirrorRun, topics: &[LocalTopic]) -> Result<SourceOffsets, String> {
+    /// Reads from the source the offsets of the groups that are at the local log start of a
+    /// failed-over topic. Such a group may never have run here: the mirror may have held back its
+    /// real offset, which the return must not rewind.
+    async fn source_offsets_at_log_start(
+        &self,
+        run: &MirrorRun,
+        topics: &[LocalTopic],
+    ) -> Result<SourceOffsets, String> {
         let mut topics = topics.to_vec();
         topics.retain(|topic| matches!(topic.mirrored.state, TopicState::Returning { kind: SwitchKind::Failover, .. }));
         let mut at_start = BTreeMap::<&String, Vec<TopicPartition>>::new();
@@ -89,13 +95,15 @@ impl LocalGroups {
                 .await
                 .map_err(|error| format!("cannot read the source's groups: {error}"))?;
         for (id, partitions) in at_start {
-            let unread = || format!("cannot read the offsets of group {} on the source", printable(id));
-            let group = source.groups.get(id).filter(|group| group.error.is_none()).ok_or_else(unread)?;
+            let read_error = || format!("cannot read the offsets of group {} on the source", printable(id));
+            let group = source.groups.get(id).filter(|group| group.error.is_none()).ok_or_else(read_error)?;
             for partition in partitions {
                 if group.topic_errors.contains_key(&partition.topic) {
-                    return Err(unread());
+                    return Err(read_error());
                 }
-                found.extend(group.offsets.get(&partition).map(|own| ((id.clone(), partition.clone()), own.offset)));
+                found.extend(
+                    group.offsets.get(&partition).map(|on_source| ((id.clone(), partition.clone()), on_source.offset)),
+                );
             }
         }
         Ok(found)
@@ -105,8 +113,8 @@ impl LocalGroups {
     pub async fn commit(&self, run: &MirrorRun, topics: &[LocalTopic], translations: &Translations) -> CommitOutcome {
         let source = &run.source;
         let mut outcome = CommitOutcome::default();
-        let unmoved = match self.unmoved(run, topics).await {
-            Ok(unmoved) => unmoved,
+        let source_offsets = match self.source_offsets_at_log_start(run, topics).await {
+            Ok(source_offsets) => source_offsets,
             Err(error) => {
                 outcome.errors.extend(topics.iter().map(|topic| (topic.image.name.clone(), error.clone())));
                 return outcome;
@@ -118,12 +126,15 @@ impl LocalGroups {
         for (id, group) in &self.stable.groups {
             let mut offsets = Vec::new();
             for (partition, committed) in &group.offsets {
-                let translation = translations.get(partition).and_then(|known| known.get(&committed.offset));
+                let translation = translations.get(partition).and_then(|by_offset| by_offset.get(&committed.offset));
                 let Some(translation) = translation else { continue };
-                if unmoved.get(&(id.clone(), partition.clone())).is_some_and(|own| *own > translation.offset) {
-                    let remark =
+                if source_offsets
+                    .get(&(id.clone(), partition.clone()))
+                    .is_some_and(|on_source| *on_source > translation.offset)
+                {
+                    let warning =
                         format!("group {} is at the log start here, and keeps the source's offset", printable(id));
-                    outcome.remarks.insert((partition.topic.clone(), remark));
+                    outcome.warnings.insert((partition.topic.clone(), warning));
                     continue;
                 }
                 let start = match starts.of(partition) {
@@ -136,11 +147,11 @@ impl LocalGroups {
                 // Below the log start, `auto.offset.reset` could move the group to the end.
                 let is_deleted = (0..start).contains(&translation.offset);
                 if is_deleted {
-                    let remark = format!("group {} starts at the oldest record that the source has", printable(id));
-                    outcome.remarks.insert((partition.topic.clone(), remark));
+                    let warning = format!("group {} starts at the oldest record that the source has", printable(id));
+                    outcome.warnings.insert((partition.topic.clone(), warning));
                 } else if !translation.is_exact {
-                    let remark = format!("group {} may read some records again on the source", printable(id));
-                    outcome.remarks.insert((partition.topic.clone(), remark));
+                    let warning = format!("group {} may read some records again on the source", printable(id));
+                    outcome.warnings.insert((partition.topic.clone(), warning));
                 }
                 let offset = OffsetCommitRequestPartition {
                     partition_index: partition.partition,
@@ -175,7 +186,7 @@ impl LocalGroups {
 #[derive(Default)]
 pub(super) struct CommitOutcome {
     pub errors: BTreeMap<TopicName, String>,
-    pub remarks: BTreeSet<(TopicName, String)>,
+    pub warnings: BTreeSet<(TopicName, String)>,
 }
 
 impl CommitOutcome {
@@ -185,7 +196,7 @@ impl CommitOutcome {
         match result {
             Ok(true) => {}
             Ok(false) => {
-                self.remarks.insert((topic, format!("the source cannot store the offsets of share group {group}")));
+                self.warnings.insert((topic, format!("the source cannot store the offsets of share group {group}")));
             }
             Err(error) if matches!(error.kafka(), Some(ErrorCode::UnknownMemberId | ErrorCode::NonEmptyGroup)) => {
                 self.errors.insert(topic, format!("group {group} has members on the source; stop them"));
@@ -205,7 +216,7 @@ struct Commit {
 }
 
 impl Commit {
-    /// Commits the offsets on the source. False if it cannot alter the offsets of a share group.
+    /// Commits the offsets on the source. Returns `false` if it cannot store a share group's.
     async fn send(
         &self,
         source: &Remote,

@@ -49,7 +49,7 @@ const REFUSALS: [ErrorCode; 5] = [
 ];
 
 #[derive(Default)]
-pub(super) struct Produced {
+pub(super) struct ProduceOutcome {
     /// The base offsets of the appended batches.
     pub offsets: BTreeMap<TopicPartition, i64>,
     /// The batches that are certainly not in the log.
@@ -166,13 +166,16 @@ impl Producer {
     }
 
     /// Appends one batch to each partition.
-    pub async fn produce(&mut self, batches: Vec<(TopicPartition, RecordBatch)>) -> Result<Produced, MirrorError> {
+    pub async fn produce(
+        &mut self,
+        batches: Vec<(TopicPartition, RecordBatch)>,
+    ) -> Result<ProduceOutcome, MirrorError> {
         let mut pending = BTreeMap::new();
         for (partition, batch) in &batches {
             pending.insert(partition.clone(), self.stamp(partition, batch)?);
         }
         let deadline = Instant::now() + RETRY_TIMEOUT;
-        let mut produced = Produced::default();
+        let mut produced = ProduceOutcome::default();
         let mut is_retry = false;
         while let Err(error) = self.produce_once(&mut pending, &mut produced, is_retry).await {
             if !error.is_retriable() || Instant::now() >= deadline {
@@ -208,7 +211,7 @@ impl Producer {
     async fn produce_once(
         &self,
         pending: &mut BTreeMap<TopicPartition, Bytes>,
-        produced: &mut Produced,
+        produced: &mut ProduceOutcome,
         is_retry: bool,
     ) -> Result<(), MirrorError> {
         let mut by_leader: BTreeMap<i32, Vec<(&TopicPartition, PartitionProduceData)>> = BTreeMap::new();

@@ -33,7 +33,7 @@ use tokio::time::Instant;
 /// An unchanged checkpoint is committed again, so that it does not expire or stay deleted.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(300);
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(32));
-const REMARKS_MAX: usize = 10;
+const WARNINGS_MAX: usize = 10;
 /// What a suggested `delete.retention.ms` leaves for the operator and the rest of the return.
 const RETENTION_MARGIN_MS: i64 = 7 * 86_400_000;
 const DELETIONS_MAY_BE_MISSING: &str = "compaction may have removed tombstones before they were returned; after the \
@@ -55,7 +55,7 @@ pub(super) struct TopicReturn {
     failures: u32,
     pub note: TopicNote,
     /// Warnings for the operator about records or offsets that were not returned exactly.
-    pub remarks: BTreeSet<String>,
+    pub warnings: BTreeSet<String>,
     pub translator: Translator,
     committed_at: BTreeMap<i32, Instant>,
     meter: LagMeter,
@@ -89,10 +89,10 @@ impl TopicReturn {
         self.retry_at.is_none_or(|at| at <= Instant::now())
     }
 
-    pub fn remark(&mut self, topic: &str, remark: String) {
-        if self.remarks.len() < REMARKS_MAX && !self.remarks.contains(&remark) {
-            tracing::warn!(topic, "return to the source: {remark}");
-            self.remarks.insert(remark);
+    pub fn warn(&mut self, topic: &str, warning: String) {
+        if self.warnings.len() < WARNINGS_MAX && !self.warnings.contains(&warning) {
+            tracing::warn!(topic, "return to the source: {warning}");
+            self.warnings.insert(warning);
         }
     }
 
@@ -100,7 +100,7 @@ impl TopicReturn {
         self.committed_at.insert(partition.partition, Instant::now());
         self.meter.bytes += bytes;
         if chunk.has_skipped {
-            self.remark(&partition.topic, "records that were already deleted here were skipped".to_owned());
+            self.warn(&partition.topic, "records that were already deleted here were skipped".to_owned());
         }
     }
 
@@ -113,7 +113,7 @@ impl TopicReturn {
             return Ok(());
         }
         let topic: &str = &copy.partition.topic;
-        self.remark(topic, DELETIONS_MAY_BE_MISSING.to_owned());
+        self.warn(topic, DELETIONS_MAY_BE_MISSING.to_owned());
         if max_ms <= retention_ms {
             return Ok(());
         }
@@ -191,9 +191,9 @@ impl TopicReturn {
             let restored = Checkpoint::decode(&identity, stored.get(&partition).map_or("", String::as_str))?;
             let is_first = restored.is_none();
             if is_first && source_end != switch_offset {
-                let remark = "the source's log did not end at the switch offset, so the clusters' records differ \
+                let warning = "the source's log did not end at the switch offset, so the clusters' records differ \
                               there; any records of an earlier return are there twice";
-                self.remark(&topic.name, remark.to_owned());
+                self.warn(&topic.name, warning.to_owned());
             }
             let checkpoint = restored.unwrap_or_else(|| Checkpoint::new(identity, switch_offset, source_end));
             let position = checkpoint.position();
@@ -253,7 +253,10 @@ fn finish_obstacle(topic: &LocalTopic, local: &LocalState) -> Option<String> {
         }
     }
     let Ok(groups) = &local.groups else { return Some("the offsets of this cluster's groups".to_owned()) };
-    groups.active(topic).first().map(|group| format!("the members of group {} to leave this cluster", printable(group)))
+    groups
+        .active_groups(topic)
+        .first()
+        .map(|group| format!("the members of group {} to leave this cluster", printable(group)))
 }
 
 #[derive(Default)]

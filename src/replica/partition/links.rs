@@ -1,4 +1,5 @@
-//! One partition's reactions to a partial network failure. Neither changes its role.
+//! Handles a partial network failure for one partition: drops unreachable followers from the ISR,
+//! and fails waiting produces once the lease is lost. Neither changes the replica's role.
 
 use super::Partition;
 use rookery_base::planted::planted;

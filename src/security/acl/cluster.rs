@@ -32,11 +32,11 @@ pub struct ClusterAuthorizer {
     denials: Arc<Denials>,
     audit: Audit,
     cache_memory: Pool,
-    last: ArcSwapOption<Combined>,
+    last: ArcSwapOption<CombinedAuthorizer>,
 }
 
 /// The result for one image, so that a request does not compare the settings of all nodes.
-struct Combined {
+struct CombinedAuthorizer {
     offset: MetadataOffset,
     authorizer: Option<Arc<Authorizer>>,
 }
@@ -62,7 +62,7 @@ impl ClusterAuthorizer {
             return earlier;
         }
         let authorizer = self.combine(image, earlier);
-        self.last.store(Some(Arc::new(Combined { offset: image.offset, authorizer: authorizer.clone() })));
+        self.last.store(Some(Arc::new(CombinedAuthorizer { offset: image.offset, authorizer: authorizer.clone() })));
         authorizer
     }
 

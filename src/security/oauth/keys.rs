@@ -50,7 +50,7 @@ impl Endpoint {
     }
 
     /// Fetches and parses the keys. Blocks.
-    fn load(&self) -> Result<Loaded, String> {
+    fn load(&self) -> Result<LoadedKeys, String> {
         let (document, provider) = match self {
             Self::File(path) => (http::read_json(File::open(path).map_err(|error| error.to_string())?)?, None),
             Self::Http(agent, uri) => (http::get_json(agent, uri)?, None),
@@ -60,12 +60,12 @@ impl Endpoint {
             }
         };
         let keys = jwk::parse_set(&document).ok_or("not a JSON Web Key Set")?;
-        Ok(Loaded { error: keys.is_empty().then(|| "no usable signing key".to_owned()), keys, provider })
+        Ok(LoadedKeys { error: keys.is_empty().then(|| "no usable signing key".to_owned()), keys, provider })
     }
 }
 
 #[derive(Default)]
-struct Loaded {
+struct LoadedKeys {
     keys: Vec<Arc<SigningKey>>,
     provider: Option<Arc<ProviderMetadata>>,
     /// Why the last load failed, if it did.
@@ -78,14 +78,14 @@ pub(crate) struct KeySet {
     setting: String,
     refresh_interval: Duration,
     backoff: Backoff,
-    loaded: watch::Sender<Loaded>,
+    loaded: watch::Sender<LoadedKeys>,
     key_missed: Notify,
 }
 
 impl KeySet {
     /// Reads a file at once, but does not contact a server: a node starts while that is down.
     pub(super) fn new(scope: &Scope, setting: &str, endpoint: Endpoint) -> Result<Self, ConfigError> {
-        let mut loaded = Loaded::default();
+        let mut loaded = LoadedKeys::default();
         if let Endpoint::File(_) = endpoint {
             loaded.keys =
                 endpoint.load().map_err(|error| scope.invalid(setting, format!("a JWKS file: {error}")))?.keys;
@@ -118,7 +118,7 @@ impl KeySet {
         self.loaded.borrow().provider.clone()
     }
 
-    async fn load_unless(&self, suffices: impl FnOnce(&Loaded) -> bool) {
+    async fn load_unless(&self, suffices: impl FnOnce(&LoadedKeys) -> bool) {
         let mut loads = self.loaded.subscribe();
         if !suffices(&self.loaded.borrow()) {
             self.key_missed.notify_one();

@@ -28,7 +28,7 @@ const NOT_ENABLED: &str = "this kind of login is not enabled: see http.sasl.enab
 
 pub struct HttpLogins {
     pub(super) own: SaslServer,
-    listeners: Vec<Inherited>,
+    listeners: Vec<InheritedListener>,
     accepts_passwords: bool,
     accepts_tokens: bool,
     /// Whether `http.sasl.enabled.mechanisms` is set.
@@ -41,7 +41,7 @@ pub struct HttpLogins {
     first_admin: String,
 }
 
-struct Inherited {
+struct InheritedListener {
     server: Arc<SaslServer>,
     has_own_provider: bool,
 }
@@ -58,7 +58,7 @@ impl HttpLogins {
         let mut listeners: Vec<_> = servers
             .iter()
             .filter(|(name, _)| all_need_certificates || !requires_certificate(settings, name))
-            .map(|(name, server)| Inherited {
+            .map(|(name, server)| InheritedListener {
                 server: server.clone(),
                 has_own_provider: settings
                     .listener(name)
@@ -137,7 +137,7 @@ impl HttpLogins {
             return Err(NOT_ENABLED.into());
         }
         let mut verified = self.own.verify_bearer(token, from).await;
-        for Inherited { server, has_own_provider } in &self.listeners {
+        for InheritedListener { server, has_own_provider } in &self.listeners {
             let applies = self.own.jwt.is_none() && server.jwt.is_some() && (from.is_loopback() || !has_own_provider);
             if applies && verified.is_err() {
                 verified = server.verify_bearer(token, from).await;

@@ -48,7 +48,7 @@ impl List {
 }
 
 #[derive(Default)]
-struct Loaded {
+struct LoadedCrls {
     contents: Vec<Content>,
     lists: Vec<Arc<List>>,
 }
@@ -56,7 +56,7 @@ struct Loaded {
 /// The current lists of one listener or client.
 pub(super) struct Revocations {
     file: Store,
-    loaded: ArcSwap<Loaded>,
+    loaded: ArcSwap<LoadedCrls>,
     status: ReloadStatus,
 }
 
@@ -82,7 +82,7 @@ impl Revocations {
             !old.has_wrong_signature && successors.peek().is_some() && successors.all(|new| new.has_wrong_signature)
         });
         lists.append(&mut previous);
-        self.loaded.store(Arc::new(Loaded { contents, lists }));
+        self.loaded.store(Arc::new(LoadedCrls { contents, lists }));
         Ok(true)
     }
 

@@ -2,7 +2,7 @@
 //! those that fit.
 
 use super::batches::{DecodedBatch, is_compressed, is_worth_trimming};
-use super::fetch::{Acquired, ShareFetch};
+use super::fetch::{AcquiredBatches, ShareFetch};
 use super::reader::Chunk;
 use super::slot::{Slot, isolation};
 use crate::partition::{Fetch, Holder, LogBatch};
@@ -96,7 +96,7 @@ impl<'a> Acquisition<'a> {
     }
 
     /// Hands the records to the response, unless their locks have ended with the slot.
-    pub fn send(mut self) -> Option<(TopicIdPartition, Acquired)> {
+    pub fn send(mut self) -> Option<(TopicIdPartition, AcquiredBatches)> {
         let token = self.slot.with(|active| active.token).ok()?;
         let partition = self.slot.key.partition;
         let replicas = &self.slot.context.parts.replicas;
@@ -105,7 +105,7 @@ impl<'a> Acquisition<'a> {
             replica.meter.sent(self.batches.iter().map(|batch| batch.len()).sum());
         }
         self.is_sent = true;
-        let acquired = Acquired {
+        let acquired = AcquiredBatches {
             batches: mem::take(&mut self.batches),
             ranges: self.fetch.acquired().to_vec(),
             token,

@@ -35,16 +35,16 @@ pub struct ShareFetch<'a> {
 }
 
 #[derive(Debug, Default)]
-pub struct Fetched {
+pub struct FetchOutcome {
     /// The partitions that have records or an error.
-    pub partitions: Vec<(TopicIdPartition, Result<Acquired, RpcError>)>,
+    pub partitions: Vec<(TopicIdPartition, Result<AcquiredBatches, RpcError>)>,
     /// To be kept until the records are sent.
     pub memory: Option<MemoryReservation>,
 }
 
 /// The records that one fetch has locked on one partition.
 #[derive(Debug)]
-pub struct Acquired {
+pub struct AcquiredBatches {
     /// Ascending. They hold every offset of `ranges`, and perhaps other records.
     pub batches: Vec<Bytes>,
     pub ranges: Vec<AcquiredRange>,
@@ -56,9 +56,9 @@ pub struct Acquired {
 impl ShareManager {
     /// Waits for records, and acquires them. If the future is dropped, they become
     /// available again and the delivery does not count.
-    pub async fn fetch(&self, request: ShareFetch<'_>) -> Fetched {
+    pub async fn fetch(&self, request: ShareFetch<'_>) -> FetchOutcome {
         let ShareFetch { group, partitions, arrived, max_wait, max_bytes, max_records, .. } = request;
-        let mut fetched = Fetched::default();
+        let mut fetched = FetchOutcome::default();
         if max_records == 0 {
             return fetched;
         }
@@ -117,7 +117,7 @@ impl ShareManager {
     }
 
     /// Unlocks fetched records that could not be sent. The delivery does not count.
-    pub fn cancel(&self, group: &str, partition: TopicIdPartition, acquired: &Acquired) {
+    pub fn cancel(&self, group: &str, partition: TopicIdPartition, acquired: &AcquiredBatches) {
         let Some(slot) = self.table.get(group, partition) else { return };
         let _ = slot.update(|active, _| {
             if active.token == acquired.token {

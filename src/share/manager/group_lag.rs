@@ -19,8 +19,8 @@ use super::ShareManager;
 use super::group_watch::{Track, Watch};
 use super::monitor::{AT_RISK, Threat, pause_after, retention_used};
 use crate::rpc::{
-    BacklogStart, GroupHistory, LOOKUP_TIMEOUT, LogSample, Oldest, PartitionHistory, ReaderKind, Reading, RpcError,
-    Samples, ShareRouter, Unread,
+    BacklogStart, GroupHistory, LOOKUP_TIMEOUT, LogSample, Oldest, PartitionHistory, ReadStart, ReaderKind, Reading,
+    RpcError, Samples, ShareRouter,
 };
 use rookery_coordinator::group::summary::{GroupSummary, PartitionProgress, Subscription};
 use rookery_coordinator::group::{GroupCoordinator, partition_of};
@@ -72,7 +72,7 @@ pub(super) type FirstAssignments = BTreeMap<(Arc<str>, TopicName), i64>;
 struct TopicBacklog {
     group: Arc<str>,
     topic: TopicName,
-    partitions: Vec<Unread>,
+    partitions: Vec<ReadStart>,
     /// The expired bytes that each partition keeps for this group, if retention waits for it.
     hold_bytes: Option<u64>,
     /// The partitions in which a mirror still copies the group's offset.
@@ -156,7 +156,7 @@ impl ShareManager {
         let mut requested = Samples::new();
         {
             let earlier = monitor.group_samples.lock();
-            for Unread { start, .. } in topics.iter().flat_map(|topic| &topic.partitions) {
+            for ReadStart { start, .. } in topics.iter().flat_map(|topic| &topic.partitions) {
                 requested.insert(*start, earlier.get(start).copied().flatten());
             }
         }
@@ -210,7 +210,7 @@ impl ShareManager {
         let mut is_partial = plan.omitted > 0;
         for topic in &plan.topics {
             for unread in &topic.partitions {
-                let Unread { start, assigned_ms } = unread;
+                let ReadStart { start, assigned_ms } = unread;
                 let id = TopicPartition { topic: topic.topic.clone(), partition: start.partition.partition };
                 let is_committed = assigned_ms.is_none();
                 let is_watched = is_committed && !topic.copied.contains(&id.partition);
@@ -349,7 +349,7 @@ impl Plan {
 
     fn lags(self, samples: &Samples, watch: &Watch, now_ms: i64) -> GroupLags {
         let total = self.omitted + self.topics.len();
-        let lag_ms = |unread: &Unread| unread.lag_ms(samples.get(&unread.start)?.as_ref()?, now_ms);
+        let lag_ms = |unread: &ReadStart| unread.lag_ms(samples.get(&unread.start)?.as_ref()?, now_ms);
         let mut known = Vec::new();
         for backlog in self.topics {
             let is_exact = backlog.partitions.iter().all(|unread| lag_ms(unread).is_some());
@@ -384,7 +384,7 @@ mod tests {
         Oldest::Record(OldestRecord { offset: 0, timestamp: 1, appended_ms, is_stable: true })
     }
 
-    fn backlog(partitions: Vec<Unread>, copied: BTreeSet<i32>) -> TopicBacklog {
+    fn backlog(partitions: Vec<ReadStart>, copied: BTreeSet<i32>) -> TopicBacklog {
         TopicBacklog { group: "g".into(), topic: "t".into(), partitions, hold_bytes: None, copied }
     }
 
@@ -392,7 +392,7 @@ mod tests {
     /// the offset after the sample.
     fn alerts(copied: &[i32], rounds: &[(i64, i64)]) -> (f64, i64) {
         let start = BacklogStart { partition: P, offset: 10 };
-        let topic = backlog(vec![Unread { start, assigned_ms: None }], copied.iter().copied().collect());
+        let topic = backlog(vec![ReadStart { start, assigned_ms: None }], copied.iter().copied().collect());
         let mut watch = Watch::default();
         let mut samples = Samples::new();
         for &(log_start, offset) in rounds {
@@ -424,7 +424,7 @@ mod tests {
             for oldest in results {
                 let start = BacklogStart { partition: P, offset: samples.len() as i64 };
                 samples.insert(start, Some(LogSample { oldest: *oldest, ..LogSample::default() }));
-                partitions.push(Unread { start, assigned_ms: None });
+                partitions.push(ReadStart { start, assigned_ms: None });
             }
             plan.topics.push(backlog(partitions, BTreeSet::new()));
         }

@@ -75,7 +75,7 @@ pub use acknowledge::Claimant;
 pub use admin::{PartitionReport, RecordQuery, Revival, Stalled};
 pub(crate) use context::Arrival;
 pub use context::ShareManagerParts;
-pub use fetch::{Acquired, Fetched, ShareFetch};
+pub use fetch::{AcquiredBatches, FetchOutcome, ShareFetch};
 pub use group_lag::{GroupLag, GroupLags};
 pub use monitor::{QueueBacklog, RetentionRisk, Threat};
 pub use recovery::resume_dead_letters;

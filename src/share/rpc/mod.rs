@@ -56,9 +56,9 @@ pub use history::{GroupHistory, PartitionHistory};
 pub(super) use oldest::Oldest;
 #[cfg(test)]
 pub(super) use oldest::OldestRecord;
-pub(super) use reading::{Reading, Unread};
+pub(super) use reading::{ReadStart, Reading};
 pub use receipt::Receipt;
-pub use receive::{OwnedRecord, Receive, Received};
+pub use receive::{DeliveredRecord, OwnedRecord, Receive};
 pub(super) use rookery_peer::kind;
 pub use router::ShareRouter;
 pub(super) use router::Target;

@@ -25,7 +25,7 @@ pub(crate) struct Reading {
 
 /// What a group has to read in one partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Unread {
+pub(crate) struct ReadStart {
     pub start: BacklogStart,
     /// Set if the group has no committed offset.
     pub assigned_ms: Option<i64>,
@@ -37,13 +37,13 @@ impl Reading {
     }
 
     /// `None` if the group has neither an offset nor a member for the partition.
-    pub fn unread(&self, topic: &str, partition: TopicIdPartition, committed: Option<i64>) -> Option<Unread> {
+    pub fn unread(&self, topic: &str, partition: TopicIdPartition, committed: Option<i64>) -> Option<ReadStart> {
         let assigned_ms = if committed.is_some() { None } else { Some(*self.assigned_ms.get(topic)?) };
-        Some(Unread { start: BacklogStart { partition, offset: committed.unwrap_or(0) }, assigned_ms })
+        Some(ReadStart { start: BacklogStart { partition, offset: committed.unwrap_or(0) }, assigned_ms })
     }
 }
 
-impl Unread {
+impl ReadStart {
     /// The lag, unless it is unknown.
     pub fn lag_ms(&self, sample: &LogSample, now_ms: i64) -> Option<i64> {
         let since = |unix_ms: i64| now_ms.saturating_sub(unix_ms).max(0);

@@ -11,7 +11,7 @@
 use super::router::by_leader;
 use super::watch::Source;
 use super::{Blob, Call, LocalBroker, Receipt, RpcError, ShareRouter, Target, Traffic, kind};
-use crate::manager::{Acquired, ShareFetch};
+use crate::manager::{AcquiredBatches, ShareFetch};
 use crate::partition::{AcquiredRange, Holder};
 use bytes::Bytes;
 use futures_util::stream::FuturesUnordered;
@@ -65,7 +65,7 @@ pub struct Receive {
 }
 
 #[derive(Debug)]
-pub struct Received {
+pub struct DeliveredRecord {
     pub receipt: Receipt,
     pub delivery_count: i16,
     pub lock: Duration,
@@ -107,11 +107,14 @@ pub(super) struct Delivery {
 }
 
 /// The result of a receive that gets no record: an error only if every attempt has failed.
-struct EmptyResult(Result<Vec<Received>, RpcError>);
+struct EmptyResult(Result<Vec<DeliveredRecord>, RpcError>);
 
 impl EmptyResult {
     /// Records an attempt. Returns its result if that ends the receive.
-    fn note(&mut self, attempt: Result<Vec<Received>, RpcError>) -> Option<Result<Vec<Received>, RpcError>> {
+    fn note(
+        &mut self,
+        attempt: Result<Vec<DeliveredRecord>, RpcError>,
+    ) -> Option<Result<Vec<DeliveredRecord>, RpcError>> {
         if attempt.as_ref().map_or_else(|error| !error.code.is_retriable(), |records| !records.is_empty()) {
             return Some(attempt);
         }
@@ -125,7 +128,7 @@ impl EmptyResult {
 impl ShareRouter {
     /// Acquires records of one leader, or returns none after `request.wait`. The caller bounds the
     /// number of concurrent receives.
-    pub async fn receive(self: &Arc<Self>, request: Receive) -> Result<Vec<Received>, RpcError> {
+    pub async fn receive(self: &Arc<Self>, request: Receive) -> Result<Vec<DeliveredRecord>, RpcError> {
         let deadline = Instant::now() + request.wait;
         let memory_deadline = Instant::now() + request.wait.max(MEMORY_WAIT_MIN);
         let mut images = self.metadata.images();
@@ -170,7 +173,7 @@ impl ShareRouter {
         request: &Receive,
         memory_deadline: Instant,
         empty: &mut EmptyResult,
-    ) -> Option<Result<Vec<Received>, RpcError>> {
+    ) -> Option<Result<Vec<DeliveredRecord>, RpcError>> {
         // Hashed, because groups that take turns would each meet the same leader every time.
         let hash = BuildHasherDefault::<DefaultHasher>::new().hash_one(self.receives.fetch_add(1, Ordering::Relaxed));
         let first = &sources[(hash as usize).checked_rem(sources.len())?];
@@ -199,7 +202,7 @@ impl ShareRouter {
         source: &Source,
         request: &Receive,
         memory_deadline: Instant,
-    ) -> Result<Vec<Received>, RpcError> {
+    ) -> Result<Vec<DeliveredRecord>, RpcError> {
         let free = self.receive_memory.total() - self.receive_memory.in_use();
         let max_bytes = request.max_bytes.min((free / MEMORY_DIVISOR).clamp(BYTES_MIN, BYTES_MAX));
         let reserved = self.receive_memory.take(max_bytes.max(request.batch_bytes_max / BATCH_DIVISOR));
@@ -252,7 +255,7 @@ fn decoded_bytes(Blob(bytes): &Blob) -> usize {
 }
 
 impl Delivery {
-    fn decode(self, memory: &Arc<MemoryReservation>, received: &mut Vec<Received>) -> Result<(), RpcError> {
+    fn decode(self, memory: &Arc<MemoryReservation>, received: &mut Vec<DeliveredRecord>) -> Result<(), RpcError> {
         let Self { partition, batches, ranges, token, acquisition, lock } = self;
         for Blob(bytes) in batches {
             let batch = RecordBatch::parse(bytes.clone())?;
@@ -263,7 +266,7 @@ impl Delivery {
                 let range = ranges.get(ranges.partition_point(|range| range.last_offset < offset));
                 let Some(range) = range.filter(|range| range.first_offset <= offset) else { continue };
                 let headers = record.headers.map(|(name, value)| (Bytes::from(name.to_owned()), slice(value)));
-                received.push(Received {
+                received.push(DeliveredRecord {
                     receipt: Receipt { partition, offset, token, acquisition },
                     delivery_count: range.delivery_count,
                     lock,
@@ -307,7 +310,7 @@ impl Call for Acquire {
         let mut failure = None;
         for (partition, result) in manager.fetch(fetch).await.partitions {
             match result {
-                Ok(Acquired { batches, ranges, token, acquisition, lock }) => {
+                Ok(AcquiredBatches { batches, ranges, token, acquisition, lock }) => {
                     let batches = batches.into_iter().map(Blob).collect();
                     deliveries.push(Delivery { partition, batches, ranges, token, acquisition, lock });
                 }

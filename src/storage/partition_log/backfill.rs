@@ -147,7 +147,7 @@ impl LogBackfill {
         let raised = self.raised_entries()?;
         let end_position = log.position_of(self.offsets.end)?.cast_signed();
         let deletions = log.state.lock().delete_in_all_classes(self.offsets.clone());
-        log.noted(log.check_cuts(&deletions))?;
+        log.check_read(log.check_cuts(&deletions))?;
         let mut state = log.state.lock();
         state.check_online()?;
         if !self.fits(&state) {

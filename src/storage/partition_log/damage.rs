@@ -186,7 +186,7 @@ impl LogState {
 impl PartitionLog {
     /// Passes on the result of a store read, and marks the log unreadable if it is `Corrupt`. The
     /// caller must not hold `state`.
-    pub(super) fn noted<T>(&self, read: Result<T, StorageError>) -> Result<T, StorageError> {
+    pub(super) fn check_read<T>(&self, read: Result<T, StorageError>) -> Result<T, StorageError> {
         let Err(StorageError::Corrupt(what)) = &read else { return read };
         let (is_new, only_copy) = {
             let mut state = self.state.lock();
@@ -312,7 +312,7 @@ impl PartitionLog {
         if pass.from >= pass.to {
             return Ok(step);
         }
-        let found = self.noted(self.read_disk(&pass, max_bytes))?;
+        let found = self.check_read(self.read_disk(&pass, max_bytes))?;
         let is_marker = |stored: &&DiskBatch| stored.header.as_ref().is_ok_and(RecordBatchHeader::is_control);
         let markers: Vec<i64> = found.iter().filter(is_marker).map(|stored| stored.last_offset).collect();
         let mut causes = Vec::new();

@@ -202,7 +202,7 @@ impl PartitionLog {
                 if let Some(stored) = current.take_if(|stored| stored.last_offset >= last_offset) {
                     break stored;
                 }
-                current = match self.noted(batches.next().transpose()) {
+                current = match self.check_read(batches.next().transpose()) {
                     Err(error) if versions.is_empty() => return Err(error),
                     Ok(Some(next)) if versions.is_empty() || bytes + next.batch.len() <= max_bytes => Some(next),
                     _ => break 'offsets,

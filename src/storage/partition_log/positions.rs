@@ -41,6 +41,6 @@ impl PartitionLog {
     }
 
     fn batch_bytes(&self, last_offsets: Range<i64>) -> Result<u64, StorageError> {
-        self.batches(last_offsets, READ_BYTES).map(|stored| Ok(self.noted(stored)?.batch.len() as u64)).sum()
+        self.batches(last_offsets, READ_BYTES).map(|stored| Ok(self.check_read(stored)?.batch.len() as u64)).sum()
     }
 }

@@ -158,7 +158,7 @@ impl PartitionLog {
                 offloads = state.offloads;
                 state.disk_pass(read.next_offset, end.min(state.tail.start_offset()))
             };
-            let found = self.noted(self.read_disk(&pass, limit.max_bytes.saturating_sub(read.size)))?;
+            let found = self.check_read(self.read_disk(&pass, limit.max_bytes.saturating_sub(read.size)))?;
             let mut state = self.state.lock();
             if state.truncations != pass.truncations {
                 read = LogRead { next_offset: from, ..LogRead::default() };

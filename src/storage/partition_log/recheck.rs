@@ -82,7 +82,7 @@ impl PartitionLog {
         if run.next.is_none() || run.is_interrupted {
             return Ok(0);
         }
-        let found = self.noted(self.read_disk(&pass, max_bytes))?;
+        let found = self.check_read(self.read_disk(&pass, max_bytes))?;
         let mut state = self.state.lock();
         state.check_online()?;
         if state.truncations != pass.truncations {

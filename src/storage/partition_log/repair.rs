@@ -105,7 +105,7 @@ impl PartitionLog {
         if last_offsets.is_empty() {
             return Ok(());
         }
-        self.noted(self.check_cuts(&deletions))?;
+        self.check_read(self.check_cuts(&deletions))?;
         let entries = dropped_markers.iter().map(|&marker| StoreOp::DeleteAborted(marker..marker + 1));
         let ops = deletions.into_iter().chain(puts).chain(entries).collect();
         let mut state = self.state.lock();

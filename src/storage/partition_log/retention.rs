@@ -185,7 +185,7 @@ impl PartitionLog {
         let cleaner_rewrites = self.cleaner_rewrites();
         let mut end = offsets.start;
         for stored in self.batches(offsets, READ_BYTES) {
-            let age = BatchAge::of(&self.noted(stored)?);
+            let age = BatchAge::of(&self.check_read(stored)?);
             if !expiry.covers(age) {
                 self.state.lock().first_kept = Some(FirstKept { local_start: end, cleaner_rewrites, age });
                 break;

@@ -196,7 +196,7 @@ impl PartitionLog {
         let mut last_offset = None;
         let mut bytes = 0;
         for stored in self.batches(from..end, READ_BYTES) {
-            let stored = self.noted(stored)?;
+            let stored = self.check_read(stored)?;
             match &stored.header {
                 Ok(header) => chunk.extend(header, latest_ms),
                 Err(_) => chunk.extend_by(stored.batch.len(), stored.last_offset, latest_ms),

@@ -95,7 +95,7 @@ impl PartitionLog {
         let replay = state.replay_to(end);
         let mut rebuilt = state.unlocked(|| self.rebuilt(&replay, now_ms))?;
         let deletions = state.delete_batches(end..i64::MAX);
-        state.unlocked(|| self.noted(self.check_cuts(&deletions)))?;
+        state.unlocked(|| self.check_read(self.check_cuts(&deletions)))?;
         // The log may have grown or failed during the reads.
         state.check_online()?;
         state.check_end(expected)?;

@@ -344,7 +344,7 @@ impl LogStore for RocksDbStore {
             let db = engine.index.current()?;
             self.read_up_to_loss(partition, last_offsets, |last_offsets| {
                 let found = reads::batches(engine, &class_family(db, class), partition, last_offsets, max_bytes);
-                self.noted(db, class.column_family(), found)
+                self.check_read(db, class.column_family(), found)
             })
         })
     }

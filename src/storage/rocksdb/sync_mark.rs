@@ -113,51 +113,51 @@ fn parse_slot(slot: &[u8; SLOT_BYTES]) -> Option<(u64, u64)> {
 
 /// The state shared with the thread that writes the file.
 #[derive(Default)]
-struct Noted {
+struct SharedState {
     synced: u64,
     closing: bool,
 }
 
 /// Dropping it writes the last synced commit, and stops the thread.
 pub struct SyncMarkWriter {
-    noted: Arc<(Mutex<Noted>, Condvar)>,
+    state: Arc<(Mutex<SharedState>, Condvar)>,
     thread: Option<JoinHandle<()>>,
 }
 
 impl SyncMarkWriter {
     /// Starts the thread. It calls `on_tick` once per interval, before it writes the file.
     pub fn start(mark: SyncMark, interval: Duration, on_tick: impl Fn() + Send + 'static) -> io::Result<Self> {
-        let first = Noted { synced: mark.commit(), closing: false };
-        let noted = Arc::new((Mutex::new(first), Condvar::new()));
-        let shared = noted.clone();
+        let first = SharedState { synced: mark.commit(), closing: false };
+        let state = Arc::new((Mutex::new(first), Condvar::new()));
+        let shared = state.clone();
         let thread = std::thread::Builder::new()
             .name("sync-mark".into())
             .spawn(move || run(mark, &shared, interval, on_tick))?;
-        Ok(Self { noted, thread: Some(thread) })
+        Ok(Self { state, thread: Some(thread) })
     }
 
     /// A handle for the commit thread.
     pub fn handle(&self) -> SyncMarkHandle {
-        SyncMarkHandle(self.noted.clone())
+        SyncMarkHandle(self.state.clone())
     }
 
     /// The last commit known to be synced.
     pub fn synced(&self) -> u64 {
-        self.noted.0.lock().synced
+        self.state.0.lock().synced
     }
 }
 
 impl Drop for SyncMarkWriter {
     fn drop(&mut self) {
-        self.noted.0.lock().closing = true;
-        self.noted.1.notify_one();
+        self.state.0.lock().closing = true;
+        self.state.1.notify_one();
         // The panic hook has already reported any panic.
         let _ = self.thread.take().map(JoinHandle::join);
     }
 }
 
 /// Reports synced commits to the thread.
-pub struct SyncMarkHandle(Arc<(Mutex<Noted>, Condvar)>);
+pub struct SyncMarkHandle(Arc<(Mutex<SharedState>, Condvar)>);
 
 impl SyncMarkHandle {
     pub fn synced(&self, commit: u64) {
@@ -165,14 +165,14 @@ impl SyncMarkHandle {
     }
 }
 
-fn run(mut mark: SyncMark, shared: &(Mutex<Noted>, Condvar), interval: Duration, on_tick: impl Fn()) {
+fn run(mut mark: SyncMark, shared: &(Mutex<SharedState>, Condvar), interval: Duration, on_tick: impl Fn()) {
     loop {
         let (synced, closing) = {
-            let mut noted = shared.0.lock();
-            if !noted.closing {
-                shared.1.wait_for(&mut noted, interval);
+            let mut state = shared.0.lock();
+            if !state.closing {
+                shared.1.wait_for(&mut state, interval);
             }
-            (noted.synced, noted.closing)
+            (state.synced, state.closing)
         };
         on_tick();
         if synced > mark.commit()

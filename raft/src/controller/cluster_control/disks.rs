@@ -91,7 +91,7 @@ impl ClusterControl {
         epoch: BrokerEpoch,
         is_slow: bool,
     ) -> Result<(), ControllerError> {
-        Self::checked(batch.image(), broker, epoch)?;
+        Self::check_broker_epoch(batch.image(), broker, epoch)?;
         let cluster = &batch.image().cluster;
         if cluster.has_slow_disk(broker) == is_slow {
             return Ok(());

@@ -24,7 +24,7 @@ impl ClusterControl {
         now: Duration,
     ) -> ControllerResult {
         let (id, epoch) = (request.id, request.epoch);
-        let broker = Self::checked(batch.image(), id, epoch)?.clone();
+        let broker = Self::check_broker_epoch(batch.image(), id, epoch)?.clone();
         let session = self.sessions.entry(id).or_insert_with(|| Session::new(epoch, now));
         if session.epoch != epoch {
             *session = Session::new(epoch, now);

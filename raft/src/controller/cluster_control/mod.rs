@@ -219,7 +219,7 @@ impl ClusterControl {
     }
 
     /// The registration of broker `id`. Fails unless `epoch` is its current broker epoch.
-    pub(super) fn checked(
+    pub(super) fn check_broker_epoch(
         image: &MetadataImage,
         id: NodeId,
         epoch: BrokerEpoch,

@@ -112,7 +112,7 @@ impl ClusterControl {
 
     pub fn update_directories(&mut self, batch: &mut Batch, request: &UpdateDirectoriesRequest) -> ControllerResult {
         let (id, epoch) = (request.id, request.epoch);
-        let before = Self::checked(batch.image(), id, epoch)?.clone();
+        let before = Self::check_broker_epoch(batch.image(), id, epoch)?.clone();
         check_directories(batch.image(), id, &request.directories)?;
         let mut records = Vec::new();
         if before.record.directories != request.directories {

@@ -110,7 +110,7 @@ impl Controller {
         now: Duration,
     ) -> Result<(), ControllerError> {
         let image = batch.image().clone();
-        ClusterControl::checked(&image, broker, epoch)?;
+        ClusterControl::check_broker_epoch(&image, broker, epoch)?;
         if logs.len() > REPORTS_MAX {
             return Err(ControllerError::InvalidRequest(format!("a command can report at most {REPORTS_MAX} logs")));
         }

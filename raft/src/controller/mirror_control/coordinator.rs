@@ -31,7 +31,7 @@ pub(super) fn claim(
 ) -> Result<(), ControllerError> {
     let image = batch.image().clone();
     let mirror = existing(&image, name)?;
-    if !ClusterControl::checked(&image, broker, broker_epoch)?.is_active() {
+    if !ClusterControl::check_broker_epoch(&image, broker, broker_epoch)?.is_active() {
         return Err(ControllerError::NotReady(format!("broker {broker} is fenced or shutting down")));
     }
     if mirror.coordinator_epoch != coordinator_epoch {

@@ -34,7 +34,7 @@ impl<'i> JointEdit<'i> {
     }
 
     /// The topics without an edit that share a promotion with one of `ids`.
-    fn companions(&self, ids: &BTreeSet<TopicId>) -> Result<Vec<TopicEdit<'i>>, ControllerError> {
+    fn promoted_together(&self, ids: &BTreeSet<TopicId>) -> Result<Vec<TopicEdit<'i>>, ControllerError> {
         let all = self.image.mirrors().promoted_with(self.name, ids);
         all.into_iter().filter(|id| !self.edits.contains_key(id)).map(|id| TopicEdit::of(self.image, id)).collect()
     }
@@ -47,8 +47,8 @@ impl<'i> JointEdit<'i> {
         if self.edits.is_empty() && joined.count() <= 1 {
             return Ok(());
         }
-        let companions = self.companions(named)?;
-        self.edits.extend(companions.into_iter().map(|edit| (edit.topic.id, edit)));
+        let promoted_together = self.promoted_together(named)?;
+        self.edits.extend(promoted_together.into_iter().map(|edit| (edit.topic.id, edit)));
         check_promotion_size(self.edits.len()).map_err(invalid)?;
         // The metadata offset alone would be equal for two commands in one batch.
         let highest = mirrors.topics_of(self.name).map(|(_, topic)| topic.revision).max();
@@ -68,7 +68,7 @@ impl<'i> JointEdit<'i> {
         let leaving: BTreeSet<_> =
             self.edits.values().filter(|edit| edit.cancels_promotion()).map(|edit| edit.topic.id).collect();
         if !leaving.is_empty() && !planted!(SplitPromotion) {
-            for mut edit in self.companions(&leaving)? {
+            for mut edit in self.promoted_together(&leaving)? {
                 edit.mirrored.state = TopicState::Mirroring;
                 self.edits.insert(edit.topic.id, edit);
             }
@@ -109,7 +109,7 @@ pub(super) fn switch(
         edits.push(edit);
     }
     let joint = JointEdit::new(&image, name, edits)?;
-    if let Some(omitted) = joint.companions(&revisions.keys().copied().collect())?.first()
+    if let Some(omitted) = joint.promoted_together(&revisions.keys().copied().collect())?.first()
         && !planted!(SplitPromotion)
     {
         return Err(omitted.refusal("the other topics of its promotion cannot switch without it"));

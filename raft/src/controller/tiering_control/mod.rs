@@ -43,7 +43,7 @@ impl Controller {
             TieringCommand::Claim { id, takes_over } => set_claim(batch, claimed(&image, id, takes_over)?)?,
             TieringCommand::Release => release(batch, &image)?,
             TieringCommand::Commit { broker, epoch, commits } => {
-                ClusterControl::checked(&image, broker, epoch)?;
+                ClusterControl::check_broker_epoch(&image, broker, epoch)?;
                 writable_claim(&image)?;
                 return commit::apply(&self.cluster, batch, broker, &commits).map(TieringResponse::Committed);
             }

@@ -21,7 +21,7 @@ use rookery_protocol::error::ErrorCode;
 use rookery_raft::ids::TopicId;
 use rookery_raft::record::AclOperation;
 use rookery_security::acl::Action;
-use rookery_share::rpc::{OwnedRecord, Receive, Received};
+use rookery_share::rpc::{DeliveredRecord, OwnedRecord, Receive};
 use serde::Deserialize;
 use std::sync::Arc;
 use std::time::Duration;
@@ -109,7 +109,7 @@ pub async fn receive(
 
 /// Checks the login and the ACLs again, which may have been revoked during the wait. The records
 /// then return when their locks expire.
-fn authorize_delivery(scope: &Scope, received: &[Received]) -> Result<(), Problem> {
+fn authorize_delivery(scope: &Scope, received: &[DeliveredRecord]) -> Result<(), Problem> {
     scope.caller.check_login()?;
     scope.caller.authorize(Action::group(AclOperation::Read, group_id(scope)?))?;
     received.iter().try_for_each(|received| authorize_topic_id(scope, received.receipt.partition.topic_id))
@@ -172,7 +172,12 @@ async fn default_topics(scope: &Scope, group: &str) -> Result<Vec<String>, Probl
 }
 
 /// Builds the response. It waits for memory, because a refusal would cost each record a delivery.
-async fn respond(api: &Api, scope: &Scope, received: Vec<Received>, decode: Option<bool>) -> Result<Response, Problem> {
+async fn respond(
+    api: &Api,
+    scope: &Scope,
+    received: Vec<DeliveredRecord>,
+    decode: Option<bool>,
+) -> Result<Response, Problem> {
     let bytes: usize = received.iter().map(|received| size(&received.record)).sum();
     scope.caller.charge_consumed(bytes - RECORD_OVERHEAD * received.len());
     let escapes = escape_bytes(received.iter().flat_map(|one| one.record.key.iter().chain(&one.record.value)));
@@ -226,8 +231,8 @@ fn size(record: &OwnedRecord) -> usize {
     RECORD_OVERHEAD + length(&record.key) + length(&record.value) + headers
 }
 
-fn shown(scope: &Scope, received: &Received) -> ReceivedRecord {
-    let Received { receipt, record, .. } = received;
+fn shown(scope: &Scope, received: &DeliveredRecord) -> ReceivedRecord {
+    let DeliveredRecord { receipt, record, .. } = received;
     let topic = scope.image.topics.by_id(receipt.partition.topic_id);
     let headers = record
         .headers

@@ -16,7 +16,7 @@ use rookery_protocol::messages::{
 };
 use std::collections::{BTreeMap, BTreeSet};
 
-struct Described {
+struct GroupDescription {
     error_code: i16,
     state: SmolStr,
     has_members: bool,
@@ -29,7 +29,7 @@ macro_rules! described {
         let topics = $topics.map(|topic| topic.to_string()).collect();
         let state = $group.group_state.clone();
         let has_members = !$group.members.is_empty();
-        ($group.group_id.clone(), Described { error_code: $group.error_code, state, has_members, topics })
+        ($group.group_id.clone(), GroupDescription { error_code: $group.error_code, state, has_members, topics })
     }};
 }
 
@@ -85,7 +85,7 @@ impl BrokerRead<'_> {
         &self,
         group_type: GroupType,
         group_ids: Vec<SmolStr>,
-    ) -> Result<BTreeMap<SmolStr, Described>, MirrorError> {
+    ) -> Result<BTreeMap<SmolStr, GroupDescription>, MirrorError> {
         Ok(match group_type {
             GroupType::Classic => {
                 let request = DescribeGroupsRequest { groups: group_ids, ..Default::default() };
@@ -107,20 +107,20 @@ impl BrokerRead<'_> {
     }
 }
 
-fn classic(group: &describe_groups::DescribedGroup) -> (SmolStr, Described) {
+fn classic(group: &describe_groups::DescribedGroup) -> (SmolStr, GroupDescription) {
     let consumers = group.members.iter().filter(|_| group.protocol_type == CONSUMER_PROTOCOL);
     let assignments =
         consumers.filter_map(|m| ConsumerProtocolAssignment::from_bytes(m.member_assignment.clone()).ok());
     described!(group, assignments.flat_map(|assignment| assignment.assigned_partitions).map(|assigned| assigned.topic))
 }
 
-fn consumer(group: &consumer_group_describe::DescribedGroup) -> (SmolStr, Described) {
+fn consumer(group: &consumer_group_describe::DescribedGroup) -> (SmolStr, GroupDescription) {
     let named = group.members.iter().flat_map(|member| &member.subscribed_topic_names);
     let assigned = group.members.iter().flat_map(|member| &member.assignment.topic_partitions);
     described!(group, named.chain(assigned.map(|topic| &topic.topic_name)))
 }
 
-fn streams(group: &streams_group_describe::DescribedGroup) -> (SmolStr, Described) {
+fn streams(group: &streams_group_describe::DescribedGroup) -> (SmolStr, GroupDescription) {
     let subtopologies = group.topology.iter().flat_map(|topology| topology.subtopologies.iter().flatten());
     let topics = subtopologies.flat_map(|subtopology| {
         subtopology.source_topics.iter().chain(subtopology.repartition_source_topics.iter().map(|topic| &topic.name))
@@ -128,6 +128,6 @@ fn streams(group: &streams_group_describe::DescribedGroup) -> (SmolStr, Describe
     described!(group, topics)
 }
 
-fn share(group: &share_group_describe::DescribedGroup) -> (SmolStr, Described) {
+fn share(group: &share_group_describe::DescribedGroup) -> (SmolStr, GroupDescription) {
     described!(group, group.members.iter().flat_map(|member| &member.subscribed_topic_names))
 }

@@ -29,7 +29,7 @@ const NAMED_PAIRS_MAX: usize = 50_000;
 const NAMED_PARTITIONS_PER_REQUEST: usize = 8_000;
 
 /// The response for one group, from any API and version.
-struct Fetched {
+struct GroupResponse {
     error_code: i16,
     topics: Vec<(TopicName, Vec<FetchedPartition>)>,
 }
@@ -52,7 +52,7 @@ macro_rules! fetched {
             });
             (TopicName::from(topic.name.as_str()), partitions.collect())
         });
-        Fetched { error_code: $group.error_code, topics: topics.collect() }
+        GroupResponse { error_code: $group.error_code, topics: topics.collect() }
     }};
 }
 
@@ -123,7 +123,8 @@ impl BrokerRead<'_> {
                     });
                     (TopicName::from(topic.topic_name.as_str()), partitions.collect())
                 });
-                results.insert(group.group_id, Fetched { error_code: group.error_code, topics: topics.collect() });
+                results
+                    .insert(group.group_id, GroupResponse { error_code: group.error_code, topics: topics.collect() });
             }
             self.apply(ids, results, |_, group, fetched| group.add(fetched, budget));
         }
@@ -189,7 +190,7 @@ impl NamingRequests {
     }
 }
 
-fn results_of(request: &OffsetFetchRequest, response: &OffsetFetchResponse) -> Vec<(SmolStr, Fetched)> {
+fn results_of(request: &OffsetFetchRequest, response: &OffsetFetchResponse) -> Vec<(SmolStr, GroupResponse)> {
     if request.groups.is_empty() {
         return vec![(request.group_id.clone(), fetched!(response))];
     }
@@ -207,7 +208,7 @@ impl Group {
         partitions.filter(|named| !self.offsets.contains_key(named)).collect()
     }
 
-    fn add(&mut self, fetched: Fetched, budget: &ReadBudget) -> Result<(), MirrorError> {
+    fn add(&mut self, fetched: GroupResponse, budget: &ReadBudget) -> Result<(), MirrorError> {
         match ErrorCode::from_code(fetched.error_code) {
             Some(ErrorCode::GroupIdNotFound) => {}
             Some(ErrorCode::UnsupportedVersion) if self.is_share => self.is_unsupported = true,
@@ -236,13 +237,16 @@ mod tests {
     use rookery_protocol::codec::Encoder;
     use rookery_protocol::messages::Message;
 
-    fn fetched() -> Fetched {
+    fn fetched() -> GroupResponse {
         let one = |topic: &str, error: ErrorCode, offset| {
             let offset = CopiedOffset { offset, leader_epoch: -1, metadata: Arc::default() };
             (TopicName::from(topic), vec![FetchedPartition { partition: 0, error_code: error.code(), offset }])
         };
         let unstable = one("b", ErrorCode::UnstableOffsetCommit, -1);
-        Fetched { error_code: 0, topics: vec![one("a", ErrorCode::None, 5), unstable, one("c", ErrorCode::None, -1)] }
+        GroupResponse {
+            error_code: 0,
+            topics: vec![one("a", ErrorCode::None, 5), unstable, one("c", ErrorCode::None, -1)],
+        }
     }
 
     #[test]

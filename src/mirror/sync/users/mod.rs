@@ -44,14 +44,14 @@ pub struct UserSync {
 
 struct Copier {
     reader: UserReader,
-    settled: Option<Settled>,
+    settled: Option<LastCopyInputs>,
     /// The findings of the last complete copy.
     findings: Vec<MirrorFinding>,
     failing_since: Option<Instant>,
 }
 
 /// The inputs of the last complete copy. While they stay the same, another has no effect.
-struct Settled {
+struct LastCopyInputs {
     digest: String,
     local: ScramImage,
     operators: Operators,
@@ -180,7 +180,7 @@ impl Copier {
         }
         refusal.map_or(Ok(()), |cause| Err(MirrorError::Unavailable(cause)))?;
         if let Some(digest) = pages.digest {
-            self.settled = Some(Settled { digest, local: image.scram.clone(), operators });
+            self.settled = Some(LastCopyInputs { digest, local: image.scram.clone(), operators });
             self.findings = tally.into_findings();
         }
         Ok(())

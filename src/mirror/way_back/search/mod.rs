@@ -26,7 +26,7 @@ use std::ops::Range;
 /// A step back covers this many offsets more than it needs records, for markers and aborted ones.
 const SLACK_MIN: usize = 16;
 const SLACK_MAX: usize = 1 << 16;
-/// The memory for one entry of [`Unread::records`].
+/// The memory for one entry of [`UnreadRecords::records`].
 pub(super) const FINGERPRINT_BYTES: usize = 32;
 
 pub(super) struct Search<'a> {
@@ -48,7 +48,7 @@ struct Window {
 }
 
 /// The first unread records of a span.
-struct Unread {
+struct UnreadRecords {
     /// The hash and the timestamp of each.
     records: BTreeSet<(u64, i64)>,
     has_more: bool,
@@ -156,9 +156,9 @@ impl Search<'_> {
 
     /// Hashes the first records of `range`. `None` if retention has deleted some of them, which the
     /// source may still have.
-    async fn read_unread(&self, range: &Range<i64>) -> Result<Option<Unread>, String> {
+    async fn read_unread(&self, range: &Range<i64>) -> Result<Option<UnreadRecords>, String> {
         let mut reader = BatchReader::new(self.local, range.clone(), ReadCommitted);
-        let mut unread = Unread { records: BTreeSet::new(), has_more: false };
+        let mut unread = UnreadRecords { records: BTreeSet::new(), has_more: false };
         while !unread.has_more
             && let Some(read) = reader.next().await?
         {
@@ -177,7 +177,7 @@ impl Search<'_> {
     }
 
     /// The offset after the leading records of `range` that differ from all unread ones.
-    async fn skip_read(&self, range: Range<i64>, unread: &Unread) -> Result<i64, String> {
+    async fn skip_read(&self, range: Range<i64>, unread: &UnreadRecords) -> Result<i64, String> {
         let mut reader = BatchReader::new(self.source, range.clone(), ReadCommitted);
         let mut position = range.start;
         let mut absent = 0;

@@ -85,7 +85,7 @@ async fn a_receipt_from_an_earlier_load_is_refused() {
     let new = receive().await;
     assert_eq!(old.acquisition, new.acquisition);
     leader.manager.cancel(GROUP, P, &old);
-    let accept = |Acquired { token, acquisition, .. }| {
+    let accept = |AcquiredBatches { token, acquisition, .. }| {
         let ack = Ack { first_offset: 0, last_offset: 0, kind: AckKind::Accept };
         leader.manager.acknowledge(GROUP, P, Claimant::Receipt { token, acquisition }, &[ack]).wait()
     };

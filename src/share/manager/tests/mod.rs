@@ -143,7 +143,7 @@ impl Leader {
         self.send(ShareFetch { max_wait: HOUR, max_records: 1, ..self.request(member) }).await
     }
 
-    async fn acquire(&self, request: ShareFetch<'_>) -> Acquired {
+    async fn acquire(&self, request: ShareFetch<'_>) -> AcquiredBatches {
         self.manager.fetch(request).await.partitions.remove(0).1.unwrap()
     }
 
@@ -181,14 +181,14 @@ fn batch(keys: &str, value_bytes: usize, codec: Compression) -> Bytes {
     builder.build().unwrap().into_bytes()
 }
 
-fn sent_offsets(acquired: &Acquired) -> Vec<i64> {
+fn sent_offsets(acquired: &AcquiredBatches) -> Vec<i64> {
     let batches = acquired.batches.iter().map(|bytes| RecordBatch::parse(bytes.clone()).unwrap());
     let records = batches.inspect(|batch| batch.check().unwrap()).flat_map(|batch| batch.records(1 << 24).unwrap());
     records.map(|record| record.unwrap().offset).collect()
 }
 
 /// Also checks that every acquired record is in the response (the manager's invariant 3).
-fn acquired_offsets(acquired: &Acquired) -> Vec<i64> {
+fn acquired_offsets(acquired: &AcquiredBatches) -> Vec<i64> {
     let sent = sent_offsets(acquired);
     let offsets: Vec<_> = acquired.ranges.iter().flat_map(|range| range.first_offset..=range.last_offset).collect();
     assert!(sent.is_sorted_by(|a, b| a < b), "{sent:?}");

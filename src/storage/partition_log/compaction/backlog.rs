@@ -191,7 +191,7 @@ impl PartitionLog {
             return Ok((cached.last_offset < end).then_some(cached));
         }
         drop(state);
-        let Some(stored) = self.noted(self.batches(start..end, 0).next().transpose())? else { return Ok(None) };
+        let Some(stored) = self.check_read(self.batches(start..end, 0).next().transpose())? else { return Ok(None) };
         let timestamp = stored.header.ok().map(|header| header.record_timestamp(0)).filter(|time| *time >= 0);
         let clean_bytes = self.bytes_below(start)?;
         let first = DirtyStart {

@@ -138,7 +138,7 @@ impl PartitionLog {
     fn end_of_old_timestamps(&self, start: i64, limit: TimestampLimit) -> Result<i64, StorageError> {
         let TimestampLimit { found_end, recent_start, mut now_ms, age_ms, is_overdue } = limit;
         if !is_overdue {
-            let last = self.noted(self.batches(found_end - 1..found_end, 0).next().transpose())?;
+            let last = self.check_read(self.batches(found_end - 1..found_end, 0).next().transpose())?;
             let Some(header) = last.and_then(|last| last.header.ok()) else { return Ok(start) };
             now_ms = now_ms.min(header.max_timestamp);
         }
@@ -152,7 +152,7 @@ impl PartitionLog {
         if clean_offset <= end {
             return Ok(end);
         }
-        let next = self.noted(self.batches(clean_offset..decided_end, 0).next().transpose())?;
+        let next = self.check_read(self.batches(clean_offset..decided_end, 0).next().transpose())?;
         let split = next.filter(|next| next.header.as_ref().is_ok_and(|header| header.base_offset < clean_offset));
         Ok(split.map_or(clean_offset, |batch| batch.last_offset + 1).min(decided_end))
     }

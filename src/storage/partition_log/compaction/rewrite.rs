@@ -233,14 +233,15 @@ impl CleanerPass {
         // A span from the tail cache has not shown that its part of the index is readable.
         let is_cached = self.log.is_cached(span.end - 1);
         let deletions = self.log.state.lock().delete_batches(span);
-        self.log.noted(self.log.check_cuts(&deletions))?;
+        self.log.check_read(self.log.check_cuts(&deletions))?;
         let moves_all = changes.step.garbage_bytes * BYTES_PER_CHANGED >= changes.step.read_bytes;
         let replaces_span = moves_all && self.log.store.has_extents();
         if is_cached && !replaces_span {
             let changed = changes.survivors.iter().filter(|one| one.is_changed).map(|one| &one.last_offset);
             let delete =
                 |&at: &i64| StoreOp::DeleteBatches { class: class_at(&class_ranges, at), last_offsets: at..at + 1 };
-            self.log.noted(self.log.check_cuts(&changed.chain(&changes.deleted).map(delete).collect::<Vec<_>>()))?;
+            self.log
+                .check_read(self.log.check_cuts(&changed.chain(&changes.deleted).map(delete).collect::<Vec<_>>()))?;
         }
         let moves = |survivor: &Survivor| replaces_span || (moves_all && survivor.batch.len() >= MOVED_BATCH_MIN);
         changes.survivors.retain(|survivor| survivor.is_changed || moves(survivor));

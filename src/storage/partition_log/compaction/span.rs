@@ -67,7 +67,8 @@ impl PartitionLog {
         let mut read = Vec::new().into_iter();
         while span.batches.len() < BATCHES_MAX && (read.len() > 0 || !rest.is_empty()) {
             let Some(stored) = read.next() else {
-                read = self.noted(self.next_batches(&mut rest, READ_BYTES.min(max_bytes - span.bytes)))?.into_iter();
+                read =
+                    self.check_read(self.next_batches(&mut rest, READ_BYTES.min(max_bytes - span.bytes)))?.into_iter();
                 continue;
             };
             if let Err(what) = stored.header {

@@ -48,12 +48,12 @@ impl RocksDbStore {
         crate::yield_cpu();
         self.with_engine(|engine| {
             let db = engine.index.current()?;
-            self.noted(db, family, engine.index.repair.read(|| query(db)))
+            self.check_read(db, family, engine.index.repair.read(|| query(db)))
         })
     }
 
     /// Passes on the result of a read of `family`, and records any damaged table that it names.
-    pub(super) fn noted<T>(
+    pub(super) fn check_read<T>(
         &self,
         db: &Database,
         family: &str,

@@ -25,7 +25,7 @@ pub enum RecordOrder {
 
 /// The offsets `low..high` of one partition, which a search has neither returned nor ruled out.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub struct Unread {
+pub struct UnreadRange {
     pub low: i64,
     pub high: i64,
     /// The timestamp of the next match if that is known, otherwise of the last scanned record.
@@ -34,7 +34,7 @@ pub struct Unread {
     pub window: u32,
 }
 
-impl Unread {
+impl UnreadRange {
     pub fn new(low: i64, high: i64) -> Self {
         Self { low, high, timestamp: None, window: INITIAL_WINDOW }
     }
@@ -57,13 +57,13 @@ pub struct TopicCursor {
     pub topic_id: TopicId,
     order: RecordOrder,
     started_ms: i64,
-    partitions: BTreeMap<i32, Unread>,
+    partitions: BTreeMap<i32, UnreadRange>,
 }
 
 impl TopicCursor {
     /// Parses and validates a client's cursor. It grants nothing, so it needs no signature.
     pub fn decode_all(text: &str, order: RecordOrder) -> Result<Vec<Self>, Problem> {
-        let is_valid = |unread: &Unread| unread.low >= 0 && unread.high >= 0 && unread.window > 0;
+        let is_valid = |unread: &UnreadRange| unread.low >= 0 && unread.high >= 0 && unread.window > 0;
         let decode = |part: &str| {
             let cursor = rmp_serde::from_slice::<Self>(&BASE64.decode(part).ok()?).ok()?;
             (cursor.order == order && cursor.partitions.values().all(is_valid)).then_some(cursor)
@@ -77,7 +77,7 @@ pub struct Cursor {
     pub order: RecordOrder,
     pub started_ms: i64,
     /// What is left of each partition. Lacks those whose leaders have not responded yet.
-    pub partitions: BTreeMap<TopicPartition, Unread>,
+    pub partitions: BTreeMap<TopicPartition, UnreadRange>,
 }
 
 impl Cursor {

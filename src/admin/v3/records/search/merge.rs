@@ -1,7 +1,8 @@
 //! Fills one page of a record search by merging the partitions on their timestamps.
 //!
-//! Partitions wait in a queue, ordered by [`Unread::timestamp`]. If the first one has a buffered
-//! match, that is the next record. Otherwise the first few without a buffer are read, in one round.
+//! Partitions wait in a queue, ordered by [`UnreadRange::timestamp`]. If the first one has a
+//! buffered match, that is the next record. Otherwise the first few without a buffer are read, in
+//! one round.
 //!
 //! Fetch only reads forwards. To read backwards, a fetch starts a window below the unread range's
 //! end. If it does not reach that end, it is discarded and the window shrinks.
@@ -11,14 +12,14 @@
 //!
 //! Invariants:
 //!
-//! 1. An offset leaves its [`Unread`] range only when its record is in the page, or a fetch has
+//! 1. An offset leaves its [`UnreadRange`] only when its record is in the page, or a fetch has
 //!    shown that it holds no visible match. So a buffer can be dropped at any time.
 //! 2. Each page has at least one round, and each read shrinks a range or a window, or learns a
 //!    timestamp. So a search ends, however low its limits are.
 //! 3. A partition that fails keeps its range, and takes no further part in this page.
 
 use super::chunk::{Chunk, PageQuery};
-use super::cursor::Unread;
+use super::cursor::UnreadRange;
 use super::found::FoundRecord;
 use super::threads::FilterThreads;
 use crate::Problem;
@@ -65,7 +66,7 @@ pub struct MergedPage {
 
 struct PartitionScan<'a> {
     partition: &'a TopicPartition,
-    unread: &'a mut Unread,
+    unread: &'a mut UnreadRange,
     /// Has a match, if present.
     buffer: Option<Chunk>,
 }
@@ -114,7 +115,7 @@ impl Merger<'_> {
     /// Reads all `partitions` but those with `errors`.
     pub async fn page(
         &self,
-        partitions: &mut BTreeMap<TopicPartition, Unread>,
+        partitions: &mut BTreeMap<TopicPartition, UnreadRange>,
         errors: BTreeMap<TopicPartition, Problem>,
         held: &mut Reservation,
     ) -> MergedPage {
@@ -185,7 +186,7 @@ impl Merger<'_> {
     ) -> Result<usize, Problem> {
         let is_backward = self.query.is_backward;
         let fetch_bytes = self.query.fetch_bytes / shrink;
-        let Unread { low, high, window, .. } = *scan.unread;
+        let UnreadRange { low, high, window, .. } = *scan.unread;
         let window = (window / shrink as u32).max(1);
         let full_window = |offsets: f64| (offsets as u32).max(1).saturating_mul(shrink as u32);
         let partition = scan.partition;

@@ -37,7 +37,7 @@ use axum::response::{IntoResponse, Response};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use chunk::PageQuery;
-use cursor::{Cursor, RecordOrder, TopicCursor, Unread};
+use cursor::{Cursor, RecordOrder, TopicCursor, UnreadRange};
 use filter::{Matcher, RecordFilter};
 use found::FoundRecord;
 use merge::Merger;
@@ -344,13 +344,13 @@ async fn read_page(
     memory
         .grow_to(page.records.iter().map(|found| found.size_in_memory() * SHOWN_COST + found.escape_bytes()).sum())?;
 
-    let remaining_offsets = cursor.partitions.values().map(Unread::count).fold(0, i64::saturating_add);
+    let remaining_offsets = cursor.partitions.values().map(UnreadRange::count).fold(0, i64::saturating_add);
     let searched = logs.into_iter().map(|(id, log)| SearchedPartition {
         topic_name: id.topic.to_string(),
         partition_id: id.partition,
         start_offset: log.start,
         end_offset: log.end,
-        remaining_offsets: cursor.partitions.get(&id).map_or(0, Unread::count),
+        remaining_offsets: cursor.partitions.get(&id).map_or(0, UnreadRange::count),
     });
     Ok(RecordSearchPage {
         cursor: (is_tail || remaining_offsets > 0 || !page.errors.is_empty()).then(|| cursor.encode(&topics)),

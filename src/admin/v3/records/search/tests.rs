@@ -101,11 +101,11 @@ fn id(partition: i32) -> TopicPartition {
 }
 
 impl Logs {
-    fn unread(&self) -> BTreeMap<TopicPartition, Unread> {
-        (0..).map(id).zip(self.logs.iter().map(|log| Unread::new(0, log.end))).collect()
+    fn unread(&self) -> BTreeMap<TopicPartition, UnreadRange> {
+        (0..).map(id).zip(self.logs.iter().map(|log| UnreadRange::new(0, log.end))).collect()
     }
 
-    async fn page(&self, unread: &mut BTreeMap<TopicPartition, Unread>, query: &PageQuery) -> merge::MergedPage {
+    async fn page(&self, unread: &mut BTreeMap<TopicPartition, UnreadRange>, query: &PageQuery) -> merge::MergedPage {
         let decompressors = &Decompressors::default();
         let slots = Slots::new(self.logs.len(), self.logs.len());
         let merger = Merger {

@@ -1,6 +1,6 @@
 //! The Kafka requests of a record search, and where it starts in each partition.
 
-use super::cursor::{Cursor, RecordOrder, Unread};
+use super::cursor::{Cursor, RecordOrder, UnreadRange};
 use super::merge::RecordSource;
 use crate::kafka::Kafka;
 use crate::leaders::{ByLeader, PartitionResults, within};
@@ -39,12 +39,12 @@ impl LogOffsets {
         self.split.map_or(0, |split| self.end - split)
     }
 
-    pub fn initial_range(&self, order: RecordOrder) -> Unread {
+    pub fn initial_range(&self, order: RecordOrder) -> UnreadRange {
         let split = self.split.map(|split| split.max(self.start));
         match order {
-            RecordOrder::Newest => Unread::new(self.start, split.unwrap_or(self.end).min(self.end)),
-            RecordOrder::Oldest => Unread::new(split.unwrap_or(self.start), self.end),
-            RecordOrder::Tail => Unread::new(split.unwrap_or(self.end), self.end),
+            RecordOrder::Newest => UnreadRange::new(self.start, split.unwrap_or(self.end).min(self.end)),
+            RecordOrder::Oldest => UnreadRange::new(split.unwrap_or(self.start), self.end),
+            RecordOrder::Tail => UnreadRange::new(split.unwrap_or(self.end), self.end),
         }
     }
 }
